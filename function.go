@@ -55,7 +55,8 @@ type Manifest struct {
 
 	EnginePydantic bool `toml:"engine_pydantic" json:"-"` // replace the pydantic 2 that a project pins with the version that the engine supports
 
-	StartupHooks *bool `toml:"startup_hooks" json:"-"` // false leaves the library-specific startup code out of the bundle; nil = true
+	FeatureLevel uint32 `toml:"-" json:"feature_level,omitempty"` // set by the build if the program's host calls need nodes of this level
+	StartupHooks *bool  `toml:"startup_hooks" json:"-"`           // false leaves the library-specific startup code out of the bundle; nil = true
 
 	Environment  Environment         `toml:"-" json:"environment,omitzero"` // zero = production
 	Environments map[string]Manifest `toml:"environments" json:"-"`         // keys that differ in each environment; applied before a deploy

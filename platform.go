@@ -7,11 +7,12 @@ type Assets struct {
 	NotFoundHandling string   `toml:"not_found_handling" json:"not_found_handling,omitempty"` // "none" (the default), "single-page-application" or "404-page"
 	RunWorkerFirst   []string `toml:"run_worker_first" json:"run_worker_first,omitempty"`     // path patterns that always run the program; "!" starts an exception
 	NoNavigation     bool     `toml:"-" json:"no_navigation,omitempty"`                       // browser navigations without a file run the program, as before compatibility date 2025-04-01
+	Pages            bool     `toml:"-" json:"pages,omitempty"`                               // use the default headers and the redirect status of Cloudflare Pages
 }
 
 // IsZero reports whether no field is set.
 func (a Assets) IsZero() bool {
-	return a.HTMLHandling == "" && a.NotFoundHandling == "" && len(a.RunWorkerFirst) == 0 && !a.NoNavigation
+	return a.HTMLHandling == "" && a.NotFoundHandling == "" && len(a.RunWorkerFirst) == 0 && !a.NoNavigation && !a.Pages
 }
 
 // Lambda configures a program that exports an AWS Lambda handler. It is applied when the program is bundled.

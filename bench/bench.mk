@@ -105,6 +105,10 @@ bench-scale: ## node startup time with many functions and ten years of history
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
 	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=python-page V=1 | sed -n -e 's/^FIGURE //p' -e '/FAIL/p'
 
+.PHONY: bench-passwords
+bench-passwords: ## a bcryptjs login at cost 10 compared with Node.js (needs Node.js 24)
+	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=passwords/GET V=1 | awk '/FAIL/; /^FIGURE / { print $$2, $$3; ms[n++] = $$3 } END { if (n == 2) printf "bcryptjs_login_vs_node %.2f\n", ms[1] / ms[0] }'
+
 .PHONY: bench-shared
 bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
 	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \

@@ -119,6 +119,7 @@ func (p *Project) addCommands(program *source.Program) error {
 			program.Files[index.Files[file]+"/"+name] = content
 		}
 		program.Inputs = append(program.Inputs, built.Inputs...)
+		program.FeatureLevel = max(program.FeatureLevel, built.FeatureLevel)
 	}
 	if len(index.Files) == 0 {
 		return nil

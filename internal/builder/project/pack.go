@@ -82,6 +82,7 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 	if err := p.addCommands(program); err != nil {
 		return nil, err
 	}
+	m.FeatureLevel = max(m.FeatureLevel, program.FeatureLevel)
 	if zone := m.Env["TZ"]; !slices.Contains([]string{"", "UTC", ":UTC", "Etc/UTC", "UTC0", "GMT"}, zone) {
 		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
 	}

@@ -243,7 +243,7 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 	if slices.Contains(strings.Split(filepath.ToSlash(p.entryFile), "/"), "_worker.js") { // a Pages project needs no configuration
 		p.staticIgnoreRules = pagesPrivateFiles
 	}
-	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectVercel, p.detectEntry, p.detectPython} {
+	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectPages, p.detectVercel, p.detectEntry, p.detectPython} {
 		if p.entryFile != "" || p.platform.Functions != nil {
 			break
 		}

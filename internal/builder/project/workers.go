@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
 	"path/filepath"
 	"regexp"
@@ -78,7 +77,7 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 			m.Build = "cd '" + strings.ReplaceAll(c.Build.Cwd, "'", `'\''`) + "' && " + m.Build
 		}
 	}
-	o.Modules, o.HasWranglerConfig = append(o.Modules, "callee"), true
+	o.Modules, o.HasWranglerConfig = append(o.Modules, "callee", "status-text"), true
 	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relativeToProject(c.File, c.TSConfig)
 	for _, rule := range c.Rules {
 		for _, glob := range rule.Globs {
@@ -88,46 +87,6 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		}
 	}
 	o.Rules = append(o.Rules, source.Rule{Glob: "*.sql"}, source.Rule{Glob: "*.bin", Binary: true})
-	return nil
-}
-
-// pagesPrivateFiles are not published from the output directory of a Pages project, which may be the project itself. They
-// are the files that `wrangler pages deploy` leaves out, apart from those that no bundle contains, and the configuration.
-const pagesPrivateFiles = "/_worker.js\n/_routes.json\n/functions\nnode_modules\n/.wrangler\n/wrangler.toml\n/wrangler.json\n/wrangler.jsonc\n/perigee.toml\n"
-
-// applyWranglerPages converts a Pages configuration to the equivalent configuration of a Worker with static assets.
-func (p *Project) applyWranglerPages(c *wrangler.Config) error {
-	if c.PagesOutput == "" {
-		return nil
-	}
-	p.staticIgnoreRules = pagesPrivateFiles
-	out := p.relativeToProject(c.File, c.PagesOutput)
-	c.Assets = wrangler.Assets{Directory: c.PagesOutput, NotFoundHandling: "single-page-application"}
-	if exists(p.Dir, out, "404.html") {
-		c.Assets.NotFoundHandling = "404-page"
-	}
-	worker := filepath.Join(out, "_worker.js")
-	if p.entryFile = cmp.Or(p.entryFile, p.findScript(worker)); p.entryFile == "" {
-		if isDir(p.Dir, "functions") && isDir(p.Dir, out) {
-			return fmt.Errorf("the functions directory must be compiled first: run `npx wrangler pages functions build --outdir %s`", worker)
-		}
-		return nil
-	}
-	routes := struct{ Include, Exclude []string }{Include: []string{"/*"}}
-	if err := strict.ReadJSONC(filepath.Join(p.Dir, out, "_routes.json"), &routes); err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	var patterns []any
-	for _, pattern := range routes.Include {
-		if parent, ok := strings.CutSuffix(pattern, "/*"); ok && parent != "" {
-			patterns = append(patterns, parent) // on Pages, /api/* also matches /api
-		}
-		patterns = append(patterns, pattern)
-	}
-	for _, pattern := range routes.Exclude {
-		patterns = append(patterns, "!"+pattern)
-	}
-	c.Assets.RunWorkerFirst = patterns
 	return nil
 }
 

@@ -1,34 +1,40 @@
 package source
 
 import (
-	"fmt"
-	"os"
+	"path/filepath"
 	"regexp"
-
-	esbuild "github.com/evanw/esbuild/pkg/api"
+	"strings"
 )
 
-// libraryHooks lists the packages that defer work to their first request, which every request would repeat. The bundler
-// appends a call to one file of each: prepare(value), from the module in js/libraries.
+// libraryHooks adapt the packages that defer work to their first request, which every request would repeat. A hook must
+// not be able to change a response. It may compile, but it calls no handler and evaluates nothing lazy. A version of a
+// package that does not match is left alone. The replacements move no lines.
 var libraryHooks = []struct {
-	module string
-	file   string // a pattern for the file's path
-	value  string // a top-level variable of the file; a version that does not declare it is left alone
+	file        string // the end of the file's path
+	code        *regexp.Regexp
+	replacement string
+	imports     string
 }{
-	{"hono", `[\\/]node_modules[\\/]hono[\\/]dist[\\/]hono\.js$`, "Hono"},
-	{"zod", `[\\/]node_modules[\\/]zod[\\/]v4[\\/]core[\\/]core\.js$`, "globalConfig"},
+	{ // Compiles the routes of apps that use Hono's default router.
+		"/node_modules/hono/dist/hono.js",
+		regexp.MustCompile(`new SmartRouter\(\{\s*routers: \[new RegExpRouter\(\), new TrieRouter\(\)\]\s*\}\)`),
+		"perigeeRouter(() => $0)",
+		"\nimport { precompiledRouter as perigeeRouter } from 'perigee:js/libraries/hono.ts';\n",
+	},
+	{ // Selects the parser that Zod uses on Workers. Its other parser would generate code in each request.
+		"/node_modules/zod/v4/core/util.js",
+		regexp.MustCompile(`navigator\?\.userAgent\?\.includes\("Cloudflare"\)`),
+		"true",
+		"",
+	},
 }
 
-// setupLibraryHooks applies libraryHooks.
-func setupLibraryHooks(b esbuild.PluginBuild) {
+// applyLibraryHooks returns the text of a module with the hook for it, if there is one.
+func applyLibraryHooks(file, text string) string {
 	for _, hook := range libraryHooks {
-		b.OnLoad(esbuild.OnLoadOptions{Filter: hook.file, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
-			content, _ := os.ReadFile(a.Path) // esbuild reports the error
-			if !regexp.MustCompile(`(?m)^(export )?(var|const) ` + hook.value + ` = `).Match(content) {
-				return r, nil
-			}
-			text := fmt.Sprintf("%s\nimport { prepare as perigeePrepare } from 'perigee:js/libraries/%s.ts';\nperigeePrepare(%s);\n", content, hook.module, hook.value)
-			return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
-		})
+		if strings.HasSuffix(filepath.ToSlash(file), hook.file) && hook.code.MatchString(text) {
+			return hook.code.ReplaceAllString(text, hook.replacement) + hook.imports
+		}
 	}
+	return text
 }

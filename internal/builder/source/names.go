@@ -13,12 +13,15 @@ import (
 // All modules of a bundle share one scope, in which the runtime chooses its names first. esbuild therefore turns a
 // program's Content into Content2, and also gives a class that refers to itself the inner name _Content. Its option
 // KeepNames repairs that, but adds helper calls inside functions, which fail in programs that evaluate a function's text
-// elsewhere. restoreNames repairs only classes and top-level functions, and needs no helper.
+// elsewhere. restoreNames needs no helper inside a function. It sets the name property of classes and top-level functions,
+// and gives local functions their identifiers back (localnames.go).
 
 // These match the first line of a declaration as esbuild prints it. The first group is the name in the bundle.
 var (
 	classHeadPattern    = regexp.MustCompile(`^ *(?:var )?([\w$]+) = (class)(?: (_[\w$]+))?(?: extends [\w$.]+(?:\([^{}\x60]*\))?)? \{$`)
 	functionHeadPattern = regexp.MustCompile(`^(?:async )?function\*? ([\w$]+\d)\(`)
+	// A module that is loaded lazily assigns its top-level variables inside a function.
+	functionVariablePattern = regexp.MustCompile(`^(?:var |    )([\w$]+\d) = ((?:async )?(?:function\*?\(|\((?:[^()]*|[^()].*)\) => ))`)
 )
 
 // nameMapping is a segment of a source map. name is empty unless the bundler has renamed the identifier.
@@ -28,8 +31,8 @@ type nameMapping struct {
 	name     string
 }
 
-// restoreNames gives the program's renamed classes and top-level functions their original name property. It adds no
-// lines and moves none of the program's code, so the source map stays valid. Text inside a template literal has no
+// restoreNames gives the program's renamed classes and functions their original name property. It adds no
+// lines, so the source map stays valid apart from the columns of a few declarations. Text inside a template literal has no
 // mappings, so it is never mistaken for a declaration.
 func restoreNames(script, sourceMap []byte) ([]byte, error) {
 	var m struct {
@@ -42,9 +45,9 @@ func restoreNames(script, sourceMap []byte) ([]byte, error) {
 	lines := bytes.Split(script, []byte("\n"))
 	var source, line, column, name int
 	var hoisted []byte // a function can be used before its declaration
-	byColumn := map[int]nameMapping{}
+	mappings := make([]map[int]nameMapping, len(lines))
 	for i, segments := range strings.Split(m.Mappings, ";") {
-		clear(byColumn)
+		byColumn := map[int]nameMapping{}
 		generatedColumn := 0
 		for segment := range strings.SplitSeq(segments, ",") {
 			d := engine.DecodeVLQ(segment)
@@ -62,11 +65,36 @@ func restoreNames(script, sourceMap []byte) ([]byte, error) {
 			}
 		}
 		if len(byColumn) > 0 && i < len(lines) {
-			hoisted = append(hoisted, functionNameStatement(lines[i], byColumn)...)
-			lines[i] = restoreClassName(lines[i], byColumn)
+			mappings[i] = byColumn
 		}
 	}
-	return append(hoisted, bytes.Join(lines, []byte("\n"))...), nil
+	restoreLocalNames(lines, mappings)
+	declared := topLevelNames(script)
+	for i, byColumn := range mappings {
+		if byColumn != nil {
+			hoisted = append(hoisted, functionNameStatement(lines[i], byColumn)...)
+			lines[i] = restoreVariableName(restoreClassName(lines[i], byColumn), byColumn, declared)
+		}
+	}
+	if script = bytes.Join(lines, []byte("\n")); bytes.Contains(script, []byte(" = perigeeNamed(")) {
+		hoisted = append(hoisted, namingHelper...)
+	}
+	return append(hoisted, script...), nil
+}
+
+// namingHelper names the function that is assigned to its result. Unlike a call, an assignment needs no closing parenthesis.
+const namingHelper = `function perigeeNamed(value) { return { set to(f) { if (f?.name === "") globalThis.Object.defineProperty(f, "name", { value }); } }; }`
+
+// restoreVariableName names an anonymous function, if the line assigns one to a renamed top-level variable.
+func restoreVariableName(line []byte, byColumn map[int]nameMapping, declared map[string]bool) []byte {
+	if !bytes.Contains(line, []byte(" = ")) {
+		return line
+	}
+	at := functionVariablePattern.FindSubmatchIndex(line)
+	if at == nil || !declared[string(line[at[2]:at[3]])] || byColumn[at[2]].name == "" {
+		return line
+	}
+	return fmt.Appendf(nil, "%sperigeeNamed(%s).to = %s", line[:at[4]], quoteJS(byColumn[at[2]].name), line[at[4]:])
 }
 
 const defineName = `globalThis.Object.defineProperty(%s, "name", { value: %s });`

@@ -7,10 +7,8 @@ import (
 	"os"
 	"path"
 	"path/filepath"
-	"regexp"
+	"slices"
 	"strings"
-
-	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
 // maxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
@@ -54,8 +52,8 @@ func listIncluded(dir string, names []string) (files []string, err error) {
 
 // includedFilesModule returns the module that holds the contents of the included files.
 func (p *resolver) includedFilesModule() (string, error) {
-	files, size := map[string]includedFile{}, int64(0)
-	for _, file := range p.includedFiles {
+	files, size := map[string]includedFile{}, -p.foundBytes // found files have their own limit
+	for _, file := range slices.Concat(p.foundFiles, p.includedFiles) {
 		if err := p.checkInsideProject(file); err != nil {
 			return "", err
 		}
@@ -77,35 +75,4 @@ func (p *resolver) includedFilesModule() (string, error) {
 	}
 	text, err := json.Marshal(files)
 	return "export default " + string(text), err
-}
-
-var (
-	// viewEngines are the packages that Express requires by the extension of a template.
-	viewEngines = []string{"ejs", "hbs", "hjs", "jade", "pug", "twig"}
-
-	moduleFilePattern = regexp.MustCompile(`\.([cm]?js|json)$`)
-	// assetFolderPattern matches folders whose scripts are meant for browsers, and might not bundle.
-	assetFolderPattern = regexp.MustCompile(`/(assets|browser|client|public|static|templates|views|www)/`)
-)
-
-// dynamicRequireModule returns the table of the modules that a Node.js program can require by a computed name: the included
-// modules, as used by plugin loaders, and the view engines that the project depends on.
-func (p *resolver) dynamicRequireModule() (string, error) {
-	text := "export default new Map([\n"
-	add := func(name, module string) {
-		text += fmt.Sprintf("[%s, () => require(%s)],\n", quoteJS(name), quoteJS(module))
-	}
-	for _, file := range p.includedFiles {
-		if name := p.guestPath(file); moduleFilePattern.MatchString(name) && !assetFolderPattern.MatchString(name) {
-			add(name, "."+name)
-		}
-	}
-	var project struct{ Dependencies map[string]any }
-	_ = strict.ReadJSONC(filepath.Join(p.dir, "package.json"), &project) // the file is optional, and esbuild reports syntax errors
-	for _, name := range viewEngines {
-		if project.Dependencies[name] != nil {
-			add(name, name)
-		}
-	}
-	return text + "]);", nil
 }

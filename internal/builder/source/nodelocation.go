@@ -3,9 +3,7 @@ package source
 import (
 	"fmt"
 	"net/url"
-	"os"
 	"path"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
@@ -27,19 +25,8 @@ var scriptLoaders = map[string]esbuild.Loader{
 	".ts": esbuild.LoaderTS, ".mts": esbuild.LoaderTS, ".cts": esbuild.LoaderTS, ".tsx": esbuild.LoaderTSX,
 }
 
-// loadWithModuleLocation loads a module that refers to its location, and leaves all other files to esbuild.
-func (p *resolver) loadWithModuleLocation(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
-	loader, ok := scriptLoaders[filepath.Ext(a.Path)]
-	if !ok || len(a.With) > 0 {
-		return r, nil
-	}
-	content, _ := os.ReadFile(a.Path) // esbuild reports the error
-	text := string(content)
-	if !slices.ContainsFunc(moduleLocationIdentifiers, func(word string) bool { return strings.Contains(text, word) }) {
-		return r, nil
-	}
-	text = declareModuleLocation(text, p.guestPath(a.Path), loader)
-	return esbuild.OnLoadResult{Contents: &text, Loader: loader}, nil
+func usesModuleLocation(text string) bool {
+	return slices.ContainsFunc(moduleLocationIdentifiers, func(word string) bool { return strings.Contains(text, word) })
 }
 
 // declareModuleLocation returns the text of a module with its location declared. Only columns of the first line move.
@@ -69,7 +56,7 @@ func declareModuleLocation(text, file string, loader esbuild.Loader) string {
 		return strings.Replace(use, "import.meta", "import$meta", 1)
 	})
 
-	var head string
+	head := strictDirective(text)
 	dir := path.Dir(file)
 	if strings.Contains(parsed, "PERIGEE_CODE_") {
 		address := url.URL{Scheme: "file", Path: file}

@@ -43,11 +43,10 @@ func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 		o.Platform, o.Conditions, o.MainFields = esbuild.PlatformNode, []string{}, []string{"main", "module"}
 		o.KeepNames = true                    // Node.js programs are not written to be bundled, and rely on the names of their classes.
 		o.Supported["dynamic-import"] = false // An import() of a computed name goes through require too.
-		o.Inject = append(o.Inject, "perigee:js/node/internal/require.ts")
 	}
 	generateModule(b, "perigee-files", p.includedFilesModule)
-	generateModule(b, "perigee-modules", p.dynamicRequireModule)
-	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadWithModuleLocation)
+	generateModule(b, "perigee-modules", p.computedModulesModule)
+	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadScript)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `\.node$`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 		return throwingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil
 	})

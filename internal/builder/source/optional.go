@@ -49,10 +49,15 @@ func neededModules(script []byte, included []string) []string {
 			needed = append(needed, file)
 		}
 	}
-	// The Web APIs come first, because other modules capture timers and promise methods while they are evaluated.
-	key := func(file string) string { return strings.TrimPrefix(file, "js/web") }
-	slices.SortFunc(needed, func(a, b string) int { return strings.Compare(key(a), key(b)) })
+	sortModules(needed)
 	return needed
+}
+
+// sortModules puts optional modules in the order of their evaluation. The Web APIs come first, because other modules
+// capture timers and promise methods while they are evaluated.
+func sortModules(modules []string) {
+	key := func(file string) string { return strings.TrimPrefix(file, "js/web") }
+	slices.SortFunc(modules, func(a, b string) int { return strings.Compare(key(a), key(b)) })
 }
 
 // programText returns a bundled script without the embedded modules, which import their dependencies explicitly.

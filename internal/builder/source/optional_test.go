@@ -33,6 +33,7 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 // providesDirective.
 func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 	want := []string{
+		"js/html/install.ts",                      // contains a large parser
 		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser
 		"js/node/internal/shared-array-buffer.ts", // packages would try to use it
 		"js/node/module.ts",                       // contains every built-in module
@@ -42,7 +43,10 @@ func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 		"js/platform/lambda.ts",                   // its words are the names of exports
 		"js/runtime/linger.ts",                    // makes short requests more expensive
 		"js/web/async-promises.ts",                // slows down every await
+		"js/web/date-formats.ts",                  // slows down new Date; without it, a few unusual strings are invalid dates
+		"js/web/scheduler.ts",                     // packages take it for the browsers' scheduler
 		"js/web/timeout.ts",                       // changes the result of setTimeout
+		"js/web/webassembly.ts",                   // the bundler generates its word
 	}
 	if got := slices.Sorted(maps.Keys(optionalModules())); !slices.Equal(got, want) {
 		t.Errorf("optional modules: %q, want %q", got, want)

@@ -42,6 +42,9 @@ type Rule struct {
 	Binary bool
 }
 
+// ruleIndex tells the loader which rule an import has matched.
+type ruleIndex int
+
 const dataNamespace = "perigee:data"
 
 // importProgram returns the statements that bind the variable "program".
@@ -82,12 +85,28 @@ func (p *Platform) setup(b esbuild.PluginBuild, dir string) {
 		text, err := json.Marshal(value)
 		return esbuild.OnLoadResult{Contents: new(string(text)), Loader: esbuild.LoaderJSON}, err
 	})
+	// Wrangler applies a rule to the path as the import spells it, and its * also matches slashes.
+	for i, rule := range p.Rules {
+		filter := "^" + strings.ReplaceAll(regexp.QuoteMeta(rule.Glob), `\*`, ".*") + "$"
+		b.OnResolve(esbuild.OnResolveOptions{Filter: filter, Namespace: "file"}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {
+			if a.PluginData != nil {
+				return r, nil
+			}
+			if found := resolveDefault(b, a); found.Namespace == "file" {
+				r.Path, r.PluginData = found.Path, ruleIndex(i)
+			}
+			return r, nil
+		})
+	}
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
 		name := filepath.ToSlash(strings.TrimPrefix(a.Path, dir+string(filepath.Separator)))
 		i := slices.IndexFunc(p.Rules, func(rule Rule) bool {
 			ok, _ := doublestar.Match("**/"+strings.TrimPrefix(rule.Glob, "./"), name) // an invalid pattern matches nothing
 			return ok
 		})
+		if byImport, ok := a.PluginData.(ruleIndex); ok {
+			i = int(byImport)
+		}
 		if i < 0 {
 			return r, nil
 		}

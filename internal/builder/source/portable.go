@@ -15,6 +15,8 @@ var hostDependentAPIs = []struct{ module, words, limitation string }{
 	{"", "CompressionStream DecompressionStream", "CompressionStream and DecompressionStream lack brotli and do not detect truncated input"},
 	{"js/node/zlib/exports.ts", "", "node:zlib is not available"},
 	{"js/net/connection.ts", "", "node:net, node:tls and cloudflare:sockets cannot connect"},
+	{bcryptModule, "", "bcrypt is not available: use bcryptjs"},
+	{argon2Module, "", "argon2 is not available"},
 	{"js/node/dns/promises.ts", "", "node:dns is not available"},
 	{
 		"", "Intl localeCompare toLocaleString toLocaleDateString toLocaleTimeString toLocaleLowerCase toLocaleUpperCase",

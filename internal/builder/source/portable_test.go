@@ -10,6 +10,8 @@ func TestBundlerListsUsedAPIsThatAreNotPortableToOtherWasmRuntimes(t *testing.T)
 	const everything = `
 		import { createHash } from 'node:crypto';
 		import { lookup } from 'node:dns';
+		import 'perigee:js/packages/argon2.ts';
+		import 'perigee:js/packages/bcrypt.ts';
 		import { connect } from 'node:net';
 		import { gzipSync } from 'node:zlib';
 		export default () => [createHash, lookup, connect, gzipSync, crypto.DigestStream, CompressionStream, Intl.Collator, ''.normalize('NFC')];`

@@ -22,6 +22,14 @@ type resolver struct {
 	preferNodePackageBuilds bool     // whether packages resolve to their builds for Node.js
 	includedFiles           []string // the files of Options.Include
 	startupHooks            bool     // whether known libraries get their startup code
+	entryFile               string
+	mainFile                string // the file for which require.main === module; "" if a platform loads the program as a library
+
+	// Earlier builds of the program fill these in.
+	missingModules  map[missingModule]bool
+	computedModules map[string]computedModule // by the absolute path or the built-in name that the program may require
+	foundFiles      []string                  // files that the program can read although Options.Include lacks them
+	foundBytes      int64
 }
 
 func (p *resolver) setup(b esbuild.PluginBuild) {
@@ -41,11 +49,36 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 	if !p.platform.HasWranglerConfig {
 		preferNodePostgres(b)
 	}
-	if p.startupHooks {
-		setupLibraryHooks(b)
-		setupSeedRenewal(b)
-	}
+	p.setupMissingModules(b)
 	p.setupNodeProject(b)
+}
+
+// loadScript loads a module whose text the bundler changes, and leaves all other files to esbuild.
+func (p *resolver) loadScript(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
+	loader, ok := scriptLoaders[filepath.Ext(a.Path)]
+	if !ok || len(a.With) > 0 {
+		return r, nil
+	}
+	content, _ := os.ReadFile(a.Path) // esbuild reports the error
+	text := useHostPasswordHashing(a.Path, string(content))
+	if p.startupHooks {
+		text = renewSeeds(a.Path, applyLibraryHooks(a.Path, text))
+	}
+	if loader == esbuild.LoaderJS && p.allowsSloppyMode() {
+		text = maskSloppySyntax(text)
+	}
+	if usesModuleLocation(text) {
+		text = declareModuleLocation(text, p.guestPath(a.Path), loader)
+	}
+	if text == string(content) {
+		return r, nil
+	}
+	return esbuild.OnLoadResult{Contents: &text, Loader: loader}, nil
+}
+
+// allowsSloppyMode reports whether the project's platform has non-strict code. Wrangler and Deno make ES modules of all.
+func (p *resolver) allowsSloppyMode() bool {
+	return !p.platform.HasWranglerConfig && !p.deno.isDenoProject
 }
 
 // checkBundlerConfigs applies the limits on size and nesting to the files that esbuild reads by itself, from the entry

@@ -1,18 +1,13 @@
 package source
 
-import (
-	"os"
-	"regexp"
-
-	esbuild "github.com/evanw/esbuild/pkg/api"
-)
+import "regexp"
 
 // The package bson makes MongoDB's and Mongoose's ObjectIds from a random value and a counter that it keeps for the life
 // of the process. Requests that start from one snapshot would share both. The bundler rewrites the statement that seeds
 // the counter, so that each instance draws new values (js/runtime/seeds.ts). Other versions and other packages are left
 // alone, and the deploy warns about their random values.
 
-const bsonFilePattern = `[\\/]node_modules[\\/]bson[\\/](lib|dist)[\\/].*\.[cm]?js$`
+var bsonFilePattern = regexp.MustCompile(`[\\/]node_modules[\\/]bson[\\/](lib|dist)[\\/].*\.[cm]?js$`)
 
 // bsonSeedRewrites has one entry for each way in which bson has seeded itself. The replacements contain no line breaks,
 // so stack traces stay correct.
@@ -38,16 +33,15 @@ var bsonSeedRewrites = []struct {
 	},
 }
 
-// setupSeedRenewal applies bsonSeedRewrites.
-func setupSeedRenewal(b esbuild.PluginBuild) {
-	b.OnLoad(esbuild.OnLoadOptions{Filter: bsonFilePattern, Namespace: "file"}, func(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err error) {
-		content, _ := os.ReadFile(a.Path) // esbuild reports the error
-		for _, rewrite := range bsonSeedRewrites {
-			if rewrite.statement.Match(content) {
-				text := string(rewrite.statement.ReplaceAll(content, []byte(rewrite.replacement)))
-				return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, nil
-			}
+// renewSeeds returns the text of a module with bsonSeedRewrites applied.
+func renewSeeds(file, text string) string {
+	if !bsonFilePattern.MatchString(file) {
+		return text
+	}
+	for _, rewrite := range bsonSeedRewrites {
+		if rewrite.statement.MatchString(text) {
+			return rewrite.statement.ReplaceAllString(text, rewrite.replacement)
 		}
-		return r, nil
-	})
+	}
+	return text
 }

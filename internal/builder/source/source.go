@@ -15,6 +15,8 @@ import (
 	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
+
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Program is the input of an engine.
@@ -25,7 +27,10 @@ type Program struct {
 
 	ServiceWorker bool // the program expects its variables and bindings as globals
 
-	unadaptedScript []byte // the script before adaptToEngine
+	FeatureLevel uint32 // the level that nodes need for the program's host calls (see package feature); 0 = any
+
+	unadaptedScript []byte         // the script before adaptToEngine
+	moduleSizes     map[string]int // the bytes of each module in the script that esbuild has written
 }
 
 // Names of Program.Files.
@@ -75,17 +80,48 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &resolver{dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, startupHooks: !o.NoStartupHooks, preferNodePackageBuilds: o.Platform.Node || isNodeEntry(filepath.Join(dir, name))}
+	entry := filepath.Join(dir, name)
+	p := &resolver{
+		dir: dir, root: root, platform: &o.Platform, deno: deno, includedFiles: included, startupHooks: !o.NoStartupHooks, entryFile: entry,
+		preferNodePackageBuilds: o.Platform.Node || isNodeEntry(entry),
+		missingModules:          map[missingModule]bool{}, computedModules: map[string]computedModule{},
+	}
+	if o.Platform.Functions == nil && !slices.Contains(o.Platform.Modules, "lambda") {
+		p.mainFile = entry
+	}
+	program, err := p.bundleUntilComplete(name, o)
+	if err != nil {
+		return nil, err
+	}
+	program.ServiceWorker = p.isServiceWorker(entry, slices.DeleteFunc(slices.Clone(program.Inputs), func(file string) bool { return slices.Contains(p.foundFiles, file) }))
+	program.Inputs = slices.Concat(program.Inputs, p.includedFiles, p.foundFiles)
+	if program.moduleSizes[embeddedNamespace+":"+argon2Module] > 0 {
+		program.FeatureLevel = uint32(feature.Argon2)
+	}
+	if p.mainFile != "" {
+		rewriteMainModuleChecks(program.Files[scriptName], name)
+	}
+	warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
+	program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName], o.Shared))
+	if err != nil {
+		return nil, err
+	}
+	return program, program.adaptToEngine(p)
+}
+
+// bundleUntilComplete repeats the build until its result asks for no further module. Each build can only add some.
+func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error) {
 	optional := append([]string{globalsModule}, o.Platform.modulePaths()...)
 	if o.Command { // A command finds its unhandled rejections with the help of lowerAwait.
 		optional = slices.Insert(optional, 0, "js/web/async-promises.ts")
 	}
-	if deno.isDenoProject {
+	if p.deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")
 	}
 	for {
 		if p.preferNodePackageBuilds && !slices.Contains(optional, nodeTimersModule) {
-			optional = slices.Insert(optional, slices.Index(optional, globalsModule)+1, nodeTimersModule)
+			optional = append(optional, nodeTimersModule, commonJSModule, computedRequireModule)
+			sortModules(optional)
 		}
 		program, err := bundleScript(p, entryModule(name, optional, o))
 		if err != nil {
@@ -96,16 +132,9 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 			continue
 		}
 		needed := neededModules(program.Files[scriptName], optional)
-		if len(needed) == len(optional) {
-			program.ServiceWorker = p.isServiceWorker(filepath.Join(dir, name), program.Inputs)
-			program.Inputs = append(program.Inputs, p.includedFiles...)
-			rewriteMainModuleChecks(program.Files[scriptName], name)
-			warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
-			program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName], o.Shared))
-			if err != nil {
-				return nil, err
-			}
-			return program, program.adaptToEngine()
+		hasGrown := p.preferNodePackageBuilds && p.addComputedModules(program)
+		if len(needed) == len(optional) && !hasGrown {
+			return program, nil
 		}
 		optional = needed
 	}
@@ -137,15 +166,18 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 		AbsWorkingDir: dir, Outfile: filepath.Join(dir, scriptName), Metafile: true,
 		Bundle: true, Format: esbuild.FormatESModule, Platform: esbuild.PlatformBrowser, Target: esbuild.ES2022,
 		Conditions: []string{"workerd", "worker", "module"}, MainFields: []string{"browser", "module", "main"},
-		Define:    map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe"},
+		Define:    defaultDefines(),
 		Inject:    []string{"perigee:js/inject.ts"},
 		JSX:       esbuild.JSXAutomatic,
 		Supported: map[string]bool{"regexp-sticky-and-unicode-flags": false, "regexp-set-notation": false}, // see regexp.go
 		Sourcemap: esbuild.SourceMapExternal, SourcesContent: esbuild.SourcesContentExclude, LegalComments: esbuild.LegalCommentsNone,
-		Loader:   map[string]esbuild.Loader{".txt": esbuild.LoaderText, ".html": esbuild.LoaderText, ".wasm": esbuild.LoaderBinary, ".bin": esbuild.LoaderBinary},
+		Loader:   map[string]esbuild.Loader{".txt": esbuild.LoaderText, ".html": esbuild.LoaderText, ".wasm": esbuild.LoaderBinary, ".bin": esbuild.LoaderBinary, ".css": esbuild.LoaderEmpty},
 		LogLevel: esbuild.LogLevelSilent,
 		Plugins:  []esbuild.Plugin{{Name: "perigee", Setup: p.setup}},
 	})
+	if p.deferMissingModules(r.Errors) {
+		return bundleScript(p, entry)
+	}
 	if len(r.Errors) > 0 {
 		return nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))
 	}
@@ -157,24 +189,28 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 	if len(r.Warnings) > 0 {
 		out.Notes = []string{formatMessages(r.Warnings, esbuild.WarningMessage)}
 	}
-	var script, places []byte
 	for _, f := range r.OutputFiles {
-		if strings.HasSuffix(f.Path, ".map") {
-			places = f.Contents
-		} else {
-			script = f.Contents
+		if name := filepath.Base(f.Path); name == scriptName || name == sourceMapName { // CSS modules add a style sheet
+			out.Files[name] = f.Contents
 		}
 	}
-	out.Files[scriptName], out.Files[sourceMapName] = script, places
-	out.Inputs, err = metafileInputs(dir, r.Metafile)
-	return out, err
+	return out, out.readMetafile(dir, r.Metafile)
+}
+
+// defaultDefines returns the expressions that the bundler replaces in every program.
+func defaultDefines() map[string]string {
+	defines := map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe"}
+	for member := range strings.FieldsSeq("compile compileStreaming instantiate instantiateStreaming validate Module Instance Memory Table Global CompileError LinkError RuntimeError") {
+		defines["WebAssembly."+member] = "perigeeWebAssembly." + member // see js/web/webassembly.ts
+	}
+	return defines
 }
 
 // adaptToEngine rewrites the script for the features that the engine lacks. It has to be the last step, because it may
 // remove the comments that tell the modules of a script apart.
-func (p *Program) adaptToEngine() error {
+func (p *Program) adaptToEngine(r *resolver) error {
 	p.unadaptedScript = p.Files[scriptName]
-	script, err := restoreNames(p.unadaptedScript, p.Files[sourceMapName])
+	script, err := restoreNames(r.linkCommonJS(p.unadaptedScript, p.moduleSizes), p.Files[sourceMapName])
 	if err != nil {
 		return err
 	}
@@ -182,9 +218,13 @@ func (p *Program) adaptToEngine() error {
 	if err != nil {
 		return err
 	}
-	head := unicodePropertyPrelude(script)
-	p.Files[scriptName] = slices.Concat([]byte(head), script, patternList(script))
-	p.Files[sourceMapName], err = shiftSourceMap(places, strings.Count(head, "\n"))
+	head, patterns := unicodePropertyPrelude(script), patternList(script)
+	sloppy, script, err := extractSloppyModules(script, strings.Count(head, "\n"))
+	if err != nil {
+		return err
+	}
+	p.Files[scriptName] = slices.Concat([]byte(head+sloppy), script, patterns)
+	p.Files[sourceMapName], err = shiftSourceMap(places, strings.Count(head+sloppy, "\n"))
 	return err
 }
 
@@ -221,17 +261,26 @@ func shiftSourceMap(b []byte, lines int) ([]byte, error) {
 	return json.Marshal(m)
 }
 
-// metafileInputs lists the files that are in a bundle.
-func metafileInputs(dir, metafile string) (out []string, err error) {
-	var m struct{ Inputs map[string]any }
+// readMetafile records the files that are in a bundle, and the size of each module.
+func (p *Program) readMetafile(dir, metafile string) error {
+	var m struct {
+		Inputs  map[string]struct{}
+		Outputs map[string]struct {
+			Inputs map[string]struct{ BytesInOutput int }
+		}
+	}
 	if err := json.Unmarshal([]byte(metafile), &m); err != nil {
-		return nil, fmt.Errorf("parse esbuild metafile: %w", err)
+		return fmt.Errorf("parse esbuild metafile: %w", err)
 	}
 	for name := range m.Inputs {
 		if !strings.Contains(name, ":") {
-			out = append(out, filepath.Join(dir, filepath.FromSlash(name)))
+			p.Inputs = append(p.Inputs, filepath.Join(dir, filepath.FromSlash(name)))
 		}
 	}
-	slices.Sort(out)
-	return out, nil
+	slices.Sort(p.Inputs)
+	p.moduleSizes = map[string]int{}
+	for name, module := range m.Outputs[scriptName].Inputs {
+		p.moduleSizes[name] = module.BytesInOutput
+	}
+	return nil
 }

@@ -64,6 +64,8 @@ var manifestKeyLevels = []struct {
 		return m.Reads != "" || slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Reads != "" })
 	}},
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
+	{7, "assets (the defaults of Cloudflare Pages)", func(m *perigee.Manifest) bool { return m.Assets.Pages }},
+	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does
@@ -73,6 +75,8 @@ const (
 	firstJavaScriptEngineDigest = "b3:c4ab8bb2fed11bd76fbf47e33f61cab89b8f2f87421cf841a7c761c97946054e"
 	embeddedPythonEngineDigest  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
 )
+
+const hostCallsManifestKey = "feature_level"
 
 // UnsupportedManifestKey returns a key in m that a node at the given level does not support, or "" if there is none.
 func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
@@ -88,6 +92,9 @@ func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
 func ErrUnknownKey(key string, nodes ...string) error {
 	if key == engineManifestKey {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+	}
+	if key == hostCallsManifestKey {
+		return fmt.Errorf("the program uses a host service, such as Argon2, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))
 	}
 	return fmt.Errorf("the manifest key %s is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
 }

@@ -44,3 +44,11 @@ func TestEngineThatNeedsNewHostFunctionsRequiresAllNodesUpgraded(t *testing.T) {
 		}
 	}
 }
+
+func TestNewHostCallsAndPagesDefaultsRequireAllNodesUpgraded(t *testing.T) {
+	for _, m := range []*perigee.Manifest{{FeatureLevel: uint32(feature.Argon2)}, {Assets: perigee.Assets{Pages: true}}} {
+		if old, current := UnsupportedManifestKey(m, 6), UnsupportedManifestKey(m, feature.Level); old == "" || current != "" {
+			t.Errorf("level 6 lacks %q and this release lacks %q", old, current)
+		}
+	}
+}

@@ -48,6 +48,9 @@ const (
 	// PreviewSecrets gives a preview the secrets that are set for all previews of its function.
 	PreviewSecrets Feature = 7
 
+	// Argon2 provides all variants and inputs of Argon2 as a host call.
+	Argon2 Feature = 7
+
 	// Lanes moves large bodies to connections of their own, which allows small windows on the shared ones.
 	Lanes Feature = 7
 	// EarlyBodies lets a gateway send a small body before the worker accepts. It requires that the worker names the requests

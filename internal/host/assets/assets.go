@@ -106,6 +106,9 @@ func (rt *Router) route(r *http.Request, useNotFoundPage bool) Result {
 		if r.URL.RawQuery != "" {
 			location += "?" + r.URL.RawQuery
 		}
+		if rt.config.Pages {
+			return Result{Status: http.StatusPermanentRedirect, Location: location}
+		}
 		return Result{Status: http.StatusTemporaryRedirect, Location: location}
 	}
 	return Result{Status: status, File: file[1:]}

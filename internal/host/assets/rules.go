@@ -202,6 +202,11 @@ func (rt *Router) parseHeadersLine(line string) error {
 // SetHeaders applies _headers to a response. The first value of a header replaces the default, and later ones are
 // appended. A removed header stays in the map with a nil value, which tells the caller not to add a default.
 func (rt *Router) SetHeaders(h http.Header, r *http.Request) {
+	if rt.config.Pages {
+		h.Set("Access-Control-Allow-Origin", "*")
+		h.Set("Referrer-Policy", "strict-origin-when-cross-origin")
+		h.Set("X-Content-Type-Options", "nosniff")
+	}
 	seen := map[string]bool{}
 	for _, rule := range rt.headerRules {
 		subject := r.URL.EscapedPath()

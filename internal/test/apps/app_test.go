@@ -16,7 +16,7 @@ import (
 
 // app is the content of an app.toml. Entry and Files are relative to Project.
 type app struct {
-	Reference string            `toml:"reference"` // workerd, node, deno, cpython, or none for Perigee's own APIs
+	Reference string            `toml:"reference"` // workerd, node, node-main (Entry is the main module), deno, cpython, or none for Perigee's own APIs
 	Serve     string            `toml:"serve"`     // for cpython: the arguments of `python -m`
 	Quick     bool              `toml:"quick"`     // whether the app is in the subset that CI runs
 	Build     string            `toml:"build"`     // shell command, run after `npm ci` whenever a file has changed

@@ -209,6 +209,8 @@ func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
 		return command(a.projectDir(), nil, "node", s.tool("workerd.mjs"), string(options))
 	case "node":
 		return command(a.projectDir(), env, "node", s.tool("node.mjs"), a.Entry)
+	case "node-main":
+		return command(a.projectDir(), env, "node", a.Entry)
 	case "cpython":
 		return s.cpythonCommand(a, env)
 	case "deno":
@@ -217,7 +219,7 @@ func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
 		env = append(env, "DENO_DIR="+filepath.Join(dir, "cache"), "DENO_SERVE_ADDRESS=tcp:"+s.reference)
 		return command(a.projectDir(), env, filepath.Join(dir, "node_modules/.bin/deno"), "run", "--allow-env", "--allow-read=.", "--allow-net=127.0.0.1", a.Entry)
 	}
-	t.Fatalf("invalid reference %q: expected workerd, node, deno, cpython or none", a.Reference)
+	t.Fatalf("invalid reference %q: expected workerd, node, node-main, deno, cpython or none", a.Reference)
 	return nil
 }
 

@@ -1,65 +1,58 @@
-// Hono builds its route matcher in the first request. This module builds it before the snapshot, and exercises Hono's
-// request path with an app of its own. The bundler calls prepare when Hono is loaded (internal/builder/source/libraries.go).
-import type { Handler } from '../runtime/dispatch.ts';
-import { preparations, rehearseHandler, timeBudget } from '../runtime/rehearsal.ts';
+// Hono compiles its routes in the first request. This module compiles them before the snapshot. The bundler makes Hono
+// create its default router through precompiledRouter (internal/builder/source/libraries.go).
+import { preparations, timeBudget } from '../runtime/rehearsal.ts';
 
 type Route = [method: string, path: string, handler: unknown];
 
 interface Router {
   name: string;
+  readonly activeRouter: unknown;
   add(...route: Route): void;
   match(method: string, path: string): unknown;
 }
 
-interface Context {
-  req: { query(name?: string): unknown; param(name?: string): unknown; header(name: string): unknown };
-  header(name: string, value: string): void;
-  json(value: unknown): Response;
-  text(value: string): Response;
+/** The routers that the program has created during startup. */
+let created: { router: Router; routes: Route[]; create: () => Router }[] | undefined = [];
+
+function setMethod(router: Router, name: string, value: unknown): void {
+  Object.defineProperty(router, name, { value, writable: true, configurable: true });
 }
 
-interface App {
-  router: Router;
-  fetch: Handler;
-  all(path: string, handler: (c: Context, next: () => Promise<void>) => unknown): App;
-}
-
-export function prepare(Hono: new () => App): void {
-  const prototype = Object.getPrototypeOf(new Hono().router) as Router;
-  const { add } = prototype;
-  let routers: Map<Router, Route[]> | undefined = new Map();
-  prototype.add = function (this: Router, ...route) {
-    add.apply(this, route);
-    if (routers && !routers.get(this)?.push(route)) routers.set(this, [route]);
-  };
-
-  preparations.push(async () => {
-    // The app that serves requests has the most routes, because it includes those of its sub-apps.
-    const found = [...routers!].sort((a, b) => b[1].length - a[1].length);
-    routers = undefined;
-    prototype.add = add;
-    const hasTime = timeBudget(500);
-    for (const [router, routes] of found) {
-      if (!Object.hasOwn(router, 'match') && hasTime()) prebuild(router, routes, new Hono().router);
-    }
-    const app = new Hono()
-      .all('/json', (c) => c.json([c.req.query(), c.req.query('a'), c.req.header('accept')]))
-      .all('/text/*', (c, next) => next().then(() => c.header('vary', 'origin')))
-      .all('/text/:id', (c) => c.text(`${c.req.param('id')}${c.req.param()}`));
-    for (const path of ['/json?a=1', '/text/1']) await rehearseHandler(app.fetch, path);
+export function precompiledRouter(create: () => Router): Router {
+  const router = create();
+  if (!created) return router;
+  const routes: Route[] = [];
+  created.push({ router, routes, create });
+  setMethod(router, 'add', (...route: Route) => {
+    (Object.getPrototypeOf(router) as Router).add.apply(router, route);
+    routes.push(route);
   });
+  return router;
 }
 
-/** A router rejects new routes once it has matched. So a copy does the matching, until the program adds a route. */
-function prebuild(router: Router, routes: Route[], copy: Router): void {
+preparations.push(() => {
+  // The app that serves requests has the most routes, because it includes those of its sub-apps.
+  const found = created!.sort((a, b) => b.routes.length - a.routes.length);
+  created = undefined;
+  const hasTime = timeBudget(500);
+  for (const { router, routes, create } of found) {
+    if (!Object.hasOwn(router, 'match') && hasTime()) precompile(router, routes, create());
+  }
+});
+
+/** A router changes when it first matches: it rejects new routes and has another name. So a copy is compiled instead. */
+function precompile(router: Router, routes: Route[], copy: Router): void {
   for (const route of routes) copy.add(...route);
   for (const method of new Set(['GET', ...routes.map((route) => route[0])])) copy.match(method, '/-');
-  const { name } = router;
-  router.name = copy.name;
-  router.match = copy.match.bind(copy);
-  router.add = (...route) => {
-    for (const method of ['match', 'add']) Reflect.deleteProperty(router, method);
-    router.name = name;
+  setMethod(router, 'add', (...route: Route) => {
+    for (const method of ['match', 'add']) Reflect.deleteProperty(router, method); // The copy is out of date.
     router.add(...route);
-  };
+  });
+  setMethod(router, 'match', (method: string, path: string) => {
+    router.name = copy.name;
+    router.match = copy.match.bind(copy);
+    router.add = copy.add.bind(copy);
+    Object.defineProperty(router, 'activeRouter', { get: () => copy.activeRouter, configurable: true });
+    return copy.match(method, path);
+  });
 }

@@ -1,4 +1,5 @@
 // env.ASSETS. The node serves the revision's static files at an internal host (node/worker/assets.go).
+import { runtimeFetch } from '../web/fetch.ts';
 import { bind } from './config.ts';
 
 export const assets: Perigee.Fetcher = {
@@ -8,7 +9,7 @@ export const assets: Perigee.Fetcher = {
     const headers = new Headers(init?.headers ?? original?.headers);
     headers.delete('content-length');
     const options = { method: init?.method ?? original?.method ?? 'GET', redirect: init?.redirect ?? original?.redirect ?? 'follow', headers };
-    return fetch(`http://files.assets.internal${pathname}${search}`, options);
+    return runtimeFetch(`http://files.assets.internal${pathname}${search}`, options);
   },
 };
 

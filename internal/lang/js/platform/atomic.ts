@@ -1,5 +1,6 @@
 // Atomic batches of checks, writes and queue messages (docs/state.md).
 import { isBytes, viewOf } from '../host.ts';
+import { runtimeFetch } from '../web/fetch.ts';
 import { toBase64 } from './bytes.ts';
 import { encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
 
@@ -54,7 +55,7 @@ export class AtomicBatch implements Perigee.AtomicBatch {
   async commit(): Promise<Perigee.CommitResult> {
     if (!this.#operations.length) return { ok: true, results: [] };
     const body = JSON.stringify({ operations: this.#operations });
-    const response = await fetch(`${this.#origin}?batch`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
+    const response = await runtimeFetch(`${this.#origin}?batch`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
     const text = await response.text();
     if (response.status === 412) return { ok: false };
     if (!response.ok) throw new Error(`KV batch failed: ${response.status} ${text.trim()}`);

@@ -1,4 +1,5 @@
 // The Cache API, with the rules of Cloudflare Workers. Each node stores responses in memory (internal/host/guestcache).
+import { runtimeFetch } from '../web/fetch.ts';
 import { splitHead } from './bytes.ts';
 
 /** Precedes the body in a stored entry. */
@@ -45,7 +46,7 @@ class NamedCache {
     if (!(ttl > 0) || response.status === 304) return;
     const head: Head = { status: response.status, headers: [...headers], varied: vary.map((name) => [name, request.headers.get(name)]), stored: Date.now() };
     // A cache may decline to store a response, so the status does not matter.
-    const stored = await fetch(`${this.#address(request)}&ttl=${ttl}`, { method: 'PUT', body: new Blob([JSON.stringify(head), '\n', body]) });
+    const stored = await runtimeFetch(`${this.#address(request)}&ttl=${ttl}`, { method: 'PUT', body: new Blob([JSON.stringify(head), '\n', body]) });
     await stored.arrayBuffer();
   }
 
@@ -56,7 +57,7 @@ class NamedCache {
   async #lookup(method: string, request: Request, options?: CacheQueryOptions): Promise<ArrayBuffer | undefined> {
     if (options?.ignoreSearch || options?.ignoreVary) throw new Error('The cache options ignoreSearch and ignoreVary are not implemented.');
     if (request.method !== 'GET' && !options?.ignoreMethod) return undefined;
-    const response = await fetch(this.#address(request), { method });
+    const response = await runtimeFetch(this.#address(request), { method });
     const entry = await response.arrayBuffer();
     return response.ok ? entry : undefined;
   }

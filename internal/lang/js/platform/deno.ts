@@ -2,6 +2,7 @@
 //perigee:provides perigeeDeno
 import { waitUntil } from '../runtime/background.ts';
 import process from '../node/process.ts';
+import { fetchDefaults } from '../web/fetch.ts';
 import { config } from './config.ts';
 import { serve as register } from './entry.ts';
 
@@ -85,3 +86,5 @@ export const deno = {
 };
 
 Object.assign(globalThis, { perigeeDeno: deno });
+
+fetchDefaults.userAgent = 'Deno';

@@ -1,5 +1,6 @@
 // Workers KV on a bucket. Values are stored as they are, so other languages and `perigee state` can read them.
 // getEntry(), add(), atomic(), bookmark() and useBookmark() are extensions that Workers KV does not have.
+import { runtimeFetch } from '../web/fetch.ts';
 import { AtomicBatch, bucketNames } from './atomic.ts';
 import { bind } from './config.ts';
 import { decodeAttributes, encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
@@ -91,7 +92,7 @@ class KvNamespace {
 
   /** Returns null if the key has no value. */
   async #send(path: string, init: RequestInit): Promise<Response | null> {
-    const response = await fetch(this.#origin + path, init);
+    const response = await runtimeFetch(this.#origin + path, init);
     if (response.ok) return response;
     const reason = (await response.text()).trim();
     if (response.status === 404 && init.method === 'GET') return null;

@@ -1,5 +1,6 @@
 // Queue messages as CloudEvents in the JSON format (docs/triggers.md).
 import { isBytes, viewOf } from '../host.ts';
+import { runtimeFetch } from '../web/fetch.ts';
 import { fromBase64, fromUTF8, toBase64 } from './bytes.ts';
 import { deserialize, serialize } from './clone.ts';
 
@@ -51,7 +52,7 @@ export function decodeBody(payload: Payload): unknown {
 /** Sends messages with one write. The address is QUEUE or QUEUE.FUNCTION. */
 export async function sendMessages(address: string, messages: Payload[], delaySeconds = 0): Promise<void> {
   const body = JSON.stringify(messages.map((message) => ({ id: crypto.randomUUID(), ...message })));
-  const response = await fetch(`http://${address}.queue.internal/?delay=${delaySeconds}s`, { method: 'POST', headers: { 'content-type': batchType }, body });
+  const response = await runtimeFetch(`http://${address}.queue.internal/?delay=${delaySeconds}s`, { method: 'POST', headers: { 'content-type': batchType }, body });
   const reason = (await response.text()).trim();
   if (!response.ok) throw new Error(`Queue send failed: ${response.status} ${reason}`);
 }

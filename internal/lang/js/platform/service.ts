@@ -1,4 +1,5 @@
 // Service bindings: fetch() and RPC calls to another function. callee.ts is the receiving side.
+import { runtimeFetch } from '../web/fetch.ts';
 import { serviceHeader, type ServiceCall } from './callee.ts';
 import { deserialize, serialize } from './clone.ts';
 import { bind, type Binding } from './config.ts';
@@ -15,7 +16,7 @@ async function fetchService(binding: Binding, request: Request, redirects = 0): 
   const follow = request.redirect === 'follow';
   const internal = new Request(`http://${binding.resource}.internal${pathname}${search}`, follow ? request.clone() : request);
   internal.headers.set(serviceHeader, describe(binding, { origin }));
-  const response = await fetch(internal, follow ? { redirect: 'manual' } : {});
+  const response = await runtimeFetch(internal, follow ? { redirect: 'manual' } : {});
   const location = follow && [301, 302, 303, 307, 308].includes(response.status) && response.headers.get('location');
   if (!location) return response;
   if (redirects === maxRedirects) throw new TypeError('Too many redirects.');
@@ -28,7 +29,7 @@ async function fetchService(binding: Binding, request: Request, redirects = 0): 
 /** Calls a method, or reads a property if there are no arguments. */
 async function callService(binding: Binding, member: string, args?: unknown[]): Promise<unknown> {
   const headers = { [serviceHeader]: describe(binding, { member }) };
-  const response = await fetch(`http://${binding.resource}.internal/`, { method: 'POST', redirect: 'manual', headers, body: JSON.stringify(serialize(args)) });
+  const response = await runtimeFetch(`http://${binding.resource}.internal/`, { method: 'POST', redirect: 'manual', headers, body: JSON.stringify(serialize(args)) });
   const outcome = response.headers.get(serviceHeader);
   if (!outcome) throw new Error(`RPC call ${binding.name}.${member} failed: ${response.status} ${(await response.text()).trim().slice(0, 300)}`);
   const value = deserialize(await response.json());

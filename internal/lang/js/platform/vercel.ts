@@ -2,6 +2,7 @@
 import '../web/streams.ts';
 import { currentContext, type Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
+import { fetchDefaults, runtimeFetch } from '../web/fetch.ts';
 import { assets } from './assets.ts';
 import { createResponse } from './bytes.ts';
 import { config, triggerOf } from './config.ts';
@@ -147,7 +148,7 @@ function filesystemStep(program: Program): Step {
     .map((file) => ({ match: compileFile(file), handler: functionHandler(program[file] as Program, file) }));
   return (exchange) => {
     const { request, url } = exchange;
-    if (url.origin !== new URL(request.url).origin) return fetch(new Request(url, request));
+    if (url.origin !== new URL(request.url).origin) return runtimeFetch(new Request(url, request));
     for (const { match, handler } of functions) {
       const captures = match(url.pathname);
       if (!captures) continue;
@@ -198,3 +199,5 @@ function finish(response: Response, { headers, status }: Exchange): Response {
   for (const [name, value] of headers) result.headers[name === 'set-cookie' ? 'append' : 'set'](name, value);
   return result;
 }
+
+fetchDefaults.userAgent = 'node';

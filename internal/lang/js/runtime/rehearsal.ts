@@ -9,10 +9,10 @@ import { nodeSettings } from './engine.ts';
 /** The source and the flags of the regular expressions in the bundle (internal/builder/source/patterns.go). */
 declare function perigeePatterns(): [source: string, flags: string][];
 
-const { Response: WebResponse, RegExp: EngineRegExp } = globalThis; // the program may replace the globals
+const { Response: WebResponse, RegExp: EngineRegExp, URL: WebURL } = globalThis; // the program may replace the globals
 const wallTime = Date.now;
 
-/** Steps that the modules in js/libraries add. They must not run any code of the program. */
+/** Steps that the modules in js/libraries add. They may compile, but must not run any code of the program. */
 export const preparations: (() => unknown)[] = [];
 
 /** Returns a function that reports whether optional work may continue. A large program must still start quickly. */
@@ -22,7 +22,7 @@ export function timeBudget(milliseconds: number): () => boolean {
 }
 
 const handlers: Handler[] = [
-  (request) => new WebResponse(request.method + new URL(request.url).searchParams.get('a')),
+  (request) => new WebResponse(request.method + new WebURL(request.url).searchParams.get('a')),
   async (request) => new WebResponse(await request.text(), { headers: { 'content-type': `${request.headers.get('host')}` } }),
   async () => WebResponse.json(await WebResponse.json({}, { status: 200 }).json()),
   () => {
@@ -31,11 +31,6 @@ const handlers: Handler[] = [
   },
   () => new WebResponse(new WebResponse('text').body, new WebResponse('')),
 ];
-
-/** Serves a GET and a POST request that have no client. */
-export async function rehearseHandler(handler: Handler, path = '/?a=1'): Promise<void> {
-  for (const method of ['GET', 'POST']) await dispatch(handler, `http://localhost${path}`, method);
-}
 
 /** Calls the common built-in functions that the engine implements in JavaScript. */
 function callBuiltins(): unknown[] {
@@ -104,6 +99,8 @@ export async function rehearse(): Promise<void> {
       // An unknown version of a library is left to initialize itself in each request.
     }
   }
-  for (const handler of handlers) await rehearseHandler(handler);
+  for (const handler of handlers) {
+    for (const method of ['GET', 'POST']) await dispatch(handler, 'http://localhost/?a=1', method);
+  }
   if (nodeSettings) emptyNursery();
 }

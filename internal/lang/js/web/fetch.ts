@@ -1,4 +1,5 @@
 // fetch (https://fetch.spec.whatwg.org/#fetch-method): redirects, integrity and the options that become headers.
+import { hasHost } from '../host.ts';
 import { engineTransport } from '../runtime/engine-transport.ts';
 import { instance } from '../runtime/engine.ts';
 import { transport, type Outgoing } from '../runtime/transport.ts';
@@ -14,6 +15,12 @@ const bodyHeaders = ['content-encoding', 'content-language', 'content-length', '
 const credentialHeaders = ['authorization', 'proxy-authorization', 'cookie'];
 const cloudflareFeatures = ['apps', 'image', 'minify', 'mirage', 'polish', 'resolveOverride', 'scrapeShield', 'webp'];
 
+/** The User-Agent of requests that set none. The host sends no header for an empty one, as Workers do. */
+export const fetchDefaults = { userAgent: '' };
+
+/** For bindings and Node.js modules, which must not call a wrapper that the program has put in place of the global. */
+export const runtimeFetch = fetch as unknown as typeof globalThis.fetch;
+
 export async function fetch(input: unknown, init: Init | null = null): Promise<Response> {
   const request = new Request(input, init);
   const { method, content, signal, options } = request[state];
@@ -27,6 +34,7 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
   const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
   applyCacheMode(options.cache, outgoing.headers.values);
   dropAddedAddress(outgoing);
+  if (hasHost && !outgoing.headers.values.has('user-agent')) outgoing.headers.values.set('user-agent', fetchDefaults.userAgent);
   for (let redirects = 0; ; redirects++) {
     const { status, statusText, headers: fields, body } = await (url.startsWith('blob:') ? engineTransport : transport).send(outgoing);
     const headers = receivedHeaders(fields);

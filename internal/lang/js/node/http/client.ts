@@ -2,12 +2,14 @@
 import { Buffer } from 'node:buffer';
 import EventEmitter from 'node:events';
 import reasonPhrases from '../../../modules/npm/statuses.js';
+import { runtimeFetch } from '../../web/fetch.ts';
 import { abortError, codedError, notSupported } from '../internal/errors.ts';
 import { connectionReset, IncomingMessage, receive } from './incoming.ts';
 import { close, type HeaderList, headerPairs, OutgoingMessage, setHeaderList, transmit } from './outgoing.ts';
 import { Socket } from './socket.ts';
 
-const { fetch } = globalThis; // Polyfills replace the global with a function that calls this module.
+/** Keeps fetch from adding its own. The host leaves an empty User-Agent out. */
+const noUserAgent: [string, string] = ['user-agent', ''];
 
 const advice = 'the node makes HTTP connections itself; use node:net or node:tls for full control';
 
@@ -186,13 +188,13 @@ export class ClientRequest extends OutgoingMessage {
     }
     const init = {
       method: this.method,
-      headers: headerPairs(this).filter(([name]) => name !== 'host'),
+      headers: [...headerPairs(this).filter(([name]) => name !== 'host'), ...(this.hasHeader('user-agent') ? [] : [noUserAgent])],
       body: this.#chunks.length ? Buffer.concat(this.#chunks.splice(0)) : null,
       signal: this.#abort.signal,
       redirect: 'manual' as const,
       encodeResponseBody: 'manual', // Node.js leaves decompression to the caller.
     };
-    return fetch(this.#origin.origin + this.path, init);
+    return runtimeFetch(this.#origin.origin + this.path, init);
   }
 
   #respond(response: Response): void {

@@ -43,8 +43,9 @@ declare module '*/npm/statuses.js' {
   export default reasonPhrases;
 }
 
-/** A function that loads each module that may be required by a computed name (see nodefiles.go). */
+/** The modules that may be required by a computed name, and the program's main file (see computed.go). */
 declare module 'perigee-modules:' {
-  const loaders: Map<string, () => unknown>;
-  export default loaders;
+  export const main: string | undefined;
+  const modules: [path: string, filename: string, load: (() => unknown) | string][];
+  export default modules;
 }

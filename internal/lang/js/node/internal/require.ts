@@ -1,15 +1,13 @@
-// esbuild passes a require() of a computed name to the global require. This one finds the modules that nodefiles.go
-// has bundled for that purpose.
-import loaders from 'perigee-modules:';
-import { codedError } from './errors.ts';
+// Completes the setup of a Node.js program with what the bundler knows: its main file, and the modules that it may require
+// by a computed name (internal/builder/source/computed.go).
+import process from 'node:process';
+import computed, { main } from 'perigee-modules:';
+import { fetchDefaults } from '../../web/fetch.ts';
+import { modules, setMainFile } from './commonjs.ts';
 
-const suffixes = ['', '.js', '.json', '/index.js'];
-
-function resolve(name: string): string {
-  const path = /^(\/|file:)/.test(name) ? decodeURIComponent(new URL(name.replace(/^\/+/, '/'), 'file:///').pathname) : name;
-  const found = suffixes.map((suffix) => path + suffix).find((candidate) => loaders.has(candidate));
-  if (found) return found;
-  throw codedError('MODULE_NOT_FOUND', `Cannot find module '${name}': import it by a literal name, or add it to "include" in perigee.toml and use its absolute path`);
+for (const [path, filename, load] of computed) {
+  if (!modules.has(path)) modules.set(path, { filename, load });
 }
-
-Object.assign(globalThis, { require: Object.assign((name: string) => loaders.get(resolve(name))!(), { resolve, cache: {}, extensions: {} }) });
+setMainFile(main);
+if (main) process.argv.push(main);
+fetchDefaults.userAgent = 'node';

@@ -1,0 +1,1 @@
+require('./generated-at-install');
