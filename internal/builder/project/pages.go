@@ -37,7 +37,13 @@ func (p *Project) detectPages() error {
 			i = len(dirs) - 1
 		}
 	}
-	return p.applyWrangler(&wrangler.Config{File: filepath.Join(p.Dir, "functions"), PagesOutput: dirs[i]}, "")
+	c := &wrangler.Config{File: filepath.Join(p.Dir, "wrangler.toml"), PagesOutput: dirs[i]} // File only anchors the paths
+	for _, apply := range []func(*wrangler.Config) error{p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild} {
+		if err := apply(c); err != nil {
+			return fmt.Errorf("%s: %w", p.Dir, err)
+		}
+	}
+	return nil
 }
 
 var pagesHandlerPattern = regexp.MustCompile(`\bexport\b.*\bonRequest(Get|Post|Put|Patch|Delete|Head|Options)?\b`)
