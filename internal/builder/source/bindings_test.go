@@ -26,6 +26,9 @@ func TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch(t *testing.T) {
 		EntryPoints: []string{"testdata/buckets.test.js"}, Outfile: script, Bundle: true, Write: true,
 		Format: esbuild.FormatESModule, Platform: esbuild.PlatformNode, Define: map[string]string{},
 		Plugins: []esbuild.Plugin{{Name: "perigee", Setup: func(b esbuild.PluginBuild) {
+			b.OnLoad(esbuild.OnLoadOptions{Filter: `^js/web/fetch\.ts$`}, func(esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+				return esbuild.OnLoadResult{Contents: new("export const runtimeFetch = (...args) => globalThis.fetch(...args);")}, nil
+			})
 			platform.setup(b, dir)
 			setupEmbedded(b)
 		}}},
