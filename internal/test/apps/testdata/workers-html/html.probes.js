@@ -87,14 +87,19 @@ const oddMarkup = [
   '<', '>', '</', '<!', '<!--', '-->', '--!>', '-', '<?', '"', "'", '=', ' ', '/', 'a', 'é', '<b', '<b>', '</b>', '<script>', '</script', '</script>', '<style>', '</STYLE >', '<textarea>',
   '</textarea>', '<svg>', '</svg>', '<math>', '<mi>', '</mi>', '<desc>', '</desc>', '<![CDATA[', ']]>', '<!DOCTYPE html>', '<font size=1>',
 ];
-const seeds = (count) => Array.from({ length: count }, (_, i) => i + 1);
+
+function randomMarkup(seed) {
+  const { next, pick } = random(seed * 104729);
+  return observe(Array.from({ length: 2 + next(14) }, () => pick(oddMarkup)).join(''), 1 + next(12));
+}
+
+// batches returns five probes of 25 seeds each, so that none comes near the time limit of a request.
+const batches = (name, run) => Object.fromEntries([0, 1, 2, 3, 4].map((batch) =>
+  [`${name} ${batch}`, () => each(Array.from({ length: 25 }, (_, i) => batch * 25 + i + 1), run)]));
 
 export default {
-  'random edits': () => each(seeds(150), randomCase),
-  'random markup': () => each(seeds(150), (seed) => {
-    const { next, pick } = random(seed * 104729);
-    return observe(Array.from({ length: 2 + next(14) }, () => pick(oddMarkup)).join(''), 1 + next(12));
-  }),
+  ...batches('random edits', randomCase),
+  ...batches('random markup', randomMarkup),
   'doctypes': () => each(['<!DOCTYPE HTML>', '<!doctype html PUBLIC "a" \'b\'>', '<!DOCTYPE x SYSTEM "s">', '<!DOCTYPE>'], (html) => observe(html, 3)),
   'scripts': () => each(['<script><!--<script></script>--></script>a', '<script><!--></script>b', '<plaintext></plaintext>'], (html) => observe(html, 2)),
   'invalid selectors': () => each(['', 'a +b', 'a ~ b', ':last-child', 'a:hover', '[a', 'a,', '> a', 'a::before', '.1'], (selector) => rewrite('<a>', selector, {})),
