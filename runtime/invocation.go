@@ -262,7 +262,7 @@ const connectFuelInBytes = 16 << 10
 func (q *invocation) connect(address string) *socket.Socket {
 	q.chargeFuel(connectFuelInBytes)
 	if q.shared != nil && q.rev.dial != nil {
-		return q.shared.sockets.Open(context.WithoutCancel(q.ctx), address) // A pool may connect for a later request.
+		return q.shared.sockets.Open(q.shared.pool.Context(context.WithoutCancel(q.ctx)), address) // A pool may connect for a later request.
 	}
 	switch q.requestSockets(); {
 	case q.exchange.Phase == abi.Starting:

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 )
@@ -13,6 +14,7 @@ import (
 type sharedProgram struct {
 	call    *wasip2.Call
 	sockets *socket.Set
+	pool    roundtrip.Pool // attributes the sockets' round trips to the current request
 }
 
 // resumeProgram continues with the host state that the instance's previous request left, and returns the context for
@@ -25,6 +27,7 @@ func (q *invocation) resumeProgram(ctx context.Context) context.Context {
 		s = &sharedProgram{call: wasip2.NewCall(q.exchange, config), sockets: socket.NewSet(q.rev.dial, q.instance.Keep)}
 		q.instance.Attach(s)
 	}
+	s.pool.Serve(ctx)
 	q.shared, q.component = s, s.call
 	return s.call.Resume(ctx, q.exchange, config, s.sockets.NextRequest())
 }

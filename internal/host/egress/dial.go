@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 )
 
 // Dial opens a TCP connection to "host:port" if the manifest lists "tcp://host:port" and the Guard allows the resolved
@@ -23,26 +24,39 @@ func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) 
 	}
 	var conn net.Conn
 	if err == nil {
-		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
+		handshake := roundtrip.From(ctx).Begin(destinationOf(o))
+		if conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr()); err == nil {
+			handshake.End(1)
+		}
 	}
 	if err != nil {
 		return nil, t.recordFailure(err)
 	}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
-	return &meteredConn{conn, t.egress.metrics}, nil
+	return &meteredConn{conn, t.egress.metrics, roundtrip.NewStream(ctx, destinationOf(o))}, nil
 }
 
-// meteredConn records received bytes in the metrics.
+// meteredConn records received bytes in the metrics, and round trips in the request's trace.
 type meteredConn struct {
 	net.Conn
-	metrics *Metrics
+	metrics    *Metrics
+	roundTrips *roundtrip.Stream
 }
 
 // Read implements io.Reader.
 func (c *meteredConn) Read(p []byte) (int, error) {
 	n, err := c.Conn.Read(p)
 	c.metrics.receivedBytes.Add(float64(n))
+	if n > 0 {
+		c.roundTrips.Received()
+	}
 	return n, err
+}
+
+// Write implements io.Writer.
+func (c *meteredConn) Write(p []byte) (int, error) {
+	c.roundTrips.Sending()
+	return c.Conn.Write(p)
 }
 
 // CloseWrite shuts down the sending side of the connection.
@@ -81,11 +95,12 @@ func (t *Transport) dial(ctx context.Context, guard *Guard, network, address str
 	if err := t.acquireConnSlot(ctx); err != nil {
 		return nil, err
 	}
-	conn, err := guard.dialAddresses(ctx, network, addrs, port)
+	conn, handshake, err := guard.dialAddresses(ctx, network, addrs, port)
 	if err != nil {
 		<-t.connSlots
 		return nil, err
 	}
+	roundtrip.From(ctx).Connected(roundtrip.Host(address), handshake)
 	t.egress.metrics.openConns.Inc()
 	return &slotReleasingConn{Conn: conn, onClose: sync.OnceFunc(func() {
 		<-t.connSlots
@@ -131,18 +146,19 @@ func (t *Transport) acquireConnSlot(ctx context.Context) error {
 	}
 }
 
-// dialAddresses tries each address in turn, dividing the remaining time among them. It returns the last network error,
-// or the Guard's error if every address was denied.
-func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, error) {
+// dialAddresses tries each address in turn, dividing the remaining time among them. It returns the connection and the
+// duration of its handshake. Otherwise it returns the last network error, or the Guard's if every address was denied.
+func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, time.Duration, error) {
 	var failed, denied error
 	for i, a := range addrs {
 		d := net.Dialer{
 			Control:  g.dialControl,
 			Deadline: dialAttemptDeadline(ctx, len(addrs)-i),
 		}
+		began := time.Now()
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
 		if err == nil {
-			return conn, nil
+			return conn, time.Since(began), nil
 		}
 		var deniedErr *DeniedError
 		if errors.As(err, &deniedErr) {
@@ -155,9 +171,9 @@ func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip
 		}
 	}
 	if failed != nil {
-		return nil, failed
+		return nil, 0, failed
 	}
-	return nil, denied
+	return nil, 0, denied
 }
 
 // dialAttemptDeadline returns the deadline for one dial attempt when left addresses remain.
@@ -190,11 +206,9 @@ func (e *Egress) ConnectLatency(ctx context.Context, host string) (time.Duration
 	if err != nil {
 		return 0, err
 	}
-	began := time.Now()
-	conn, err := e.guard.dialAddresses(ctx, "tcp", addrs[:1], port)
+	conn, latency, err := e.guard.dialAddresses(ctx, "tcp", addrs, port)
 	if err != nil {
 		return 0, err
 	}
-	latency := time.Since(began)
 	return latency, conn.Close()
 }

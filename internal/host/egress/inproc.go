@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 )
 
 // serveFunction serves a call from one function to another, limiting the call depth to stop loops.
@@ -28,7 +29,8 @@ func (e *Egress) serveFunction(caller, name string, w http.ResponseWriter, r *ht
 	case depth >= perigee.MaxDepth:
 		http.Error(w, fmt.Sprintf("Function %q was not called: the call chain is already %d functions deep, which indicates a loop. Make one of the functions respond without calling another.", name, depth), http.StatusLoopDetected)
 	default:
-		r = r.WithContext(perigee.WithCall(r.Context(), depth+1, caller))
+		ctx := roundtrip.With(r.Context(), nil) // the called function's round trips are its own
+		r = r.WithContext(perigee.WithCall(ctx, depth+1, caller))
 		e.functions.ServeFunction(name, w, r)
 	}
 }

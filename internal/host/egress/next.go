@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 )
 
 // viaHeaderValue is this proxy's entry in the Via header (RFC 9110, section 7.6.3).
@@ -47,7 +48,9 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 			out := r.WithContext(r.Context())
 			out.Header = endToEndHeaders(r.Header)
 			fw := &upstreamResponseWriter{ResponseWriter: w}
+			call := roundtrip.From(r.Context()).Begin(destinationOf(rule.Origin))
 			e.serveFunction(function, rule.Host, fw, out)
+			call.End(1)
 			fw.finishTrailers()
 		})}, nil
 	}

@@ -104,7 +104,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	var resp *http.Response
 	var key string
-	out := outgoingRequest(r, o)
+	out, responded := countRoundTrips(outgoingRequest(r, o), o)
 	if up != nil {
 		key = up.addHandshake(out.Header)
 	}
@@ -137,6 +137,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		release()
 		return nil, t.recordFailure(err)
 	}
+	responded()
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	delete(resp.Header, "Perigee-Replay") // a function that passes the response on must not let the origin reroute its request
 	resp.Request = r

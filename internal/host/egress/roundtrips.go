@@ -1,0 +1,42 @@
+package egress
+
+import (
+	"net/http"
+	"net/http/httptrace"
+	"sync/atomic"
+
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+)
+
+// destinationOf returns an origin's name in a roundtrip.Trace.
+func destinationOf(o origin.Origin) string {
+	if o.Scheme == origin.Function {
+		return roundtrip.Function(o.Host)
+	}
+	return roundtrip.Host(o.Addr())
+}
+
+// countRoundTrips begins a call in the request's trace, if it has one. It returns the request to send, and a function to
+// call when the response header has arrived. A new connection adds a round trip for TCP, and another for TLS.
+func countRoundTrips(r *http.Request, o origin.Origin) (_ *http.Request, responded func()) {
+	trace := roundtrip.From(r.Context())
+	if trace == nil {
+		return r, func() {}
+	}
+	call := trace.Begin(destinationOf(o))
+	if o.Scheme == origin.Function {
+		return r, func() { call.End(1) }
+	}
+	var handshakes atomic.Int32
+	ctx := httptrace.WithClientTrace(r.Context(), &httptrace.ClientTrace{GotConn: func(c httptrace.GotConnInfo) {
+		switch {
+		case c.Reused:
+		case o.Scheme == "https":
+			handshakes.Store(2)
+		default:
+			handshakes.Store(1)
+		}
+	}})
+	return r.WithContext(ctx), func() { call.End(1 + int(handshakes.Load())) }
+}
