@@ -26,6 +26,7 @@ var groups = map[string][]string{
 	"internal/cluster/feature":      nil,
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"placement"},
+	"internal/cluster/routestats":   {"placement"},
 	"internal/ops/triggerset":       {"placement"},
 
 	// Foundations know nothing about gateways or nodes.
@@ -61,6 +62,9 @@ var groups = map[string][]string{
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},
+
+	// The tour assembles its own small function, so that it needs no compiler.
+	"internal/cli/tour": append([]string{"internal/wasm/wasmbin/wasmtest"}, commandImports...),
 
 	"internal/test": append([]string{"gossip", "internal/storage", "internal/wasm"}, commandImports...),
 }

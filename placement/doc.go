@@ -17,6 +17,9 @@
 // Stateful types are owned and advanced by the caller. The gateway owns each Ejection and Ledger, and the node owns the
 // Scaler, which adds on-demand ("optional") replicas in response to traffic.
 //
+// A Profile holds the measured round trips of a function's routes. It adds the time to each route's data to the
+// router's scores (routecost.go) and to the Scaler's latency model (flow.go).
+//
 // A decision has two steps. First, the rules filter the cluster's nodes (policy.go). Then the remaining nodes are
 // ranked: for plans by location, spread and rendezvous hashing (draft.go), and for requests by priority class,
 // round-trip time and load (rank.go). Explanations come from the same code; see verdict.go and shortfall.go for plans,

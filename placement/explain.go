@@ -117,6 +117,9 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	if fact == nil {
 		fact = func(perigee.NodeID) Fact { return Fact{} }
 	}
+	slowerForData := func(way, data time.Duration) bool {
+		return r.nearTarget == nil && way+data >= best.Score.Way+best.Score.Target
+	}
 	type nearer struct {
 		Verdict
 		rtt time.Duration
@@ -125,7 +128,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	for _, o := range report.Others {
 		p := r.view.Observed.Nodes[o.Node]
 		f := fact(o.Node)
-		if rtt := r.rttTo(p, &f); rtt < best.Score.Way && p.Routable() {
+		if rtt := r.rttTo(p, &f); rtt < best.Score.Way && p.Routable() && !slowerForData(rtt, f.Target) {
 			excluded = append(excluded, nearer{o, rtt})
 		}
 	}
@@ -146,7 +149,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	}
 	for _, c := range report.Candidates[1:] {
 		switch {
-		case c.Score.Way >= best.Score.Way:
+		case c.Score.Way >= best.Score.Way, slowerForData(c.Score.Way, c.Score.Target):
 		case r.view.Observed.Nodes[c.Node].Revisions[r.Function.Live.ID] == perigee.Absent:
 			if !reported["copy"] {
 				reported["copy"] = true

@@ -35,6 +35,7 @@ func (f *Fleet) Demand(v *perigee.View, fn *perigee.Function) (*Calls, []Offer) 
 	if calls == nil {
 		return nil, nil
 	}
+	calls.profile = f.profileOf(fn.Name)
 	d := f.planner.newScalingSimulation(v, fn, calls, newRTTCache(f.planner.regionCatalogue), &draftBuffers{})
 	d.recomputePlan()
 	return calls, d.latencyGainsByRegion()
@@ -45,6 +46,7 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 	if calls == nil {
 		calls = &Calls{}
 	}
+	calls.divideByRoute(fn, v)
 	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, skipDelays: true}
 	d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
 	return d
@@ -62,12 +64,15 @@ func (pl *Planner) scaleToSteadyState(v *perigee.View, fn *perigee.Function, cal
 }
 
 // scaleAllToSteadyState replaces the advertised on-demand replicas of all functions with their steady state.
-func (pl *Planner) scaleAllToSteadyState(v *perigee.View) {
+func (pl *Planner) scaleAllToSteadyState(v *perigee.View, profiles map[string]*Profile) {
 	calls, w, at := CallsOf(v, nil), newRTTCache(pl.regionCatalogue), &draftBuffers{}
 	ends := map[string][]perigee.Optional{}
 	for name, fn := range v.Desired.Functions {
 		if calls[name] == nil && pl.onDemandReplicas[name] == nil {
 			continue
+		}
+		if calls[name] != nil {
+			calls[name].profile = profiles[name]
 		}
 		if list := pl.scaleToSteadyState(v, fn, calls[name], w, at).replicaList(); len(list) > 0 {
 			ends[name] = list

@@ -12,9 +12,10 @@ import (
 type Fleet struct {
 	desired        *perigee.Desired
 	planner        *Planner
-	policies       map[string]*compiledPolicy  // compiled policies by policyKey
-	eligibleCounts map[*compiledPolicy][]int32 // number of eligible nodes for each requirement of a policy
-	plans          map[string]*cachedPlan      // plans by function name
+	policies       map[string]*compiledPolicy     // compiled policies by policyKey
+	eligibleCounts map[*compiledPolicy][]int32    // number of eligible nodes for each requirement of a policy
+	plans          map[string]*cachedPlan         // plans by function name
+	profile        func(function string) *Profile // see WithProfiles; may be nil
 }
 
 // cachedPlan is a function's plan, with the data needed to decide whether a cluster change invalidates it.

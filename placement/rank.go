@@ -27,7 +27,7 @@ type Score struct {
 	Service time.Duration `json:"service"` // expected execution time on the node
 	Wait    time.Duration `json:"wait"`    // queueing time until a slot is free
 	Start   time.Duration `json:"start"`   // cold start time
-	Target  time.Duration `json:"target"`  // round-trip time from the node to the policy's near target
+	Target  time.Duration `json:"target"`  // network time from the node to the policy's near target, or to the route's data
 	Penalty time.Duration `json:"penalty"` // lower bound on Total, caused by recent failures
 	Total   time.Duration `json:"total"`   // max(Way + Service + 2 Wait + Start + Target, Penalty)
 	Chance  float64       `json:"chance"`  // probability of being selected; 0 if not among the best

@@ -17,6 +17,7 @@ const (
 	ReasonColdFetch     Reason = "cold-fetch"
 	ReasonColdSooner    Reason = "cold-sooner"
 	ReasonThrough       Reason = "shortest-in-all"
+	ReasonNearData      Reason = "near-data"
 	ReasonNext          Reason = "next-candidate"
 	ReasonHedge         Reason = "hedge"
 	ReasonLastResort    Reason = "last-resort"
@@ -77,6 +78,8 @@ func (r Reason) Text() string {
 		return "a cold start here is faster than the round trip to a warm node"
 	case ReasonThrough:
 		return "the node has the lowest total latency from the gateway through it to the target of placement.near"
+	case ReasonNearData:
+		return "the route makes several round trips to its data, and takes the least time in total on this node"
 	case ReasonNext:
 		return "higher-ranked nodes rejected the request or did not respond"
 	case ReasonHedge:

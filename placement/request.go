@@ -150,7 +150,7 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 			s.Start = f.Start
 		}
 	}
-	s.Target, s.Penalty = c.nearTargetRTT, f.Penalty
+	s.Target, s.Penalty = c.nearTargetRTT+f.Target, f.Penalty
 	s.Total = max(s.Way+s.Service+queueTimeWeight*s.Wait+s.Start+s.Target, s.Penalty)
 
 	tier := c.preferListLength
@@ -213,6 +213,9 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 		n := &others[i]
 		if n.class != o.class || n.score.Start > 0 || n.score.Way >= o.score.Way {
 			continue
+		}
+		if n.score.Target > o.score.Target && r.nearTarget == nil {
+			return ReasonNearData
 		}
 		if n.score.Target > o.score.Target {
 			return ReasonThrough

@@ -48,6 +48,8 @@ type Fact struct {
 	Duration time.Duration // the function's expected duration on the node; if 0, the Service of Load is used
 	Failing  bool          // the function's requests fail on the node, so it ranks behind the others that respond
 	Probe    bool          // if it has a free slot, the node comes first among equally preferred ones, whatever its score
+
+	Target time.Duration // the time that the request's round trips to its data take from the node; see RouteCost
 }
 
 // LoadTTL is how long a load report from a response takes precedence over the View.

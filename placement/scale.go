@@ -74,10 +74,13 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		c := calls[name]
 		if c == nil {
 			c = &Calls{}
+		} else {
+			c.profile = fleet.profileOf(name)
 		}
 		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, buffers: at, now: now}
 		if !f.reachedSteadyState || f.lastPlanner != pl || !f.traffic.equal(c) {
 			f.lastPlanner, f.traffic = pl, c
+			c.divideByRoute(d.fn, v)
 			d.run()
 			f.reachedSteadyState = d.replicaChanges == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemandReplicas, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
 		}

@@ -14,6 +14,9 @@ type Calls struct {
 	Rates map[perigee.Region]float64 `json:"rates"` // requests per second, by entry region
 	Busy  float64                    `json:"busy"`  // concurrent requests
 	Slots int                        `json:"slots"` // concurrency capacity of one replica; 0 if unknown
+
+	profile *Profile // nil if the function has none
+	flows   []flow   // set by divideByRoute if a route follows its data
 }
 
 // CallsOf sums the traffic that nodes report for the functions selected by include, or for all if include is nil.
@@ -51,7 +54,7 @@ func CallsOf(v *perigee.View, include func(function string) bool) map[string]*Ca
 }
 
 func (c *Calls) equal(o *Calls) bool {
-	return c.Busy == o.Busy && c.Slots == o.Slots && maps.Equal(c.Rates, o.Rates)
+	return c.Busy == o.Busy && c.Slots == o.Slots && c.profile == o.profile && maps.Equal(c.Rates, o.Rates)
 }
 
 const (
@@ -101,24 +104,26 @@ func (w *rttCache) between(a, b perigee.Region) time.Duration {
 	return d
 }
 
-// totalLatency returns the summed latency, in seconds, of one second's requests if each goes to the nearest replica
+// totalLatency returns the summed latency, in seconds, of one second's requests if each goes to the fastest replica
 // with spare capacity. By Little's law, this equals the average number of requests in transit.
 func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 	type leg struct {
 		from, to int
 		rtt      time.Duration
 	}
-	from := slices.Sorted(maps.Keys(c.Rates))
+	from := c.allFlows()
 	total := 0.0
 	left := make([]float64, len(from)) // requests per second not yet assigned to a replica
 	nearest := make([]time.Duration, len(from))
 	legs := make([]leg, 0, len(from)*len(sites))
-	for i, region := range from {
-		left[i] = c.Rates[region]
+	for i := range from {
+		left[i] = from[i].rate
 		total += left[i]
-		nearest[i] = farthestRTT
+		if nearest[i] = farthestRTT; from[i].cost != nil {
+			nearest[i] += from[i].cost.worst
+		}
 		for k := range sites {
-			rtt := w.between(region, sites[k].region) + sites[k].nearTargetRTT
+			rtt := from[i].latencyOn(&sites[k], w)
 			nearest[i] = min(nearest[i], rtt)
 			legs = append(legs, leg{i, k, rtt})
 		}

@@ -17,6 +17,8 @@ type Change struct {
 	Add  []Added           `json:"add,omitempty"`  // nodes that join
 	Rate float64           `json:"rate,omitempty"` // traffic multiplier; 0 leaves traffic unchanged
 	Spec *perigee.Function `json:"spec,omitempty"` // a function to deploy, replacing any with the same name
+
+	Profiles map[string]*Profile `json:"-"` // the measured round trips, by function; may be nil
 }
 
 // Added is a number of nodes that join in a region.
@@ -47,6 +49,11 @@ type FunctionOutcome struct {
 	Unsatisfied []string                  `json:"unsatisfied,omitempty"`
 	Relaxed     []string                  `json:"relaxed,omitempty"`
 	Ways        []Way                     `json:"ways"` // latency by client region
+
+	// RoutesNow and Routes have the same routes and entry regions, before and after the change. They are empty unless the
+	// function has a Profile.
+	RoutesNow []RoutePlacement `json:"routes_now,omitempty"`
+	Routes    []RoutePlacement `json:"routes,omitempty"`
 }
 
 // Way compares the latency for clients in one region before and after a Change. It is estimated from distance and
@@ -69,7 +76,13 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		return out, err
 	}
 	end := NewPlanner(then)
-	end.scaleAllToSteadyState(then)
+	profiles := map[string]*Profile{}
+	for name, p := range c.Profiles {
+		if fn := v.Desired.Functions[name]; fn != nil && p != nil {
+			profiles[name] = p.anticipate(fn, v, then)
+		}
+	}
+	end.scaleAllToSteadyState(then, profiles)
 	plansNow, plansThen := planAllFunctions(v, NewPlanner(v)), planAllFunctions(then, end)
 	settledNow, settledThen := applyPlans(v, plansNow), applyPlans(then, plansThen)
 	regions, calls := regionsWithNodes(v, then), CallsOf(then, nil)
@@ -87,7 +100,11 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 			}
 		}
 		out.Bytes += f.Copy
-		if slices.Equal(f.Before, f.After) && len(f.Unsatisfied)+len(f.Relaxed) == 0 {
+		if p := profiles[name]; p != nil {
+			f.RoutesNow, f.Routes = c.Profiles[name].Explain(old, settledNow), p.Explain(fn, settledThen)
+		}
+		routesStay := slices.EqualFunc(f.RoutesNow, f.Routes, func(a, b RoutePlacement) bool { return a.Runs == b.Runs })
+		if slices.Equal(f.Before, f.After) && routesStay && len(f.Unsatisfied)+len(f.Relaxed) == 0 {
 			out.Same++
 			continue
 		}

@@ -19,6 +19,8 @@ type Simulation struct {
 	Fleet *placement.Fleet
 	Now   time.Time
 
+	Profile func(function string) *placement.Profile // may be nil
+
 	scalers      map[perigee.NodeID]*placement.Scaler
 	plannedSince map[perigee.RevisionID]map[perigee.NodeID]time.Time
 }
@@ -44,7 +46,7 @@ func (c *Simulation) UpdateNode(id perigee.NodeID, change func(*perigee.Peer)) {
 func (c *Simulation) Tick() {
 	c.Now = c.Now.Add(time.Second)
 	for _, id := range slices.Sorted(maps.Keys(c.scalers)) {
-		out := c.scalers[id].Step(c.View, c.Fleet, c.Now)
+		out := c.scalers[id].Step(c.View, c.Fleet.WithProfiles(c.Profile), c.Now)
 		if !maps.EqualFunc(out, c.View.Observed.Nodes[id].Optional, slices.Equal) {
 			c.UpdateNode(id, func(p *perigee.Peer) { p.Optional = out })
 		}

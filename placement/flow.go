@@ -1,0 +1,119 @@
+package placement
+
+import (
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// flow is the part of a function's traffic that enters in one region and has the same route cost.
+type flow struct {
+	from perigee.Region
+	rate float64    // requests per second
+	cost *RouteCost // nil for the routes that do not follow their data
+
+	// outranked holds the nodes that the router would pass over for the flow, because of a callers rule or prefer.
+	outranked map[perigee.NodeID]bool
+}
+
+// latencyOn returns the network time of one of the flow's requests on a replica.
+func (f *flow) latencyOn(site *replicaLocation, w *rttCache) time.Duration {
+	if f.outranked[site.id] {
+		return f.cost.worst + 2*farthestRTT
+	}
+	return w.between(f.from, site.region) + site.nearTargetRTT + f.cost.On(site.id)
+}
+
+// WithProfiles returns a Fleet whose on-demand replicas take the functions' round trips into account. The function
+// profile returns nil for a function that has none.
+func (f *Fleet) WithProfiles(profile func(function string) *Profile) *Fleet {
+	out := *f
+	out.profile = profile
+	return &out
+}
+
+func (f *Fleet) profileOf(function string) *Profile {
+	if f.profile == nil {
+		return nil
+	}
+	return f.profile(function)
+}
+
+// allFlows returns the function's traffic in a fixed order.
+func (c *Calls) allFlows() []flow {
+	if c.flows != nil {
+		return c.flows
+	}
+	var flows []flow
+	for _, region := range slices.Sorted(maps.Keys(c.Rates)) {
+		flows = append(flows, flow{from: region, rate: c.Rates[region]})
+	}
+	return flows
+}
+
+// divideByRoute divides each region's traffic among the routes of c.profile. The rates still come from the gateways,
+// which also count the requests that run on nodes of earlier releases.
+func (c *Calls) divideByRoute(fn *perigee.Function, v *perigee.View) {
+	c.flows = nil
+	costs := c.profile.Costs(fn, v)
+	if costs == nil {
+		return
+	}
+	var flows []flow
+	for _, whole := range c.allFlows() {
+		rest, outranked := whole, outrankedNodes(fn.Policy(), whole.from, v)
+		for i, share := range c.profile.sharesIn(whole.from) {
+			if costs[i].FollowsData() && share > 0 {
+				flows = append(flows, flow{from: whole.from, rate: share * whole.rate, cost: &costs[i], outranked: outranked})
+				rest.rate -= share * whole.rate
+			}
+		}
+		if rest.rate > 0 {
+			flows = append(flows, rest)
+		}
+	}
+	c.flows = flows
+}
+
+// sharesIn returns each route's share of the requests that enter in a region. For a region without measurements, it
+// returns the shares of all regions together.
+func (p *Profile) sharesIn(region perigee.Region) []float64 {
+	known := slices.ContainsFunc(p.Routes, func(r RouteProfile) bool { return r.Rates[region] > 0 })
+	shares, total := make([]float64, len(p.Routes)), 0.0
+	for i, r := range p.Routes {
+		for _, from := range slices.Sorted(maps.Keys(r.Rates)) {
+			if !known || from == region {
+				shares[i] += r.Rates[from]
+			}
+		}
+		total += shares[i]
+	}
+	for i := range shares {
+		if total > 0 {
+			shares[i] /= total
+		}
+	}
+	return shares
+}
+
+// outrankedNodes returns the nodes that get no requests from a region while the others have capacity.
+func outrankedNodes(p *perigee.Policy, from perigee.Region, v *perigee.View) map[perigee.NodeID]bool {
+	if len(p.Prefer)+len(p.Callers) == 0 {
+		return nil
+	}
+	rules := compileHardRules(p, v.Desired.Regions, nil)
+	rules.addCallerRules(from)
+	prefer, _, _ := parseTerms(p.Prefer, nil)
+	out, bestTier := map[perigee.NodeID]bool{}, len(prefer)
+	for id, n := range v.Observed.Nodes {
+		if out[id] = rules.excludingRule(n.NodeClaims) != notExcluded; !out[id] && n.Routable() {
+			bestTier = min(bestTier, preferListIndex(prefer, n.NodeClaims, v.Desired.Regions))
+		}
+	}
+	for id, n := range v.Observed.Nodes {
+		out[id] = out[id] || preferListIndex(prefer, n.NodeClaims, v.Desired.Regions) > bestTier
+	}
+	return out
+}

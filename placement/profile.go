@@ -1,0 +1,128 @@
+package placement
+
+import (
+	"math"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Profile describes the round trips that a function's routes make to their data. It contains paths and host names, so it
+// must stay within the function's residency; see Anonymous. It is immutable once it is in use.
+type Profile struct {
+	Routes []RouteProfile `json:"routes"`
+
+	// Distances holds the round-trip time from nodes to each destination, or Unreachable.
+	Distances map[string]map[perigee.NodeID]time.Duration `json:"distances,omitempty"`
+	// Primary is the node to which the distances of OwnState were measured.
+	Primary perigee.NodeID `json:"primary,omitempty"`
+}
+
+// RouteProfile describes the requests with one method and path pattern.
+type RouteProfile struct {
+	Name  string                     `json:"name"`            // such as "GET /products/*"
+	Rates map[perigee.Region]float64 `json:"rates,omitempty"` // requests per second, by entry region
+	Trips []RoundTrips               `json:"trips,omitempty"`
+}
+
+// RoundTrips counts a route's sequential round trips to one destination, or to several that it calls concurrently.
+type RoundTrips struct {
+	To    []string `json:"to"`    // "host:NAME:PORT", "fn:NAME" or OwnState
+	Count float64  `json:"count"` // mean per request
+}
+
+const (
+	// OwnState is the destination of a function's requests to its own buckets, which is their primary.
+	OwnState = "state"
+	// Unreachable is the distance of a destination to which a node cannot connect.
+	Unreachable time.Duration = -1
+)
+
+// minRoundTripsToFollow is the number of round trips from which a route follows its data. Forwarding a request costs one
+// itself, so a route with only one has nothing to gain.
+const minRoundTripsToFollow = 1.25
+
+// Sequential reports whether the route makes enough round trips to be faster near its data.
+func (r *RouteProfile) Sequential() bool {
+	sum := 0.0
+	for _, t := range r.Trips {
+		sum += t.Count
+	}
+	return sum >= minRoundTripsToFollow
+}
+
+// Hysteresis: a measurement replaces its predecessor only if it differs by both of these amounts.
+const (
+	minCountChange            = 0.1
+	minRelativeCountChange    = 0.15
+	minDistanceChange         = 5 * time.Millisecond
+	minRelativeDistanceChange = 0.2
+)
+
+// SameDistance reports whether two measurements of a distance differ only by jitter.
+func SameDistance(old, now time.Duration) bool {
+	if old == Unreachable || now == Unreachable {
+		return old == now
+	}
+	return (now - old).Abs() < max(minDistanceChange, time.Duration(minRelativeDistanceChange*float64(old)))
+}
+
+// Settle restores each value of old, which may be nil, that has changed only slightly in p. Routes and replicas
+// therefore stay where they are while the measurements fluctuate, even if two regions are almost equally good.
+func (p *Profile) Settle(old *Profile) {
+	if old == nil {
+		return
+	}
+	before := make(map[string][]RoundTrips, len(old.Routes))
+	for _, r := range old.Routes {
+		before[r.Name] = r.Trips
+	}
+	for _, r := range p.Routes {
+		for i := range r.Trips {
+			t := &r.Trips[i]
+			if whole := math.Round(t.Count); whole > 0 && math.Abs(t.Count-whole) < minCountChange/2 {
+				t.Count = whole // the connection setup of the first requests has worn off
+				continue
+			}
+			for _, was := range before[r.Name] {
+				if slices.Equal(was.To, t.To) && math.Abs(t.Count-was.Count) < max(minCountChange, minRelativeCountChange*was.Count) {
+					t.Count = was.Count
+				}
+			}
+		}
+	}
+	for to, distances := range p.Distances {
+		for id, d := range distances {
+			if was, ok := old.Distances[to][id]; ok && SameDistance(was, d) {
+				distances[id] = was
+			}
+		}
+	}
+}
+
+// Anonymous returns a copy with numbers in place of routes and destinations. It leads to the same plans.
+func (p *Profile) Anonymous() *Profile {
+	if p == nil {
+		return nil
+	}
+	out := &Profile{Routes: []RouteProfile{}, Distances: map[string]map[perigee.NodeID]time.Duration{}, Primary: p.Primary}
+	names := map[string]string{OwnState: OwnState}
+	for i, r := range p.Routes {
+		hidden := RouteProfile{Name: "route " + strconv.Itoa(i+1), Rates: r.Rates}
+		for _, t := range r.Trips {
+			to := make([]string, len(t.To))
+			for k, name := range t.To {
+				if names[name] == "" {
+					names[name] = "destination " + strconv.Itoa(len(names))
+				}
+				to[k] = names[name]
+				out.Distances[to[k]] = p.Distances[name]
+			}
+			hidden.Trips = append(hidden.Trips, RoundTrips{To: to, Count: t.Count})
+		}
+		out.Routes = append(out.Routes, hidden)
+	}
+	return out
+}

@@ -1,0 +1,212 @@
+package placement
+
+import (
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+const (
+	// unreachableRTT is charged for each round trip to a destination that a node cannot reach. It exceeds every detour.
+	unreachableRTT = time.Second
+
+	// minDataTimeSpread is how much the best and the worst node must differ for a route to follow its data. An anycast
+	// origin, which is equally near to all nodes, therefore moves nothing.
+	minDataTimeSpread = 10 * time.Millisecond
+)
+
+// RouteCost is the time that the requests of one route spend on the network to their data, depending on where they run.
+// It is immutable.
+type RouteCost struct {
+	Route string
+	times map[perigee.NodeID]time.Duration // nil unless the route follows its data
+	worst time.Duration
+}
+
+// FollowsData reports whether the route's data affects where it runs.
+func (c *RouteCost) FollowsData() bool { return c != nil && c.times != nil }
+
+// On returns the time on a node, for Fact.Target. It is 0 unless the route follows its data.
+func (c *RouteCost) On(id perigee.NodeID) time.Duration {
+	if !c.FollowsData() {
+		return 0
+	}
+	if d, ok := c.times[id]; ok {
+		return d
+	}
+	return c.worst
+}
+
+// Costs returns the cost of each of p.Routes. It returns nil if p is nil, if the policy has a near setting, or if no
+// route follows its data.
+func (p *Profile) Costs(fn *perigee.Function, v *perigee.View) []RouteCost {
+	if p == nil || fn.Policy().Near != "" {
+		return nil
+	}
+	m, follows := newDistanceModel(p, fn, v), false
+	costs := make([]RouteCost, len(p.Routes))
+	for i := range p.Routes {
+		costs[i] = m.costOf(&p.Routes[i])
+		follows = follows || costs[i].FollowsData()
+	}
+	if !follows {
+		return nil
+	}
+	return costs
+}
+
+// distanceModel completes the distances of a Profile for the nodes that have no measurement.
+type distanceModel struct {
+	*Profile
+	view     *perigee.View
+	primary  *perigee.Peer // nil if the function has no state, or while it is not known where
+	rtts     *rttCache
+	byRegion map[string]map[perigee.Region]time.Duration // the shortest measured distance in each region, by destination
+}
+
+func newDistanceModel(p *Profile, fn *perigee.Function, v *perigee.View) *distanceModel {
+	m := &distanceModel{Profile: p, view: v, rtts: newRTTCache(v.Desired.Regions), byRegion: map[string]map[perigee.Region]time.Duration{}}
+	if homes := v.Desired.Homes[fn.Name]; len(homes) > 0 {
+		for _, id := range []perigee.NodeID{homes[0].Standby, homes[0].Node} { // the standby is the likely successor
+			if n := v.Observed.Nodes[id]; n != nil && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
+				m.primary = n
+			}
+		}
+	}
+	for to, distances := range p.Distances {
+		shortest := map[perigee.Region]time.Duration{}
+		for id, d := range distances {
+			if n := v.Observed.Nodes[id]; n != nil && d >= 0 {
+				if old, ok := shortest[n.Region]; !ok || d < old {
+					shortest[n.Region] = d
+				}
+			}
+		}
+		m.byRegion[to] = shortest
+	}
+	return m
+}
+
+// distance returns the range of the round-trip time from a node to a destination. Without a measurement, the triangle
+// inequality gives the range. Decisions use its upper end, so that no route moves to a node on a guess. A destination
+// that no node has reached has no effect.
+func (m *distanceModel) distance(to string, n *perigee.Peer) (least, most time.Duration) {
+	d, measured := m.Distances[to][n.ID]
+	switch {
+	case to == OwnState && (m.primary == nil || m.primary.ID == n.ID):
+		return 0, 0
+	case to == OwnState && (!measured || d < 0 || m.Primary != m.primary.ID):
+		d = m.rtts.between(n.Region, m.primary.Region)
+		return d, d
+	case len(m.byRegion[to]) == 0:
+		return 0, 0
+	case measured && d < 0:
+		return unreachableRTT, unreachableRTT
+	case measured:
+		return d, d
+	}
+	most = unreachableRTT
+	for region, d := range m.byRegion[to] {
+		between := m.rtts.between(n.Region, region)
+		least, most = max(least, (between-d).Abs()), min(most, between+d)
+	}
+	return min(least, most), most
+}
+
+// dataTime returns the range of the time that a route waits for the network on a node. Concurrent calls take as long as
+// the one to the farthest destination.
+func (m *distanceModel) dataTime(r *RouteProfile, n *perigee.Peer) (least, most time.Duration) {
+	for _, t := range r.Trips {
+		var low, high time.Duration
+		for _, to := range t.To {
+			l, h := m.distance(to, n)
+			low, high = max(low, l), max(high, h)
+		}
+		least += time.Duration(t.Count * float64(low))
+		most += time.Duration(t.Count * float64(high))
+	}
+	return least, most
+}
+
+func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
+	c := RouteCost{Route: r.Name}
+	if !r.Sequential() {
+		return c
+	}
+	times, best := make(map[perigee.NodeID]time.Duration, len(m.view.Observed.Nodes)), time.Duration(-1)
+	for id, n := range m.view.Observed.Nodes {
+		_, d := m.dataTime(r, n)
+		if times[id], c.worst = d, max(c.worst, d); best < 0 || d < best {
+			best = d
+		}
+	}
+	if c.worst-best >= minDataTimeSpread && best >= 0 {
+		c.times = times
+	}
+	return c
+}
+
+// CallDistances returns the distance of fn as a destination of other functions: for each node, the part of a call's time
+// that depends on where the caller runs. It includes the round trips of fn itself, from its profile p, which may be nil.
+//
+// Replicas of fn follow its callers, so every node counts on which fn could run. Only if its policy overrides the demand
+// do its current replicas count.
+func (p *Profile) CallDistances(fn *perigee.Function, v *perigee.View) map[perigee.NodeID]time.Duration {
+	policy := fn.Policy()
+	if p == nil {
+		p = &Profile{}
+	}
+	m, rules := newDistanceModel(p, fn, v), compileHardRules(policy, v.Desired.Regions, nil)
+	prefer, _, _ := parseTerms(policy.Prefer, nil)
+	fixed := policy.Max > 0 || len(prefer) > 0 || policy.Near != "" && policy.Near != perigee.NearClient
+	sites, bestTier := map[perigee.Region]time.Duration{}, len(prefer)
+	for id, n := range v.Observed.Nodes {
+		tier := preferListIndex(prefer, n.NodeClaims, v.Desired.Regions)
+		if !n.Routable() || v.Desired.Revoked[id] || rules.excludingRule(n.NodeClaims) != notExcluded ||
+			fixed && n.Revisions[fn.Live.ID] == perigee.Absent || tier > bestTier {
+			continue
+		}
+		if tier < bestTier {
+			bestTier = tier
+			clear(sites)
+		}
+		d := m.meanDataTime(n)
+		if old, ok := sites[n.Region]; !ok || d < old {
+			sites[n.Region] = d
+		}
+	}
+	if len(sites) == 0 {
+		return nil
+	}
+	out, shortest := map[perigee.NodeID]time.Duration{}, time.Duration(-1)
+	for id, n := range v.Observed.Nodes {
+		for region, there := range sites {
+			d := m.rtts.between(n.Region, region) + there
+			if old, ok := out[id]; !ok || d < old {
+				out[id] = d
+			}
+			if shortest < 0 || d < shortest {
+				shortest = d
+			}
+		}
+	}
+	for id := range out { // also keeps functions that call each other from adding up without end
+		out[id] -= shortest
+	}
+	return out
+}
+
+// meanDataTime returns the network time of the function's average request on a node.
+func (m *distanceModel) meanDataTime(n *perigee.Peer) time.Duration {
+	var sum, total float64
+	for i := range m.Routes {
+		_, d := m.dataTime(&m.Routes[i], n)
+		for _, rate := range m.Routes[i].Rates {
+			sum, total = sum+rate*float64(d), total+rate
+		}
+	}
+	if total == 0 {
+		return 0
+	}
+	return time.Duration(sum / total)
+}

@@ -1,0 +1,129 @@
+package placement
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// RoutePlacement explains where the requests of one route and entry region run. Its times cover only the network: the
+// way to the node and the round trips to the data.
+type RoutePlacement struct {
+	Route string         `json:"route"`
+	From  perigee.Region `json:"from"`
+	Rate  float64        `json:"rate"` // requests per second
+	Trips []RoundTrips   `json:"trips,omitempty"`
+
+	Runs  perigee.Region `json:"runs,omitempty"` // empty if no node can serve the requests
+	Time  time.Duration  `json:"time"`
+	Saved time.Duration  `json:"saved"` // compared with the allowed node that is nearest to the clients
+
+	// Rule is the hard rule that excludes the fastest node, if any, and RuleCost is the most that this adds to Time. It is
+	// an estimate, because excluded nodes measure nothing.
+	Rule     string        `json:"rule,omitempty"`
+	RuleCost time.Duration `json:"rule_cost,omitempty"`
+}
+
+// minRuleCost is the least cost of a hard rule that is reported.
+const minRuleCost = 5 * time.Millisecond
+
+// TripsText describes the round trips, for example "5 to host:db.example.com:5432, 1 to state".
+func (r RoutePlacement) TripsText() string {
+	var parts []string
+	for _, t := range r.Trips {
+		count := strings.TrimSuffix(strconv.FormatFloat(t.Count, 'f', 1, 64), ".0")
+		parts = append(parts, count+" to "+strings.Join(t.To, " and "))
+	}
+	return cmp.Or(strings.Join(parts, ", "), "none")
+}
+
+// Explain reports where the router sends each route from each of its entry regions while the replicas in v are idle.
+func (p *Profile) Explain(fn *perigee.Function, v *perigee.View) []RoutePlacement {
+	out := []RoutePlacement{}
+	if p == nil {
+		return out
+	}
+	m, costs := newDistanceModel(p, fn, v), p.Costs(fn, v)
+	for i := range p.Routes {
+		r := &p.Routes[i]
+		var cost *RouteCost
+		if costs != nil {
+			cost = &costs[i]
+		}
+		for _, from := range slices.Sorted(maps.Keys(r.Rates)) {
+			out = append(out, m.explainRoute(fn, r, cost, from))
+		}
+	}
+	return out
+}
+
+func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost *RouteCost, from perigee.Region) RoutePlacement {
+	v, out := m.view, RoutePlacement{Route: r.Name, From: from, Rate: r.Rates[from], Trips: r.Trips}
+	entry, _ := Gateway(v, from)
+	if entry == "" {
+		return out
+	}
+	idle := func(id perigee.NodeID) Fact { return Fact{Target: cost.On(id), Load: perigee.Load{Slots: 1}} }
+	d := Route(Demand{Function: fn, Entry: entry, Caller: from}, v, idle, time.Time{}, 0)
+	if d.Refusal != nil {
+		return out
+	}
+	timeOn := func(n *perigee.Peer) (least, most time.Duration) {
+		least, most = m.dataTime(r, n)
+		way := m.rtts.between(from, n.Region)
+		return way + least, way + most
+	}
+	chosen := v.Observed.Nodes[d.Candidates[0].Node]
+	out.Runs = chosen.Region
+	_, out.Time = timeOn(chosen)
+
+	rules := compileHardRules(fn.Policy(), v.Desired.Regions, nil)
+	rules.addCallerRules(from)
+	nearest, bestAllowed := chosen, out.Time
+	var bestExcluded time.Duration
+	var excludedBy exclusion
+	for _, n := range v.Observed.ByID() {
+		if !n.Routable() || v.Desired.Revoked[n.ID] {
+			continue
+		}
+		least, most := timeOn(n)
+		if ex := rules.excludingRule(n.NodeClaims); ex == notExcluded {
+			if bestAllowed = min(bestAllowed, most); m.rtts.between(from, n.Region) < m.rtts.between(from, nearest.Region) {
+				nearest = n
+			}
+		} else if excludedBy == notExcluded || least < bestExcluded {
+			excludedBy, bestExcluded = ex, least
+		}
+	}
+	if _, atEdge := timeOn(nearest); cost.FollowsData() {
+		out.Saved = max(0, atEdge-out.Time)
+	}
+	if excludedBy != notExcluded && bestAllowed-bestExcluded >= minRuleCost {
+		out.Rule, out.RuleCost = rules.formatRule(excludedBy), bestAllowed-bestExcluded
+	}
+	return out
+}
+
+// anticipate returns a copy of p with estimated distances for the nodes of then that could not measure them in now,
+// because they did not exist or the function fn was not allowed there.
+func (p *Profile) anticipate(fn *perigee.Function, now, then *perigee.View) *Profile {
+	out, m := *p, newDistanceModel(p, fn, now)
+	out.Distances = make(map[string]map[perigee.NodeID]time.Duration, len(p.Distances))
+	rules := compileHardRules(fn.Policy(), now.Desired.Regions, nil)
+	for to, measured := range p.Distances {
+		distances := map[perigee.NodeID]time.Duration{}
+		for id, n := range then.Observed.Nodes {
+			if to != OwnState && (now.Observed.Nodes[id] == nil || rules.excludingRule(n.NodeClaims) != notExcluded) {
+				distances[id], _ = m.distance(to, n)
+			}
+		}
+		maps.Copy(distances, measured)
+		out.Distances[to] = distances
+	}
+	return &out
+}
