@@ -12,15 +12,15 @@ import (
 // Each list entry is a Term: a region, a group of regions, "node:<id>" or "label:<key>=<value>". Residency, Pin, Forbid
 // and Callers are hard constraints, which also hold for triggers, forwarding and failover.
 type Policy struct {
-	Residency []string       `toml:"residency" json:"residency,omitempty"` // hard: the function runs and its bundle is stored only here
-	Pin       []string       `toml:"pin" json:"pin,omitempty"`             // hard: runs only here, with a replica in each listed location
-	Forbid    []string       `toml:"forbid" json:"forbid,omitempty"`       // hard: never runs here
-	Callers   []CallerRule   `toml:"callers" json:"callers,omitempty"`     // hard: restricts where requests run by caller location
-	Prefer    []string       `toml:"prefer" json:"prefer,omitempty"`       // soft, ordered: the first entry with capacity, even if slower
-	Near      string         `toml:"near" json:"near,omitempty"`           // soft: minimize latency to "client" (default), "host:<name>:<port>" or "fn:<name>"
-	Warm      map[string]int `toml:"warm" json:"warm,omitempty"`           // number of warm replicas per region or group
-	Survive   string         `toml:"survive" json:"survive,omitempty"`     // failure to tolerate: SurviveNode (default), SurviveZone or SurviveRegion
-	Max       int            `toml:"max" json:"max,omitempty"`             // maximum number of replicas; 0 = no explicit limit
+	Residency []string       `toml:"residency" json:"residency,omitempty"`   // hard: the function runs and its bundle is stored only here
+	Pin       []string       `toml:"pin" json:"pin,omitempty"`               // hard: runs only here, with a replica in each listed location
+	Forbid    []string       `toml:"forbid" json:"forbid,omitempty"`         // hard: never runs here
+	Callers   []CallerRule   `toml:"callers" json:"callers,omitempty"`       // hard: restricts where requests run by caller location
+	Prefer    []string       `toml:"prefer" json:"prefer,omitempty"`         // soft, ordered: the first entry with capacity, even if slower
+	Near      string         `toml:"near" json:"near" cbor:"near,omitempty"` // soft: minimize latency to "client", "host:<name>:<port>" or "fn:<name>"; "" = each route's measured total
+	Warm      map[string]int `toml:"warm" json:"warm,omitempty"`             // number of warm replicas per region or group
+	Survive   string         `toml:"survive" json:"survive,omitempty"`       // failure to tolerate: SurviveNode (default), SurviveZone or SurviveRegion
+	Max       int            `toml:"max" json:"max,omitempty"`               // maximum number of replicas; 0 = no explicit limit
 
 	OnUnsatisfiable string `toml:"on_unsatisfiable" json:"on_unsatisfiable,omitempty"` // OnReject, the default, or OnDegrade
 }
@@ -38,7 +38,8 @@ const (
 	OnDegrade = "degrade" // treat Survive and Warm as best effort; all other rules must be met
 )
 
-// NearClient, the default for Policy.Near, runs the function close to its callers.
+// NearClient runs all routes of a function close to its callers, wherever their data is. Releases before 0.4 stored it
+// for every manifest that had no near key.
 const NearClient = "client"
 
 // A Target is a host or function that a function should run close to. At most one field is set.
@@ -47,7 +48,7 @@ type Target struct {
 	Function string
 }
 
-// ParseNear parses Policy.Near. It returns the zero Target for NearClient.
+// ParseNear parses Policy.Near. It returns the zero Target for "" and NearClient.
 func ParseNear(s string) (Target, error) {
 	if s == "" || s == NearClient {
 		return Target{}, nil

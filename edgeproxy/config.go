@@ -52,6 +52,10 @@ type Config struct {
 	// clients.
 	Split func(*perigee.View, *perigee.Function) *placement.Split
 
+	// RouteCost returns the cost of a request's route, or nil if none of the function's routes follows its data. It must
+	// not block, and may be nil.
+	RouteCost func(fn *perigee.Function, method, path string) *placement.RouteCost
+
 	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
 	// not block, and may be nil.
 	CountSplit func(s *placement.Split, toCandidate, failed bool)

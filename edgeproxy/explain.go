@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -14,6 +15,11 @@ type Wish struct{ Prefer, Force string }
 // request. caller is the client's region and defaults to this node's. If the steering options would be rejected, the
 // error has the message that the client would get.
 func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) (placement.RouteReport, error) {
+	return p.ExplainRequest(fn, caller, asks, http.MethodGet, "/")
+}
+
+// ExplainRequest is like Explain for a request with the given method and path.
+func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks Wish, method, path string) (placement.RouteReport, error) {
 	steer, pr := resolveSteering(steeringOptions{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
 	if pr != nil {
 		return placement.RouteReport{}, steeringError{pr}
@@ -21,9 +27,13 @@ func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) 
 	now := time.Now()
 	view := p.cfg.View()
 	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), functionRouting: p.functionRouting.getOrCreate(fn, view.Desired.Functions)}
+	v.findRouteCost(method, path)
 	v.useStats()
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
 	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
+	if len(report.Candidates) > 0 {
+		report.Candidates[0].Reason = v.reasonWithData((*placement.Candidate)(&report.Candidates[0]))
+	}
 	report.Hedge, report.Split = v.planHedge(report.Candidates, now), p.splitOf(view, fn)
 	report.Ejected = p.ejectedReplicas(view, fn, v.measurement.stats, now)
 	return report, nil

@@ -23,6 +23,7 @@ import (
 func (v *requestState) tryCandidates(ctx context.Context) error {
 	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
 	v.functionRouting.countRequest()
+	v.findRouteCost(v.clientRequest.Method, v.clientRequest.URL.Path)
 	v.beginMeasurement()
 	demand := v.placementInput()
 	excluded := false // a node rejected the request under a hard placement rule
@@ -52,6 +53,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			candidates = d.Candidates
 		}
 		v.warmUpLocally(candidates)
+		candidates[0].Reason = v.reasonWithData(&candidates[0])
 		v.measurement.routed(candidates, now)
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
 		if err == nil && v.response.replaying.Load() {
@@ -172,7 +174,7 @@ func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 // nodeStats returns the load and latency of a node for placement.Route.
 func (v *requestState) nodeStats(id perigee.NodeID, now time.Time) (f placement.Fact) {
 	rev := v.revisionOn(id)
-	f.Start = v.functionRouting.coldStartEstimate(now)
+	f.Start, f.Target = v.functionRouting.coldStartEstimate(now), v.routeCost.On(id)
 	if id == v.proxy.cfg.Self {
 		f.Load, f.LoadAt, f.Measured = v.proxy.cfg.Local.Load(rev), now, true
 	} else {

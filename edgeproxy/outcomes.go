@@ -24,8 +24,9 @@ type revisionStats struct {
 	revision perigee.RevisionID
 	seed     maphash.Seed
 
-	mu      sync.Mutex // guards tracker
+	mu      sync.Mutex // guards the fields below
 	tracker replicastats.Tracker
+	routes  map[routeKey]*replicastats.Tracker // durations by route; see routeTracker
 }
 
 // statsIn returns the statistics in slot, after replacing those of another revision.
@@ -47,6 +48,9 @@ type measurement struct {
 	stats *revisionStats // nil until the request is routed
 	plan  replicastats.Plan
 
+	route     *replicastats.Tracker // if not nil, it has the durations, and stats.tracker only the failures
+	routePlan replicastats.Plan
+
 	live        *revisionStats       // for a split's candidate: the statistics of the live revision, if any
 	liveRequest replicastats.Request // the request as live identifies it
 }
@@ -55,11 +59,14 @@ type measurement struct {
 func (v *requestState) useStats() {
 	if !v.onCandidate() {
 		v.measurement = measurement{stats: statsIn(&v.functionRouting.liveStats, v.fn.Live.ID)}
-		return
+	} else {
+		v.measurement = measurement{stats: statsIn(&v.functionRouting.splitStats, v.fn.Live.ID)}
+		if live := v.functionRouting.liveStats.Load(); live != nil && live.revision == v.split.Live {
+			v.measurement.live, v.measurement.liveRequest = live, v.identify(live.seed)
+		}
 	}
-	v.measurement = measurement{stats: statsIn(&v.functionRouting.splitStats, v.fn.Live.ID)}
-	if live := v.functionRouting.liveStats.Load(); live != nil && live.revision == v.split.Live {
-		v.measurement.live, v.measurement.liveRequest = live, v.identify(live.seed)
+	if v.routeCost != nil {
+		v.measurement.route = v.measurement.stats.routeTracker(v.routeCost)
 	}
 }
 
@@ -74,6 +81,9 @@ func (v *requestState) beginMeasurement() {
 	request, now, chance := v.identify(s.seed), time.Now(), rand.Float64()
 	s.mu.Lock()
 	v.measurement.plan = s.tracker.Plan(request, now, chance)
+	if m := &v.measurement; m.route != nil {
+		m.routePlan = m.route.Plan(request, now, chance)
+	}
 	s.mu.Unlock()
 }
 
@@ -91,6 +101,9 @@ func (m *measurement) fill(f *placement.Fact, id perigee.NodeID, now time.Time) 
 	if s := m.stats; s != nil {
 		s.mu.Lock()
 		s.tracker.Fill(f, id, &m.plan, now)
+		if m.route != nil {
+			m.route.Fill(f, id, &m.routePlan, now)
+		}
 		s.mu.Unlock()
 	}
 	if s := m.live; s != nil {
@@ -107,7 +120,11 @@ func (m *measurement) routed(candidates []placement.Candidate, now time.Time) {
 	}
 	m.stats.mu.Lock()
 	defer m.stats.mu.Unlock()
-	if m.stats.tracker.Routed(&m.plan, candidates, now) {
+	tracker, plan := &m.stats.tracker, &m.plan
+	if m.route != nil && !m.plan.ProbesEjected() {
+		tracker, plan = m.route, &m.routePlan
+	}
+	if tracker.Routed(plan, candidates, now) {
 		candidates[0].Reason = placement.ReasonProbe
 	}
 }
@@ -135,13 +152,17 @@ func (v *requestState) endMeasurement(first *placement.Candidate, node perigee.N
 	v.probedEjected = v.probedEjected || m.plan.ProbesEjected() && first.Reason == placement.ReasonProbe
 	change := replicastats.Unchanged
 	m.stats.mu.Lock()
+	if m.route != nil {
+		m.route.RecordDuration(&m.routePlan, withoutDataTime(res, first), now)
+		res.Duration = 0
+	}
 	if v.onCandidate() {
 		m.stats.tracker.RecordDuration(&m.plan, res, now)
 	} else {
 		change = m.stats.tracker.Record(&m.plan, res, now)
 	}
 	m.stats.mu.Unlock()
-	m.plan = replicastats.Plan{}
+	m.plan, m.routePlan = replicastats.Plan{}, replicastats.Plan{}
 	if change != replicastats.Unchanged {
 		v.proxy.reportChange(v.fn.Name, m.stats, change, node, now)
 	}

@@ -170,6 +170,9 @@ func (v *requestState) pickCachedCandidates(now time.Time, random float64, out [
 		}
 		cached.Store(p)
 	}
+	if v.routeCost.FollowsData() && p.choices.Len() == placement.MaxCandidates {
+		return 0 // the choices are the nearest replicas, and may lack the one beside the data
+	}
 	var buf [placement.MaxCandidates]placement.Fact
 	facts := buf[:p.choices.Len()]
 	for i := range facts {

@@ -50,6 +50,8 @@ type requestState struct {
 	redirectToHTTPS bool              // redirect plain HTTP to HTTPS
 	mustDrainBody   bool              // net/http will not drain the body; see discardUnreadBody
 
+	routeCost *placement.RouteCost // nil unless one of the routes of fn follows its data
+
 	response            responseWriter
 	stallGuard          stallGuard
 	receipt             Receipt

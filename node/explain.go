@@ -107,7 +107,10 @@ const alreadyForwardedQueryParam = "passed"
 // explainLocalRoute explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
 // the gateway that it would pass the connection to.
 func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
-	text := q.Get("url")
+	method, text := http.MethodGet, q.Get("url")
+	if first, rest, ok := strings.Cut(text, " "); ok && !strings.ContainsAny(first, "./:") {
+		method, text = first, rest
+	}
 	if !strings.Contains(text, "://") {
 		text = "https://" + text
 	}
@@ -139,7 +142,10 @@ func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.R
 		nearer := n.proxy.ExplainNearer(fn, u, client)
 		out.Nearer = &nearer
 	}
-	out.RouteReport, err = n.proxy.Explain(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")})
+	if n.routeProfiles.Profile(fn.Name) == nil { // this gateway has had no recent request
+		_, _ = n.routeProfiles.Fetch(ctx, fn.Name) // after a failure, a real request would be routed without it too
+	}
+	out.RouteReport, err = n.proxy.ExplainRequest(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, method, path)
 	return out, err
 }
 
@@ -212,5 +218,6 @@ func (n *Node) serveWhatIf(r *http.Request) (any, error) {
 			c.Spec = &perigee.Function{Name: m.Name, Live: &rev}
 		}
 	}
+	c.Profiles = n.visibleProfiles(r, v)
 	return placement.WhatIf(v, c)
 }

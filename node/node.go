@@ -42,6 +42,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
@@ -113,13 +114,14 @@ type Node struct {
 	sessionTickets  *webcert.Tickets
 	traceExporter   *otlp.Exporter // nil = tracing is off
 
-	usage        *usage.Table
-	hourlyUsage  *billing.Hours
-	budgets      *billing.Budgets
-	logBuffer    *logs.Lines
-	logs         *logs.Logs
-	traffic      *traffic.Service
-	corruptFiles atomic.Int32 // number of corrupt files found since startup
+	usage         *usage.Table
+	hourlyUsage   *billing.Hours
+	budgets       *billing.Budgets
+	logBuffer     *logs.Lines
+	logs          *logs.Logs
+	traffic       *traffic.Service
+	routeProfiles *affinity.Service
+	corruptFiles  atomic.Int32 // number of corrupt files found since startup
 
 	observeRequest func(edgeproxy.RequestSummary) // records a request in traffic
 
@@ -238,9 +240,10 @@ func (n *Node) initComponents() error {
 	n.initBilling(mux)
 	n.initTraffic(mux)
 	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
+	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, RevisionMessages: n.queue.RevisionTransport,
-		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
+		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
 	})
 	n.initCommands(mux)
@@ -340,7 +343,7 @@ func (n *Node) initGateway() error {
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
-		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest,
+		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, RouteCost: n.routeProfiles.RouteCost,
 		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,

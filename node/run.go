@@ -81,6 +81,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start("commands", n.commands.Run),
 		start("restore", n.runRestore),
 		start("history", n.runHistory),
+		start("route profiles", n.routeProfiles.Run),
 		start("address", n.watchAddress),
 		start("gateway checks", n.checkGateways),
 		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),

@@ -133,7 +133,7 @@ func (n *Node) serveFunction(w http.ResponseWriter, r *http.Request) {
 	}
 	plans := n.plans.At(v)
 	s := n.functionStatus(v, fn, plans.Explain(fn), n.functionAccessCheck(r)(name) == nil)
-	s.Calls, s.Offers = plans.Demand(v, fn)
+	s.Calls, s.Offers = plans.WithProfiles(n.plans.Profile).Demand(v, fn)
 	s.Revisions = n.revisionStatus(v, fn)
 	control.WriteJSON(w, http.StatusOK, s)
 }

@@ -235,6 +235,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 		if err := p.CheckSplit(ctx, live, opt.Split); err != nil {
 			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 		}
+		m = withEarlierNear(m, live) // both revisions of a split must have the same placement
 		if live.isCandidate(m, digest) {
 			return p.ChangeSplit(ctx, m.Name, func(s *perigee.SplitSettings) { *s = *opt.Split })
 		}
@@ -298,7 +299,7 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 		return nil, nil
 	}
 	apart := placementOverrideToKeep(live.Function, &m.Placement)
-	if apart != nil && o.Placement != PlacementKeep && !sameJSON(&live.Live.Manifest.Placement, &m.Placement) {
+	if apart != nil && o.Placement != PlacementKeep && !sameJSON(&live.Live.Manifest.Placement, &withEarlierNear(m, live).Placement) {
 		return nil, errors.New("the function has a placement override, and the manifest's placement has changed: " +
 			"choose with --placement keep or --placement manifest (`perigee placement show " + m.Name + "` prints the current rules)")
 	}

@@ -40,3 +40,14 @@ func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.
 	}
 	return p.Place(ctx, b)
 }
+
+// withEarlierNear returns m with near = "client" if it has no near key and the live revision has that value. Earlier
+// releases stored it as the default, so the difference does not mean that the author has changed the manifest.
+func withEarlierNear(m *perigee.Manifest, live *FunctionStatus) *perigee.Manifest {
+	if m.Placement.Near != "" || live.Live.Manifest.Placement.Near != perigee.NearClient {
+		return m
+	}
+	earlier := *m
+	earlier.Placement.Near = perigee.NearClient
+	return &earlier
+}

@@ -68,6 +68,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if other != nil {
 		m.replaceNotFound = other.find
 	}
+	ctx, trace := l.replicator.traceRoundTrips(ctx, fn)
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.Meter(func() runtime.Usage {
@@ -77,6 +78,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
 		m.finishMetering(m.readUsage(), nil)
 		l.countResponse(h, false)
+		l.replicator.recordRoundTrips(fn, r, trace, m.status, nil)
 		return res, nil
 	}
 	used, err := l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
@@ -90,6 +92,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	m.finishMetering(used, err)
 	h.recordDuration(began, m.status, err)
+	l.replicator.recordRoundTrips(fn, r, trace, m.status, err)
 	guest := (*runtime.GuestError)(nil)
 	if errors.As(err, &guest) {
 		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)

@@ -11,6 +11,9 @@ import (
 // Plans caches the placement plans of all functions across Views. The View changes many times per second, but mostly in
 // load values, which do not affect plans.
 type Plans struct {
+	// Profile returns the measured round trips of a function, for autoscaling. It may be nil.
+	Profile func(function string) *placement.Profile
+
 	mu    sync.Mutex // guards the fields below
 	view  *perigee.View
 	plans *placement.Fleet

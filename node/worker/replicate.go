@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/guestcache"
+	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -48,6 +49,7 @@ type Replicator struct {
 	disk             *Disk
 	runtime          *runtime.Runtime
 	egress           *egress.Egress
+	routes           *affinity.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	rtt              func(perigee.NodeID) (time.Duration, bool)
 	metrics          *Metrics
@@ -185,6 +187,7 @@ type Config struct {
 	Disk    *Disk
 	Runtime *runtime.Runtime
 	Egress  *egress.Egress
+	Routes  *affinity.Service // receives the round trips of requests; may be nil
 	Control func(perigee.NodeID) http.RoundTripper
 	RTT     func(perigee.NodeID) (time.Duration, bool)
 	Metrics *Metrics
@@ -201,7 +204,7 @@ func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
 		state: cfg.State, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
-		controlTransport: cfg.Control, rtt: cfg.RTT, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
+		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
 		unloadDelay:             cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),
 		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},

@@ -31,7 +31,7 @@ func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Pl
 		case <-tick.C:
 		}
 		v := g.View()
-		optional := scaler.Step(v, plans.At(v), time.Now())
+		optional := scaler.Step(v, plans.At(v).WithProfiles(plans.Profile), time.Now())
 		g.SetRow(func(r *perigee.Row) { r.Optional = optional })
 	}
 }

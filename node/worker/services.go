@@ -19,7 +19,7 @@ type guestService struct {
 // guestServices lists all services. docs/bindings.md explains how to add one.
 var guestServices = []guestService{
 	{".state.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
-		return r.state.TransportFor(&rev.Manifest, t.outbound)
+		return countedBuckets{&rev.Manifest, r.state.TransportFor(&rev.Manifest, t.outbound)}
 	}},
 	{".queue.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return r.queueTransport(rev, t.outbound)

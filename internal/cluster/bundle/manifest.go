@@ -20,7 +20,7 @@ func DefaultManifest() perigee.Manifest {
 		Isolation: isolationPerRequest,
 		Steer:     steeringModePrefer,
 		Limits:    perigee.Limits{Memory: perigee.DefaultMemory, Timeout: perigee.DefaultTimeout},
-		Placement: perigee.Policy{Near: perigee.NearClient, Survive: perigee.SurviveNode, OnUnsatisfiable: perigee.OnReject},
+		Placement: perigee.Policy{Survive: perigee.SurviveNode, OnUnsatisfiable: perigee.OnReject},
 	}
 }
 

@@ -68,6 +68,8 @@ const (
 	Relays Feature = 7
 	// GoodRevisions keeps the revisions that record.GoodRevision names, and prefers a fallback that has passed its canary.
 	GoodRevisions Feature = 7
+	// RouteProfiles measures the round trips of each route, collects them and probes the distance to their destinations.
+	RouteProfiles Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

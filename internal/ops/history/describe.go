@@ -131,7 +131,7 @@ func describePolicy(p *perigee.Policy) string {
 	}
 	return cmp.Or(joinParts(
 		labeled("residency", p.Residency...), labeled("pin", p.Pin...), labeled("forbid", p.Forbid...), labeled("callers", callers...),
-		labeled("prefer", p.Prefer...), unlessDefault("near", p.Near, perigee.NearClient), labeled("warm", warm...),
+		labeled("prefer", p.Prefer...), labeled("near", p.Near), labeled("warm", warm...),
 		unlessDefault("survive", p.Survive, perigee.SurviveNode), labeled("max", limit),
 		unlessDefault("on_unsatisfiable", p.OnUnsatisfiable, perigee.OnReject),
 	), "no rules")

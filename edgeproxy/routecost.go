@@ -1,0 +1,59 @@
+package edgeproxy
+
+import (
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// maxRouteTrackers is twice the number of routes that a function can have at one time.
+const maxRouteTrackers = 128
+
+// routeKey identifies durations that can be compared with each other.
+type routeKey struct {
+	route       string
+	followsData bool // the durations exclude the network time to the data
+}
+
+// findRouteCost looks up the request's route.
+func (v *requestState) findRouteCost(method, path string) {
+	if find := v.proxy.cfg.RouteCost; find != nil {
+		v.routeCost = find(v.fn, method, path)
+	}
+}
+
+// routeTracker returns the durations of a route. Once routes run in different regions, the durations of the whole
+// function would compare the routes instead of the replicas.
+func (s *revisionStats) routeTracker(c *placement.RouteCost) *replicastats.Tracker {
+	key := routeKey{c.Route, c.FollowsData()}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	t := s.routes[key]
+	if t == nil {
+		if s.routes == nil || len(s.routes) == maxRouteTrackers {
+			s.routes = map[routeKey]*replicastats.Tracker{}
+		}
+		t = &replicastats.Tracker{}
+		s.routes[key] = t
+	}
+	return t
+}
+
+// withoutDataTime subtracts the network time that a candidate's score already includes. What remains is the time that
+// the function and its destinations need, and any error of the estimate.
+func withoutDataTime(res replicastats.Result, c *placement.Candidate) replicastats.Result {
+	if res.Duration > 0 {
+		res.Duration = max(res.Duration-c.Score.Target, time.Microsecond)
+	}
+	return res
+}
+
+// reasonWithData returns the reason for the first candidate. The router compares only replicas, so it cannot tell that
+// this node has none because the route would be slower here.
+func (v *requestState) reasonWithData(c *placement.Candidate) placement.Reason {
+	if c.Reason == placement.ReasonNearestWarm && v.routeCost.On(v.proxy.cfg.Self) > c.Score.Way+c.Score.Target {
+		return placement.ReasonNearData
+	}
+	return c.Reason
+}

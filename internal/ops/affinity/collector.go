@@ -1,0 +1,129 @@
+package affinity
+
+import (
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	// learningPeriod is how long a new collector needs to hear from all workers and to measure the distances.
+	learningPeriod = 3 * busyInterval
+	// minRebuildInterval keeps the reports of many nodes from each causing a new profile.
+	minRebuildInterval = 250 * time.Millisecond
+)
+
+// collector builds the profile of one function. It is safe for concurrent use.
+type collector struct {
+	function  string
+	id        uint64 // distinguishes it from its predecessors
+	createdAt time.Time
+
+	mu         sync.Mutex // guards the fields below
+	learner    routestats.Learner
+	revision   perigee.RevisionID
+	hosts      map[string]map[perigee.NodeID]*distance // by destination
+	primary    perigee.NodeID
+	toPrimary  map[perigee.NodeID]time.Duration
+	profile    *placement.Profile
+	builtAt    time.Time
+	askedAt    time.Time // the last report
+	sampledAt  time.Time // the last report with requests
+	calledAt   time.Time // the last report with IsCallee
+	probing    bool
+	nextProbes time.Time
+}
+
+func newCollector(function string, now time.Time) *collector {
+	return &collector{function: function, id: rand.Uint64(), createdAt: now, askedAt: now, hosts: map[string]map[perigee.NodeID]*distance{}}
+}
+
+func (c *collector) isUnused(now time.Time) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return now.Sub(c.askedAt) > forgetAfter
+}
+
+// receive adds a node's report and returns the current profile. callee returns the profile of another function, or nil.
+func (c *collector) receive(v *perigee.View, fn *perigee.Function, from perigee.NodeID, r report, callee func(string) *placement.Profile, now time.Time) answer {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.askedAt = now; r.IsCallee {
+		c.calledAt = now
+	}
+	if c.revision != fn.Live.ID { // the routes stay where they are until the new code behaves differently
+		c.revision = fn.Live.ID
+		c.learner.Reconsider()
+	}
+	if len(r.Samples) > 0 {
+		c.sampledAt = now
+		c.learner.Add(r.Samples, now)
+	}
+	for to, took := range r.Handshakes {
+		c.noteHandshake(to, from, max(0, took), now)
+	}
+	if primary := primaryOf(v, fn.Name); primary != c.primary {
+		c.primary, c.toPrimary = primary, map[perigee.NodeID]time.Duration{}
+	}
+	if r.Primary != "" && r.Primary == c.primary {
+		c.toPrimary[from] = r.PrimaryRTT
+	}
+	if c.profile == nil || now.Sub(c.builtAt) >= minRebuildInterval {
+		c.rebuild(v, fn, callee, now)
+	}
+	return answer{Profile: c.profile, Collector: c.id, Learning: now.Sub(c.createdAt) < learningPeriod}
+}
+
+func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(string) *placement.Profile, now time.Time) {
+	p := &placement.Profile{Routes: c.learner.Routes(now), Distances: map[string]map[perigee.NodeID]time.Duration{}, Primary: c.primary}
+	used := destinationsOf(p, func(*placement.RouteProfile) bool { return true })
+	for _, to := range used {
+		name, isFunction := strings.CutPrefix(to, "fn:")
+		switch other := v.Desired.Functions[name]; {
+		case to == placement.OwnState:
+			p.Distances[to] = maps.Clone(c.toPrimary)
+		case !isFunction:
+			p.Distances[to] = c.distancesTo(to, v, fn)
+		case other != nil && name != fn.Name:
+			p.Distances[to] = callee(name).CallDistances(other, v)
+		}
+	}
+	if len(c.hosts) >= maxHosts {
+		maps.DeleteFunc(c.hosts, func(to string, _ map[perigee.NodeID]*distance) bool { return !slices.Contains(used, to) })
+	}
+	p.Settle(c.profile)
+	c.profile, c.builtAt = p, now
+}
+
+// destinationsOf returns the destinations of some routes, sorted.
+func destinationsOf(p *placement.Profile, include func(*placement.RouteProfile) bool) (names []string) {
+	for i := range p.Routes {
+		if include(&p.Routes[i]) {
+			for _, t := range p.Routes[i].Trips {
+				names = append(names, t.To...)
+			}
+		}
+	}
+	slices.Sort(names)
+	return slices.Compact(names)
+}
+
+// distancesTo returns the known distances to a host, after forgetting those of nodes that may no longer measure.
+func (c *collector) distancesTo(to string, v *perigee.View, fn *perigee.Function) map[perigee.NodeID]time.Duration {
+	known := map[perigee.NodeID]time.Duration{}
+	for id, d := range c.hosts[to] {
+		if !mayMeasure(v, fn, id) {
+			delete(c.hosts[to], id)
+		} else if !d.measuredAt.IsZero() {
+			known[id] = d.rtt
+		}
+	}
+	return known
+}

@@ -1,0 +1,235 @@
+package affinity
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// The routes on the control connection. Requests and responses are JSON.
+const (
+	exchangePath = "/routes"       // a report for each function, and an answer for each that the node may collect
+	probePath    = "/routes/probe" // a probeRequest, and the distance of each destination
+)
+
+// maxFunctionsPerExchange keeps requests and responses below control.MaxAnswer.
+const maxFunctionsPerExchange = 32
+
+// report is what a node has measured since its last one.
+type report struct {
+	Samples    []routestats.Sample      `json:"samples,omitempty"`
+	Handshakes map[string]time.Duration `json:"handshakes,omitempty"` // the fastest with each destination
+	Primary    perigee.NodeID           `json:"primary,omitempty"`    // set if PrimaryRTT is known
+	PrimaryRTT time.Duration            `json:"primary_rtt,omitempty"`
+	IsCallee   bool                     `json:"is_callee,omitempty"` // the profile of a calling function depends on this one
+}
+
+type answer struct {
+	Profile   *placement.Profile `json:"profile"`
+	Collector uint64             `json:"collector"`          // changes when a collector starts afresh
+	Learning  bool               `json:"learning,omitempty"` // the collector is new, so an earlier profile may be better
+}
+
+// Handle registers the routes for other nodes.
+func (s *Service) Handle(mux *http.ServeMux) {
+	mux.Handle("POST "+exchangePath, serveJSON(s, func(_ context.Context, from perigee.NodeID, reports map[string]report) any {
+		return s.answerReports(from, reports)
+	}))
+	mux.Handle("POST "+probePath, serveJSON(s, func(ctx context.Context, from perigee.NodeID, ask probeRequest) any {
+		return s.probe(ctx, from, ask)
+	}))
+}
+
+func serveJSON[T any](s *Service, serve func(context.Context, perigee.NodeID, T) any) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		from, ok := s.cfg.PeerOf(r)
+		if !ok {
+			http.Error(w, "only cluster nodes may make this request", http.StatusForbidden)
+			return
+		}
+		var ask T
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, control.MaxAnswer)).Decode(&ask); err != nil {
+			http.Error(w, "invalid request: "+err.Error(), http.StatusBadRequest)
+			return
+		}
+		control.WriteJSON(w, http.StatusOK, serve(r.Context(), from.ID, ask))
+	}
+}
+
+func (s *Service) post(ctx context.Context, to perigee.NodeID, path string, timeout time.Duration, ask, result any) error {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	body, err := json.Marshal(ask)
+	if err != nil {
+		return err
+	}
+	if body, err = control.Post(ctx, s.cfg.Control(to), path, body); err != nil {
+		return err
+	}
+	return json.Unmarshal(body, result)
+}
+
+// takesPart reports whether a node is in service, and is able and allowed to measure a function.
+func takesPart(v *perigee.View, fn *perigee.Function, n *perigee.Peer) bool {
+	return n.Routable() && feature.Supports(n, feature.RouteProfiles) && mayMeasure(v, fn, n.ID)
+}
+
+// collectorOf returns the node that collects a function's samples, or "" if there is none.
+func collectorOf(v *perigee.View, name string) (best perigee.NodeID) {
+	var highest uint64
+	for id, n := range v.Observed.Nodes {
+		sum := sha256.Sum256([]byte(name + " " + string(id)))
+		if score := binary.BigEndian.Uint64(sum[:]); score >= highest && takesPart(v, v.Desired.Functions[name], n) {
+			best, highest = id, score
+		}
+	}
+	return best
+}
+
+func byCollector(v *perigee.View, functions []*function) map[perigee.NodeID][]*function {
+	groups := map[perigee.NodeID][]*function{}
+	for _, f := range functions {
+		id := collectorOf(v, f.name)
+		groups[id] = append(groups[id], f)
+	}
+	return groups
+}
+
+// Fetch asks the collectors for the current profiles of the named functions, and also uses them for routing. It omits
+// the functions that are not measured or have no collector.
+func (s *Service) Fetch(ctx context.Context, names ...string) (map[string]*placement.Profile, error) {
+	v := s.cfg.View()
+	var functions []*function
+	for _, name := range names {
+		if fn := v.Desired.Functions[name]; fn != nil && Measures(fn) {
+			functions = append(functions, s.use(name))
+		}
+	}
+	var (
+		mu      sync.Mutex // guards failed
+		failed  error
+		running sync.WaitGroup
+	)
+	for id, group := range byCollector(v, functions) {
+		running.Go(func() {
+			if err := s.exchange(ctx, id, group); err != nil {
+				mu.Lock()
+				defer mu.Unlock()
+				failed = errors.Join(failed, fmt.Errorf("read the measured round trips from node %s: %w", id, err))
+			}
+		})
+	}
+	running.Wait()
+	profiles := map[string]*placement.Profile{}
+	for _, f := range functions {
+		if p := f.current.Load().profile; p != nil {
+			profiles[f.name] = p
+		}
+	}
+	return profiles, failed
+}
+
+// exchange sends the reports of functions to their collector, and installs its answers. A report that does not arrive
+// is lost, since the next one says much the same.
+func (s *Service) exchange(ctx context.Context, to perigee.NodeID, all []*function) error {
+	if to == "" {
+		return nil
+	}
+	for functions := range slices.Chunk(all, maxFunctionsPerExchange) {
+		v, reports := s.cfg.View(), map[string]report{}
+		for _, f := range functions {
+			if mayMeasure(v, v.Desired.Functions[f.name], to) { // the rules may have changed since it was chosen
+				reports[f.name] = s.takeReport(v, f)
+			}
+		}
+		var answers map[string]answer
+		if to == s.cfg.Self {
+			answers = s.answerReports(to, reports)
+		} else if err := s.post(ctx, to, exchangePath, control.AskTime, reports, &answers); err != nil {
+			return err
+		}
+		for _, f := range functions {
+			s.accept(f, answers[f.name])
+		}
+	}
+	return nil
+}
+
+func (s *Service) takeReport(v *perigee.View, f *function) report {
+	f.mu.Lock()
+	r := report{Samples: f.batch.Take(), Handshakes: f.handshakes, IsCallee: f.isCallee.Load()}
+	f.handshakes = nil
+	f.mu.Unlock()
+	if primary := primaryOf(v, f.name); primary != "" {
+		if rtt, ok := s.cfg.RTT(primary); ok {
+			r.Primary, r.PrimaryRTT = primary, rtt
+		}
+	}
+	return r
+}
+
+func primaryOf(v *perigee.View, function string) perigee.NodeID {
+	if homes := v.Desired.Homes[function]; len(homes) > 0 {
+		return homes[0].Node
+	}
+	return ""
+}
+
+func (s *Service) accept(f *function, a answer) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	t := f.current.Load()
+	if a.Profile == nil || a.Learning && t.profile != nil && t.collector != a.Collector && len(t.profile.Routes) > 0 {
+		return
+	}
+	f.answeredAt = time.Now()
+	s.install(f, a.Profile, a.Collector, s.cfg.View())
+}
+
+// answerReports passes each report to the function's collector. This node collects for any function that it may measure,
+// because the Views of two nodes can differ for a moment.
+func (s *Service) answerReports(from perigee.NodeID, reports map[string]report) map[string]answer {
+	v, now, answers := s.cfg.View(), time.Now(), map[string]answer{}
+	for name, r := range reports {
+		fn := v.Desired.Functions[name]
+		if !mayMeasure(v, fn, s.cfg.Self) {
+			continue
+		}
+		s.mu.Lock()
+		c := s.collectors[name]
+		if c == nil {
+			c = newCollector(name, now)
+			s.collectors[name] = c
+		}
+		s.mu.Unlock()
+		if !mayMeasure(v, fn, from) {
+			r.Samples, r.Handshakes = nil, nil
+		}
+		a := c.receive(v, fn, from, r, s.calleeProfile, now)
+		a.Profile = visibleTo(v, fn, from, a.Profile)
+		answers[name] = a
+	}
+	return answers
+}
+
+// calleeProfile is like Profile, for a function that another one calls.
+func (s *Service) calleeProfile(name string) *placement.Profile {
+	p := s.Profile(name)
+	if p != nil {
+		s.use(name).isCallee.Store(true)
+	}
+	return p
+}

@@ -1,0 +1,288 @@
+// Package affinity tells gateways and the autoscaler how many round trips each route of a function makes to its data, and
+// how far the nodes are from that data. Package placement makes the decisions.
+//
+// Each function has one collector, which rendezvous hashing picks among the nodes that may run it. Workers send it their
+// samples, and get the function's placement.Profile in return (exchange.go). So do gateways and the node that scales the
+// function, which send nothing. The collector learns the routes (collector.go) and has the allowed nodes measure their
+// distances (probe.go).
+//
+// None of this is gossiped or stored, because gossip reaches every node and a profile contains paths and host names. A
+// node outside the function's residency gets only an anonymous profile. If the collector fails, the next one learns the
+// profile again within seconds, and the other nodes keep the old one meanwhile.
+//
+// Run owns all goroutines.
+package affinity
+
+import (
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	tickInterval = time.Second
+
+	// A node exchanges with the collector on every tick for eagerPeriod after a function's first request or a deploy, and
+	// then every busyInterval. After idleAfter without a request, it does so every idleInterval.
+	eagerPeriod  = 15 * time.Second
+	busyInterval = 5 * time.Second
+	idleAfter    = time.Minute
+	idleInterval = 30 * time.Second
+
+	forgetAfter   = 10 * time.Minute // without a request
+	maxProfileAge = 2 * time.Minute  // without an answer from a collector
+)
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Self    perigee.NodeID
+	View    func() *perigee.View
+	Control func(perigee.NodeID) http.RoundTripper
+	PeerOf  func(*http.Request) (perigee.NodeClaims, bool) // the node that sent a request
+	RTT     func(perigee.NodeID) (time.Duration, bool)     // the measured round-trip time to a node
+
+	// Connect opens and closes a TCP connection to "host:port" under the node's outbound rules, and returns the duration
+	// of the handshake.
+	Connect func(ctx context.Context, address string) (time.Duration, error)
+
+	Logger *slog.Logger
+}
+
+// Service is one node's part in the measurements. It is safe for concurrent use.
+type Service struct {
+	cfg       Config
+	functions sync.Map // *function by name
+
+	mu         sync.Mutex // guards collectors
+	collectors map[string]*collector
+}
+
+// function is the state of a function that this node runs, routes or scales.
+type function struct {
+	name     string
+	used     atomic.Bool // since the last tick
+	isCallee atomic.Bool // this node collects the profile of a function that calls it
+	current  atomic.Pointer[routeTable]
+
+	mu         sync.Mutex // guards the fields below
+	batch      routestats.Batch
+	handshakes map[string]time.Duration
+	revision   perigee.RevisionID
+	exchanging bool
+
+	eagerUntil, usedAt, sentAt, answeredAt time.Time
+}
+
+// routeTable is a profile, prepared for routing. It is immutable.
+type routeTable struct {
+	profile   *placement.Profile
+	collector uint64           // the source of profile
+	desired   *perigee.Desired // for which costs was computed
+	routes    *routestats.Matcher
+	costs     []placement.RouteCost // nil unless a route follows its data
+	other     placement.RouteCost   // for the requests that match no route
+}
+
+// New returns a Service. It starts nothing.
+func New(cfg Config) *Service { return &Service{cfg: cfg, collectors: map[string]*collector{}} }
+
+// Measures reports whether the round trips of a function are measured: it can make calls, and has no near setting.
+func Measures(fn *perigee.Function) bool {
+	m := &fn.Live.Manifest
+	return (len(m.Outbound)+len(m.State) > 0 || strings.Contains(m.Next, ":")) && fn.Policy().Near == ""
+}
+
+// use returns the state of a function, and keeps its profile up to date for a while.
+func (s *Service) use(name string) *function {
+	found, ok := s.functions.Load(name)
+	if !ok {
+		f := &function{name: name, usedAt: time.Now()}
+		f.current.Store(&routeTable{})
+		found, _ = s.functions.LoadOrStore(name, f)
+	}
+	f := found.(*function)
+	if !f.used.Load() {
+		f.used.Store(true)
+	}
+	return f
+}
+
+// Record counts a request that ran on this node. steps and handshakes come from its roundtrip.Trace.
+func (s *Service) Record(name, method, path string, from perigee.Region, steps map[string]int, handshakes map[string]time.Duration) {
+	f := s.use(name)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.batch.Add(method, path, from, steps, f.current.Load().routes)
+	for to, took := range handshakes {
+		if f.handshakes == nil {
+			f.handshakes = map[string]time.Duration{}
+		}
+		if old, ok := f.handshakes[to]; ok && took < old || !ok && len(f.handshakes) < routestats.MaxDestinations {
+			f.handshakes[to] = took
+		}
+	}
+}
+
+// RouteCost implements edgeproxy.Config.RouteCost.
+func (s *Service) RouteCost(fn *perigee.Function, method, path string) *placement.RouteCost {
+	if !Measures(fn) {
+		return nil
+	}
+	t := s.use(fn.Name).current.Load()
+	if t.costs == nil {
+		return nil
+	}
+	if i, ok := t.routes.Match(method, path); ok {
+		return &t.costs[i]
+	}
+	return &t.other
+}
+
+// Profile returns the latest profile of a function that this node has, or nil. It does not block. Later calls return
+// newer ones.
+func (s *Service) Profile(name string) *placement.Profile {
+	if fn := s.cfg.View().Desired.Functions[name]; fn == nil || !Measures(fn) {
+		return nil
+	}
+	return s.use(name).current.Load().profile
+}
+
+// Run exchanges samples and profiles until ctx is canceled.
+func (s *Service) Run(ctx context.Context) error {
+	var running sync.WaitGroup
+	defer running.Wait()
+	tick := time.NewTicker(tickInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case <-tick.C:
+		}
+		v, now := s.cfg.View(), time.Now()
+		for id, functions := range byCollector(v, s.dueFunctions(v, now)) {
+			running.Go(func() {
+				if err := s.exchange(ctx, id, functions); err != nil {
+					s.cfg.Logger.Debug("failed to exchange route profiles", "peer", id, "err", err)
+				}
+				for _, f := range functions {
+					f.mu.Lock()
+					f.exchanging = false
+					f.mu.Unlock()
+				}
+			})
+		}
+		for _, c := range s.activeCollectors(v, now) {
+			if probes := c.dueProbes(v, now); len(probes) > 0 {
+				running.Go(func() { s.runProbes(ctx, c, probes) })
+			}
+		}
+	}
+}
+
+// dueFunctions maintains the state of each function, and claims those for which an exchange is due.
+func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function) {
+	s.functions.Range(func(_, value any) bool {
+		f := value.(*function)
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		if f.used.Swap(false) {
+			if now.Sub(f.usedAt) > idleAfter {
+				f.eagerUntil = now.Add(eagerPeriod)
+			}
+			f.usedAt = now
+		}
+		fn := v.Desired.Functions[f.name]
+		if fn == nil || !Measures(fn) || now.Sub(f.usedAt) > forgetAfter {
+			s.functions.Delete(f.name)
+			return true
+		}
+		switch t := f.current.Load(); {
+		case t.profile == nil:
+		case now.Sub(f.answeredAt) > maxProfileAge:
+			f.current.Store(&routeTable{})
+		case t.desired != v.Desired: // the primary or the rules may have changed
+			s.install(f, t.profile, t.collector, v)
+		}
+		if f.revision != fn.Live.ID {
+			f.revision, f.eagerUntil = fn.Live.ID, now.Add(eagerPeriod)
+		}
+		interval := busyInterval
+		switch {
+		case now.Before(f.eagerUntil):
+			interval = 0
+		case now.Sub(f.usedAt) > idleAfter:
+			interval = idleInterval
+		}
+		if !f.exchanging && now.Sub(f.sentAt) >= interval {
+			f.exchanging, f.sentAt = true, now
+			due = append(due, f)
+		}
+		return true
+	})
+	return due
+}
+
+// install makes a profile the current one. The caller holds f.mu.
+func (s *Service) install(f *function, p *placement.Profile, collector uint64, v *perigee.View) {
+	fn := v.Desired.Functions[f.name]
+	if fn == nil {
+		return
+	}
+	t := &routeTable{profile: visibleTo(v, fn, s.cfg.Self, p), collector: collector, desired: v.Desired}
+	if inResidency(v, fn, s.cfg.Self) {
+		names := make([]string, len(p.Routes))
+		for i, r := range p.Routes {
+			names[i] = r.Name
+		}
+		t.routes, t.costs = routestats.NewMatcher(names), p.Costs(fn, v)
+	}
+	f.current.Store(t)
+}
+
+// activeCollectors returns this node's collectors, after removing those that it no longer needs or may have.
+func (s *Service) activeCollectors(v *perigee.View, now time.Time) map[string]*collector {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.collectors, func(name string, c *collector) bool {
+		return !mayMeasure(v, v.Desired.Functions[name], s.cfg.Self) || c.isUnused(now)
+	})
+	return maps.Clone(s.collectors)
+}
+
+// mayMeasure reports whether a node takes part in measuring a function, which may be nil. The hard rules must allow it
+// to run the function.
+func mayMeasure(v *perigee.View, fn *perigee.Function, id perigee.NodeID) bool {
+	n := v.Observed.Nodes[id]
+	if fn == nil || n == nil || v.Desired.Revoked[id] || !Measures(fn) {
+		return false
+	}
+	_, ok := placement.Allowed(fn.Policy(), n.NodeClaims, v.Desired.Regions)
+	return ok
+}
+
+func inResidency(v *perigee.View, fn *perigee.Function, id perigee.NodeID) bool {
+	n := v.Observed.Nodes[id]
+	if n == nil || v.Desired.Revoked[id] {
+		return false
+	}
+	_, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, n.NodeClaims, v.Desired.Regions)
+	return ok
+}
+
+// visibleTo returns as much of a profile as a node may know.
+func visibleTo(v *perigee.View, fn *perigee.Function, id perigee.NodeID, p *placement.Profile) *placement.Profile {
+	if inResidency(v, fn, id) {
+		return p
+	}
+	return p.Anonymous()
+}

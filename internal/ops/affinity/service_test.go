@@ -1,0 +1,290 @@
+package affinity
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	database        = "host:db.example.com:5432"
+	fra, wdc, syd   = perigee.NodeID("fra-1"), perigee.NodeID("wdc-1"), perigee.NodeID("syd-1")
+	headerTestsPeer = "Test-Peer"
+)
+
+// world is a cluster of Services in fake time, with one function, shop, and its database.
+type world struct {
+	t        *testing.T
+	services map[perigee.NodeID]*Service
+	muxes    map[perigee.NodeID]*http.ServeMux
+
+	mu       sync.Mutex // guards the fields below
+	view     *perigee.View
+	database perigee.Region
+	blocked  perigee.NodeID // cannot connect to the database
+	probes   map[perigee.NodeID]int
+	received map[perigee.NodeID]string // all bodies
+}
+
+func simulate(t *testing.T, policy perigee.Policy, test func(*world)) {
+	synctest.Test(t, func(t *testing.T) {
+		w := &world{
+			t: t, services: map[perigee.NodeID]*Service{}, muxes: map[perigee.NodeID]*http.ServeMux{}, database: "fra",
+			probes: map[perigee.NodeID]int{}, received: map[perigee.NodeID]string{},
+			view: &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}},
+		}
+		w.deploy("one", policy)
+		for _, id := range []perigee.NodeID{fra, wdc, syd} {
+			w.addNode(id)
+		}
+		ctx, cancel := context.WithCancel(t.Context())
+		var running sync.WaitGroup
+		defer running.Wait()
+		defer cancel()
+		for _, s := range w.services {
+			running.Go(func() { _ = s.Run(ctx) })
+		}
+		test(w)
+	})
+}
+
+func (w *world) addNode(id perigee.NodeID) {
+	n := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: perigee.Region(id[:3])}, State: perigee.NodeAlive}
+	n.Manifests, w.view.Observed.Nodes[id] = feature.Level, n
+	w.services[id], w.muxes[id] = New(Config{
+		Self: id, View: w.currentView, Logger: slog.New(slog.DiscardHandler),
+		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
+		PeerOf: func(r *http.Request) (perigee.NodeClaims, bool) {
+			return perigee.NodeClaims{ID: perigee.NodeID(r.Header.Get(headerTestsPeer))}, true
+		},
+		RTT: func(perigee.NodeID) (time.Duration, bool) { return 0, false },
+		Connect: func(_ context.Context, address string) (time.Duration, error) {
+			if "host:"+address != database {
+				w.t.Errorf("%s connected to %s", id, address)
+			}
+			w.locked(func() { w.probes[id]++ })
+			return w.handshake(id)
+		},
+	}), http.NewServeMux()
+	w.services[id].Handle(w.muxes[id])
+}
+
+func (w *world) locked(f func()) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	f()
+}
+
+func (w *world) currentView() (v *perigee.View) {
+	w.locked(func() { v = w.view })
+	return v
+}
+
+func (w *world) handshake(id perigee.NodeID) (d time.Duration, err error) {
+	w.locked(func() {
+		if d = placement.Away(w.view, w.database, w.view.Observed.Nodes[id]); id == w.blocked {
+			err = errors.New("connection refused")
+		}
+	})
+	return d, err
+}
+
+type link struct {
+	*world
+	from, to perigee.NodeID
+}
+
+func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
+	if n := l.currentView().Observed.Nodes[l.to]; !n.Routable() || !feature.Supports(n, feature.RouteProfiles) {
+		l.t.Errorf("%s was asked although it cannot answer", l.to)
+	}
+	body, _ := io.ReadAll(r.Body)
+	r.Body = io.NopCloser(bytes.NewReader(body))
+	r.Header.Set(headerTestsPeer, string(l.from))
+	response := httptest.NewRecorder()
+	l.muxes[l.to].ServeHTTP(response, r)
+	l.locked(func() {
+		l.received[l.to] += string(body)
+		l.received[l.from] += response.Body.String()
+	})
+	return response.Result(), nil
+}
+
+func (w *world) deploy(id perigee.RevisionID, policy perigee.Policy) {
+	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{ID: id, Manifest: perigee.Manifest{Outbound: []string{"*", "tcp://db.example.com:5432"}, Placement: policy}}}
+	w.locked(func() {
+		w.view = &perigee.View{Observed: w.view.Observed, Desired: &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{"shop": fn}}}
+	})
+}
+
+func (w *world) changeNode(id perigee.NodeID, change func(*perigee.Peer)) {
+	w.locked(func() {
+		nodes, n := maps.Clone(w.view.Observed.Nodes), *w.view.Observed.Nodes[id]
+		change(&n)
+		nodes[id] = &n
+		w.view = &perigee.View{Desired: w.view.Desired, Observed: &perigee.Observed{Nodes: nodes}}
+	})
+}
+
+// fastest returns the node that the gateway in Sydney finds fastest for the checkout.
+func (w *world) fastest() perigee.NodeID {
+	v, best := w.currentView(), syd
+	fn := v.Desired.Functions["shop"]
+	cost := w.services[syd].RouteCost(fn, http.MethodPost, "/checkout")
+	total := func(id perigee.NodeID) time.Duration {
+		return placement.Away(v, "syd", v.Observed.Nodes[id]) + cost.On(id)
+	}
+	for id, n := range v.Observed.Nodes {
+		if _, ok := placement.Allowed(fn.Policy(), n.NodeClaims, v.Desired.Regions); ok && n.Routable() && total(id) < total(best) {
+			best = id
+		}
+	}
+	return best
+}
+
+// traffic sends two checkouts a second from Sydney, each over a new connection. The last must run on the given node. It
+// returns how many ran elsewhere. Meanwhile all nodes ask for the profile, as the autoscaler may on any of them.
+func (w *world) traffic(d time.Duration, queries int, want perigee.NodeID) (elsewhere int) {
+	w.t.Helper()
+	var id perigee.NodeID
+	for end := time.Now().Add(d); time.Now().Before(end); time.Sleep(time.Second / 2) {
+		if id = w.fastest(); id != want {
+			elsewhere++
+		}
+		if took, err := w.handshake(id); err == nil {
+			w.services[id].Record("shop", http.MethodPost, "/checkout", "syd", map[string]int{database: queries}, map[string]time.Duration{database: took})
+		}
+		for _, s := range w.services {
+			s.Profile("shop")
+		}
+	}
+	if id != want {
+		w.t.Errorf("after %v, the checkout runs on %s, want %s", d, id, want)
+	}
+	return elsewhere
+}
+
+func TestRouteFollowsDatabaseWithFewProbes(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.traffic(10*time.Second, 5, fra)
+		if n := w.traffic(10*time.Minute, 5, fra); n > 0 {
+			w.t.Errorf("%d requests left the database", n)
+		}
+		w.locked(func() {
+			if w.probes[fra] > probeAttempts || w.probes[wdc] > probeAttempts || w.probes[syd] > probeAttempts {
+				w.t.Errorf("probes: %v", w.probes)
+			}
+			w.database = "wdc"
+		})
+		w.traffic(30*time.Second, 5, wdc)
+	})
+}
+
+func TestSingleRoundTripCausesNoProbes(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.traffic(time.Minute, 1, syd)
+		w.locked(func() {
+			if len(w.probes) > 0 {
+				w.t.Error(w.probes)
+			}
+		})
+	})
+}
+
+func TestNodeThatCannotReachDatabaseIsAvoidedUntilItCan(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.locked(func() { w.blocked = fra })
+		w.traffic(20*time.Second, 5, wdc)
+		w.locked(func() { w.blocked = "" })
+		w.traffic(time.Minute, 5, fra)
+	})
+}
+
+func TestNodeOutsideResidencyNeitherProbesNorLearnsNames(t *testing.T) {
+	simulate(t, perigee.Policy{Residency: []string{"syd", "wdc"}}, func(w *world) {
+		w.traffic(time.Minute, 5, wdc)
+		if found := w.services[fra].probe(w.t.Context(), wdc, probeRequest{"shop", []string{database}}); len(found) > 0 {
+			w.t.Errorf("it probed on request: %v", found)
+		}
+		if p := w.services[fra].Profile("shop"); p == nil || len(p.Routes) != 1 || !p.Routes[0].Sequential() {
+			w.t.Errorf("it could not plan the function: %+v", p)
+		}
+		w.locked(func() {
+			if text := w.received[fra]; w.probes[fra] > 0 || strings.Contains(text, "checkout") || strings.Contains(text, "example") {
+				w.t.Errorf("it probed %d times, and received %.300s", w.probes[fra], text)
+			}
+		})
+	})
+}
+
+func TestNarrowerResidencyRemovesNames(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.traffic(10*time.Second, 5, fra)
+		w.deploy("one", perigee.Policy{Residency: []string{"syd"}})
+		w.traffic(2*time.Second, 5, syd)
+		for _, id := range []perigee.NodeID{fra, wdc} {
+			s := w.services[id]
+			s.mu.Lock()
+			collectors := len(s.collectors)
+			s.mu.Unlock()
+			if p := s.Profile("shop"); collectors > 0 || p.Routes[0].Name != "route 1" {
+				w.t.Errorf("%s has %d collectors and the profile %+v", id, collectors, p)
+			}
+		}
+	})
+}
+
+func TestOnlyListedHostsAreProbed(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		ask := probeRequest{"shop", []string{"host:other.example.com:5432", "host:db.example.com:22", "fn:users", "state", database}}
+		if found := w.services[fra].probe(w.t.Context(), wdc, ask); len(found) != 1 || found[database] <= 0 {
+			w.t.Error(found)
+		}
+	})
+}
+
+func TestRouteStaysThroughDeployAndChangeOfCollector(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.traffic(time.Minute, 5, fra)
+		w.deploy("two", perigee.Policy{})
+		elsewhere := w.traffic(20*time.Second, 5, fra)
+		w.changeNode(collectorOf(w.currentView(), "shop"), func(n *perigee.Peer) { n.Manifests-- }) // a downgrade
+		if elsewhere += w.traffic(learningPeriod, 5, fra); elsewhere > 0 {
+			w.t.Errorf("%d requests left the database", elsewhere)
+		}
+		w.deploy("three", perigee.Policy{})
+		w.traffic(30*time.Second, 0, syd)
+	})
+}
+
+func TestRouteDoesNotMoveToNodeOfEarlierRelease(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.changeNode(fra, func(n *perigee.Peer) { n.Manifests-- })
+		w.traffic(time.Minute, 5, wdc)
+	})
+}
+
+func TestFunctionWithoutCallsHasNoState(t *testing.T) {
+	s, hello := New(Config{}), &perigee.Function{Name: "hello", Live: &perigee.Revision{Manifest: perigee.Manifest{Next: "files"}}}
+	if s.RouteCost(hello, http.MethodGet, "/") != nil || Measures(hello) {
+		t.Error("it is measured")
+	}
+	s.functions.Range(func(name, _ any) bool {
+		t.Error(name)
+		return true
+	})
+}

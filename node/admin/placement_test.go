@@ -1,0 +1,24 @@
+package admin
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+)
+
+func TestDefaultNearOfEarlierReleaseIsNoChangeOfPlacement(t *testing.T) {
+	override := &perigee.Policy{Prefer: []string{"fra"}, Near: perigee.NearClient}
+	earlier := perigee.Manifest{Name: "shop", Placement: perigee.Policy{Near: perigee.NearClient}}
+	live := &FunctionStatus{Function: &perigee.Function{Live: &perigee.Revision{Manifest: earlier}, Placement: override}}
+	m := &perigee.Manifest{Name: "shop"}
+	if kept, err := (DeployOptions{}).Apart(m, live); err != nil || !sameJSON(kept, override) {
+		t.Errorf("the override became %+v: %v", kept, err)
+	}
+	if err := CheckSplitManifest(&earlier, withEarlierNear(m, live)); err != nil || m.Placement.Near != "" {
+		t.Errorf("%v; the caller's manifest has near = %q", err, m.Placement.Near)
+	}
+	m.Placement.Near = "fn:users"
+	if _, err := (DeployOptions{}).Apart(m, live); err == nil {
+		t.Error("a real change went unnoticed")
+	}
+}

@@ -1,0 +1,20 @@
+package admin
+
+import (
+	"context"
+	"net/url"
+
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Routes explains where each route of a function runs.
+type Routes struct {
+	Measured bool                       `json:"measured"`         // the function can make calls and has no near setting
+	Routes   []placement.RoutePlacement `json:"routes"`           // by route and entry region
+	Hidden   string                     `json:"hidden,omitempty"` // why numbers replace the paths and hosts, if they do
+}
+
+// Routes returns the measured round trips and the placement of a function's routes.
+func (c *Client) Routes(ctx context.Context, function string) (r Routes, err error) {
+	return r, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/routes", &r)
+}

@@ -1,0 +1,51 @@
+package worker
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/ops/affinity"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// traceRoundTrips starts to count the round trips of a request. The trace is nil if they are not measured.
+func (r *Replicator) traceRoundTrips(ctx context.Context, fn *perigee.Function) (context.Context, *roundtrip.Trace) {
+	if r.routes == nil || !affinity.Measures(fn) {
+		return ctx, nil
+	}
+	trace := &roundtrip.Trace{}
+	return roundtrip.With(ctx, trace), trace
+}
+
+// recordRoundTrips reports a request's trace. A request that failed may have ended before its last call, so it says
+// nothing about its route.
+func (r *Replicator) recordRoundTrips(fn *perigee.Function, req *http.Request, trace *roundtrip.Trace, status int, err error) {
+	if trace == nil || err != nil || status >= http.StatusInternalServerError {
+		return
+	}
+	steps, handshakes := trace.Finish()
+	r.routes.Record(fn.Name, req.Method, req.URL.Path, perigee.Region(req.Header.Get(edgeproxy.HeaderEntryRegion)), steps, handshakes)
+}
+
+// countedBuckets counts the bucket requests that need the primary.
+type countedBuckets struct {
+	manifest *perigee.Manifest
+	buckets  http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (c countedBuckets) RoundTrip(r *http.Request) (*http.Response, error) {
+	if trace := roundtrip.From(r.Context()); trace != nil && c.needsPrimary(r) {
+		defer trace.Begin(placement.OwnState).End(1)
+	}
+	return c.buckets.RoundTrip(r)
+}
+
+func (c countedBuckets) needsPrimary(r *http.Request) bool {
+	bucket, declared := c.manifest.State[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".state.internal")]
+	return declared && bucket.Store != perigee.StoreNATS && r.Method != http.MethodOptions
+}
