@@ -64,7 +64,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
 	f.BoolVarP(&d.Verbose, "verbose", "v", false, "print the nodes' logs")
-	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, then kill the primary of a counter")
+	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, kill the primary of a counter, and let a route move to its data")
 	f.BoolVar(&d.ExitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
 	return c
 }

@@ -29,7 +29,8 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function", Args: exactArgs("FUNCTION"),
 		Long: "For a function with state, the output also names the primary and the other replicas, the guarantee that\n" +
-			"holds for writes, and their latency.",
+			"holds for writes, and their latency. For a function that makes calls, it shows each route's round trips,\n" +
+			"the region where the route runs, the time that this saves, and what a hard rule costs.",
 		Example: "  perigee explain placement shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -49,13 +50,15 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 					home = &h
 				}
 			}
+			routes := measuredRoutes(cmd.Context(), p, s)
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), struct {
 					*admin.FunctionStatus
-					State *admin.StateHome `json:"state,omitempty"`
-				}{s, home})
+					State   *admin.StateHome `json:"state,omitempty"`
+					Routing *admin.Routes    `json:"routing,omitempty"`
+				}{s, home, routes})
 			}
-			if err := explainPlacement(cmd, s); err != nil {
+			if err := explainPlacement(cmd, s, routes); err != nil {
 				return err
 			}
 			for _, name := range slices.Sorted(maps.Keys(s.Live.Manifest.State)) {
@@ -102,7 +105,7 @@ var replicaChoices = map[state.Guarantee]string{
 	state.GuaranteeSingle:   "No other allowed node has a copy. Join one, or allow more nodes in [placement].",
 }
 
-func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus) error {
+func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin.Routes) error {
 	w := cmd.OutOrStdout()
 	rules := formatPolicy(s.Policy())
 	if len(rules) == 0 {
@@ -138,6 +141,9 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus) error {
 		fmt.Fprintf(w, "One more replica, %s in %s, would save callers %d ms of total latency per second; autoscaling "+
 			"adds one at %d ms or more.\n", o.Node, o.Region, o.Gain, placement.EnterGain)
 	}
+	if err := explainRoutes(w, routes); err != nil {
+		return err
+	}
 	for _, u := range s.Plan.Unsatisfied {
 		fmt.Fprintf(w, "\nmissing: %s\n", u)
 	}
@@ -168,7 +174,7 @@ func formatRequestRates(c *placement.Calls) string {
 }
 
 func newExplainRoute(t *clusterTarget) *cobra.Command {
-	var from, at, prefer, force string
+	var from, at, prefer, force, method string
 	c := &cobra.Command{
 		Use: "route URL|FUNCTION", Short: "Explain which node would serve a request", Args: exactArgs("URL"),
 		Long: "Route asks the client's gateway how it would route a request now. The gateway uses the same rules\n" +
@@ -184,6 +190,9 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if method != "" {
+				url = strings.ToUpper(method) + " " + url
+			}
 			e, err := p.ExplainRoute(cmd.Context(), url, from, at, prefer, force)
 			if err != nil {
 				return err
@@ -197,6 +206,7 @@ func newExplainRoute(t *clusterTarget) *cobra.Command {
 	f := c.Flags()
 	f.StringVar(&from, "from", "", "client `LOCATION`: a region, a city, an IP address or node:ID (default: the connected node's region)")
 	f.StringVar(&at, "at", "", "gateway `NODE` that the client connects to (default: the nearest)")
+	f.StringVar(&method, "method", "", "HTTP `METHOD` of the request (default GET)")
 	f.StringVar(&prefer, "prefer", "", "simulate a client that prefers this `REGION`")
 	f.StringVar(&force, "force", "", "simulate a client that forces this `REGION`")
 	return c
@@ -256,6 +266,9 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 		}
 		if err := out.Write(w); err != nil {
 			return err
+		}
+		if best.Reason == placement.ReasonNearData {
+			fmt.Fprintf(w, "\nNETWORK includes the route's round trips to its data. To see them: perigee explain placement %s\n", e.Function)
 		}
 		for _, x := range e.Ejected {
 			fmt.Fprintf(w, "\n%s is ejected: %s.\nIt gets only probes until it recovers. To find the cause: perigee logs %s --node %[1]s\n", x.Node, x.Cause, x.Function)
@@ -414,6 +427,9 @@ func printWhatIfOutcome(cmd *cobra.Command, o *placement.Outcome) error {
 			out.AddRow("  "+string(way.From), display.MillisRounded(way.Now), string(way.RunsNow), then, runs)
 		}
 		if err := out.Write(w); err != nil {
+			return err
+		}
+		if err := printRouteChanges(w, &f); err != nil {
 			return err
 		}
 		for _, u := range f.Unsatisfied {

@@ -70,7 +70,7 @@ func formatPolicy(p *perigee.Policy) (out []string) {
 			out = append(out, key+" = "+strconv.Quote(value))
 		}
 	}
-	word("near", p.Near, perigee.NearClient)
+	word("near", p.Near, "")
 	if len(p.Warm) > 0 {
 		var items []string
 		for _, place := range slices.Sorted(maps.Keys(p.Warm)) {

@@ -86,7 +86,7 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&ch.rules.Forbid, "forbid", nil, "never run in these `PLACES`")
 	f.StringArrayVar(&ch.callerRuleFlags, "callers", nil, "`FROM=RUN` rule: requests from FROM run only in RUN; both are comma-separated places (repeatable)")
 	f.StringSliceVar(&ch.rules.Prefer, "prefer", nil, "prefer these `PLACES`, in order")
-	f.StringVar(&ch.rules.Near, "near", "", "minimize latency to this `TARGET`: client, host:NAME:PORT or fn:NAME")
+	f.StringVar(&ch.rules.Near, "near", "", "minimize latency to this `TARGET`: client, host:NAME:PORT or fn:NAME; empty places each route by measurement")
 	f.StringSliceVar(&ch.warmReplicaFlags, "warm", nil, "number of replicas to keep loaded, given as `PLACE=NUMBER`")
 	f.StringVar(&ch.rules.Survive, "survive", "", "failure `DOMAIN` whose loss the function must survive: node, zone or region")
 	f.IntVar(&ch.rules.Max, "max", 0, "maximum `NUMBER` of replicas; 0 means no limit")
@@ -195,7 +195,7 @@ func (ch *placementChange) applyFlag(p *perigee.Policy, key string) bool {
 	case "prefer":
 		p.Prefer = k.Prefer
 	case "near":
-		p.Near = or(k.Near, perigee.NearClient)
+		p.Near = k.Near
 	case "warm":
 		p.Warm = k.Warm
 	case "survive":

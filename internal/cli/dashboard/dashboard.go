@@ -40,6 +40,7 @@ type Cluster interface {
 	History(context.Context, admin.HistoryQuery) (admin.History, error)
 	BriefFunctions(context.Context) ([]admin.FunctionStatus, error)
 	Function(ctx context.Context, name string) (*admin.FunctionStatus, admin.Replaced, error)
+	Routes(ctx context.Context, function string) (admin.Routes, error)
 	WhatIf(context.Context, admin.WhatIf) (placement.Outcome, error)
 	Traffic(context.Context, admin.TrafficQuery) (*admin.Traffic, error)
 	Tail(context.Context, admin.TailQuery, func(admin.TailEvent) error) error

@@ -18,8 +18,9 @@ import (
 type placementView struct {
 	Rules     []rule
 	Nodes     []verdictRow
-	Regions   []*region            // regions that can be lost
-	Catalogue []perigee.RegionInfo // regions in which a node can be added
+	Routes    *result[admin.Routes] // nil unless they are measured
+	Regions   []*region             // regions that can be lost
+	Catalogue []perigee.RegionInfo  // regions in which a node can be added
 
 	Asked   bool // the URL describes a change
 	Outcome result[placement.Outcome]
@@ -35,7 +36,7 @@ type verdictRow struct {
 }
 
 func placementTab(v *visit, f *admin.FunctionStatus) page {
-	t := placementView{Rules: rulesOf(f.Policy()), Regions: v.regions(), Catalogue: v.catalogue.All()}
+	t := placementView{Rules: rulesOf(f.Policy()), Routes: loadRoutes(v, f), Regions: v.regions(), Catalogue: v.catalogue.All()}
 	slices.SortFunc(t.Catalogue, func(a, b perigee.RegionInfo) int { return cmp.Compare(a.City, b.City) })
 	actual := map[perigee.NodeID]perigee.Warmth{}
 	for _, h := range f.Holders {
@@ -107,6 +108,6 @@ func rulesOf(p *perigee.Policy) []rule {
 		rules = append(rules, rule{"max", strconv.Itoa(p.Max)})
 	}
 	rules = append(rules, rule{"prefer", join(p.Prefer)}, rule{"near", p.Near}, rule{"survive", p.Survive}, rule{"on_unsatisfiable", p.OnUnsatisfiable})
-	defaults := []rule{{"near", perigee.NearClient}, {"survive", perigee.SurviveNode}, {"on_unsatisfiable", perigee.OnReject}}
+	defaults := []rule{{"survive", perigee.SurviveNode}, {"on_unsatisfiable", perigee.OnReject}}
 	return slices.DeleteFunc(rules, func(r rule) bool { return r.Value == "" || slices.Contains(defaults, r) })
 }

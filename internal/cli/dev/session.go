@@ -153,6 +153,9 @@ func (d *session) run(ctx context.Context) (err error) {
 		if err == nil {
 			err = tour.Failover(ctx, d.cluster, d.Stdout)
 		}
+		if err == nil {
+			err = tour.Routes(ctx, d.cluster, d.Stdout)
+		}
 		if ctx.Err() == nil && (err != nil || d.ExitAfterTour) {
 			return err
 		}

@@ -17,7 +17,7 @@ import (
 )
 
 const (
-	CounterFunction = "tour-counter" // a function that exists only to own the counter's bucket
+	CounterFunction = "tour-counter" // the function that owns the counter's bucket
 	pollInterval    = 100 * time.Millisecond
 	stepTimeout     = time.Minute // for each step that waits for the cluster
 )
@@ -28,7 +28,7 @@ func Failover(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 	if len(f.Members()) < 3 {
 		return nil
 	}
-	if err := f.Deploy(ctx, fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n[state.visits]\n", CounterFunction), devcluster.PassThroughModule); err != nil {
+	if err := f.Deploy(ctx, fmt.Sprintf("name = %q\nwasm = \"f.wasm\"\n[state.visits]\n", CounterFunction), counterModule()); err != nil {
 		return err
 	}
 	r, err := awaitThreeReplicas(ctx, f)

@@ -188,7 +188,12 @@ func (t *runner) fastestOf(ctx context.Context, m *devcluster.Member, n int) (be
 	return best, nil
 }
 
-func (t *runner) get(ctx context.Context, m *devcluster.Member) (a response, err error) {
+func (t *runner) get(ctx context.Context, m *devcluster.Member) (response, error) {
+	return t.getPath(ctx, m, "")
+}
+
+// getPath requests a path below the function's first route.
+func (t *runner) getPath(ctx context.Context, m *devcluster.Member, path string) (a response, err error) {
 	fn := m.View().Desired.Functions[t.functionName]
 	if fn == nil {
 		return a, fmt.Errorf("function %s is not known on %s", t.functionName, m.ID())
@@ -199,7 +204,7 @@ func (t *runner) get(ctx context.Context, m *devcluster.Member) (a response, err
 		client = t.cluster.Client(m)
 		t.clients[m.ID()] = client
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+route.Host+route.Path, nil)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+route.Host+route.Path+strings.TrimPrefix(path, "/"), nil)
 	if err != nil {
 		return a, err
 	}

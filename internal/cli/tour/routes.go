@@ -1,0 +1,119 @@
+package tour
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	pagePath, checkoutPath = "/", "/checkout"
+	checkoutReads          = 5
+
+	// minDistance is the round-trip time from the clients to the primary below which there is nothing to show.
+	minDistance = 20 * time.Millisecond
+
+	// The clients send enough requests to count as a spike, which the autoscaler answers within seconds.
+	clientsPerPath = 4
+	clientPause    = 100 * time.Millisecond
+)
+
+// counterModule is the code of CounterFunction. Its checkout reads the counter several times, and its page does not.
+func counterModule() string {
+	return string(wasmtest.CallingHandler("GET http://visits.state.internal/total", checkoutReads))
+}
+
+// Routes calls two routes of the counter's function from the region that is farthest from its primary. It verifies that
+// the page runs beside the clients, while the checkout moves to the data. It does nothing unless Failover has run.
+func Routes(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
+	primary := counterPrimary(f)
+	if primary == nil {
+		return nil
+	}
+	away := func(m *devcluster.Member) time.Duration { return f.RoundTripTime(m.Region(), primary.Region()) }
+	from := slices.MaxFunc(f.Members(), func(a, b *devcluster.Member) int { return int(away(a) - away(b)) })
+	if away(from) < minDistance {
+		return nil
+	}
+	fmt.Fprintf(out, "\nclients in %s, no placement rules: %s needs no data, and %s reads the counter in %s %d times\n\n",
+		from.Region(), pagePath, checkoutPath, primary.Region(), checkoutReads)
+	t := &runner{cluster: f, functionName: CounterFunction, out: out, clients: map[perigee.NodeID]*http.Client{from.ID(): f.Client(from)}}
+	defer t.close()
+	if err := t.awaitRoutes(ctx, from); err != nil {
+		return err
+	}
+	routes, err := from.Client().Routes(ctx, CounterFunction)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintf(out, "\nperigee explain placement %s\n\n", CounterFunction)
+	return display.Routes(out, routes.Routes)
+}
+
+func counterPrimary(f *devcluster.Cluster) *devcluster.Member {
+	if homes := f.Members()[0].View().Desired.Homes[CounterFunction]; len(homes) > 0 {
+		return f.Member(homes[0].Node)
+	}
+	return nil
+}
+
+// awaitRoutes sends requests to both routes until each runs where it is fastest. It prints the first response of a
+// route, and the first from where it belongs.
+func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
+	var clients sync.WaitGroup
+	defer clients.Wait()
+	defer cancel()
+	type result struct {
+		response
+		path string
+		err  error
+	}
+	results := make(chan result)
+	for _, path := range slices.Repeat([]string{pagePath, checkoutPath}, clientsPerPath) {
+		clients.Go(func() {
+			for {
+				a, err := t.getPath(ctx, from, path)
+				select {
+				case results <- result{a, path, err}:
+					time.Sleep(clientPause)
+				case <-ctx.Done():
+					return
+				}
+			}
+		})
+	}
+	began, seen, settled := time.Now(), map[string]bool{}, map[string]bool{}
+	var last result
+	for !settled[pagePath] || !settled[checkoutPath] {
+		select {
+		case last = <-results:
+		case <-ctx.Done():
+			return fmt.Errorf("the routes did not settle: the last request for %s got status %d from %q: %w", last.path, last.status, last.receipt.Node, errors.Join(ctx.Err(), last.err))
+		}
+		if last.err != nil || last.status != http.StatusOK {
+			continue
+		}
+		right := last.receipt.Region == from.Region()
+		// On a very slow machine, the primary may have followed the clients by now.
+		if data := counterPrimary(t.cluster).Region(); last.path == checkoutPath && data != from.Region() {
+			right = last.receipt.Region == data && last.receipt.Reason == string(placement.ReasonNearData)
+		}
+		if !seen[last.path] || right && !settled[last.path] {
+			fmt.Fprintf(t.out, "after %2.0f s: %-9s ran on %s in %s (%s)\n", time.Since(began).Seconds(), last.path, last.receipt.Node, display.MillisRounded(last.duration), last.receipt.Reason)
+		}
+		seen[last.path], settled[last.path] = true, settled[last.path] || right
+	}
+	return nil
+}
