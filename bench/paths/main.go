@@ -3,7 +3,8 @@
 // Command paths measures requests between real nodes with network delays, each beside the direct path in the same run.
 // It prints "name value" lines; see docs/bench.md. It needs bin/perigee and the privileges described in package lab.
 //
-// Each row is a file that calls register and takes less than a minute, except for follow, which takes four. Package paths has the shared setup.
+// Each row is a file that calls register. Most take less than a minute, and none more than four. Package paths has the
+// shared setup.
 package main
 
 import (
