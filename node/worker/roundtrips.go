@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"cmp"
 	"context"
 	"net/http"
 	"strings"
@@ -47,5 +48,14 @@ func (c countedBuckets) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (c countedBuckets) needsPrimary(r *http.Request) bool {
 	bucket, declared := c.manifest.State[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".state.internal")]
-	return declared && bucket.Store != perigee.StoreNATS && r.Method != http.MethodOptions
+	switch {
+	case !declared, bucket.Store == perigee.StoreNATS, r.Method == http.MethodOptions:
+		return false
+	case r.Method != "" && r.Method != http.MethodGet && r.Method != http.MethodHead:
+		return true
+	}
+	// A read that may be local never counts, even while this node waits for its read replica. Otherwise the route would
+	// move to the primary, and the node would never get one.
+	noCache := strings.Contains(strings.ToLower(strings.Join(r.Header.Values("Cache-Control"), ",")), "no-cache")
+	return cmp.Or(bucket.Reads, c.manifest.Reads) != "local" || noCache
 }
