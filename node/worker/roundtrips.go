@@ -49,7 +49,7 @@ func (c countedBuckets) RoundTrip(r *http.Request) (*http.Response, error) {
 func (c countedBuckets) needsPrimary(r *http.Request) bool {
 	bucket, declared := c.manifest.State[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".state.internal")]
 	switch {
-	case !declared, bucket.Store == perigee.StoreNATS, r.Method == http.MethodOptions:
+	case !declared, bucket.Store == perigee.StoreNATS, r.Method == http.MethodOptions, r.URL.RawQuery == "bookmark":
 		return false
 	case r.Method != "" && r.Method != http.MethodGet && r.Method != http.MethodHead:
 		return true
