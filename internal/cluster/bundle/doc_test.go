@@ -36,7 +36,11 @@ func TestDocListsEveryManifestKey(t *testing.T) {
 			m, err := ParseManifest("f.toml", []byte(fmt.Sprintf("%s%s = %s\n", head, key, value)))
 			want := DefaultManifest()
 			want.Name, want.Wasm = "a", "a.wasm"
-			if err != nil || !reflect.DeepEqual(*m, want) || isZero(key) != (value == "0") {
+			zeroValue := value == "0" || value == "false"
+			if key == "startup_hooks" { // an optional key, for which nil means true
+				want.StartupHooks, zeroValue = new(true), true
+			}
+			if err != nil || !reflect.DeepEqual(*m, want) || isZero(key) != zeroValue {
 				t.Errorf("docs/manifest.md says that %s is %s by default: %v", key, value, err)
 			}
 		}
