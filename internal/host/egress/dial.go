@@ -95,7 +95,7 @@ func (t *Transport) dial(ctx context.Context, guard *Guard, network, address str
 	if err := t.acquireConnSlot(ctx); err != nil {
 		return nil, err
 	}
-	conn, handshake, err := guard.dialAddresses(ctx, network, addrs, port)
+	conn, handshake, err := guard.dialAddresses(ctx, network, addrs, port, false)
 	if err != nil {
 		<-t.connSlots
 		return nil, err
@@ -148,12 +148,15 @@ func (t *Transport) acquireConnSlot(ctx context.Context) error {
 
 // dialAddresses tries each address in turn, dividing the remaining time among them. It returns the connection and the
 // duration of its handshake. Otherwise it returns the last network error, or the Guard's if every address was denied.
-func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string) (net.Conn, time.Duration, error) {
+func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string, isProbe bool) (net.Conn, time.Duration, error) {
 	var failed, denied error
 	for i, a := range addrs {
 		d := net.Dialer{
 			Control:  g.dialControl,
 			Deadline: dialAttemptDeadline(ctx, len(addrs)-i),
+		}
+		if isProbe {
+			d.Control = g.probeControl
 		}
 		began := time.Now()
 		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
@@ -194,21 +197,4 @@ type slotReleasingConn struct {
 func (c *slotReleasingConn) Close() error {
 	c.onClose()
 	return c.Conn.Close()
-}
-
-// ConnectLatency measures the TCP connect latency to "name:port", excluding the DNS lookup. The Guard applies as usual.
-func (e *Egress) ConnectLatency(ctx context.Context, host string) (time.Duration, error) {
-	name, port, err := net.SplitHostPort(host)
-	if err != nil {
-		return 0, err
-	}
-	addrs, err := e.resolveHost(ctx, name)
-	if err != nil {
-		return 0, err
-	}
-	conn, latency, err := e.guard.dialAddresses(ctx, "tcp", addrs, port)
-	if err != nil {
-		return 0, err
-	}
-	return latency, conn.Close()
 }
