@@ -38,6 +38,11 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		}
 		if len(candidates) == 0 {
 			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, random)
+			if d.Refusal != nil && v.mayRelaxSteering {
+				v.regionSteering.Mode, v.mayRelaxSteering = placement.SteerPrefer, false
+				demand.Steer = v.regionSteering
+				continue
+			}
 			if d.Refusal != nil && excluded && lost == nil && v.awaitViewUpdate(ctx) {
 				demand, excluded = v.placementInput(), false
 				continue

@@ -63,7 +63,7 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 	if v.body.state() == bodyTooLargeToReplay {
 		return refuse(http.StatusRequestEntityTooLarge, fmt.Sprintf("more than %d KiB of the request body were already sent to it", maxReplayBufferBytes>>10), "Send a smaller body, or let the function handle large ones where they arrive.")
 	}
-	target = strings.ToLower(target)
+	target, v.mayRelaxSteering = strings.ToLower(target), false
 	if place, ok := strings.CutPrefix(target, "region="); ok && perigee.CheckLabel(place) == nil {
 		v.regionSteering = placement.Steer{Mode: placement.SteerForce, Place: place}
 		return nil
@@ -80,6 +80,10 @@ func (v *requestState) steerReplay(target string, earlier int) error {
 	for _, home := range v.view.Desired.Homes[v.fn.Name] {
 		if p := v.view.Observed.Nodes[home.Node]; p != nil && !v.view.Desired.Revoked[home.Node] {
 			v.regionSteering = placement.Steer{Mode: placement.SteerPrefer, Place: string(p.Region)}
+			if p.State == perigee.NodeAlive && p.Revisions[v.revisionOn(p.ID)] == perigee.Absent {
+				// A preference ranks nodes without the bundle last, so the primary's node would never fetch it.
+				v.regionSteering.Mode, v.mayRelaxSteering = placement.SteerForce, true
+			}
 			break
 		}
 	}

@@ -79,3 +79,32 @@ func TestFunctionCanAskForAReplayWithinItsRules(t *testing.T) {
 		}
 	}
 }
+
+func TestReplayReachesAPrimaryThatLacksTheBundle(t *testing.T) {
+	for name, c := range map[string]struct {
+		forbid    []string
+		reachable bool
+		want      string
+	}{
+		"available":   {nil, true, "ran in wdc"},
+		"unreachable": {nil, false, "ran in syd"},
+		"excluded":    {[]string{"wdc"}, true, "ran in syd"},
+	} {
+		w := newWorld("syd-1", "wdc-1")
+		v := w.view.Load()
+		fn, live := *v.Desired.Functions["hello"], *v.Desired.Functions["hello"].Live
+		live.Manifest.Placement.Forbid, live.Manifest.State = c.forbid, map[string]perigee.Bucket{"carts": {}}
+		fn.Live, v.Observed.Nodes["wdc-1"].Revisions = &live, nil
+		w.set(v.Observed.Nodes, &fn)
+		w.view.Load().Desired.Homes = map[string][]*perigee.Home{"hello": {{Node: "wdc-1"}}}
+		mesh := newMesh()
+		if c.reachable {
+			mesh.add("wdc-1", newProxy(t, w, "wdc-1", replayingLocal{}, mesh))
+		}
+		r := request("PUT", "/", strings.NewReader("x"))
+		r.Header.Set("X-Ask", "primary")
+		if rec, _ := send(newProxy(t, w, "syd-1", replayingLocal{}, mesh), r); !strings.HasPrefix(rec.Body.String(), c.want) {
+			t.Errorf("%s: got %d %s, want %q", name, rec.Code, rec.Body, c.want)
+		}
+	}
+}

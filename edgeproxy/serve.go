@@ -52,6 +52,8 @@ type requestState struct {
 
 	routeCost *placement.RouteCost // nil unless one of the routes of fn follows its data
 
+	mayRelaxSteering bool // regionSteering becomes a preference if no node there can take the request
+
 	response            responseWriter
 	stallGuard          stallGuard
 	receipt             Receipt
