@@ -67,7 +67,9 @@ func (c *collector) receive(v *perigee.View, fn *perigee.Function, from perigee.
 		c.learner.Add(r.Samples, now)
 	}
 	for to, took := range r.Handshakes {
-		c.noteHandshake(to, from, max(0, took), now)
+		if listedScheme(&fn.Live.Manifest, to) != "" {
+			c.noteHandshake(to, from, max(0, took), now)
+		}
 	}
 	if primary := primaryOf(v, fn.Name); primary != c.primary {
 		c.primary, c.toPrimary = primary, map[perigee.NodeID]time.Duration{}
@@ -116,7 +118,13 @@ func destinationsOf(p *placement.Profile, include func(*placement.RouteProfile) 
 }
 
 // distancesTo returns the known distances to a host, after forgetting those of nodes that may no longer measure.
+//
+// A host that is never probed has none. Only the node that happened to call it first would have a distance, and so would
+// attract the route from everywhere, even if the host is equally near to all nodes.
 func (c *collector) distancesTo(to string, v *perigee.View, fn *perigee.Function) map[perigee.NodeID]time.Duration {
+	if listedScheme(&fn.Live.Manifest, to) == "" {
+		delete(c.hosts, to)
+	}
 	known := map[perigee.NodeID]time.Duration{}
 	for id, d := range c.hosts[to] {
 		if !mayMeasure(v, fn, id) {

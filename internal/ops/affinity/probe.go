@@ -17,16 +17,15 @@ import (
 )
 
 // The distance to a host is the duration of a TCP handshake, which includes no time that the host needs to respond. A
-// node that runs the function learns it from the function's own connections. The others probe: they connect and close
-// without sending a byte. Only nodes that may run the function probe, and only hosts that it has called and that its
-// manifest lists.
+// node that runs the function learns it from the function's own connections. The others probe: they begin a handshake
+// and abort it. Only nodes that may run the function probe, and only hosts that it has called and that its manifest lists.
 //
 // A host that moves is noticed by the nodes that use it, which makes all others probe again. Periodic probes can
 // therefore be rare.
 
 const (
 	maxOriginDistanceAge = 5 * time.Minute
-	// maxTCPDistanceAge is longer, because database servers count connections that end before the login.
+	// maxTCPDistanceAge is longer, because database servers count the probes of nodes that do not run Linux as failed logins.
 	maxTCPDistanceAge = 24 * time.Hour
 
 	minProbeInterval = 10 * time.Second // between two probes of one host by one node; doubles while they fail
