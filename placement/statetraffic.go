@@ -34,7 +34,8 @@ type StateCaller struct {
 // StateCallerOf locates a request that arrived at a gateway in entry, and whose function runs in another or the same region.
 //
 // By default, the function follows the primary. The place where it runs would then only confirm the primary's own place,
-// so the gateway counts. A function that its policy holds elsewhere needs the state there.
+// so the gateway counts. A function that its policy holds elsewhere needs the state there. So does a route that other data
+// holds elsewhere; see Profile.Anchors.
 func StateCallerOf(p *perigee.Policy, entry, runsIn perigee.Region, isTrigger bool) StateCaller {
 	switch {
 	case isTrigger:

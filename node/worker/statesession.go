@@ -18,6 +18,11 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 	}
 	isTrigger := r.Header.Get(edgeproxy.HeaderTrigger) != ""
 	caller := placement.StateCallerOf(fn.Policy(), perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion)), l.replicator.self().Region, isTrigger)
+	if routes := l.replicator.routes; routes != nil && !isTrigger && !caller.EachOperation {
+		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, caller.Region); anchor != "" {
+			caller = placement.StateCaller{Region: anchor, EachOperation: true}
+		}
+	}
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
 	return group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
 }

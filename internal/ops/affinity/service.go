@@ -90,6 +90,8 @@ type routeTable struct {
 	routes    *routestats.Matcher
 	costs     []placement.RouteCost // nil unless a route follows its data
 	other     placement.RouteCost   // for the requests that match no route
+
+	anchors []map[perigee.Region]perigee.Region // see placement.Profile.Anchors
 }
 
 // New returns a Service. It starts nothing.
@@ -145,6 +147,19 @@ func (s *Service) RouteCost(fn *perigee.Function, method, path string) *placemen
 		return &t.costs[i]
 	}
 	return &t.other
+}
+
+// Anchor returns the region in which other data than the function's own state holds a request that entered in from, or "".
+func (s *Service) Anchor(fn *perigee.Function, method, path string, from perigee.Region) perigee.Region {
+	if !Measures(fn) {
+		return ""
+	}
+	if t := s.use(fn.Name).current.Load(); t.anchors != nil {
+		if i, ok := t.routes.Match(method, path); ok {
+			return t.anchors[i][from]
+		}
+	}
+	return ""
 }
 
 // Profile returns the latest profile of a function that this node has, or nil. It does not block. Later calls return
@@ -244,7 +259,7 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 		for i, r := range p.Routes {
 			names[i] = r.Name
 		}
-		t.routes, t.costs = routestats.NewMatcher(names), p.Costs(fn, v)
+		t.routes, t.costs, t.anchors = routestats.NewMatcher(names), p.Costs(fn, v), p.Anchors(fn, v)
 	}
 	f.current.Store(t)
 }

@@ -125,7 +125,9 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func (w *world) deploy(id perigee.RevisionID, policy perigee.Policy) {
-	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{ID: id, Manifest: perigee.Manifest{Outbound: []string{"*", "tcp://db.example.com:5432"}, Placement: policy}}}
+	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{ID: id, Manifest: perigee.Manifest{
+		Outbound: []string{"*", "tcp://db.example.com:5432"}, State: map[string]perigee.Bucket{"orders": {}}, Placement: policy,
+	}}}
 	w.locked(func() {
 		w.view = &perigee.View{Observed: w.view.Observed, Desired: &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{"shop": fn}}}
 	})
@@ -257,6 +259,34 @@ func TestOnlyListedHostsAreProbed(t *testing.T) {
 	})
 }
 
+func TestHostThatIsNeverProbedDoesNotHoldARouteWhereItRanFirst(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		const anycast = "host:api.example.com:443"
+		for range 20 {
+			w.services[fra].Record("shop", http.MethodPost, "/checkout", "fra", map[string]int{anycast: 3}, map[string]time.Duration{anycast: time.Millisecond})
+			time.Sleep(time.Second)
+			if id := w.fastest(); id != syd {
+				w.t.Fatalf("requests from Sydney run on %s", id)
+			}
+		}
+	})
+}
+
+func TestRouteBesideDatabaseAsksForItsStateThere(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		for range 20 {
+			w.services[syd].Record("shop", http.MethodPost, "/checkout", "syd", map[string]int{database: 4, placement.OwnState: 3}, nil)
+			w.services[syd].Record("shop", http.MethodPost, "/cart", "syd", map[string]int{placement.OwnState: 3}, nil)
+			time.Sleep(time.Second)
+		}
+		for path, want := range map[string]perigee.Region{"/checkout": "fra", "/cart": "", "/unknown": ""} {
+			if got := w.services[syd].Anchor(w.currentView().Desired.Functions["shop"], http.MethodPost, path, "syd"); got != want {
+				w.t.Errorf("the anchor of %s is %q, want %q", path, got, want)
+			}
+		}
+	})
+}
+
 func TestRouteStaysThroughDeployAndChangeOfCollector(t *testing.T) {
 	simulate(t, perigee.Policy{}, func(w *world) {
 		w.traffic(time.Minute, 5, fra)
@@ -283,8 +313,26 @@ func TestFunctionWithoutCallsHasNoState(t *testing.T) {
 	if s.RouteCost(hello, http.MethodGet, "/") != nil || Measures(hello) {
 		t.Error("it is measured")
 	}
+	if n := testing.AllocsPerRun(100, func() { s.RouteCost(hello, http.MethodGet, "/") }); n > 0 {
+		t.Errorf("%v allocations per request", n)
+	}
 	s.functions.Range(func(name, _ any) bool {
 		t.Error(name)
 		return true
 	})
+}
+
+// BenchmarkRequest measures what the gateway and the worker spend on a request that makes no call.
+func BenchmarkRequest(b *testing.B) {
+	for name, outbound := range map[string][]string{"hello": nil, "measured": {"https://example.com"}} {
+		s, fn := New(Config{}), &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Outbound: outbound}}}
+		b.Run(name, func(b *testing.B) {
+			b.ReportAllocs()
+			for b.Loop() {
+				if s.RouteCost(fn, http.MethodGet, "/products/17"); Measures(fn) {
+					s.Record(name, http.MethodGet, "/products/17", "syd", nil, nil)
+				}
+			}
+		})
+	}
 }
