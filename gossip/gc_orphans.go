@@ -48,6 +48,15 @@ func (c *Core) checkOrphanGCSupport(now time.Time) {
 	}}).waitFor(b)
 }
 
+// hastenOrphanGCSupportCheck is called when a peer lacks records of this node, after the two have exchanged statuses. A
+// node that has restarted reads orphaned records from its log again. It would otherwise differ from its peers, and
+// resend those records, until orphanGCSupportCheckDelay has passed.
+func (c *Core) hastenOrphanGCSupportCheck(now time.Time) {
+	if !c.records.collectOrphans {
+		c.nextOrphanGCSupportCheck = now
+	}
+}
+
 // removedAt returns when the function was last removed. ok is false if it is deployed, even by a deploy concurrent with
 // the removal.
 func (l *functionState) removedAt() (at recordOrder, ok bool) {

@@ -118,3 +118,26 @@ func TestRecordsOfRemovedFunctionsAreKeptUntilAllNodesAreUpgraded(t *testing.T) 
 		stopAll(t, nodes...)
 	})
 }
+
+func TestRestartedNodeSoonAgreesWithPeersThatCollectedOrphans(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld(t)
+		nodes := w.fleet(3)
+		time.Sleep(orphanGCSupportCheckDelay + orphanGCSupportCheckInterval)
+		agree := func() bool {
+			digest := nodes[0].View().Desired.Digest
+			return allAlive(nodes...) && nodes[1].View().Desired.Digest == digest && nodes[2].View().Desired.Digest == digest
+		}
+		nodes[2].submit(t, w.secret("operator", "pr-1", "KEY", "value")) // so that it is in that node's log
+		w.preview(t, nodes[2], "pr-1")
+		within(t, 10*time.Second, "all have the removal", agree)
+		nodes[2].stop(t)
+		nodes[2] = nodes[2].again(w)
+		if agree() {
+			t.Fatal("the node found no orphaned records in its log")
+		}
+		nodes[2].start()
+		within(t, orphanGCSupportCheckDelay/3, "the restarted node agrees", agree)
+		stopAll(t, nodes...)
+	})
+}

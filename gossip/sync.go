@@ -256,6 +256,7 @@ func (s *syncSession) sendMissingToPeer(now time.Time) {
 		return
 	}
 	s.missingOnPeer = s.missingOnPeer[len(raws):]
+	s.hastenOrphanGCSupportCheck(now)
 	s.callPeer(s.peer, &pushRequest{Version: wireVersion, Records: raws}, syncRequestTimeout, func(now time.Time, _ Message, err error) {
 		if err != nil {
 			s.finish(now, true, err)
