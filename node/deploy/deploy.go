@@ -131,6 +131,9 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
 	}
 	d.log.Info("function deployed", "function", fn.Name, "revision", fn.Live.ID, "author", fn.Live.Author, "stored", ack.Stored)
+	if err := d.awaitRecordsOnReplica(ctx, fn, first, plan.Holders, ack.Stored); err != nil {
+		return last, fmt.Errorf("deploy %s: %w", fn.Name, err)
+	}
 	return admin.DeployEvent{Step: admin.StepRecorded, Revision: fn.Live.ID, Stored: ack.Stored, Done: true}, nil
 }
 
