@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"strconv"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy"
@@ -95,6 +96,16 @@ type meteredWriter struct {
 
 	replaceNotFound func() bool // reports whether another response will replace one with status 404; may be nil
 	replaced        bool        // the original response is being discarded
+
+	unanswered *atomic.Int32 // the localRevision.unanswered that counts this request; nil once it does not
+}
+
+// markAnswered stops counting the request as unanswered. It may be called more than once.
+func (m *meteredWriter) markAnswered() {
+	if m.unanswered != nil {
+		m.unanswered.Add(-1)
+		m.unanswered = nil
+	}
 }
 
 // Meter implements runtime.Metered.
@@ -136,6 +147,9 @@ func (m *meteredWriter) WriteHeader(status int) {
 	}
 	if !m.wroteHeader && status != http.StatusEarlyHints {
 		m.wroteHeader, m.status = true, status
+		if status < http.StatusInternalServerError { // an error counts until the canary run has recorded it
+			m.markAnswered()
+		}
 		m.beginResponse(status)
 	}
 	m.ResponseWriter.WriteHeader(status)

@@ -81,6 +81,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.replicator.recordRoundTrips(fn, r, trace, m.status, nil)
 		return res, nil
 	}
+	m.unanswered = &h.unanswered
+	m.unanswered.Add(1)
+	defer m.markAnswered()
 	used, err := l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
 		l.replicator.markUnloaded(h)

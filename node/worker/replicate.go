@@ -101,6 +101,7 @@ type localRevision struct {
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
 	responseCount atomic.Uint64 // responses since the revision was loaded
+	unanswered    atomic.Int32  // running requests that have not begun a response with a status below 500
 
 	requestDuration   medianDuration // median request duration
 	totalRequestNanos atomic.Int64   // total request duration in nanoseconds
@@ -212,7 +213,7 @@ func NewReplicator(cfg Config) *Replicator {
 		statusChanged: make(chan struct{}, 1), needsBundleGC: true, transferLimiter: transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
-	r.canaries.onChange = r.publishStatus
+	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
 	r.publishStatus()
 	return r
 }
@@ -487,6 +488,13 @@ func (r *Replicator) replicaState(id perigee.RevisionID) perigee.Warmth {
 		return h.replicaState
 	}
 	return perigee.Absent
+}
+
+func (r *Replicator) unansweredRequests(id perigee.RevisionID) int {
+	if h := r.lookup(id); h != nil {
+		return int(h.unanswered.Load())
+	}
+	return 0
 }
 
 // publishStatus publishes the local revisions and their canary states to the cluster.

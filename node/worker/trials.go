@@ -30,6 +30,9 @@ const (
 	// coincidence.
 	maxCanaryNodeCrashes = 2
 
+	// maxResponseWait limits how long a trial waits for unanswered requests. It exceeds the default of limits.timeout.
+	maxResponseWait = 35 * time.Second
+
 	DefaultTrial       = 2 * time.Second
 	maxCanaryFileBytes = 4 << 10
 )
@@ -41,6 +44,8 @@ type Trials struct {
 	duration time.Duration
 	log      *slog.Logger
 	onChange func() // called without mu after a change that must be published
+
+	unanswered func(perigee.RevisionID) int // returns localRevision.unanswered; called with mu held
 
 	mu     sync.Mutex // guards the fields below
 	byRev  map[perigee.RevisionID]*canaryRun
@@ -82,6 +87,7 @@ func (tr *canaryRun) failureSummary() string {
 // OpenTrials loads the canary state from disk and counts a crash for each trial that was still running.
 func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, error) {
 	t := &Trials{dir: dir, duration: duration, log: log, onChange: func() {}, byRev: map[perigee.RevisionID]*canaryRun{}}
+	t.unanswered = func(perigee.RevisionID) int { return 0 }
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, fmt.Errorf("open canary state: %w", err)
 	}
@@ -261,11 +267,18 @@ func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Ti
 			tr.startedAt = now
 		}
 		tr.serving = serving[id]
-		if due := tr.startedAt.Add(t.duration); tr.serving && (next.IsZero() || due.Before(next)) && (due.After(now) || tr.isProbePending()) {
+		if due := tr.startedAt.Add(t.duration); tr.serving && (next.IsZero() || due.Before(next)) && (due.After(now) || tr.isProbePending() || t.awaitsResponses(id, tr, now)) {
 			next = due
 		}
 	}
 	return next
+}
+
+// awaitsResponses reports whether a canary run whose time is up would fail if its unanswered requests did. Otherwise a
+// revision that hangs would pass before its first request times out. The caller holds mu.
+func (t *Trials) awaitsResponses(id perigee.RevisionID, tr *canaryRun, now time.Time) bool {
+	open := t.unanswered(id)
+	return open > 0 && 2*(tr.failures+open) >= tr.requests+open && !tr.isFirstRevision && now.Sub(tr.startedAt) < t.duration+maxResponseWait
 }
 
 // finishDueCanaryRuns decides the canary runs that have reached their time limit or request count.
@@ -280,6 +293,9 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 		}
 		if tr.failures > 0 && 2*tr.failures >= tr.requests && !tr.isFirstRevision {
 			failed[id] = tr.failureSummary()
+			continue
+		}
+		if tr.requests < canaryRequestsToPass && t.awaitsResponses(id, tr, now) {
 			continue
 		}
 		tr.State, tr.Crashes = perigee.TrialNone, 0

@@ -191,3 +191,29 @@ func TestCanaryStateIsNotWrittenAfterHandover(t *testing.T) {
 		t.Errorf("%q was noted after %q, %d files: %v", now, was, len(files), err)
 	}
 }
+
+func TestCanaryWaitsForUnansweredRequestsThatCouldFailIt(t *testing.T) {
+	for _, tt := range []struct {
+		name       string
+		good, open int
+		after      time.Duration
+		want       perigee.Trial
+	}{
+		{"all hang", 0, 1, 2 * time.Second, perigee.Trying},
+		{"half hang", 3, 3, 2 * time.Second, perigee.Trying},
+		{"most were answered", 3, 1, 2 * time.Second, perigee.TrialNone},
+		{"enough were answered", canaryRequestsToPass, 100, 0, perigee.TrialNone},
+		{"they never time out", 0, 1, 2 * maxResponseWait, perigee.TrialNone},
+	} {
+		t.Run(tt.name, func(t *testing.T) {
+			tr := trialsIn(t, t.TempDir())
+			tr.unanswered = func(perigee.RevisionID) int { return tt.open }
+			tr.mustBegin(t, "r")
+			for range tt.good {
+				tr.recordRequest("r", false)
+			}
+			tr.finishDueCanaryRuns(time.Now().Add(tt.after))
+			wantState(t, tr, "r", tt.want)
+		})
+	}
+}
