@@ -68,3 +68,17 @@ func TestLogLinesOfOneRequestStayInOrder(t *testing.T) {
 		t.Errorf("got %q, want %q", got, want)
 	}
 }
+
+func TestRevisionListShowsCommitAndMessage(t *testing.T) {
+	serve(t, newFakeCluster(1, 1), Config{}).expect("/functions/checkout/revisions", "4f2a9c1 Keep the cart after a login")
+}
+
+func TestTabsOfFunctionOutsideScopeExplainTheRefusal(t *testing.T) {
+	c := newFakeCluster(1, 1)
+	c.functions[0].OutOfScope = true
+	s := serve(t, c, Config{})
+	for _, tab := range []string{"", "/requests", "/logs", "/state", "/usage"} {
+		s.expect("/functions/checkout"+tab, "Your key may not deploy checkout")
+	}
+	s.expect("/functions/checkout/revisions", "Keep the cart")
+}

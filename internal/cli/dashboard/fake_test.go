@@ -125,6 +125,7 @@ func (c *fakeCluster) Function(_ context.Context, name string) (*admin.FunctionS
 	for age, state := range []string{admin.RevisionLive, admin.RevisionCandidate, admin.RevisionOld} {
 		f.Revisions = append(f.Revisions, admin.RevisionStatus{
 			ID: fakeRevision(name, age), Author: "k1", State: state, Created: f.Live.Created.AddDate(0, 0, -age), Nodes: []perigee.NodeID{f.Holders[0].Node},
+			Commit: "4f2a9c1d07be", Message: "Keep the cart after a login " + c.text,
 		})
 	}
 	for _, n := range c.nodes {

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"maps"
 	"net/http"
+	"path"
 	"slices"
 	"strconv"
 	"strings"
@@ -43,9 +44,9 @@ func functionPage(tab tabLoader) pageLoader {
 		case f.Value == nil:
 			return notFound("The cluster has no function named " + name + ". It may have been removed.")
 		}
-		if f.Value.OutOfScope && strings.HasSuffix(v.request.Pattern, "{name}") {
+		if f.Value.OutOfScope && !slices.Contains([]string{"revisions", "placement"}, path.Base(v.request.Pattern)) {
 			return page{Template: "message", Title: name, Section: "functions", Status: http.StatusForbidden,
-				Data: "Your key may not deploy " + name + ", so it may not see its traffic. Ask an operator for a wider token."}
+				Data: "Your key may not deploy " + name + ", so it may not see its traffic, logs or data. Ask an operator for a wider token."}
 		}
 		p := tab(v, f.Value)
 		var stats admin.TrafficStats
@@ -97,6 +98,11 @@ type revisionRow struct {
 	By    string // the name of the author's key, or its ID
 	Stats admin.TrafficStats
 	Share float64 // this revision's share of the requests that ran
+}
+
+// Note returns the revision's commit and message.
+func (r revisionRow) Note() string {
+	return (&perigee.Revision{Commit: r.Commit, Message: r.Message}).Note()
 }
 
 func revisionsTab(v *visit, f *admin.FunctionStatus) page {
