@@ -200,10 +200,26 @@ groups:
       - alert: PerigeeNodeDown
         expr: up{job=~"perigee.*"} == 0
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "Prometheus cannot scrape {{ $labels.instance }}."
           description: "Run `perigee status` to see whether the other nodes can reach it."
+
+      - alert: PerigeeRegionDown
+        expr: max by (job, region) (perigee_node_region_down) == 1
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "No node in {{ $labels.region }} is reachable."
+          description: "Run `perigee status`. Start the region's nodes, or check its network."
+
+      - alert: PerigeeClusterDown
+        expr: max by (job) (up{job=~"perigee.*"}) == 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "Prometheus cannot scrape any node of {{ $labels.job }}."
+          description: "Check the nodes, and the network between them and Prometheus."
 
       - alert: PerigeePeerUnreachable
         expr: max by (job) (perigee_gossip_peers{state="dead"}) > 0
@@ -232,7 +248,7 @@ groups:
       - alert: PerigeeDiskFull
         expr: perigee_node_disk_full == 1
         for: 2m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "The disk of {{ $labels.instance }} is full, so it accepts no new bundles or writes."
           description: "Free some space on the disk that holds the data directory."
@@ -247,7 +263,7 @@ groups:
       - alert: PerigeeClockOffset
         expr: abs(perigee_gossip_clock_offset_seconds) > 0.5
         for: 5m
-        labels: {severity: warning}
+        labels: {severity: critical}
         annotations:
           summary: "The clock of {{ $labels.instance }} is off by {{ $value | humanizeDuration }}, so it rejects deploys."
           description: "Check the machine's time synchronization."
@@ -263,7 +279,7 @@ groups:
       - alert: PerigeeWebCertificateExpires
         expr: min by (job) (perigee_node_web_certificate_left_seconds) < 7 * 86400
         for: 15m
-        labels: {severity: critical}
+        labels: {severity: warning}
         annotations:
           summary: "A public certificate expires in {{ $value | humanizeDuration }}."
           description: "Run `perigee cert ls` to see the host and the CA's response."

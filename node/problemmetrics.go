@@ -8,6 +8,7 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -15,11 +16,13 @@ import (
 // certificateMetricsTimeout limits how long a scrape waits for the issuers' orders.
 const certificateMetricsTimeout = 500 * time.Millisecond
 
-// problemMetrics exports the environments, splits and problems of functions. The problems come from the code that
-// `perigee status` uses, so alerts on them agree with it. Every node exports its own view, so queries take the maximum.
+// problemMetrics exports the environments, splits and problems of functions, and the regions that are down. The problems
+// come from the code that `perigee status` uses, so alerts on them agree with it. Every node exports its own view, so
+// queries take the maximum.
 type problemMetrics struct {
-	node                                      *Node
-	info, problem, splitRequests, splitErrors *prometheus.Desc
+	node *Node
+
+	info, problem, splitRequests, splitErrors, regionDown *prometheus.Desc
 }
 
 func newProblemMetrics(n *Node) *problemMetrics {
@@ -34,12 +37,14 @@ func newProblemMetrics(n *Node) *problemMetrics {
 			"rollout_failed, split_rolled_back, split_paused, replica_ejected and others. Label severity: critical, warning or info, as in the status.", "kind", "severity"),
 		splitRequests: desc("candidate_requests", "Requests of the last five minutes to the candidate of a running traffic split, on all gateways."),
 		splitErrors:   desc("candidate_errors", "Failed requests of the last five minutes to the candidate of a running traffic split, on all gateways."),
+		regionDown: prometheus.NewDesc("perigee_node_region_down",
+			"1 if this node can reach no node of a region, otherwise 0. Label region: a region that has members.", []string{"region"}, nil),
 	}
 }
 
 // Describe implements prometheus.Collector.
 func (m *problemMetrics) Describe(to chan<- *prometheus.Desc) {
-	for _, d := range []*prometheus.Desc{m.info, m.problem, m.splitRequests, m.splitErrors} {
+	for _, d := range []*prometheus.Desc{m.info, m.problem, m.splitRequests, m.splitErrors, m.regionDown} {
 		to <- d
 	}
 }
@@ -66,6 +71,16 @@ func (m *problemMetrics) Collect(to chan<- prometheus.Metric) {
 				gauge(m.problem, 1, labels[:]...)
 			}
 		}
+	}
+	members, down := n.gossip.Members(), map[perigee.Region]uint64{}
+	for _, member := range members {
+		down[member.Region] = 0
+	}
+	for _, p := range regionProblems(v, members) {
+		down[p.Subject.Region] = 1
+	}
+	for region, value := range down {
+		gauge(m.regionDown, value, string(region))
 	}
 	for name, fn := range v.Desired.Functions {
 		gauge(m.info, 1, name, environmentName(fn), cmp.Or(fn.Live.Manifest.Environment.Of, name))

@@ -133,7 +133,7 @@ budget = { amount = "1", price = { requests = "1" } }
 		"PerigeeBucketAlmostFull": true, "PerigeeBudgetAlmostSpent": true, "PerigeeBudgetSpent": true,
 		"PerigeeEnvironmentErrors": true, "PerigeeSplitRolledBack": true,
 	}
-	dependsOnMachine := map[string]bool{"PerigeeFunctionSlow": true, "PerigeeNodeDown": true} // a busy machine may miss a scrape
+	dependsOnMachine := map[string]bool{"PerigeeFunctionSlow": true, "PerigeeNodeDown": true, "PerigeeClusterDown": true} // a busy machine may miss a scrape
 	var rules struct {
 		Groups []struct {
 			Rules []struct {

@@ -34,6 +34,7 @@ tests:
       - {series: 'up{job="perigee"}', values: '1x59 0'}
       - {series: 'up{job="other"}', values: '0x60'}
       - {series: 'perigee_gossip_peers{state="dead"}', values: '0x60'}
+      - {series: 'perigee_node_region_down{region="fra"}', values: '0x59 1'}
       - {series: 'perigee_runtime_invocations_total{outcome="overloaded"}', values: '0+1x60'}
       - {series: 'perigee_node_revisions{state="missing"}', values: '0x57 1x3'}
       - {series: 'perigee_node_disk_full', values: '0x60'}
@@ -78,6 +79,7 @@ tests:
       - {series: 'perigee_budget_amount{then="stop"}', values: '100x60'}
       - {series: 'up{job="perigee"}', values: '0x60'}
       - {series: 'perigee_gossip_peers{state="dead"}', values: '1x60'}
+      - {series: 'perigee_node_region_down{region="fra"}', values: '1x60'}
       - {series: 'perigee_runtime_invocations_total{outcome="overloaded"}', values: '0+600x60'}
       - {series: 'perigee_node_revisions{state="missing"}', values: '1x60'}
       - {series: 'perigee_node_disk_full', values: '1x60'}
@@ -110,6 +112,8 @@ tests:
           - {labels: '{alertname="PerigeeBudgetAlmostSpent"}', value: 1}
           - {labels: '{alertname="PerigeeBudgetSpent"}', value: 1}
           - {labels: '{alertname="PerigeeNodeDown"}', value: 1}
+          - {labels: '{alertname="PerigeeRegionDown"}', value: 1}
+          - {labels: '{alertname="PerigeeClusterDown"}', value: 1}
           - {labels: '{alertname="PerigeePeerUnreachable"}', value: 1}
           - {labels: '{alertname="PerigeeNodeOverloaded"}', value: 1}
           - {labels: '{alertname="PerigeeRevisionMissing"}', value: 1}
@@ -119,3 +123,19 @@ tests:
           - {labels: '{alertname="PerigeeNodeCertificateExpires"}', value: 1}
           - {labels: '{alertname="PerigeeWebCertificateExpires"}', value: 1}
           - {labels: '{alertname="PerigeeHandlerPanics"}', value: 1}
+
+  - name: Problems for which the status only warns are not critical
+    interval: 1m
+    input_series:
+      - {series: 'up{job="perigee",instance="fra-1"}', values: '0x60'}
+      - {series: 'up{job="perigee",instance="fra-2"}', values: '1x60'}
+      - {series: 'perigee_node_region_down{region="fra"}', values: '0x60'}
+      - {series: 'perigee_gossip_peers{state="dead"}', values: '1x60'}
+      - {series: 'perigee_node_disk_full', values: '1x60'}
+      - {series: 'perigee_node_certificate_left_seconds', values: '500000x60'}
+      - {series: 'perigee_node_web_certificate_left_seconds', values: '500000x60'}
+    promql_expr_test:
+      - expr: count by (severity) (ALERTS{alertstate="firing"})
+        eval_time: 60m
+        exp_samples:
+          - {labels: '{severity="warning"}', value: 5}
