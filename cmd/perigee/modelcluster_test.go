@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -26,6 +27,7 @@ const (
 	modelCanary   = time.Second
 	modelPatience = 45 * time.Second // for every condition that must eventually hold
 	modelPoll     = 100 * time.Millisecond
+	modelPause    = time.Second // a longer pause of the process can break the links between its nodes
 )
 
 // commandCluster is an in-process cluster that commands reach through the nodes' admin sockets.
@@ -36,6 +38,8 @@ type commandCluster struct {
 	configs []string      // a node.toml for each node
 	status  *admin.Client // of the first node
 	http    *http.Transport
+
+	lastTick, lastPause atomic.Int64 // in Unix nanoseconds; see watchForPauses
 }
 
 func newCommandCluster(t *testing.T, nodes int, codeDir string) *commandCluster {
@@ -68,7 +72,26 @@ func newCommandCluster(t *testing.T, nodes int, codeDir string) *commandCluster 
 		c.configs = append(c.configs, filepath.Join(dir, string(m.ID())+".toml"))
 		write(t, c.configs[len(c.configs)-1], fmt.Sprintf("data_dir = %q\n", m.Dir))
 	}
+	c.lastTick.Store(time.Now().UnixNano())
+	go c.watchForPauses()
 	return c
+}
+
+// watchForPauses notes when a busy machine did not run this process for a while. Gateways then take a replica for dead,
+// as they should after a second of silence.
+func (c *commandCluster) watchForPauses() {
+	for ; c.t.Context().Err() == nil; time.Sleep(modelPoll) {
+		now := time.Now().UnixNano()
+		if time.Duration(now-c.lastTick.Load()) > modelPause {
+			c.lastPause.Store(now)
+		}
+		c.lastTick.Store(now)
+	}
+}
+
+// pausedSince reports whether a pause of this process ended after t.
+func (c *commandCluster) pausedSince(t time.Time) bool {
+	return time.Since(time.Unix(0, c.lastTick.Load())) > modelPause || c.lastPause.Load() > t.UnixNano()
 }
 
 // get requests a path of a function through one gateway. The status is 0 if there was no response.
@@ -129,10 +152,7 @@ func (c *commandCluster) disturb(rng *rand.Rand, bundles map[perigee.Digest]bool
 		}
 	}
 	c.status = c.Members()[0].Client()
-	if err = c.WaitInSync(c.t.Context()); err != nil { // for its first minute, a node keeps the secrets of removed functions
-		err = c.WaitInSync(c.t.Context())
-	}
-	return what, err
+	return what, c.WaitInSync(c.t.Context())
 }
 
 // collected returns an error while a node stores one of the given bundles, although its View has no use for it.

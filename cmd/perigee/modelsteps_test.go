@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -98,8 +99,13 @@ func (m *releaseModel) deploy(kind revisionKind) error {
 		if code != 0 {
 			return m.expect(m.serving)
 		}
-		if status, body := m.c.get(m.c.Members()[node], m.name, "/", ""); !strings.Contains(body, fmt.Sprintf("REV=%d\x00", rev.number)) && kind == goodRevision {
-			return fmt.Errorf("the deploy of %v exited with 0, but its gateway then responded with %d %.300q", rev, status, body)
+		sent := time.Now()
+		switch status, body := m.c.get(m.c.Members()[node], m.name, "/", ""); {
+		case kind != goodRevision || strings.Contains(body, fmt.Sprintf("REV=%d\x00", rev.number)):
+		case status == http.StatusServiceUnavailable && m.c.pausedSince(sent.Add(-modelPause)):
+			m.counts.add("requests refused after a pause of the process")
+		default:
+			return fmt.Errorf("the deploy of %v exited with 0, but its gateway then responded after %v with %d %.300q", rev, time.Since(sent), status, body)
 		}
 		return m.expect(rev)
 	}
