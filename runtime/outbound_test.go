@@ -211,6 +211,10 @@ func TestGoGuestRunsOtherGoroutinesWhileRequestsWait(t *testing.T) {
 				c.Flush()
 			}
 			<-r.Context().Done()
+		case "/repeat":
+			fmt.Fprint(w, strings.Repeat(r.URL.RawQuery, 70_000))
+		case "/cut":
+			w.Header().Set("Content-Length", "10")
 		case "/echo":
 			c.EnableFullDuplex()
 			for err := c.Flush(); err == nil; c.Flush() {
@@ -230,6 +234,7 @@ func TestGoGuestRunsOtherGoroutinesWhileRequestsWait(t *testing.T) {
 		{"/abandon?url=" + up.URL + "/hang", ""},
 		{"/concurrent?url=" + up.URL, "map[tenant.test:40]\ntrue\ntrue\ntrue <nil>\n"},
 		{"/abandon", "the request that started this call has ended"},
+		{"/collect?url=" + up.URL, strings.Repeat("070 170 270 370 470 570 670 770 870 970 ", 2) + "true"},
 	} {
 		w, _, err := invoke(t, r, "c", get(c[0]))
 		if err != nil || !strings.HasSuffix(w.Body.String(), c[1]) {

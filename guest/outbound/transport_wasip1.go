@@ -1,6 +1,7 @@
 package outbound
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -162,6 +163,10 @@ type responseBody struct {
 
 	descriptor   *os.File    // nil if calls for the request block
 	stopWatching func() bool // unregisters the cancellation by ctx
+
+	reading      bool          // a call of Read is in progress
+	buffered     bytes.Buffer  // filled by readAhead
+	readingAhead chan struct{} // closed when the goroutine of readAhead ends; nil if there is none
 }
 
 // readHead waits for the response's status line and headers.
@@ -173,6 +178,9 @@ func (b *responseBody) readHead() (head string, err error) {
 		})
 		return code
 	})
+	if err != nil && err.Error() == io.EOF.Error() { // the server closed the connection, which callers retry
+		err = io.EOF
+	}
 	return head, err
 }
 
@@ -204,8 +212,21 @@ func (b *responseBody) Read(p []byte) (int, error) {
 	case b.closed:
 		return 0, http.ErrBodyReadAfterClose
 	case len(p) == 0:
-		return 0, b.err
+		return 0, nil
 	}
+	b.reading = true
+	defer func() { b.reading = false }()
+	if b.readingAhead != nil && b.buffered.Len() == 0 {
+		<-b.readingAhead
+	}
+	if b.buffered.Len() > 0 {
+		return b.buffered.Read(p)
+	}
+	return b.receive(p)
+}
+
+// receive reads from the host.
+func (b *responseBody) receive(p []byte) (int, error) {
 	n, err := b.call(syscall.RawConn.Read, func() int32 {
 		return httpRead(b.handle, unsafe.Pointer(unsafe.SliceData(p)), uint32(min(len(p), 1<<30)))
 	})
@@ -230,8 +251,11 @@ func (b *responseBody) Close() error {
 // hostError returns the host's last error.
 func hostError(code int32) error {
 	msg := readHostString(httpError)
-	if code == errCodeTimeout {
+	switch {
+	case code == errCodeTimeout:
 		return timeoutError(msg)
+	case msg == io.ErrUnexpectedEOF.Error():
+		return io.ErrUnexpectedEOF
 	}
 	return errors.New(msg)
 }

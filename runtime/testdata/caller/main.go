@@ -140,6 +140,28 @@ func concurrent(w http.ResponseWriter, r *http.Request) {
 	send.Close()
 }
 
+// collect reads no response before it has more of them than may be open, and then one that the server cuts off.
+func collect(w http.ResponseWriter, r *http.Request) {
+	var bodies []io.Reader
+	for i := range 20 {
+		resp, err := http.Get(fmt.Sprint(r.FormValue("url"), "/repeat?", i%10))
+		if err != nil {
+			fmt.Fprint(w, err)
+			return
+		}
+		bodies = append(bodies, resp.Body)
+	}
+	for _, body := range bodies {
+		b, _ := io.ReadAll(body)
+		fmt.Fprintf(w, "%.1s%d ", b, len(b)/1000)
+	}
+	resp, err := http.Get(r.FormValue("url") + "/cut")
+	if err == nil {
+		_, err = io.ReadAll(resp.Body)
+	}
+	fmt.Fprint(w, errors.Is(err, io.ErrUnexpectedEOF))
+}
+
 var abandoned = make(chan error, 1)
 
 // abandon leaves a request in progress. In a shared instance, the next call reports how that request ended.
@@ -223,6 +245,7 @@ func middleware(next http.Handler) http.Handler {
 	})
 	mux.HandleFunc("/concurrent", concurrent)
 	mux.HandleFunc("/abandon", abandon)
+	mux.HandleFunc("/collect", collect)
 	mux.HandleFunc("/dial", dial)
 	mux.HandleFunc("/keep", keep)
 	mux.HandleFunc("/rand", func(w http.ResponseWriter, r *http.Request) {
