@@ -1,5 +1,6 @@
 // Runs a file as a one-off command, and exits when Node.js would. The host's side is runtime/abi/wasip2/enginecommand.go.
 import './index.ts';
+import { Readable } from 'node:stream';
 import { host, waits, type HostValue } from '../host.ts';
 import { define } from '../web/define.ts';
 import { createTimer, hasReferencedTimer, suspendTimers } from '../web/timers.ts';
@@ -19,7 +20,7 @@ export function runCommand(load: () => Promise<unknown>): void {
   const [file, ...args] = nodeSettings?.command ?? [];
   host('start.command');
   setHandler(() => {
-    Object.assign(process, { argv: ['node', `/${file}`, ...args], exit });
+    Object.assign(process, { argv: ['node', `/${file}`, ...args], exit, stdin: Object.assign(Readable.from([], { objectMode: false }), { fd: 0 }) });
     for (const stream of [process.stdout, process.stderr]) {
       const write = writer(stream.fd);
       Object.assign(stream, { write, end: write });
@@ -27,8 +28,8 @@ export function runCommand(load: () => Promise<unknown>): void {
     uncaught.handle = fail;
     trackRejections();
     let loaded = false;
+    exitWhenIdle(() => loaded); // first, because a file with top-level await begins to wait during the call of load
     load().catch(fail).then(() => (loaded = true));
-    exitWhenIdle(() => loaded);
     return new Promise<Response>(() => {});
   });
   suspendTimers();
