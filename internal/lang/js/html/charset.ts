@@ -1,6 +1,8 @@
 // Converts between a document's character encoding and JavaScript strings.
 
 const utf8 = new TextEncoder();
+/** For strings that have one character per byte. */
+export const nonASCII = /[\x80-\xff]/;
 
 /** Returns the bytes of a string that has one character per byte. */
 export function bytesOf(binary: string): Uint8Array {
@@ -30,7 +32,7 @@ export class Charset {
 
   /** Decodes a string that has one character per byte. */
   decode(binary: string): string {
-    return /[\x80-\xff]/.test(binary) ? this.#decoder.decode(bytesOf(binary)) : binary;
+    return nonASCII.test(binary) ? this.#decoder.decode(bytesOf(binary)) : binary;
   }
 
   /** In other encodings than UTF-8, a character that has no single byte becomes a character reference. */

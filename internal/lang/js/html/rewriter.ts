@@ -1,6 +1,6 @@
 // Runs the handlers of an HTMLRewriter on one document. Like workerd, it builds no tree: an end tag closes the nearest
 // open element of its name and everything inside it, and no element is closed implicitly.
-import type { Charset } from './charset.ts';
+import { type Charset, nonASCII } from './charset.ts';
 import { asciiLowerCase, HTML, type Lexeme, parseAttributes, Scanner } from './scanner.ts';
 import type { Selector, Subject } from './selector.ts';
 import { type Attribute, Comment, Edits, Element, type ElementState, EndTag, escapeText, formatStartTag, parseDoctype, type Piece, Text, toPiece } from './tokens.ts';
@@ -16,52 +16,52 @@ export interface Rule {
 /** Work that yields the promises of asynchronous handlers. */
 type Steps = Generator<PromiseLike<unknown>, void, void>;
 
-const voidElement = /^(?:area|base|basefont|bgsound|br|col|embed|hr|img|input|keygen|link|meta|param|source|track|wbr)$/;
+const voidElements = new Set(['area', 'base', 'basefont', 'bgsound', 'br', 'col', 'embed', 'hr', 'img', 'input', 'keygen', 'link', 'meta', 'param', 'source', 'track', 'wbr']);
+const noRules: Rule[] = [];
 
-/** Counts the children of an element or of the document. */
-class Children {
-  #total = 0;
-  #byName: Map<string, number> | undefined;
-
-  add(name: string): [position: number, positionOfType: number] {
-    const count = ((this.#byName ??= new Map()).get(name) ?? 0) + 1;
-    this.#byName.set(name, count);
-    return [++this.#total, count];
-  }
+/** An element or the document. It counts its children. */
+interface Parent {
+  children: number;
+  childrenByName: Map<string, number> | undefined;
 }
 
-class OpenElement implements Subject {
-  readonly name: string;
-  readonly parent: OpenElement | undefined;
-  readonly position: number;
-  readonly positionOfType: number;
-  children: Children | undefined;
-  matched: Rule[] = [];
-  state: ElementState | undefined; // set if a handler has seen the element
-  readonly #rest: string; // the start tag after the name
-  readonly #charset: Charset;
-  #parsed: { attributes: Attribute[]; selfClosing: boolean } | undefined;
+// One is created for each tag. Its fields are only declared, because initializers and private fields are slow in the engine.
+class OpenElement implements Subject, Parent {
+  declare readonly name: string;
+  declare readonly rest: string;
+  declare readonly parent: OpenElement | undefined;
+  declare readonly position: number;
+  declare readonly positionOfType: number;
+  declare children: number;
+  declare childrenByName: Map<string, number> | undefined;
+  declare matched: Rule[];
+  declare state: ElementState | undefined; // set if a handler has seen the element
+  declare private readonly charset: Charset;
+  declare private parsedRest: { attributes: Attribute[]; selfClosing: boolean } | undefined;
 
-  constructor(name: string, rest: string, parent: OpenElement | undefined, siblings: Children, charset: Charset) {
+  constructor(name: string, rest: string, parent: OpenElement | undefined, siblings: Parent, charset: Charset) {
     this.name = name;
+    this.rest = rest;
     this.parent = parent;
-    this.#rest = rest;
-    this.#charset = charset;
-    const positions = siblings.add(name);
-    this.position = positions[0];
-    this.positionOfType = positions[1];
+    this.charset = charset;
+    this.children = 0;
+    this.matched = noRules;
+    this.position = ++siblings.children;
+    const byName = (siblings.childrenByName ??= new Map<string, number>());
+    byName.set(name, (this.positionOfType = (byName.get(name) ?? 0) + 1));
   }
 
   get parsed(): { attributes: Attribute[]; selfClosing: boolean } {
-    if (!this.#parsed) {
-      this.#parsed = parseAttributes(this.#rest, 0);
-      for (const a of this.#parsed.attributes) Object.assign(a, { name: this.#charset.decode(a.name), value: this.#charset.decode(a.value) });
+    if (!this.parsedRest) {
+      const { rest, charset } = this;
+      this.parsedRest = parseAttributes(rest, 0);
+      if (nonASCII.test(rest)) for (const a of this.parsedRest.attributes) Object.assign(a, { name: charset.decode(a.name), value: charset.decode(a.value) });
     }
-    return this.#parsed;
+    return this.parsedRest;
   }
 
   attribute(name: string): string | undefined {
-    return this.#rest.length > 1 ? this.parsed.attributes.find((a) => asciiLowerCase(a.name) === name)?.value : undefined;
+    return this.rest.length > 1 ? this.parsed.attributes.find((a) => asciiLowerCase(a.name) === name)?.value : undefined;
   }
 }
 
@@ -69,10 +69,11 @@ export class Rewriter {
   readonly #rules: Rule[];
   readonly #charset: Charset;
   readonly #scanner = new Scanner();
-  readonly #topLevel = new Children();
+  readonly #document: Parent = { children: 0, childrenByName: undefined };
   readonly #openByName = new Map<string, number>();
   readonly #openMatches = new Map<Rule, number>();
   #innermost: OpenElement | undefined;
+  #upcoming: OpenElement | undefined; // the matched element at whose start tag #passTag stopped
   #dropping = 0; // open elements whose content is removed
   #textHandlers: Handler[] = [];
   #textDecoder: TextDecoder | undefined; // set while handlers are in a text node
@@ -104,7 +105,7 @@ export class Rewriter {
   }
 
   *#process(atEnd: boolean): Steps {
-    for (let lexeme; (lexeme = this.#scanner.next()); ) {
+    for (let lexeme; (lexeme = this.#next()); ) {
       if (this.#textDecoder && lexeme.kind !== 'text') yield* this.#text(undefined);
       if (lexeme.kind === 'start') {
         const element = this.#match(lexeme);
@@ -134,6 +135,27 @@ export class Rewriter {
     this.#write(undefined, edits);
   }
 
+  /** Copies the input that no handler sees, and returns the next lexeme. */
+  #next(): Lexeme | undefined {
+    const skipped = !this.#upcoming && !this.#textDecoder && this.#textHandlers.length === 0 && this.#scanner.skip(this.#passTag);
+    if (skipped) this.#copy(skipped);
+    return this.#scanner.next();
+  }
+
+  /** Opens or closes an element, unless a rule is involved. */
+  readonly #passTag = (name: string, rest: string, isEnd: boolean): boolean => {
+    const element = isEnd ? this.#innermost : this.#newElement(name, rest);
+    if (element?.name !== name) return false;
+    if (element.matched !== noRules) {
+      if (!isEnd) this.#upcoming = element;
+      return false;
+    }
+    if (!isEnd && voidElements.has(name)) return true;
+    this.#innermost = isEnd ? element.parent : element;
+    this.#count(element, isEnd ? -1 : 1);
+    return true;
+  };
+
   #activeHandlers(kind: keyof Rule['handlers']): Handler[] {
     return this.#rules.flatMap((rule) => ((!rule.selector || this.#openMatches.get(rule)) && rule.handlers[kind]) || []);
   }
@@ -150,23 +172,31 @@ export class Rewriter {
 
   /** Finds the rules for a start tag, and opens the element if it can have content. */
   #match(tag: Lexeme): OpenElement {
-    const name = asciiLowerCase(this.#charset.decode(tag.value));
-    const parent = this.#innermost;
-    const rest = this.#scanner.text.slice(tag.start + 1 + tag.value.length, tag.end);
-    const element = new OpenElement(name, rest, parent, parent ? (parent.children ??= new Children()) : this.#topLevel, this.#charset);
-    for (const rule of this.#rules) if (rule.selector?.(element)) element.matched.push(rule);
-    if (this.#scanner.namespace === HTML ? !voidElement.test(name) : !element.parsed.selfClosing) {
+    const element = this.#upcoming ?? this.#newElement(asciiLowerCase(this.#charset.decode(tag.value)), this.#scanner.text.slice(tag.start + 1 + tag.value.length, tag.end));
+    this.#upcoming = undefined;
+    if (this.#scanner.namespace === HTML ? !voidElements.has(element.name) : !element.parsed.selfClosing) {
       this.#innermost = element;
       this.#count(element, 1);
     }
     return element;
   }
 
+  #newElement(name: string, rest: string): OpenElement {
+    const rules = this.#rules;
+    const parent = this.#innermost;
+    const element = new OpenElement(name, rest, parent, parent ?? this.#document, this.#charset);
+    for (let i = 0; i < rules.length; i++) if (rules[i].selector?.(element)) element.matched = element.matched.concat(rules[i]);
+    return element;
+  }
+
   #count(element: OpenElement, change: number): void {
     this.#openByName.set(element.name, (this.#openByName.get(element.name) ?? 0) + change);
     if (element.matched.length === 0) return;
-    for (const rule of element.matched) this.#openMatches.set(rule, (this.#openMatches.get(rule) ?? 0) + change);
-    if (element.matched.some((rule) => rule.handlers.text)) this.#textHandlers = this.#activeHandlers('text');
+    for (let i = 0; i < element.matched.length; i++) {
+      const rule = element.matched[i];
+      this.#openMatches.set(rule, (this.#openMatches.get(rule) ?? 0) + change);
+      if (rule.handlers.text) this.#textHandlers = this.#activeHandlers('text');
+    }
   }
 
   *#matchedStartTag(tag: Lexeme, element: OpenElement): Steps {
@@ -176,10 +206,13 @@ export class Rewriter {
       namespace: this.#scanner.namespace,
       hasContent: this.#innermost === element,
       selfClosing: element.parsed.selfClosing,
-      attributes: element.parsed.attributes.map((a) => ({ ...a })),
+      attributes: element.parsed.attributes.map(({ name, value, source }) => ({ name, value, source })),
     });
-    const handlers = element.matched.flatMap((rule) => rule.handlers.element ?? []);
-    yield* run(handlers, new Element(edits, state));
+    const token = new Element(edits, state);
+    for (let i = 0; i < element.matched.length; i++) {
+      const result = element.matched[i].handlers.element?.(token as never);
+      if (isThenable(result)) yield result;
+    }
     if (state.changed) edits.rewritten = formatStartTag(state);
     this.#write(tag, edits);
     if (state.dropsContent) this.#dropping++;
@@ -199,6 +232,7 @@ export class Rewriter {
   }
 
   *#matchedEndTag(tag: Lexeme, ended: ElementState[]): Steps {
+    if (!ended.some((state) => state.renamed || state.endEdits || state.onEndTag)) return this.#copy(tag);
     const edits = new Edits();
     const token = new EndTag(edits, this.#charset.decode(tag.value));
     for (const state of ended) {
@@ -256,9 +290,13 @@ export class Rewriter {
 
 function* run(handlers: Handler[], token: object): Steps {
   for (const handler of handlers) {
-    const result = handler(token as never) as Partial<PromiseLike<unknown>> | null | undefined;
-    if (typeof result?.then === 'function') yield result as PromiseLike<unknown>;
+    const result = handler(token as never);
+    if (isThenable(result)) yield result;
   }
+}
+
+function isThenable(value: unknown): value is PromiseLike<unknown> {
+  return typeof (value as Partial<PromiseLike<unknown>> | null | undefined)?.then === 'function';
 }
 
 /** Returns the parts as one chunk, or no chunk if they are empty. */

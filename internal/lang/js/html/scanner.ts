@@ -23,11 +23,16 @@ export interface RawAttribute {
 
 const tagName = /[a-z][^\t\n\f\r />]*/iy;
 const simpleAttributes = /(?:[\t\n\f\r ]+[^\t\n\f\r />"'=]+(?:="[^"]*")?)*[\t\n\f\r /]*>/y;
+/** Text, and then a tag in lower case with simple attributes. Most of a page consists of these. */
+const plainTag = new RegExp(`[^<]*<(/?)([a-z][a-z0-9-]*)(${simpleAttributes.source})`, 'y');
 const attribute = /[\t\n\f\r /]*(?:>|(([^\t\n\f\r />][^\t\n\f\r />=]*)(?:[\t\n\f\r ]*=[\t\n\f\r ]*(?:"([^"]*)"?|'([^']*)'?|([^\t\n\f\r >]*)))?))/y;
 const markup = /<(?:[a-z!/?]|$)/gi;
 const commentEnd = /--!?>/g;
 const scriptMarkup = /<!--|-->|<\/?script(?=[\t\n\f\r />])/gi;
-const rawTextElement = /^(?:script|style|title|textarea|xmp|iframe|noembed|noframes|noscript|plaintext)$/;
+const rawTextElements = new Set(['script', 'style', 'title', 'textarea', 'xmp', 'iframe', 'noembed', 'noframes', 'noscript', 'plaintext']);
+const modeChangingElements = new Set([...rawTextElements, 'svg', 'math']);
+/** More unconsumed input than this can only be markup that is incomplete. */
+const longMarkup = 4096;
 const endsForeignContent =
   /^(?:b|big|blockquote|body|br|center|code|d[dlt]|div|em|embed|h[1-6]|head|hr|i|img|li|listing|menu|meta|nobr|ol|p|pre|ruby|s|small|span|strong|strike|su[bp]|table|tt|u|ul|var)$/;
 const containsHTML: Record<string, RegExp> = { [SVG]: /^(?:desc|title|foreignobject)$/, [MATHML]: /^(?:m[ions]|mtext)$/ };
@@ -38,7 +43,7 @@ function matchAt(pattern: RegExp, text: string, at: number): RegExpExecArray | n
 }
 
 export function asciiLowerCase(text: string): string {
-  return /[A-Z]/.test(text) ? text.replace(/[A-Z]+/g, (letters) => letters.toLowerCase()) : text;
+  return text.toLowerCase() === text ? text : text.replace(/[A-Z]+/g, (letters) => letters.toLowerCase());
 }
 
 /** Parses the part of a tag after its name. `end` is -1 if the tag is incomplete. */
@@ -57,6 +62,7 @@ export class Scanner {
   text = '';
   #at = 0;
   #ended = false;
+  #stillIncomplete = false; // saves scanning a long tag again for each chunk
   #rawText = ''; // the element whose text is being read, or "]]>" in a CDATA section
   #scriptEscapes = 0; // 1 after "<!--" in a script, and 2 after a further "<script"
   readonly #namespaces = [HTML];
@@ -68,6 +74,7 @@ export class Scanner {
 
   /** Appends input, or marks its end. */
   add(chunk: Uint8Array | undefined): void {
+    this.#stillIncomplete = false;
     if (!chunk) {
       this.#ended = true;
       return;
@@ -79,12 +86,25 @@ export class Scanner {
     this.text = this.text.slice(this.#at);
     for (let i = 0; i < chunk.length; i += 8192) this.text += Reflect.apply(String.fromCharCode, null, chunk.subarray(i, i + 8192));
     this.#at = 0;
+    this.#stillIncomplete = rest.length > longMarkup && !this.text.includes('>', rest.length);
+  }
+
+  /**
+   * Consumes text and ordinary tags for as long as `accept` returns true, which is several times faster than `next`. `rest`
+   * is the part of a tag after its name. Returns the consumed range.
+   */
+  skip(accept: (name: string, rest: string, isEnd: boolean) => boolean): Lexeme | undefined {
+    if (this.#rawText || this.#stillIncomplete || this.#namespaces.length > 1) return undefined;
+    const { text } = this;
+    let end = (plainTag.lastIndex = this.#at);
+    for (let m; (m = plainTag.exec(text)) && !modeChangingElements.has(m[2]) && accept(m[2], m[3], m[1] !== ''); ) end = plainTag.lastIndex;
+    return end > this.#at ? this.#take('other', end) : undefined;
   }
 
   /** Returns the next lexeme, or undefined if that needs more input. */
   next(): Lexeme | undefined {
     const { text } = this;
-    if (this.#at === text.length) return undefined;
+    if (this.#at === text.length || this.#stillIncomplete) return undefined;
     if (this.#rawText) return this.#nextRawText();
     const found = matchAt(markup, text, this.#at);
     if (found?.index === this.#at) return this.#nextMarkup();
@@ -176,7 +196,7 @@ export class Scanner {
     if (name === 'svg' || name === 'math') {
       this.#namespaces.push(name === 'svg' ? SVG : MATHML);
     } else if (namespace === HTML) {
-      if (rawTextElement.test(name)) this.#rawText = name;
+      if (rawTextElements.has(name)) this.#rawText = name;
     } else {
       const { attributes, selfClosing } = parseAttributes(this.text, attributesAt);
       const has = (pattern: RegExp): boolean => attributes.some((a) => pattern.test(`${a.name}=${a.value}`));

@@ -5,6 +5,8 @@ import { asciiLowerCase } from './scanner.ts';
 export interface Subject {
   readonly name: string;
   readonly parent: Subject | undefined;
+  /** The start tag after the name, with one character per byte. */
+  readonly rest: string;
   /** The position among the element's siblings, and among those with the same name, from 1. */
   readonly position: number;
   readonly positionOfType: number;
@@ -39,7 +41,9 @@ const caselessAttribute =
 
 function hasAttribute(name: string, operator: string, wanted: string, ignoreCase: boolean): Selector {
   const fold = ignoreCase ? asciiLowerCase : String;
+  const needle = ignoreCase || /[^ -~]/.test(wanted) ? '' : wanted; // rules most tags out before their attributes are parsed
   return (element) => {
+    if (!element.rest.includes(needle)) return false;
     const actual = element.attribute(name);
     return actual !== undefined && comparisons[operator](fold(actual), fold(wanted));
   };
@@ -73,7 +77,7 @@ class Parser {
   #list(item: () => Selector): Selector {
     const alternatives = [item()];
     while (this.#take(/^\s*,\s*/)) alternatives.push(item());
-    return alternatives.length === 1 ? alternatives[0] : (element) => alternatives.some((matches) => matches(element));
+    return alternatives.reduce((first, second) => (element) => first(element) || second(element));
   }
 
   #complex(): Selector {
@@ -102,7 +106,7 @@ class Parser {
     }
     for (let test; (test = this.#simple()); ) tests.push(test);
     if (!type && tests.length === 0) this.#fail();
-    return tests.length === 1 ? tests[0] : (element) => tests.every((matches) => matches(element));
+    return tests.length === 0 ? () => true : tests.reduce((first, second) => (element) => first(element) && second(element));
   }
 
   #simple(): Selector | undefined {

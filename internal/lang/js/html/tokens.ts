@@ -1,5 +1,5 @@
 // The objects that handlers receive. They record changes, which rewriter.ts writes when the handlers have finished.
-import { bytesOf, type Charset } from './charset.ts';
+import { bytesOf, nonASCII, type Charset } from './charset.ts';
 import { asciiLowerCase } from './scanner.ts';
 
 /** Output: text to encode, bytes in the document's encoding, or a stream of UTF-8. */
@@ -74,7 +74,9 @@ export class Text extends Token {
 
   constructor(edits: Edits, text: string, last: boolean) {
     super(edits);
-    [this.#edits, this.#text, this.#last] = [edits, text, last];
+    this.#edits = edits;
+    this.#text = text;
+    this.#last = last;
   }
 
   get text(): string {
@@ -92,7 +94,8 @@ export class Comment extends Token {
 
   constructor(edits: Edits, text: string) {
     super(edits);
-    [this.#edits, this.#text] = [edits, text];
+    this.#edits = edits;
+    this.#text = text;
   }
 
   get text(): string {
@@ -116,7 +119,8 @@ export class EndTag extends Token {
 
   constructor(edits: Edits, name: string) {
     super(edits);
-    [this.#edits, this.#name] = [edits, name];
+    this.#edits = edits;
+    this.#name = name;
   }
 
   get name(): string {
@@ -155,7 +159,8 @@ export class Element extends Token {
 
   constructor(edits: Edits, state: ElementState) {
     super(edits);
-    [this.#edits, this.#state] = [edits, state];
+    this.#edits = edits;
+    this.#state = state;
   }
 
   get #checked(): ElementState {
@@ -256,8 +261,18 @@ export class Element extends Token {
 
 /** Returns the markup of a changed start tag. Unchanged attributes keep their spelling. */
 export function formatStartTag(state: ElementState): Piece[] {
-  const attributes = state.attributes.flatMap((a) => [' ', a.source === undefined ? `${a.name}="${a.value.replaceAll('"', '&quot;')}"` : bytesOf(a.source)]);
-  return [`<${state.tagName}`, ...attributes, state.selfClosing ? (attributes.length > 0 ? ' />' : '/>') : '>'];
+  const pieces: Piece[] = [];
+  let text = `<${state.tagName}`;
+  for (const { name, value, source } of state.attributes) {
+    if (source === undefined) text += ` ${name}="${value.replaceAll('"', '&quot;')}"`;
+    else if (!nonASCII.test(source)) text += ` ${source}`;
+    else {
+      pieces.push(`${text} `, bytesOf(source));
+      text = '';
+    }
+  }
+  pieces.push(text + (state.selfClosing ? (state.attributes.length > 0 ? ' />' : '/>') : '>'));
+  return pieces;
 }
 
 export interface Doctype {

@@ -100,6 +100,14 @@ const batches = (name, run) => Object.fromEntries([0, 1, 2, 3, 4].map((batch) =>
 export default {
   ...batches('random edits', randomCase),
   ...batches('random markup', randomMarkup),
+  'plain markup in large chunks': () => each(['ul > li:nth-of-type(2) .b', 'li:nth-child(3)', 'img[alt="é"], p.a', '*'], (selector) =>
+    new HTMLRewriter().on(selector, { element: (e) => void e.setAttribute('n', '1').after('!') })
+      .transform(respond('<ul><li><p class="a">x</p></li><br><li>é<i class="a b"></i><img alt="é"><li>y</b></ul><p class="ab">'.repeat(3), 150)).text()),
+  'a tag that spans many chunks': async () => {
+    const html = await new HTMLRewriter().on('img', { element: (e) => void e.after(e.getAttribute('src').length) })
+      .transform(respond(`<img src="${'A'.repeat(9000)}>${'B'.repeat(9000)}">end`, 1000)).text();
+    return [html.length, html.slice(-12)];
+  },
   'doctypes': () => each(['<!DOCTYPE HTML>', '<!doctype html PUBLIC "a" \'b\'>', '<!DOCTYPE x SYSTEM "s">', '<!DOCTYPE>'], (html) => observe(html, 3)),
   'scripts': () => each(['<script><!--<script></script>--></script>a', '<script><!--></script>b', '<plaintext></plaintext>'], (html) => observe(html, 2)),
   'invalid selectors': () => each(['', 'a +b', 'a ~ b', ':last-child', 'a:hover', '[a', 'a,', '> a', 'a::before', '.1'], (selector) => rewrite('<a>', selector, {})),
