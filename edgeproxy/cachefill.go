@@ -99,7 +99,7 @@ func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, re
 	if shared {
 		c.mu.Lock()
 		defer c.mu.Unlock()
-		if f = c.fillsInProgress[key]; f != nil {
+		if f = c.fillsInProgress[key]; f != nil && !f.canceled() {
 			if !renew {
 				f.addClient()
 			}
@@ -119,6 +119,9 @@ func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, re
 	f.start(v, q)
 	return f, true
 }
+
+// canceled reports whether the fill has been given up. Its handler may still be running, and may then end its response early.
+func (f *cacheFill) canceled() bool { return f.upstreamRequest.clientRequest.Context().Err() != nil }
 
 // start starts the fill's goroutine.
 func (f *cacheFill) start(of *requestState, q *cacheLookup) {
@@ -192,6 +195,8 @@ func (f *cacheFill) forward(ctx context.Context) (err error) {
 		return v.response.headerErr
 	case v.response.isBodyTruncated():
 		return errNodeLost
+	case f.canceled():
+		return context.Cause(ctx)
 	}
 	return nil
 }
@@ -272,7 +277,9 @@ func (f *cacheFill) checkCacheable(x cache.Exchange) (*cache.Entry, string) {
 func (f *cacheFill) releaseFollowers() {
 	if f.acceptsFollowers {
 		f.responseCache.mu.Lock()
-		delete(f.responseCache.fillsInProgress, f.key)
+		if f.responseCache.fillsInProgress[f.key] == f { // a canceled fill may have been replaced
+			delete(f.responseCache.fillsInProgress, f.key)
+		}
 		f.responseCache.mu.Unlock()
 	}
 	close(f.entryReady)

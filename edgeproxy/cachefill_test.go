@@ -292,6 +292,32 @@ func TestCacheCancelsFetchAfterAllClientsDisconnect(t *testing.T) {
 	}
 }
 
+// A handler that outlives its client may take its time after a disconnect, and then return as if it had finished.
+func TestCacheNeitherJoinsNorStoresCanceledFill(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60")
+		w.change(func(m *perigee.Manifest) { m.Limits.Timeout = 0 })
+		release := make(chan struct{})
+		guest.handler = func(w http.ResponseWriter, r *http.Request) {
+			w.Write([]byte("begin "))
+			<-release
+		}
+		client := start(p, "/")
+		synctest.Wait()
+		client.quit()
+		time.Sleep(abandonedCacheFillTimeout + time.Second)
+		guest.mu.Lock()
+		guest.handler = nil
+		guest.mu.Unlock()
+		began := time.Now()
+		equal(t, "during the canceled fill", fetched(p, "GET", "/").Body.String(), "answer 2")
+		equal(t, "wait", time.Since(began), 0)
+		close(release)
+		synctest.Wait()
+		equal(t, "after it", fetched(p, "GET", "/").Body.String(), "answer 2")
+	})
+}
+
 // A background revalidation is cancelled immediately if its response cannot be stored, however long the body is.
 func TestCacheCancelsRevalidationIfResponseIsUncacheable(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
