@@ -81,11 +81,27 @@ func handleRequest() uint64 {
 	if isMiddleware {
 		return startMiddleware(x)
 	}
-	registeredHandler.ServeHTTP(&x.response, x.request)
+	serveUnlessAborted(x)
 	x.response.finish()
 	runDeferred()
 	x.ctx.finish()
 	return 0
+}
+
+// serveUnlessAborted runs the handler. After a disconnect, http.ErrAbortHandler is its normal way to end, as in
+// httputil.ReverseProxy. With the client still there, only a crash can abort the response.
+func serveUnlessAborted(x *exchange) {
+	returned := false
+	defer func() {
+		if returned || !clientGone() {
+			return
+		}
+		if v := recover(); v != nil && v != http.ErrAbortHandler {
+			panic(v)
+		}
+	}()
+	registeredHandler.ServeHTTP(&x.response, x.request)
+	returned = true
 }
 
 // handleResponse is called by the host when the next handler has run.
