@@ -94,6 +94,8 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 	switch {
 	case !started && errors.As(err, new(command.Refusal)):
 		return err
+	case errors.As(err, new(command.Refusal)): // there is nothing to attach to
+		return fmt.Errorf("the release command may have run in part, so check its effects before you deploy again: %v", err)
 	case err != nil: // not wrapped, because no client may take this for a deploy without effects and repeat it
 		return fmt.Errorf("the result of the release command is unknown: %v: see `perigee run --attach %s %s` before you deploy again", err, handle, fn.Name)
 	case info.Error != "":
