@@ -62,6 +62,7 @@ type builder struct {
 	tempDir   string // a temporary directory
 	goroot    string
 	goVersion string
+	goFlags   string
 	env       []string
 	packages  []goPackage       // dependencies first, the main package last
 	overlay   map[string][]byte // generated and patched source files, by absolute path
@@ -91,6 +92,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err := b.listPackages(ctx); err != nil {
 		return nil, err
 	}
+	b.addPortabilityTags()
 	source, err := b.mainModuleSource()
 	if err != nil {
 		return nil, err
@@ -136,15 +138,15 @@ func (b *builder) runGo(ctx context.Context, args ...string) ([]byte, error) {
 
 // findToolchain pins the toolchain that the go command selects for the project.
 func (b *builder) findToolchain(ctx context.Context) error {
-	out, err := b.runGo(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE")
+	out, err := b.runGo(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE", "GOFLAGS")
 	if err != nil {
 		return err
 	}
-	var env struct{ GOROOT, GOVERSION, GOMODCACHE string }
+	var env struct{ GOROOT, GOVERSION, GOMODCACHE, GOFLAGS string }
 	if err := json.Unmarshal(out, &env); err != nil {
 		return fmt.Errorf("read the output of go env: %w", err)
 	}
-	b.goroot, b.goVersion = env.GOROOT, env.GOVERSION
+	b.goroot, b.goVersion, b.goFlags = env.GOROOT, env.GOVERSION, env.GOFLAGS
 	if version.IsValid(b.goVersion) && version.Compare(b.goVersion, minGoVersion) < 0 {
 		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.goVersion, minGoVersion)
 	}
@@ -179,6 +181,23 @@ func (b *builder) mainPackage() goPackage { return b.packages[len(b.packages)-1]
 
 func (b *builder) imports(path string) bool {
 	return slices.ContainsFunc(b.packages, func(p goPackage) bool { return p.ImportPath == path })
+}
+
+// addPortabilityTags selects the file in which lib/pq looks up the default user name. Its constraint lists operating
+// systems and omits wasip1, and overlays do not apply to the module cache. No current port of Go is called rumprun.
+func (b *builder) addPortabilityTags() {
+	if !slices.ContainsFunc(b.packages, func(p goPackage) bool {
+		return p.ImportPath == "github.com/lib/pq" && slices.Contains(p.IgnoredGoFiles, "user_posix.go") && !slices.Contains(p.GoFiles, "user_other.go")
+	}) {
+		return
+	}
+	var own string // the go command uses only the last -tags flag
+	for _, flag := range slices.Concat(strings.Fields(b.goFlags), b.Flags) {
+		if name, tags, _ := strings.Cut(flag, "="); strings.TrimLeft(name, "-") == "tags" {
+			own = "," + tags
+		}
+	}
+	b.Flags = append(slices.Clip(b.Flags), "-tags=rumprun"+own)
 }
 
 // cgoPackages returns the packages that would use cgo on Linux. Many of them compile without it, and then fail at run time.

@@ -85,3 +85,18 @@ func TestOnlyPackagesThatUseCgoOnLinuxAreReported(t *testing.T) {
 		t.Errorf("got %v, want only sqlite", got)
 	}
 }
+
+func TestLibPQGetsItsBuildTagBesideThoseOfTheProject(t *testing.T) {
+	pq := goPackage{ImportPath: "github.com/lib/pq", IgnoredGoFiles: []string{"user_posix.go"}}
+	for want, b := range map[string]builder{
+		"":                        {goFlags: "-tags=a", packages: []goPackage{{ImportPath: pq.ImportPath}}},
+		"-tags=rumprun":           {packages: []goPackage{pq}},
+		"-tags=rumprun,a,b":       {goFlags: "-mod=mod --tags=a,b", packages: []goPackage{pq}},
+		"-tags=c -tags=rumprun,c": {Config: Config{Flags: []string{"-tags=c"}}, goFlags: "-tags=a", packages: []goPackage{pq}},
+	} {
+		b.addPortabilityTags()
+		if got := strings.Join(b.Flags, " "); got != want {
+			t.Errorf("got the flags %q, want %q", got, want)
+		}
+	}
+}
