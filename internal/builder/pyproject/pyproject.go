@@ -82,6 +82,9 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	if err := c.replacePsycopg2(ctx); err != nil {
 		return nil, err
 	}
+	if err := c.addDistutils(ctx); err != nil {
+		return nil, err
+	}
 	c.checkPythonVersion()
 	c.addProjectMetadata()
 	c.addFlaskInstanceFolder()

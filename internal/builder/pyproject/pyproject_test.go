@@ -48,7 +48,7 @@ func write(t *testing.T, tree files) string {
 	return dir
 }
 
-func wheel(t *testing.T, name, version, metadata string) string {
+func wheel(t *testing.T, name, version, metadata string, emptyFiles ...string) string {
 	var b bytes.Buffer
 	w := zip.NewWriter(&b)
 	info := name + "-" + version + ".dist-info/"
@@ -61,6 +61,10 @@ func wheel(t *testing.T, name, version, metadata string) string {
 		f, err := w.Create(file)
 		must(t, err)
 		fmt.Fprint(f, content)
+	}
+	for _, file := range emptyFiles {
+		_, err := w.Create(file)
+		must(t, err)
 	}
 	must(t, w.Close())
 	return b.String()
