@@ -90,7 +90,7 @@ func TestDataFilesAreBundledOnlyIfListedUnderInclude(t *testing.T) {
 	if err := os.Symlink(outside, filepath.Join(dir, "views", "link")); err != nil {
 		t.Fatal(err)
 	}
-	for name, want := range map[string]string{"views": "outside of the project", "large.bin": "exceed 8 MiB", "missing": "include missing"} {
+	for name, want := range map[string]string{"views": "outside of the project", "large.bin": "exceed 16 MiB", "missing": "include missing"} {
 		if _, err := Bundle(dir, "app.js", Options{Include: []string{name}}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("include %s: got error %v, want %q", name, err, want)
 		}

@@ -12,7 +12,7 @@ import (
 )
 
 // maxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
-const maxIncludedBytes = 8 << 20
+const maxIncludedBytes = 16 << 20
 
 // includedFile is a file as js/node/internal/filesystem.ts expects it.
 type includedFile struct {

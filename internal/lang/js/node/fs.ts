@@ -5,6 +5,7 @@ import { Readable, Writable } from 'node:stream';
 import { integer } from './internal/bytes.ts';
 import { codedError, invalidType, notSupported, unsupported } from './internal/errors.ts';
 import { checkAborted, toContent, toOptions, toPath, type Options, type Path } from './internal/file-arguments.ts';
+import { close, fsync, ftruncate, open, read, write } from './internal/file-descriptors.ts';
 import { OpenFile } from './internal/file-tree.ts';
 import * as filesystem from './internal/filesystem.ts';
 
@@ -19,20 +20,12 @@ interface StreamOptions {
   end?: number;
 }
 
-const { Dirent, Stats, constants, ...implemented } = filesystem;
+const { Dirent, Stats, constants, fstat, ...implemented } = filesystem;
 
 const missing = [
-  'chmod', 'chown', 'close', 'cp', 'fchmod', 'fchown', 'fdatasync', 'fstat', 'fsync', 'ftruncate', 'futimes', 'glob', 'lchown', 'link',
-  'lutimes', 'open', 'opendir', 'read', 'readlink', 'readv', 'statfs', 'symlink', 'utimes', 'writev',
+  'chmod', 'chown', 'cp', 'fchmod', 'fchown', 'futimes', 'glob', 'lchown', 'link', 'lutimes', 'opendir', 'readlink', 'readv', 'statfs',
+  'symlink', 'utimes', 'writev',
 ];
-
-/** Loggers such as pino write to the file descriptors 1 and 2. There are no others. */
-function write(fd: number, data: string | Uint8Array, offset?: number, length?: number): number {
-  if (fd !== 1 && fd !== 2) throw notSupported(`fs.write to file descriptor ${fd}`, 'use writeFile or createWriteStream');
-  const chunk = typeof data === 'string' ? data : data.subarray(offset).subarray(0, length);
-  (fd === 1 ? process.stdout : process.stderr).write(chunk);
-  return Buffer.byteLength(chunk);
-}
 
 function withCallback(operation: Operation): Operation {
   return (...args) => {
@@ -46,6 +39,22 @@ function withCallback(operation: Operation): Operation {
       setTimeout(callback, 0, error);
     }
   };
+}
+
+/** Returns the callback form of read or write, which passes on the buffer after the count. */
+function withBufferCallback(operation: Operation, countName: string): Operation {
+  const call = (...args: unknown[]): void => {
+    const callback = args.pop();
+    if (typeof callback !== 'function') throw invalidType('callback', 'of type function');
+    if (operation === read && !ArrayBuffer.isView(args[1])) { // The buffer is optional, or one of the options.
+      args.splice(1, 0, (args[1] as { buffer?: unknown } | undefined)?.buffer ?? Buffer.alloc(16384));
+    }
+    withCallback(operation)(...args, (error: Error | null, count = 0) => callback(error, count, args[1]));
+  };
+  const promised = (...args: unknown[]): Promise<unknown> => new Promise((resolve, reject) => {
+    call(...args, (error: Error | null, count: number, buffer: unknown) => (error ? reject(error) : resolve({ [countName]: count, buffer })));
+  });
+  return Object.assign(call, { [Symbol.for('nodejs.util.promisify.custom')]: promised });
 }
 
 function existsSync(path: Path): boolean {
@@ -76,7 +85,7 @@ function openStream(stream: ReadStream | WriteStream, options: StreamOptions, de
 function checkStreamOptions(settings?: StreamOptions | BufferEncoding): StreamOptions {
   const options = toOptions(settings);
   const { fd, start, end = Infinity } = options;
-  if (fd !== undefined && fd !== null) throw notSupported('a file descriptor', 'pass a path');
+  if (fd !== undefined && fd !== null) throw notSupported('a stream on a file descriptor', 'pass a path');
   if (start !== undefined) integer(start, 'start', 0, Number.MAX_SAFE_INTEGER);
   if (end !== Infinity) integer(end, 'end', 0, Number.MAX_SAFE_INTEGER);
   if (start !== undefined && start > end) throw codedError('ERR_OUT_OF_RANGE', `The value of "start" is out of range. It must be <= "end" (here: ${end})`, RangeError);
@@ -162,7 +171,7 @@ function acceptingIterables(operation: Operation, defaultFlag: string): Operatio
   };
 }
 
-const promises: Record<string, unknown> = { constants };
+const promises: Record<string, unknown> = { constants, ...unsupported('fs.promises', ['open']) };
 const fs: Record<string, unknown> = {
   ...unsupported('fs', ['openAsBlob', 'unwatchFile', 'watch', 'watchFile']),
   Dirent,
@@ -177,11 +186,18 @@ const fs: Record<string, unknown> = {
   createWriteStream: (path: Path, options?: StreamOptions) => new WriteStream(path, options),
 };
 
-for (const [name, operation] of Object.entries({ ...unsupported('fs', missing), ...implemented, write }) as [string, Operation][]) {
+for (const [name, operation] of Object.entries({ ...unsupported('fs', missing), ...implemented }) as [string, Operation][]) {
   fs[`${name}Sync`] = operation;
   fs[name] = withCallback(operation);
   promises[name] = async (...args: unknown[]) => operation(...args);
 }
+for (const [name, operation] of Object.entries({ close, fdatasync: fsync, fstat, fsync, ftruncate, open, read, write }) as [string, Operation][]) {
+  fs[`${name}Sync`] = operation;
+  fs[name] = withCallback(operation);
+}
+fs.close = (fd: number, callback: Callback = () => {}) => withCallback(close as Operation)(fd, callback);
+fs.read = withBufferCallback(read as Operation, 'bytesRead');
+fs.write = withBufferCallback(write as Operation, 'bytesWritten');
 promises.writeFile = acceptingIterables(filesystem.writeFile as Operation, 'w');
 promises.appendFile = acceptingIterables(filesystem.appendFile as Operation, 'a');
 for (const realpath of [fs.realpath, fs.realpathSync]) Object.assign(realpath as Operation, { native: realpath });

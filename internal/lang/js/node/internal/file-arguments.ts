@@ -1,6 +1,6 @@
 // The argument checks of node:fs.
 import { Buffer } from 'node:buffer';
-import { abortError, codedError, invalidType, notSupported } from './errors.ts';
+import { abortError, codedError, invalidType } from './errors.ts';
 
 export type Path = string | URL | Uint8Array;
 
@@ -28,12 +28,6 @@ export function toPath(path: Path, name = 'path'): string {
   else text = decodeURIComponent(path.pathname);
   if (text.includes('\0')) throw invalidValue(name, 'must be a string, Uint8Array, or URL without null bytes');
   return text;
-}
-
-/** Like toPath, for the functions to which Node.js also accepts a file descriptor. */
-export function toFilePath(path: Path): string {
-  if (typeof path === 'number') throw notSupported('a file descriptor', 'pass a path');
-  return toPath(path);
 }
 
 /** Accepts an object or the name of an encoding. */

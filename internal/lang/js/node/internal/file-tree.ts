@@ -160,6 +160,10 @@ export class OpenFile {
     if (mode & O_TRUNC) this.entry.resize(0);
   }
 
+  get isWritable(): boolean {
+    return (this.#flags & (O_WRONLY | O_RDWR)) !== 0;
+  }
+
   read(length = Infinity): Buffer {
     if (this.#flags & O_WRONLY) failure('read')('EBADF');
     if (this.entry.children) failure('read')('EISDIR');
@@ -169,7 +173,7 @@ export class OpenFile {
   }
 
   write(bytes: Uint8Array): void {
-    if (bytes.length > 0 && !(this.#flags & (O_WRONLY | O_RDWR))) failure('write')('EBADF');
+    if (bytes.length > 0 && !this.isWritable) failure('write')('EBADF');
     if (this.#flags & O_APPEND) this.position = this.entry.size;
     this.entry.write(bytes, this.position);
     this.position += bytes.length;

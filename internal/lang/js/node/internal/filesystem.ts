@@ -3,7 +3,8 @@ import type { Buffer } from 'node:buffer';
 import { dirname, join, resolve } from 'node:path';
 import { integer } from './bytes.ts';
 import { codedError } from './errors.ts';
-import { checkAborted, encodeName, toBoolean, toContent, toFilePath, toOptions, toPath, type Options, type Path } from './file-arguments.ts';
+import { checkAborted, encodeName, toBoolean, toContent, toOptions, toPath, type Options, type Path } from './file-arguments.ts';
+import { openFileOf } from './file-descriptors.ts';
 import { Entry, failure, find, link, locate, OpenFile, openFlags, type Fail } from './file-tree.ts';
 
 class FileType {
@@ -70,6 +71,7 @@ function describe(syscall: string, name: Path, options?: Options): Stats | undef
 
 export const stat = (name: Path, options?: Options): Stats | undefined => describe('stat', name, options);
 export const lstat = (name: Path, options?: Options): Stats | undefined => describe('lstat', name, options);
+export const fstat = (fd: number, options?: Options): Stats => new Stats(openFileOf(fd, 'fstat').entry, options?.bigint);
 
 export function realpath(name: Path, options?: Options): string | Buffer {
   const path = resolve(toPath(name));
@@ -77,10 +79,15 @@ export function realpath(name: Path, options?: Options): string | Buffer {
   return encodeName(path, toOptions(options));
 }
 
-export function readFile(name: Path, settings?: Options | BufferEncoding): Buffer | string {
+/** Opens a path, or returns the file that a descriptor has open. */
+function fileOf(name: Path | number, flags: string | number, syscall: string): OpenFile {
+  return typeof name === 'number' ? openFileOf(name, syscall) : new OpenFile(toPath(name), flags);
+}
+
+export function readFile(name: Path | number, settings?: Options | BufferEncoding): Buffer | string {
   const options = toOptions(settings);
   checkAborted(options);
-  const content = new OpenFile(toFilePath(name), options.flag ?? 'r').read();
+  const content = fileOf(name, options.flag ?? 'r', 'fstat').read();
   return options.encoding ? content.toString(options.encoding as BufferEncoding) : content;
 }
 
@@ -102,17 +109,17 @@ export function readdir(name: Path, settings?: Options): (string | Buffer | Dire
   return result;
 }
 
-function write(name: Path, data: unknown, options: Options, defaultFlag: string): void {
+function write(name: Path | number, data: unknown, options: Options, defaultFlag: string): void {
   const content = toContent(data, options);
   checkAborted(options);
-  new OpenFile(toFilePath(name), options.flag || defaultFlag).write(content);
+  fileOf(name, options.flag || defaultFlag, 'write').write(content);
 }
 
 export const writeFile = (name: Path, data: unknown, options?: Options | BufferEncoding): void => write(name, data, toOptions(options), 'w');
 export const appendFile = (name: Path, data: unknown, options?: Options | BufferEncoding): void => write(name, data, toOptions(options), 'a');
 
 export function truncate(name: Path, length = 0): void {
-  const { entry } = new OpenFile(toFilePath(name), 'r+');
+  const { entry } = new OpenFile(toPath(name), 'r+');
   entry.resize(Math.max(0, integer(length, 'len', Number.MIN_SAFE_INTEGER, Number.MAX_SAFE_INTEGER)));
 }
 

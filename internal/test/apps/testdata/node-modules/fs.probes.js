@@ -82,6 +82,42 @@ async function run(seed) {
 
 export default {
   ...Object.fromEntries([1, 2, 3, 4, 5, 6].map((seed) => [`random operations with seed ${seed}`, () => run(seed)])),
+  async 'file descriptors'() {
+    const root = fs.mkdtempSync('/tmp/fs-probe-');
+    const fd = fs.openSync(`${root}/data`, 'w+');
+    const reader = await promisify(fs.open)(`${root}/data`);
+    const buffer = Buffer.alloc(8);
+    const steps = [
+      () => fs.writeSync(fd, 'twö teas'),
+      () => fs.writeSync(fd, Buffer.from('abcd'), 1, 2, 0),
+      () => fs.writeSync(fd, '6869', null, 'hex'),
+      async () => (await promisify(fs.write)(fd, Buffer.from('end'), { position: 13 })).bytesWritten,
+      () => fs.fstatSync(reader).size,
+      () => fs.readSync(reader, buffer, 2, 3, 4n),
+      () => fs.readSync(reader, buffer, { length: 2 }),
+      async () => (await promisify(fs.read)(reader, buffer, 6, 2, null)).bytesRead,
+      () => new Promise((resolve) => fs.read(reader, { buffer, position: 12 }, (error, count, same) => resolve([error, count, same === buffer]))),
+      () => fs.readFileSync(reader, 'hex'),
+      () => fs.readSync(reader, buffer),
+      () => fs.readSync(reader, buffer, 4, 5, 0),
+      () => fs.writeSync(reader, 'x'),
+      () => fs.ftruncateSync(reader),
+      () => fs.ftruncateSync(fd, 3),
+      () => fs.appendFileSync(fd, 'x'),
+      () => fs.fsyncSync(fd),
+      () => fs.closeSync(fd),
+      () => fs.fstatSync(fd),
+      () => promisify(fs.close)(reader),
+      () => fs.openSync(`${root}/missing`, 'r'),
+    ];
+    const log = [];
+    for (const step of steps) {
+      const outcome = await (async () => step())().catch((error) => error.code);
+      log.push([outcome ?? null, buffer.toString('hex'), contents(root)]);
+    }
+    fs.rmSync(root, { recursive: true });
+    return log;
+  },
   async 'a stream keeps writing to a renamed file'() {
     const root = fs.mkdtempSync('/tmp/fs-probe-');
     const stream = fs.createWriteStream(`${root}/log`);

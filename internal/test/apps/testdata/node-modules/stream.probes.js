@@ -50,5 +50,5 @@ export default {
 export const unsupported = {
   'writing outside the temporary folder': [() => fs.writeFileSync('data.json', ''), /EROFS.*only \/tmp is writable/],
   'a file that is not included': [() => fs.readFileSync('app.toml'), /ENOENT.*"include"/],
-  'file descriptors': [() => fsPromises.open('/tmp/a', 'w'), /fs.open is not supported/],
+  'file handles': [async () => fsPromises.open('/tmp/a', 'w'), /fs.promises.open is not supported/],
 };
