@@ -88,6 +88,7 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	c.checkPythonVersion()
 	c.addProjectMetadata()
 	c.addFlaskInstanceFolder()
+	c.convertWALDatabases()
 	c.warnAboutOmissions()
 	return &c.Contents, nil
 }

@@ -1,0 +1,22 @@
+package pyproject
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+)
+
+func TestDatabaseLeavesWALModeUnlessItHasALog(t *testing.T) {
+	const wal, plain = "SQLite format 3\x00\x10\x00\x02\x02pages", "SQLite format 3\x00\x10\x00\x01\x01pages"
+	dir := write(t, files{"app.py": "", "closed.db": wal, "open.db": wal, "open.db-wal": "frames", "short.db": sqliteMagic})
+	c, err := Collect(t.Context(), Config{Dir: dir, Entry: "app.py", Engine: testEngine})
+	must(t, err)
+	for name, want := range (files{"closed.db": plain, "open.db": wal, "short.db": sqliteMagic}) {
+		if got := string(c.Files[name]); got != want {
+			t.Errorf("%s is %q, want %q", name, got, want)
+		}
+	}
+	if got := fmt.Sprint(c.Warnings); !strings.Contains(got, "open.db-wal") || strings.Contains(got, "closed.db") {
+		t.Errorf("warnings: %s", got)
+	}
+}
