@@ -65,7 +65,7 @@ test-compat: bin/perigee ## check that the APIs and data of earlier releases sti
 
 .PHONY: test-releases
 test-releases: ## run random sequences of deploys, rollbacks, splits and restarts against a model (SEED, SEQUENCES, ROUNDS)
-	PERIGEE_LONG=1 SEED=$(SEED) go test ./cmd/perigee -v -count 1 -timeout 2h -parallel 3 -run '^TestRandomReleaseSequences' \
+	PERIGEE_LONG=1 SEED=$(SEED) PERIGEE_SHARED_CODE=1 go test -trimpath -vet=off $(wazeroflag) ./cmd/perigee -v -count 1 -timeout 2h -parallel 3 -run '^TestRandomReleaseSequences' \
 		-sequences $(or $(SEQUENCES),1000) -rounds $(or $(ROUNDS),4)
 
 .PHONY: test-acme
@@ -80,6 +80,10 @@ test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, 
 .PHONY: lab
 lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHORT=1 runs a subset
 	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 -p 1 $(if $(SHORT),-short)' ./internal/test/lab/...
+
+.PHONY: race-build
+race-build: ## compile what the target race needs, without running it
+	CGO_ENABLED=1 go list -trimpath -race -export -test $(PACKAGES) >/dev/null
 
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler)
