@@ -69,6 +69,10 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if s.Live.Manifest.KeepsState() && homeErr == nil {
 				explainState(cmd.OutOrStdout(), s.Name, home)
 			}
+			if homeErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, s.Name) != nil {
+				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", homeErr)
+				return nil
+			}
 			return homeErr
 		},
 	}
