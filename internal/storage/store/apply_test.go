@@ -155,7 +155,7 @@ func (g *generator) compare(t *testing.T, tx *Tx) {
 		g.compareScan(t, tx, b, want, Range{pick(g.Rand, modelPrefixes...), g.Uint64N(b.Next + 1), 1 + g.IntN(3), g.IntN(2) == 0, g.IntN(2) == 0, g.IntN(2) == 0})
 	}
 	expectEqual(t, "buckets", names, slices.Sorted(maps.Keys(g.buckets)))
-	expectEqual(t, "settings", tx.Settings(), Settings{Number: modelNumber, Primary: g.primary})
+	expectEqual(t, "settings", tx.Settings(), Settings{Number: modelNumber, Primary: g.primary, Chooser: g.chooser})
 	if next := tx.NextSweep(); tx.queryInt("SELECT 1 FROM buckets WHERE name IS NULL") == 1 {
 		expectEqual(t, "a dropped bucket is due for a sweep", !next.IsZero() && !next.After(g.now), true)
 	} else {

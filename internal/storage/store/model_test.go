@@ -14,6 +14,7 @@ import (
 type model struct {
 	buckets map[string]modelBucket
 	primary string
+	chooser string
 	results map[RequestID]Result
 }
 
@@ -67,7 +68,10 @@ func (m *model) apply(c *Command) Result {
 func (m *model) applyOp(op Op, now time.Time) (r OpResult, failure Failure) {
 	switch op.Kind {
 	case OpSetPrimary:
-		m.primary = op.Key
+		if len(op.IfMatch) > 0 && !slices.Contains(op.IfMatch, m.chooser) {
+			return r, ConditionFailed
+		}
+		m.primary, m.chooser = op.Key, string([]rune(op.Type)) // settings are stored as JSON, which is valid UTF-8
 		return r, failure
 	case OpSweep:
 		for name := range m.buckets {
