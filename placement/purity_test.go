@@ -36,7 +36,7 @@ func sources(t *testing.T) (files []*ast.File, fset *token.FileSet) {
 // package-level variables and starts no goroutines.
 func TestPackageHasNoIOClockOrState(t *testing.T) {
 	imports := []string{"cmp", "errors", "fmt", "maps", "math", "slices", "strconv", "strings", "time", "github.com/perigee-edge/perigee", "github.com/perigee-edge/perigee/internal/cluster/feature"}
-	ofTime := []string{"Time", "Duration", "Millisecond", "Microsecond", "Second", "Minute"}
+	ofTime := []string{"Time", "Duration", "Millisecond", "Microsecond", "Second", "Minute", "Hour"}
 	files, fset := sources(t)
 	for _, f := range files {
 		for _, imp := range f.Imports {
