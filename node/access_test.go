@@ -175,9 +175,12 @@ func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 	outside := dialAdmin(t, f, "wdc-1", f.Operator().Key)
 	var unknownCalls sync.WaitGroup // concurrent, because a node waits before it rejects an unknown key
 	defer unknownCalls.Wait()
+	slots := make(chan struct{}, 32) // a node limits the requests that one connection has in progress
 	for _, row := range adminRoutes {
 		request := placeholders.Replace(cmp.Or(row.request, row.route))
 		unknownCalls.Go(func() {
+			slots <- struct{}{}
+			defer func() { <-slots }()
 			if status, text := callers[unknownKey].send(t, request, row.trigger, nil); status != 403 {
 				t.Errorf("%s with an unknown key: %d %.300q", request, status, text)
 			}

@@ -61,13 +61,17 @@ func TestHostServicesCalledFromJavaScriptEnforceLimits(t *testing.T) {
 		{"/scrypt", "caught RangeError: the operation needs"},
 		{"/oversized", "caught RangeError: the data for one operation exceeds 64 MiB"},
 		{"/bomb", "caught RangeError: the decompressed data exceeds"},
-		{"/collected", "caught "},
 		{"/streamed", "200 MiB"},
 		{"/connect", "caught Error: EACCES: outbound is not allowed"},
 	} {
 		if w, _, err := invoke(t, r, "js", get(tt[0])); err != nil || !strings.HasPrefix(w.Body.String(), tt[1]) {
 			t.Errorf("%s: got %.200q, %v; want %q", tt[0], w.Body, err, tt[1])
 		}
+	}
+	// Whether the engine can throw an exception depends on which of its allocations reaches the memory limit.
+	w, _, err := invoke(t, r, "js", get("/collected"))
+	if guest, ok := errors.AsType[*runtime.GuestError](err); ok && guest.Kind != runtime.GuestMemory || !ok && !strings.HasPrefix(w.Body.String(), "caught ") {
+		t.Errorf("/collected: got %.200q, %v; want an exception or the memory limit", w.Body, err)
 	}
 }
 
