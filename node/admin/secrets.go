@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -29,7 +30,7 @@ func (p *Person) SetSecrets(ctx context.Context, function string, values map[str
 	if err != nil {
 		return Ack{}, nil, err
 	}
-	rows, err := p.Rows(ctx)
+	rows, err := p.rowsIncluding(ctx, status.Node)
 	if err != nil {
 		return Ack{}, nil, err
 	}
@@ -51,6 +52,20 @@ func (p *Person) SetSecrets(ctx context.Context, function string, values map[str
 		ids[i] = to[i].Node
 	}
 	return ack, ids, err
+}
+
+// rowsIncluding returns the nodes' signed statuses. A node that has just started answers before it has signed its own, so
+// this waits up to five seconds for that one.
+func (p *Person) rowsIncluding(ctx context.Context, node perigee.NodeID) ([][]byte, error) {
+	isOwn := func(raw []byte) bool {
+		_, row, err := record.DecodeRow(raw)
+		return err == nil && row.Node == node
+	}
+	for deadline := time.Now().Add(5 * time.Second); ; time.Sleep(50 * time.Millisecond) {
+		if rows, err := p.Rows(ctx); err != nil || slices.ContainsFunc(rows, isOwn) || time.Now().After(deadline) {
+			return rows, err
+		}
+	}
 }
 
 func (p *Person) signSecret(function, name string, value []byte, to []identity.Recipient, hlc record.HLC) ([]byte, error) {
