@@ -39,8 +39,8 @@ func newSuite(t *testing.T) *suite {
 }
 
 func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T) {
-	s := newSuite(t)
 	for _, suffix := range hookVariants(t) {
+		s := newSuite(t) // a new node, because some apps expect empty buckets
 		for _, a := range loadApps(t) {
 			if a.withoutHooks = suffix != ""; a.Quick || !quickOnly() {
 				t.Run(a.name+suffix, func(t *testing.T) { s.compare(t, a) })
