@@ -139,7 +139,11 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	responded()
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
-	delete(resp.Header, "Perigee-Replay") // a function that passes the response on must not let the origin reroute its request
+	// A function that passes the response on must not let the origin reroute its request. The gateway has already removed the
+	// header from the response of another function, whose goroutine may still read the map.
+	if o.Scheme != origin.Function {
+		delete(resp.Header, "Perigee-Replay")
+	}
 	resp.Request = r
 	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.MaxResponseBytes, metrics: t.egress.metrics, release: release}
 	return resp, nil
