@@ -95,7 +95,10 @@ func TestRecordsOfRemovedFunctionsAreKeptUntilAllNodesAreUpgraded(t *testing.T) 
 		hold := func(secrets int) func() bool {
 			return func() bool {
 				for _, n := range nodes {
-					if len(n.View().Desired.Secrets) != 0 || len(n.core.records.secrets) != secrets || n.core.Root() != nodes[0].core.Root() {
+					n.mu.Lock()
+					stored := len(n.core.records.secrets)
+					n.mu.Unlock()
+					if len(n.View().Desired.Secrets) != 0 || stored != secrets || n.core.Root() != nodes[0].core.Root() {
 						return false
 					}
 				}
