@@ -32,7 +32,7 @@ const (
 type errorRates struct {
 	fn        *perigee.Function
 	serving   []perigee.RevisionID // includes "", which stands for the requests that did not run
-	candidate perigee.RevisionID   // of a running split, or ""
+	candidate perigee.RevisionID   // the candidate of a running split, or ""
 
 	all, ofCandidate failures.Minutes
 }

@@ -127,7 +127,7 @@ type releaseModel struct {
 
 	revisions []*modelRevision // indexed by their variable REV
 	serving   *modelRevision   // a good revision between steps; nil if the function does not exist
-	candidate *modelRevision   // of a running split
+	candidate *modelRevision   // the candidate of a running split
 	secret    string           // the value of KEY; "" if it has none
 
 	mu       sync.Mutex // guards the fields below

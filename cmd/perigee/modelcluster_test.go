@@ -36,7 +36,7 @@ type commandCluster struct {
 	t       *testing.T
 	dir     string
 	configs []string      // a node.toml for each node
-	status  *admin.Client // of the first node
+	status  *admin.Client // the first node's client
 	http    *http.Transport
 
 	lastTick, lastPause atomic.Int64 // in Unix nanoseconds; see watchForPauses

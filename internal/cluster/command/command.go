@@ -42,7 +42,7 @@ type Request struct {
 	Revision perigee.RevisionID `json:"revision,omitempty"`
 	Args     []string           `json:"args,omitempty"`
 	Timeout  time.Duration      `json:"timeout,omitempty"`
-	Time     time.Time          `json:"time"` // of the signing, by the cluster's clock
+	Time     time.Time          `json:"time"` // when the command was signed, by the cluster's clock
 }
 
 // CheckArgs validates the words of a command.
