@@ -35,6 +35,9 @@ type Manifest struct {
 	State     map[string]Bucket `toml:"state" json:"state,omitempty"` // key-value buckets by name
 	On        []Trigger         `toml:"on" json:"on,omitempty"`       // triggers, such as schedules and queues
 
+	SQL   map[string]Database  `toml:"sql" json:"sql,omitempty"`   // SQLite databases by name
+	Blobs map[string]BlobStore `toml:"blob" json:"blob,omitempty"` // blob stores by name
+
 	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
 	Reads       string `toml:"reads" json:"reads,omitempty"`             // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
 

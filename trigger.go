@@ -130,10 +130,21 @@ func (m *Manifest) SecretNames() []string {
 // Where returns the path to which the trigger's requests are sent.
 func (t *Trigger) Where() string { return cmp.Or(t.Path, "/") }
 
-// KeepsState reports whether the function stores data on the nodes, in its own buckets or for its triggers.
+// KeepsState reports whether the function stores data on the nodes, in its own buckets, databases or blob stores, or for
+// its triggers.
 func (m *Manifest) KeepsState() bool {
 	for _, b := range m.State {
 		if b.Store != StoreNATS {
+			return true
+		}
+	}
+	for _, d := range m.SQL {
+		if d.Function == "" {
+			return true
+		}
+	}
+	for _, b := range m.Blobs {
+		if b.Store == "" {
 			return true
 		}
 	}

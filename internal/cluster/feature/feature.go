@@ -31,6 +31,10 @@ const (
 	LocalReads Feature = 7
 	// FollowingPrimary reports where the calls to a primary come from, and records who chose the primary.
 	FollowingPrimary Feature = 7
+	// Databases applies the Raft commands of SQL databases, and serves their pages and statements.
+	Databases Feature = 7
+	// Blobs applies the Raft commands of blob stores, and serves their requests.
+	Blobs Feature = 7
 
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel
