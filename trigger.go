@@ -143,12 +143,7 @@ func (m *Manifest) KeepsState() bool {
 			return true
 		}
 	}
-	for _, b := range m.Blobs {
-		if b.Store == "" {
-			return true
-		}
-	}
-	return len(m.On) > 0
+	return len(m.On)+len(m.Blobs) > 0 // even a blob store in S3 has its location on the nodes
 }
 
 type triggerKey struct{}
