@@ -22,6 +22,8 @@ type envelope struct {
 	payload              []byte
 
 	bulk bool // use the stream for entries, so that heartbeats do not wait behind large values; not sent
+	// mayWait lets the envelope wait up to batchDelay for the next one; not sent.
+	mayWait bool
 	// sent is the receiver's estimate of when the envelope left its sender. It is not transmitted.
 	sent time.Time
 }

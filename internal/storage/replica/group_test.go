@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
@@ -221,4 +222,29 @@ func FuzzReadEnvelope(f *testing.F) {
 
 func TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode(t *testing.T) {
 	mutant.Run(t, "testdata/mutants.txt")
+}
+
+func TestFollowersLearnOfLastCommitWithoutHeartbeat(t *testing.T) {
+	for _, test := range []struct {
+		name   string
+		writes int
+		wait   time.Duration
+	}{{"single write", 1, latency}, {"burst", 5, latency + batchDelay}} {
+		t.Run(test.name, func(t *testing.T) {
+			simulate(t, func(c *cluster) {
+				c.found(voters("abc"))
+				time.Sleep(time.Second)
+				for range test.writes {
+					c.put("k", "v")
+				}
+				time.Sleep(test.wait)
+				synctest.Wait()
+				for _, name := range []string{"b", "c"} {
+					if got, want := c.group(name).applied.Load(), c.group("a").applied.Load(); got != want {
+						c.t.Errorf("%s has applied entry %d after %v, want %d", name, got, test.wait, want)
+					}
+				}
+			})
+		})
+	}
 }

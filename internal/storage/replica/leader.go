@@ -40,6 +40,9 @@ type leadership struct {
 	// A current member has the entry at recentCommit, which was committed one or two seconds ago. A limit on the number of
 	// missing entries would be too strict for a busy group, and too lax for a quiet one.
 	recentCommit, nextRecentCommit uint64
+
+	proposedAt time.Time
+	busy       bool // the last proposal came within busyInterval of the one before
 }
 
 // report is a member's own account of its state.

@@ -35,9 +35,15 @@ func (g *Group) sendRaft(m *pb.Message) {
 		if isElection(m) { // the receiver must first learn whether its disk is an old copy
 			g.host.peer(node).ping(0)
 		}
-		g.send(node, envelope{kind: kindRaft, to: m.GetTo(), payload: payload, bulk: m.GetType() == pb.MsgApp})
+		// An append without entries announces a commit. If it arrives together with the next entry, the member applies one
+		// entry and stores the other in a single transaction.
+		isAppend := m.GetType() == pb.MsgApp
+		g.send(node, envelope{kind: kindRaft, to: m.GetTo(), payload: payload, bulk: isAppend, mayWait: isAppend && len(m.Entries) == 0 && g.busy})
 	}
 }
+
+// busyInterval is the time between writes below which another write is likely within batchDelay of a commit.
+const busyInterval = 4 * batchDelay
 
 // maxProbeBytes is the size of the entries that a probe may carry. Those of a new leader fit, which saves a round trip.
 const maxProbeBytes = 256

@@ -10,6 +10,7 @@ import (
 const (
 	maxQueuedBytes = 64 << 20 // beyond this, messages are dropped and Raft sends them again
 	reconnectDelay = 100 * time.Millisecond
+	batchDelay     = 3 * time.Millisecond
 	// A stream ends after streamLifetime, so that it does not keep a retired connection open.
 	streamLifetime = time.Minute
 )
@@ -22,12 +23,35 @@ type outbox struct {
 	queued  []byte     // whole envelopes
 	signal  chan struct{}
 	running bool
+	delay   *time.Timer // set while an envelope waits for the next one
 }
 
 func (o *outbox) add(e envelope) {
 	o.mu.Lock()
 	if len(o.queued) < maxQueuedBytes {
 		o.queued = e.appendTo(o.queued)
+	}
+	if e.mayWait && o.running {
+		if o.delay == nil {
+			o.delay = time.AfterFunc(batchDelay, o.flush)
+		}
+		o.mu.Unlock()
+		return
+	}
+	o.mu.Unlock()
+	o.flush()
+}
+
+// flush has the queued envelopes sent.
+func (o *outbox) flush() {
+	o.mu.Lock()
+	if o.delay != nil {
+		o.delay.Stop()
+		o.delay = nil
+	}
+	if len(o.queued) == 0 {
+		o.mu.Unlock()
+		return
 	}
 	start := !o.running
 	if o.running = true; o.signal == nil {

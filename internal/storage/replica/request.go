@@ -173,6 +173,7 @@ func (g *Group) await(ctx context.Context, answer <-chan reply) (store.Result, e
 func (g *Group) submitRequests() {
 	if proposals := g.proposals; len(proposals) > 0 {
 		g.proposals = nil
+		g.busy, g.proposedAt = time.Since(g.proposedAt) < busyInterval, time.Now()
 		g.holdsReplies.Store(g.waitsForLearner())
 		if g.node.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &g.id, Entries: proposals}) != nil {
 			for _, e := range proposals { // dropped during a transfer of leadership, or because too much is pending
