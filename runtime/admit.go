@@ -17,7 +17,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/wasm/component"
-	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
 // Limits of the child process that compiles a module.
@@ -28,7 +27,7 @@ const (
 	compilerDataRlimitBytes  = compilerMaxResidentBytes * 5 / 4 // bytes of private writable memory, set by the child as an rlimit
 	maxCompilerOutputBytes   = 1 << 20                          // bytes of standard output that the parent keeps
 
-	compilerThreads = 2 // threads that compile a core module
+	compilerThreads = 2 // threads that compile a module
 
 	// cpuLimitMessage is printed by the compiler process when it reaches its CPU time limit.
 	cpuLimitMessage = "SIGXCPU: CPU time limit exceeded"
@@ -88,7 +87,7 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 	if !errors.Is(err, os.ErrNotExist) {
 		r.config.Logger.Warn("cached code is unusable, recompiling", "digest", d, "err", err)
 	}
-	rep, linked, err := checkAndLink(wasm, &r.languageEngines) // cheap, and rejects most invalid modules without starting a process
+	rep, linked, err := checkAndLink(wasm, r.languageEngines.rewrite) // cheap, and rejects most invalid modules without starting a process
 	if err != nil {
 		r.config.Metrics.recordCompilation("refused", 0)
 		return compileRecord{}, err
@@ -138,7 +137,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	}
 	defer os.RemoveAll(staging)
 	v, err := r.runCompilerProcess(ctx, staging, wasm)
-	if errors.Is(err, errCompilerOutOfMemory) && wasmbin.Sniff(wasm) != wasmbin.Component {
+	if errors.Is(err, errCompilerOutOfMemory) {
 		// The limits on modules bound the memory that one thread needs.
 		v, err = r.runCompilerProcess(ctx, staging, wasm, "GOMAXPROCS=1")
 	}

@@ -73,7 +73,7 @@ func exitWithParent() (stop func()) {
 
 // validateAndCompile checks a module and compiles it into a directory.
 func validateAndCompile(wasm []byte, dir string) (compilerResult, error) {
-	report, module, err := checkAndLink(wasm, &languageEngineCache{})
+	report, module, err := checkAndLink(wasm, linkAndRewrite)
 	var refusal *ErrRefused
 	if errors.As(err, &refusal) {
 		return compilerResult{Refused: refusal}, nil
@@ -81,16 +81,15 @@ func validateAndCompile(wasm []byte, dir string) (compilerResult, error) {
 	if err != nil {
 		return compilerResult{}, err
 	}
-	ctx := context.Background()
 	if module == nil {
 		module, err = wasmbin.Rewrite(wasm)
-		// Components stay on one thread, because language engines have large functions that need much memory.
-		ctx = experimental.WithCompilationWorkers(ctx, min(goruntime.GOMAXPROCS(0), compilerThreads))
 	}
 	if errors.As(asRefusedError(err), &refusal) {
 		return compilerResult{Refused: refusal}, nil
 	}
 	module = &wasmbin.Rewritten{Wasm: module.Wasm, Skeleton: module.Skeleton} // Release the input and its data segments.
+	debug.FreeOSMemory()                                                      // Otherwise the heap may grow to twice the size that linking needed.
+	ctx := experimental.WithCompilationWorkers(context.Background(), min(goruntime.GOMAXPROCS(0), compilerThreads))
 	start := time.Now()
 	if err := sandbox.Compile(ctx, dir, module); err != nil {
 		return compilerResult{Refused: &ErrRefused{Rule: "compile", Detail: err.Error()}}, nil

@@ -82,12 +82,12 @@ func Check(wasm []byte) (Report, error) {
 }
 
 // checkAndLink is like Check, but also validates a component's code and returns its linked form (nil for core modules).
-func checkAndLink(wasm []byte, known *languageEngineCache) (Report, *wasmbin.Rewritten, error) {
+func checkAndLink(wasm []byte, link func([]byte) (*wasmbin.Rewritten, error)) (Report, *wasmbin.Rewritten, error) {
 	if wasmbin.Sniff(wasm) != wasmbin.Component {
 		rep, err := Check(wasm)
 		return rep, nil, err
 	}
-	linked, err := known.rewrite(wasm)
+	linked, err := link(wasm)
 	if err != nil {
 		return Report{}, nil, asRefusedError(err)
 	}

@@ -97,7 +97,7 @@ func (e *languageEngineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	if err != nil {
 		return nil, err
 	}
-	data, err := wasmbin.RewriteLinked(core)
+	data, err := wasmbin.RewriteOutline(core)
 	if err != nil {
 		return nil, err
 	}
@@ -106,16 +106,15 @@ func (e *languageEngineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 	known := e.byDigest[key]
 	e.mu.Unlock()
 	if known != nil {
-		return known.WithDataFrom(data), nil
+		if linked := known.WithDataFrom(data); linked != nil {
+			return linked, nil
+		}
 	}
-	if core, err = linkComponent(wasm); err != nil {
-		return nil, err
-	}
-	full, err := wasmbin.RewriteLinked(core)
+	full, err := linkAndRewrite(wasm)
 	if err != nil {
 		return nil, err
 	}
-	if kept := full.WithDataFrom(&wasmbin.Rewritten{Module: &wasmbin.Module{}}); kept != nil {
+	if kept := full.WithoutData(); kept != nil {
 		e.mu.Lock()
 		defer e.mu.Unlock()
 		if len(e.byDigest) >= maxCachedEngines || e.byDigest == nil {
@@ -124,6 +123,15 @@ func (e *languageEngineCache) rewrite(wasm []byte) (*wasmbin.Rewritten, error) {
 		e.byDigest[key] = kept
 	}
 	return full, nil
+}
+
+// linkAndRewrite links and instruments a whole component.
+func linkAndRewrite(wasm []byte) (*wasmbin.Rewritten, error) {
+	core, err := linkComponent(wasm)
+	if err != nil {
+		return nil, err
+	}
+	return wasmbin.RewriteLinked(core)
 }
 
 // linkWithoutCode links a component with its function bodies replaced by traps. See component.Outline.

@@ -14,12 +14,12 @@ import (
 )
 
 // rewritten returns the module that a component runs as, or nil if it is refused.
-func rewritten(b []byte) *wasmbin.Rewritten {
+func rewritten(b []byte, rewrite func([]byte) (*wasmbin.Rewritten, error)) *wasmbin.Rewritten {
 	l, err := Link(b, everything)
 	if err != nil {
 		return nil
 	}
-	w, _ := wasmbin.RewriteLinked(l.Module)
+	w, _ := rewrite(l.Module)
 	return w
 }
 
@@ -32,17 +32,17 @@ func sameBut(t *testing.T, a, b []byte) bool {
 	if errA != nil || errB != nil || codeA != codeB {
 		return false
 	}
-	outlineA, outlineB := rewritten(first), rewritten(second)
+	outlineA, outlineB := rewritten(first, wasmbin.RewriteOutline), rewritten(second, wasmbin.RewriteOutline)
 	if outlineA == nil || outlineB == nil || !bytes.Equal(outlineA.Skeleton, outlineB.Skeleton) {
 		return false
 	}
-	want := rewritten(b)
+	want := rewritten(b, wasmbin.RewriteLinked)
 	if want == nil {
 		t.Error("a component is refused, and its outline is not")
 		return true
 	}
 	want.Wasm = nil
-	if got := rewritten(a).WithDataFrom(outlineB); got != nil && !reflect.DeepEqual(got, want) {
+	if got := rewritten(a, wasmbin.RewriteLinked).WithDataFrom(outlineB); got != nil && !reflect.DeepEqual(got, want) {
 		t.Errorf("%+v\nwant %+v", got.Module, want.Module)
 	}
 	return true

@@ -53,6 +53,8 @@ type Rewritten struct {
 	MutatesTables   bool          // the module contains instructions that change tables
 	DropsSegments   bool          // the module contains data.drop or elem.drop
 	passiveSegments bool          // the code refers to data segments, so the data section must stay
+
+	foldedGlobals map[string]uint64 // values of the mutable globals that became constants of the code; see foldGlobals
 }
 
 // Restorable reports whether memory and State are all that an instance of the module can change.
@@ -60,17 +62,34 @@ func (r *Rewritten) Restorable() bool {
 	return !r.OpaqueGlobals && !r.MutatesTables && !r.DropsSegments
 }
 
-// WithDataFrom combines r's code with other's data, initial globals and initial memory size, giving the same result as
-// RewriteLinked but without Wasm. It returns nil if the code refers to data segments, which makes the data part of the
-// module.
-func (r *Rewritten) WithDataFrom(other *Rewritten) *Rewritten {
+// WithoutData returns r without Wasm, data and initial values, as the receiver of WithDataFrom. It returns nil if the
+// code refers to data segments, which makes the data part of the module.
+func (r *Rewritten) WithoutData() *Rewritten {
 	if r.passiveSegments {
 		return nil
 	}
 	out, m := *r, *r.Module
-	m.Memory, m.Data = other.Memory, other.Data
-	out.Module, out.Wasm, out.Image, out.Initial = &m, nil, other.Image, other.Initial
+	out.Module, out.Wasm, out.Image, out.Initial = &m, nil, nil, nil
 	return &out
+}
+
+// WithDataFrom combines r's code with an outline's data, initial globals and initial memory size, giving the same result
+// as RewriteLinked but without Wasm. It returns nil if the code depends on them: it refers to data segments, or has
+// another value for a folded global.
+func (r *Rewritten) WithDataFrom(outline *Rewritten) *Rewritten {
+	out := r.WithoutData()
+	if out == nil {
+		return nil
+	}
+	out.Memory, out.Data, out.Image = outline.Memory, outline.Data, outline.Image
+	for i, name := range outline.State {
+		if value, folded := r.foldedGlobals[name]; !folded {
+			out.Initial = append(out.Initial, outline.Initial[i])
+		} else if value != outline.Initial[i] {
+			return nil
+		}
+	}
+	return out
 }
 
 // Rewrite checks a module and makes it meter itself:
@@ -97,14 +116,28 @@ func Rewrite(b []byte) (*Rewritten, error) { return RewriteForArch(runtime.GOARC
 // RewriteLinked is like Rewrite for a module linked from a component. Toolchains embed a pre-initialized language
 // engine in each program, so programs differ only in data, global values and initial memory size. RewriteLinked omits
 // all three: memory starts at one page and the global values go to Initial. All programs for one engine thus yield the
-// same module, which is compiled once.
-func RewriteLinked(b []byte) (*Rewritten, error) { return rewrite(runtime.GOARCH, b, true) }
+// same module, which is compiled once. The exception is a module with many globals: those that it never sets become
+// constants of its code (fold.go), so only programs that agree on their values yield the same module.
+func RewriteLinked(b []byte) (*Rewritten, error) { return rewrite(runtime.GOARCH, b, linkedModule) }
+
+// RewriteOutline is like RewriteLinked for a module whose function bodies have been removed, as the argument of
+// WithDataFrom. It folds no globals, because only the bodies show which are constant.
+func RewriteOutline(b []byte) (*Rewritten, error) { return rewrite(runtime.GOARCH, b, linkedOutline) }
 
 // RewriteForArch is like Rewrite for the given GOARCH. It works around engine bugs: on arm64 it expands remainders, and
 // elsewhere it hides high constants.
-func RewriteForArch(arch string, b []byte) (*Rewritten, error) { return rewrite(arch, b, false) }
+func RewriteForArch(arch string, b []byte) (*Rewritten, error) { return rewrite(arch, b, plainModule) }
 
-func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
+// inputKind says where the input of rewrite comes from.
+type inputKind int
+
+const (
+	plainModule inputKind = iota
+	linkedModule
+	linkedOutline
+)
+
+func rewrite(arch string, b []byte, kind inputKind) (out *Rewritten, err error) {
 	defer func() {
 		switch e := recover().(type) {
 		case nil:
@@ -119,7 +152,12 @@ func rewrite(arch string, b []byte, linked bool) (out *Rewritten, err error) {
 		return nil, err
 	}
 	w := newRewriter(b)
-	w.expandRemainders, w.hideConstants, w.isLinkedComponent = arch == arm64, arch != arm64, linked
+	if kind == linkedModule && w.hasManyMutableGlobals() {
+		module, folded := w.foldGlobals()
+		w = newRewriter(module)
+		w.result.foldedGlobals = folded
+	}
+	w.expandRemainders, w.hideConstants, w.isLinkedComponent = arch == arm64, arch != arm64, kind != plainModule
 	w.writeModule()
 	return &w.result, nil
 }
@@ -348,12 +386,12 @@ func (w *rewriter) rewriteGlobalSection() encoder {
 		switch {
 		case mutable == 0:
 		case number:
-			w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", len(w.globalIsMutable)-int(count)+int(i)))
+			w.result.State = append(w.result.State, stateName(uint32(len(w.globalIsMutable))-count+i))
 		default:
 			w.result.OpaqueGlobals = true
 		}
 	}
-	w.result.State = append(w.result.State, fmt.Sprint(reservedExportPrefix, "g", w.depthGlobal))
+	w.result.State = append(w.result.State, stateName(w.depthGlobal))
 	if w.isLinkedComponent {
 		w.result.Initial = append(w.result.Initial, DepthIncrement)
 	}
