@@ -13,11 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// guestInitTimeout limits the initialization of a guest before its memory image is taken.
+// guestInitTimeout limits the initialization of a guest before its memory image is taken. See startupClock.
 const guestInitTimeout = 5 * time.Second
 
-// programInitTimeout replaces guestInitTimeout for an engine, which may have to parse megabytes of a framework on a
-// busy node.
+// programInitTimeout replaces guestInitTimeout for an engine, which may have to parse megabytes of a framework.
 const programInitTimeout = 30 * time.Second
 
 // prepareImage initializes a guest without a request and takes a memory image, from which later instances start. For
@@ -32,12 +31,12 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 	if rev.timeout > 0 {
 		limit = min(limit, rev.timeout)
 	}
-	ctx, cancel := context.WithTimeout(ctx, limit)
-	defer cancel()
+	ctx, clock, stop := limitStartup(ctx, limit)
+	defer stop()
 	err := rev.module.Prepare(ctx, func(ctx context.Context, i *sandbox.Instance) error {
 		q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodGet, URL: &url.URL{Path: "/"}})
 		defer q.close()
-		q.preparingImage = true
+		q.preparingImage, q.exchange.Await = true, clock.countWaits(q.exchange.Await)
 		var output []string
 		if rev.program != nil {
 			q.captureOutput(&output)

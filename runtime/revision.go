@@ -226,7 +226,7 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 		rev.skipWarmUp = true
 		err = r.prepareImage(ctx, rev)
 	}
-	if err != nil && rev.program != nil {
+	if err != nil && (rev.program != nil || ctx.Err() != nil || errors.Is(err, errStartupStarved)) {
 		rev.module.Close()
 		return err
 	}
