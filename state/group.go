@@ -67,6 +67,10 @@ func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 // manifests' bucket settings, frees the space of expired values, and converts the data of earlier releases.
 func (s *Service) Run(ctx context.Context) error { return s.groups.Run(ctx) }
 
+// Groups returns the replica groups, so that the node can register other kinds of storage before it calls Handle. Its
+// result is internal to Perigee.
+func (s *Service) Groups() *group.Service { return s.groups }
+
 // Led returns the functions whose primary is this node, each with a number that changes when its database is replaced.
 func (s *Service) Led() map[string]uint64 { return s.groups.Led() }
 

@@ -275,10 +275,7 @@ func sizeOf(g *replica.Group) (size int64, err error) {
 	if err != nil {
 		return 0, err
 	}
-	for _, b := range summary.Buckets {
-		size += b.Bytes
-	}
-	return size, nil
+	return summary.Size, nil
 }
 
 // readPosition authorizes a reader's request and decodes its body.

@@ -74,7 +74,9 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 	if c.operation != nil {
 		out.Header.Set(headerOperation, formatOperation(c.operation))
 	}
-	if r.GetBody != nil && r.ContentLength > 0 {
+	if c.Stream != nil {
+		out.ContentLength, out.Body = -1, c.Stream()
+	} else if r.GetBody != nil && r.ContentLength > 0 {
 		out.ContentLength = r.ContentLength
 		out.Body, _ = r.GetBody() // never fails
 	} else if !c.Repeatable && r.Body != nil {

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"io"
 	"net/http"
 	"time"
 
@@ -52,6 +53,9 @@ type Call struct {
 	// Repeatable says that a second attempt is harmless, for example because a write has a HeaderRequestID. A body must
 	// then be available from Request.GetBody. Any other call is delivered at most once, and its body may be a stream.
 	Repeatable bool
+	// Stream returns a new body for each attempt to forward a repeatable call. That body may stay open while the response is
+	// read. It is optional.
+	Stream func() io.ReadCloser
 
 	ReadOnly   bool          // the call changes nothing
 	AllowStale bool          // any replica may answer

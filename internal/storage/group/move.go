@@ -82,7 +82,7 @@ func (s *Service) moveAsPrimary(ctx context.Context, function string, next choic
 			err = fmt.Errorf("move the state of %s: %w", function, err)
 		}
 	}()
-	if err := checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
+	if err := s.checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
 		return err
 	}
 	if st := s.storage.Load(); st != nil {
@@ -137,7 +137,7 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 		if to == s.cfg.Self.ID || future.Leader == to && !slices.ContainsFunc(future.Voters, lacksCopy) {
 			return choice{Node: perigee.NodeID(status.Settings.Primary), Chooser: status.Settings.Chooser, Moved: status.Settings.Moved}, nil
 		}
-		err := checkDestination(v, function, to)
+		err := s.checkDestination(v, function, to)
 		if m := status.Member(to); err == nil && m != nil && !m.SilentSince.IsZero() {
 			err = fmt.Errorf("%s does not respond to the primary %s: check the network between them", to, s.cfg.Self.ID)
 		}
@@ -211,7 +211,7 @@ func (s *Service) awaitTakeover(ctx context.Context, function string, to perigee
 		if leads = leads || s.ReplicaOf(v, function) == nil && s.leadsUnannounced(ctx, function, to); !leads {
 			followingAt = time.Now()
 		}
-		err := checkDestination(v, function, to)
+		err := s.checkDestination(v, function, to)
 		switch {
 		case time.Since(followingAt) > announceWait:
 			return nil
@@ -236,7 +236,7 @@ func (s *Service) leadsUnannounced(ctx context.Context, function string, node pe
 	return Sleep(ctx, maxRetryPause) && err == nil
 }
 
-func checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
+func (s *Service) checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
 	p := v.Observed.Nodes[to]
 	if p == nil {
 		return fmt.Errorf("there is no node %s", to)
@@ -246,7 +246,7 @@ func checkDestination(v *perigee.View, function string, to perigee.NodeID) error
 		return fmt.Errorf("node %s may not store this state: %s", to, rule)
 	case v.Desired.Functions[function] == nil:
 		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
-	case RunsEarlierRelease(v, to):
+	case RunsEarlierRelease(v, to) || unsupportedExtension(p, s.extensionsOf(v, function)) != "":
 		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
 	case !isAvailable(v, p):
 		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)

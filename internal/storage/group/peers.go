@@ -91,6 +91,7 @@ func writeResponseOf(w http.ResponseWriter, r *http.Request, serve func() (*http
 type flushingWriter struct{ w http.ResponseWriter }
 
 func (f flushingWriter) Write(p []byte) (int, error) {
+	_ = http.NewResponseController(f.w).SetWriteDeadline(time.Now().Add(peerReadStallTimeout)) // a stream may be quiet for long
 	n, err := f.w.Write(p)
 	if err == nil {
 		err = http.NewResponseController(f.w).Flush()

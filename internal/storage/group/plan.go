@@ -112,12 +112,12 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		}
 		if _, ok := mayStoreOn(p.view, p.function, m.Node); !ok || p.view.Desired.Revoked[m.Node] {
 			t.Forbidden = append(t.Forbidden, m.Node)
-		} else {
+		} else if peer == nil || m.Node == p.self.ID || unsupportedExtension(peer, p.status.Settings.Uses) == "" {
 			list = append(list, c)
 		}
 	}
 	for _, peer := range p.view.Observed.Nodes {
-		if p.status.Member(peer.ID) != nil || !isAvailable(p.view, peer) {
+		if p.status.Member(peer.ID) != nil || !isAvailable(p.view, peer) || unsupportedExtension(peer, p.status.Settings.Uses) != "" {
 			continue
 		}
 		if _, ok := MayStore(p.view, p.function, peer.NodeClaims); ok {

@@ -86,32 +86,35 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 	return s.legacy.Serve(c)
 }
 
-// Write commits a client's command on the primary, provided that all members may store it. If needsSpace is set, it
-// refuses the command while the group is short of disk space.
+// Write commits a client's command on the primary, provided that all members may store it and can apply it.
+// If needsSpace is set, it refuses the command while the group is short of disk space.
 func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
 	if needsSpace && g.Status().IsLeader {
-		if err := s.checkSpace(g.Status()); err != nil {
+		if err := s.CheckSpace(g.Status()); err != nil {
 			return store.Result{}, err
 		}
 	}
+	if err := s.checkExtensions(g, c.Extensions()); err != nil {
+		return store.Result{}, err
+	}
 	for _, m := range g.Status().Members { // the group may not have seen a change of placement yet
 		if _, ok := mayStoreOn(s.cfg.View(), g.Name(), m.Node); !ok {
-			return store.Result{}, replica.ErrNotLeader
+			return store.Result{}, replica.ErrNotProposed
 		}
 	}
 	return g.Propose(ctx, c)
 }
 
-// checkSpace returns an error unless this node and a majority of the voters have room for new data.
-func (s *Service) checkSpace(status replica.Status) error {
+// CheckSpace returns an error unless this node and a majority of the voters have room for new data.
+func (s *Service) CheckSpace(status replica.Status) error {
 	if err := s.cfg.Full(); err != nil {
-		return Errorf(http.StatusInsufficientStorage, "%s, the primary of this bucket, takes no writes: %v", s.cfg.Self.ID, err)
+		return Errorf(http.StatusInsufficientStorage, "%s, the primary of this state, takes no writes: %v", s.cfg.Self.ID, err)
 	}
 	full := slices.DeleteFunc(slices.Clone(status.Members), func(m replica.Member) bool {
 		return !m.Voter || m.Node == s.cfg.Self.ID || !slices.Contains(status.Target.Full, m.Node)
 	})
 	if len(full) > 0 && len(full) >= (status.Voters()+1)/2 {
-		return Errorf(http.StatusInsufficientStorage, "most replicas of this bucket have a full disk, such as %s: free space there", full[0].Node)
+		return Errorf(http.StatusInsufficientStorage, "most replicas of this state have a full disk, such as %s: free space there", full[0].Node)
 	}
 	return nil
 }

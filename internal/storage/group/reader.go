@@ -34,6 +34,7 @@ const (
 // Copy is a database on this node that may be stale.
 type Copy interface {
 	View(func(*store.Tx) error) error
+	Begin() (tx *store.Tx, end func(), err error)
 }
 
 // localCopy is a replica.Group or a replica.ReadReplica.

@@ -67,11 +67,11 @@ func (s *Service) listenForOtherProcess() *http.Server {
 		})
 	}
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		_ = http.NewResponseController(w).EnableFullDuplex() // otherwise a response waits for an endless request body
 		if r.Header.Get(headerPeer) == "" {
 			guests.ServeHTTP(w, r)
 			return
 		}
-		_ = http.NewResponseController(w).EnableFullDuplex() // otherwise an error response waits for an endless request body
 		peers.ServeHTTP(w, r)
 	})}
 	go func() { _ = server.Serve(l) }() // ends with stopListening

@@ -45,6 +45,18 @@ func (h *Host) list(subdir string) (list []Stored, err error) {
 	return list, err
 }
 
+// TempFile returns a file without a name on the disk of the replica. It disappears when it is closed.
+func (g *Group) TempFile() (*os.File, error) {
+	f, err := os.CreateTemp(filepath.Join(g.host.cfg.Dir, dirTemp), "spill")
+	if err != nil {
+		return nil, err
+	}
+	if err := os.Remove(f.Name()); err != nil {
+		return nil, errors.Join(err, f.Close())
+	}
+	return f, nil
+}
+
 // Unused returns the databases that were set aside or found damaged. Nothing writes to them.
 func (h *Host) Unused() ([]Stored, error) {
 	aside, err := h.list(dirAside)

@@ -45,6 +45,7 @@ type Group struct {
 	soleVoter    atomic.Bool
 	verification verification
 	abstention   abstention
+	holds        holds
 
 	signal chan struct{} // has a value when there are tasks
 	done   chan struct{} // closed when the goroutine has ended

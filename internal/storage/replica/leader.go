@@ -84,6 +84,7 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 func (g *Group) stepDown() {
 	if g.isLeader() {
 		g.greetMembers() // a sleeping member would otherwise go on trusting this replica
+		g.holds.admit()
 	}
 	g.leadership = leadership{}
 	g.failRequests()

@@ -37,7 +37,7 @@ type persistentState struct {
 
 	// Earlier releases drop the remaining fields when they write the state, and do not update the lineage.
 	HasLineage bool   `json:"has_lineage,omitempty"`
-	LastWrite  uint64 `json:"last_write,omitempty"` // the index of the last applied command that wrote to a key
+	LastWrite  uint64 `json:"last_write,omitempty"` // the index of the last applied command that changed the function's data
 }
 
 // configuration is a group's membership. It is immutable.

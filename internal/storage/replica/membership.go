@@ -198,7 +198,7 @@ func (g *Group) isLeaving(id uint64) bool {
 // transferTo starts a transfer of leadership if the voter is suitable, and reports whether it did.
 func (g *Group) transferTo(id uint64) bool {
 	// Raft ignores the offer until the member has applied the last change of membership.
-	if id == g.id || !g.isCurrent(id) || g.reports[id].applied < g.configuredAt || time.Now().Before(g.transfers[id]) {
+	if id == g.id || !g.isCurrent(id) || g.reports[id].applied < g.configuredAt || time.Now().Before(g.transfers[id]) || !g.holds.drain() {
 		return false
 	}
 	g.transfers[id] = time.Now().Add(transferRetryDelay)
@@ -279,8 +279,11 @@ func (g *Group) Ask(node perigee.NodeID) {
 }
 
 // Resign hands the leadership to another voter if there is one, without changing the membership. It returns when this
-// replica is no longer the leader, or cannot resign.
+// replica is no longer the leader, or cannot resign. It first waits for the callers of Hold.
 func (g *Group) Resign(ctx context.Context) {
+	if g.Status().IsLeader {
+		g.holds.awaitDrained(ctx)
+	}
 	changed, started := g.LeaderChanged(), make(chan bool, 1)
 	g.enqueue(func() {
 		started <- g.isLeader() && (g.node.BasicStatus().LeadTransferee != raft.None || g.transferToAny(g.state.Config.Voters))

@@ -26,8 +26,8 @@ type ReadReplica struct {
 	damaged  bool
 }
 
-// errBucketDeleted ends a feed. A new copy is the simplest way to erase every trace of the bucket.
-var errBucketDeleted = errors.New("a bucket was deleted, so the state is copied again")
+// errDataDeleted ends a feed. A new copy is the simplest way to erase every trace of the data.
+var errDataDeleted = errors.New("data was deleted for good, so the state is copied again")
 
 // NewReadReplica returns a ReadReplica without a copy. The caller must erase it before it closes the Host.
 func (h *Host) NewReadReplica() *ReadReplica {
@@ -99,8 +99,8 @@ func (r *ReadReplica) apply(frame feedFrame, in *bufio.Reader) error {
 		for i, c := range commands {
 			tx.Apply(frame.Commands[i].Index, c)
 		}
-		if tx.DeletedBucket() {
-			return errBucketDeleted
+		if tx.DeletedData() {
+			return errDataDeleted
 		}
 		return nil
 	}); err != nil {
@@ -151,6 +151,23 @@ func (r *ReadReplica) Advanced() <-chan struct{} {
 	return r.advanced
 }
 
+// Begin is like Group.Begin. It returns store.ErrClosed if there is no copy.
+func (r *ReadReplica) Begin() (tx *store.Tx, end func(), err error) {
+	r.mu.Lock()
+	db := r.db
+	r.mu.Unlock()
+	if db == nil {
+		return nil, nil, store.ErrClosed
+	}
+	return begin(db, r.noteDamage)
+}
+
+func (r *ReadReplica) noteDamage(db *store.DB, _ error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.damaged = r.damaged || r.db == db
+}
+
 // View reads the copy. It returns store.ErrClosed if there is none.
 func (r *ReadReplica) View(f func(*store.Tx) error) error {
 	r.mu.Lock()
@@ -161,9 +178,7 @@ func (r *ReadReplica) View(f func(*store.Tx) error) error {
 	}
 	err := db.View(f)
 	if errors.Is(err, store.ErrDamaged) {
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		r.damaged = r.damaged || r.db == db
+		r.noteDamage(db, err)
 	}
 	return err
 }

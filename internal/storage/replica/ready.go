@@ -80,7 +80,7 @@ func (g *Group) handleReady(rd raft.Ready) error {
 		if err := g.db.Load().Update(durable, func(tx *store.Tx) error {
 			g.raftLog.write(tx, rd.Entries)
 			err := g.apply(tx, rd.CommittedEntries, &next, &out)
-			if tx.DeletedBucket() {
+			if tx.DeletedData() {
 				next.Erase = next.Applied
 			}
 			if g.appended > compactEvery {
@@ -135,7 +135,7 @@ func (g *Group) apply(tx *store.Tx, entries []*pb.Entry, next *persistentState, 
 			}
 			out.results = append(out.results, appliedCommand{c.ID, e.GetIndex(), tx.Apply(e.GetIndex(), c), c.Ops})
 			for _, op := range c.Ops {
-				if op.Kind <= store.OpTombstone {
+				if op.IsUserWrite() {
 					next.LastWrite = e.GetIndex()
 				}
 				if !slices.Contains(out.written, op.Bucket) {

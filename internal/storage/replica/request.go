@@ -18,6 +18,9 @@ import (
 // repeated with the same ID.
 var ErrNotLeader = errors.New("this node is not the leader")
 
+// ErrNotProposed is ErrNotLeader for an attempt at a write that has not entered the log.
+var ErrNotProposed = fmt.Errorf("%w", ErrNotLeader)
+
 // ErrInvalidCommand means that a command was not proposed, and that trying again does not help.
 var ErrInvalidCommand = errors.New("invalid command")
 
@@ -54,7 +57,7 @@ type readRound struct {
 // may or may not be applied.
 func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, error) {
 	c.Time = time.Now().UnixMilli()
-	id, data, answer := c.ID, c.Encode(), make(chan reply, 1)
+	id, term, data, answer := c.ID, c.Term, c.Encode(), make(chan reply, 1)
 	// An entry that cannot be sent or applied would stop the group for good.
 	if err := c.Validate(); err != nil {
 		return store.Result{}, fmt.Errorf("%w: %w", ErrInvalidCommand, err)
@@ -63,8 +66,8 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
 	}
 	g.enqueue(func() {
-		if !g.isLeader() || g.holdsWrites || g.isUnverified() {
-			answer <- reply{err: ErrNotLeader}
+		if !g.isLeader() || g.holdsWrites || g.isUnverified() || term != 0 && term != g.leaderTerm {
+			answer <- reply{err: ErrNotProposed}
 			return
 		}
 		if g.writers == nil {
@@ -133,6 +136,30 @@ func (g *Group) View(f func(*store.Tx) error) error {
 	return err
 }
 
+// Begin is View for a caller that cannot use a callback. See store.DB.Begin.
+func (g *Group) Begin() (tx *store.Tx, end func(), err error) {
+	db := g.db.Load()
+	if tx, end, err = begin(db, g.reportDamage); errors.Is(err, store.ErrClosed) && g.db.Load() != db {
+		return g.Begin()
+	}
+	return tx, end, err
+}
+
+// begin starts a read transaction that reports the damage that it finds.
+func begin(db *store.DB, reportDamage func(*store.DB, error)) (*store.Tx, func(), error) {
+	check := func(err error) {
+		if errors.Is(err, store.ErrDamaged) {
+			reportDamage(db, err)
+		}
+	}
+	tx, end, err := db.Begin()
+	if err != nil {
+		check(err)
+		return nil, nil, err
+	}
+	return tx, func() { end(); check(tx.Err()) }, nil
+}
+
 // Verify checks the whole database for corruption. A damaged replica is replaced if the group has another member.
 func (g *Group) Verify() error {
 	db := g.db.Load()
@@ -178,7 +205,7 @@ func (g *Group) submitRequests() {
 		if g.node.Step(&pb.Message{Type: pb.MsgProp.Enum(), From: &g.id, Entries: proposals}) != nil {
 			for _, e := range proposals { // dropped during a transfer of leadership, or because too much is pending
 				if c, err := store.DecodeCommand(e.Data); err == nil {
-					answerAll(g.writers[c.ID], reply{err: ErrNotLeader})
+					answerAll(g.writers[c.ID], reply{err: ErrNotProposed})
 					delete(g.writers, c.ID)
 				}
 			}

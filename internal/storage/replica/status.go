@@ -187,8 +187,10 @@ func (g *Group) publish() {
 
 // Summary describes the contents of a database.
 type Summary struct {
-	Buckets   []*store.Bucket // do not modify
-	NextSweep time.Time       // see store.Tx.NextSweep
+	Buckets   []*store.Bucket   // do not modify
+	Databases []*store.Database // do not modify
+	Size      int64             // see store.Tx.Size
+	NextSweep time.Time         // see store.Tx.NextSweep
 
 	applied uint64
 }
@@ -203,7 +205,10 @@ func (g *Group) Summary() (*Summary, error) {
 	if last != nil && last.applied == next.applied {
 		return last, nil
 	}
-	if err := g.View(func(tx *store.Tx) error { next.Buckets, next.NextSweep = tx.Buckets(), tx.NextSweep(); return nil }); err != nil {
+	if err := g.View(func(tx *store.Tx) error {
+		next.Buckets, next.Databases, next.Size, next.NextSweep = tx.Buckets(), tx.Databases(), tx.Size(), tx.NextSweep()
+		return nil
+	}); err != nil {
 		return nil, err
 	}
 	g.mu.Lock()

@@ -52,7 +52,7 @@ func (tx *Tx) applyOps(ops []Op, now time.Time) (result Result) {
 			if failure != Succeeded {
 				return Result{failure, i, []OpResult{r}}
 			}
-			if op.Kind <= OpAdd {
+			if op.Kind <= OpAdd || op.Kind > OpSetPrimary {
 				result.Ops = append(append(result.Ops, make([]OpResult, i-len(result.Ops))...), r)
 			}
 		}
@@ -61,6 +61,10 @@ func (tx *Tx) applyOps(ops []Op, now time.Time) (result Result) {
 }
 
 func (tx *Tx) applyOp(op *Op, now time.Time) (OpResult, Failure) {
+	if e := extensionOf(op.Kind); e != nil {
+		tx.use(e.layout().bit)
+		return e.apply(tx, op, now)
+	}
 	switch op.Kind {
 	case OpSweep:
 		tx.sweep(now)

@@ -18,6 +18,9 @@ type Command struct {
 	ID   RequestID `cbor:"1,keyasint"`
 	Time int64     `cbor:"2,keyasint"` // the leader's clock, in Unix milliseconds
 	Ops  []Op      `cbor:"3,keyasint"`
+
+	// Term, unless it is 0, is the only Raft term in which the command may be proposed. It is not stored.
+	Term uint64 `cbor:"-"`
 }
 
 // MaxCommandBytes limits the encoding of a Command, so that it fits into one message and its values into a snapshot.
@@ -44,7 +47,7 @@ func (id RequestID) time() time.Time {
 // OpKind says what an Op does.
 type OpKind uint8
 
-// The kinds of Op. Their values are stored.
+// The kinds of Op. Their values are stored. Each Extension adds its own.
 const (
 	OpPut        OpKind = 1  // write Value and Type
 	OpDelete     OpKind = 2  // write a tombstone if the key has a value
@@ -71,6 +74,8 @@ type Op struct {
 	Quiet       bool     `cbor:"8,keyasint,omitempty"`
 	IfMatch     []string `cbor:"9,keyasint,omitempty"` // entity tags or "*", as in HTTP
 	IfNoneMatch []string `cbor:"10,keyasint,omitempty"`
+
+	Pages *PageChange `cbor:"11,keyasint,omitempty"`
 }
 
 // Failure is the reason that a Command changed nothing.
@@ -90,8 +95,8 @@ const (
 type Result struct {
 	Failure Failure `cbor:"1,keyasint,omitempty"`
 	Failed  int     `cbor:"2,keyasint,omitempty"` // index of the Op that failed
-	// Ops has an element for each Op up to the last one that is a put, a delete or an add. After a failure, it has one
-	// element, which describes the current value of the key of the failed Op.
+	// Ops has an element for each Op up to the last one that is a put, a delete, an add or part of an Extension. After a
+	// failure, it has one element, which describes the current value of the key of the failed Op.
 	Ops []OpResult `cbor:"3,keyasint,omitempty"`
 }
 
@@ -126,7 +131,11 @@ func DecodeCommand(data []byte) (*Command, error) {
 // Validate returns an error if this release cannot apply the command.
 func (c *Command) Validate() error {
 	for _, op := range c.Ops {
-		if op.Kind < OpPut || op.Kind > OpSetPrimary {
+		if e := extensionOf(op.Kind); e != nil {
+			if err := e.validate(&op); err != nil {
+				return err
+			}
+		} else if op.Kind < OpPut || op.Kind > OpSetPrimary {
 			return fmt.Errorf("unknown operation %d", op.Kind)
 		}
 	}
@@ -135,7 +144,16 @@ func (c *Command) Validate() error {
 
 // Grows reports whether the command may need more disk space. Deletes and tombstones make room.
 func (c *Command) Grows() bool {
-	return slices.ContainsFunc(c.Ops, func(op Op) bool { return op.Kind == OpPut || op.Kind == OpAdd || op.Kind == OpInsert })
+	return slices.ContainsFunc(c.Ops, func(op Op) bool {
+		e := extensionOf(op.Kind)
+		return op.Kind == OpPut || op.Kind == OpAdd || op.Kind == OpInsert || e != nil && e.grows(&op)
+	})
+}
+
+// IsUserWrite reports whether the operation changes a function's data, as opposed to maintaining the database.
+func (op *Op) IsUserWrite() bool {
+	e := extensionOf(op.Kind)
+	return op.Kind <= OpTombstone || e != nil && e.isUserWrite(op)
 }
 
 // Matches reports whether a list of entity tags selects a value, which may be nil (RFC 9110, section 13.1).

@@ -67,8 +67,8 @@ func checkFormat(tx *Tx) error {
 		return tx.err
 	case checksums != 1 || version == 0:
 		return fmt.Errorf("%w: invalid file header", ErrDamaged)
-	case version != formatVersion:
-		return fmt.Errorf("the database has format %d, but this release reads format %d: upgrade the node", version, formatVersion)
+	case version > extendedFormatVersion:
+		return fmt.Errorf("the database has format %d, but this release reads format %d: upgrade the node", version, extendedFormatVersion)
 	}
 	return nil
 }
@@ -95,14 +95,20 @@ func (c *conn) setDurable(durable bool) error {
 	return classify(c.sqlite.Exec("PRAGMA synchronous = NORMAL"))
 }
 
-func (c *conn) transact(begin string, f func(*Tx) error) (err error) {
+func (c *conn) begin(statement string) (*Tx, error) {
 	c.broken = true // until the transaction has ended cleanly
 	if c.log != nil && c.log.damaged.Load() {
-		return fmt.Errorf("%w: a page in its write-ahead log has a wrong checksum", ErrDamaged)
+		return nil, fmt.Errorf("%w: a page in its write-ahead log has a wrong checksum", ErrDamaged)
 	}
 	tx := &Tx{conn: c}
-	if tx.exec(begin); tx.err != nil {
-		return tx.err
+	tx.exec(statement)
+	return tx, tx.err
+}
+
+func (c *conn) transact(begin string, f func(*Tx) error) error {
+	tx, err := c.begin(begin)
+	if err != nil {
+		return err
 	}
 	if err = f(tx); err != nil {
 		tx.exec("ROLLBACK")
@@ -124,7 +130,7 @@ type Tx struct {
 	buckets  map[string]*Bucket // loaded in this transaction, by name
 	settings *Settings
 
-	deletedBucket bool
+	deletedData bool // see DeletedData
 }
 
 // Err returns the first error in the transaction.

@@ -1,6 +1,6 @@
-// Package store keeps one function's buckets, queues and Raft log in one SQLite database.
+// Package store keeps one function's buckets, queues, SQL databases and Raft log in one SQLite database.
 //
-// All changes to buckets are Commands. Applying a Command is deterministic: it uses no clock, randomness or local
+// All changes to the data are Commands. Applying a Command is deterministic: it uses no clock, randomness or local
 // limit, so replicas that apply the same Commands in the same order have the same contents. The log is in the same file,
 // so one transaction appends new entries and applies committed ones, and a crash cannot separate the two.
 //
@@ -23,6 +23,8 @@ import (
 const (
 	fileName      = "state.db"
 	formatVersion = 1 // stored as PRAGMA user_version
+	// extendedFormatVersion marks a file that uses an Extension, so that earlier releases refuse it.
+	extendedFormatVersion = 2
 
 	// A connection takes about 0.5 MiB and 0.5 ms to open, so an idle database keeps none.
 	idleTimeout    = 5 * time.Second
@@ -155,6 +157,24 @@ func (db *DB) View(f func(*Tx) error) error {
 	}
 	defer db.releaseReader(c)
 	return c.transact("BEGIN", f)
+}
+
+// Begin is View for a caller that cannot use a callback. The caller checks Tx.Err after each read, and must call end soon,
+// because an open transaction keeps the write-ahead log from being emptied.
+func (db *DB) Begin() (tx *Tx, end func(), err error) {
+	c, err := db.reader()
+	if err != nil {
+		return nil, nil, err
+	}
+	if tx, err = c.begin("BEGIN"); err != nil {
+		db.releaseReader(c)
+		return nil, nil, err
+	}
+	return tx, func() {
+		tx.exec("COMMIT")
+		c.broken = tx.err != nil
+		db.releaseReader(c)
+	}, nil
 }
 
 func (db *DB) releaseReader(c *conn) {

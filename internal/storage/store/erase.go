@@ -10,8 +10,9 @@ import (
 // memory, and writes wait for it.
 const maxRewriteBytes = 32 << 20
 
-// DeletedBucket reports whether this transaction has deleted the last rows of a dropped bucket.
-func (tx *Tx) DeletedBucket() bool { return tx.deletedBucket }
+// DeletedData reports whether this transaction has deleted the last rows of something that must be erased from the file,
+// such as a dropped bucket.
+func (tx *Tx) DeletedData() bool { return tx.deletedData }
 
 // Erase removes deleted data from the file and the write-ahead log. One call takes a bounded time, and must be repeated
 // until it reports that it is done.

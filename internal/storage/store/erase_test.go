@@ -27,7 +27,7 @@ func TestDroppedBucketIsErasedFromFiles(t *testing.T) {
 				index++
 				must(db.Update(false, func(tx *Tx) error {
 					tx.Apply(index, &Command{ID: NewRequestID(time.Now()), Time: time.Now().UnixMilli(), Ops: ops})
-					deleted = tx.DeletedBucket()
+					deleted = tx.DeletedData()
 					return nil
 				}))
 			}

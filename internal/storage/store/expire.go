@@ -16,6 +16,9 @@ func (tx *Tx) sweep(now time.Time) {
 		tx.deleteAged(b, now)
 	}
 	tx.deleteExpired(now)
+	for _, e := range tx.usedExtensions() {
+		e.sweep(tx, now)
+	}
 	dropped := Bucket{id: tx.queryInt("SELECT min(id) FROM buckets WHERE name IS NULL")}
 	if dropped.id == 0 {
 		return
@@ -25,7 +28,7 @@ func (tx *Tx) sweep(now time.Time) {
 	if tx.queryInt("SELECT 1 FROM entries WHERE position BETWEEN ? AND ?", first, last) == 0 {
 		tx.exec("DELETE FROM counts WHERE bucket = ?", dropped.id)
 		tx.exec("DELETE FROM buckets WHERE id = ?", dropped.id)
-		tx.deletedBucket = true
+		tx.deletedData = true
 	}
 }
 
@@ -122,6 +125,11 @@ func (tx *Tx) NextSweep() (next time.Time) {
 	for _, b := range tx.Buckets() {
 		if b.Limits.Age > 0 {
 			consider(b.Limits.Age+time.Millisecond, "SELECT time FROM entries WHERE position >= ? AND position < ? LIMIT 1", b.rowID(0), b.rowID(b.Next))
+		}
+	}
+	for _, e := range tx.usedExtensions() {
+		if at := e.nextSweep(tx); !at.IsZero() && (next.IsZero() || at.Before(next)) {
+			next = at
 		}
 	}
 	return next

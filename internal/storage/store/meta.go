@@ -20,6 +20,8 @@ type Settings struct {
 	Chooser string `json:"chooser,omitempty"`
 	// Moved is the automatic move that set Primary, if one did.
 	Moved Move `json:"moved,omitzero"`
+	// Uses lists the extensions whose tables exist. It never shrinks.
+	Uses Extension `json:"uses,omitempty"`
 }
 
 // Values of Settings.Chooser.
@@ -62,6 +64,9 @@ func (tx *Tx) Settings() Settings {
 
 // SetSettings replaces the settings. Use it only before the database is replicated; afterwards, use OpSetPrimary.
 func (tx *Tx) SetSettings(s Settings) {
+	used := tx.Settings().Uses
+	tx.createTables(s.Uses &^ used)
+	s.Uses |= used
 	tx.settings = &s
 	tx.SetMeta(settingsName, s)
 }

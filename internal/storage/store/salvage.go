@@ -6,9 +6,9 @@ import (
 )
 
 // Salvage copies the entries of a damaged database that are still readable into an empty one. It returns the number of
-// keys that are missing afterwards. A key whose latest entry is unreadable is left out with its history. Salvage fails if
-// the list of buckets is itself unreadable. Commits that were lost with the write-ahead log are not counted. The caller
-// must not write to from.
+// keys and pages that are missing afterwards. A key whose latest entry is unreadable is left out with its history. Salvage
+// fails if the list of buckets or of SQL databases is itself unreadable. Commits that were lost with the write-ahead log
+// are not counted. The caller must not write to from.
 func Salvage(from, to *DB) (lostKeys int, err error) {
 	from.Release()
 	from.commits.acceptLoss.Store(true)
@@ -56,6 +56,15 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 			return 0, err
 		}
 		lostKeys += max(0, source.Keys-target.Keys)
+	}
+	for _, e := range extensions {
+		if settings.Uses&e.layout().bit != 0 {
+			lost, err := e.salvage(from, to)
+			if err != nil {
+				return 0, err
+			}
+			lostKeys += lost
+		}
 	}
 	return lostKeys, nil
 }

@@ -18,11 +18,26 @@ import (
 // row is the number of its table (from 1) followed by its columns. A column is a SQLite type code and then a varint, or
 // a length and bytes. A zero byte ends the stream.
 
-// replicatedTables lists all tables but the log. The order is part of the snapshot format.
-var replicatedTables = []struct {
+// table is a replicated table. Its number is part of the snapshot format.
+type table struct {
+	number  byte
 	name    string
 	columns int
-}{{"meta", 2}, {"requests", 2}, {"buckets", 13}, {"counts", 3}, {"entries", 10}}
+}
+
+// baseTables lists the tables that every database has, except for the log.
+var baseTables = []table{{1, "meta", 2}, {2, "requests", 2}, {3, "buckets", 13}, {4, "counts", 3}, {5, "entries", 10}}
+
+// tablesOf returns the replicated tables of a database that uses some extensions.
+func tablesOf(set Extension) []table {
+	tables := slices.Clone(baseTables)
+	for _, e := range extensions {
+		if l := e.layout(); set&l.bit != 0 {
+			tables = append(tables, l.tables...)
+		}
+	}
+	return tables
+}
 
 const (
 	maxColumnBytes = MaxCommandBytes
@@ -44,12 +59,12 @@ func (tx *Tx) Digest(exceptMeta ...string) (sum [sha256.Size]byte, err error) {
 func (tx *Tx) writeRows(w io.Writer, exceptMeta []string) error {
 	out := bufio.NewWriterSize(w, 64<<10)
 	var buf []byte
-	for i, table := range replicatedTables {
+	for _, table := range tablesOf(tx.Settings().Uses) {
 		for row := range tx.query("SELECT * FROM " + table.name) {
 			if table.name == "meta" && (row.ColumnText(0) == stampName || slices.Contains(exceptMeta, row.ColumnText(0))) {
 				continue
 			}
-			buf = append(buf[:0], byte(i+1))
+			buf = append(buf[:0], table.number)
 			for column := range table.columns {
 				kind := row.ColumnType(column)
 				switch buf = append(buf, byte(kind)); kind {
@@ -73,17 +88,25 @@ func (tx *Tx) writeRows(w io.Writer, exceptMeta []string) error {
 
 // ReadSnapshot fills an empty database from a snapshot. The data is durable after the next durable Update.
 func (db *DB) ReadSnapshot(in *bufio.Reader) error {
+	var tables []table // nil until the settings have arrived, which are in the first table
 	return db.Load(func(tx *Tx) (size int, err error) {
 		number, err := in.ReadByte()
-		switch {
-		case err != nil:
+		if err != nil {
 			return 0, fmt.Errorf("read snapshot: %w", unexpectedEOF(err))
-		case number == 0:
-			return 0, io.EOF
-		case int(number) > len(replicatedTables):
-			return 0, fmt.Errorf("read snapshot: unknown table %d", number)
 		}
-		table := replicatedTables[number-1]
+		table := baseTables[0]
+		if number != table.number {
+			if tables == nil {
+				tables = tablesOf(tx.Settings().Uses)
+				tx.createTables(tx.Settings().Uses)
+			}
+			if number == 0 {
+				return 0, io.EOF
+			}
+			if table = findTable(tables, number); table.number == 0 {
+				return 0, fmt.Errorf("read snapshot: unknown table %d", number)
+			}
+		}
 		values := make([]any, table.columns)
 		for i := range values {
 			var n int
@@ -95,6 +118,16 @@ func (db *DB) ReadSnapshot(in *bufio.Reader) error {
 		tx.exec("INSERT INTO "+table.name+" VALUES (?"+strings.Repeat(",?", table.columns-1)+")", values...)
 		return size, nil
 	})
+}
+
+// findTable returns the zero table if none has the number.
+func findTable(tables []table, number byte) table {
+	for _, t := range tables {
+		if t.number == number {
+			return t
+		}
+	}
+	return table{}
 }
 
 func unexpectedEOF(err error) error {

@@ -1,0 +1,52 @@
+package group
+
+import (
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// A member would stop at a command that it does not know. The first command of a store.Extension therefore waits until all
+// members support it, and afterwards no other node becomes a member. Read replicas need no check, because they are as new
+// as all extensions.
+
+var extensionFeatures = []struct {
+	extension store.Extension
+	feature   feature.Feature
+	name      string
+}{
+	{store.Databases, feature.Databases, "SQL databases"},
+	{store.Blobs, feature.Blobs, "blob stores"},
+}
+
+// unsupportedExtension names an extension that a node's release lacks, or returns "". p may be nil.
+func unsupportedExtension(p *perigee.Peer, set store.Extension) string {
+	for _, e := range extensionFeatures {
+		if set&e.extension != 0 && (p == nil || !supports(p, e.feature)) {
+			return e.name
+		}
+	}
+	return ""
+}
+
+// checkExtensions returns an error if a member cannot apply a command with extensions that the group has not used yet.
+func (s *Service) checkExtensions(g *replica.Group, set store.Extension) error {
+	status := g.Status()
+	for _, m := range status.Members {
+		if name := unsupportedExtension(s.cfg.View().Observed.Nodes[m.Node], set&^status.Settings.Uses); name != "" && m.Node != s.cfg.Self.ID {
+			return Errorf(http.StatusServiceUnavailable, "%s need a newer release on %s, which has a replica of the state of %s: upgrade that node", name, m.Node, g.Name())
+		}
+	}
+	return nil
+}
+
+// extensionsOf returns the extensions that this node's replica of a function's state uses.
+func (s *Service) extensionsOf(v *perigee.View, function string) store.Extension {
+	if g := s.ReplicaOf(v, function); g != nil {
+		return g.Status().Settings.Uses
+	}
+	return 0
+}

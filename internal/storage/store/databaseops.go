@@ -1,0 +1,191 @@
+package store
+
+import (
+	"encoding/binary"
+	"errors"
+	"io"
+	"time"
+)
+
+// A transaction of up to MaxDiffPages pages is one OpCommitPages. A larger one is first written by OpStagePages, where no
+// reader sees it: changed pages go into an overlay, and added pages go beyond the end of the database. Its OpCommitPages
+// publishes both, and OpTidyDatabase or OpSweep later merges the overlay. No single operation stalls the group for long.
+
+// The operations on SQL databases. Op.Bucket is the name of the database.
+const (
+	OpStagePages        OpKind = 12 // write a part of a large transaction
+	OpCommitPages       OpKind = 13 // change pages, publish the staged parts and raise the version
+	OpTidyDatabase      OpKind = 14 // take a step towards deleting the staged parts and merging the overlay
+	OpConfigureDatabase OpKind = 15 // set MaxSize to Limits.Size and mark the database as declared
+	OpRetireDatabase    OpKind = 16 // mark the database as no longer declared
+	OpDropDatabase      OpKind = 17 // delete the database
+	OpEraseHistory      OpKind = 18 // make the present version the oldest one, and erase the history from the file
+)
+
+// VersionChanged is the failure of a PageChange that was computed for another state of the database.
+const VersionChanged Failure = 6
+
+// PageChange is the argument of OpStagePages and OpCommitPages.
+type PageChange struct {
+	Base   uint64 `cbor:"1,keyasint,omitempty"` // the version that Diff applies to; 0 for a database that does not exist
+	Staged int    `cbor:"2,keyasint,omitempty"` // the number of parts of the transaction that precede this one
+	Pages  uint32 `cbor:"3,keyasint,omitempty"` // the size after the commit; Diff must zero the pages that it cuts off
+	Diff   Diff   `cbor:"4,keyasint,omitempty"` // its pages follow those of the earlier parts
+}
+
+type databaseExtension struct{}
+
+var databaseLayout = layout{
+	bit: Databases, firstOp: OpStagePages, lastOp: OpEraseHistory, schema: databaseSchema,
+	tables: []table{{6, "databases", 17}, {7, "pages", 2}, {8, "changes", 5}},
+}
+
+func (databaseExtension) layout() *layout { return &databaseLayout }
+
+func (databaseExtension) validate(op *Op) error {
+	c := op.Pages
+	switch {
+	case op.Bucket == "":
+		return errors.New("an operation names no database")
+	case op.Kind != OpStagePages && op.Kind != OpCommitPages:
+		return nil
+	case c == nil || c.Staged < 0 || c.Pages > MaxPages:
+		return errors.New("invalid change of pages")
+	}
+	return c.Diff.validate()
+}
+
+func (databaseExtension) grows(op *Op) bool {
+	return op.Kind == OpStagePages || op.Kind == OpCommitPages
+}
+
+func (databaseExtension) isUserWrite(op *Op) bool { return op.Kind == OpCommitPages }
+
+func (databaseExtension) size(tx *Tx) int64 {
+	return tx.queryInt("SELECT sum(pages * ? + history_bytes) FROM databases", PageSize)
+}
+
+func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
+	d := tx.Database(op.Bucket)
+	if e.grows(op) && !op.Pages.follows(d, op.Kind) {
+		return OpResult{}, VersionChanged
+	}
+	if d == nil {
+		if !e.grows(op) && op.Kind != OpConfigureDatabase {
+			return OpResult{}, Succeeded
+		}
+		d = tx.CreateDatabase(Database{Name: op.Bucket, Created: now, Modified: now})
+	}
+	switch op.Kind {
+	case OpStagePages:
+		tx.changePages(d, op.Pages.Diff, true, now)
+		d.staged, d.stagedTime = d.staged+1, now
+		d.schedule(now.Add(stagedLifetime))
+	case OpCommitPages:
+		tx.commitPages(d, op.Pages, now)
+	case OpTidyDatabase:
+		if d.staged > 0 {
+			d.staged = discarding
+		}
+		tx.tidy(d, now, tidyBytes)
+		return OpResult{}, Succeeded
+	case OpConfigureDatabase:
+		d.MaxSize, d.Removed = op.Limits.Size, time.Time{}
+	case OpRetireDatabase:
+		d.Removed = now
+	case OpDropDatabase: // sweep deletes the rows, a few at a time
+		tx.exec("UPDATE databases SET name = NULL WHERE id = ?", d.id)
+		d.schedule(now)
+	case OpEraseHistory:
+		d.Oldest, d.OldestTime, d.erasing = d.Version, now, true
+		d.schedule(now)
+	}
+	tx.saveDatabase(d)
+	return OpResult{}, Succeeded
+}
+
+// follows reports whether a change can be applied to a database, which may be nil.
+func (c *PageChange) follows(d *Database, kind OpKind) bool {
+	if d == nil {
+		return c.Base == 0 && c.Staged == 0
+	}
+	return c.Base == d.Version && c.Staged == d.staged && !(kind == OpStagePages && d.merging)
+}
+
+func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
+	tx.changePages(d, c.Diff, false, now)
+	if d.staged > 0 && tx.firstOverlayRow(d) != 0 {
+		d.merging = true
+		d.schedule(now)
+	}
+	d.Version, d.Pages, d.Modified, d.staged = d.Version+1, c.Pages, now, 0
+	d.schedule(now.Add(HistoryAge + historySlack))
+	if d.HistoryBytes > d.maxHistoryBytes() && tx.trimHistory(d, now, 2*tidyBytes) <= 0 {
+		d.schedule(now)
+	}
+}
+
+// changePages applies a diff and adds it to the history.
+func (tx *Tx) changePages(d *Database, diff Diff, stage bool, now time.Time) {
+	var undo []byte
+	page := make([]byte, PageSize)
+	for number, runs := range diff.Pages() {
+		tx.ReadPage(d, number, page)
+		if runs.Apply(page); stage && number < d.Pages {
+			tx.writePageRow(d.overlayRow(number), page)
+		} else {
+			tx.writePage(d, number, page)
+		}
+		if number < d.Pages {
+			undo = append(binary.AppendUvarint(undo, uint64(number)), runs...)
+		}
+	}
+	tx.exec("INSERT INTO changes VALUES (?, ?, ?, ?, ?)", d.changeRow(d.nextChange), d.Version+1, now.UnixMilli(), int64(d.Pages), undo)
+	d.nextChange, d.HistoryBytes = d.nextChange+1, d.HistoryBytes+int64(len(undo))+entryOverhead
+}
+
+// salvage keeps the readable pages of each database, without its history. A lost page becomes zeros, which SQLite reports
+// as corruption when a query needs the page.
+func (databaseExtension) salvage(from, to *DB) (lost int, err error) {
+	var sources []*Database
+	if err := from.View(func(tx *Tx) error { sources = tx.Databases(); return nil }); err != nil {
+		return 0, err
+	}
+	pages := make([]byte, MaxDiffPages*PageSize)
+	for _, source := range sources {
+		var target *Database
+		next, limit := uint32(0), uint32(MaxDiffPages)
+		if err := to.Load(func(tx *Tx) (size int, err error) {
+			if target == nil {
+				target = tx.CreateDatabase(*source)
+			}
+			count := min(limit, source.Pages-next)
+			if count == 0 {
+				return 0, io.EOF
+			}
+			switch err := from.View(func(tx *Tx) error {
+				for i := range count {
+					tx.ReadPage(source, next+i, pages[i*PageSize:][:PageSize])
+				}
+				return nil
+			}); {
+			case errors.Is(err, ErrDamaged) && count > 1:
+				limit = 1 // approach the damage one page at a time
+				return 0, nil
+			case errors.Is(err, ErrDamaged):
+				next, lost = next+1, lost+1
+				return 0, nil
+			case err != nil:
+				return 0, err
+			}
+			for i := range count {
+				tx.ImportPage(target, next+i, pages[i*PageSize:][:PageSize])
+			}
+			next, limit = next+count, min(2*limit, MaxDiffPages)
+			return int(count) * PageSize, nil
+		}); err != nil {
+			return 0, err
+		}
+	}
+	return lost, nil
+}

@@ -1,0 +1,105 @@
+package store
+
+import (
+	"fmt"
+	"time"
+)
+
+// Extension is a set of the kinds of data that earlier releases do not know. The tables of an extension are created by
+// its first operation, which also raises the format of the file. Until then, an earlier release can open the database.
+type Extension uint8
+
+// The extensions. Their values are stored.
+const (
+	Databases Extension = 1 // SQL databases
+	Blobs     Extension = 2
+)
+
+// extension implements an Extension. Except for apply, its methods with a Tx run only if the tables exist.
+type extension interface {
+	layout() *layout
+	// validate returns an error if apply cannot execute an operation. It must not depend on the database.
+	validate(*Op) error
+	grows(*Op) bool
+	isUserWrite(*Op) bool
+	// apply executes an operation. If it fails, it must not have written anything.
+	apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure)
+	// sweep does a bounded amount of the work that nextSweep has announced.
+	sweep(tx *Tx, now time.Time)
+	nextSweep(*Tx) time.Time
+	// salvage copies what is readable, and returns the number of lost items.
+	salvage(from, to *DB) (lost int, err error)
+	// size returns the bytes that a new copy has to receive.
+	size(*Tx) int64
+}
+
+// layout is the stored format of an extension.
+type layout struct {
+	bit             Extension
+	firstOp, lastOp OpKind
+	schema          string
+	tables          []table
+}
+
+var extensions = []extension{databaseExtension{}}
+
+// extensionOf returns the extension that defines a kind of operation, or nil.
+func extensionOf(kind OpKind) extension {
+	for _, e := range extensions {
+		if l := e.layout(); kind >= l.firstOp && kind <= l.lastOp {
+			return e
+		}
+	}
+	return nil
+}
+
+// Extensions returns the extensions that a replica must know to apply the command.
+func (c *Command) Extensions() (set Extension) {
+	for i := range c.Ops {
+		if e := extensionOf(c.Ops[i].Kind); e != nil {
+			set |= e.layout().bit
+		}
+	}
+	return set
+}
+
+// uses reports whether the tables of an extension exist.
+func (tx *Tx) uses(e Extension) bool { return tx.Settings().Uses&e != 0 }
+
+// use creates the tables of an extension, unless they exist.
+func (tx *Tx) use(e Extension) {
+	if s := tx.Settings(); s.Uses&e != e {
+		s.Uses |= e
+		tx.SetSettings(s)
+	}
+}
+
+// createTables creates the missing tables of some extensions.
+func (tx *Tx) createTables(set Extension) {
+	for _, e := range extensions {
+		l := e.layout()
+		if set&l.bit != 0 && tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) == 0 && tx.err == nil {
+			tx.fail(tx.conn.sqlite.Exec(fmt.Sprintf("%s; PRAGMA user_version = %d", l.schema, extendedFormatVersion)))
+		}
+	}
+}
+
+func (tx *Tx) usedExtensions() (used []extension) {
+	for _, e := range extensions {
+		if tx.uses(e.layout().bit) {
+			used = append(used, e)
+		}
+	}
+	return used
+}
+
+// Size returns the bytes of all kinds of data in the database.
+func (tx *Tx) Size() (size int64) {
+	for _, b := range tx.Buckets() {
+		size += b.Bytes
+	}
+	for _, e := range tx.usedExtensions() {
+		size += e.size(tx)
+	}
+	return size
+}
