@@ -241,7 +241,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
-		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve,
+		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve, Databases: q.rev.databases,
 		DiscardedPreload: q.rev.discardedPreload,
 
 		Lingers: q.canLinger(), SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,

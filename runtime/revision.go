@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
@@ -36,6 +37,8 @@ type Spec struct {
 	Outbound http.RoundTripper // authorizes and sends outbound requests; nil denies them
 	Dial     socket.Dialer     // authorizes and opens TCP connections; nil denies them
 	Resolve  socket.Resolver   // answers the DNS queries of a Program; nil refuses them
+
+	Databases *sqlfile.Databases // the replicated databases that a Program opens as files; nil means none
 
 	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
@@ -77,6 +80,7 @@ type revision struct {
 	dial                      socket.Dialer
 	resolve                   socket.Resolver
 	files                     fs.FS
+	databases                 *sqlfile.Databases
 	program                   *Program      // nil unless the module is a language engine
 	timeout                   time.Duration // 0 means no timeout
 	fuelLimit                 uint64        // 0 means no limit
@@ -170,7 +174,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		timeout: time.Duration(spec.Limits.Timeout), fuelLimit: spec.Limits.Fuel,
 		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
-		args: append([]string{spec.Function}, spec.Args...), command: spec.command,
+		args: append([]string{spec.Function}, spec.Args...), command: spec.command, databases: spec.Databases,
 	}
 	if r.config.Lines != nil {
 		rev.onLogLine = func(l abi.Line) {

@@ -14,6 +14,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/internal/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -42,6 +43,8 @@ type Config struct {
 	Primed      bool            // Call.Prime has run in the guest's memory snapshot
 	Command     []string        // the one-off command that a program runs instead of serving requests; nil = none
 
+	Databases *sqlfile.Databases // the replicated databases that a program opens as files; nil means none
+
 	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none
 	Modified   time.Time   // the modification time of files that have none
 }
@@ -57,6 +60,7 @@ type Call struct {
 	freeHandles   []uint32 // handles available for reuse
 	bodyReaders   []*asyncBodyReader
 	cachedTempDir *tempdir.Dir  // the writable /tmp directory; see Call.tempDir
+	databaseFiles *sqlfile.FS   // nil until the first use; see Call.databases
 	responseSet   bool          // the guest has set its response
 	resolvedNames []string      // host names that the guest has resolved; see firstPlaceholderIP
 	responseBody  *outgoingBody // the response body, or nil
@@ -102,6 +106,9 @@ func (c *Call) Context(ctx context.Context) context.Context {
 func (c *Call) Handles() (Handles, error) {
 	if c.cachedTempDir.Used() {
 		return nil, errors.New("guest created files in /tmp during startup")
+	}
+	if c.databaseFiles.Locked() {
+		return nil, errors.New("a database transaction was left open during startup: close its blobs and cursors in top-level code")
 	}
 	for i, r := range c.handles {
 		switch r.(type) {
@@ -157,6 +164,7 @@ func (c *Call) Reading() bool {
 
 // Close closes files and waits for pending reads. The caller must interrupt those reads first.
 func (c *Call) Close() {
+	c.databaseFiles.EndRequest()
 	if c.hostCalls != nil {
 		c.hostCalls.session.Close()
 	}

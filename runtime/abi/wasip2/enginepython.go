@@ -59,6 +59,7 @@ func sendResponsePart(c *Call, call *hostcall.Call) (any, error) {
 	if c.Phase == abi.Starting { // a warm-up request has no client
 		return nil, nil
 	}
+	c.databaseFiles.BeforeOutput()
 	if head != "" {
 		if err := c.setResponseHead(strings.Split(head, "\n")); err != nil {
 			return nil, err

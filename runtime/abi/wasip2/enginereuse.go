@@ -33,6 +33,8 @@ var errEarlierRequest = errors.New("the body belongs to an earlier request: read
 // Suspend ends a request like Close, but keeps the resources that may carry over. It reports whether the instance can
 // serve another request. The caller must interrupt pending reads first.
 func (c *Call) Suspend() (reusable bool) {
+	c.reuse.tainted = c.reuse.tainted || c.databaseFiles.Locked()
+	c.databaseFiles.EndRequest()
 	for _, s := range c.bodyReaders {
 		if s.readDone != nil {
 			<-s.readDone
@@ -61,6 +63,11 @@ func (c *Call) Resume(ctx context.Context, x *abi.Exchange, config Config, unrea
 	}
 	c.reuse.age, c.reuse.unread = time.Since(c.reuse.firstRequest), unread
 	c.Exchange, c.config, c.ctx = x, config, c.Context(ctx)
+	if c.databaseFiles != nil {
+		guest := c.databaseGuest()
+		guest.Starting = false // Serve has not set the phase yet
+		c.databaseFiles.Resume(guest)
+	}
 	if c.hostCalls != nil {
 		c.hostCalls.session.Resume(c.sessionHost())
 	}

@@ -11,6 +11,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/runtime/abi/tempdir"
 )
 
@@ -21,7 +22,7 @@ var fileErrors = []struct {
 }{
 	{syscall.EBUSY, 4}, {syscall.EEXIST, 7}, {syscall.EFBIG, 8}, {syscall.EINVAL, 12}, {syscall.EISDIR, 14},
 	{fs.ErrNotExist, 20}, {syscall.ENOSPC, 23}, {syscall.ENOTDIR, 24}, {syscall.ENOTEMPTY, 25}, {syscall.ENOTSUP, 27},
-	{fs.ErrPermission, 31}, {syscall.EROFS, 33}, {fs.ErrInvalid, 12},
+	{syscall.EIO, 13}, {fs.ErrPermission, 31}, {syscall.EROFS, 33}, {fs.ErrInvalid, 12},
 }
 
 // fileErrorOf returns the wasi:filesystem code for err and whether err is a known file system error.
@@ -62,7 +63,7 @@ var fileFunctions = []hostFunction{
 	{"[method]descriptor.get-flags", "ii:", func(c *Call, p []uint64) {
 		d, flags := getResource[*descriptor](c, p[0]), byte(descriptorFlagRead)
 		switch {
-		case d.node != nil:
+		case d.node != nil || c.databases().Has(d.path):
 			flags |= descriptorFlagWrite
 		case d.info.IsDir() && c.tempDir() != nil:
 			flags |= descriptorFlagMutateDirectory
@@ -99,12 +100,14 @@ var fileFunctions = []hostFunction{
 	{"[resource-drop]descriptor", "i:", dropResource},
 	{"[resource-drop]directory-entry-stream", "i:", dropResource},
 
-	{"[method]descriptor.write-via-stream", "iIi:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[2], int64(min(p[1], tempdir.MaxFile))) }},
+	{"[method]descriptor.write-via-stream", "iIi:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[2], int64(min(p[1], maxFileOffset))) }},
 	{"[method]descriptor.append-via-stream", "ii:", func(c *Call, p []uint64) { c.openWriteStream(p[0], p[1], appendOffsetSentinel) }},
 	{"[method]descriptor.write", "iiiIi:", func(c *Call, p []uint64) {
 		d, n, err := getResource[*descriptor](c, p[0]), 0, error(syscall.EROFS)
 		if d.node != nil {
-			n, err = c.tempDir().Write(d.node, c.Read(c.mod, uint32(p[1]), uint32(p[2])), int64(min(p[3], tempdir.MaxFile)))
+			n, err = c.tempDir().Write(d.node, c.Read(c.mod, uint32(p[1]), uint32(p[2])), int64(min(p[3], maxFileOffset)))
+		} else if c.databases().Has(d.path) {
+			n, err = int(p[2]), c.databases().WriteAt(d.path, c.Read(c.mod, uint32(p[1]), uint32(p[2])), int64(min(p[3], maxFileOffset)))
 		}
 		if err != nil {
 			c.putFileError(p[4], 8, err)
@@ -116,7 +119,9 @@ var fileFunctions = []hostFunction{
 	{"[method]descriptor.set-size", "iIi:", func(c *Call, p []uint64) {
 		d, err := getResource[*descriptor](c, p[0]), error(syscall.EROFS)
 		if d.node != nil {
-			err = c.tempDir().Resize(d.node, int64(min(p[1], math.MaxInt64)))
+			err = c.tempDir().Resize(d.node, int64(min(p[1], maxFileOffset)))
+		} else if c.databases().Has(d.path) {
+			err = c.databases().Truncate(d.path, int64(min(p[1], maxFileOffset)))
 		}
 		c.putFileResult(p[2], err)
 	}},
@@ -130,14 +135,14 @@ var fileFunctions = []hostFunction{
 		}
 		c.putFileResult(p[10], err)
 	}},
-	{"[method]descriptor.create-directory-at", "iiii:", tempDirOperation(func(t *tempdir.Dir, name string) error { return t.Add(name, tempdir.NewDir()) })},
-	{"[method]descriptor.remove-directory-at", "iiii:", tempDirOperation((*tempdir.Dir).Remove)},
-	{"[method]descriptor.unlink-file-at", "iiii:", tempDirOperation((*tempdir.Dir).Remove)},
+	{"[method]descriptor.create-directory-at", "iiii:", pathOperation(func(t *tempdir.Dir, name string) error { return t.Add(name, tempdir.NewDir()) }, (*sqlfile.FS).Mkdir)},
+	{"[method]descriptor.remove-directory-at", "iiii:", pathOperation((*tempdir.Dir).Remove, (*sqlfile.FS).Remove)},
+	{"[method]descriptor.unlink-file-at", "iiii:", pathOperation((*tempdir.Dir).Remove, (*sqlfile.FS).Remove)},
 	{"[method]descriptor.rename-at", "iiiiiii:", func(c *Call, p []uint64) {
 		from, err := c.resolvePath(p[0], p[1], p[2])
 		to, err2 := c.resolvePath(p[3], p[4], p[5])
 		if err = errors.Join(err, err2); err == nil {
-			if err = syscall.EROFS; c.tempDir().Has(from) && c.tempDir().Has(to) {
+			if err = syscall.EROFS; c.tempDir().Has(from) && c.tempDir().Has(to) && !c.databases().Has(to) {
 				err = c.tempDir().Rename(from, to)
 			}
 		}
@@ -147,15 +152,22 @@ var fileFunctions = []hostFunction{
 	{"[method]descriptor.symlink-at", "iiiiii:", func(c *Call, p []uint64) { c.putFileResult(p[5], syscall.ENOTSUP) }},
 }
 
-// tempDirOperation builds a host function (directory, path) that calls apply for paths in /tmp and returns EROFS for
-// others.
-func tempDirOperation(apply func(t *tempdir.Dir, name string) error) func(c *Call, p []uint64) {
+// maxFileOffset exceeds the size of any file, and leaves room to add a length.
+const maxFileOffset = 1 << 62
+
+// pathOperation builds a host function (directory, path) that applies to paths in /tmp and to database files. It returns
+// EROFS for others.
+func pathOperation(inTemp func(*tempdir.Dir, string) error, inDatabases func(*sqlfile.FS, string) error) func(c *Call, p []uint64) {
 	return func(c *Call, p []uint64) {
 		name, err := c.resolvePath(p[0], p[1], p[2])
-		if err == nil {
-			if err = syscall.EROFS; c.tempDir().Has(name) {
-				err = apply(c.tempDir(), name)
-			}
+		switch {
+		case err != nil:
+		case c.databases().Has(name):
+			err = inDatabases(c.databases(), name)
+		case c.tempDir().Has(name):
+			err = inTemp(c.tempDir(), name)
+		default:
+			err = syscall.EROFS
 		}
 		c.putFileResult(p[3], err)
 	}
@@ -201,10 +213,18 @@ func (c *Call) tempDir() *tempdir.Dir {
 	return c.cachedTempDir
 }
 
-// stat returns information about a file in the bundle or /tmp.
+// stat returns information about a file in the bundle, in /tmp or of a database.
 func (c *Call) stat(name string) (fs.FileInfo, error) {
+	if c.databases().Has(name) {
+		size, err := c.databases().Size(name)
+		return databaseInfo{name, size, 0o600}, err
+	}
 	if !c.tempDir().Has(name) {
-		return fs.Stat(c.config.Files, name)
+		info, err := fs.Stat(c.config.Files, name)
+		if errors.Is(err, fs.ErrNotExist) && c.databases().IsParent(name) {
+			return databaseInfo{name, 0, fs.ModeDir | 0o700}, nil
+		}
+		return info, err
 	}
 	n, err := c.tempDir().Find(name)
 	if err != nil {
@@ -284,6 +304,9 @@ func openAt(c *Call, p []uint64) {
 }
 
 func (c *Call) openPath(name string, flags, access uint64) (*descriptor, error) {
+	if c.databases().Has(name) {
+		return &descriptor{path: name, info: databaseInfo{path: name}}, c.databases().Open(name, flags&openCreate != 0)
+	}
 	info, err := c.stat(name)
 	inTemp := c.tempDir().Has(name)
 	writes := access&descriptorFlagWrite != 0 || flags&openTruncate != 0
@@ -388,6 +411,10 @@ func (w *tempFileWriter) write(c *Call, b []byte) error {
 
 func (c *Call) openWriteStream(handle, result uint64, at int64) {
 	d := getResource[*descriptor](c, handle)
+	if c.databases().Has(d.path) && at != appendOffsetSentinel {
+		c.putHandle(result, &databaseWriter{d.path, at})
+		return
+	}
 	if d.node == nil {
 		c.putFileError(result, 4, syscall.EROFS)
 		return
@@ -435,6 +462,8 @@ func (c *Call) openAtOffset(d *descriptor, offset uint64) (*fileInputStream, err
 		return nil, syscall.EISDIR
 	case d.node != nil:
 		return &fileInputStream{Reader: io.NewSectionReader(tempdir.Named(d.node, d.path), at, math.MaxInt64-at), source: *d, offset: offset}, nil
+	case c.databases().Has(d.path):
+		return &fileInputStream{Reader: &databaseReader{c.databases(), d.path, at}, source: *d, offset: offset}, nil
 	}
 	f, err := c.config.Files.Open(d.path)
 	if err != nil {
@@ -496,6 +525,8 @@ func readDirectory(c *Call, p []uint64) {
 	default:
 		if list, err = fs.ReadDir(c.config.Files, d.path); d.path == "." && c.tempDir() != nil {
 			list = append(list, c.tempDir().Entry())
+		} else if errors.Is(err, fs.ErrNotExist) && c.databases().IsParent(d.path) {
+			err = nil
 		}
 	}
 	if err != nil {

@@ -55,6 +55,10 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"instance.resume":   describeResumedRequest,
 	"http.head":         requestHead,
 	"http.send":         sendResponsePart,
+	"sql.files":         listDatabases,
+	"sql.intent":        setDatabaseIntent,
+	"sql.error":         takeDatabaseError,
+	"sql.warmUp":        beginDatabaseWarmUp,
 	"sockets.changed":   socketsChanged,
 }
 

@@ -154,6 +154,7 @@ func handleOutgoingRequest(c *Call, p []uint64) {
 	if p[1] != 0 {
 		o = *takeResource[*requestOptions](c, p[2])
 	}
+	c.databaseFiles.BeforeOutput()
 	f, err := c.sendOutgoingRequest(r, o)
 	if err != nil {
 		c.putUint8(p[3], 1)
@@ -227,6 +228,7 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 // getResponse returns option<result<result<incoming-response, error-code>>>. The outer result is an error if the
 // response was already retrieved.
 func getResponse(c *Call, p []uint64) {
+	c.databaseFiles.AfterInput()
 	f, at := getResource[*futureResponse](c, p[0]), p[1]
 	if !(pollEvent{done: f.request.Done}).isReady() {
 		c.putUint8(at, 0)

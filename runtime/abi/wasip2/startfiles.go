@@ -24,6 +24,8 @@ func (c *Call) TakeStartFiles() *StartFiles {
 			}
 		case *tempFileWriter:
 			s.openFilesByIndex[i], c.handles[i] = *r, nil
+		case *databaseWriter:
+			s.openFilesByIndex[i], c.handles[i] = *r, nil
 		case *fileInputStream:
 			r.drop(c)
 			s.openFilesByIndex[i], c.handles[i] = fileInputStream{source: r.source, offset: r.offset}, nil
@@ -47,6 +49,8 @@ func (s *StartFiles) restore(c *Call) {
 			c.handles[i] = &r
 		case tempFileWriter:
 			r.node = copies.Node(r.node)
+			c.handles[i] = &r
+		case databaseWriter:
 			c.handles[i] = &r
 		case fileInputStream:
 			r.source.node = copies.Node(r.source.node)

@@ -76,6 +76,9 @@ func (c *Call) readFromStream(stream, n uint64, wait bool) ([]byte, error) {
 	} else if !in.ready().isReady() {
 		return nil, nil
 	}
+	if _, isFile := in.(*fileInputStream); !isFile {
+		c.databaseFiles.AfterInput()
+	}
 	return in.read(c, int(min(n, maxChunkBytes)))
 }
 
@@ -107,6 +110,7 @@ func checkWrite(c *Call, p []uint64) {
 // writeToStream writes all of b to a stream.
 func (c *Call) writeToStream(stream, result uint64, b []byte, wait bool) {
 	out := getResource[outputStream](c, stream)
+	c.beforeWrite(out)
 	for wait && len(b) > out.freeBytes() {
 		n := out.freeBytes()
 		if err := out.write(c, b[:n]); err != nil {

@@ -88,6 +88,7 @@ def warm_up_program(handler: Handler, path: str) -> None:
         handler(exchange)
         rounds.append(seeds.take_draws())
 
+    stdlib.before_warm_up()
     seeds.take_draws()
     try:
         status = warm_up(tracking_handler, path)

@@ -1,8 +1,10 @@
 """Makes the standard library, and the native modules of a few packages, behave as they do on Linux."""
+import contextlib
 import importlib
 import importlib.machinery
 import importlib.metadata
 import sys
+from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
@@ -19,6 +21,9 @@ REPLACEMENTS = {
     'psycopg.pq.pq_ctypes': '.libpq',
     'rpds.rpds': '.rpds',
 }
+
+starting = host.command is None  # the snapshot has not been taken yet
+snapshot_hooks: list[Callable[[], None]] = []
 
 
 class Replacements:
@@ -65,8 +70,18 @@ def after_import() -> None:
     seeds.report_shared_values()
 
 
+def before_warm_up() -> None:
+    """Runs before the program's handler gets a warm-up request."""
+    with contextlib.suppress(host.HostError, NotImplementedError):  # Earlier releases have no replicated databases.
+        host.call('sql.warmUp')
+
+
 def before_snapshot() -> None:
+    global starting
     fork.before_snapshot()
+    for hook in snapshot_hooks:
+        hook()
+    starting = False
     seeds.before_snapshot()
 
 

@@ -1,10 +1,13 @@
 """Completes the engine's SQLite, which is compiled without randomness and local time and cannot lock read-only files."""
 import _sqlite3
+import contextlib
 import functools
 import os
 import urllib.parse
 from types import ModuleType
 from typing import Any
+
+from .. import host
 
 DATE_FUNCTIONS = 'date', 'time', 'datetime', 'julianday', 'unixepoch', 'strftime'
 URI_POSITION = 6  # among the arguments that follow the database
@@ -28,8 +31,11 @@ class Connection(Base):  # type: ignore[misc]
             register(name, -1, functools.partial(date_function, name), deterministic=True)
 
 
+default_factory: type[Connection] = Connection
+
+
 def connect(database: Any, *args: Any, **options: Any) -> Any:
-    factory = args[FACTORY_POSITION] if len(args) > FACTORY_POSITION else options.get('factory', Connection)
+    factory = args[FACTORY_POSITION] if len(args) > FACTORY_POSITION else options.get('factory', default_factory)
     return factory(database, *args, **options)
 
 
@@ -40,7 +46,7 @@ def bundled_uri(database: str, is_uri: bool) -> str | None:
         parts = urllib.parse.urlsplit(database)
         database, query = urllib.parse.unquote(parts.path), parts.query
     path = os.path.abspath(database)
-    if path.startswith('/tmp/') or not os.path.isfile(path):
+    if path.startswith(('/tmp/', '/.sql/')) or not os.path.isfile(path):
         return None
     return f'file:{urllib.parse.quote(path)}?{query}&immutable=1'
 
@@ -53,4 +59,12 @@ def date_function(name: str, *args: object) -> object:
 
 
 def patch(dbapi2: ModuleType) -> None:
+    global default_factory
     vars(dbapi2).update(Connection=Connection, connect=connect)
+    files = None
+    with contextlib.suppress(host.HostError, NotImplementedError):  # Earlier releases have no replicated databases.
+        files = host.call('sql.files')
+    if files:
+        from . import database
+        database.patch(dbapi2, files)
+        default_factory = database.Connection

@@ -1,0 +1,210 @@
+"""Connects sqlite3 to the function's replicated databases. The host's side is package internal/host/sqlfile.
+
+SQLite runs unchanged, on files that the host serves. This module gives each connection its own path, tells the host
+which statements will write, keeps the pragmas that the host relies on, and puts the host's reasons into exceptions.
+"""
+import _sqlite3
+import contextlib
+import itertools
+import math
+import os
+import re
+import urllib.parse
+import weakref
+from collections.abc import Callable
+from types import ModuleType
+from typing import Any
+
+from .. import host, stdlib
+from . import sqlite
+
+READ, DEFERRED, WRITE = range(3)  # sqlfile.Intent
+ERROR_NAMES = {1: 'SQLITE_ERROR', 5: 'SQLITE_BUSY', 8: 'SQLITE_READONLY', 10: 'SQLITE_IOERR', 13: 'SQLITE_FULL'}
+# SQLite takes a failed read for a corrupt file.
+FILE_ERRORS = _sqlite3.SQLITE_PERM, _sqlite3.SQLITE_IOERR, _sqlite3.SQLITE_FULL, _sqlite3.SQLITE_CANTOPEN, _sqlite3.SQLITE_CORRUPT
+
+COMMENT = r'--[^\n]*+|/\*.*?(?:\*/|\Z)'
+SPACE = rf'(?:\s|{COMMENT})*+'
+NAME = r'''(?:[\w+-]++|'[^']*+'|"[^"]*+"|`[^`]*+`|\[[^]]*+])'''
+FLAGS = re.IGNORECASE | re.DOTALL
+
+# A wrong guess is harmless without other writers. With them, a write that was taken for a read may find the database locked.
+READING = re.compile(
+    rf'{SPACE}(?:select|values|explain|with(?!.*\b(?:insert|update|delete|replace\s+into)\b)'
+    r'|pragma(?!.*(?:(?:user_version|application_id|auto_vacuum)\s*[=(]|optimize|incremental_vacuum)))\b', FLAGS)
+PRAGMA = re.compile(rf'{SPACE}pragma\b', FLAGS)
+
+# Matches an assignment to a pragma that must keep its value, and the tokens that could hide one.
+FIXED_PRAGMA = re.compile(
+    rf'''(?P<query>\bpragma\b{SPACE}(?:{NAME}{SPACE}\.{SPACE})?['"`[]?(?:journal_mode|locking_mode|page_size)\b['"`\]]?)'''
+    rf'''{SPACE}(?:={SPACE}{NAME}|\({SPACE}{NAME}{SPACE}\))|{COMMENT}|'[^']*+'|"[^"]*+"''', FLAGS)
+
+names: dict[str, str] = {}  # the name of each database, by its path
+numbers = itertools.count(1)
+announced = READ, 0  # the host's current intent and timeout
+
+# These are tracked only during the startup.
+startup_cursors: weakref.WeakSet[Any] = weakref.WeakSet()
+startup_connections: weakref.WeakSet[Any] = weakref.WeakSet()
+
+
+def announce(intent: int, timeout: int) -> None:
+    global announced
+    if (wanted := (intent, intent and timeout)) != announced:
+        host.call('sql.intent', *wanted)
+        announced = wanted
+
+
+def explained(method: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
+    """Calls a method. If a file operation fails, the exception gets the host's reason instead of "disk I/O error"."""
+    try:
+        return method(*args, **options)
+    except _sqlite3.DatabaseError as error:
+        if getattr(error, 'sqlite_errorcode', 0) & 0xff not in FILE_ERRORS or not (cause := host.call('sql.error')):
+            raise
+    replacement = _sqlite3.OperationalError(cause['message'])
+    replacement.sqlite_errorcode, replacement.sqlite_errorname = cause['code'], ERROR_NAMES[cause['code']]
+    raise replacement
+
+
+def without_fixed_pragmas(sql: str) -> str:
+    """Turns the assignments into queries, whose results show that the setting has not changed."""
+    return FIXED_PRAGMA.sub(lambda match: match['query'] or match[0], sql)
+
+
+def find(database: str, is_uri: bool) -> str | None:
+    """Returns the URI for a new connection, if database is the path of a replicated database."""
+    query: dict[str, str] = {}
+    if is_uri and database.startswith('file:'):
+        parts = urllib.parse.urlsplit(database)
+        database, query = urllib.parse.unquote(parts.path), dict(urllib.parse.parse_qsl(parts.query))
+    name = names.get('/' + os.path.abspath(database).lstrip('/'))
+    if not name or query.get('mode') == 'memory' or query.get('vfs') == 'memdb':
+        return None
+    # The other parameters, such as nolock, would hide transactions from the host.
+    read_only = query.get('mode') == 'ro' or query.get('immutable', '').lower() in ('1', 'yes', 'true', 'on')
+    return f'file:/.sql/{name}/{next(numbers)}?mode={"ro" if read_only else "rw"}'
+
+
+BaseCursor: Any = _sqlite3.Cursor
+
+
+class Cursor(BaseCursor):  # type: ignore[misc]
+    __module__ = 'sqlite3'
+    _interrupted = False  # the startup ended before all rows were read
+
+    def _prepare(self, sql: Any, is_script: bool = False) -> Any:
+        connection = self.connection
+        if not getattr(connection, '_replicated', False) or not isinstance(sql, str):
+            return sql
+        if stdlib.starting:
+            startup_cursors.add(self)
+            startup_connections.add(connection)
+        if self._interrupted:
+            self._interrupted = False
+        if is_script or not READING.match(sql):
+            announce(WRITE, connection._timeout)
+        else:
+            announce(DEFERRED if connection.in_transaction else READ, connection._timeout)
+        if 'pragma' in sql.lower() if is_script else PRAGMA.match(sql):
+            if match := re.search(r'busy_timeout\s*[=(]\s*(\d+)', sql, FLAGS):
+                connection._timeout = seconds(int(match[1]) / 1000)
+            return without_fixed_pragmas(sql)
+        return sql
+
+    def _fetch(self, method: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
+        if self._interrupted:
+            raise _sqlite3.OperationalError('the query ended with the startup: call fetchall() in top-level code, or run the query in the request')
+        return explained(method, self, *args, **options)
+
+    def execute(self, sql: str, parameters: Any = (), /) -> Any:
+        return explained(BaseCursor.execute, self, self._prepare(sql), parameters)
+
+    def executemany(self, sql: str, parameters: Any, /) -> Any:
+        return explained(BaseCursor.executemany, self, self._prepare(sql), parameters)
+
+    def executescript(self, script: str, /) -> Any:
+        return explained(BaseCursor.executescript, self, self._prepare(script, is_script=True))
+
+    def fetchone(self) -> Any:
+        return self._fetch(BaseCursor.fetchone)
+
+    def fetchmany(self, *args: Any, **options: Any) -> Any:
+        return self._fetch(BaseCursor.fetchmany, *args, **options)
+
+    def fetchall(self) -> Any:
+        return self._fetch(BaseCursor.fetchall)
+
+    def __next__(self) -> Any:
+        return self._fetch(BaseCursor.__next__)
+
+
+def seconds(timeout: float) -> int:
+    return math.ceil(min(max(timeout, 0), 86400))
+
+
+class Connection(sqlite.Connection):
+    __module__ = 'sqlite3'
+    _replicated = False
+    _timeout = 5
+
+    def __init__(self, database: Any, *args: Any, **options: Any) -> None:
+        uri_is_positional = len(args) > sqlite.URI_POSITION
+        if uri := find(os.fsdecode(database), args[sqlite.URI_POSITION] if uri_is_positional else options.get('uri', False)):
+            database, self._replicated, self._timeout = uri, True, seconds(args[0] if args else options.get('timeout', 5))
+            if uri_is_positional:
+                args = *args[:sqlite.URI_POSITION], True, *args[sqlite.URI_POSITION + 1:]
+            else:
+                options['uri'] = True
+        super().__init__(database, *args, **options)
+
+    def cursor(self, factory: Any = Cursor) -> Any:
+        return super().cursor(factory)
+
+    def execute(self, sql: str, parameters: Any = (), /) -> Any:
+        return sqlite.Base.cursor(self, Cursor).execute(sql, parameters)
+
+    def executemany(self, sql: str, parameters: Any, /) -> Any:
+        return sqlite.Base.cursor(self, Cursor).executemany(sql, parameters)
+
+    def executescript(self, script: str, /) -> Any:
+        return sqlite.Base.cursor(self, Cursor).executescript(script)
+
+    def commit(self) -> None:
+        explained(super().commit)
+
+    def __exit__(self, *exception: Any) -> Any:
+        return explained(super().__exit__, *exception)
+
+    def backup(self, target: Any, **options: Any) -> None:
+        announce(WRITE if getattr(target, '_replicated', False) else READ, self._timeout)
+        explained(super().backup, target, **options)
+
+    def blobopen(self, *args: Any, **options: Any) -> Any:
+        announce(READ if options.get('readonly') and not self.in_transaction else DEFERRED, self._timeout)
+        return explained(super().blobopen, *args, **options)
+
+
+def before_snapshot() -> None:
+    """Ends the queries and transactions that the startup has left open, since requests must not continue them."""
+    for cursor in startup_cursors:
+        with contextlib.suppress(_sqlite3.ProgrammingError):  # The cursor or its connection is closed.
+            if BaseCursor.fetchone(cursor) is not None:
+                BaseCursor.execute(cursor, '')
+                cursor._interrupted = True
+    for connection in startup_connections:
+        with contextlib.suppress(_sqlite3.ProgrammingError):
+            if connection.in_transaction and connection.autocommit is not False:
+                host.warn('top-level code left a database transaction open, so it was rolled back: call commit() to keep its changes')
+                sqlite.Base.execute(connection, 'ROLLBACK')
+            elif connection.in_transaction:  # Such a connection begins the next transaction at once, without a lock.
+                connection.rollback()
+    startup_cursors.clear()
+    startup_connections.clear()
+    announce(READ, 0)
+
+
+def patch(dbapi2: ModuleType, files: dict[str, str]) -> None:
+    names.update(files)
+    stdlib.snapshot_hooks.append(before_snapshot)
+    vars(dbapi2).update(Connection=Connection, Cursor=Cursor)

@@ -1,0 +1,255 @@
+package runtime_test
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/host/sqlfile"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// TestPythonSQLiteUsesTheHostsDatabases runs the checks in testdata/database on databases that can be made to fail.
+func TestPythonSQLiteUsesTheHostsDatabases(t *testing.T) {
+	e := enginetest.Python(t)
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, os.DirFS("testdata/database")); err != nil {
+		t.Fatal(err)
+	}
+	p, err := source.Bundle(dir, "app.py", source.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, store := open(t, runtime.Config{Dir: enginetest.CodeDir(t)}), &memoryDatabases{byName: map[string]*memoryDatabase{}}
+	load := func(isolation string) error {
+		return r.Load(t.Context(), perigee.RevisionID(isolation), runtime.Spec{
+			Function: "py", Digest: e.Digest, Limits: perigee.Limits{Memory: perigee.DefaultMemory}, Isolation: isolation,
+			Program: &runtime.Program{
+				Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
+				Files: engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
+			},
+			Databases: &sqlfile.Databases{
+				Names:   map[string]string{"/app/source/instance/app.db": "main", "/app/source/counter.db": "counter"},
+				Connect: func(context.Context, bool) sqlfile.Session { return &memorySession{store: store} },
+				Code: func(err error) sqlfile.Code {
+					if errors.Is(err, errLocked) {
+						return sqlfile.Busy
+					}
+					return sqlfile.IOError
+				},
+			},
+		})
+	}
+	call := func(t *testing.T, id perigee.RevisionID, check string) string {
+		t.Helper()
+		w, _, err := invoke(t, r, id, get("/"+check))
+		if err != nil || w.Code != http.StatusOK {
+			t.Errorf("%s: status %d, %v\n%s", check, w.Code, err, w.Body)
+		}
+		return w.Body.String()
+	}
+
+	store.failNext("begin")
+	if err := load("request"); err == nil || errors.As(err, new(*runtime.ErrRefused)) {
+		t.Fatalf("a startup without its database must fail and be repeated, got %v", err)
+	}
+	if err := errors.Join(load("request"), load("shared")); err != nil {
+		t.Fatal(err)
+	}
+	if warning := r.StartWarning("request"); !strings.Contains(warning, "left a database transaction open") {
+		t.Errorf("warning %q", warning)
+	}
+	call(t, "request", "startup")
+
+	t.Run("kept connections see every commit", func(t *testing.T) {
+		want := 6
+		for i, leftover := range []string{"read", "leave_open", "leave_reading"} {
+			call(t, "shared", leftover)
+			call(t, "request", leftover)
+			call(t, "request", "add")
+			want += 4 + i
+			for _, id := range []perigee.RevisionID{"request", "shared"} {
+				if got := call(t, id, "read"); got != strconv.Itoa(want) {
+					t.Errorf("%s after %s: sum %s, want %d", id, leftover, got, want)
+				}
+			}
+		}
+	})
+	t.Run("deferred transactions wait for each other", func(t *testing.T) {
+		var group sync.WaitGroup
+		got := make([]string, 8)
+		for i := range got {
+			group.Go(func() { got[i] = call(t, "request", "increment") })
+		}
+		group.Wait()
+		if slices.Sort(got); strings.Join(got, "") != "01234567" {
+			t.Errorf("got %q", got)
+		}
+	})
+	for _, check := range []string{"pragmas", "large", "connections", "refusals"} {
+		t.Run(check, func(t *testing.T) { call(t, "request", check) })
+	}
+	t.Run("failures raise exceptions", func(t *testing.T) {
+		for operation, check := range map[string]string{"begin": "failed_read", "read": "failed_read", "write": "failed_commit", "commit": "failed_commit"} {
+			store.failNext(operation)
+			call(t, "request", check)
+		}
+	})
+	t.Run("failures that SQLite would hide end the request", func(t *testing.T) {
+		for operation, check := range map[string]string{"begin": "exists", "end": "read", "outbound": "leave_open"} {
+			store.failNext(operation)
+			if w, _, err := invoke(t, r, "request", get("/"+check)); !errors.Is(err, errFailover) || w.Body.Len() > 0 {
+				t.Errorf("%s: got %q, %v", operation, w.Body, err)
+			}
+		}
+	})
+}
+
+var (
+	errLocked   = errors.New("locked")
+	errFailover = errors.New("the primary changed")
+)
+
+// memoryDatabases has the semantics of package pagefile: readers keep their snapshot, and there is one writer.
+type memoryDatabases struct {
+	mu      sync.Mutex // guards all fields, and those of the databases
+	byName  map[string]*memoryDatabase
+	failing string
+}
+
+type memoryDatabase struct {
+	pages   [][]byte
+	version int
+	lock    chan struct{}
+}
+
+func (s *memoryDatabases) failNext(operation string) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.failing = operation
+}
+
+// do runs an operation unless it has to fail.
+func (s *memoryDatabases) do(operation string, run func()) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failing == operation {
+		s.failing = ""
+		return errFailover
+	}
+	run()
+	return nil
+}
+
+type memorySession struct {
+	store *memoryDatabases
+	files []*memoryFile
+}
+
+func (s *memorySession) Open(name string) (sqlfile.File, error) {
+	f := &memoryFile{store: s.store}
+	s.files = append(s.files, f)
+	return f, s.store.do("open", func() {
+		if s.store.byName[name] == nil {
+			s.store.byName[name] = &memoryDatabase{lock: make(chan struct{}, 1)}
+		}
+		f.db = s.store.byName[name]
+	})
+}
+
+func (s *memorySession) Outbound() error { return s.store.do("outbound", func() {}) }
+func (s *memorySession) Invalidate()     {}
+
+func (s *memorySession) Close() error {
+	for _, f := range s.files {
+		f.unlock()
+	}
+	return nil
+}
+
+type memoryFile struct {
+	store   *memoryDatabases
+	db      *memoryDatabase
+	pages   [][]byte
+	version int
+	writer  bool
+}
+
+func (f *memoryFile) Begin(write bool) (uint32, error) {
+	if write {
+		select {
+		case f.db.lock <- struct{}{}:
+			f.writer = true
+		case <-time.After(time.Second):
+			return 0, errLocked
+		}
+	}
+	err := f.store.do("begin", func() { f.pages, f.version = slices.Clone(f.db.pages), f.db.version })
+	if err != nil {
+		f.unlock()
+	}
+	return f.Pages(), err
+}
+
+func (f *memoryFile) Reserve() error {
+	if err := f.store.do("reserve", func() {
+		if f.version == f.db.version {
+			select {
+			case f.db.lock <- struct{}{}:
+				f.writer = true
+			default:
+			}
+		}
+	}); err != nil || f.writer {
+		return err
+	}
+	return errLocked
+}
+
+func (f *memoryFile) Pages() uint32 { return uint32(len(f.pages)) }
+
+func (f *memoryFile) Read(number uint32, page []byte) error {
+	return f.store.do("read", func() { clear(page[copy(page, f.pages[number]):]) })
+}
+
+func (f *memoryFile) Write(number uint32, page []byte) error {
+	return f.store.do("write", func() {
+		f.pages = append(f.pages, make([][]byte, max(0, int(number)+1-len(f.pages)))...)
+		f.pages[number] = slices.Clone(page)
+	})
+}
+
+func (f *memoryFile) Truncate(pages uint32) error {
+	return f.store.do("truncate", func() { f.pages = f.pages[:pages] })
+}
+
+func (f *memoryFile) Commit() error {
+	defer f.unlock()
+	return f.store.do("commit", func() {
+		f.version++
+		f.db.pages, f.db.version = slices.Clone(f.pages), f.version
+	})
+}
+
+func (f *memoryFile) End() error {
+	f.unlock()
+	return f.store.do("end", func() {})
+}
+
+func (f *memoryFile) unlock() {
+	if f.writer {
+		f.writer = false
+		<-f.db.lock
+	}
+}
