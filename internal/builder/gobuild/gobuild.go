@@ -44,6 +44,7 @@ type Module struct {
 	Lambda      bool // the program imports the Lambda runtime
 
 	CgoPackages []string // the packages whose C code was left out
+	UsesSQL     bool     // the program imports a driver for the function's databases
 }
 
 // ManualAdapterAdvice is the advice for a program that cannot be adapted.
@@ -63,9 +64,11 @@ type builder struct {
 	goroot    string
 	goVersion string
 	goFlags   string
+	goWork    string // the workspace file, if any
+	modCache  string
 	env       []string
 	packages  []goPackage       // dependencies first, the main package last
-	overlay   map[string][]byte // generated and patched source files, by absolute path
+	overlay   map[string][]byte // generated and patched source files, by absolute path; nil hides a file
 }
 
 // goPackage is part of the output of go list.
@@ -73,7 +76,11 @@ type goPackage struct {
 	Dir, ImportPath, Name   string
 	GoFiles, IgnoredGoFiles []string
 	Standard                bool
-	Module                  struct{ Main bool }
+	Incomplete              bool // the package or a dependency has an error
+	Module                  struct {
+		Main        bool
+		Path, GoMod string
+	}
 }
 
 var guestCallPattern = regexp.MustCompile(`\bguest\.(Serve|Middleware)\(`)
@@ -89,8 +96,19 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err := b.findToolchain(ctx); err != nil {
 		return nil, err
 	}
-	if err := b.listPackages(ctx); err != nil {
+	// Errors are tolerated at first, because a SQLite driver that does not compile for WASI will be replaced.
+	err = b.listPackages(ctx, "-e")
+	drivers := b.importedSQLiteDrivers()
+	if len(drivers) == 0 && (err != nil || b.mainPackage().Incomplete) {
+		err = b.listPackages(ctx)
+	}
+	if err != nil {
 		return nil, err
+	}
+	for _, p := range drivers {
+		if err := b.replaceSQLiteDriver(ctx, p); err != nil {
+			return nil, err
+		}
 	}
 	b.addPortabilityTags()
 	source, err := b.mainModuleSource()
@@ -98,6 +116,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 		return nil, err
 	}
 	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath), CgoPackages: cgoPackages(b.packages)}
+	m.UsesSQL = len(drivers) > 0 || b.imports(sqlImportPath)
 	if m.UsesAdapter {
 		if err := b.addStdlibHooks(); err != nil {
 			return nil, fmt.Errorf("cannot adapt a main function with %s: %w; use %s, or %s", b.goVersion, err, minGoVersion, ManualAdapterAdvice)
@@ -138,20 +157,20 @@ func (b *builder) runGo(ctx context.Context, args ...string) ([]byte, error) {
 
 // findToolchain pins the toolchain that the go command selects for the project.
 func (b *builder) findToolchain(ctx context.Context) error {
-	out, err := b.runGo(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE", "GOFLAGS")
+	out, err := b.runGo(ctx, "env", "-json", "GOROOT", "GOVERSION", "GOMODCACHE", "GOFLAGS", "GOWORK")
 	if err != nil {
 		return err
 	}
-	var env struct{ GOROOT, GOVERSION, GOMODCACHE, GOFLAGS string }
+	var env struct{ GOROOT, GOVERSION, GOMODCACHE, GOFLAGS, GOWORK string }
 	if err := json.Unmarshal(out, &env); err != nil {
 		return fmt.Errorf("read the output of go env: %w", err)
 	}
-	b.goroot, b.goVersion, b.goFlags = env.GOROOT, env.GOVERSION, env.GOFLAGS
+	b.goroot, b.goVersion, b.goFlags, b.goWork, b.modCache = env.GOROOT, env.GOVERSION, env.GOFLAGS, env.GOWORK, env.GOMODCACHE
 	if version.IsValid(b.goVersion) && version.Compare(b.goVersion, minGoVersion) < 0 {
 		return fmt.Errorf("%s is too old to build a function: install %s or later, or set GOTOOLCHAIN=%[2]s.0", b.goVersion, minGoVersion)
 	}
 	// Overlays do not apply to paths in the module cache, which is where downloaded toolchains are.
-	if strings.HasPrefix(b.goroot, env.GOMODCACHE+string(filepath.Separator)) {
+	if b.inModuleCache(b.goroot) {
 		b.goroot = filepath.Join(b.tempDir, "goroot")
 		err = os.Symlink(env.GOROOT, b.goroot)
 	}
@@ -159,8 +178,13 @@ func (b *builder) findToolchain(ctx context.Context) error {
 	return err
 }
 
-func (b *builder) listPackages(ctx context.Context) error {
-	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,IgnoredGoFiles,Standard,Module"}, b.Flags, []string{"--", b.Package})...)
+func (b *builder) inModuleCache(path string) bool {
+	return strings.HasPrefix(path, b.modCache+string(filepath.Separator))
+}
+
+func (b *builder) listPackages(ctx context.Context, flags ...string) error {
+	b.packages = nil
+	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,IgnoredGoFiles,Standard,Incomplete,Module"}, flags, b.Flags, []string{"--", b.Package})...)
 	if err != nil {
 		return err
 	}
@@ -181,6 +205,11 @@ func (b *builder) mainPackage() goPackage { return b.packages[len(b.packages)-1]
 
 func (b *builder) imports(path string) bool {
 	return slices.ContainsFunc(b.packages, func(p goPackage) bool { return p.ImportPath == path })
+}
+
+// importsGuest reports whether the program has its own copy of the guest module.
+func (b *builder) importsGuest() bool {
+	return b.imports(guestImportPath) || b.imports(guestImportPath+"/outbound")
 }
 
 // addPortabilityTags selects the file in which lib/pq looks up the default user name. Its constraint lists operating
@@ -205,7 +234,7 @@ func cgoPackages(packages []goPackage) (paths []string) {
 	linux := build.Default
 	linux.GOOS, linux.GOARCH, linux.CgoEnabled = "linux", "amd64", true
 	for _, p := range packages {
-		if p.Standard || len(p.IgnoredGoFiles) == 0 {
+		if p.Standard || len(p.IgnoredGoFiles) == 0 || sqliteDrivers[p.Module.Path] != nil || p.Module.Path == "modernc.org/libc" {
 			continue
 		}
 		if found, err := linux.ImportDir(p.Dir, 0); err == nil && len(found.CgoFiles) > 0 {
@@ -235,6 +264,10 @@ func (b *builder) mainModuleSource() (source []byte, err error) {
 func (b *builder) compile(ctx context.Context) ([]byte, error) {
 	replace := map[string]string{}
 	for path, content := range b.overlay {
+		if content == nil {
+			replace[path] = ""
+			continue
+		}
 		replace[path] = filepath.Join(b.tempDir, fmt.Sprintf("%d-%s", len(replace), filepath.Base(path)))
 		if err := os.WriteFile(replace[path], content, 0o600); err != nil {
 			return nil, err

@@ -71,7 +71,7 @@ func (b *builder) addAdapter(source []byte) error {
 	files := map[string][]byte{"server.go": overlayFile("server"), "../perigee_main.go": overlayFile("main")}
 
 	// A module can contain only one copy of the guest package, because of its exports.
-	if !b.imports(guestImportPath) && !b.imports(guestImportPath+"/outbound") {
+	if !b.importsGuest() {
 		guest, err := release.GuestModuleFiles()
 		if err == nil {
 			err = addPackages(files, "guest", guest)
@@ -93,10 +93,14 @@ func (b *builder) addAdapter(source []byte) error {
 
 	rewrite := strings.NewReplacer(rewrites...)
 	for name, text := range files {
-		// The constraint raises the file's language version above that of the project's go.mod.
-		b.overlay[filepath.Join(main.Dir, adapterDir, name)] = []byte("//go:build " + minGoVersion + "\n\n" + rewrite.Replace(string(text)))
+		b.overlay[filepath.Join(main.Dir, adapterDir, name)] = withLanguageVersion(rewrite.Replace(string(text)))
 	}
 	return nil
+}
+
+// withLanguageVersion adds a constraint that raises a file's language version above that of its module's go.mod.
+func withLanguageVersion(text string) []byte {
+	return []byte("//go:build " + minGoVersion + "\n\n" + text)
 }
 
 // addPackages copies the Go files of a tree to dir, except for those of native builds.

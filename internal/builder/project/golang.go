@@ -125,6 +125,9 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	if len(module.CgoPackages) > 0 {
 		p.warn("built without the C code of %s, because WebAssembly has no cgo: unless a package has a fallback, it fails when it is used, so replace it with one in pure Go", strings.Join(module.CgoPackages, ", "))
 	}
+	if module.UsesSQL && len(m.SQL) == 0 {
+		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)
+	}
 	if module.Lambda {
 		p.setVariable("LAMBDA_TASK_ROOT", "/")
 		if !slices.Contains(m.Secrets, "AWS_DEFAULT_REGION") {
