@@ -87,9 +87,15 @@ func (p *Project) detectPython() error {
 
 func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source.Program, error) {
 	m, entry := p.Manifest, filepath.ToSlash(filepath.Clean(p.entryFile))
+	var databases []string
+	for _, d := range m.SQL {
+		if d.File != "" {
+			databases = append(databases, d.File)
+		}
+	}
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
 		Dir: p.realDir, Entry: entry, ImportRoot: p.pythonImportRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
-		Layers: p.pythonLayers, EnginePydantic: m.EnginePydantic,
+		Layers: p.pythonLayers, EnginePydantic: m.EnginePydantic, Databases: databases,
 	})
 	if err != nil {
 		return nil, err

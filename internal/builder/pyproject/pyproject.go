@@ -27,6 +27,7 @@ type Config struct {
 	ImportRoot string   // the directory from which Entry is imported, relative to Dir; "" = infer it
 	Include    []string // files and directories to collect even if an ignore file lists them
 	Layers     []string // further import directories, relative to Dir, each with an optional requirements.txt
+	Databases  []string // the files of the replicated databases, relative to Dir
 	Engine     Engine
 	Progress   io.Writer // receives a line before packages are installed; nil = none
 
@@ -88,6 +89,7 @@ func Collect(ctx context.Context, config Config) (*Contents, error) {
 	c.checkPythonVersion()
 	c.addProjectMetadata()
 	c.addFlaskInstanceFolder()
+	c.adviseOnDatabases()
 	c.convertWALDatabases()
 	c.warnAboutOmissions()
 	return &c.Contents, nil
@@ -103,6 +105,7 @@ const (
 	reasonBadSymlink    = "link that is broken, circular or leaves the project"
 	reasonSpecialFile   = "not a regular file"
 	reasonNativeCode    = "native code"
+	reasonReplicated    = "replaced by a replicated database"
 	reasonHomeOrTempDir = "the app is directly in a home or temporary directory"
 )
 

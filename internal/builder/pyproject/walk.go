@@ -106,6 +106,10 @@ func (c *collector) visit(d walkState, entry fs.DirEntry) error {
 	if isWithinDir(name, LibDir) && isUnusedPackageFile(name) {
 		return nil
 	}
+	if c.isReplicated(name) {
+		c.Omitted[name] = reasonReplicated
+		return nil
+	}
 	info, err := os.Stat(file)
 	isDir := err == nil && info.IsDir()
 	ignored, forbidden := c.ignoreReason(d, file, name, isDir), forbiddenReason(file, isDir)
