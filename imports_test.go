@@ -99,7 +99,7 @@ var libraryUsers = map[string][]string{
 	"github.com/mholt/acmez":               {"edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
-	"github.com/ncruces/go-sqlite3":        {"internal/storage/store"},
+	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/test"},
 	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
 	"google.golang.org/protobuf":           {"internal/storage/replica"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},

@@ -1,0 +1,203 @@
+package pagedb
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+const (
+	// A writer waits for the unconfirmed batches once they have this many transactions or pages.
+	maxUnconfirmedCommits = 256
+	maxUnconfirmedPages   = memoryPages
+
+	// A leader refuses commands for a few seconds while it replaces a member that the placement no longer allows.
+	refusalWait  = 5 * time.Second
+	refusalPause = 20 * time.Millisecond
+)
+
+// batch is the transactions that become one version.
+type batch struct {
+	base   uint64 // the version before it
+	layers layers
+	pages  uint32   // the size after it
+	holds  []func() // see replica.Group.Hold
+
+	done chan struct{}
+	err  error // ErrUnknown or ErrAborted; valid once done is closed
+}
+
+func (b *batch) wait(ctx context.Context) error {
+	select {
+	case <-b.done:
+		return b.err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// join adds a transaction to a batch, and takes over its hold. The transaction has the write lock and began at version.
+func (d *database) join(l *layer, version uint64, pages uint32, hold func()) (b *batch, commits uint64, err error) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if !d.isCurrent() {
+		return nil, 0, aborted(replica.ErrNotLeader)
+	}
+	if len(d.batches) < 2 {
+		if d.batches = append(d.batches, &batch{base: version, done: make(chan struct{})}); len(d.batches) == 1 {
+			d.users.Add(1)
+			defer func() { go d.flush(b) }()
+		}
+	}
+	b = d.batches[len(d.batches)-1]
+	l.users.Add(1)
+	b.layers, b.pages, b.holds = append(b.layers, l), pages, append(b.holds, hold)
+	d.commits++
+	return b, d.commits, nil
+}
+
+// congestion returns the batch that a new writer must wait for, or nil.
+func (d *database) congestion() *batch {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	commits, pages := 0, 0
+	for _, b := range d.batches {
+		for _, l := range b.layers {
+			commits, pages = commits+1, pages+len(l.pages)
+		}
+	}
+	if commits < maxUnconfirmedCommits && pages < maxUnconfirmedPages {
+		return nil
+	}
+	return d.batches[len(d.batches)-1]
+}
+
+// flush proposes batches until there are none.
+func (d *database) flush(b *batch) {
+	defer d.users.Add(-1)
+	for b != nil {
+		b.err = d.propose(b)
+		d.mu.Lock()
+		finished := d.batches[:1]
+		if b.err != nil {
+			d.broken.Store(true)
+			finished = d.batches
+		}
+		if d.batches, b = slices.Clone(d.batches[len(finished):]), nil; len(d.batches) > 0 {
+			b = d.batches[0]
+		}
+		d.mu.Unlock()
+		for i, f := range finished {
+			if i > 0 {
+				f.err = aborted(replica.ErrNotLeader)
+			}
+			for _, release := range f.holds {
+				release()
+			}
+			f.layers.release()
+			f.layers = nil // an idle File may still refer to the batch
+			close(f.done)
+		}
+	}
+}
+
+// propose commits a batch, in several parts if it is large.
+func (d *database) propose(b *batch) error {
+	p := parts{database: d, batch: b}
+	for staged := 0; ; staged++ {
+		diff, stored, err := p.next()
+		if err != nil {
+			return aborted(err)
+		}
+		op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff}}
+		large := len(p.remaining) > 0
+		if large {
+			op.Kind = store.OpStagePages
+		}
+		for err == nil && staged == 0 && (stored.IsStaging() || large && stored.IsMerging()) {
+			if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {
+				err = d.group.View(func(tx *store.Tx) error { stored = databaseIn(tx, d.name); return nil })
+			}
+		}
+		if err != nil {
+			return aborted(err)
+		}
+		switch err := d.send(op, large && b.pages > stored.Pages); {
+		case !large && errors.Is(err, errInLog):
+			return ErrUnknown
+		case err != nil:
+			return aborted(err)
+		case !large:
+			return nil
+		}
+	}
+}
+
+// errInLog marks the failure of a command that the next leader may still apply.
+var errInLog = errors.New("the command was not confirmed")
+
+// send commits one operation in the database's term.
+func (d *database) send(op store.Op, needsSpace bool) error {
+	op.Bucket = d.name
+	for began := time.Now(); ; time.Sleep(refusalPause) {
+		c := &store.Command{ID: store.NewRequestID(time.Now()), Term: d.term, Ops: []store.Op{op}}
+		switch result, err := d.set.cfg.Write(context.Background(), d.group, c, needsSpace); {
+		case errors.Is(err, replica.ErrNotProposed):
+			if !d.isCurrent() || time.Since(began) > refusalWait {
+				return err
+			}
+		case errors.Is(err, replica.ErrNotLeader):
+			return fmt.Errorf("%w: %w", errInLog, err)
+		case err == nil && result.Failure != store.Succeeded: // the database was dropped, or staged parts have expired
+			return replica.ErrNotLeader
+		default:
+			return err
+		}
+	}
+}
+
+// parts computes the differences between a batch and the stored pages.
+type parts struct {
+	*database
+	batch     *batch
+	started   bool
+	remaining []uint32 // the pages that have not been compared yet
+}
+
+// next returns the diff of the next operation.
+func (p *parts) next() (diff store.Diff, stored *store.Database, err error) {
+	err = p.group.View(func(tx *store.Tx) error {
+		if stored = databaseIn(tx, p.name); stored.Version != p.batch.base {
+			return replica.ErrNotLeader
+		}
+		if !p.started {
+			p.started, p.remaining = true, p.batch.layers.touched(stored.Pages)
+		}
+		var before, after [PageSize]byte
+		for changed := 0; changed < store.MaxDiffPages && len(p.remaining) > 0; p.remaining = p.remaining[1:] {
+			number, size := p.remaining[0], len(diff)
+			if _, err := p.batch.layers.read(number, after[:]); err != nil {
+				return err
+			}
+			tx.ReadPage(stored, number, before[:])
+			if diff = diff.Append(number, before[:], after[:]); len(diff) > size {
+				changed++
+			}
+		}
+		return nil
+	})
+	return diff, stored, err
+}
+
+// databaseIn returns a database, which is empty if it does not exist.
+func databaseIn(tx *store.Tx, name string) *store.Database {
+	if d := tx.Database(name); d != nil {
+		return d
+	}
+	return &store.Database{Name: name}
+}

@@ -1,0 +1,381 @@
+package pagedb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+const (
+	// outdated is the value of transaction.commits for a reader that lacks an unconfirmed batch.
+	outdated = math.MaxUint64
+	// waiterCheckInterval is how often an idle writer looks for others that wait for its lock.
+	waiterCheckInterval = 100 * time.Millisecond
+)
+
+// Begin starts a transaction. If write is set, it first waits for the write lock. It returns replica.ErrNotLeader if this
+// node is not the primary, or is about to hand the group over.
+func (f *File) Begin(ctx context.Context, write bool) (err error) {
+	f.mu.Lock()
+	active, last, seen, written := f.active, f.last, f.seen, f.written
+	write, f.wantsLock = write || f.wantsLock, false
+	f.mu.Unlock()
+	if active {
+		return fmt.Errorf("%w: a transaction is already running", ErrInvalid)
+	}
+	defer func() { err = unlessWritten(written, err) }()
+	t := transaction{active: true}
+	if f.set != nil {
+		if t.db, err = f.set.acquire(f.key); err != nil {
+			return err
+		}
+		// A reader must see the file's own commits, and a batch of another term would hide their failure from Wait.
+		if seen != nil && (!write || t.db != last) {
+			err = f.outcome(ctx)
+		}
+		if err == nil && write {
+			t.hold, err = t.db.awaitLock(ctx, cmp.Or(f.options.LockTimeout, DefaultLockTimeout))
+		}
+		if err != nil {
+			t.db.users.Add(-1)
+			return err
+		}
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	t.began = time.Now()
+	f.transaction, f.last, f.usedAt = t, t.db, t.began
+	if err := f.takeSnapshot(); err != nil {
+		f.end()
+		return err
+	}
+	if f.history = historyOf(f.db, f.bookmark.Number, f.stored); f.pages > 0 {
+		f.shift = uint32(f.history)
+	}
+	f.checkDeadlines()
+	return nil
+}
+
+// unlessWritten keeps an error from inviting a repetition if earlier commits may have been applied.
+func unlessWritten(written *batch, err error) error {
+	if written != nil && errors.Is(err, replica.ErrNotLeader) {
+		return ErrUnknown
+	}
+	return err
+}
+
+// awaitLock takes the write lock, and returns the function that releases the hold on the leadership.
+func (d *database) awaitLock(ctx context.Context, timeout time.Duration) (hold func(), err error) {
+	if d.tryLock() {
+		if d.congestion() == nil {
+			return d.holdLeadership()
+		}
+		<-d.lock
+	}
+	if timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w: other transactions kept the write lock for %v", ErrBusy, timeout))
+		defer cancel()
+	}
+	d.waiters.Add(1)
+	defer d.waiters.Add(-1)
+	select {
+	case d.lock <- struct{}{}:
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	if b := d.congestion(); b != nil && b.wait(ctx) != nil && ctx.Err() != nil {
+		<-d.lock
+		return nil, context.Cause(ctx)
+	}
+	return d.holdLeadership()
+}
+
+func (d *database) tryLock() bool {
+	select {
+	case d.lock <- struct{}{}:
+		return true
+	default:
+		return false
+	}
+}
+
+// holdLeadership requires the write lock, and releases it if it fails.
+func (d *database) holdLeadership() (hold func(), err error) {
+	if d.term != 0 {
+		hold, err = d.group.Hold()
+	} else if err = replica.ErrNotLeader; errors.Is(d.group.Status().Fault, store.ErrDiskFull) {
+		err = fmt.Errorf("%w: the disk of its primary is full", ErrFull)
+	}
+	if err != nil {
+		<-d.lock
+	}
+	return hold, err
+}
+
+// takeSnapshot makes the transaction see the committed pages, and also the unconfirmed ones if it has the write lock.
+func (f *File) takeSnapshot() (err error) {
+	f.dropSnapshot()
+	var top *batch
+	if d := f.db; d != nil && f.hold != nil { // before the view, so that no batch is missing from both
+		d.mu.Lock()
+		for _, b := range d.batches {
+			top, f.layers, f.pages = b, append(f.layers, b.layers...), b.pages
+		}
+		for _, l := range f.layers {
+			l.users.Add(1)
+		}
+		f.commits = d.commits
+		d.mu.Unlock()
+	} else if d != nil {
+		d.mu.Lock()
+		if f.commits = d.commits; len(d.batches) > 0 {
+			f.commits = outdated
+		}
+		d.mu.Unlock()
+	}
+	if f.view, f.endView, err = f.source.Begin(); err != nil {
+		return err
+	}
+	f.stored = databaseIn(f.view, f.key.name)
+	f.bookmark = Bookmark{f.view.Settings().Number, f.stored.Version}
+	if top != nil {
+		f.bookmark.Version = top.base + 1
+	} else if f.pages = f.stored.Pages; f.db != nil {
+		top = f.db.unacknowledged(f.stored.Version)
+	}
+	if f.db != nil && !f.db.isCurrent() { // the view may have the writes of another leader
+		return replica.ErrNotLeader
+	}
+	f.seen, f.lockedPages = cmp.Or(top, f.seen), f.pages
+	return f.view.Err()
+}
+
+// unacknowledged returns the batch that has made a stored version, if that is still waiting for a standby.
+func (d *database) unacknowledged(version uint64) *batch {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.batches) > 0 && d.batches[0].base < version {
+		return d.batches[0]
+	}
+	return nil
+}
+
+func (f *File) dropSnapshot() {
+	if f.endView != nil {
+		f.endView()
+	}
+	f.layers.release()
+	f.view, f.endView, f.layers = nil, nil, nil
+}
+
+// Reserve takes the write lock for a transaction that began as a reader. It does not wait: it returns ErrBusy if the lock
+// is taken or the snapshot is outdated. SQLite then repeats the statement, and that Begin waits for the lock.
+func (f *File) Reserve() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.use(); err != nil || f.hold != nil {
+		return err
+	}
+	d := f.db
+	if d == nil {
+		return ErrReadOnly
+	}
+	if f.wantsLock = true; !d.tryLock() {
+		return ErrBusy
+	}
+	d.mu.Lock()
+	latest := d.commits == f.commits && d.isCurrent()
+	d.mu.Unlock()
+	if !latest {
+		<-d.lock
+		return ErrBusy
+	}
+	hold, err := d.holdLeadership()
+	if errors.Is(err, replica.ErrNotLeader) {
+		return ErrBusy
+	}
+	if f.wantsLock, f.hold = false, hold; err != nil {
+		return err
+	}
+	if len(f.layers) > 0 { // a reader that commits again and again would collect them
+		if err := f.takeSnapshot(); err != nil {
+			f.fail(err)
+			return err
+		}
+	}
+	f.lockedPages = f.pages
+	f.checkDeadlines()
+	return nil
+}
+
+// Commit adds the written pages to a batch, and releases the write lock. The transaction continues as a reader. The
+// commit is durable once Wait has succeeded.
+func (f *File) Commit() error {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err := f.use(); err != nil {
+		return err
+	}
+	defer f.rollback()
+	if f.dirty == nil {
+		return nil
+	}
+	if f.pages > f.lockedPages { // deleting rows must remain possible
+		if err := f.set.cfg.CheckSpace(f.db.group.Status()); err != nil {
+			return fmt.Errorf("%w: %v", ErrFull, err)
+		}
+	}
+	b, commits, err := f.db.join(f.dirty, f.bookmark.Version, f.pages, f.hold)
+	if err != nil {
+		return unlessWritten(f.written, err)
+	}
+	f.seen, f.written, f.commits, f.bookmark.Version = b, cmp.Or(f.written, b), commits, b.base+1
+	f.layers, f.dirty, f.lockedPages, f.hold = append(f.layers, f.dirty), nil, f.pages, func() {}
+	return nil
+}
+
+// Rollback drops the written pages and releases the write lock. The transaction continues as a reader.
+func (f *File) Rollback() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.rollback()
+}
+
+func (f *File) rollback() {
+	if f.dirty != nil {
+		f.dirty.release()
+		f.dirty, f.pages = nil, f.lockedPages
+	}
+	if f.hold != nil {
+		f.hold()
+		f.hold = nil
+		<-f.db.lock
+	}
+}
+
+// End finishes the transaction, if there is one. Pages that were not committed are dropped.
+func (f *File) End() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.end()
+}
+
+func (f *File) end() {
+	f.fail(nil)
+	f.transaction = transaction{}
+}
+
+// fail releases the resources of the transaction, whose later calls return err.
+func (f *File) fail(err error) {
+	if f.timer != nil {
+		f.timer.Stop()
+	}
+	f.rollback()
+	f.dropSnapshot()
+	if f.db != nil {
+		f.db.users.Add(-1)
+	}
+	f.db, f.err = nil, err
+}
+
+// checkDeadlines ends a transaction that has exceeded a time limit, or else arranges the next check.
+func (f *File) checkDeadlines() {
+	if !f.active || f.err != nil {
+		return
+	}
+	next := time.Duration(math.MaxInt64)
+	if limit := cmp.Or(f.options.Timeout, DefaultTimeout); limit > 0 {
+		if next = limit - time.Since(f.began); next <= 0 {
+			f.fail(fmt.Errorf("%w: it took longer than %v", ErrTimeout, limit))
+			return
+		}
+	}
+	if limit := cmp.Or(f.options.IdleTimeout, DefaultIdleTimeout); limit > 0 && f.hold != nil {
+		left := limit - time.Since(f.usedAt)
+		if left <= 0 && f.db.waiters.Load() > 0 {
+			f.fail(fmt.Errorf("%w: it was idle for %v while another one waited for the write lock", ErrTimeout, limit))
+			return
+		}
+		next = min(next, max(left, waiterCheckInterval))
+	}
+	if f.timer != nil {
+		f.timer.Reset(next)
+		return
+	}
+	f.timer = time.AfterFunc(next, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		f.checkDeadlines()
+	})
+}
+
+// Wait returns once everything that the file has written or read is committed. Nothing that depends on it may leave the
+// node before then. The error is ErrAborted or ErrUnknown, or the context's if the file has written nothing.
+func (f *File) Wait(ctx context.Context) error {
+	err := f.outcome(ctx)
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.seen, f.written = nil, nil; err != nil && f.active {
+		f.fail(err)
+	}
+	return err
+}
+
+// outcome is Wait without forgetting the batches.
+func (f *File) outcome(ctx context.Context) error {
+	f.mu.Lock()
+	seen, written := f.seen, f.written
+	f.mu.Unlock()
+	if seen == nil {
+		return nil
+	}
+	switch err := seen.wait(ctx); {
+	case err == nil:
+		return nil
+	case written != nil && ctx.Err() != nil:
+		return unknownOutcome{context.Cause(ctx)}
+	case ctx.Err() != nil:
+		return context.Cause(ctx)
+	case written == nil:
+		return aborted(replica.ErrNotLeader)
+	}
+	if err := written.wait(ctx); errors.Is(err, ErrAborted) { // so are all later batches
+		return err
+	}
+	return ErrUnknown
+}
+
+// unknownOutcome is ErrUnknown for a caller that has stopped waiting.
+type unknownOutcome struct{ cause error }
+
+func (u unknownOutcome) Error() string {
+	return fmt.Sprintf("%v; the transaction may or may not have been applied", u.cause)
+}
+
+func (unknownOutcome) Is(target error) bool { return target == ErrUnknown }
+
+// Confirm is Wait, and also makes sure that the file's last transaction saw every write that was acknowledged before it
+// began. That takes a round trip to a majority, unless the file's own commit has just proved that this node leads.
+func (f *File) Confirm(ctx context.Context) error {
+	f.mu.Lock()
+	d, proved := f.last, f.written != nil
+	f.mu.Unlock()
+	if err := f.Wait(ctx); err != nil || proved || d == nil {
+		return err
+	}
+	err := d.group.Barrier(ctx)
+	if term, _ := termOf(d.group); err == nil && d.term != 0 && term != d.term {
+		err = replica.ErrNotLeader
+	}
+	if err != nil {
+		return aborted(err)
+	}
+	return nil
+}
