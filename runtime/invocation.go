@@ -13,6 +13,7 @@ import (
 
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -49,6 +50,7 @@ type invocation struct {
 	abandoned        bool            // the guest ran on after its client had left
 	sawDisconnect    bool            // a sleep has ended because the client left
 	finalUsage       *Usage          // final usage, set when the instance is released
+	scope            scope.Scope     // what services keep and compute for the guest
 	background       *backgroundWork // nil if the guest must stop when its client disconnects
 }
 
@@ -115,6 +117,10 @@ func (c countingBody) Read(p []byte) (int, error) {
 
 // bindContext returns the context for the guest's calls.
 func (q *invocation) bindContext(ctx context.Context) context.Context {
+	if q.rev.outboundTransport != nil {
+		ctx = scope.With(ctx, &q.scope)
+		q.scope.Settle(int64(min(q.rev.fuelLimit, 1<<62)), 0)
+	}
 	q.ctx = q.wasiPreview1.Context(ctx)
 	return q.ctx
 }
@@ -137,6 +143,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	q.initDuration = time.Since(q.started)
 	err := q.rev.hooks.serve(ctx, q, next)
 	if err == nil {
+		q.settleHostWork()
 		err = i.CheckFuel()
 	}
 	if err != nil {
@@ -157,6 +164,8 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 
 // awaitIO releases the guest's CPU slot while f blocks on I/O.
 func (q *invocation) awaitIO(f func()) {
+	q.settleHostWork()
+	defer q.settleHostWork()
 	if q.holdsCPU {
 		q.runtime.cpuLimiter.awaitIO(&q.rev.limiterFlow, func() { q.instance.Await(q.ctx, f) })
 		return
@@ -202,7 +211,7 @@ func (q *invocation) usage() Usage {
 	}
 	wall := time.Since(q.started)
 	return Usage{
-		Start: q.startKind(), Wall: wall, Init: q.initDuration, Guest: wall - q.instance.Waited(), Fuel: q.instance.Fuel(),
+		Start: q.startKind(), Wall: wall, Init: q.initDuration, Guest: wall - q.instance.Waited() + q.scope.Computed(), Fuel: q.instance.Fuel(),
 		MemoryPages: int(q.instance.MemorySize() / pageBytes), Sent: q.exchange.Answer.Sent(),
 		BytesIn: q.bytesIn.Load(), BytesOut: q.exchange.Answer.Bytes(), Final: q.guestResponded, Exception: q.exchange.Exception(),
 	}
@@ -212,6 +221,7 @@ func (q *invocation) usage() Usage {
 func (q *invocation) close() {
 	q.outbound.Close()
 	q.closeComponent()
+	q.scope.Close()
 	q.exchange.Log.Close()
 	q.wasiPreview1.Close()
 	if q.sockets != nil {
@@ -223,6 +233,7 @@ func (q *invocation) close() {
 func (q *invocation) finish() Usage {
 	q.releaseCPU()
 	q.close()
+	q.settleHostWork()
 	u := q.usage()
 	if q.abandoned {
 		u.Exception = "" // a broken pipe is not the function's error

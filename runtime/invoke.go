@@ -67,7 +67,7 @@ type Usage struct {
 	Start       string        // StartFresh, StartImage, StartReset or StartShared
 	Wall        time.Duration // from instance creation to the end of the response
 	Init        time.Duration // the part of Wall before the guest saw the request
-	Guest       time.Duration // Wall minus time blocked in host functions or waiting for the CPU
+	Guest       time.Duration // Wall minus time blocked in host functions or waiting for the CPU, plus the time of SQL statements
 	Fuel        uint64        // deterministic measure of computation, about one unit per instruction
 	MemoryPages int           // final (and peak) size of linear memory in 64 KiB pages
 	Sent        bool          // the response headers were sent, so it is too late for an error page

@@ -84,6 +84,9 @@ func (i *Instance) Charge(ctx context.Context, bytes int) {
 	i.fuel.Set(uint64(left))
 }
 
+// AddFuel counts fuel that was used outside the guest. The next refill enforces the limit.
+func (i *Instance) AddFuel(fuel int64) { i.fuelGranted += fuel }
+
 // Await runs the blocking function f. Other guests may run meanwhile, and the time does not count as guest time.
 func (i *Instance) Await(ctx context.Context, f func()) {
 	start := time.Now()

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
@@ -45,6 +46,7 @@ type Call struct {
 	sender          Sender
 	exchanges       map[uint32]*exchange
 	requestCount    uint32 // number of requests started, which is also the latest handle
+	sqlCount        uint32 // those of them that went to a database, which fuel limits instead of Limits.Total
 	firstDescriptor uint32 // the handles of nonblocking requests count from here; 0 until there is one
 	bodyBytes       int64
 	lastError       string // text of the last error
@@ -84,7 +86,7 @@ func (c *Call) checkCanSend() error {
 		return notAllowedError{}
 	case len(c.exchanges) >= c.Limits.Open:
 		return limitError(fmt.Sprintf("the limit of %d open outbound requests is reached: close some before sending more", len(c.exchanges)))
-	case int(c.requestCount) >= c.Limits.Total:
+	case int(c.requestCount-c.sqlCount) >= c.Limits.Total:
 		return limitError(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
 	}
 	return nil
@@ -95,7 +97,9 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
 	}
-	c.requestCount++
+	if c.requestCount++; r.URL != nil && strings.HasSuffix(r.URL.Host, ".sql.internal") {
+		c.sqlCount++
+	}
 	x := startExchange(ctx, cancel, c.sender, r, body)
 	c.exchanges[c.requestCount] = x
 	return x
