@@ -53,7 +53,7 @@ var groups = map[string][]string{
 	},
 
 	// These run on the user's machine.
-	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "edgeproxy/geo", "schedule"},
+	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "edgeproxy/geo", "schedule"},
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
 
@@ -99,7 +99,7 @@ var libraryUsers = map[string][]string{
 	"github.com/mholt/acmez":               {"edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
-	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/test"},
+	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/storage/sqlrun", "internal/test"},
 	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
 	"google.golang.org/protobuf":           {"internal/storage/replica"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},

@@ -1,0 +1,68 @@
+package sqlapi
+
+import (
+	"cmp"
+	"fmt"
+	"io/fs"
+	"slices"
+	"strings"
+	"unicode/utf8"
+)
+
+// DefaultMigrationsTable is the table in which Wrangler records migrations.
+const DefaultMigrationsTable = "d1_migrations"
+
+// Migration is a file of SQL statements. Its name identifies it.
+type Migration struct {
+	Name string `json:"name"`
+	SQL  string `json:"sql"`
+}
+
+// AppliedMigration is a row of the migrations table.
+type AppliedMigration struct {
+	Name      string `json:"name"`
+	AppliedAt string `json:"applied_at"`
+}
+
+// MigrationReport lists the migrations that one call has applied.
+type MigrationReport struct {
+	Applied []string `json:"applied"`
+	Before  string   `json:"before,omitempty"` // the bookmark from before them; "" if the database was empty
+}
+
+// ReadMigrations reads the *.sql files at the top of a directory. They are ordered by their leading numbers, then by name.
+func ReadMigrations(dir fs.FS) ([]Migration, error) {
+	entries, err := fs.ReadDir(dir, ".")
+	if err != nil {
+		return nil, err
+	}
+	var list []Migration
+	for _, e := range entries {
+		if e.IsDir() || !strings.HasSuffix(e.Name(), ".sql") || strings.HasPrefix(e.Name(), ".") {
+			continue
+		}
+		text, err := fs.ReadFile(dir, e.Name())
+		if err != nil {
+			return nil, err
+		}
+		if !utf8.Valid(text) || slices.Contains(text, 0) {
+			return nil, fmt.Errorf("%s is not UTF-8 text: save it with that encoding", e.Name())
+		}
+		list = append(list, Migration{e.Name(), strings.TrimPrefix(string(text), "\ufeff")})
+	}
+	slices.SortFunc(list, func(a, b Migration) int { return compareNames(a.Name, b.Name) })
+	return list, nil
+}
+
+func compareNames(a, b string) int {
+	number := func(name string) (digits string, missing int) {
+		digits = name[:len(name)-len(strings.TrimLeft(name, "0123456789"))]
+		if digits == "" {
+			missing = 1
+		}
+		return strings.TrimLeft(digits, "0"), missing
+	}
+	x, xMissing := number(a)
+	y, yMissing := number(b)
+	return cmp.Or(cmp.Compare(xMissing, yMissing), cmp.Compare(len(x), len(y)), cmp.Compare(x, y), cmp.Compare(a, b))
+}

@@ -1,0 +1,53 @@
+package sqlapi
+
+import (
+	"encoding/json"
+	"math"
+	"reflect"
+	"testing"
+	"testing/fstest"
+)
+
+func TestTraits(t *testing.T) {
+	for sql, want := range map[string]Traits{
+		"/* insert */ select 'a; delete' -- ; drop":                                    {Verb: "SELECT", Count: 1},
+		`WITH a AS (SELECT replace(x, "update", 1)) SELECT * FROM a`:                   {Verb: "WITH", Count: 1},
+		"WITH a AS (SELECT 1) REPLACE INTO t SELECT 1":                                 {Verb: "WITH", Count: 1, Writes: true},
+		"CREATE TRIGGER t AFTER DELETE ON a BEGIN SELECT CASE WHEN 1 THEN 2 END; END;": {Verb: "CREATE", Count: 1, Writes: true},
+		"CREATE TABLE trigger(a);; END":                                                {Verb: "CREATE", Count: 2, Writes: true, Controls: true, Commits: true},
+		"rollback to a":                                                                {Verb: "ROLLBACK", Count: 1, Controls: true, Partial: true},
+		"PRAGMA user_version":                                                          {Verb: "PRAGMA", Count: 1, Pragma: true},
+		"PRAGMA user_version=1":                                                        {Verb: "PRAGMA", Count: 1, Pragma: true, Writes: true},
+	} {
+		var got Traits
+		if got.Add(sql); got != want {
+			t.Errorf("%s: got %+v", sql, got)
+		}
+	}
+}
+
+func FuzzValuesSurviveEncoding(f *testing.F) {
+	f.Add([]byte("é\"\\\n\x00"), 1e21)
+	f.Add([]byte{0xff}, math.Inf(-1))
+	f.Add([]byte{}, 3.0)
+	f.Fuzz(func(t *testing.T, b []byte, number float64) {
+		_, _ = DecodeValue(b)
+		b = append([]byte{}, b...)
+		for text, want := range map[string]any{string(AppendText(nil, b)): string(b), string(AppendBlob(nil, b)): b, string(AppendByteArray(nil, b)): b, string(AppendReal(nil, number)): number} {
+			if got, err := DecodeValue([]byte(text)); text != "null" && (err != nil || !json.Valid([]byte(text)) || !reflect.DeepEqual(got, want)) {
+				t.Errorf("%s = %#v, %v", text, got, err)
+			}
+		}
+	})
+}
+
+func TestMigrationsAreOrderedByNumber(t *testing.T) {
+	dir := fstest.MapFS{"10_c.sql": {}, "seed.sql": {}, "9_b.sql": {}, "0001_a.sql": {Data: []byte("\ufeffSELECT 1;\r\n")}, "meta/x.sql": {}, "README.md": {}}
+	got, err := ReadMigrations(dir)
+	if want := []Migration{{"0001_a.sql", "SELECT 1;\r\n"}, {Name: "9_b.sql"}, {Name: "10_c.sql"}, {Name: "seed.sql"}}; err != nil || !reflect.DeepEqual(got, want) {
+		t.Errorf("got %q, %v", got, err)
+	}
+	if _, err := ReadMigrations(fstest.MapFS{"1.sql": {Data: []byte("\xff\xfeS\x00")}}); err == nil {
+		t.Error("UTF-16 was accepted")
+	}
+}

@@ -1,0 +1,177 @@
+package sqlrun
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+)
+
+const (
+	connectionWait = 5 * time.Second
+	maxIdleTime    = time.Minute
+	maxIdleMemory  = 8 << 20 // a connection's memory never shrinks, so a larger one is closed
+	minMemoryGrant = 2 << 20
+)
+
+// Config configures a Pool.
+type Config struct {
+	Connections int    // limit for the node, of which one function may have a quarter; default 128
+	Memory      int64  // limit for all connections, in bytes; default 512 MiB
+	TempDir     string // directory for scratch files; default os.TempDir()
+
+	Full func() error // returns an error while the disk is too full for scratch files; optional
+	// ShareCPU returns the functions that a long statement calls to take its turn, and to give the CPU up. It is optional.
+	ShareCPU func() (yield func(context.Context), pause func())
+}
+
+// Pool has a node's SQLite connections. It is safe for concurrent use.
+type Pool struct {
+	cfg Config
+
+	mu         sync.Mutex // guards the fields below
+	idle       []*conn    // least recently used first
+	open       int
+	byFunction map[string]int
+	memory     int64
+	changed    chan struct{} // closed when a connection is returned; nil if nobody waits
+}
+
+// NewPool returns an empty Pool.
+func NewPool(c Config) *Pool {
+	c.Connections, c.Memory = cmp.Or(c.Connections, 128), cmp.Or(c.Memory, 512<<20)
+	return &Pool{cfg: c, byFunction: map[string]int{}}
+}
+
+// Stats returns the number of connections and their memory in bytes.
+func (p *Pool) Stats() (connections int, memory int64) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.open, p.memory
+}
+
+// Expire closes the connections that have been idle for long, and those whose function is not kept.
+func (p *Pool) Expire(now time.Time, keep func(function string) bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.evictLocked(func(c *conn) bool { return now.Sub(c.idleSince) > maxIdleTime || !keep(c.key.Function) }) {
+	}
+}
+
+// take returns a connection to a database, which may not be open yet.
+func (p *Pool) take(ctx context.Context, key Key) (*conn, *sqlapi.Error) {
+	var timeout <-chan time.Time
+	for {
+		c, changed := p.tryTake(key)
+		if c != nil {
+			return c, nil
+		}
+		if timeout == nil {
+			timeout = time.After(connectionWait)
+		}
+		select {
+		case <-changed:
+			continue
+		case <-timeout:
+		case <-ctx.Done():
+		}
+		return nil, sqlapi.Errorf(sqlapi.CodeBusy, sqlapi.Unavailable, "too many statements are running on the node with the database %s", key.Database)
+	}
+}
+
+func (p *Pool) tryTake(key Key) (*conn, <-chan struct{}) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for i, c := range slices.Backward(p.idle) {
+		if c.key == key {
+			p.idle = slices.Delete(p.idle, i, i+1)
+			return c, nil
+		}
+	}
+	if p.byFunction[key.Function] < max(1, p.cfg.Connections/4) || p.evictLocked(func(c *conn) bool { return c.key.Function == key.Function }) {
+		isFull := func() bool { return p.open >= p.cfg.Connections || p.cfg.Memory-p.memory < minMemoryGrant }
+		for isFull() && p.evictLocked(anyConn) {
+		}
+		if !isFull() {
+			p.open, p.memory = p.open+1, p.memory+minMemoryGrant
+			p.byFunction[key.Function]++
+			return &conn{pool: p, key: key, reserved: minMemoryGrant}, nil
+		}
+	}
+	if p.changed == nil {
+		p.changed = make(chan struct{})
+	}
+	return nil, p.changed
+}
+
+func anyConn(*conn) bool { return true }
+
+// put returns a connection that has no transaction or temporary tables.
+func (p *Pool) put(c *conn) {
+	if c.memory.size() > maxIdleMemory || c.fileError != nil {
+		p.discard(c)
+		return
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	c.idleSince, p.idle = time.Now(), append(p.idle, c)
+	p.notifyLocked()
+}
+
+func (p *Pool) discard(c *conn) {
+	c.close()
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.forgetLocked(c)
+}
+
+// evictLocked closes the least recently used idle connection that matches, and reports whether there was one.
+func (p *Pool) evictLocked(matches func(*conn) bool) bool {
+	i := slices.IndexFunc(p.idle, matches)
+	if i < 0 {
+		return false
+	}
+	c := p.idle[i]
+	p.idle = slices.Delete(p.idle, i, i+1)
+	c.close()
+	p.forgetLocked(c)
+	return true
+}
+
+func (p *Pool) forgetLocked(c *conn) {
+	p.open, p.memory = p.open-1, p.memory-c.reserved
+	if p.byFunction[c.key.Function]--; p.byFunction[c.key.Function] == 0 {
+		delete(p.byFunction, c.key.Function)
+	}
+	p.notifyLocked()
+}
+
+func (p *Pool) notifyLocked() {
+	if p.changed != nil {
+		close(p.changed)
+		p.changed = nil
+	}
+}
+
+// grantMemory lets a running connection grow. It gets at most half of what is free, so that later ones can still run.
+func (p *Pool) grantMemory(c *conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for p.cfg.Memory-p.memory < maxConnMemory && p.evictLocked(anyConn) {
+	}
+	free := p.cfg.Memory - p.memory
+	grant := max(0, min(maxConnMemory-c.reserved, max(free/2, min(free, minMemoryGrant))))
+	c.reserved, p.memory = c.reserved+grant, p.memory+grant
+	c.memory.setLimit(c.reserved)
+}
+
+// settleMemory takes back the part of a grant that was not used.
+func (p *Pool) settleMemory(c *conn) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	size := c.memory.size()
+	p.memory, c.reserved = p.memory+size-c.reserved, size
+}

@@ -1,0 +1,159 @@
+package sqlrun
+
+import (
+	"bytes"
+	"encoding/json"
+	"strconv"
+	"unicode/utf8"
+
+	"github.com/ncruces/go-sqlite3"
+
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+)
+
+const (
+	maxResultBytes = 32 << 20 // of all results of a call, as JSON
+	resultOverhead = 160      // the JSON of a result without rows and columns
+)
+
+// bind gives a statement its parameters, and returns those that are left for the next statement of the script.
+func (r *run) bind(stmt *sqlite3.Stmt, params []json.RawMessage, named map[string]json.RawMessage, last bool) []json.RawMessage {
+	wrongNumber := func() []json.RawMessage {
+		r.out.Error = sqlapi.Errorf(sqlapi.CodeRange, "", "Wrong number of parameter bindings for SQL query.") // the words of D1
+		return nil
+	}
+	for i := range stmt.BindCount() {
+		text, found := json.RawMessage(nil), false
+		if len(named) > 0 {
+			if name := stmt.BindName(i + 1); name != "" {
+				if text, found = named[name]; !found {
+					text, found = named[name[1:]]
+				}
+			}
+		}
+		if !found {
+			if len(params) == 0 {
+				return wrongNumber()
+			}
+			text, params = params[0], params[1:]
+		}
+		value, err := sqlapi.DecodeValue(text)
+		if err != nil {
+			r.out.Error = sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "parameter %d: %v", i+1, err)
+			return nil
+		}
+		if err := bindValue(stmt, i+1, value, r.call.D1); err != nil {
+			r.fail(err, 0)
+			return nil
+		}
+		r.out.Fuel += int64(len(text)) * fuelPerByte
+	}
+	if last && len(params) > 0 {
+		return wrongNumber()
+	}
+	return params
+}
+
+func bindValue(stmt *sqlite3.Stmt, number int, value any, numbersAreReal bool) error {
+	switch v := value.(type) {
+	case int64:
+		if numbersAreReal {
+			return stmt.BindFloat(number, float64(v))
+		}
+		return stmt.BindInt64(number, v)
+	case float64:
+		return stmt.BindFloat(number, v)
+	case string:
+		if len(v) > maxRowBytes {
+			return sqlite3.TOOBIG
+		}
+		return stmt.BindText(number, v)
+	case []byte:
+		if len(v) > maxRowBytes {
+			return sqlite3.TOOBIG
+		}
+		return stmt.BindBlob(number, v)
+	}
+	return stmt.BindNull(number)
+}
+
+// rows steps through a statement and encodes its rows.
+func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
+	more := r.next(stmt) // the first step prepares the statement again if the schema has changed
+	result.Columns = make([]string, stmt.ColumnCount())
+	var keys [][]byte
+	for i := range result.Columns {
+		result.Columns[i] = stmt.ColumnName(i)
+		if r.call.Types {
+			result.Types = append(result.Types, stmt.ColumnDeclType(i))
+		}
+		if r.call.Objects && more {
+			keys = append(keys, append(sqlapi.AppendText(nil, validUTF8([]byte(result.Columns[i]))), ':'))
+		}
+	}
+	opening, closing := byte('['), byte(']')
+	if r.call.Objects {
+		opening, closing = '{', '}'
+	}
+	b, room := []byte{'['}, maxResultBytes-r.resultBytes
+	for ; more && len(b) <= room; more = r.next(stmt) {
+		if count++; count > 1 {
+			b = append(b, ',')
+		}
+		b = append(b, opening)
+		for i := 0; i < len(result.Columns) && len(b) <= room; i++ {
+			if i > 0 {
+				b = append(b, ',')
+			}
+			if keys != nil {
+				b = append(b, keys[i]...)
+			}
+			b = appendColumn(b, stmt, i, r.call.D1)
+		}
+		b = append(b, closing)
+	}
+	r.out.Fuel += int64(len(b)) * fuelPerByte
+	if len(b) > room { // A reset would commit the changes of a statement with RETURNING.
+		r.abort(sqlapi.Errorf(sqlapi.CodeTooBig, sqlapi.Limit, "the result is larger than %d MiB: select fewer rows, for example with LIMIT", maxResultBytes>>20))
+	}
+	result.Rows = append(b, ']')
+	return result, count
+}
+
+func appendColumn(b []byte, stmt *sqlite3.Stmt, i int, d1 bool) []byte {
+	switch stmt.ColumnType(i) {
+	case sqlite3.INTEGER:
+		return strconv.AppendInt(b, stmt.ColumnInt64(i), 10)
+	case sqlite3.FLOAT:
+		return sqlapi.AppendReal(b, stmt.ColumnFloat(i))
+	case sqlite3.TEXT:
+		if d1 {
+			return sqlapi.AppendText(b, validUTF8(stmt.ColumnRawText(i)))
+		}
+		return sqlapi.AppendText(b, stmt.ColumnRawText(i))
+	case sqlite3.BLOB:
+		if d1 {
+			return sqlapi.AppendByteArray(b, stmt.ColumnRawBlob(i))
+		}
+		return sqlapi.AppendBlob(b, stmt.ColumnRawBlob(i))
+	}
+	return append(b, "null"...)
+}
+
+func validUTF8(text []byte) []byte {
+	if utf8.Valid(text) {
+		return text
+	}
+	return bytes.ToValidUTF8(text, []byte("\ufffd"))
+}
+
+func resultSize(r *sqlapi.Result) int {
+	size := resultOverhead + len(r.Rows)
+	for _, name := range r.Columns {
+		size += len(name)
+	}
+	for _, name := range r.Types {
+		size += len(name)
+	}
+	return size
+}
