@@ -34,6 +34,12 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
 			if now := s.primaryOf(v, function); election != 0 && (now != primary && now != node || s.latestElection(v, function) > election) {
+				if c.RepeatIfRefused && !c.Repeatable { // the node probably still answers, and nothing else can tell the outcome
+					select {
+					case <-answered:
+					case <-time.After(primaryDownWait):
+					}
+				}
 				decided.Do(func() { cancel(errNewElection) })
 				return
 			}
@@ -57,7 +63,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		if cancel(nil); r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}
-		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection)}
+		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection), unanswered: true}
 	}
 	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
 	return checkRedirect(resp)

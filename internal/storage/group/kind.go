@@ -53,6 +53,9 @@ type Call struct {
 	// Repeatable says that a second attempt is harmless, for example because a write has a HeaderRequestID. A body must
 	// then be available from Request.GetBody. Any other call is delivered at most once, and its body may be a stream.
 	Repeatable bool
+	// RepeatIfRefused repeats a call that is not Repeatable if it is known to have had no effect. Kind.Serve must then return
+	// an error of the replica only before any effect, and the body must be available from Request.GetBody.
+	RepeatIfRefused bool
 	// Stream returns a new body for each attempt to forward a repeatable call. That body may stay open while the response is
 	// read. It is optional.
 	Stream func() io.ReadCloser
@@ -67,6 +70,9 @@ type Call struct {
 	started   bool                      // the call may have reached a handler
 	operation *placement.StateOperation // how the primary counts the call; nil if it does not
 }
+
+// Started reports whether a call that has failed may have had an effect.
+func (c *Call) Started() bool { return c.started }
 
 // HeaderRequestID carries the store.RequestID of a write between nodes, in hexadecimal.
 const HeaderRequestID = "Perigee-Request-Id"

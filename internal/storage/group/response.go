@@ -30,6 +30,7 @@ type retryError struct {
 	text        string
 	primary     perigee.NodeID // where to try next, if known
 	unreachable bool           // the node did not answer
+	unanswered  bool           // the call was sent, and its outcome is unknown
 }
 
 func (e *retryError) Error() string { return e.text }

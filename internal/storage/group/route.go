@@ -60,6 +60,9 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		if !ok {
 			return resp, err
 		}
+		if c.RepeatIfRefused && !c.Repeatable && !retry.unanswered {
+			c.started = false
+		}
 		if c.started && !c.Repeatable {
 			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
 		}
@@ -146,10 +149,10 @@ func (s *Service) explainLostMajority(function string, failure *retryError) erro
 
 // UnavailableError returns the final error for a call that got no usable answer. It says if the outcome is unknown.
 func UnavailableError(c *Call, cause error) error {
-	if !c.ReadOnly {
+	if !c.ReadOnly && (c.started || !c.RepeatIfRefused) {
 		return Errorf(http.StatusServiceUnavailable, "%v; the write may or may not have been applied", cause)
 	}
-	if c.AllowStale || c.Kind.ServeStale == nil {
+	if c.AllowStale || c.Kind.ServeStale == nil || c.RepeatIfRefused {
 		return Errorf(http.StatusServiceUnavailable, "%v", cause)
 	}
 	return Errorf(http.StatusServiceUnavailable, "%v; a request with Cache-Control: max-stale can read a copy on another node, if there is one", cause)

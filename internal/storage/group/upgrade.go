@@ -105,8 +105,8 @@ func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 		return checkRedirect(resp)
 	}
 	failure := RetryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
-	if dial, ok := errors.AsType[*net.OpError](err); toPredecessor && !c.ReadOnly && !(ok && dial.Op == "dial") {
-		return nil, UnavailableError(c, failure) // the write cannot be retried, because an earlier release does not deduplicate by request ID
+	if dial, ok := errors.AsType[*net.OpError](err); (toPredecessor || c.RepeatIfRefused && !c.Repeatable) && !c.ReadOnly && !(ok && dial.Op == "dial") {
+		return nil, UnavailableError(c, failure) // the write cannot be retried, because it has no request ID or an earlier release ignores that
 	}
 	return nil, failure
 }
