@@ -69,6 +69,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkCache(&m.Cache)
 	c.checkEnv(m.Env)
 	c.checkBuckets(m.State)
+	c.checkDatabases(m)
 	c.checkTriggers(m)
 	c.checkCommands(m)
 	c.checkPrivate(m)
@@ -88,7 +89,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil
-	old.Release, old.Args = "", nil
+	old.Release, old.Args, old.SQL = "", nil, nil
 	return CheckManifest(&old, nil)
 }
 

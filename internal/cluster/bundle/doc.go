@@ -12,6 +12,7 @@
 //	perigee/handler.wasm          the module, first
 //	app/<path>                    the source program, instead of a module, sorted by path
 //	files/<path>                  the static files, sorted by the bytes of their path
+//	migrations/<database>/<file>  the SQL migrations, sorted likewise; only with [sql], which earlier releases refuse
 //	two blocks of 512 zero bytes
 //
 // Headers have mode 0644, owner and group 0 without names, and time 0. There are no link or directory entries. A name

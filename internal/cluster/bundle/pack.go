@@ -112,6 +112,7 @@ func (p *packer) pack(m *perigee.Manifest) error {
 		}
 	}
 	if m.Files != "" {
+		p.extraIgnoreRules += migrationIgnoreRules(m)
 		list, err := p.listStaticFiles(cleanPath(m.Files), !m.Assets.IsZero())
 		if err != nil {
 			return fmt.Errorf("files: %w", err)

@@ -19,6 +19,8 @@ type Bundle struct {
 	Wasm   []byte         // the unvalidated module; empty for a source program
 	Source fs.FS          // the source program's files; nil for a Wasm module
 	Files  fs.FS          // the static files, read-only; empty, never nil, when the function has none
+
+	Migrations fs.FS // DATABASE/FILE; empty, never nil, when the function has none
 }
 
 // Read reads an untrusted archive into memory. It accepts only the canonical form that Pack writes, and stops at the
@@ -41,16 +43,18 @@ type archiveScanner struct {
 	wasmSize   int64     // size of the module, which follows the first block; 0 for a source program
 	sourceTree *fileTree // the source program's files
 	staticTree *fileTree // the static files
-	offset     int64     // bytes read
+	migrations *fileTree
+	offset     int64 // bytes read
 }
 
 func newScanner(r io.Reader, l Limits) *archiveScanner {
-	return &archiveScanner{r: r, sourceTree: newProgramTree(l), staticTree: newFileTree(l)}
+	return &archiveScanner{r: r, sourceTree: newProgramTree(l), staticTree: newFileTree(l), migrations: newFileTree(l)}
 }
 
 // toBundle returns the scanned archive as a Bundle.
 func (s *archiveScanner) toBundle(d perigee.Digest, wasm []byte, content io.ReaderAt) *Bundle {
 	b := &Bundle{Digest: d, Size: s.offset, Wasm: wasm, Files: &archiveFS{s.staticTree.nodes, content}}
+	b.Migrations = &archiveFS{s.migrations.nodes, content}
 	if s.wasmSize == 0 {
 		b.Source = &archiveFS{s.sourceTree.nodes, content}
 	}
@@ -77,7 +81,10 @@ func (s *archiveScanner) scan() error {
 		name, size, err = s.readEntryHeader()
 	}
 	if err == nil {
-		name, _, err = s.scanFiles(s.staticTree, filesPrefix, name, size)
+		name, size, err = s.scanFiles(s.staticTree, filesPrefix, name, size)
+	}
+	if err == nil {
+		name, _, err = s.scanFiles(s.migrations, migrationsPrefix, name, size)
 	}
 	if err == nil {
 		return fmt.Errorf("entry %s: after the function's code, a bundle archive may contain only static files in the directory %q", quote(name), filesPrefix)
@@ -87,6 +94,7 @@ func (s *archiveScanner) scan() error {
 	}
 	s.sourceTree.sortEntries()
 	s.staticTree.sortEntries()
+	s.migrations.sortEntries()
 	return s.checkEndMarker()
 }
 

@@ -27,6 +27,7 @@ var sharedManifestKeys = []struct {
 	{"placement", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Placement: m.Placement} }},
 	{"on", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{On: m.On} }},
 	{"state", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{State: m.State} }},
+	{"sql", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{SQL: m.SQL} }},
 	{"replication", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Replication: m.Replication} }},
 	{"account", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Account: m.Account} }},
 	{"budget", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Budget: m.Budget} }},
