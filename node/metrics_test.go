@@ -97,6 +97,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	newUsageMetrics(&reg, testTable(t))
 	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), newProblemMetrics(nil))
 	newBucketRequestMetrics(&reg)
+	newSQLMetrics(&reg, nil)
 	var made []metric
 	for _, c := range reg.all {
 		list, help := described(t, c)

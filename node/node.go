@@ -47,6 +47,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -99,6 +100,7 @@ type Node struct {
 	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
 	state           *state.Service
+	sql             *sqldb.Service
 	removal         removalLock
 	history         *history.Journal
 	cron            *cron.Runner
@@ -242,13 +244,13 @@ func (n *Node) initComponents() error {
 	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
 	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, RevisionMessages: n.queue.RevisionTransport,
+		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
 	})
 	n.initCommands(mux)
 	n.deployer = deploy.New(deploy.Config{
-		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, Control: n.meshLink.Control,
+		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, Control: n.meshLink.Control,
 		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.recordCommand,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
@@ -487,6 +489,9 @@ func (n *Node) Close() {
 		}
 		if n.replicator != nil {
 			n.replicator.CloseOutlets()
+		}
+		if n.sql != nil {
+			n.sql.Close()
 		}
 		if n.state != nil {
 			n.state.Close()

@@ -20,6 +20,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.recordStateMove,
 		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
+	n.initSQL()
 	n.state.Handle(mux)
 	n.initRestore(mux)
 	n.initRemovalLock(mux)

@@ -255,7 +255,7 @@ const (
 	StepAdmitted = "admitted" // Node has stored, validated and loaded the bundle
 	StepAnswered = "answered" // Node has probed the function; Detail has the request and the result
 	StepRelease  = "release"  // Node has started the release command; Detail has the command
-	StepOutput   = "output"   // Data is the next part of the release command's output
+	StepOutput   = "output"   // Data is the report of the migrations, or the next part of the release command's output
 	StepReleased = "released" // the release command has succeeded
 	StepCopied   = "copied"   // Node has stored a second copy
 	StepWaiting  = "waiting"  // Node cannot accept the bundle now; Detail has the reason

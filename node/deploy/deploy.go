@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -42,6 +43,7 @@ type Deployer struct {
 	store            *bundle.Store
 	replicator       *worker.Replicator
 	state            *state.Service
+	sql              *sqldb.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	metrics          *Metrics
 	log              *slog.Logger
@@ -71,6 +73,7 @@ type Config struct {
 	Store   *bundle.Store
 	Worker  *worker.Replicator
 	State   *state.Service
+	SQL     *sqldb.Service
 	Control func(perigee.NodeID) http.RoundTripper
 	Metrics *Metrics
 	Logger  *slog.Logger
@@ -84,7 +87,7 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State,
+		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL,
 		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
 		commands: cfg.Commands, recordCommand: cfg.RecordCommand,
 	}
@@ -106,6 +109,8 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 	if err != nil {
 		return last, fmt.Errorf("deploy%s: nothing was changed: %w", functionNameSuffix(fn), control.OrRestarts(ctx, err))
 	}
+	progress, afterMigrations := reportMigrations(progress)
+	defer func() { err = afterMigrations(err) }()
 	first, err := d.deliverBundle(ctx, fn, plan, archive, progress, revision, pointer)
 	if err != nil {
 		return last, fmt.Errorf("deploy %s: nothing was changed: %w", fn.Name, control.OrRestarts(ctx, err))
@@ -162,6 +167,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	}
 	plan = placement.NewPlanner(view).Plan(fn)
 	if err := checkCanServe(view, fn, plan); err != nil {
+		return fn, plan, err
+	}
+	if err := d.checkDatabases(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
 	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {

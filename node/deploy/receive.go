@@ -44,12 +44,17 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 // If the revision is already live, this is a placement change. It is then not loaded until the new rules are recorded,
 // because peers do not share its secrets with a node that the old rules exclude.
 func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, archive io.Reader) (probeResult *admin.DeployEvent, err error) {
-	err = d.withPendingDeploy(fn, func() error {
+	var migrations string
+	defer func() { probeResult, err = d.withMigrationReport(migrations, fn, probeResult, err) }()
+	err = d.withPendingDeploy(fn, func() (err error) {
 		if !d.store.Has(fn.Live.Bundle) {
 			size := int64(fn.Live.Size)
 			if err := d.store.Put(ctx, fn.Live.Bundle, size, io.LimitReader(archive, size)); err != nil {
 				return fmt.Errorf("on %s: %w", d.self, wrapUploadTimeout(err))
 			}
+		}
+		if migrations, err = d.applyMigrations(ctx, fn); err != nil {
+			return err
 		}
 		if d.awaitsRelease(fn) { // The probe may need what the release command does.
 			return d.replicator.Ensure(ctx, fn.Live, perigee.Held, "")
@@ -61,7 +66,7 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		if err := d.prepareStateForProbe(ctx, fn); err != nil {
 			return err
 		}
-		err := d.replicator.Ensure(ctx, fn.Live, to, "")
+		err = d.replicator.Ensure(ctx, fn.Live, to, "")
 		if err == nil && fn.Rollout != placement.RolloutAll { // RolloutAll ignores the probe result
 			probeResult, err = d.awaitProbe(ctx, fn)
 		}

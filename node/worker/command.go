@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/usage"
 )
@@ -47,7 +48,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	if err != nil {
 		return 0, err
 	}
-	status, used, err := r.runtime.RunCommand(ctx, rev.ID, spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
+	status, used, err := r.runtime.RunCommand(sqldb.WithCommand(ctx), rev.ID, spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
 	if used.Start != "" {
 		region := r.self().Region
 		meter := requestUsage{table: l.usage, spending: spending, key: usage.Key{

@@ -32,6 +32,19 @@ func (r *Replicator) recordRoundTrips(fn *perigee.Function, req *http.Request, t
 	r.routes.Record(fn.Name, req.Method, req.URL.Path, perigee.Region(req.Header.Get(edgeproxy.HeaderEntryRegion)), steps, handshakes)
 }
 
+// countSQL returns the function that counts a SQL call of self. The database of another function counts as a call to that
+// function.
+func countSQL(self string) func(ctx context.Context, owner string) (done func()) {
+	return func(ctx context.Context, owner string) func() {
+		destination := placement.OwnState
+		if owner != self {
+			destination = roundtrip.Function(owner)
+		}
+		call := roundtrip.From(ctx).Begin(destination)
+		return func() { call.End(1) }
+	}
+}
+
 // countedBuckets counts the bucket requests that need the primary.
 type countedBuckets struct {
 	manifest *perigee.Manifest

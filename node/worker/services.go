@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 )
 
 // guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every
@@ -20,6 +21,11 @@ type guestService struct {
 var guestServices = []guestService{
 	{".state.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return countedBuckets{&rev.Manifest, r.state.TransportFor(&rev.Manifest, t.outbound)}
+	}},
+	{sqldb.HostSuffix, func(r *Replicator, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		t := r.sql.Transport(&rev.Manifest)
+		t.Trace = countSQL(rev.Manifest.Name)
+		return t
 	}},
 	{".queue.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return r.queueTransport(rev, t.outbound)
@@ -54,6 +60,9 @@ func (r *Replicator) newServiceRouter(rev *perigee.Revision, t *guestTransports)
 
 // RoundTrip implements http.RoundTripper.
 func (s *serviceRouter) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL != nil && !strings.HasSuffix(r.URL.Host, sqldb.HostSuffix) {
+		defer sqldb.Invalidate(r.Context())
+	}
 	for i, service := range s.services {
 		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {
 			return service.RoundTrip(r)

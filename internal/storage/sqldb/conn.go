@@ -1,0 +1,247 @@
+package sqldb
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+)
+
+const (
+	closeTimeout = 10 * time.Second
+	maxRefusals  = 3
+)
+
+// Conn is a connection to a database. Its methods are safe for concurrent use. Reads outside a transaction run
+// concurrently, and all other calls one at a time.
+type Conn struct {
+	service *Service
+	key     sqlrun.Key
+	admin   bool
+	maxSize int64
+	guest   *guestRequest // nil for an operator
+
+	turn sync.RWMutex // held during a call; guards the fields below
+	// token is set while the primary holds the session.
+	token         string
+	inTransaction bool
+	lost          bool // the transaction has ended, and the client has not ended it yet
+	closed        bool
+	state         sqlrun.State
+}
+
+// Connect opens a connection with the limits for operators. It contacts no other node.
+func (s *Service) Connect(function, database string) *Conn {
+	c := &Conn{service: s, key: sqlrun.Key{Function: function, Database: database}, admin: true}
+	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
+		c.maxSize = int64(fn.Live.Manifest.SQL[database].Size)
+	}
+	return c
+}
+
+// Run executes a request. Every failure is in the response's Error.
+func (c *Conn) Run(ctx context.Context, request *sqlapi.Request) *sqlapi.Response {
+	var resp sqlapi.Response
+	body, err := json.Marshal(request)
+	if len(body) > maxAdminRequestBytes {
+		err = fmt.Errorf("the request is larger than %d MiB", maxAdminRequestBytes>>20)
+	}
+	if err == nil {
+		err = json.Unmarshal(c.run(ctx, request, request.Traits(), body).body, &resp)
+	}
+	if err != nil {
+		return &sqlapi.Response{Error: sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "%v", err)}
+	}
+	return &resp
+}
+
+// Close rolls back an open transaction, after the running calls have ended.
+func (c *Conn) Close() {
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	c.closed = true
+	c.release()
+}
+
+// release has the primary end the session. It does not wait, because the primary also ends an idle session by itself.
+func (c *Conn) release() {
+	if c.token == "" {
+		return
+	}
+	closing := &call{callHead: callHead{Token: c.token, Close: true}, request: &sqlapi.Request{}}
+	c.token, c.inTransaction = "", false
+	go func() {
+		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		defer cancel()
+		_, _ = c.exchange(ctx, closing, []byte("{}"))
+	}()
+}
+
+// run executes a request, whose JSON is body.
+func (c *Conn) run(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
+	if !traits.Writes && !traits.Controls && !traits.Pragma && request.Pragmas == nil && !request.Transaction {
+		if r := c.runShared(ctx, request, body); r != nil {
+			return r
+		}
+	}
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	if r := c.checkTransaction(request, traits); r != nil {
+		return r
+	}
+	if request.Pragmas != nil && !c.inTransaction {
+		c.state.Pragmas = maps.Clone(request.Pragmas)
+	}
+	head := callHead{State: c.state, Write: traits.Writes || c.inTransaction, Token: c.token, Resume: c.token != ""}
+	for {
+		if head.Write && head.Token == "" {
+			head.Token = rand.Text()
+		}
+		head.MayCommit = traits.Commits || head.Write && !traits.OnlyBegins() && (!c.inTransaction || traits.Controls && traits.Count > 1)
+		r, answered := c.send(ctx, head, request, body)
+		if !answered {
+			if c.token = head.Token; c.inTransaction {
+				c.lost = !endsTransaction(traits)
+			}
+			c.release()
+			return r
+		}
+		c.token, c.inTransaction, c.lost = "", r.Transaction, r.RolledBack && c.inTransaction && !endsTransaction(traits)
+		if r.Held {
+			c.token = head.Token
+		}
+		if r.NeedsWrite && !head.Write {
+			head.Write, head.Resume = true, r.Held
+			continue
+		}
+		if c.state = r.State; r.RolledBack && isRollback(traits) {
+			return c.emptyReply()
+		}
+		return r
+	}
+}
+
+// runShared runs a read that changes nothing about the connection. It returns nil if the call is not of that kind after all.
+func (c *Conn) runShared(ctx context.Context, request *sqlapi.Request, body []byte) *reply {
+	c.turn.RLock()
+	defer c.turn.RUnlock()
+	if c.token != "" || c.lost || c.closed {
+		return nil
+	}
+	if r, _ := c.send(ctx, callHead{State: c.state}, request, body); !r.NeedsWrite {
+		return r
+	}
+	return nil
+}
+
+// checkTransaction answers a call that would run outside the transaction in which the client believes itself to be.
+func (c *Conn) checkTransaction(request *sqlapi.Request, traits sqlapi.Traits) *reply {
+	switch {
+	case c.closed:
+		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "the connection is closed"))
+	case !c.lost && (!request.Transaction || c.inTransaction):
+		return nil
+	case isRollback(traits):
+		c.lost = false
+		return c.emptyReply()
+	case traits.Verb == "BEGIN":
+		c.lost = false
+		return nil
+	}
+	c.lost = c.lost && !endsTransaction(traits)
+	return failure(sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back after an earlier error, or when its request ended: start it again"))
+}
+
+func isRollback(t sqlapi.Traits) bool { return t.Count == 1 && t.Verb == "ROLLBACK" && !t.Partial }
+
+func endsTransaction(t sqlapi.Traits) bool {
+	return isRollback(t) || t.Count == 1 && (t.Verb == "COMMIT" || t.Verb == "END")
+}
+
+// emptyReply is the reply to a ROLLBACK that has nothing left to do.
+func (c *Conn) emptyReply() *reply {
+	resp := sqlapi.Response{Results: []sqlapi.Result{{Columns: []string{}}}, Pragmas: c.state.Pragmas, Primary: true}
+	return &reply{status: http.StatusOK, body: resp.AppendJSON(nil)}
+}
+
+// send delivers a call and accounts for it. If there is no answer, the reply explains that.
+func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
+	head.Admin, head.MaxSize = c.admin, c.maxSize
+	if deadline, ok := ctx.Deadline(); ok {
+		head.Timeout = max(1, time.Until(deadline))
+	}
+	done := c.guest.prepare(ctx, c.key, &head)
+	var err error
+	for range maxRefusals {
+		if r, err = c.exchange(ctx, &call{callHead: head, request: request}, body); err != nil || r.Refused == "" {
+			break
+		}
+		err = errors.New(r.Refused)
+	}
+	if err == nil {
+		done(&r.replyHead)
+		return r, true
+	}
+	done(nil)
+	status, _ := errors.AsType[*group.StatusError](err)
+	switch {
+	case errors.As(err, new(unansweredError)) && head.MayCommit:
+		return failure(errUnknownOutcome(err)), false
+	case c.inTransaction:
+		return failure(sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back: %v", err)), false
+	case status != nil && status.Status == http.StatusForbidden:
+		return failure(sqlapi.Errorf(sqlapi.CodeAuth, sqlapi.Forbidden, "%v", err)), false
+	}
+	return failure(sqlapi.Errorf(sqlapi.CodeIOErr, sqlapi.Unavailable, "%v", err)), false
+}
+
+// unansweredError is the failure of a call that may have run.
+type unansweredError struct{ error }
+
+// exchange routes a call to the primary, or to a local replica.
+func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply, error) {
+	s := c.service
+	if err := group.Allows(s.cfg.View(), c.key.Function, s.cfg.Self); err != nil {
+		return nil, err
+	}
+	// A primary that stops in the middle of a response must not be waited for until its connection times out.
+	ctx, cancel := context.WithTimeout(ctx, 2*message.timeLimit())
+	defer cancel()
+	gc := s.newGroupCall(ctx, c.key, message, append(encodeHead(message.callHead), body...))
+	resp, err := s.cfg.Groups.Route(gc)
+	if err != nil && !gc.Started() {
+		return nil, err
+	} else if err != nil {
+		return nil, unansweredError{err}
+	}
+	defer resp.Body.Close()
+	answer := bytes.NewBuffer(make([]byte, 0, max(0, resp.ContentLength)+bytes.MinRead))
+	_, err = io.Copy(answer, resp.Body)
+	r := &reply{status: http.StatusOK}
+	switch {
+	case err != nil:
+	case resp.StatusCode == http.StatusNotFound:
+		return nil, fmt.Errorf("the primary of %s runs a release without SQL databases: upgrade that node", c.key.Function)
+	case resp.StatusCode < http.StatusInternalServerError && resp.StatusCode != http.StatusOK:
+		return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(answer.Bytes()))
+	case resp.StatusCode != http.StatusOK:
+		err = fmt.Errorf("%s", bytes.TrimSpace(answer.Bytes()))
+	default:
+		r.body, err = decodeHead(answer.Bytes(), &r.replyHead)
+	}
+	if err != nil {
+		return nil, unansweredError{err}
+	}
+	return r, nil
+}

@@ -1,0 +1,170 @@
+package sqldb
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+)
+
+// AppliedMigrations lists the migrations that a table records. table may be "" for the default.
+func (s *Service) AppliedMigrations(ctx context.Context, function, database, table string) ([]sqlapi.AppliedMigration, error) {
+	m := newMigrator(ctx, s.Connect(function, database), table)
+	defer m.conn.Close()
+	return m.applied()
+}
+
+// Migrate applies the migrations that the table does not record yet, in one transaction. Foreign keys are off meanwhile,
+// because rebuilding a table would otherwise delete the rows that refer to it. They are checked before the commit.
+func (s *Service) Migrate(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := newMigrator(ctx, s.Connect(function, database), table)
+	defer m.conn.Close()
+	return m.migrate(all)
+}
+
+// MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies.
+func (s *Service) MigrateRevision(ctx context.Context, manifest *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := newMigrator(ctx, s.Connect(manifest.Name, database), manifest.SQL[database].MigrationsTable)
+	defer m.conn.Close()
+	m.conn.maxSize = int64(manifest.SQL[database].Size)
+	return m.migrate(all)
+}
+
+type migrator struct {
+	ctx   context.Context
+	conn  *Conn
+	table string
+}
+
+func newMigrator(ctx context.Context, conn *Conn, table string) *migrator {
+	conn.state.Pragmas = map[string]int{"foreign_keys": 0}
+	return &migrator{ctx, conn, cmp.Or(table, sqlapi.DefaultMigrationsTable)}
+}
+
+func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationReport, err error) {
+	if pending, err := m.pending(all); err != nil || len(pending) == 0 { // most deploys need no lock
+		return report, err
+	}
+	start := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "BEGIN; SELECT 1"}}})
+	if start.Error != nil {
+		return report, start.Error
+	}
+	pending, err := m.pending(all) // another deploy may have come first
+	if err != nil || len(pending) == 0 {
+		return report, err
+	}
+	// The table is that of Wrangler.
+	if _, err := m.query(`CREATE TABLE IF NOT EXISTS ` + quoteName(m.table) + `(
+		id         INTEGER PRIMARY KEY AUTOINCREMENT,
+		name       TEXT UNIQUE,
+		applied_at TIMESTAMP DEFAULT CURRENT_TIMESTAMP NOT NULL
+)`); err != nil {
+		return report, err
+	}
+	var names []string
+	for _, migration := range pending {
+		if err := m.apply(migration); err != nil {
+			return report, err
+		}
+		names = append(names, migration.Name)
+	}
+	if err := m.checkForeignKeys(); err != nil {
+		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
+	}
+	if _, err := m.query("COMMIT"); err != nil {
+		return report, err
+	}
+	if report.Applied = names; start.Size > 0 {
+		report.Before = start.Bookmark
+	}
+	return report, nil
+}
+
+func (m *migrator) query(sql string, params ...string) ([][]any, error) {
+	s := sqlapi.Statement{SQL: sql}
+	for _, text := range params {
+		s.Params = append(s.Params, json.RawMessage(sqlapi.AppendText(nil, []byte(text))))
+	}
+	resp := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{s}})
+	if resp.Error != nil {
+		return nil, resp.Error
+	}
+	return resp.Results[0].Values()
+}
+
+func (m *migrator) applied() (list []sqlapi.AppliedMigration, err error) {
+	rows, err := m.query("SELECT 1 FROM sqlite_schema WHERE type = 'table' AND name = ? COLLATE NOCASE", m.table)
+	if err != nil || len(rows) == 0 {
+		return nil, err
+	}
+	if rows, err = m.query("SELECT m.name, m.applied_at FROM " + quoteName(m.table) + " AS m ORDER BY m.rowid"); err != nil {
+		return nil, fmt.Errorf("read the migrations table %s: %w", m.table, err)
+	}
+	for _, row := range rows {
+		list = append(list, sqlapi.AppliedMigration{Name: fmt.Sprint(row[0]), AppliedAt: fmt.Sprint(row[1])})
+	}
+	return list, nil
+}
+
+func (m *migrator) pending(all []sqlapi.Migration) ([]sqlapi.Migration, error) {
+	applied, err := m.applied()
+	return slices.DeleteFunc(slices.Clone(all), func(one sqlapi.Migration) bool {
+		return slices.ContainsFunc(applied, func(a sqlapi.AppliedMigration) bool { return a.Name == one.Name })
+	}), err
+}
+
+func (m *migrator) apply(migration sqlapi.Migration) error {
+	failAt := func(offset int, err error) error {
+		return fmt.Errorf("%s:%d: %w", migration.Name, 1+strings.Count(migration.SQL[:min(offset, len(migration.SQL))], "\n"), err)
+	}
+	// The file's own BEGIN and COMMIT become spaces, which keeps the positions of errors.
+	script := []byte(migration.SQL)
+	for at := 0; at < len(script); {
+		verb, skipped := sqlapi.FirstToken(migration.SQL[at:])
+		start := at + skipped
+		at = start + sqlapi.StatementEnd(migration.SQL[start:])
+		var traits sqlapi.Traits
+		switch traits.Add(migration.SQL[start:at]); {
+		case isRollback(traits):
+			return failAt(start, errors.New("a migration cannot contain ROLLBACK"))
+		case verb == "BEGIN" || verb == "COMMIT" || verb == "END":
+			if words := strings.Fields(migration.SQL[start:at]); len(words) > 4 {
+				return failAt(start, fmt.Errorf("expected a semicolon after %s", verb))
+			}
+			copy(script[start:at], strings.Repeat(" ", at-start))
+		}
+	}
+	if resp := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: string(script)}}}); resp.Error != nil {
+		return failAt(max(resp.Error.Start, resp.Error.Offset), resp.Error)
+	}
+	_, err := m.query("INSERT INTO "+quoteName(m.table)+" (name) VALUES (?)", migration.Name)
+	return err
+}
+
+// checkForeignKeys skips a table whose key names no unique column, because SQLite cannot check it and D1 accepts it.
+func (m *migrator) checkForeignKeys() error {
+	const check = `SELECT "table", parent FROM pragma_foreign_key_check`
+	isMismatch := func(err error) bool { return err != nil && strings.Contains(err.Error(), "foreign key mismatch") }
+	rows, err := m.query(check + " LIMIT 1")
+	if isMismatch(err) {
+		var tables [][]any
+		tables, err = m.query("SELECT name FROM sqlite_schema WHERE type = 'table'")
+		for i := 0; i < len(tables) && err == nil && len(rows) == 0; i++ {
+			if rows, err = m.query(check+"(?) LIMIT 1", fmt.Sprint(tables[i][0])); isMismatch(err) {
+				err = nil
+			}
+		}
+	}
+	if err == nil && len(rows) > 0 {
+		err = fmt.Errorf("FOREIGN KEY constraint failed: rows of %v refer to missing rows of %v; ON DELETE actions do not run during migrations, so delete or update those rows explicitly", rows[0][0], rows[0][1])
+	}
+	return err
+}
+
+func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }

@@ -1,0 +1,252 @@
+package sqldb
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+)
+
+const (
+	guestTimeout     = 30 * time.Second // of a call, and of a transaction
+	adminTimeout     = 10 * time.Minute // of a call
+	adminLockTimeout = 35 * time.Second // outlasts any transaction of a guest
+	adminIdleTimeout = time.Minute      // of a transaction, while another writer waits
+	adminHoldTimeout = 5 * time.Minute
+
+	// slowCall is when the response to another node begins without the result, so that the node keeps waiting for it.
+	slowCall = 500 * time.Millisecond
+)
+
+// session is the primary's end of a connection.
+type session struct {
+	*sqlrun.Session
+	key    sqlrun.Key
+	file   *pagedb.File
+	expiry *time.Timer // set while the session is held
+}
+
+func (s *session) close() {
+	if s.expiry != nil {
+		s.expiry.Stop()
+	}
+	s.Close()
+}
+
+// servePrimary implements group.Kind.Serve. It returns an error only if the call had no effect.
+func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Call) (*http.Response, error) {
+	c, r, key := callOf(gc), gc.Request, sqlrun.Key{Function: gc.Function, Database: gc.Name}
+	if !c.forwarded {
+		body, err := s.runOnPrimary(r.Context(), g, key, c)
+		return respond(r, body, err)
+	}
+	var body []byte
+	var err error
+	done := make(chan struct{})
+	go func() {
+		defer close(done)
+		body, err = s.runOnPrimary(r.Context(), g, key, c)
+	}()
+	slow := time.NewTimer(slowCall)
+	defer slow.Stop()
+	select {
+	case <-done:
+		return respond(r, body, err)
+	case <-slow.C:
+	}
+	in, out := io.Pipe()
+	go func() {
+		_, _ = out.Write([]byte{' '}) // flushes the head of the response; a failure shows in the next write
+		if <-done; err != nil {
+			body = encodeHead(replyHead{Refused: err.Error()})
+		}
+		_, err := out.Write(body)
+		out.CloseWithError(err)
+	}()
+	resp := group.Respond(r, http.StatusOK, http.Header{}, nil)
+	resp.Header.Del("Content-Length")
+	resp.Body, resp.ContentLength = in, -1
+	return resp, nil
+}
+
+func respond(r *http.Request, body []byte, err error) (*http.Response, error) {
+	if err != nil {
+		return nil, err
+	}
+	return group.Respond(r, http.StatusOK, http.Header{}, body), nil
+}
+
+// runOnPrimary runs a call, waits until its answer may leave, and returns the encoded reply.
+func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) ([]byte, error) {
+	ses := s.takeHeld(key, c.Token)
+	if ses != nil && (c.Close || !c.Resume || ses.file.Group() != g) {
+		ses.close()
+		ses = nil
+	}
+	switch {
+	case c.Close:
+		return encodeHead(replyHead{}), nil
+	case ses == nil && c.Resume:
+		e := sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back, because it was open for too long or the primary has changed")
+		return s.encodeReply(replyHead{RolledBack: true}, &sqlrun.Outcome{Error: e, State: c.State}, "", true), nil
+	case ses == nil:
+		file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
+		ses = &session{Session: s.pool.NewSession(key, file), key: key, file: file}
+	}
+	wasOpen, status := ses.InTransaction(), g.Status()
+	leading := leadership{status.Group, status.Term}
+	out := runWithTimeout(ctx, ses.Session, c)
+	head := replyHead{NeedsWrite: out.NeedsWrite, RolledBack: wasOpen && out.Discarded && !out.Committed}
+
+	wait, cancel := context.WithTimeout(ctx, c.timeLimit())
+	defer cancel()
+	var err error
+	switch {
+	case out.NeedsWrite:
+	case !out.Committed && (out.Cause != nil || out.Discarded && out.Error != nil):
+		out.Results, err = nil, out.Cause
+	case out.Error == nil && ses.InTransaction() && c.request.Traits().OnlyBegins(): // the answer reveals nothing
+	case c.Confirmed == leading && g.Reads():
+		err = ses.file.Wait(wait)
+	default:
+		if err = ses.file.Confirm(wait); err == nil {
+			head.Confirmed = leading
+		}
+	}
+	if err != nil {
+		ses.close()
+		e := sqlrun.FileError(err)
+		switch unknown := out.Committed && !errors.Is(err, pagedb.ErrAborted); {
+		case unknown:
+			e = errUnknownOutcome(err)
+		case wasOpen && e.Reason == sqlapi.Unavailable:
+			e = sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back: %v", err)
+		case !c.Resume && errors.Is(err, replica.ErrNotLeader):
+			return nil, err
+		case e.Reason == sqlapi.UnknownOutcome: // that of another client's write, which this call has seen
+			e.Reason = sqlapi.Unavailable
+		}
+		if out.Error != nil {
+			e.Statement, e.Start = out.Error.Statement, out.Error.Start
+		}
+		out.Results, out.Error, head.RolledBack = nil, e, wasOpen
+	} else if out.Committed && out.Error != nil && out.Error.Reason == sqlapi.Unavailable {
+		out.Error.Reason = "" // the earlier statements have had their effect
+	}
+	bookmark := ""
+	if err == nil {
+		bookmark = ses.file.Bookmark().String()
+	}
+	if ses.HoldsConnection() && c.Token != "" && ctx.Err() == nil {
+		head.Held, head.Transaction = true, ses.InTransaction()
+		s.hold(c, ses)
+	} else {
+		head.RolledBack = head.RolledBack || ses.InTransaction()
+		ses.close()
+	}
+	return s.encodeReply(head, out, bookmark, true), nil
+}
+
+func errUnknownOutcome(cause error) *sqlapi.Error {
+	const note = "may or may not have been applied"
+	if strings.Contains(cause.Error(), note) {
+		return sqlapi.Errorf(sqlapi.CodeIOErr, sqlapi.UnknownOutcome, "%v", cause)
+	}
+	return sqlapi.Errorf(sqlapi.CodeIOErr, sqlapi.UnknownOutcome, "%v; the write %s", cause, note)
+}
+
+func fileOptions(c *call) pagedb.Options {
+	if c.Admin {
+		return pagedb.Options{MaxSize: c.MaxSize, LockTimeout: adminLockTimeout, IdleTimeout: adminIdleTimeout, Timeout: -1}
+	}
+	return pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout}
+}
+
+func (c *callHead) timeLimit() time.Duration {
+	if c.Admin {
+		return adminTimeout
+	}
+	return guestTimeout
+}
+
+func runWithTimeout(ctx context.Context, ses *sqlrun.Session, c *call) *sqlrun.Outcome {
+	ctx, cancel := context.WithTimeout(ctx, min(cmp.Or(c.Timeout, c.timeLimit()), c.timeLimit()))
+	defer cancel()
+	return ses.Run(ctx, &sqlrun.Call{Request: c.request, State: c.State, Write: c.Write, Admin: c.Admin, Fuel: c.Fuel})
+}
+
+func (s *Service) encodeReply(head replyHead, out *sqlrun.Outcome, bookmark string, primary bool) []byte {
+	head.State, head.Fuel, head.Computed = out.State, out.Fuel, out.Computed
+	if head.Failed = out.Error != nil; head.Failed {
+		head.Reason = out.Error.Reason
+	}
+	if head.NeedsWrite {
+		return encodeHead(head)
+	}
+	resp := sqlapi.Response{
+		Results: out.Results, Error: out.Error, Transaction: head.Transaction, Pragmas: out.State.Pragmas,
+		Bookmark: bookmark, Size: out.Size, Primary: primary, Region: string(s.cfg.Self.Region),
+	}
+	return resp.AppendJSON(encodeHead(head))
+}
+
+// hold keeps a session for the caller's next call. The timer only covers a caller that has vanished: the file ends an idle
+// transaction much sooner if another writer waits.
+func (s *Service) hold(c *call, ses *session) {
+	timeout, token := guestTimeout, c.Token
+	if c.Admin {
+		timeout = adminHoldTimeout
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.held[token] = ses
+	ses.expiry = time.AfterFunc(timeout, func() {
+		if ses := s.takeHeld(ses.key, token); ses != nil {
+			ses.close()
+		}
+	})
+}
+
+func (s *Service) takeHeld(key sqlrun.Key, token string) *session {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	ses := s.held[token]
+	if ses == nil || ses.key != key {
+		return nil
+	}
+	delete(s.held, token)
+	ses.expiry.Stop()
+	return ses
+}
+
+var errAskPrimary = errors.New("this replica cannot answer")
+
+// serveReplica implements group.Kind.ServeStale. After an error, the call goes to the primary.
+func (s *Service) serveReplica(db group.Copy, gc *group.Call) (*http.Response, error) {
+	c, key := callOf(gc), sqlrun.Key{Function: gc.Function, Database: gc.Name}
+	if c.request.Bookmark != "" {
+		wanted, errWanted := pagedb.ParseBookmark(c.request.Bookmark)
+		reached, errReached := pagedb.Position(db, key.Database)
+		if errWanted != nil || errReached != nil || reached.Before(wanted) {
+			return nil, errAskPrimary
+		}
+	}
+	file := pagedb.OpenCopy(db, key.Database, fileOptions(c))
+	ses := s.pool.NewSession(key, file)
+	defer ses.Close()
+	out := runWithTimeout(gc.Request.Context(), ses, c)
+	// An error of SQLite may be due to a migration that has not arrived yet.
+	if out.Cause != nil || out.Error != nil && out.Error.Reason != sqlapi.Limit {
+		return nil, errAskPrimary
+	}
+	return respond(gc.Request, s.encodeReply(replyHead{NeedsWrite: out.NeedsWrite, Replica: true}, out, file.Bookmark().String(), false), nil)
+}

@@ -1,0 +1,102 @@
+// Package sqldb is the SQL service. It takes the statements of guests and operators on any node, sends them to the primary
+// of the database's function, and runs them there with package sqlrun.
+//
+// A Conn is the caller's end of a connection. It keeps the connection's settings and sends them with each call, so the
+// primary keeps nothing, unless there is an open transaction or a temporary table. The primary then holds the session under
+// a token that the Conn has chosen.
+//
+// A call is repeated during a failover only if it cannot commit, or is known to have had no effect. Otherwise the caller
+// learns that the outcome is unknown.
+//
+// Between nodes, a call is POST /sql/FUNCTION/DATABASE. Both bodies are a line of JSON (callHead or replyHead), followed by
+// the JSON of package sqlapi. The service's goroutines end with the calls that start them.
+package sqldb
+
+import (
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+)
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Self   perigee.NodeClaims
+	View   func() *perigee.View
+	Groups *group.Service
+	Files  *pagedb.Set
+	Pool   sqlrun.Config
+
+	// Observe is called after each call of a guest, with sqlapi.Error.Reason, "error" for any other error, or "ok". It is
+	// optional.
+	Observe func(write bool, outcome string, elapsed time.Duration)
+}
+
+// Service is one node's part in the SQL of all functions. Its methods are safe for concurrent use.
+type Service struct {
+	cfg  Config
+	kind *group.Kind
+	pool *sqlrun.Pool
+
+	mu   sync.Mutex          // guards held
+	held map[string]*session // by token; a session is absent while a call uses it
+}
+
+// New returns a Service, and registers it with the groups. It starts nothing.
+func New(c Config) *Service {
+	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}}
+	s.kind = &group.Kind{
+		PeerPath: "/sql", ProcessPath: "/sql",
+		Forward:     func(_, _ *http.Request) {},
+		FromPeer:    s.receive(c.Groups.ServeForwarded),
+		FromProcess: s.receive(c.Groups.Route),
+		NewFeatures: func(*http.Request) string { return "SQL databases" },
+		Serve:       s.servePrimary, ServeStale: s.serveReplica, Expire: s.expire,
+	}
+	c.Groups.Register(s.kind)
+	return s
+}
+
+// Stats returns the number of SQLite connections on this node, and their memory in bytes.
+func (s *Service) Stats() (connections int, memory int64) { return s.pool.Stats() }
+
+// Close rolls back the open transactions and frees the idle connections.
+func (s *Service) Close() {
+	s.mu.Lock()
+	held := s.held
+	s.held = map[string]*session{}
+	s.mu.Unlock()
+	for _, session := range held {
+		session.close()
+	}
+	s.pool.Expire(time.Now(), func(string) bool { return false })
+}
+
+// expire also drops the cached pages of a function whose state may no longer be on this node.
+func (s *Service) expire(now time.Time) {
+	v := s.cfg.View()
+	s.pool.Expire(now, func(function string) bool {
+		_, allowed := group.MayStore(v, function, s.cfg.Self)
+		return allowed
+	})
+}
+
+// receive returns a decoder for the calls of another node or process.
+func (s *Service) receive(serve func(*group.Call) (*http.Response, error)) func(function, name string, r *http.Request) (*http.Response, error) {
+	return func(function, name string, r *http.Request) (*http.Response, error) {
+		body, err := io.ReadAll(io.LimitReader(r.Body, maxAdminRequestBytes+maxHeadBytes))
+		if err != nil {
+			return nil, err
+		}
+		c, err := decodeCall(body)
+		if err != nil {
+			return nil, group.Errorf(http.StatusBadRequest, "%v", err)
+		}
+		return serve(s.newGroupCall(r.Context(), sqlrun.Key{Function: function, Database: name}, c, body))
+	}
+}

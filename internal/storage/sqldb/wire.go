@@ -1,0 +1,137 @@
+package sqldb
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+)
+
+const (
+	maxRequestBytes      = 32 << 20
+	maxAdminRequestBytes = 256 << 20
+	maxHeadBytes         = 4 << 10
+)
+
+// callHead is what a Conn adds to a request.
+type callHead struct {
+	State sqlrun.State `json:"state"`
+
+	Write     bool `json:"write,omitempty"`      // the call may take the write lock
+	MayCommit bool `json:"may_commit,omitempty"` // repeating it could apply a write twice
+	Admin     bool `json:"admin,omitempty"`      // the limits for operators and commands apply
+
+	Token  string `json:"token,omitempty"`  // names the session if the primary has to hold it; "" = never hold it
+	Resume bool   `json:"resume,omitempty"` // the primary holds the session already
+	Close  bool   `json:"close,omitempty"`  // end that session
+
+	Fuel    int64         `json:"fuel,omitempty"`    // 0 = no limit
+	Timeout time.Duration `json:"timeout,omitempty"` // in nanoseconds
+	MaxSize int64         `json:"max_size,omitempty"`
+	// Confirmed is the leadership that the caller has just seen confirmed. While it lasts, reads need no Barrier.
+	Confirmed leadership `json:"confirmed,omitzero"`
+}
+
+// leadership identifies one term of a primary.
+type leadership struct {
+	Group uint64 `json:"group"`
+	Term  uint64 `json:"term"`
+}
+
+// replyHead is what a Conn needs to know about a response.
+type replyHead struct {
+	State       sqlrun.State `json:"state"`
+	Held        bool         `json:"held,omitempty"`
+	Transaction bool         `json:"transaction,omitempty"`
+	RolledBack  bool         `json:"rolled_back,omitempty"` // the service has ended a transaction that the caller had open
+	NeedsWrite  bool         `json:"needs_write,omitempty"` // nothing happened; repeat the call with Write
+	Refused     string       `json:"refused,omitempty"`     // why nothing happened, after the response had begun; repeat the call
+	Replica     bool         `json:"replica,omitempty"`
+	Failed      bool         `json:"failed,omitempty"`
+	Reason      string       `json:"reason,omitempty"`
+
+	Fuel      int64         `json:"fuel,omitempty"`
+	Computed  time.Duration `json:"computed,omitempty"`
+	Confirmed leadership    `json:"confirmed,omitzero"` // set if this call has confirmed it
+}
+
+// call is a decoded call. It travels in the context, so that a primary on the caller's node does not decode it again.
+type call struct {
+	callHead
+	request   *sqlapi.Request
+	forwarded bool // it came from another node or process
+}
+
+type callKey struct{}
+
+func callOf(c *group.Call) *call { return c.Request.Context().Value(callKey{}).(*call) }
+
+func encodeHead(head any) []byte {
+	line, _ := json.Marshal(head) // its types always encode
+	return append(line, '\n')
+}
+
+func decodeHead(body []byte, head any) (rest []byte, err error) {
+	line, rest, ok := bytes.Cut(body, []byte{'\n'})
+	if !ok {
+		return nil, errors.New("the message is truncated")
+	}
+	return rest, json.Unmarshal(line, head)
+}
+
+func decodeCall(body []byte) (*call, error) {
+	c := &call{request: &sqlapi.Request{}, forwarded: true}
+	rest, err := decodeHead(body, &c.callHead)
+	if err == nil {
+		err = json.Unmarshal(rest, c.request)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("invalid SQL call: %w", err)
+	}
+	return c, nil
+}
+
+// newGroupCall wraps a call for package group. body is its encoded form.
+func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, body []byte) *group.Call {
+	r := &http.Request{
+		Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{}, Body: http.NoBody, ContentLength: int64(len(body)),
+		GetBody: func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil },
+	}
+	return &group.Call{
+		Kind: s.kind, Function: key.Function, Name: key.Database, Request: r.WithContext(context.WithValue(ctx, callKey{}, c)),
+		Repeatable: c.Close || !c.MayCommit && !c.Resume, RepeatIfRefused: true, ReadOnly: !c.MayCommit,
+		LocalRead: c.request.Replica && !c.Write && !c.Resume && !c.forwarded,
+	}
+}
+
+// reply is the answer to a call.
+type reply struct {
+	replyHead
+	status int    // for a guest
+	body   []byte // a sqlapi.Response
+}
+
+// failure returns the reply to a call that did not reach SQLite.
+func failure(e *sqlapi.Error) *reply {
+	status := http.StatusServiceUnavailable
+	switch e.Reason {
+	case sqlapi.Invalid:
+		status = http.StatusBadRequest
+	case sqlapi.Forbidden:
+		status = http.StatusForbidden
+	case sqlapi.NotFound:
+		status = http.StatusNotFound
+	case sqlapi.Limit:
+		status = http.StatusRequestEntityTooLarge
+	}
+	return &reply{replyHead{Failed: true, Reason: e.Reason}, status, (&sqlapi.Response{Error: e}).AppendJSON(nil)}
+}

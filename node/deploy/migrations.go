@@ -1,0 +1,131 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Migrations are applied by the replica that receives the bundle first, before the release command and the probe. As with
+// that command, only a revision without records needs them, so a rollback or a restore applies none. The database records
+// them, so a second attempt is harmless.
+//
+// The replica has only one event to answer with. Its report travels in the Data of that event.
+
+// checkDatabases returns an error if a new revision could not use its databases.
+func (d *Deployer) checkDatabases(v *perigee.View, fn *perigee.Function, plan placement.Plan) error {
+	if _, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID); recorded {
+		return nil
+	}
+	return sqldb.CheckDeploy(v, &fn.Live.Manifest, plan.Holders)
+}
+
+// applyMigrations applies the pending migrations of a stored bundle, and describes them in lines of text.
+func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (report string, err error) {
+	m := &fn.Live.Manifest
+	if _, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID); recorded || len(m.SQL) == 0 {
+		return "", nil
+	}
+	if err := d.replicator.Ensure(ctx, fn.Live, perigee.Held, ""); err != nil { // a bundle that is refused must change nothing
+		return "", err
+	}
+	b, err := d.store.Load(fn.Live.Bundle)
+	if err != nil {
+		return "", fmt.Errorf("read the bundle: %w", err)
+	}
+	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
+		dir, _ := fs.Sub(b.Migrations, name) // the name is a valid path
+		all, err := sqlapi.ReadMigrations(dir)
+		if errors.Is(err, fs.ErrNotExist) || m.SQL[name].Function != "" {
+			continue
+		}
+		var done sqlapi.MigrationReport
+		if err == nil {
+			err = d.assignStatePrimary(ctx, fn, d.self)
+		}
+		if err == nil {
+			done, err = d.sql.MigrateRevision(ctx, m, name, all)
+		}
+		if e, ok := errors.AsType[*sqlapi.Error](err); ok && e.Reason == sqlapi.UnknownOutcome {
+			return report, fmt.Errorf("migrate the database %s: %w: deploy again, which applies only what is missing (%s)", name, err, migrationsMayRemain)
+		} else if err != nil {
+			return report, fmt.Errorf("migrate the database %s: %w", name, err)
+		}
+		for _, file := range done.Applied {
+			report += fmt.Sprintf("migrated the database %s: %s\n", name, file)
+		}
+		if done.Before != "" {
+			report += fmt.Sprintf("the bookmark of %s from before these migrations is %s\n", name, done.Before)
+		}
+	}
+	return report, nil
+}
+
+// These mark the error of a deploy that has had an effect. They must survive as text between nodes.
+const (
+	migrationsRemain    = "its migrations were applied, and remain"
+	migrationsMayRemain = "its migrations may have been applied"
+)
+
+// withMigrationReport adds a report to the replica's answer, which is a probe result or nil, or an error.
+func (d *Deployer) withMigrationReport(report string, fn *perigee.Function, e *admin.DeployEvent, err error) (*admin.DeployEvent, error) {
+	switch {
+	case report == "":
+		return e, err
+	case err != nil:
+		return nil, fmt.Errorf("%w (%s: %s)", err, migrationsRemain, strings.ReplaceAll(strings.TrimSpace(report), "\n", "; "))
+	case e == nil:
+		e = &admin.DeployEvent{Step: admin.StepOutput, Node: d.self, Revision: fn.Live.ID}
+	}
+	e.Data = []byte(report)
+	return e, nil
+}
+
+// reportMigrations returns a progress function that makes the report an event of its own, and a function that corrects the
+// error of the deploy.
+func reportMigrations(next func(admin.DeployEvent)) (progress func(admin.DeployEvent), correct func(error) error) {
+	migrated, released := false, false
+	progress = func(e admin.DeployEvent) {
+		if released = released || e.Step == admin.StepRelease; len(e.Data) > 0 && !released {
+			migrated = true
+			if e.Step == admin.StepAnswered {
+				next(admin.DeployEvent{Step: admin.StepOutput, Node: e.Node, Revision: e.Revision, Data: e.Data})
+				e.Data = nil
+			}
+		}
+		next(e)
+	}
+	correct = func(err error) error {
+		if err == nil {
+			return nil
+		}
+		text := err.Error()
+		if !strings.Contains(text, migrationsRemain) && !strings.Contains(text, migrationsMayRemain) {
+			if !migrated {
+				return err
+			}
+			text += " (" + migrationsRemain + ")"
+		}
+		return rewordedError{strings.Replace(text, "nothing was changed", "the revision is not live", 1), err}
+	}
+	return progress, correct
+}
+
+// rewordedError keeps the cause, so that a client may still repeat a deploy that a restart has interrupted.
+type rewordedError struct {
+	text  string
+	cause error
+}
+
+func (e rewordedError) Error() string { return e.text }
+func (e rewordedError) Unwrap() error { return e.cause }

@@ -1,0 +1,54 @@
+package node
+
+import (
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+)
+
+// initSQL sets up the service that runs the statements of guests and operators.
+func (n *Node) initSQL() {
+	groups := n.state.Groups()
+	files := pagedb.NewSet(pagedb.Config{Write: groups.Write, CheckSpace: groups.CheckSpace})
+	n.sql = sqldb.New(sqldb.Config{
+		Self: n.Claims(), View: n.View, Groups: groups, Files: files,
+		Pool:    sqlrun.Config{TempDir: string(n.cfg.Dir), Full: n.disk.Full, ShareCPU: n.runtime.ShareCPU},
+		Observe: newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
+	})
+}
+
+// newSQLMetrics registers the metrics of the SQL service, and returns the function that records a guest's call.
+func newSQLMetrics(reg prometheus.Registerer, stats func() (connections int, memory int64)) func(write bool, outcome string, elapsed time.Duration) {
+	calls := prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "perigee_sql_calls_total",
+		Help: "SQL calls of the JavaScript and Go functions on this node. Label operation: read, write. " +
+			"Label outcome: ok, error (of SQLite), invalid, forbidden, not_found, limit, unavailable, unknown_outcome, transaction_lost.",
+	}, []string{"operation", "outcome"})
+	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+		Name:    "perigee_sql_call_seconds",
+		Help:    "Latency of SQL calls, including the network and replication. Label operation: read, write.",
+		Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10},
+	}, []string{"operation"})
+	reg.MustRegister(calls, latency,
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "perigee_sql_connections", Help: "SQLite connections that this node has open for functions' databases."},
+			func() float64 { connections, _ := stats(); return float64(connections) }),
+		prometheus.NewGaugeFunc(prometheus.GaugeOpts{Name: "perigee_sql_memory_bytes", Help: "Memory that those connections use, or may use for a running statement."},
+			func() float64 { _, memory := stats(); return float64(memory) }),
+	)
+	for _, operation := range []string{"read", "write"} {
+		calls.WithLabelValues(operation, "ok")
+		latency.WithLabelValues(operation)
+	}
+	return func(write bool, outcome string, elapsed time.Duration) {
+		operation := "read"
+		if write {
+			operation = "write"
+		}
+		calls.WithLabelValues(operation, outcome).Inc()
+		latency.WithLabelValues(operation).Observe(elapsed.Seconds())
+	}
+}
