@@ -38,6 +38,7 @@ type binding struct {
 const (
 	bindAssets      = "assets"
 	bindKV          = "kv"
+	bindD1          = "d1"
 	bindQueue       = "queue"
 	bindService     = "service"
 	bindJSON        = "json"
@@ -50,6 +51,7 @@ const (
 var bindingTypes = map[string]struct{ module, declaration string }{
 	bindAssets:      {"assets", "Perigee.Fetcher"},
 	bindKV:          {"kv", "Perigee.KVNamespace"},
+	bindD1:          {"d1", "Perigee.D1Database"},
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
 	bindJSON:        {"variables", "unknown"},
@@ -152,6 +154,7 @@ func (p *Project) addManifestBindings() {
 	for _, bucket := range slices.Sorted(maps.Keys(m.State)) {
 		bind(bindKV, bucket, bucket)
 	}
+	p.bindDatabases(bind)
 	for i, t := range m.On {
 		id := t.Queue
 		if t.Queue != "" {

@@ -27,6 +27,14 @@ func (p *Project) Pack(finish func(*source.Program) error) (*bundle.Archive, err
 
 // PackContext is like Pack, but it can be canceled and reports slow steps to progress.
 func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
+	archive, err := p.packCode(ctx, progress, finish)
+	if err != nil {
+		return nil, err
+	}
+	return p.addMigrations(archive)
+}
+
+func (p *Project) packCode(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
 	m := p.Manifest
 	if m.Source == "" {
 		archive, err := p.packModule(ctx, progress)
@@ -54,7 +62,14 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 	}
 	packed := *m
 	packed.Files = located
-	archive, err := bundle.PackSource(dir, &packed, program.Files, p.staticIgnoreRules)
+	if dir != p.Dir { // the paths of the migrations are relative to Dir
+		packed.SQL = maps.Clone(m.SQL)
+		for name, d := range packed.SQL {
+			d.Migrations = ""
+			packed.SQL[name] = d
+		}
+	}
+	archive, err := bundle.PackSource(dir, &packed, program.Files, p.staticIgnoreRules+p.migrationIgnoreRules())
 	if err != nil {
 		return nil, err
 	}

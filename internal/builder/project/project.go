@@ -52,7 +52,8 @@ type Project struct {
 	platform            source.Platform
 	jsRuntimeConfig     runtimeConfig
 	warnings            []string
-	workersKVBuckets    []string // the buckets that stand for Wrangler's KV namespaces
+	migrationDirs       map[string]string // by database: Wrangler's directory, relative to Dir, which the manifest cannot always name
+	workersKVBuckets    []string          // the buckets that stand for Wrangler's KV namespaces
 }
 
 // Options adjust how a project is loaded.

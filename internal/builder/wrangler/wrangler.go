@@ -45,6 +45,7 @@ type Config struct {
 	Secrets      struct{ Required []string } `json:"secrets"`
 	StoreSecrets []Binding                   `json:"secrets_store_secrets"`
 	KVNamespaces []Binding                   `json:"kv_namespaces"`
+	D1Databases  []D1Database                `json:"d1_databases"`
 	Hyperdrive   []Binding                   `json:"hyperdrive"`
 	Services     []Service                   `json:"services"`
 	Queues       Queues                      `json:"queues"`
@@ -67,6 +68,15 @@ type Rule struct {
 
 // Binding is a resource that a Worker accesses as a property of its env argument.
 type Binding struct{ Binding, ID string }
+
+// D1Database is a binding to a SQL database.
+type D1Database struct {
+	Binding         string
+	Name            string `json:"database_name"`
+	ID              string `json:"database_id"`
+	MigrationsDir   string `json:"migrations_dir"`
+	MigrationsTable string `json:"migrations_table"`
+}
 
 // Service is a binding to another Worker.
 type Service struct {

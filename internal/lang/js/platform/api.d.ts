@@ -116,6 +116,53 @@ declare namespace Perigee {
   /** One result for each operation, in order: put has etag, add has etag and sum, and send has id. */
   type CommitResult = { ok: true; results: { etag?: string; sum?: number; id?: string }[] } | { ok: false };
 
+  /** A SQL database, with the interface of D1. */
+  interface D1Database {
+    prepare(sql: string): D1PreparedStatement;
+    /** Runs the statements in one transaction. */
+    batch<Row = Record<string, unknown>>(statements: D1PreparedStatement[]): Promise<D1Result<Row>[]>;
+    exec(script: string): Promise<D1ExecResult>;
+    /** The reads of a session may go to a local replica. The argument is a bookmark, "first-primary" or "first-unconstrained". */
+    withSession(constraintOrBookmark?: string | null): D1DatabaseSession;
+  }
+
+  interface D1DatabaseSession extends Pick<D1Database, 'prepare' | 'batch'> {
+    getBookmark(): string | null;
+  }
+
+  interface D1PreparedStatement {
+    bind(...values: unknown[]): D1PreparedStatement;
+    first<Row = Record<string, unknown>>(): Promise<Row | null>;
+    first<Value = unknown>(column: string): Promise<Value | null>;
+    run<Row = Record<string, unknown>>(): Promise<D1Result<Row>>;
+    all<Row = Record<string, unknown>>(): Promise<D1Result<Row>>;
+    raw<Row = unknown[]>(options?: { columnNames?: boolean }): Promise<Row[]>;
+  }
+
+  interface D1Result<Row = Record<string, unknown>> {
+    success: true;
+    results: Row[];
+    meta: {
+      served_by: string;
+      served_by_region: string;
+      served_by_primary: boolean;
+      timings: { sql_duration_ms: number };
+      /** Milliseconds. */
+      duration: number;
+      changes: number;
+      last_row_id: number;
+      changed_db: boolean;
+      size_after: number;
+      rows_read: number;
+      rows_written: number;
+    };
+  }
+
+  interface D1ExecResult {
+    count: number;
+    duration: number;
+  }
+
   interface Delay {
     delaySeconds?: number;
   }

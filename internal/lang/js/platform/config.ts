@@ -29,8 +29,8 @@ export interface Config {
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
-  /** A bucket, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
+  type: 'assets' | 'kv' | 'd1' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
+  /** A bucket, a database, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */
   delay?: number;

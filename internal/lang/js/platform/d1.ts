@@ -1,0 +1,264 @@
+// D1 on a replicated database. docs/sql-api.md describes the requests. The host converts values and builds the rows, so a
+// result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
+import { instance } from '../runtime/engine.ts';
+import { transport } from '../runtime/transport.ts';
+import { HeaderList } from '../web/headers.ts';
+import { decoder, readAll } from '../web/source.ts';
+import { toBase64 } from './bytes.ts';
+import { bind } from './config.ts';
+
+type Parameter = null | number | string | number[] | { blob: string };
+type Row = Record<string, unknown>;
+
+interface Statement {
+  sql: string;
+  params?: Parameter[];
+}
+
+interface Result {
+  columns: string[];
+  rows: unknown[];
+  total_changes: number;
+  last_row_id: number;
+  rows_read: number;
+  changed: boolean;
+  duration_ms: number;
+}
+
+interface Failure {
+  message: string;
+  name: string;
+  extended_name: string;
+  offset: number;
+  statement: number;
+  reason?: string;
+}
+
+interface Answer {
+  results: Result[];
+  error?: Failure;
+  bookmark?: string;
+  size: number;
+  primary: boolean;
+  region?: string;
+}
+
+const firstPrimary = 'first-primary';
+const firstUnconstrained = 'first-unconstrained';
+const plainRead = /^\s*select\b[^;]*;?\s*$/i;
+const blank = /^(\s|--.*(\n|$))*$/;
+
+/** Sends the calls to one database in the order in which the program made them. Consecutive reads overlap. */
+class Connection {
+  readonly #url: string;
+  readonly #pending = new Set<Promise<unknown>>();
+  #lastWrite: Promise<unknown> | undefined;
+
+  constructor(database: string) {
+    this.#url = `http://${database}.sql.internal/run`;
+  }
+
+  /** body is called when it is the call's turn. */
+  async send(isRead: boolean, body: () => string, done: (answer: Answer) => void): Promise<Answer> {
+    if (!instance.event) throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
+    const earlier = isRead ? this.#lastWrite && [this.#lastWrite] : this.#pending.size > 0 && [...this.#pending];
+    const call = this.#post(earlier || undefined, body, done);
+    this.#pending.add(call);
+    if (!isRead) this.#lastWrite = call;
+    try {
+      return await call;
+    } finally {
+      this.#pending.delete(call);
+      if (this.#lastWrite === call) this.#lastWrite = undefined;
+    }
+  }
+
+  async #post(earlier: Promise<unknown>[] | undefined, body: () => string, done: (answer: Answer) => void): Promise<Answer> {
+    if (earlier) {
+      const request = instance.requests;
+      await Promise.allSettled(earlier);
+      if (request !== instance.requests) throw d1Error('D1_ERROR', 'the request that made this query has ended; await it, or pass it to ctx.waitUntil');
+    }
+    const response = await transport.send({ method: 'POST', url: this.#url, headers: new HeaderList(), payload: body(), signal: undefined, raw: true });
+    const answer: Answer = JSON.parse(decoder.decode(await readAll(response.body ?? '')));
+    done(answer);
+    return answer;
+  }
+}
+
+class D1DatabaseSession {
+  readonly #connection: Connection;
+  /** A bookmark or a constraint. It is undefined outside a session, where every query goes to the primary. */
+  #position: string | undefined;
+
+  constructor(connection: Connection, position?: string) {
+    this.#connection = connection;
+    this.#position = position;
+  }
+
+  prepare(sql: string): D1PreparedStatement {
+    return new D1PreparedStatement(this, sql, []);
+  }
+
+  async batch(statements: D1PreparedStatement[]): Promise<Perigee.D1Result[]> {
+    const answer = await this._query(statements.map((s) => ({ sql: s.statement, params: s.params })), true);
+    return answer.results.map((result) => toD1Result(result, answer));
+  }
+
+  getBookmark(): string | null {
+    return this.#position === undefined || this.#position === firstPrimary || this.#position === firstUnconstrained ? null : this.#position;
+  }
+
+  async _query(statements: Statement[], objects: boolean): Promise<Answer> {
+    const answer = await this._send(statements, objects);
+    if (answer.error) throw d1Error('D1_ERROR', describe(answer.error));
+    return answer;
+  }
+
+  _send(all: Statement[], objects: boolean): Promise<Answer> {
+    const statements = all.filter((s) => !blank.test(s.sql));
+    if (statements.length === 0) throw d1Error('D1_ERROR', 'No SQL statements detected.');
+    const body = (): string => {
+      const replica = this.#position !== undefined && this.#position !== firstPrimary;
+      return JSON.stringify({ statements, d1: true, atomic: true, objects, replica, bookmark: this.getBookmark() ?? undefined });
+    };
+    return this.#connection.send(statements.every((s) => plainRead.test(s.sql)), body, ({ bookmark, primary }) => {
+      // The primary's bookmark also replaces one that it did not issue, such as D1's own in an old cookie.
+      const known = this.getBookmark();
+      if (bookmark && this.#position !== undefined && (known === null || known < bookmark || (primary && known.length !== bookmark.length))) this.#position = bookmark;
+    });
+  }
+}
+
+class D1Database {
+  readonly #connection: Connection;
+  readonly #primary: D1DatabaseSession;
+
+  constructor(connection: Connection) {
+    this.#connection = connection;
+    this.#primary = new D1DatabaseSession(connection);
+  }
+
+  prepare(sql: string): D1PreparedStatement {
+    return this.#primary.prepare(sql);
+  }
+
+  batch(statements: D1PreparedStatement[]): Promise<Perigee.D1Result[]> {
+    return this.#primary.batch(statements);
+  }
+
+  /** D1 takes each line for a statement. This accepts statements of several lines too. */
+  async exec(script: string): Promise<Perigee.D1ExecResult> {
+    const lines = script.trim().split('\n');
+    const asWhole = (): Promise<Answer> => this.#primary._send([{ sql: script }], false);
+    // Such a script is not atomic, so it must not be tried twice.
+    const controlsTransaction = /^\s*(begin|commit|end|rollback|savepoint|release)\b|;\s*(commit|release)\b/im.test(script);
+    let answer = await (controlsTransaction ? asWhole() : this.#primary._send(lines.map((sql) => ({ sql })), false));
+    if (!controlsTransaction && lines.length > 1 && /incomplete input|syntax error|unrecognized token/.test(answer.error?.message ?? '')) {
+      const whole = await asWhole();
+      if (!whole.error) answer = whole;
+    }
+    if (answer.error) {
+      if (controlsTransaction) throw d1Error('D1_EXEC_ERROR', describe(answer.error));
+      const failed = lines.filter((line) => !blank.test(line))[answer.error.statement];
+      throw d1Error('D1_EXEC_ERROR', `Error in line ${lines.indexOf(failed) + 1}: ${failed}: ${describe(answer.error)}`);
+    }
+    return { count: answer.results.length, duration: answer.results.reduce((sum, result) => sum + result.duration_ms, 0) };
+  }
+
+  withSession(constraintOrBookmark?: string | null): D1DatabaseSession {
+    return new D1DatabaseSession(this.#connection, constraintOrBookmark?.trim() || firstUnconstrained);
+  }
+
+  async dump(): Promise<ArrayBuffer> {
+    throw d1Error('D1_DUMP_ERROR', 'dump() is not supported: use `perigee sql export`');
+  }
+}
+
+class D1PreparedStatement {
+  constructor(
+    readonly dbSession: D1DatabaseSession,
+    readonly statement: string,
+    readonly params: Parameter[],
+  ) {}
+
+  bind(...values: unknown[]): D1PreparedStatement {
+    return new D1PreparedStatement(this.dbSession, this.statement, values.map(toParameter));
+  }
+
+  async first(column?: string): Promise<unknown> {
+    const row = (await this.#query(true)).results[0].rows[0] as Row | undefined;
+    if (row === undefined) return null;
+    if (column === undefined) return row;
+    if (row[column] === undefined) throw new Error(`D1_COLUMN_NOTFOUND: Column not found (${column})`, { cause: new Error('Column not found') });
+    return row[column];
+  }
+
+  run(): Promise<Perigee.D1Result> {
+    return this.all();
+  }
+
+  async all(): Promise<Perigee.D1Result> {
+    const answer = await this.#query(true);
+    return toD1Result(answer.results[0], answer);
+  }
+
+  async raw(options?: { columnNames?: boolean }): Promise<unknown[]> {
+    const { columns, rows } = (await this.#query(false)).results[0];
+    if (options?.columnNames) rows.unshift(columns);
+    return rows;
+  }
+
+  #query(objects: boolean): Promise<Answer> {
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], objects);
+  }
+}
+
+function toParameter(value: unknown): Parameter {
+  if (typeof value === 'number' || typeof value === 'string' || value === null) return value;
+  if (typeof value === 'boolean') return value ? 1 : 0;
+  if (value instanceof ArrayBuffer) return { blob: toBase64(new Uint8Array(value)) };
+  if (value instanceof Uint8Array) return { blob: toBase64(value) };
+  // D1 keeps the low byte of each element of any other view.
+  if (ArrayBuffer.isView(value) || (Array.isArray(value) && value.every((b) => typeof b === 'number' && b >= 0 && b < 256))) {
+    return { blob: toBase64(Uint8Array.from(value as ArrayLike<number>)) };
+  }
+  throw d1Error('D1_TYPE_ERROR', `Type '${typeof value}' not supported for value '${value}'`);
+}
+
+function toD1Result(result: Result, answer: Answer): Perigee.D1Result {
+  return {
+    success: true,
+    meta: {
+      served_by: 'perigee',
+      served_by_region: answer.region ?? '',
+      served_by_primary: answer.primary,
+      timings: { sql_duration_ms: result.duration_ms },
+      duration: result.duration_ms,
+      changes: result.total_changes,
+      last_row_id: result.last_row_id,
+      changed_db: result.changed,
+      size_after: answer.size,
+      rows_read: result.rows_read,
+      rows_written: result.total_changes,
+    },
+    results: result.rows as Row[],
+  };
+}
+
+function describe({ message, name, extended_name: extended, offset }: Failure): string {
+  if (message.startsWith('Wrong number of parameter bindings')) return message;
+  return `${message}${offset >= 0 ? ` at offset ${offset}` : ''}: ${name}${extended === name ? '' : ` (extended: ${extended})`}`;
+}
+
+function d1Error(kind: string, message: string): Error {
+  return new Error(`${kind}: ${message}`, { cause: new Error(message) });
+}
+
+// Two bindings of one database share its connection, and so its open transaction.
+const connections = new Map<string, Connection>();
+
+bind('d1', ({ resource }) => {
+  if (!connections.has(resource)) connections.set(resource, new Connection(resource));
+  return new D1Database(connections.get(resource)!);
+});
