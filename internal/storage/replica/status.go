@@ -187,10 +187,11 @@ func (g *Group) publish() {
 
 // Summary describes the contents of a database.
 type Summary struct {
-	Buckets   []*store.Bucket   // do not modify
-	Databases []*store.Database // do not modify
-	Size      int64             // see store.Tx.Size
-	NextSweep time.Time         // see store.Tx.NextSweep
+	Buckets    []*store.Bucket    // do not modify
+	Databases  []*store.Database  // do not modify
+	BlobStores []*store.BlobStore // do not modify
+	Size       int64              // see store.Tx.Size
+	NextSweep  time.Time          // see store.Tx.NextSweep
 
 	applied uint64
 }
@@ -207,6 +208,7 @@ func (g *Group) Summary() (*Summary, error) {
 	}
 	if err := g.View(func(tx *store.Tx) error {
 		next.Buckets, next.Databases, next.Size, next.NextSweep = tx.Buckets(), tx.Databases(), tx.Size(), tx.NextSweep()
+		next.BlobStores = tx.BlobStores()
 		return nil
 	}); err != nil {
 		return nil, err

@@ -76,6 +76,7 @@ type Op struct {
 	IfNoneMatch []string `cbor:"10,keyasint,omitempty"`
 
 	Pages *PageChange `cbor:"11,keyasint,omitempty"`
+	Blob  *BlobOp     `cbor:"12,keyasint,omitempty"`
 }
 
 // Failure is the reason that a Command changed nothing.

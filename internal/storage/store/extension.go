@@ -41,7 +41,7 @@ type layout struct {
 	tables          []table
 }
 
-var extensions = []extension{databaseExtension{}}
+var extensions = []extension{databaseExtension{}, blobExtension{}}
 
 // extensionOf returns the extension that defines a kind of operation, or nil.
 func extensionOf(kind OpKind) extension {
