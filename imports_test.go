@@ -91,6 +91,7 @@ var libraryUsers = map[string][]string{
 	"go.uber.org/zap":                      {"edgeproxy"},
 	"github.com/nats-io":                   {"state/engine"},
 	"github.com/minio/highwayhash":         {"state/engine"},
+	"github.com/minio/minio-go/v7":         {"internal/storage/blob"},
 	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
 	"go.uber.org/goleak":                   {"internal/test"},
 	"github.com/netresearch/go-cron":       {"schedule"},

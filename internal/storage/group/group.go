@@ -99,6 +99,11 @@ func (s *Service) Register(k *Kind) { s.kinds = append(s.kinds, k) }
 // Upgrading reports whether the process that this one replaces is still running.
 func (s *Service) Upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }
 
+// Fallback returns the manifest of a function's previous revision while that revision still serves, or else nil.
+func (s *Service) Fallback(v *perigee.View, fn *perigee.Function) *perigee.Manifest {
+	return s.cfg.Fallback(v, fn)
+}
+
 // Found creates the state of a function on this node, unless it has a primary already. If it fails, it leaves no empty
 // group behind, which could later supersede one that has data.
 func (s *Service) Found(ctx context.Context, function string) error {

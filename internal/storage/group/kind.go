@@ -39,6 +39,8 @@ type Kind struct {
 	Upkeep func(v *perigee.View, g *replica.Group, now time.Time) (next time.Time)
 	// Expire is called periodically on every node, to drop cached data. It must not block. It is optional.
 	Expire func(now time.Time)
+	// Warnings returns this node's problems for its Report. It must not block. It is optional.
+	Warnings func() []string
 	// CleanUp is called periodically in the background while the state directory is open. It is optional.
 	CleanUp func(context.Context, *Storage) error
 }

@@ -62,6 +62,11 @@ func (s *Service) Report(function string) Report {
 		r.Warnings = []string{warning}
 	}
 	r.Warnings, r.SetAside = append(r.Warnings, s.claimWarnings(v, function)...), s.asideCopies(v, st, function)
+	for _, k := range s.kinds {
+		if k.Warnings != nil && function == "" {
+			r.Warnings = append(r.Warnings, k.Warnings()...)
+		}
+	}
 	r.Repairs = s.repairs(v, st, function)
 	r.ReadReplicas = s.ReadReplicas(function)
 	for name := range v.Desired.Homes {

@@ -17,6 +17,7 @@ var toolchains = map[string]struct{ description, probe string }{
 	"java": {"Maven and a JDK", "mvn --version && javac --version"},
 
 	"componentize-py": {"componentize-py", "componentize-py --version"},
+	"seaweedfs":       {"SeaweedFS", "weed version"},
 	"wasm-tools":      {"wasm-tools", "wasm-tools --version"},
 }
 

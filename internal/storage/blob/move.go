@@ -1,0 +1,356 @@
+package blob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// A move copies all objects while the store stays in use, and then the keys that were written meanwhile. For the last few,
+// it pauses writes. Its progress is replicated, so any node can continue or cancel a move that was interrupted.
+
+// MoveOptions are the options of Service.Move.
+type MoveOptions struct {
+	AbortUploads bool                       // go on although multipart uploads are unfinished
+	Progress     func(objects, bytes int64) // called after each object, never concurrently; optional
+}
+
+const (
+	parallelCopies = 4
+	// Writes are paused once fewChanges are left, or after maxCatchUpRounds.
+	fewChanges       = 16
+	maxCatchUpRounds = 10
+)
+
+var (
+	errMoveConflict = &Error{http.StatusConflict, codeUnavailable, "another move of this store has taken over"}
+	errChangesLeft  = errors.New("keys have changed")
+)
+
+type mover struct {
+	*located
+	MoveOptions
+	id           string
+	from         *place
+	source, dest Store
+
+	mu             sync.Mutex // guards the counts
+	objects, bytes int64
+}
+
+// Move brings a store's objects to a location, which is "" for the nodes or s3:NAME, and deletes them where they were. No
+// acknowledged write is lost. A move to the present location cancels an unfinished move.
+func (s *Service) Move(ctx context.Context, function, name, to string, o MoveOptions) (err error) {
+	m := &mover{located: s.open(function, name, nil), MoveOptions: o, id: newToken()}
+	if perigee.CheckLabel(function) != nil || perigee.CheckLabel(name) != nil {
+		return m.errNoSuchStore()
+	}
+	if err := group.Allows(s.cfg.View(), function, s.cfg.Self); err != nil {
+		return err
+	}
+	if m.from, err = m.finishCleaning(ctx); err != nil {
+		return err
+	}
+	switch copying := m.from.Phase == store.Copying; {
+	case to == m.from.Location && copying:
+		err = m.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.CancelMove})
+	case to == m.from.Location:
+		return nil
+	case copying && to != m.from.Other:
+		return fmt.Errorf("a move to %s is unfinished: repeat it, or cancel it by moving the store to %s", LocationName(m.from.Other), LocationName(m.from.Location))
+	default:
+		err = m.moveTo(ctx, to)
+	}
+	if err == nil {
+		_, err = m.finishCleaning(ctx)
+	}
+	return err
+}
+
+// LocationName returns the word for a location in commands and messages.
+func LocationName(location string) string { return cmp.Or(location, "embedded") }
+
+// ParseLocation reverses LocationName.
+func ParseLocation(name string) (string, error) {
+	if name == LocationName("") {
+		return "", nil
+	}
+	if service, ok := strings.CutPrefix(name, s3Scheme); !ok || perigee.CheckLabel(service) != nil {
+		return "", fmt.Errorf("invalid location %.80q: use embedded or s3:NAME", name)
+	}
+	return name, nil
+}
+
+// StatusOf returns the HTTP status for an error of Move.
+func StatusOf(err error) int {
+	if p, ok := errors.AsType[*group.StatusError](err); ok && p.Status == http.StatusForbidden {
+		return p.Status
+	}
+	return http.StatusConflict
+}
+
+// reach is at without the placement rules, which must not prevent data from leaving a service.
+func (m *mover) reach(location string) (Store, error) {
+	if location == "" {
+		return embedded{located: m.located}, nil
+	}
+	service, err := m.service(location)
+	if err != nil {
+		return nil, err
+	}
+	return service.open(m.storeID), nil
+}
+
+func (m *mover) moveTo(ctx context.Context, to string) (err error) {
+	resumed := m.from.Phase == store.Copying
+	if m.source, err = m.reach(m.from.Location); err != nil {
+		return err
+	}
+	if m.dest = (embedded{m.located, m.id}); to != "" {
+		if err := m.checkService(ctx, to, m.policy); err != nil {
+			return err
+		}
+		m.dest = m.services[to].open(m.storeID)
+	}
+	if to != "" && !resumed {
+		if err := eachPage(ctx, m.dest, func([]string) error {
+			return fmt.Errorf("%s already has objects below %s: delete or move them first", to, m.services[to].open(m.storeID).prefix)
+		}); err != nil {
+			return err
+		}
+	}
+	if err := m.checkUploads(ctx); err != nil {
+		return err
+	}
+	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.BeginMove, Location: to, Epoch: m.from.Epoch, Mover: m.id}); err != nil {
+		return err
+	}
+	if m.from.Location != "" && !group.Sleep(ctx, m.cfg.Lease+m.cfg.Lease/10) {
+		return context.Cause(ctx)
+	}
+	copyKeys := func(keys []string) error { return m.copyKeys(ctx, keys, resumed) }
+	if err = eachPage(ctx, m.source, copyKeys); err == nil && resumed { // the changes are missing after a salvage
+		err = eachPage(ctx, m.dest, copyKeys)
+	}
+	if err == nil {
+		err = m.catchUp(ctx)
+	}
+	if err != nil {
+		return fmt.Errorf("%w; repeat the command to continue, or cancel the move with --to %s", err, LocationName(m.from.Location))
+	}
+	return nil
+}
+
+// eachPage calls f with batches of keys that together include those of all objects.
+func eachPage(ctx context.Context, s Store, f func(keys []string) error) error {
+	for o := (ListOptions{Limit: maxKeys}); ; {
+		page, err := s.List(ctx, o)
+		if err != nil {
+			return err
+		}
+		var keys []string
+		for _, object := range page.Objects {
+			keys = append(keys, object.Key)
+		}
+		if _, isService := s.(s3Store); isService {
+			keys = append(keys, foldersOf(keys)...)
+		}
+		for batch := range slices.Chunk(keys, maxKeys) {
+			if err := f(batch); err != nil {
+				return err
+			}
+		}
+		if o.Cursor = page.Cursor; o.Cursor == "" {
+			return nil
+		}
+	}
+}
+
+// foldersOf returns the parts of keys before a slash. A service that is built on a file system may have an object with such
+// a key, and not list it.
+func foldersOf(keys []string) (folders []string) {
+	seen := map[string]bool{}
+	for _, key := range keys {
+		seen[key] = true
+		for i, c := range key {
+			if c == '/' && i > 0 && !seen[key[:i]] {
+				seen[key[:i]], folders = true, append(folders, key[:i])
+			}
+		}
+	}
+	return folders
+}
+
+// checkUploads refuses to leave multipart uploads behind, whose parts were acknowledged.
+func (m *mover) checkUploads(ctx context.Context) error {
+	if m.AbortUploads {
+		return nil
+	}
+	var count int64
+	if s, ok := m.source.(s3Store); ok {
+		uploads, err := s.unfinishedUploads(ctx)
+		if count = int64(len(uploads)); err != nil {
+			return err
+		}
+	} else if out, err := m.read(ctx, m.storeID, &request{Read: readChanges}); err != nil {
+		return err
+	} else {
+		count = out.Uploads
+	}
+	if count > 0 {
+		return fmt.Errorf("unfinished multipart uploads cannot be moved, and there are %d: wait for them, or discard them with --abort-uploads", count)
+	}
+	return nil
+}
+
+// catchUp copies the changed keys, and switches the location when none is left.
+func (m *mover) catchUp(ctx context.Context) error {
+	step := func(s store.BlobStep, changes ...int64) error {
+		return m.step(ctx, store.OpBlobMove, store.BlobOp{Step: s, Mover: m.id, Changes: changes})
+	}
+	for round, pausedAt := 0, (time.Time{}); ; round++ {
+		out, err := m.read(ctx, m.storeID, &request{Read: readChanges, Limit: maxKeys})
+		if err != nil {
+			return err
+		}
+		var keys []string
+		var ids []int64
+		for _, c := range out.Changes {
+			keys, ids = append(keys, c.Key), append(ids, c.ID)
+		}
+		paused := time.Since(pausedAt) < 3*time.Second // the primary ends a pause after five
+		switch {
+		case !paused && (len(keys) <= fewChanges || round >= maxCatchUpRounds && len(keys) < maxKeys):
+			if pausedAt, err = time.Now(), step(store.PauseWrites); err == nil && m.from.Location != "" {
+				group.Sleep(ctx, time.Second) // for the writes that the service is working on
+			}
+		case len(keys) > 0:
+			if err = m.copyKeys(ctx, keys, false); err == nil {
+				err = step(store.ClearChanges, ids...)
+			}
+		default:
+			if err = m.checkUploads(ctx); err == nil {
+				err = step(store.SwitchOver)
+			}
+			if !errors.Is(err, errChangesLeft) {
+				return err
+			}
+			continue
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+func (m *mover) copyKeys(ctx context.Context, keys []string, skipEqual bool) error {
+	copies, ctx := errgroup.WithContext(ctx)
+	copies.SetLimit(parallelCopies)
+	for _, key := range keys {
+		copies.Go(func() error {
+			if err := m.copyKey(ctx, key, skipEqual); err != nil {
+				return fmt.Errorf("copy %.80q: %w", key, err)
+			}
+			return nil
+		})
+	}
+	return copies.Wait()
+}
+
+// copyKey makes a key in the destination equal to that in the source.
+func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool) error {
+	// The embedded store itself refuses the writes of a mover that was replaced.
+	stillMoving := func() error {
+		if _, ok := m.dest.(embedded); ok {
+			return nil
+		}
+		p, err := m.locate(ctx)
+		if err == nil && (p.Phase != store.Copying || p.Mover != m.id) {
+			return errMoveConflict
+		}
+		return err
+	}
+	o, body, err := m.source.Get(ctx, key, GetOptions{})
+	if errors.Is(err, ErrNotFound) {
+		if _, toService := m.dest.(s3Store); toService && checkS3Text(key) != nil {
+			return nil
+		}
+		if err := stillMoving(); err != nil {
+			return err
+		}
+		return m.dest.Delete(ctx, key)
+	} else if err != nil {
+		return err
+	}
+	defer body.Close()
+	if skipEqual {
+		if c, err := headOrNil(ctx, m.dest, key); err != nil || c != nil && c.ETag == o.ETag && c.HTTP == o.HTTP && maps.Equal(c.Custom, o.Custom) {
+			return err
+		}
+	}
+	verified, err := verify(body, o.Size, o.Checksums)
+	if err != nil {
+		return err
+	}
+	verified.beforeEnd = stillMoving
+	if _, err := m.dest.Put(ctx, key, verified, o.Size, PutOptions{Metadata: o.Metadata, original: o}); err != nil {
+		return err
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.objects, m.bytes = m.objects+1, m.bytes+o.Size; m.Progress != nil {
+		m.Progress(m.objects, m.bytes)
+	}
+	return nil
+}
+
+// finishCleaning empties the service that a move has left, if there is one, and returns the store's place.
+func (m *mover) finishCleaning(ctx context.Context) (*place, error) {
+	p, err := m.locate(ctx)
+	if err != nil || p.Phase != store.Cleaning {
+		return p, err
+	}
+	if err := m.clean(ctx, p); err != nil {
+		return nil, fmt.Errorf("the store is in %s, but its old objects are still in %s: %w; repeat the command to delete them", LocationName(p.Location), p.Other, err)
+	}
+	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.EndMove, Epoch: p.Epoch}); err != nil {
+		return nil, err
+	}
+	return m.locate(ctx)
+}
+
+func (m *mover) clean(ctx context.Context, p *place) error {
+	service, err := m.service(p.Other)
+	if err != nil {
+		return err
+	}
+	old := service.open(m.storeID)
+	if err := eachPage(ctx, old, func(keys []string) error {
+		if now, err := m.locate(ctx); err != nil || now.Phase != store.Cleaning || now.Epoch != p.Epoch {
+			return cmp.Or[error](err, errMoveConflict)
+		}
+		return old.Delete(ctx, keys...)
+	}); err != nil {
+		return err
+	}
+	uploads, err := old.unfinishedUploads(ctx)
+	for _, u := range uploads {
+		if key, ok := old.keyOf(u.Key); ok {
+			err = cmp.Or(err, old.AbortUpload(ctx, key, u.UploadID))
+		}
+	}
+	return err
+}

@@ -1,0 +1,140 @@
+package blob
+
+import (
+	"context"
+	"encoding/hex"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// servePrimary implements group.Kind.Serve.
+func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
+	req, out := c.Request.Context().Value(requestKey{}).(*request), &reply{}
+	if req.Op != nil {
+		result, err := s.propose(ctx, g, c, req)
+		if err != nil {
+			return nil, err
+		}
+		return respondCBOR(c.Request, reply{Failure: result.Failure})
+	}
+	if req.Read != readData { // chunks never change, and the read that found the object has passed a barrier
+		if err := g.Barrier(ctx); err != nil {
+			return nil, err
+		}
+	}
+	if err := g.View(func(tx *store.Tx) error { return out.fill(tx, c.Name, req) }); err != nil {
+		return nil, err
+	}
+	if req.Read == readData && out.Data == nil { // a new primary may not have applied the object yet
+		if err := g.Barrier(ctx); err != nil {
+			return nil, err
+		}
+		if err := g.View(func(tx *store.Tx) error { return out.fill(tx, c.Name, req) }); err != nil {
+			return nil, err
+		}
+	} else if req.Read != readData {
+		if err := g.AwaitLearner(ctx, c.Name, ""); err != nil {
+			return nil, err
+		}
+	}
+	return respondCBOR(c.Request, out)
+}
+
+func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, req *request) (store.Result, error) {
+	command := &store.Command{Ops: []store.Op{*req.Op}}
+	command.Ops[0].Bucket = c.Name
+	id, err := hex.DecodeString(c.Request.Header.Get(group.HeaderRequestID))
+	if err != nil || copy(command.ID[:], id) != len(command.ID) || !req.Op.Kind.IsBlobOp() {
+		return store.Result{}, group.Errorf(http.StatusBadRequest, "invalid blob request")
+	}
+	if req.isBulky() {
+		release, err := s.proposing.acquire(ctx, c.Function)
+		if err != nil {
+			return store.Result{}, err
+		}
+		defer release()
+	}
+	return s.cfg.Groups.Write(ctx, g, command, command.Grows())
+}
+
+// maxReadBytes limits the data of one readData.
+const maxReadBytes = 2 * store.BlobChunkBytes
+
+// fill answers a read.
+func (out *reply) fill(tx *store.Tx, name string, req *request) error {
+	if req.Read == readData && req.Range != nil {
+		out.Data = tx.ReadBlob(req.Token, req.Range.Offset, min(req.Range.Length, maxReadBytes))
+		return nil
+	}
+	s := tx.BlobStore(name)
+	if s == nil {
+		return nil
+	}
+	out.Place = placeOf(s)
+	switch req.Read {
+	case readPlace:
+	case readHead, readObject:
+		b := tx.Blob(s, req.Key)
+		if b == nil {
+			break
+		}
+		out.Blobs = []*store.Blob{b}
+		if wanted, ok := rangeOrAll(req.Range).within(b.Size); req.Read == readObject && ok && req.Conditions.Hold(b) {
+			out.Data = tx.ReadBlob(b.Token, wanted.Offset, min(wanted.Length, store.BlobChunkBytes))
+		}
+	case readList:
+		out.list(tx, s, req)
+	case readParts:
+		if upload := tx.MultipartUpload(s, req.Key, req.Token); upload != nil {
+			out.Blobs = append([]*store.Blob{upload}, tx.Parts(upload)...)
+		}
+	case readChanges:
+		out.Changes, out.Uploads = tx.BlobChanges(s, min(req.Limit, maxKeys)), tx.MultipartUploads(s)
+	default:
+		return group.Errorf(http.StatusBadRequest, "unknown blob request %d: upgrade the primary", req.Read)
+	}
+	return nil
+}
+
+func placeOf(s *store.BlobStore) *place {
+	return &place{Location: s.Location, Epoch: s.Epoch, Phase: s.Move.Phase, Other: s.Move.Other, Mover: s.Move.Mover, Paused: s.Move.Paused(time.Now())}
+}
+
+func rangeOrAll(r *Range) Range {
+	if r == nil {
+		return Range{}
+	}
+	return *r
+}
+
+// list skips the keys below each prefix that it returns. Keys are UTF-8, which never contains the byte 0xFF.
+func (out *reply) list(tx *store.Tx, s *store.BlobStore, req *request) {
+	prefix, limit := req.Key, max(1, min(req.Limit, maxKeys))
+	for first, batch := max(prefix, req.First), 1; ; {
+		if req.Delimiter == "" {
+			batch = limit + 1
+		}
+		blobs := tx.Blobs(s, first, prefix+"\xff", batch)
+		if len(blobs) == 0 {
+			return
+		}
+		batch = min(2*batch, 64) // while there are no prefixes to skip
+		for _, b := range blobs {
+			if len(out.Blobs)+len(out.Prefixes) == limit {
+				out.Next = first
+				return
+			}
+			if before, _, ok := strings.Cut(b.Key[len(prefix):], req.Delimiter); ok && req.Delimiter != "" {
+				out.Prefixes = append(out.Prefixes, prefix+before+req.Delimiter)
+				first, batch = prefix+before+req.Delimiter+"\xff", 1
+				break
+			}
+			out.Blobs, first = append(out.Blobs, b), b.Key+"\x00"
+		}
+	}
+}

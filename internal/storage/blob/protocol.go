@@ -1,0 +1,146 @@
+package blob
+
+import (
+	"bytes"
+	"context"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/fxamacker/cbor/v2"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// A call to the primary is a POST with a request in CBOR, and its response is a reply in CBOR. Every call is repeatable.
+
+// request is a write if it has an Op, and a read otherwise.
+type request struct {
+	Op *store.Op `cbor:"1,keyasint,omitempty"`
+
+	Read       readKind   `cbor:"2,keyasint,omitempty"`
+	Key        string     `cbor:"3,keyasint,omitempty"` // for readList, the prefix
+	Token      string     `cbor:"4,keyasint,omitempty"`
+	Range      *Range     `cbor:"5,keyasint,omitempty"`
+	Conditions Conditions `cbor:"6,keyasint,omitempty"`
+	First      string     `cbor:"7,keyasint,omitempty"`
+	Delimiter  string     `cbor:"8,keyasint,omitempty"`
+	Limit      int        `cbor:"9,keyasint,omitempty"`
+}
+
+type readKind uint8
+
+const (
+	readPlace   readKind = 1 // only reply.Place
+	readHead    readKind = 2 // the object with Key
+	readObject  readKind = 3 // the same with the beginning of Range, if it meets Conditions
+	readData    readKind = 4 // Range of the object with Token
+	readList    readKind = 5
+	readParts   readKind = 6 // the multipart upload with Key and Token, followed by its parts
+	readChanges readKind = 7 // Limit changes of a move, and the number of multipart uploads
+)
+
+type reply struct {
+	Failure  store.Failure      `cbor:"1,keyasint,omitempty"`
+	Place    *place             `cbor:"2,keyasint,omitempty"` // after a read; nil if the store does not exist
+	Blobs    []*store.Blob      `cbor:"3,keyasint,omitempty"`
+	Data     []byte             `cbor:"4,keyasint,omitempty"`
+	Prefixes []string           `cbor:"5,keyasint,omitempty"`
+	Next     string             `cbor:"6,keyasint,omitempty"` // First for the next page
+	Changes  []store.BlobChange `cbor:"7,keyasint,omitempty"`
+	Uploads  int64              `cbor:"8,keyasint,omitempty"`
+}
+
+// maxMessageBytes exceeds the largest page of a listing.
+const maxMessageBytes = 64 << 20
+
+// decoder accepts the positions of listings, which are not UTF-8.
+var decoder, _ = cbor.DecOptions{UTF8: cbor.UTF8DecodeInvalid}.DecMode() // the options are valid
+
+// call sends a request to the primary, and repeats it during a failover.
+func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, error) {
+	if req.isBulky() {
+		release, err := s.sending.acquire(ctx, id.function)
+		if err != nil {
+			return nil, err
+		}
+		defer release()
+	}
+	body, err := cbor.Marshal(req)
+	if err != nil {
+		return nil, err
+	}
+	requestID := store.NewRequestID(time.Now())
+	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {hex.EncodeToString(requestID[:])}}}
+	resp, err := s.cfg.Groups.Route(s.newCall(id, r.WithContext(ctx), req, body))
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	data, err := readMessage(resp.Body, resp.ContentLength)
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errReplyLost, err)
+	}
+	if resp.StatusCode != http.StatusOK {
+		return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(data))
+	}
+	out := &reply{}
+	return out, decoder.Unmarshal(data, out)
+}
+
+var errReplyLost = errors.New("the primary's response was cut off")
+
+// read is call for a read. A large reply can be cut off by a failover after it has begun.
+func (s *Service) read(ctx context.Context, id storeID, req *request) (out *reply, err error) {
+	for range 3 {
+		if out, err = s.call(ctx, id, req); !errors.Is(err, errReplyLost) {
+			break
+		}
+	}
+	return out, err
+}
+
+// isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.
+func (req *request) isBulky() bool { return req.Op != nil && len(req.Op.Value) > 16<<10 }
+
+type requestKey struct{}
+
+func (s *Service) newCall(id storeID, r *http.Request, req *request, body []byte) *group.Call {
+	r = r.WithContext(context.WithValue(r.Context(), requestKey{}, req))
+	r.ContentLength, r.GetBody = int64(len(body)), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
+	return &group.Call{Kind: s.kind, Function: id.function, Name: id.name, Request: r, Repeatable: true, ReadOnly: req.Op == nil}
+}
+
+// receive decodes a call from another node or process.
+func (s *Service) receive(function, name string, r *http.Request, serve func(*group.Call) (*http.Response, error)) (*http.Response, error) {
+	req := &request{}
+	body, err := readMessage(r.Body, r.ContentLength)
+	if err != nil {
+		return nil, group.RetryLater("the request is incomplete: %v", err)
+	}
+	if err := decoder.Unmarshal(body, req); err != nil {
+		return nil, group.Errorf(http.StatusBadRequest, "invalid blob request: %v", err)
+	}
+	return serve(s.newCall(storeID{function, name}, r, req, body))
+}
+
+func readMessage(body io.Reader, size int64) ([]byte, error) {
+	data, end, err := readUpTo(body, maxMessageBytes, size, nil)
+	if err == nil && (!end || int64(len(data)) < size) {
+		err = fmt.Errorf("the message has an invalid length of %d bytes", len(data))
+	}
+	return data, err
+}
+
+func respondCBOR(r *http.Request, v any) (*http.Response, error) {
+	body, err := cbor.Marshal(v)
+	if err != nil {
+		return nil, err
+	}
+	return group.Respond(r, http.StatusOK, http.Header{}, body), nil
+}

@@ -1,0 +1,194 @@
+package blob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/minio/minio-go/v7"
+	"golang.org/x/sync/errgroup"
+)
+
+// s3Store is a Store in a service. Its arguments are valid for the embedded store.
+type s3Store struct {
+	*s3Service
+	prefix string
+}
+
+func (s s3Store) nameOf(key string) (string, error) {
+	return s.prefix + escapeKey(key), cmp.Or(s.invalid, checkS3Text(key))
+}
+
+func (s s3Store) Head(ctx context.Context, key string) (*Object, error) {
+	name, err := s.nameOf(key)
+	if err != nil {
+		return nil, err
+	}
+	info, err := s.client.StatObject(ctx, s.cfg.Bucket, name, minio.StatObjectOptions{})
+	if err := s.result(ctx, err); err != nil || isFolder(info) {
+		return nil, cmp.Or[error](err, ErrNotFound)
+	}
+	return describe(key, info), nil
+}
+
+func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (*Object, io.ReadCloser, error) {
+	name, err := s.nameOf(key)
+	if err != nil {
+		return nil, nil, err
+	}
+	if isConditional(o.OnlyIf) { // S3's own conditions have other rules, and their failures do not describe the object
+		if object, err := s.Head(ctx, key); err != nil || !holds(o.OnlyIf, object) {
+			return object, nil, cmp.Or[error](err, ErrPrecondition)
+		}
+	}
+	var options minio.GetObjectOptions
+	if o.Range != nil {
+		options.Set("Range", o.Range.header())
+	}
+	body, info, h, err := s.client.GetObject(ctx, s.cfg.Bucket, name, options)
+	if err = s.result(ctx, err); errors.Is(err, ErrRange) {
+		object, err := s.Head(ctx, key)
+		return object, nil, cmp.Or[error](err, ErrRange)
+	} else if err != nil {
+		return nil, nil, err
+	}
+	if isFolder(info) {
+		body.Close()
+		return nil, nil, ErrNotFound
+	}
+	object := describe(key, info)
+	if _, total, ok := strings.Cut(h.Get("Content-Range"), "/"); ok {
+		object.Size, _ = strconv.ParseInt(total, 10, 64) // checked below
+	}
+	wanted, ok := rangeOrAll(o.Range).within(object.Size)
+	switch {
+	case !holds(o.OnlyIf, object):
+		err = ErrPrecondition
+	case o.Range != nil && !ok:
+		err = ErrRange
+	case wanted.Length != info.Size || info.Size < 0:
+		err = s.result(ctx, fmt.Errorf("its response has %d bytes instead of %d", info.Size, wanted.Length))
+	case o.Range != nil:
+		object.Range = &wanted
+	}
+	if err != nil {
+		body.Close()
+		return object, nil, err
+	}
+	return object, body, nil
+}
+
+// isFolder recognizes the response of a service that is built on a file system to the name of a directory.
+func isFolder(info minio.ObjectInfo) bool {
+	return info.Size <= 0 && (info.ETag == "" || info.ContentType == "httpd/unix-directory")
+}
+
+func (r Range) header() string {
+	switch {
+	case r.Offset < 0:
+		return fmt.Sprintf("bytes=%d", r.Offset)
+	case r.Length == 0:
+		return fmt.Sprintf("bytes=%d-", r.Offset)
+	}
+	return fmt.Sprintf("bytes=%d-%d", r.Offset, r.Offset+r.Length-1)
+}
+
+func (s s3Store) Delete(ctx context.Context, keys ...string) error {
+	var objects []minio.ObjectInfo
+	for _, key := range keys {
+		name, err := s.nameOf(key)
+		if err != nil {
+			return err
+		}
+		objects = append(objects, minio.ObjectInfo{Key: name})
+	}
+	if len(objects) == 1 {
+		if err := s.result(ctx, s.client.RemoveObject(ctx, s.cfg.Bucket, objects[0].Key, minio.RemoveObjectOptions{})); !errors.Is(err, ErrNotFound) {
+			return err
+		}
+		return nil
+	}
+	results, err := s.client.RemoveObjectsWithIter(ctx, s.cfg.Bucket, slices.Values(objects), minio.RemoveObjectsOptions{})
+	if err == nil {
+		for r := range results {
+			if minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
+				err = cmp.Or(err, r.Err)
+			}
+		}
+	}
+	return s.result(ctx, cmp.Or(err, ctx.Err()))
+}
+
+const s3Cursor = "s"
+
+func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
+	token, ours := strings.CutPrefix(o.Cursor, s3Cursor)
+	switch err := cmp.Or(s.invalid, checkS3Text(o.Prefix), checkS3Text(o.StartAfter)); {
+	case err != nil:
+		return nil, err
+	case o.Cursor != "" && !ours:
+		return nil, errCursor
+	case o.Delimiter != "" && o.Delimiter != "/":
+		return nil, invalid("a store in S3 supports only the delimiter /")
+	}
+	after := ""
+	if o.StartAfter != "" && token == "" {
+		after = s.prefix + escapePrefix(o.StartAfter)
+	}
+	var listed minio.ListBucketV2Result
+	done := make(chan error, 1)
+	go func() { // this method of the library takes no context
+		var err error
+		listed, err = s.client.ListObjectsV2(s.cfg.Bucket, s.prefix+escapePrefix(o.Prefix), after, token, o.Delimiter, cmp.Or(o.Limit, maxKeys))
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		if err := s.result(ctx, err); err != nil {
+			return nil, err
+		}
+	case <-ctx.Done():
+		return nil, context.Cause(ctx)
+	}
+	page := &Page{}
+	if listed.IsTruncated {
+		page.Cursor = s3Cursor + listed.NextContinuationToken
+	}
+	for _, info := range listed.Contents {
+		if key, ok := s.keyOf(info.Key); ok && strings.HasPrefix(key, o.Prefix) && key > o.StartAfter {
+			page.Objects = append(page.Objects, describe(key, info))
+		}
+	}
+	for _, p := range listed.CommonPrefixes {
+		if folder, ok := s.keyOf(strings.TrimSuffix(p.Prefix, "/")); ok && strings.HasPrefix(folder+"/", o.Prefix) {
+			page.Prefixes = append(page.Prefixes, folder+"/")
+		}
+	}
+	if o.HTTP || o.Custom {
+		return page, s.addMetadata(ctx, page)
+	}
+	return page, nil
+}
+
+func (s s3Store) keyOf(name string) (string, bool) {
+	escaped, ours := strings.CutPrefix(name, s.prefix)
+	key, ok := unescapeKey(escaped)
+	return key, ours && ok
+}
+
+// addMetadata reads what a listing in S3 lacks.
+func (s s3Store) addMetadata(ctx context.Context, page *Page) error {
+	heads, ctx := errgroup.WithContext(ctx)
+	heads.SetLimit(16)
+	for i, o := range page.Objects {
+		heads.Go(func() (err error) { page.Objects[i], err = headOrNil(ctx, s, o.Key); return err })
+	}
+	err := heads.Wait()
+	page.Objects = slices.DeleteFunc(page.Objects, func(o *Object) bool { return o == nil })
+	return err
+}

@@ -1,0 +1,170 @@
+package blob
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// s3Scheme starts the location of a store in an S3 service. The service's name follows.
+const s3Scheme = "s3:"
+
+// S3Config describes a bucket of an S3 service. All nodes must give a name the same meaning.
+type S3Config struct {
+	Endpoint      string         // URL without a path
+	Bucket        string         // it must exist
+	Prefix        string         // of all keys; optional
+	Region        perigee.Region // where the service keeps its data, for the hard placement rules
+	SigningRegion string         // the service's own name for its region; default us-east-1
+	Credentials   string         // path of a file in the format of ~/.aws/credentials; its default profile is used
+}
+
+// recheckInterval is the time between the checks of a service that fails.
+const recheckInterval = time.Minute
+
+// s3Service is the connection to a service, and what this node knows about its health.
+type s3Service struct {
+	name string
+	cfg  S3Config
+	// client repeats a request after a transient failure. once does not, which streams and conditional writes need.
+	client, once *minio.Core
+	invalid      error // set instead of the clients
+
+	verified atomic.Bool // the service has passed check
+
+	mu        sync.Mutex // guards the fields below
+	failure   error      // of the last request or check
+	checkedAt time.Time
+}
+
+func newS3Service(name string, c S3Config) *s3Service {
+	s := &s3Service{name: name, cfg: c}
+	if s.cfg.Prefix = strings.Trim(c.Prefix, "/"); s.cfg.Prefix != "" {
+		s.cfg.Prefix += "/"
+	}
+	u, err := url.Parse(c.Endpoint)
+	if err != nil || c.Credentials == "" { // the library would look for credentials in the home directory
+		s.invalid = errors.New("its endpoint or credentials are invalid")
+		return s
+	}
+	options := minio.Options{
+		Creds: credentials.NewFileAWSCredentials(c.Credentials, "default"), Secure: u.Scheme == "https", Region: cmp.Or(c.SigningRegion, "us-east-1"),
+		Transport: &http.Transport{
+			DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: time.Minute,
+			MaxIdleConnsPerHost: 32, IdleConnTimeout: 15 * time.Second, DisableCompression: true,
+		},
+		MaxRetries: 3,
+	}
+	if s.client, s.invalid = minio.NewCore(u.Host, new(options)); s.invalid == nil {
+		options.MaxRetries = 1
+		s.once, s.invalid = minio.NewCore(u.Host, &options)
+	}
+	return s
+}
+
+// open returns a store. The names of functions and stores have no slash, so no two stores overlap.
+func (s *s3Service) open(id storeID) s3Store {
+	return s3Store{s, s.cfg.Prefix + id.function + "/" + id.name + "/"}
+}
+
+// result translates the outcome of a request, and remembers whether the service works.
+func (s *s3Service) result(ctx context.Context, err error) error {
+	if err != nil && ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	var failure error
+	switch e := minio.ToErrorResponse(err); {
+	case err == nil:
+	case e.Code == minio.NoSuchKey:
+		err = ErrNotFound
+	case e.StatusCode == http.StatusPreconditionFailed, e.Code == "ConditionalRequestConflict":
+		err = ErrPrecondition
+	case e.StatusCode == http.StatusRequestedRangeNotSatisfiable:
+		err = ErrRange
+	case e.Code == minio.NoSuchUpload:
+		err = ErrNoSuchUpload
+	case e.Code == minio.InvalidPart:
+		err = ErrInvalidPart
+	case e.Code == minio.EntityTooSmall:
+		err = ErrPartTooSmall
+	case e.Code == minio.EntityTooLarge, e.Code == "MetadataTooLarge", e.Code == "KeyTooLongError", e.Code == minio.XMinioInvalidObjectName,
+		e.Code == "ExistingObjectIsFile", e.Code == "ExistingObjectIsDirectory":
+		err = invalid("the S3 service %s refuses the request: %v", s.name, err)
+	default:
+		failure, err = err, unavailable("the S3 service %s failed: %v", s.name, err)
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if failure != nil || s.verified.Load() {
+		s.failure = failure
+	}
+	return err
+}
+
+// check finds out whether the service accepts this node's writes and honours their conditions. Some services ignore them,
+// and would let every client win a race for a key.
+func (s *s3Service) check(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	defer cancel()
+	err := s.invalid
+	if err == nil {
+		err = s.tryConditionalWrites(ctx)
+	}
+	if errors.Is(err, context.Canceled) {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.failure, s.checkedAt = err, time.Now(); err != nil {
+		return unavailable("the S3 service %s is unusable: %v", s.name, err)
+	}
+	s.verified.Store(true)
+	return nil
+}
+
+func (s *s3Service) tryConditionalWrites(ctx context.Context) error {
+	key := s.cfg.Prefix + "_check-" + newToken() // no function's name has an underscore
+	put := func(set func(*minio.PutObjectOptions, string), etag string) (minio.UploadInfo, error) {
+		o := minio.PutObjectOptions{DisableContentSha256: true}
+		set(&o, etag)
+		return s.once.PutObject(ctx, s.cfg.Bucket, key, strings.NewReader("check"), 5, "", "", o)
+	}
+	ifMatch, ifNoneMatch := (*minio.PutObjectOptions).SetMatchETag, (*minio.PutObjectOptions).SetMatchETagExcept
+	first, err := put(ifNoneMatch, "*")
+	if err != nil {
+		return fmt.Errorf("write to its bucket %s: %w", s.cfg.Bucket, err)
+	}
+	_, errExists := put(ifNoneMatch, "*")
+	_, errOther := put(ifMatch, strings.Repeat("0", 32))
+	_, errSame := put(ifMatch, first.ETag)
+	errRemove := s.client.RemoveObject(ctx, s.cfg.Bucket, key, minio.RemoveObjectOptions{})
+	for _, err := range []error{errExists, errOther} {
+		if err == nil {
+			return errors.New("it ignores If-Match or If-None-Match in writes: use a service or a version with conditional writes")
+		}
+		if minio.ToErrorResponse(err).StatusCode != http.StatusPreconditionFailed {
+			return fmt.Errorf("try a conditional write: %w", err)
+		}
+	}
+	return cmp.Or(errSame, errRemove)
+}
+
+// health returns the last failure, and whether a check is due.
+func (s *s3Service) health(now time.Time) (due bool, failure error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return (s.failure != nil || !s.verified.Load()) && now.Sub(s.checkedAt) > recheckInterval, s.failure
+}

@@ -1,0 +1,255 @@
+package blob
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"errors"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// S3 needs the length of a request in advance. A body of unknown length is therefore read in parts of s3PartBytes.
+const (
+	s3PartBytes     = minPartBytes + 1 // so that a part of exactly the minimum is seen to end
+	s3BufferedBytes = 256 << 10        // a smaller body is kept, so that its request can be repeated
+	s3MaxPutBytes   = 5 << 30
+)
+
+var errLengthRequired = &Error{http.StatusLengthRequired, codeLengthRequired,
+	"a store in S3 needs the Content-Length of a part or a conditional write above 5 MiB, and accepts 5 GiB at most"}
+
+// s3Body is the body of one request.
+type s3Body struct {
+	data []byte    // all of it, unless there is a stream
+	size int64     // of the stream
+	rest io.Reader // nil if data has everything
+	err  atomic.Pointer[error]
+}
+
+// newS3Body decides how to send a body. If whole is false, it has read only the first part of a body that needs several
+// requests.
+func newS3Body(body io.Reader, size int64) (b *s3Body, whole bool, err error) {
+	if size > s3BufferedBytes && size <= s3MaxPutBytes {
+		return &s3Body{size: size, rest: body}, true, nil
+	}
+	b = &s3Body{}
+	b.data, whole, err = readUpTo(body, s3PartBytes, size, nil)
+	return b, whole, err
+}
+
+// Read remembers the client's error, which is no failure of the service.
+func (b *s3Body) Read(p []byte) (int, error) {
+	n, err := b.rest.Read(p)
+	if err != nil && err != io.EOF {
+		b.err.Store(&err)
+	}
+	return n, err
+}
+
+// send makes a request with the body.
+func (s s3Store) send(ctx context.Context, b *s3Body, repeatable bool, request func(c *minio.Core, body io.Reader, size int64, md5 string) error) error {
+	if b.rest != nil {
+		err := request(s.once, b, b.size, "")
+		if cause := b.err.Load(); err != nil && cause != nil {
+			return *cause
+		}
+		return s.result(ctx, err)
+	}
+	client, sum := s.once, md5.Sum(b.data)
+	if repeatable {
+		client = s.client
+	}
+	return s.result(ctx, request(client, bytes.NewReader(b.data), int64(len(b.data)), base64.StdEncoding.EncodeToString(sum[:])))
+}
+
+func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64, o PutOptions) (*Object, error) {
+	name, err := s.nameOf(key)
+	if err != nil {
+		return nil, err
+	}
+	conditional := isConditional(o.OnlyIf)
+	if conditional && !s.verified.Load() {
+		if err := s.check(ctx); err != nil {
+			return nil, err
+		}
+	}
+	b, whole, err := newS3Body(body, size)
+	switch {
+	case err != nil:
+		return nil, err
+	case !whole && conditional:
+		return nil, errLengthRequired
+	case !whole:
+		return s.putInParts(ctx, key, b.data, body, o.Metadata)
+	}
+	for attempt := 1; ; attempt++ {
+		options := putOptionsOf(o.Metadata)
+		exact, err := s.setConditions(ctx, key, o.OnlyIf, &options)
+		if err != nil {
+			return nil, err
+		}
+		var info minio.UploadInfo
+		err = s.send(ctx, b, !conditional, func(c *minio.Core, body io.Reader, size int64, md5 string) (err error) {
+			info, err = c.PutObject(ctx, s.cfg.Bucket, name, body, size, md5, "", options)
+			return err
+		})
+		switch refused := errors.Is(err, ErrPrecondition) || errors.Is(err, ErrNotFound); {
+		case refused && exact:
+			return nil, ErrPrecondition
+		case refused && (b.rest != nil || attempt == 5):
+			return nil, unavailable("nothing was written, because %.80q changed during the upload: upload it again", key)
+		case refused:
+			continue
+		case err != nil:
+			return nil, err
+		}
+		object := &Object{Key: key, Size: b.size + int64(len(b.data)), ETag: info.ETag, Version: info.ETag, Uploaded: time.Now().Truncate(time.Second).UnixMilli(), Metadata: o.Metadata}
+		if md5ETag.MatchString(info.ETag) {
+			object.Checksums = map[string]string{"md5": info.ETag}
+			maps.Copy(object.Checksums, o.Checksums)
+		}
+		return object, nil
+	}
+}
+
+// setConditions expresses conditions in the two forms that S3 has for writes. Unless they are exact, it evaluates them for
+// the current object, and requires that this one is still current.
+func (s s3Store) setConditions(ctx context.Context, key string, c Conditions, o *minio.PutObjectOptions) (exact bool, err error) {
+	single := len(c.Match)+len(c.NotMatch) == 1 && c.Before == nil && c.After == nil
+	switch {
+	case !isConditional(c):
+		return false, nil
+	case single && slices.Contains(c.NotMatch, "*"):
+		o.SetMatchETagExcept("*")
+		return true, nil
+	case single && len(c.Match) == 1 && md5ETag.MatchString(c.Match[0]):
+		o.SetMatchETag(c.Match[0])
+		return true, nil
+	}
+	current, err := headOrNil(ctx, s, key)
+	switch {
+	case err != nil:
+		return false, err
+	case !holds(c, current):
+		return false, ErrPrecondition
+	case current == nil:
+		o.SetMatchETagExcept("*")
+	default:
+		o.SetMatchETag(current.ETag)
+	}
+	return false, nil
+}
+
+func (s s3Store) putInParts(ctx context.Context, key string, data []byte, rest io.Reader, m Metadata) (_ *Object, err error) {
+	id, err := s.CreateUpload(ctx, key, m)
+	if err != nil {
+		return nil, err
+	}
+	defer func() {
+		if err != nil {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second)
+			defer cancel()
+			_ = s.AbortUpload(ctx, key, id) // otherwise the service's lifecycle rules apply
+		}
+	}()
+	var parts []Part
+	for len(data) > 0 {
+		if len(parts) == maxParts {
+			return nil, &Error{http.StatusBadRequest, codeTooLarge, "the object is too large for one write to S3: use a multipart upload"}
+		}
+		part, err := s.sendPart(ctx, key, id, len(parts)+1, &s3Body{data: data})
+		if err != nil {
+			return nil, err
+		}
+		parts = append(parts, part)
+		if data, _, err = readUpTo(rest, s3PartBytes, -1, data); err != nil {
+			return nil, err
+		}
+	}
+	return s.CompleteUpload(ctx, key, id, parts)
+}
+
+func (s s3Store) CreateUpload(ctx context.Context, key string, m Metadata) (string, error) {
+	name, err := s.nameOf(key)
+	if err != nil {
+		return "", err
+	}
+	id, err := s.client.NewMultipartUpload(ctx, s.cfg.Bucket, name, putOptionsOf(m))
+	return id, s.result(ctx, err)
+}
+
+func (s s3Store) PutPart(ctx context.Context, key, id string, number int, body io.Reader, size int64) (Part, error) {
+	b, whole, err := newS3Body(body, size)
+	if err != nil || !whole {
+		return Part{}, cmp.Or[error](err, errLengthRequired)
+	}
+	return s.sendPart(ctx, key, id, number, b)
+}
+
+// uploadName also refuses an ID that a service could take for a path.
+func (s s3Store) uploadName(key, id string) (string, error) {
+	if strings.ContainsAny(id, `/\`) && strings.Contains(id, "..") || onlyDots(id) {
+		return "", ErrNoSuchUpload
+	}
+	return s.nameOf(key)
+}
+
+func (s s3Store) sendPart(ctx context.Context, key, id string, number int, b *s3Body) (part Part, err error) {
+	name, err := s.uploadName(key, id)
+	if err != nil {
+		return part, err
+	}
+	err = s.send(ctx, b, true, func(c *minio.Core, body io.Reader, size int64, md5 string) error {
+		stored, err := c.PutObjectPart(ctx, s.cfg.Bucket, name, id, number, body, size, minio.PutObjectPartOptions{Md5Base64: md5, DisableContentSha256: true})
+		part = Part{number, stored.ETag}
+		return err
+	})
+	return part, err
+}
+
+func (s s3Store) CompleteUpload(ctx context.Context, key, id string, parts []Part) (*Object, error) {
+	name, err := s.uploadName(key, id)
+	if err != nil {
+		return nil, err
+	}
+	var list []minio.CompletePart
+	for _, p := range parts {
+		list = append(list, minio.CompletePart{PartNumber: p.Number, ETag: p.ETag})
+	}
+	info, err := s.once.CompleteMultipartUpload(ctx, s.cfg.Bucket, name, id, list, minio.PutObjectOptions{})
+	if err := s.result(ctx, err); err != nil {
+		return nil, err
+	}
+	object, err := s.Head(ctx, key) // the response has neither the size nor the metadata
+	if err != nil || object.ETag != strings.Trim(info.ETag, `"`) {
+		return nil, unavailable("the upload of %.80q is complete, but the object was replaced or could not be read back", key)
+	}
+	return object, nil
+}
+
+func (s s3Store) AbortUpload(ctx context.Context, key, id string) error {
+	name, err := s.uploadName(key, id)
+	if err == nil {
+		err = s.result(ctx, s.client.AbortMultipartUpload(ctx, s.cfg.Bucket, name, id))
+	}
+	if errors.Is(err, ErrNoSuchUpload) {
+		return nil
+	}
+	return err
+}
+
+// unfinishedUploads returns up to 1,000 multipart uploads.
+func (s s3Store) unfinishedUploads(ctx context.Context) ([]minio.ObjectMultipartInfo, error) {
+	listed, err := s.client.ListMultipartUploads(ctx, s.cfg.Bucket, s.prefix, "", "", "", maxKeys)
+	return slices.DeleteFunc(listed.Uploads, func(u minio.ObjectMultipartInfo) bool { return !strings.HasPrefix(u.Key, s.prefix) }), s.result(ctx, err)
+}

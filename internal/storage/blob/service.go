@@ -1,0 +1,137 @@
+package blob
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+)
+
+// DefaultSize limits an embedded store whose manifest sets no size.
+const DefaultSize = 5 * perigee.GiB
+
+// SizeLimit returns the number of bytes that a store may have on the nodes.
+func SizeLimit(declared perigee.BlobStore) int64 { return int64(cmp.Or(declared.Size, DefaultSize)) }
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Groups *group.Service
+	Self   perigee.NodeClaims
+	View   func() *perigee.View
+	Full   func() error // returns an error while the disk is too full for new data; optional
+
+	S3 map[string]S3Config // by name
+	// Lease is how long a node uses an S3 location without asking the primary again. All nodes must agree. Default 15 s.
+	Lease time.Duration
+
+	// Observe is called when the response to a guest's request begins. It is optional.
+	Observe func(write bool, status int, elapsed time.Duration)
+	Logger  *slog.Logger // default slog.Default()
+}
+
+// Service is one node's part in the blob stores of all functions. Its methods are safe for concurrent use.
+type Service struct {
+	cfg      Config
+	log      *slog.Logger
+	kind     *group.Kind
+	services map[string]*s3Service // by location
+
+	sending, proposing limiter
+	places             sync.Map // by storeID: its *place
+	notices            sync.Map // by function: the warnings of its last upkeep on this node
+}
+
+type storeID struct{ function, name string }
+
+// New returns a Service, and registers it with Config.Groups.
+func New(c Config) *Service {
+	c.Lease = cmp.Or(c.Lease, 15*time.Second)
+	s := &Service{
+		cfg: c, log: cmp.Or(c.Logger, slog.Default()), services: map[string]*s3Service{},
+		sending: limiter{slots: 2 * chunksInFlight}, proposing: limiter{slots: chunksInFlight},
+	}
+	for name, config := range c.S3 {
+		s.services[s3Scheme+name] = newS3Service(name, config)
+	}
+	s.kind = &group.Kind{
+		PeerPath: "/blobs", ProcessPath: "/blobs",
+		Forward: func(to, from *http.Request) { to.Header[group.HeaderRequestID] = from.Header[group.HeaderRequestID] },
+		FromPeer: func(function, name string, r *http.Request) (*http.Response, error) {
+			return s.receive(function, name, r, c.Groups.ServeForwarded)
+		},
+		FromProcess: func(function, name string, r *http.Request) (*http.Response, error) {
+			return s.receive(function, name, r, c.Groups.Route)
+		},
+		NewFeatures: func(*http.Request) string { return "blob stores" },
+		Serve:       s.servePrimary, Upkeep: s.startUpkeep, Expire: s.tick, Warnings: s.warnings,
+		Routes: map[string]group.PeerHandler{"POST /blob-locations/{function}": s.serveLocations},
+	}
+	c.Groups.Register(s.kind)
+	return s
+}
+
+// Open returns a function's store. m is the manifest of the guest that uses it, which may not be live yet. Without one, the
+// store must be declared by the live revision or exist already.
+func (s *Service) Open(function, name string, m *perigee.Manifest) Store {
+	return s.open(function, name, m)
+}
+
+func (s *Service) open(function, name string, m *perigee.Manifest) *located {
+	l := &located{Service: s, storeID: storeID{function, name}}
+	if m != nil {
+		l.declaration, l.declared = m.Blobs[name]
+		l.policy = &m.Placement
+	}
+	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
+		if live, ok := fn.Live.Manifest.Blobs[name]; ok {
+			l.declaration, l.declared = live, true
+		}
+		l.policy = fn.Policy()
+	}
+	return l
+}
+
+// limiter bounds the chunks in flight for each function. Waiters are served in order.
+type limiter struct {
+	slots int
+
+	mu     sync.Mutex // guards queues
+	queues map[string]*slotQueue
+}
+
+type slotQueue struct {
+	taken chan struct{}
+	users int
+}
+
+func (l *limiter) acquire(ctx context.Context, function string) (release func(), err error) {
+	l.mu.Lock()
+	if l.queues == nil {
+		l.queues = map[string]*slotQueue{}
+	}
+	if l.queues[function] == nil {
+		l.queues[function] = &slotQueue{taken: make(chan struct{}, l.slots)}
+	}
+	q := l.queues[function]
+	q.users++
+	l.mu.Unlock()
+	leave := func() {
+		l.mu.Lock()
+		defer l.mu.Unlock()
+		if q.users--; q.users == 0 {
+			delete(l.queues, function)
+		}
+	}
+	select {
+	case q.taken <- struct{}{}:
+		return func() { <-q.taken; leave() }, nil
+	case <-ctx.Done():
+		leave()
+		return nil, context.Cause(ctx)
+	}
+}

@@ -1,0 +1,106 @@
+package blob
+
+import (
+	"cmp"
+	"context"
+	"crypto/md5"
+	"encoding/hex"
+	"errors"
+	"io"
+	"maps"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// chunksInFlight is the number of chunks that one upload, and one function at its primary, has in the log at a time. More
+// would help over long distances, but the function's other writes wait behind them.
+const chunksInFlight = 4
+
+var errMovedDuringUpload = unavailable("nothing was written, because the store was moved during the upload: upload it again")
+
+func (e embedded) Put(ctx context.Context, key string, body io.Reader, size int64, o PutOptions) (*Object, error) {
+	object := &Object{Key: key, Version: newToken(), Metadata: o.Metadata}
+	err := e.upload(ctx, key, body, size, store.BlobOp{Upload: object.Version, Conditions: o.OnlyIf}, func(last *store.BlobOp) {
+		object.Checksums = map[string]string{"md5": last.ETag}
+		maps.Copy(object.Checksums, o.Checksums)
+		if last.Uploaded = time.Now().UnixMilli(); o.original != nil {
+			last.ETag, last.Uploaded = o.original.ETag, o.original.Uploaded
+		}
+		last.Metadata = object.encode()
+		object.Size, object.ETag, object.Uploaded = last.Size, last.ETag, last.Uploaded
+	})
+	if err != nil {
+		return nil, err
+	}
+	return object, nil
+}
+
+func (e embedded) PutPart(ctx context.Context, key, id string, number int, body io.Reader, size int64) (part Part, err error) {
+	err = e.upload(ctx, key, body, size, store.BlobOp{Upload: newToken(), Multipart: id, Part: number}, func(last *store.BlobOp) {
+		part = Part{number, last.ETag}
+	})
+	return part, err
+}
+
+// upload sends a body in chunks. The last one publishes it, after finish has completed its arguments. A body of less than
+// one chunk therefore takes one command.
+//
+// The first chunk is sent alone. It fails if the size or the conditions rule the upload out, before the rest is read.
+func (e embedded) upload(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
+	chunks, chunksCtx := errgroup.WithContext(ctx)
+	chunks.SetLimit(chunksInFlight)
+	sum := md5.New()
+	defer func() {
+		if err != nil && args.Offset > 0 {
+			_ = chunks.Wait() // err is the cause
+			e.abandon(ctx, key, args.Upload)
+		}
+	}()
+	for args.Size = max(size, 0); chunksCtx.Err() == nil; args.Offset += store.BlobChunkBytes {
+		expected := size - args.Offset
+		if size < 0 && args.Offset > 0 {
+			expected = store.BlobChunkBytes
+		}
+		data, end, err := readUpTo(body, store.BlobChunkBytes, expected, nil)
+		if err != nil {
+			return err
+		}
+		sum.Write(data)
+		op := store.Op{Kind: store.OpBlobChunk, Key: key, Value: data, Blob: new(args)}
+		if end {
+			if chunks.Wait() != nil {
+				break
+			}
+			op.Kind, op.Blob.Size, op.Blob.ETag = store.OpBlobPut, args.Offset+int64(len(data)), hex.EncodeToString(sum.Sum(nil))
+			finish(op.Blob)
+		} else if args.Offset > 0 {
+			op.Blob.Conditions = Conditions{}
+			chunks.Go(func() error { return e.write(chunksCtx, op) })
+			continue
+		}
+		err = e.write(ctx, op)
+		if moved, ok := errors.AsType[*movedError](err); ok && args.Offset == 0 {
+			moved.consumed = data
+		} else if ok {
+			return errMovedDuringUpload
+		}
+		if err != nil || end {
+			return err
+		}
+	}
+	err = cmp.Or(chunks.Wait(), context.Cause(ctx))
+	if _, moved := errors.AsType[*movedError](err); moved {
+		return errMovedDuringUpload
+	}
+	return err
+}
+
+// abandon frees the space of a failed upload at once. If that fails too, the upload expires.
+func (e embedded) abandon(ctx context.Context, key, token string) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), 2*time.Second)
+	defer cancel()
+	_ = e.write(ctx, store.Op{Kind: store.OpBlobAbort, Key: key, Blob: &store.BlobOp{Upload: token}})
+}
