@@ -73,6 +73,8 @@ type Node struct {
 	NATSCredentials string   `toml:"nats_credentials"` // path of the NATS credentials file; "" = none
 	NATSCA          string   `toml:"nats_ca"`          // path of the CA certificates that verify the NATS servers; "" = the system's
 
+	S3Services []S3Service `toml:"s3_services"` // for blob stores with store = "s3:NAME"
+
 	Memory       perigee.Bytes    `toml:"memory"`        // total for all guests; 0 = half of the machine
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full
 	MaxResponse  perigee.Bytes    `toml:"max_response"`  // maximum size of one response body
@@ -103,6 +105,7 @@ func Default() Node {
 		NearerGateway: "off", GatewayDomains: []string{},
 		OutboundAllow: []string{},
 		NATSServers:   []string{},
+		S3Services:    []S3Service{},
 		OutboundDeny:  []string{},
 		Listen:        "0.0.0.0:7443",
 		HTTPS:         ":443",
@@ -194,6 +197,7 @@ func (n Node) Check() error {
 	n.checkDNS(&ps)
 	n.checkNearerGateway(&ps)
 	n.checkNATS(&ps)
+	n.checkS3(&ps)
 	checkNetworks(&ps, "outbound_allow", n.OutboundAllow)
 	checkNetworks(&ps, "outbound_deny", n.OutboundDeny)
 	if n.Memory != 0 && n.Memory < minMemory {

@@ -15,6 +15,7 @@ import (
 func TestDocListsAllSettings(t *testing.T) {
 	typeNames := map[string]string{
 		"string": "string", "[]string": "list of strings", "bool": "boolean", "int": "integer", "perigee.Bytes": "size", "perigee.Duration": "duration",
+		"[]configs.S3Service": "list of tables",
 	}
 	types := map[string]string{}
 	for field := range reflect.TypeFor[Node]().Fields() {

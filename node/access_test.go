@@ -95,6 +95,10 @@ var adminRoutes = []struct {
 	{route: "/v1/state/{function}/{bucket}", request: "PUT /v1/state/shop/carts?uri=/anna", body: literalBody(private), needs: deployKey, status: 204, resident: true},
 	{route: "/v1/state/{function}/{bucket}", request: "GET /v1/state/shop/carts?uri=/anna", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/state/{function}/{bucket}", request: "GET /v1/state/shop/carts?uri=/", needs: deployKey, resident: true},
+	{route: "/v1/blob/{function}/{store}", request: "PUT /v1/blob/shop/files?uri=/scan", body: literalBody(private), needs: deployKey, resident: true},
+	{route: "/v1/blob/{function}/{store}", request: "GET /v1/blob/shop/files?uri=/scan", needs: deployKey, reads: true, resident: true},
+	{route: "/v1/blob/{function}/{store}", request: "GET /v1/blob/shop/files?uri=/", needs: deployKey, resident: true},
+	{route: "POST /v1/blob-move/{function}/{store}", request: "POST /v1/blob-move/shop/files?to=embedded", needs: deployKey, resident: true},
 	{route: "GET /v1/state-export/{function}/{node}/{id}", needs: deployKey, reads: true, resident: true},
 	{route: "GET /v1/state-replication/{function}", request: "GET /v1/state-replication/shop", needs: deployKey},
 	{route: "POST /v1/state-move/{function}", request: "POST /v1/state-move/shop?to=wdc-1", needs: deployKey, status: 409},
@@ -228,6 +232,7 @@ placement = { residency = ["eu"] }
 budget = { amount = "1000", price = { requests = "1" } }
 on = [{ cron = "0 0 1 1 *", path = "/yearly" }, { queue = "mail", path = "/mail", key = "sha256:%x" }]
 [state.carts]
+[blob.files]
 `, sha256.Sum256(nil)), string(talker(private))))
 	served(t, f, "shop", private)
 	var bucket string

@@ -70,6 +70,8 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/state-promote/{function}", n.functionInScope, jsonHandler(n.serveStatePromote)},
 		{"POST /v1/state-reinstate/{function}/{node}/{id}", n.functionInScope, jsonHandler(n.serveStateReinstate)},
 		{"POST /v1/state-discard/{function}/{node}/{id}", n.functionInScope, jsonHandler(n.serveStateDiscard)},
+		{"/v1/blob/{function}/{store}", n.functionInScope, stream(n.serveBlob)},
+		{"POST /v1/blob-move/{function}/{store}", n.functionInScope, stream(n.serveBlobMove)},
 		{"GET /v1/cron", n.selectedFunctionInScope, jsonHandler(n.serveCron)},
 		{"GET /v1/queue", n.selectedFunctionInScope, jsonHandler(n.serveQueues)},
 		{"/v1/queue/{function}/{line}", n.functionInScope, stream(n.serveQueue)},

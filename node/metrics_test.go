@@ -98,6 +98,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), newProblemMetrics(nil))
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
+	newBlobRequestMetrics(&reg)
 	var made []metric
 	for _, c := range reg.all {
 		list, help := described(t, c)

@@ -47,6 +47,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -101,6 +102,7 @@ type Node struct {
 	secrets         *worker.Secrets
 	state           *state.Service
 	sql             *sqldb.Service
+	blobs           *blob.Service
 	removal         removalLock
 	history         *history.Journal
 	cron            *cron.Runner
@@ -244,13 +246,13 @@ func (n *Node) initComponents() error {
 	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
 	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, RevisionMessages: n.queue.RevisionTransport,
+		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Blobs: n.blobs, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
 	})
 	n.initCommands(mux)
 	n.deployer = deploy.New(deploy.Config{
-		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, Control: n.meshLink.Control,
+		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, Blobs: n.blobs, Control: n.meshLink.Control,
 		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.recordCommand,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)

@@ -144,16 +144,20 @@ func schedulesByLabels(list []cron.Stats) map[[2]string]cron.Stats {
 
 // newBucketRequestMetrics registers the metrics of guests' bucket requests, and returns the function that records one.
 func newBucketRequestMetrics(reg prometheus.Registerer) func(write bool, status int, elapsed time.Duration) {
-	requests := prometheus.NewCounterVec(prometheus.CounterOpts{
+	return newStorageRequestMetrics(reg, prometheus.CounterOpts{
 		Name: "perigee_bucket_requests_total",
 		Help: "Bucket requests of the functions on this node. Label operation: read, write (including batches). " +
 			"Label outcome: ok (including a missing key or a failed condition), invalid, full, failed.",
-	}, []string{"operation", "outcome"})
-	latency := prometheus.NewHistogramVec(prometheus.HistogramOpts{
+	}, prometheus.HistogramOpts{
 		Name:    "perigee_bucket_request_seconds",
 		Help:    "Latency of bucket requests, including the network and replication. Label operation: read, write.",
 		Buckets: []float64{.0005, .001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10},
-	}, []string{"operation"})
+	})
+}
+
+func newStorageRequestMetrics(reg prometheus.Registerer, count prometheus.CounterOpts, duration prometheus.HistogramOpts) func(write bool, status int, elapsed time.Duration) {
+	requests := prometheus.NewCounterVec(count, []string{"operation", "outcome"})
+	latency := prometheus.NewHistogramVec(duration, []string{"operation"})
 	reg.MustRegister(requests, latency)
 	type operation struct {
 		ok, invalid, full, failed prometheus.Counter

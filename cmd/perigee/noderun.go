@@ -153,6 +153,11 @@ func (r *nodeRunner) openConfiguredFiles() (err error) {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
+	for name, service := range r.s3Config() {
+		if _, err := os.ReadFile(service.Credentials); err != nil {
+			return fmt.Errorf("the credentials of the S3 service %s: %w", name, err)
+		}
+	}
 	if r.cfg.AdminSocket != "" {
 		f, err := os.CreateTemp(filepath.Dir(admin.SocketPath(adminSocketPath(r.configPath, r.cfg))), ".perigee-*")
 		if err != nil {
@@ -305,8 +310,19 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
 		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
 		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost,
-		NATS: r.natsConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
+		NATS: r.natsConfig(), S3: r.s3Config(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
 	}
+}
+
+func (r *nodeRunner) s3Config() map[string]node.S3Service {
+	services := map[string]node.S3Service{}
+	for _, s := range r.cfg.S3Services {
+		services[s.Name] = node.S3Service{
+			Endpoint: s.Endpoint, Bucket: s.Bucket, Prefix: s.Prefix, Region: perigee.Region(s.Region), SigningRegion: s.SigningRegion,
+			Credentials: resolvePath(r.configPath, s.Credentials),
+		}
+	}
+	return services
 }
 
 func (r *nodeRunner) natsConfig() (c state.NATS) {

@@ -114,9 +114,14 @@ func (c *Client) StateNodes(ctx context.Context, function string) (ids []perigee
 // Bucket sends a request to a function's bucket using the guest protocol, in which r.URL holds the key and the query.
 // An unsuccessful status is returned as an error.
 func (c *Client) Bucket(ctx context.Context, function, bucket string, r *http.Request) (*http.Response, error) {
+	return c.asGuest(ctx, "/v1/state/"+function+"/"+bucket, r)
+}
+
+// asGuest sends a request in a guest protocol to the route that relays it.
+func (c *Client) asGuest(ctx context.Context, path string, r *http.Request) (*http.Response, error) {
 	out := r.Clone(ctx)
 	out.URL = &url.URL{
-		Scheme: "http", Host: "perigee", Path: "/v1/state/" + function + "/" + bucket,
+		Scheme: "http", Host: "perigee", Path: path,
 		RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode(),
 	}
 	resp, err := c.rt.RoundTrip(out)

@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/command"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -44,6 +45,7 @@ type Deployer struct {
 	replicator       *worker.Replicator
 	state            *state.Service
 	sql              *sqldb.Service
+	blobs            *blob.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	metrics          *Metrics
 	log              *slog.Logger
@@ -74,6 +76,7 @@ type Config struct {
 	Worker  *worker.Replicator
 	State   *state.Service
 	SQL     *sqldb.Service
+	Blobs   *blob.Service // may be nil
 	Control func(perigee.NodeID) http.RoundTripper
 	Metrics *Metrics
 	Logger  *slog.Logger
@@ -87,7 +90,7 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL,
+		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs,
 		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
 		commands: cfg.Commands, recordCommand: cfg.RecordCommand,
 	}
@@ -175,7 +178,10 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
 		return fn, plan, errUnsatisfied(plan)
 	}
-	return fn, plan, nil
+	if d.blobs != nil {
+		err = d.blobs.CheckChange(ctx, fn)
+	}
+	return fn, plan, err
 }
 
 // functionNameSuffix returns a space and the function's name for use in an error, or "" if fn is nil.

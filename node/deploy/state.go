@@ -54,7 +54,7 @@ func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string
 // check, and the state of a function that is not deployed is accessible only on its primary and standby.
 func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
 	v := d.gossip.View()
-	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State)+len(fn.Live.Manifest.SQL) == 0 || live != nil && live.Live.ID == fn.Live.ID {
+	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State)+len(fn.Live.Manifest.SQL)+len(fn.Live.Manifest.Blobs) == 0 || live != nil && live.Live.ID == fn.Live.ID {
 		return planned
 	}
 	unsuitable := func(id perigee.NodeID) bool {

@@ -25,6 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/guestcache"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
@@ -46,6 +47,7 @@ type Replicator struct {
 	secrets          *Secrets
 	state            *state.Service
 	sql              *sqldb.Service
+	blobs            *blob.Service
 	queueTransport   func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	store            *bundle.Store
 	disk             *Disk
@@ -183,6 +185,7 @@ type Config struct {
 	Secrets  *Secrets
 	State    *state.Service
 	SQL      *sqldb.Service
+	Blobs    *blob.Service                                                       // may be nil
 	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests, unless RevisionMessages is set
 
 	RevisionMessages func(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper // like Messages, but can take the revision's author into account
@@ -207,7 +210,7 @@ type Config struct {
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
-		state: cfg.State, sql: cfg.SQL, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
+		state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
 		unloadDelay:             cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),

@@ -72,3 +72,18 @@ func (c countedBuckets) needsPrimary(r *http.Request) bool {
 	noCache := strings.Contains(strings.ToLower(strings.Join(r.Header.Values("Cache-Control"), ",")), "no-cache")
 	return cmp.Or(bucket.Reads, c.manifest.Reads) != "local" || noCache
 }
+
+// countedBlobs counts the blob requests that need the primary.
+type countedBlobs struct {
+	manifest *perigee.Manifest
+	blobs    http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (c countedBlobs) RoundTrip(r *http.Request) (*http.Response, error) {
+	store, declared := c.manifest.Blobs[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".blob.internal")]
+	if trace := roundtrip.From(r.Context()); trace != nil && declared && store.Store == "" {
+		defer trace.Begin(placement.OwnState).End(1)
+	}
+	return c.blobs.RoundTrip(r)
+}

@@ -27,6 +27,12 @@ var guestServices = []guestService{
 		t.Trace = countSQL(rev.Manifest.Name)
 		return t
 	}},
+	{".blob.internal", func(r *Replicator, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		if r.blobs == nil {
+			return nil
+		}
+		return countedBlobs{&rev.Manifest, r.blobs.Transport(&rev.Manifest)}
+	}},
 	{".queue.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return r.queueTransport(rev, t.outbound)
 	}},

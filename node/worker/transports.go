@@ -32,7 +32,7 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
 		o.nextHandler = o.originProxy
 	}
-	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.On) == 0 && m.Source == "" {
+	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" {
 		return o, err
 	}
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {

@@ -70,6 +70,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkEnv(m.Env)
 	c.checkBuckets(m.State)
 	c.checkDatabases(m)
+	c.checkBlobStores(m)
 	c.checkTriggers(m)
 	c.checkCommands(m)
 	c.checkPrivate(m)
@@ -90,6 +91,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil
 	old.Release, old.Args, old.SQL = "", nil, nil
+	old.Blobs = nil
 	return CheckManifest(&old, nil)
 }
 

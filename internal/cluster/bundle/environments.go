@@ -130,6 +130,10 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *pe
 		b.Store = ""
 		m.State[name] = b
 	}
+	for name, b := range m.Blobs {
+		b.Store = ""
+		m.Blobs[name] = b
+	}
 	m.Account = "" // any function of the account may declare a budget, which requests to the copy would spend
 	if m.Budget.For == perigee.BudgetAccount {
 		m.Budget = perigee.Budget{}

@@ -28,6 +28,7 @@ var sharedManifestKeys = []struct {
 	{"on", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{On: m.On} }},
 	{"state", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{State: m.State} }},
 	{"sql", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{SQL: m.SQL} }},
+	{"blob", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Blobs: m.Blobs} }},
 	{"replication", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Replication: m.Replication} }},
 	{"account", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Account: m.Account} }},
 	{"budget", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Budget: m.Budget} }},
