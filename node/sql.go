@@ -5,17 +5,23 @@ import (
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 )
 
-// initSQL sets up the service that runs the statements of guests and operators.
+// initSQL sets up the services that hold the pages of databases, and run the statements of guests and operators.
 func (n *Node) initSQL() {
 	groups := n.state.Groups()
-	files := pagedb.NewSet(pagedb.Config{Write: groups.Write, CheckSpace: groups.CheckSpace})
+	n.files = pagefile.New(pagefile.Config{
+		Groups: groups, View: n.View, Logger: n.log,
+		Resolve: func(m *perigee.Manifest, name string) (function, database string, err error) {
+			return sqldb.Resolve(n.View(), m, name, n.Claims())
+		},
+	})
 	n.sql = sqldb.New(sqldb.Config{
-		Self: n.Claims(), View: n.View, Groups: groups, Files: files,
+		Self: n.Claims(), View: n.View, Groups: groups, Files: n.files.Set(),
 		Pool:    sqlrun.Config{TempDir: string(n.cfg.Dir), Full: n.disk.Full, ShareCPU: n.runtime.ShareCPU},
 		Observe: newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
 	})

@@ -26,6 +26,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/guestcache"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
@@ -48,6 +49,7 @@ type Replicator struct {
 	state            *state.Service
 	sql              *sqldb.Service
 	blobs            *blob.Service
+	files            *pagefile.Service
 	queueTransport   func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	store            *bundle.Store
 	disk             *Disk
@@ -186,6 +188,7 @@ type Config struct {
 	State    *state.Service
 	SQL      *sqldb.Service
 	Blobs    *blob.Service                                                       // may be nil
+	Files    *pagefile.Service                                                   // SQL databases, for guests with their own SQLite
 	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests, unless RevisionMessages is set
 
 	RevisionMessages func(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper // like Messages, but can take the revision's author into account
@@ -210,7 +213,7 @@ type Config struct {
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
-		state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
+		state: cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
 		unloadDelay:             cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),

@@ -43,6 +43,13 @@ func (f *File) Bookmark() Bookmark {
 	return f.bookmark
 }
 
+// History returns a number that is the same for transactions whose versions have the same contents.
+func (f *File) History() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.history
+}
+
 // Position returns the version of a database in a copy.
 func Position(c Copy, name string) (Bookmark, error) {
 	tx, end, err := c.Begin()
@@ -141,8 +148,7 @@ func (f *File) EraseHistory(ctx context.Context) error {
 
 // Delta tells a cache of pages how it relates to a transaction.
 type Delta struct {
-	// History is the same for transactions whose versions have the same contents.
-	History uint64
+	History uint64 // see File.History
 	Version uint64 // the committed version that the transaction builds on
 	// Changed lists the pages that may differ between the cache and Version, most recent first. If Reset is set, all may.
 	Changed []uint32

@@ -1,0 +1,201 @@
+package pagefile
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+)
+
+const (
+	// snapshotLease is how long a remote reader's snapshot also serves the connection's next statements, which then need no
+	// round trip. To others, they all seem to have run at its start.
+	snapshotLease = 500 * time.Millisecond
+	// maxReroutes bounds the streams that one Begin opens. The routing of each already waits for a failover.
+	maxReroutes = 3
+)
+
+// link is a file at the primary, or a stream to one.
+type link interface {
+	begin(context.Context, beginning) error
+	state() (pages uint32, history uint64)
+	reserve() error
+	read(number uint32, page []byte) error
+	write(number uint32, page []byte) error
+	truncate(pages uint32) error
+	commit(context.Context) error
+	wait(context.Context) error
+	end()
+	close()
+}
+
+// File is the database file of one SQLite connection during one request. Its errors are those of package pagedb.
+type File struct {
+	session *Session
+	target  target
+	options pagedb.Options
+	link    link // nil until the first Begin, and after the primary has changed
+
+	active    bool
+	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
+	unsettled bool      // the transaction may have read writes that are not committed yet
+	changes   int       // Session.changes when the transaction began
+	leaseEnds time.Time // zero unless the link has a snapshot that a reader may use again
+}
+
+// Begin starts a transaction, and returns the size of the database. If write is set, it first waits for the write lock.
+func (f *File) Begin(write bool) (pages uint32, err error) {
+	s := f.session
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if f.active || s.closed {
+		return 0, fmt.Errorf("%w: a transaction is already running, or the request has ended", pagedb.ErrInvalid)
+	}
+	write, f.wantsLock = write || f.wantsLock, false
+	if write || f.changes != s.changes || !time.Now().Before(f.leaseEnds) {
+		f.leaseEnds = time.Time{}
+		if err := f.begin(write); err != nil {
+			return 0, err
+		}
+		if _, remote := f.link.(*remoteFile); remote && !write {
+			f.leaseEnds = time.Now().Add(snapshotLease)
+		}
+	}
+	f.active, f.unsettled, f.changes = true, write, s.changes
+	if !write {
+		f.noteConfirmed()
+	}
+	pages, _ = f.link.state()
+	return pages, nil
+}
+
+func (f *File) begin(write bool) (err error) {
+	s, limit := f.session, f.options.LockTimeout
+	for began, reroutes := time.Now(), 0; ; {
+		b, connected := beginning{Write: write, Confirmed: s.confirmed[f.target]}, f.link != nil
+		if connected {
+			err = f.link.begin(s.ctx, b)
+		} else {
+			err = s.connect(f, b)
+		}
+		switch {
+		case s.ctx.Err() != nil && err != nil:
+			return context.Cause(s.ctx)
+		case errors.Is(err, errOtherPrimary) || connected && needsOtherPrimary(err):
+			if f.disconnect(); reroutes == maxReroutes {
+				return err
+			}
+			reroutes++
+		case !errors.Is(err, pagedb.ErrBusy) || limit >= 0 && time.Since(began) >= limit:
+			return err
+		}
+	}
+}
+
+// noteConfirmed records that the transaction has begun at the latest version.
+func (f *File) noteConfirmed() {
+	if s := f.session; f.changes == s.changes {
+		_, s.confirmed[f.target] = f.link.state()
+	}
+}
+
+func (f *File) disconnect() {
+	if f.link != nil {
+		f.link.close()
+		f.link, f.leaseEnds = nil, time.Time{}
+		f.session.files = slices.DeleteFunc(f.session.files, func(other *File) bool { return other == f })
+	}
+}
+
+// do runs an operation of the transaction.
+func (f *File) do(operation func() error) error {
+	f.session.mu.Lock()
+	defer f.session.mu.Unlock()
+	if !f.active {
+		return fmt.Errorf("%w: there is no transaction, because it has ended with its request", pagedb.ErrInvalid)
+	}
+	err := operation()
+	if err != nil {
+		f.leaseEnds = time.Time{}
+	}
+	if errors.Is(err, pagedb.ErrAborted) || errors.Is(err, pagedb.ErrUnknown) { // the guest now knows that its reads are void
+		f.unsettled = false
+	}
+	return err
+}
+
+// Pages returns the size of the database in the transaction.
+func (f *File) Pages() (pages uint32) {
+	_ = f.do(func() error { pages, _ = f.link.state(); return nil }) // there are no pages without a transaction
+	return pages
+}
+
+// Reserve takes the write lock for a transaction that began as a reader. See pagedb.File.Reserve.
+func (f *File) Reserve() error {
+	return f.do(func() error {
+		err := f.link.reserve()
+		f.wantsLock, f.leaseEnds = errors.Is(err, pagedb.ErrBusy), time.Time{}
+		return err
+	})
+}
+
+// Read fills page, which has pagedb.PageSize bytes.
+func (f *File) Read(number uint32, page []byte) error {
+	return f.do(func() error { return f.link.read(number, page) })
+}
+
+// Write replaces a page. If the primary is elsewhere, a later call reports the error.
+func (f *File) Write(number uint32, page []byte) error {
+	return f.do(func() error { f.leaseEnds = time.Time{}; return f.link.write(number, page) })
+}
+
+// Truncate sets the number of pages. Like Write, it may leave an error to a later call.
+func (f *File) Truncate(pages uint32) error {
+	return f.do(func() error { f.leaseEnds = time.Time{}; return f.link.truncate(pages) })
+}
+
+// Commit returns once the written pages are durable. It releases the write lock before it waits.
+func (f *File) Commit() error {
+	return f.do(func() error {
+		err := f.link.commit(f.session.ctx)
+		if err == nil && f.unsettled {
+			f.unsettled = false
+			f.noteConfirmed()
+		}
+		f.session.changes++
+		return err
+	})
+}
+
+// End finishes the transaction, if there is one. An error means that the guest has read writes that were lost, so the
+// request must fail.
+func (f *File) End() error {
+	f.session.mu.Lock()
+	defer f.session.mu.Unlock()
+	f.end()
+	return f.session.err
+}
+
+func (f *File) end() {
+	if f.active && f.leaseEnds.IsZero() {
+		f.link.end()
+		f.settle()
+	}
+	f.active = false
+}
+
+// settle waits until everything that the transaction has read is committed.
+func (f *File) settle() {
+	if !f.unsettled {
+		return
+	}
+	f.unsettled = false
+	if err := f.link.wait(f.session.ctx); err == nil {
+		f.noteConfirmed()
+	} else if f.session.err == nil {
+		f.session.err = err
+	}
+}

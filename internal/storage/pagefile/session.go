@@ -1,0 +1,148 @@
+package pagefile
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+)
+
+// Session is the access of one request to its function's databases. Its methods and those of its Files are safe for
+// concurrent use, but run one at a time.
+//
+// The first transaction on a database makes sure that it sees every write that was acknowledged before. Later ones skip that
+// round trip until Invalidate is called, because the guest cannot have learned of another write.
+type Session struct {
+	service  *Service
+	ctx      context.Context
+	manifest *perigee.Manifest
+	options  pagedb.Options
+
+	mu        sync.Mutex // guards the fields below, and those of the files
+	files     []*File    // those that have a link
+	confirmed map[target]uint64
+	changes   int   // counts the commits and the calls of Invalidate
+	err       error // the guest has read something that was lost
+	closed    bool
+	stopWatch func() bool
+}
+
+// NewSession starts the Session of a request, which ends with ctx at the latest. The options set its time limits.
+func (s *Service) NewSession(ctx context.Context, m *perigee.Manifest, o pagedb.Options) *Session {
+	return &Session{service: s, ctx: ctx, manifest: m, options: o}
+}
+
+// Open returns the file of the database [sql.name] for one SQLite connection. It contacts no other node.
+func (s *Session) Open(name string) (*File, error) {
+	m, resolve := s.manifest, s.service.cfg.Resolve
+	f := &File{session: s, target: target{m.Name, name}, options: s.options}
+	switch d, declared := m.SQL[name]; {
+	case !declared:
+		return nil, fmt.Errorf("%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
+	case d.Function == "":
+		f.options.MaxSize = int64(d.Size)
+	case resolve == nil:
+		return nil, fmt.Errorf("the database %s belongs to %s, and cannot be opened as a file", name, d.Function)
+	default:
+		var err error
+		if f.target.function, f.target.name, err = resolve(m, name); err != nil {
+			return nil, err
+		}
+	}
+	return f, nil
+}
+
+// Outbound returns once everything that the guest has read is committed. It must precede each outbound call and the
+// response, which must not be sent after an error.
+func (s *Session) Outbound() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, f := range s.files {
+		f.settle()
+	}
+	return s.err
+}
+
+// Invalidate notes that the guest may have learned of other writes. It must follow each outbound call.
+func (s *Session) Invalidate() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	clear(s.confirmed)
+	s.changes++
+}
+
+// Close ends all transactions, and drops their uncommitted writes. It returns the same error as Outbound.
+func (s *Session) Close() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.closed = true; s.stopWatch != nil {
+		s.stopWatch()
+	}
+	for len(s.files) > 0 {
+		f := s.files[0]
+		if s.ctx.Err() == nil {
+			f.end()
+		}
+		f.active = false
+		f.disconnect()
+	}
+	return s.err
+}
+
+// connect finds the primary and begins a transaction there. It waits for a failover.
+func (s *Session) connect(f *File, b beginning) error {
+	from := s.service.cache.positionOf(f.target)
+	b.History, b.Version = from.history, from.version
+	local := &localOpening{opening: opening{f.options, b}}
+	// A longer wait would outlast the routing of the call, so File.Begin repeats it.
+	if t := f.options.LockTimeout; t < 0 || t > pagedb.DefaultLockTimeout {
+		local.Options.LockTimeout = pagedb.DefaultLockTimeout
+	}
+	parameter, _ := json.Marshal(local.opening) // only numbers
+	ctx, cancel := context.WithCancelCause(context.WithValue(s.ctx, localOpeningKey{}, local))
+	local.request = (&http.Request{
+		Method: http.MethodPost, Header: http.Header{}, URL: &url.URL{Path: "/", RawQuery: url.Values{openingParameter: {string(parameter)}}.Encode()},
+	}).WithContext(ctx)
+	remote := &remoteFile{target: f.target, cache: &s.service.cache, cancel: cancel}
+	call := s.service.newCall(f.target.function, f.target.name, local.request)
+	call.Stream = func() io.ReadCloser {
+		remote.out.abandon()
+		remote.out = newRequestBody()
+		return remote.out
+	}
+	resp, err := s.service.cfg.Groups.Route(call)
+	if err == nil && resp.StatusCode == http.StatusOK {
+		s.attach(f, remote)
+		return remote.start(resp.Body, from)
+	}
+	defer cancel(nil)
+	if remote.out.abandon(); err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if local.file != nil {
+		s.attach(f, local.file)
+		return local.err
+	}
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only used in a message
+	if resp.StatusCode == http.StatusNotFound {
+		return fmt.Errorf("the primary of the state of %s has no SQL databases: upgrade that node", f.target.function)
+	}
+	return errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
+}
+
+func (s *Session) attach(f *File, l link) {
+	if f.link, s.files = l, append(s.files, f); s.stopWatch == nil {
+		s.confirmed = map[target]uint64{}
+		s.stopWatch = context.AfterFunc(s.ctx, func() { _ = s.Close() }) // nobody is left to be told
+	}
+}
