@@ -47,11 +47,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
-<<<<<<< HEAD
 	"github.com/perigee-edge/perigee/internal/storage/blob"
-=======
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
->>>>>>> 6752a3ae (pagefile: serve databases as files to guests with their own SQLite)
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -106,11 +103,8 @@ type Node struct {
 	secrets         *worker.Secrets
 	state           *state.Service
 	sql             *sqldb.Service
-<<<<<<< HEAD
 	blobs           *blob.Service
-=======
 	files           *pagefile.Service
->>>>>>> 6752a3ae (pagefile: serve databases as files to guests with their own SQLite)
 	removal         removalLock
 	history         *history.Journal
 	cron            *cron.Runner
@@ -254,11 +248,7 @@ func (n *Node) initComponents() error {
 	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
 	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
-<<<<<<< HEAD
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Blobs: n.blobs, RevisionMessages: n.queue.RevisionTransport,
-=======
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, RevisionMessages: n.queue.RevisionTransport,
->>>>>>> 6752a3ae (pagefile: serve databases as files to guests with their own SQLite)
+		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, Blobs: n.blobs, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
 	})
