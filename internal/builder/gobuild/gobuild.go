@@ -111,6 +111,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 		}
 	}
 	b.addPortabilityTags()
+	b.markLogTimestamps()
 	source, err := b.mainModuleSource()
 	if err != nil {
 		return nil, err

@@ -18,6 +18,12 @@ func TestStandardLibraryPatchesApplyToInstalledGoVersion(t *testing.T) {
 	if err := b.addStdlibHooks(); err != nil {
 		t.Errorf("update hooks for %s: %v", b.goVersion, err)
 	}
+	b.markLogTimestamps()
+	for _, name := range loggerFiles {
+		if b.overlay[filepath.Join(b.goroot, "src", name)] == nil {
+			t.Errorf("%s of %s does not read the clock: update loggerFiles", name, b.goVersion)
+		}
+	}
 }
 
 func TestPatchingStandardLibraryFailsIfTargetFunctionIsMissing(t *testing.T) {

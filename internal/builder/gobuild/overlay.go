@@ -1,6 +1,7 @@
 package gobuild
 
 import (
+	"bytes"
 	"cmp"
 	"embed"
 	"fmt"
@@ -58,6 +59,23 @@ func (b *builder) addStdlibHooks() (err error) {
 		b.overlay[filepath.Join(filepath.Dir(file), "perigee.go")] = overlayFile("std_" + path.Base(path.Dir(h.file)))
 	}
 	return nil
+}
+
+// loggerFiles are the files in which the standard library's loggers read the clock.
+var loggerFiles = []string{"log/log.go", "log/slog/logger.go"}
+
+// markLogTimestamps lets the host tell the timestamps of log lines from other reads of the clock, which could seed a
+// generator and therefore prevent a snapshot. If a Go release moves the reads, they count as ordinary ones again.
+func (b *builder) markLogTimestamps() {
+	for _, name := range loggerFiles {
+		file := filepath.Join(b.goroot, "src", name)
+		text, _ := os.ReadFile(file)
+		if !bytes.Contains(text, []byte("time.Now()")) {
+			continue
+		}
+		b.overlay[file] = append(bytes.ReplaceAll(text, []byte("time.Now()"), []byte("perigeeNow()")), "\nvar _ time.Time // keeps the import in use\n"...)
+		b.overlay[filepath.Join(filepath.Dir(file), "perigee.go")] = bytes.Replace(overlayFile("std_log"), []byte("package log"), []byte("package "+path.Base(path.Dir(name))), 1)
+	}
 }
 
 // adapterDir is the adapter's package, below the main package. As part of the program's own module, it needs no entry
