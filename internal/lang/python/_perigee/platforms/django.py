@@ -1,14 +1,16 @@
-"""Imports the modules that Django loads in its first request. See the module preload for the rules."""
+"""Imports and compiles what Django loads in its first request. See the module preload for the rules."""
 import contextlib
 import os
+import sys
 from collections.abc import Iterator
 from importlib import import_module
-from types import ModuleType
+from types import FunctionType, ModuleType
 from typing import Any
 
 from .. import program
+from . import django_templates
 
-DJANGO_TEMPLATES = 'django.template.backends.django.DjangoTemplates'
+MAX_LANGUAGES = 12  # A longer list is probably Django's default, of which a site uses few.
 
 
 def preload(used: list[str]) -> None:
@@ -20,12 +22,13 @@ def preload(used: list[str]) -> None:
         import_module(settings.ROOT_URLCONF)  # An error would fail every request, so it fails the deploy.
         resolver = import_module('django.urls').get_resolver()
         if is_static(resolver):
-            resolver.reverse_dict  # This compiles the patterns.
+            resolver.reverse_dict, resolver.pattern.regex  # This compiles the patterns.
         for name in lazy_modules(settings):
             with contextlib.suppress(Exception):  # The error belongs to the request that needs the module, if any does.
                 import_module(name)
-        with contextlib.suppress(Exception):
-            load_template_libraries()
+        for step in load_translations, django_templates.preload, compile_regular_expressions:
+            with contextlib.suppress(Exception):
+                step(settings)
 
 
 @contextlib.contextmanager
@@ -68,11 +71,24 @@ def lazy_modules(settings: Any) -> list[str]:
     return [name.rpartition('.')[0] for name in names if type(name) is str]
 
 
-def load_template_libraries() -> None:
-    """Imports the tag libraries and Django's loaders. The constructors of other backends and loaders may be the program's code."""
-    engines = import_module('django.template').engines
-    for alias, backend in engines.templates.items():
-        if backend['BACKEND'] == DJANGO_TEMPLATES:
-            engines[alias].engine.template_context_processors
-            if 'loaders' not in backend['OPTIONS']:
-                engines[alias].engine.template_loaders
+def load_translations(settings: Any) -> None:
+    """Reads the message catalogs and imports the formats of the site's languages, without activating any."""
+    languages = [settings.LANGUAGE_CODE]
+    if type(settings.LANGUAGES) in (list, tuple) and len(settings.LANGUAGES) <= MAX_LANGUAGES:
+        languages += [language[0] for language in settings.LANGUAGES]
+    for language in languages:
+        if type(language) is str:
+            import_module('django.utils.formats').get_format_modules(language)
+            if settings.USE_I18N:
+                import_module('django.utils.translation.trans_real').translation(language)
+
+
+def compile_regular_expressions(_settings: Any) -> None:
+    """Puts Django's lazy regular expressions into the cache of the module re. The lazy objects stay as they are."""
+    lazy = import_module('django.utils.functional').SimpleLazyObject
+    for name, module in list(sys.modules.items()):
+        if name.startswith('django.') and type(module) is ModuleType:
+            for value in list(vars(module).values()):
+                setup = vars(value).get('_setupfunc') if type(value) is lazy else None
+                if type(setup) is FunctionType and setup.__globals__['__name__'] == 'django.utils.regex_helper':
+                    setup()
