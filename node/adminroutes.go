@@ -38,6 +38,7 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/functions/{name}", anyKey, stream(n.serveFunction)},
 		{"GET /v1/functions/{name}/secrets", anyKey, jsonHandler(func(r *http.Request) (any, error) { return n.secretStatus(r.PathValue("name")), nil })},
 		{"GET /v1/functions/{function}/routes", n.functionInScope, jsonHandler(n.serveRoutes)},
+		{"GET /v1/functions/{function}/startup", n.functionInScope, jsonHandler(n.serveStartup)},
 		{"POST /v1/plan", anyKey, jsonHandler(n.servePlan)},
 		{"GET /v1/explain/route", anyKey, jsonHandler(n.serveExplain)},
 		{"POST /v1/what-if", anyKey, jsonHandler(n.serveWhatIf)},

@@ -274,6 +274,7 @@ func (n *Node) initComponents() error {
 	n.certIssuer.Handle(mux, n.trackPendingWrite)
 	mux.Handle("GET /explain", control.MembersOnly(n.serveNodeExplain))
 	mux.Handle("GET /problems", control.MembersOnly(n.serveProblems))
+	mux.Handle("GET /startup/{function}", control.MembersOnly(n.serveNodeStartup))
 	mux.Handle("GET /usage", control.MembersOnly(n.serveNodeUsage))
 	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
 	if err := n.initGeoRouting(); err != nil {

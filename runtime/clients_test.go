@@ -278,7 +278,7 @@ func TestJavaScriptNegatedRegexpClassHonoursIgnoreCaseFlagSetAtRuntime(t *testin
 	}
 }
 
-func TestPythonWarnsAboutRandomValuesCachedDuringWarmUp(t *testing.T) {
+func TestPythonWarmUpThatCachesRandomValuesIsDiscarded(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
 	for expression, warns := range map[string]bool{"kept() + uuid.uuid4().hex": true, "uuid.uuid4().hex + str(random.random())": false} {
@@ -286,8 +286,13 @@ func TestPythonWarnsAboutRandomValuesCachedDuringWarmUp(t *testing.T) {
 		if err := r.Load(t.Context(), "py", programSpec(t, "app.py", code, source.Options{Warm: []string{"/"}}, nil)); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.StartWarning("py"); strings.Contains(got, "app.py:3 draws a random value") != warns || !warns && got != "" {
+		if got := r.StartWarning("py"); strings.Contains(got, "warm is ignored") != warns || !warns && got != "" {
 			t.Errorf("%s: warning %q", expression, got)
+		}
+		a, _, errA := invoke(t, r, "py", get("/"))
+		b, _, errB := invoke(t, r, "py", get("/"))
+		if errA != nil || errB != nil || a.Body.Len() < 32 || b.Body.Len() < 32 || a.Body.String()[:32] == b.Body.String()[:32] {
+			t.Errorf("%s: got %q and %q (%v, %v), want different values", expression, a.Body, b.Body, errA, errB)
 		}
 		r.Unload("py")
 	}

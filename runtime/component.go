@@ -213,6 +213,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 func saveComponentState(q *invocation) (err error) {
 	q.rev.mayOutliveClient.Store(q.component.Startup().Lingers)
 	q.rev.outlivesClient = q.component.Startup().OutlivesClient
+	q.rev.advisor.applies = q.component.Startup().TakesWarmPaths && !q.instance.Shared()
 	q.rev.runsCommand = q.component.Startup().RunsCommand
 	q.rev.primed = q.component.Startup().NeedsPriming
 	if q.rev.program != nil {
@@ -242,7 +243,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve, Databases: q.rev.databases,
-		DiscardedPreload: q.rev.discardedPreload,
+		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
 
 		Lingers: q.canLinger(), SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
 		Command:    q.rev.command.args(),

@@ -152,6 +152,7 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 	if err = q.abandonedResult(q.run(ctx, next)); err != nil {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
 	}
+	q.noteCostlyPath()
 	if names := q.exchange.Answer.Dropped(); len(names) > 0 {
 		rev.logger.Warn("response headers dropped", "headers", names)
 	}

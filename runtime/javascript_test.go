@@ -29,11 +29,22 @@ func loadJavaScript(t testing.TB, r *runtime.Runtime, id perigee.RevisionID, scr
 
 func javaScriptSpec(t testing.TB, script string, options source.Options) runtime.Spec {
 	t.Helper()
-	dir := t.TempDir()
-	if err := os.WriteFile(filepath.Join(dir, "app.js"), []byte(script), 0o600); err != nil {
-		t.Fatal(err)
+	return javaScriptProjectSpec(t, "app.js", map[string]string{"app.js": script}, options)
+}
+
+func javaScriptProjectSpec(t testing.TB, entry string, files map[string]string, options source.Options) runtime.Spec {
+	t.Helper()
+	dir, script := t.TempDir(), files[entry]
+	for name, text := range files {
+		file := filepath.Join(dir, name)
+		if err := os.MkdirAll(filepath.Dir(file), 0o700); err != nil {
+			t.Fatal(err)
+		}
+		if err := os.WriteFile(file, []byte(text), 0o600); err != nil {
+			t.Fatal(err)
+		}
 	}
-	p, err := source.Bundle(dir, "app.js", options)
+	p, err := source.Bundle(dir, entry, options)
 	if err != nil {
 		t.Fatal(err)
 	}

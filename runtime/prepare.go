@@ -42,19 +42,20 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 			q.captureOutput(&output)
 		}
 		ctx = q.bindContext(ctx)
-		if err := rev.hooks.start(ctx, q); err != nil {
-			if q.component != nil && rev.discardedPreload == "" {
-				if rev.discardedPreload = q.component.Startup().DiscardedPreload; rev.discardedPreload != "" {
-					return errPreloadDiscarded
-				}
+		err := rev.hooks.start(ctx, q)
+		if q.component != nil && rev.discardedPreload == "" {
+			if rev.discardedPreload = q.component.Startup().DiscardedPreload; rev.discardedPreload != "" {
+				return errPreloadDiscarded
 			}
+		}
+		if err != nil {
 			if rev.program != nil {
 				err = q.startupError(q.classifyError(ctx, err, "during startup"), output)
 			}
 			return err
 		}
 		if !q.wasiPreview1.Pristine() || q.exchange.Err() != nil {
-			return errors.New("guest left files open during startup")
+			return errStartupFiles
 		}
 		if err := q.checkStartupRandomness(); err != nil {
 			return err
@@ -67,20 +68,14 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		}
 		return nil
 	})
-	if errors.Is(err, errStartupRandomness) {
-		rev.logger.Warn("guest restarts for each request, which takes milliseconds", "err", err)
-	} else if err != nil {
-		rev.logger.Debug("guest restarts for each request", "err", err)
+	if err != nil && rev.program == nil {
+		rev.reportRestarts(ctx, err, clock.used())
 	}
 	return err
 }
 
-// errStartupRandomness prevents taking an image, because all requests would share any IDs, keys and seeds that the
-// guest derived from random bytes or the time during startup.
-var errStartupRandomness = errors.New("guest read random bytes or the time during startup; set isolation = \"image\" if all requests may share the derived values")
-
 // checkStartupRandomness ensures that requests restored from the guest's current state will not share random numbers.
-// It returns errStartupRandomness if that is impossible.
+// It returns a *restartCause if that is impossible.
 func (q *invocation) checkStartupRandomness() error {
 	if q.rev.mayShareStartupRandomness {
 		return nil
@@ -92,8 +87,13 @@ func (q *invocation) checkStartupRandomness() error {
 	if d.Seed != 0 {
 		q.rev.randStates = findGoRandStates(q.memory(), d.Seed)
 	}
-	if d.Others > 0 || d.Seed != 0 && q.rev.randStates == nil {
-		return errStartupRandomness
+	switch random := d.Others > d.Times || d.Seed != 0 && q.rev.randStates == nil; {
+	case random && d.Times > 0:
+		return sharedValuesCause("draws random values and reads the time of day")
+	case random:
+		return sharedValuesCause("draws random values")
+	case d.Times > 0:
+		return sharedValuesCause("reads the time of day")
 	}
 	return nil
 }

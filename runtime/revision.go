@@ -46,6 +46,8 @@ type Spec struct {
 	Isolation string
 
 	command *Command // set by RunCommand
+	private bool     // a copy for WarmAdvice, which logs nothing
+	warm    []string // warm-up paths for a private copy
 }
 
 // Line is a line of guest output, sanitized for display in a terminal.
@@ -96,6 +98,9 @@ type revision struct {
 	primed           bool   // see wasip2.Call.Prime
 	startupWarning   string // a warning for the function's author, or ""
 	runsCommand      bool   // the program has accepted the command
+
+	spec    Spec // without Wasm
+	advisor warmAdvisor
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
@@ -176,7 +181,11 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
 		args: append([]string{spec.Function}, spec.Args...), command: spec.command, databases: spec.Databases,
 	}
-	if r.config.Lines != nil {
+	rev.spec = spec
+	rev.spec.Wasm = nil
+	if spec.private {
+		rev.logger = slog.New(slog.DiscardHandler)
+	} else if r.config.Lines != nil {
 		rev.onLogLine = func(l abi.Line) {
 			r.config.Lines(Line{l.Time, l.Level, spec.Function, id, l.Request, l.Text})
 		}

@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -55,8 +56,12 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			startup, _ := p.Startup(cmd.Context(), f.Name, false) // earlier releases, and keys for other functions, get none
 			if t.jsonOutput {
-				return printJSON(cmd.OutOrStdout(), f)
+				return printJSON(cmd.OutOrStdout(), struct {
+					*admin.FunctionStatus
+					Startup admin.Startup `json:"startup,omitzero"`
+				}{f, startup})
 			}
 			w := cmd.OutOrStdout()
 			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, formatAuthor(f, f.Live.Author), display.Age(f.Live.Created), f.Live.Bundle, display.Size(f.Live.Size))
@@ -91,8 +96,28 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			for _, rule := range f.Plan.Unsatisfied {
 				fmt.Fprintf(w, "unsatisfied placement rule: %s\n", rule)
 			}
+			printStartup(cmd, p, f.Name, startup)
 			return nil
 		},
+	}
+}
+
+// printStartup comes last in the output, because measuring the effect of warm takes a while.
+func printStartup(cmd *cobra.Command, p *admin.Person, function string, s admin.Startup) {
+	if s.Warning != "" {
+		fmt.Fprintf(cmd.OutOrStdout(), "warning: %s\n", s.Warning)
+	}
+	if s.Advice == "" {
+		return
+	}
+	progress := display.NewProgress(cmd.ErrOrStderr())
+	progress.ShowPending("measuring the effect of warm; the function is not affected")
+	s, err := p.Startup(cmd.Context(), function, true)
+	progress.ClearPending()
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v\n", err)
+	} else if s.Advice != "" {
+		fmt.Fprintf(cmd.OutOrStdout(), "hint: %s\n", s.Advice)
 	}
 }
 

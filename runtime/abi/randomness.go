@@ -5,6 +5,7 @@ package abi
 type Draws struct {
 	Seed   uint32 // destination address of the first random read if it was SeedBytes long, otherwise 0
 	Others int    // number of other random or clock reads
+	Times  int    // the clock reads among Others
 }
 
 // SeedBytes is the number of random bytes that Go's runtime reads first to seed its generators.
@@ -20,4 +21,7 @@ func (d *Draws) Random(ptr, n uint32) {
 }
 
 // Time records a read of the wall clock.
-func (d *Draws) Time() { d.Others++ }
+func (d *Draws) Time() {
+	d.Others++
+	d.Times++
+}

@@ -41,12 +41,16 @@ func TestMain(m *testing.M) {
 //	deploy DIR [=> START ERROR]
 //	deploy DIR => release: TEXT [| TEXT…]
 //	run WORD… => TEXT [| TEXT…]
+//	append FILE LINE
+//	startup => warning: TEXT [| TEXT…]
+//	VARIES PATH
 //	LEAVE PATH [PATH]
 //	METHOD PATH [Header:value…] [body:TEXT] => TEXT [| TEXT…]
 //
 // Requests go to the last function deployed. "STATUS BODY", followed by the headers, must contain each TEXT. The method
 // CRON runs a schedule, and POLL repeats a GET until it matches. internal/test/apps compares with reference runtimes.
 // LEAVE disconnects once the response has begun, or once the second path responds with "begun".
+// VARIES expects three different bodies. The step startup gives "warning: none" if there is none.
 // In the files, $GUEST stands for the directory of the guest module.
 func TestSampleProjectsRunOnCluster(t *testing.T) {
 	need.Long(t)
@@ -80,6 +84,14 @@ func TestSampleProjectsRunOnCluster(t *testing.T) {
 					s.deploy(dir, want)
 				} else if words, ok := strings.CutPrefix(step, "run "); ok {
 					s.run(strings.Fields(words), want)
+				} else if words, ok := strings.CutPrefix(step, "append "); ok {
+					s.appendLine(words)
+				} else if step == "startup" {
+					startup, err := cluster.Operator().Startup(t.Context(), s.function, false)
+					s.check(err)
+					s.contains(step, "warning: "+cmp.Or(startup.Warning, "none"), want)
+				} else if path, ok := strings.CutPrefix(step, "VARIES "); ok {
+					s.expectVarying(path)
 				} else if paths, ok := strings.CutPrefix(step, "LEAVE "); ok {
 					s.leave(strings.Fields(paths))
 				} else if step != "" && step[0] != '#' {
@@ -161,6 +173,24 @@ func (s *session) run(args []string, want string) {
 	s.check(err)
 	result := cmp.Or(info.Error, fmt.Sprint("status ", info.Exit))
 	s.contains(fmt.Sprint("run ", args), fmt.Sprintf("%s\nstdout: %s\nstderr: %s", result, output[false], output[true]), want)
+}
+
+func (s *session) appendLine(words string) {
+	name, line, _ := strings.Cut(words, " ")
+	text, err := os.ReadFile(filepath.Join(s.dir, name))
+	s.check(err)
+	s.check(os.WriteFile(filepath.Join(s.dir, name), append(text, line+"\n"...), 0o600))
+}
+
+func (s *session) expectVarying(path string) {
+	bodies := map[string]bool{}
+	for range 3 {
+		body, _, _ := strings.Cut(s.request(http.MethodGet, path, nil), " map[")
+		bodies[body] = true
+	}
+	if len(bodies) < 3 {
+		s.t.Errorf("VARIES %s: got %v", path, bodies)
+	}
 }
 
 func (s *session) leave(paths []string) {

@@ -74,6 +74,8 @@ const (
 	GoodRevisions Feature = 7
 	// RouteProfiles measures the round trips of each route, collects them and probes the distance to their destinations.
 	RouteProfiles Feature = 7
+	// StartupReports tells other nodes about the startup of a loaded revision, for `perigee show`.
+	StartupReports Feature = 7
 )
 
 // Supports reports whether a peer supports f. A nil peer, and one whose status has not arrived yet, supports nothing.

@@ -26,6 +26,9 @@ import (
 type Config struct {
 	DiscardedPreload string // Startup.DiscardedPreload of the previous start
 
+	WarmPaths   []string          // warm-up paths for a program that has none of its own
+	StaticFiles http.RoundTripper // serves StaticFilesHost to a warm-up request; may be nil
+
 	Env      map[string]string                   // environment variables, also exposed through wasi:config
 	Input    string                              // standard input
 	Files    fs.FS                               // read-only at "/"; nil means no file system
@@ -73,7 +76,6 @@ type Call struct {
 	startup          Startup
 	usedRandom       bool // the guest read random bytes in the current startup phase
 	inTopLevel       bool // the current startup phase is the program's top-level code
-	wallClockReads   int  // reads of the time of day
 	clockReads       int  // reads of the monotonic clock
 	reuse            reuseState
 

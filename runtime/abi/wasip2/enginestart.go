@@ -16,6 +16,7 @@ type Startup struct {
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
 	RunsCommand    bool // the program runs Config.Command when it gets a request
+	TakesWarmPaths bool // the program has asked for Config.WarmPaths
 
 	DiscardedPreload string // why the program has to be started again without its optional startup work
 

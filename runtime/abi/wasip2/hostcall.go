@@ -43,6 +43,8 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"start.settings":    startSettings,
 	"start.preload":     describePreload,
 	"start.discard":     discardPreload,
+	"start.warmPaths":   warmPaths,
+	"start.staticFile":  readStaticFile,
 	"start.prime":       requestPriming,
 	"start.clockReads":  countClockReads,
 	"start.immortalize": immortalizeObjects,

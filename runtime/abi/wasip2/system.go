@@ -91,7 +91,6 @@ func (c *Call) newTimerPollable(d time.Duration) uint64 {
 var wallClockFunctions = []hostFunction{
 	{"now", "i:", func(c *Call, p []uint64) {
 		c.Draws.Time()
-		c.wallClockReads++
 		c.putTime(p[0], time.Now())
 	}},
 	{"resolution", "i:", func(c *Call, p []uint64) { c.putTime(p[0], time.Unix(0, 1)) }},

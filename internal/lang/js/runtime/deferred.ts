@@ -16,7 +16,10 @@ export async function inRequest<T>(operation: () => Promise<T>): Promise<T> {
 }
 
 function untilRequest(): Promise<void> {
-  if (instance.warming) throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
+  if (instance.warming) {
+    instance.missed = 'the network';
+    throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
+  }
   if (!instance.deferred && !nodeSettings?.shared) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
   return (instance.deferred ??= Promise.withResolvers()).promise;
 }

@@ -20,8 +20,10 @@ export const instance: {
   requests: number;
   /** Set if a part of the startup waits for the request (deferred.ts). */
   deferred?: PromiseWithResolvers<void>;
-  /** Set once the warm-up request has begun. */
+  /** Set while the startup does the work of a request: that of a warm-up request, or that of preload.ts. */
   warming?: boolean;
+  /** Set if that work has needed something that only a request has. It names the thing. */
+  missed?: string;
   /** Set if the program is expected to call waitUntil (linger.ts). */
   lingers?: boolean;
   /** Set while the seeds of a library are those of the snapshot (seeds.ts). */

@@ -3,6 +3,7 @@
 // costs more than the code itself.
 import { host } from '../host.ts';
 import { clientHeaders } from '../platform/client-headers.ts';
+import { now } from '../web/performance.ts';
 import { dispatch, type Handler } from './dispatch.ts';
 import { nodeSettings } from './engine.ts';
 
@@ -10,15 +11,14 @@ import { nodeSettings } from './engine.ts';
 declare function perigeePatterns(): [source: string, flags: string][];
 
 const { Response: WebResponse, RegExp: EngineRegExp, URL: WebURL } = globalThis; // the program may replace the globals
-const wallTime = Date.now;
 
 /** Steps that the modules in js/libraries add. They may compile, but must not run any code of the program. */
 export const preparations: (() => unknown)[] = [];
 
 /** Returns a function that reports whether optional work may continue. A large program must still start quickly. */
 export function timeBudget(milliseconds: number): () => boolean {
-  const deadline = wallTime() + milliseconds;
-  return () => wallTime() < deadline;
+  const deadline = now() + milliseconds;
+  return () => now() < deadline;
 }
 
 const handlers: Handler[] = [

@@ -24,6 +24,18 @@ function warn(message: string): void {
   }
 }
 
+/** The module preload.ts registers here if a library needs it. */
+export const optional: { preload?: (warn?: (message: string) => void) => Promise<boolean> } = {};
+
+/** Returns the paths with which the host measures the effect of "warm" on a private copy of the program. */
+function measuredPaths(): string[] {
+  try {
+    return host<string[]>('start.warmPaths');
+  } catch {
+    return []; // Other hosts and earlier releases measure nothing.
+  }
+}
+
 async function warmUp(handler: Handler, path: string): Promise<void> {
   const url = new URL(path, 'http://localhost');
   try {
@@ -41,9 +53,12 @@ async function warmUp(handler: Handler, path: string): Promise<void> {
 export async function finishStartup(handler: Handler, warm: string[]): Promise<void> {
   if (instance.event) return; // the snapshot was taken while the program waited for a connection
   await settleTimers();
+  if (warm.length === 0) warm = measuredPaths();
   if (warm.length > 0 && instance.deferred) warn('"warm" is skipped because the program opens a connection while it starts');
-  if (endPhase('top-level') && warm.length > 0 && !instance.deferred) {
-    instance.warming = true;
+  const mayWarmUp = endPhase('top-level') && warm.length > 0;
+  instance.warming = !instance.deferred;
+  if (instance.warming && optional.preload && !(await optional.preload(mayWarmUp ? undefined : warn))) return suspendTimers();
+  if (instance.warming && mayWarmUp) {
     const firstTimer = lastTimerId();
     for (const path of warm) {
       await warmUp(handler, path);
@@ -52,6 +67,7 @@ export async function finishStartup(handler: Handler, warm: string[]): Promise<v
     discardTimersSince(firstTimer); // they would fire again in every request
     endPhase('warm-up');
   }
+  instance.warming = false;
   if (hasHost) await rehearse();
   suspendTimers();
 }

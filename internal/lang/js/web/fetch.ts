@@ -2,6 +2,7 @@
 import { hasHost } from '../host.ts';
 import { engineTransport } from '../runtime/engine-transport.ts';
 import { instance } from '../runtime/engine.ts';
+import { sendDuringStartup } from '../runtime/startup-transport.ts';
 import { transport, type Outgoing } from '../runtime/transport.ts';
 import { Content } from './content.ts';
 import { state } from './define.ts';
@@ -28,7 +29,6 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
   if (signal?.aborted) throw signal.reason;
   if (url.startsWith('data:')) return dataResponse(url);
   if (!/^(https?|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
-  if (!instance.event) throw new TypeError('fetch cannot be used while the function starts: call it in a request handler');
   checkCloudflareOptions(request.cf);
 
   const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
@@ -36,7 +36,7 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
   dropAddedAddress(outgoing);
   if (hasHost && !outgoing.headers.values.has('user-agent')) outgoing.headers.values.set('user-agent', fetchDefaults.userAgent);
   for (let redirects = 0; ; redirects++) {
-    const { status, statusText, headers: fields, body } = await (url.startsWith('blob:') ? engineTransport : transport).send(outgoing);
+    const { status, statusText, headers: fields, body } = await (instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendDuringStartup(outgoing));
     const headers = receivedHeaders(fields);
     const location = options.redirect !== 'manual' && isRedirect(status) ? headers.get('location') : null;
     if (location !== null) {

@@ -4,7 +4,9 @@ import { instance } from '../runtime/engine.ts';
 import { define } from './define.ts';
 
 const requestTime = performance.now.bind(performance);
-const wallTime = Date.now;
+const dateNow = Date.now;
+let clockReads = 0;
+const wallTime = (): number => (clockReads++, dateNow());
 const began = wallTime();
 let startupTime = 0;
 let requestStart = 0;
@@ -13,6 +15,9 @@ let origin: number | undefined;
 export function now(): number {
   return instance.event ? startupTime + requestStart + requestTime() : (startupTime = Math.max(startupTime, wallTime() - began));
 }
+
+/** Returns how often this module has read the time of day to measure a duration. */
+export const ownClockReads = (): number => clockReads;
 
 /** The engine's clock restarts with each request of a shared instance. age is the time since the first one. */
 export function resumeClock(age: number): void {

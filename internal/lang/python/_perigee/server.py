@@ -1,4 +1,5 @@
 """Starts the program and serves its requests."""
+import contextlib
 import json
 import os
 import sys
@@ -59,7 +60,7 @@ def load() -> Handler:
     stdlib.after_import()
     preload.run()
     warm_up(simple.adapt(lambda request: ''), '/')  # This runs only the runtime's own code.
-    for path in settings.get('warm') or ():
+    for path in warm_paths():
         warm_up_program(handler, path)
         scheduler.finish_startup()
     if host.available:
@@ -79,6 +80,17 @@ def install_patches() -> None:
     hooks.on_import('asyncio', '_perigee.eventloop:install')
     # Without DEBUG, Django prints nothing for an uncaught exception, and the host would not count it as an error.
     hooks.on_import('django.core.signals', lambda m: m.got_request_exception.connect(lambda **_: log_exception(), weak=False))
+
+
+def warm_paths() -> list[str]:
+    """Returns the paths of the manifest, or those with which the host measures the effect of "warm" on a private copy."""
+    paths: list[str] = settings.get('warm') or []
+    if not host.node_settings:
+        return paths
+    if not paths:
+        with contextlib.suppress(host.HostError):  # Earlier releases measure nothing.
+            paths = host.call('start.warmPaths')
+    return paths if paths and host.call('start.phase', 'preload') else []  # The host refuses a warm-up that it has discarded.
 
 
 def warm_up_program(handler: Handler, path: str) -> None:

@@ -7,12 +7,11 @@ import { codedError } from './errors.ts';
 export class Entry {
   /** The entries of a directory. A file has none. */
   children: Map<string, Entry> | undefined;
-  modified = Date.now();
   size = 0;
   /** Holds the content and spare room, so that appending is cheap. */
   #bytes: Buffer = Buffer.alloc(0);
 
-  constructor(isDirectory: boolean, readonly writable: boolean, content?: Buffer) {
+  constructor(isDirectory: boolean, readonly writable: boolean, content?: Buffer, public modified = Date.now()) {
     this.children = isDirectory ? new Map() : undefined;
     if (content) [this.#bytes, this.size] = [content, content.length];
   }
@@ -40,7 +39,7 @@ export class Entry {
   }
 }
 
-const directory = (writable: boolean): Entry => Object.assign(new Entry(true, writable), { modified: 0 });
+const directory = (writable: boolean): Entry => new Entry(true, writable, undefined, 0);
 const root = directory(false);
 root.children!.set('tmp', directory(true));
 
@@ -52,7 +51,7 @@ for (const [path, { base64, modified }] of Object.entries(included)) {
     if (!dir.children!.has(parent)) dir.children!.set(parent, directory(dir.writable));
     dir = dir.children!.get(parent)!;
   }
-  dir.children!.set(name, Object.assign(new Entry(false, dir.writable, Buffer.from(base64, 'base64')), { modified }));
+  dir.children!.set(name, new Entry(false, dir.writable, Buffer.from(base64, 'base64'), modified));
 }
 
 const errors = {

@@ -1,6 +1,6 @@
 """Reseeds random number generators for each request, which would otherwise continue from the same snapshot.
 
-Values that top-level code or a warm-up request has drawn and kept cannot be replaced, so the deploy warns about them.
+Values that were drawn and kept cannot be replaced. The deploy warns about those of top-level code, and discards a warm-up.
 """
 import itertools
 import os
@@ -82,11 +82,14 @@ def take_draws() -> set[Draw]:
 
 
 def report_kept_values(path: str, kept: set[Draw]) -> None:
-    """Warns about the draws of a warm-up request that its repetition did not make, as in a lazily created key."""
-    if kept:
-        place = min(draw.callers[0] for draw in kept)
-        host.warn(f'{place} draws a random value only in the first warm-up request GET {path}, so all requests may share it: '
-                  'draw it in every request, or remove the path from "warm"')
+    """Makes the host discard a warm-up request with draws that its repetition did not make, as in a lazily created key."""
+    if not kept:
+        return
+    place = min(draw.callers[0] for draw in kept)
+    print(f'{place} draws a random value only in the first warm-up request GET {path}, so all requests would share it', file=sys.stderr)
+    if host.node_settings:
+        original_urandom(1)
+        host.call('start.phase', 'warm-up')
 
 
 def report_shared_values() -> None:

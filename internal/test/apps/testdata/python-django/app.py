@@ -8,9 +8,20 @@ from django.core.asgi import get_asgi_application
 from django.core.wsgi import get_wsgi_application
 from django.db import connection
 from django.http import JsonResponse
+from django.shortcuts import render
+from django.template import Library
+from django.template.base import TextNode
 from django.urls import path
 
+# Perigee compiles templates at startup, which must not show if a request changes one or a tag depends on the request.
+templates = {'plain': '{{ n }} {{ n|add:1 }}', 'tagged': '{% visitor %}', 'themed': 'the default theme'}
+register, visitor = Library(), ['nobody']
+register.tag('visitor', lambda parser, token: TextNode(visitor[0]))
+
 settings.configure(
+    TEMPLATES=[{'BACKEND': 'django.template.backends.django.DjangoTemplates', 'OPTIONS': {
+        'builtins': [__name__], 'loaders': [('django.template.loaders.cached.Loader', [('django.template.loaders.locmem.Loader', templates)])],
+    }}],
     SECRET_KEY='for tests', ALLOWED_HOSTS=['*'], ROOT_URLCONF=__name__, SESSION_ENGINE='django.contrib.sessions.backends.signed_cookies',
     MIDDLEWARE=['django.contrib.sessions.middleware.SessionMiddleware', f'{__name__}.synchronous_middleware'],
     DATABASES={'default': {'ENGINE': 'django.db.backends.sqlite3', 'NAME': ':memory:'}},
@@ -35,7 +46,14 @@ async def gather(request):
     return JsonResponse({'rows': await asyncio.gather(sync_to_async(query)(), sync_to_async(query)()), 'url': request.build_absolute_uri()})
 
 
-urlpatterns = [path('count', count), path('gather', gather), path('error', lambda request: 1 / 0)]
+def page(request, name):
+    visitor[0] = 'anna'
+    if name == 'themed':
+        templates[name] = 'her theme'
+    return render(request, name, {'n': 1})
+
+
+urlpatterns = [path('page/<name>', page), path('count', count), path('gather', gather), path('error', lambda request: 1 / 0)]
 asgi, wsgi = get_asgi_application(), WsgiToAsgi(get_wsgi_application())
 
 

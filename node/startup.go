@@ -1,0 +1,94 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	maxStartupReplicas = 8               // the replicas that are asked about a startup
+	startupAskTimeout  = time.Second     // a replica that does not answer must not delay `perigee show`
+	warmMeasureTimeout = 2 * time.Minute // two startups and a few requests, on a busy node
+)
+
+// serveStartup asks several replicas, because each knows only the requests that it has served.
+func (n *Node) serveStartup(r *http.Request) (any, error) {
+	v, name := n.View(), r.PathValue("function")
+	fn := v.Desired.Functions[name]
+	if fn == nil {
+		return nil, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", name)
+	}
+	replicas := slices.DeleteFunc(slices.Clone(v.Observed.ByID()), func(p *perigee.Peer) bool {
+		return p.ID != n.ID() && (p.Revisions[fn.Live.ID] != perigee.Warm || p.State != perigee.NodeAlive || !feature.Supports(p, feature.StartupReports))
+	})
+	reports := make([]admin.Startup, min(len(replicas), maxStartupReplicas))
+	var asked sync.WaitGroup
+	for i := range reports {
+		asked.Go(func() { reports[i], _ = n.askAboutStartup(r.Context(), replicas[i].ID, fn, false) }) // the others may answer
+	}
+	asked.Wait()
+	var out admin.Startup
+	for i, report := range reports {
+		if out.Advice == "" && report.Advice != "" && r.URL.Query().Has("measure") {
+			measured, err := n.askAboutStartup(r.Context(), replicas[i].ID, fn, true)
+			if err != nil {
+				return nil, err
+			}
+			report = measured
+		}
+		out.Warning, out.Advice = cmp.Or(out.Warning, report.Warning), cmp.Or(out.Advice, report.Advice)
+	}
+	return out, nil
+}
+
+func (n *Node) askAboutStartup(ctx context.Context, replica perigee.NodeID, fn *perigee.Function, measure bool) (s admin.Startup, err error) {
+	path, timeout := "/startup/"+fn.Name, startupAskTimeout
+	if measure {
+		path, timeout = path+"?measure=1", warmMeasureTimeout
+	}
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	if replica == n.ID() {
+		return n.localStartup(ctx, fn, n.Claims(), measure)
+	}
+	b, err := control.Fetch(ctx, n.meshLink.Control(replica), path)
+	if err != nil {
+		return s, fmt.Errorf("ask %s about the startup of %s: %w", replica, fn.Name, err)
+	}
+	return s, json.Unmarshal(b, &s)
+}
+
+// serveNodeStartup answers askAboutStartup.
+func (n *Node) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
+	var s admin.Startup
+	if fn := n.View().Desired.Functions[r.PathValue("function")]; fn != nil {
+		asker, _ := control.PeerOf(r) // MembersOnly has checked it
+		var err error
+		if s, err = n.localStartup(r.Context(), fn, asker, r.URL.Query().Has("measure")); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+	}
+	control.WriteJSON(w, http.StatusOK, s)
+}
+
+// localStartup describes the startup on this node. The advice names the paths of requests, so it stays in the residency.
+func (n *Node) localStartup(ctx context.Context, fn *perigee.Function, asker perigee.NodeClaims, measure bool) (s admin.Startup, err error) {
+	s.Warning = n.runtime.StartWarning(fn.Live.ID)
+	if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, asker, n.View().Desired.Regions); ok {
+		s.Advice, err = n.runtime.WarmAdvice(ctx, fn.Live.ID, measure)
+	}
+	return s, err
+}
