@@ -65,6 +65,7 @@ func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
 // lead starts or continues a leadership.
 func (g *Group) lead(term uint64, reconfigured bool) {
 	if !g.isLeader() {
+		g.holds.admit() // not when it steps down, because its status says that it leads until the next publish
 		g.leadership = leadership{
 			leaderTerm: term, configuredAt: g.state.Applied, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
 			lost: map[uint64]bool{}, reports: map[uint64]report{},
@@ -84,7 +85,6 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 func (g *Group) stepDown() {
 	if g.isLeader() {
 		g.greetMembers() // a sleeping member would otherwise go on trusting this replica
-		g.holds.admit()
 	}
 	g.leadership = leadership{}
 	g.failRequests()
