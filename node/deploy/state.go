@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"maps"
 	"slices"
 	"strings"
 
@@ -27,16 +28,22 @@ func (d *Deployer) assignStatePrimary(ctx context.Context, fn *perigee.Function,
 	return nil
 }
 
-// prepareStateForProbe makes buckets usable for the health check that is about to run on this node.
+// prepareStateForProbe makes the state usable for the startup and the health check that are about to run on this node.
 func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Function) error {
 	v := d.gossip.View()
-	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" {
+	if v.Desired.Functions[fn.Name] == nil && fn.Live.Manifest.Health == "" && !startsWithDatabase(&fn.Live.Manifest) {
 		return nil // this probe cannot fail the deploy, and a new function should start with empty buckets
 	}
 	if state.Allows(v, fn.Name, d.selfClaims) != nil {
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
+}
+
+// startsWithDatabase reports whether a function's startup may need its state: Python's top-level code can open a database,
+// and so can the main function of a Go program.
+func startsWithDatabase(m *perigee.Manifest) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.File != "" || m.Source == "" })
 }
 
 // probeLackedState reports whether the probe of a new function failed because prepareStateForProbe did not create its

@@ -280,7 +280,7 @@ func (r *Replicator) connectGuest(ctx context.Context, rev *perigee.Revision, b 
 		return t, err
 	}
 	if spec.Outbound, spec.Dial = t.guestRoundTripper, t.dialer(); b.Source != nil {
-		spec.Program.Files = engine.WithGeneratedFiles(b.Source, spec.Env)
+		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), r.databaseFiles(&rev.Manifest)
 		if spec.Dial != nil {
 			spec.Resolve = t.outbound.Resolve
 		}

@@ -44,7 +44,7 @@ type Session interface {
 	Close() error    // ends all transactions
 }
 
-// File is the database file of one connection. Pages are numbered from 0.
+// File is a database file, which serves one transaction at a time. Pages are numbered from 0.
 type File interface {
 	Begin(write bool) (pages uint32, err error)
 	Reserve() error
@@ -101,8 +101,9 @@ type Guest struct {
 type FS struct {
 	databases *Databases
 	guest     Guest
-	session   Session                // nil until the first use in a request
-	open      map[string]*connection // by path; only connections that the current request has used
+	session   Session                 // nil until the first use in a request
+	open      map[string]*transaction // by the path of their connection
+	idle      map[string][]File       // by database; any connection can use them, because SQLite validates its cache
 	journals  journalMemory
 
 	intent      Intent
@@ -132,7 +133,7 @@ func (f *FS) TakeError() *Error {
 // BeforeOutput must be called before data leaves the guest. A transaction may have read another one's writes before they
 // were committed.
 func (f *FS) BeforeOutput() {
-	if f == nil || !f.Locked() {
+	if !f.Locked() {
 		return
 	}
 	if err := f.await(f.session.Outbound); err != nil {
@@ -149,30 +150,21 @@ func (f *FS) AfterInput() {
 
 // Locked reports whether a connection is inside a transaction. Such a connection trusts its page cache without asking, so
 // the guest's memory must not be used for another request.
-func (f *FS) Locked() bool {
-	if f != nil {
-		for _, c := range f.open {
-			if c.locked {
-				return true
-			}
-		}
-	}
-	return false
-}
+func (f *FS) Locked() bool { return f != nil && len(f.open) > 0 }
 
 // EndRequest rolls back the open transactions.
 func (f *FS) EndRequest() {
 	if f == nil || f.session == nil {
 		return
 	}
-	for _, c := range f.open {
-		if c.journal != nil {
+	for _, t := range f.open {
+		if t.journal != nil {
 			f.guest.Log("a database transaction was still open at the end of the request, so it was rolled back: call commit() to keep its changes")
-			f.dropJournal(c)
+			f.dropJournal(t)
 		}
 	}
 	_ = f.session.Close() // BeforeOutput has reported what could have reached a client
-	f.session, f.open, f.lastError = nil, nil, nil
+	f.session, f.open, f.idle, f.lastError = nil, nil, nil, nil
 }
 
 // Resume begins another request of the same instance.
@@ -183,12 +175,20 @@ func (f *FS) await(operation func() error) (err error) {
 	return err
 }
 
-func (f *FS) openFile(name string) (File, error) {
+// takeFile returns a file without a transaction. Files are reused, because each may have a stream to the primary.
+func (f *FS) takeFile(name string) (File, error) {
 	if f.session == nil {
-		f.session, f.open = f.databases.Connect(f.guest.Context, f.guest.Command), map[string]*connection{}
+		f.session, f.open, f.idle = f.databases.Connect(f.guest.Context, f.guest.Command), map[string]*transaction{}, map[string][]File{}
+	}
+	if last := len(f.idle[name]) - 1; last >= 0 {
+		file := f.idle[name][last]
+		f.idle[name] = f.idle[name][:last]
+		return file, nil
 	}
 	return f.session.Open(name)
 }
+
+func (f *FS) returnFile(name string, file File) { f.idle[name] = append(f.idle[name], file) }
 
 // failed records the error of a database, and returns errno.
 func (f *FS) failed(database string, err error, errno syscall.Errno) error {
@@ -238,7 +238,7 @@ func (f *FS) IsParent(name string) bool {
 func (f *FS) declaredSize(name string) (int64, error) {
 	var pages uint32
 	database := f.databases.Names["/"+name]
-	file, err := f.openFile(database)
+	file, err := f.takeFile(database)
 	if err == nil {
 		err = f.await(func() (err error) {
 			pages, err = file.Begin(false)
@@ -249,7 +249,7 @@ func (f *FS) declaredSize(name string) (int64, error) {
 		// os.path.exists would return false, after which many programs create their tables anew.
 		f.guest.Fail(fmt.Errorf("cannot tell whether database %s exists: %w", database, err))
 	}
-	if pages == 0 {
+	if f.returnFile(database, file); pages == 0 {
 		return 0, fs.ErrNotExist
 	}
 	return int64(pages) * PageSize, nil

@@ -100,7 +100,7 @@ func New(cfg Config) *Service { return &Service{cfg: cfg, collectors: map[string
 // Measures reports whether the round trips of a function are measured: it can make calls, and has no near setting.
 func Measures(fn *perigee.Function) bool {
 	m := &fn.Live.Manifest
-	return (len(m.Outbound)+len(m.State)+len(m.Blobs) > 0 || strings.Contains(m.Next, ":")) && fn.Policy().Near == ""
+	return (len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs) > 0 || strings.Contains(m.Next, ":")) && fn.Policy().Near == ""
 }
 
 // use returns the state of a function, and keeps its profile up to date for a while.

@@ -1,0 +1,89 @@
+package worker
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"path"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/sqlfile"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/pagefile"
+)
+
+// pythonRoot is the working directory of a Python program.
+const pythonRoot = "/app/source"
+
+// commandTransactions are the limits for one-off commands, whose migrations can take long.
+var commandTransactions = pagedb.Options{IdleTimeout: 5 * time.Minute, Timeout: -1}
+
+// databaseFiles returns the databases that a revision opens with its own SQLite, or nil. Only Python has one.
+func (r *Replicator) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
+	names := map[string]string{}
+	for name, d := range m.SQL {
+		if path.IsAbs(d.File) {
+			names[path.Clean(d.File)] = name
+		} else if d.File != "" {
+			names[path.Join(pythonRoot, d.File)] = name
+		}
+	}
+	if len(names) == 0 || !strings.HasSuffix(m.Source, ".py") {
+		return nil
+	}
+	return &sqlfile.Databases{Names: names, Code: sqliteCode, Connect: func(ctx context.Context, command bool) sqlfile.Session {
+		var options pagedb.Options
+		if command {
+			options = commandTransactions
+		}
+		return fileSession{r.files.NewSession(ctx, m, options), ctx, m}
+	}}
+}
+
+func sqliteCode(err error) sqlfile.Code {
+	switch {
+	case errors.Is(err, pagedb.ErrBusy):
+		return sqlfile.Busy
+	case errors.Is(err, pagedb.ErrFull):
+		return sqlfile.Full
+	case errors.Is(err, pagedb.ErrReadOnly):
+		return sqlfile.ReadOnly
+	}
+	return sqlfile.IOError
+}
+
+type fileSession struct {
+	*pagefile.Session
+	ctx      context.Context
+	manifest *perigee.Manifest
+}
+
+// Open implements sqlfile.Session.
+func (s fileSession) Open(name string) (sqlfile.File, error) {
+	f, err := s.Session.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	owner := cmp.Or(s.manifest.SQL[name].Function, s.manifest.Name)
+	return countedFile{f, func() func() { return countSQL(s.manifest.Name)(s.ctx, owner) }}, nil
+}
+
+// countedFile counts the beginning and the commit of a transaction as round trips, so that routes move to the primary.
+type countedFile struct {
+	*pagefile.File
+	count func() (done func())
+}
+
+// Begin implements sqlfile.File.
+func (f countedFile) Begin(write bool) (uint32, error) {
+	defer f.count()()
+	return f.File.Begin(write)
+}
+
+// Commit implements sqlfile.File.
+func (f countedFile) Commit() error {
+	defer f.count()()
+	return f.File.Commit()
+}
