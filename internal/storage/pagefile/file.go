@@ -40,6 +40,7 @@ type File struct {
 	link    link // nil until the first Begin, and after the primary has changed
 
 	active    bool
+	locked    bool      // the transaction has the write lock
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
 	unsettled bool      // the transaction may have read writes that are not committed yet
 	changes   int       // Session.changes when the transaction began
@@ -64,7 +65,7 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 			f.leaseEnds = time.Now().Add(snapshotLease)
 		}
 	}
-	f.active, f.unsettled, f.changes = true, write, s.changes
+	f.active, f.locked, f.unsettled, f.changes = true, write, write, s.changes
 	if !write {
 		f.noteConfirmed()
 	}
@@ -136,8 +137,11 @@ func (f *File) Pages() (pages uint32) {
 // Reserve takes the write lock for a transaction that began as a reader. See pagedb.File.Reserve.
 func (f *File) Reserve() error {
 	return f.do(func() error {
+		if f.locked { // SQLite raises its lock in several steps
+			return nil
+		}
 		err := f.link.reserve()
-		f.wantsLock, f.leaseEnds = errors.Is(err, pagedb.ErrBusy), time.Time{}
+		f.locked, f.wantsLock, f.leaseEnds = err == nil, errors.Is(err, pagedb.ErrBusy), time.Time{}
 		return err
 	})
 }
@@ -165,6 +169,7 @@ func (f *File) Commit() error {
 			f.unsettled = false
 			f.noteConfirmed()
 		}
+		f.locked = false
 		f.session.changes++
 		return err
 	})

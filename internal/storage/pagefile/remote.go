@@ -229,7 +229,7 @@ func (f *remoteFile) read(number uint32, page []byte) error {
 
 func (f *remoteFile) reserve() error {
 	_, err := f.call(&request{Op: opReserve})
-	if f.lost != nil && !f.wrote { // SQLite repeats the statement, whose Begin finds the new primary
+	if f.lost != nil { // SQLite repeats the statement, whose Begin finds the new primary
 		return fmt.Errorf("%w: %v", pagedb.ErrBusy, err)
 	}
 	return err

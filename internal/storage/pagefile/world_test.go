@@ -1,0 +1,242 @@
+package pagefile_test
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"maps"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/pagefile"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/test/pagesql"
+	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/state"
+)
+
+const function = "shop"
+
+// world is a cluster whose nodes run only the state service and talk HTTP over loopback. They share one View.
+type world struct {
+	t        *testing.T
+	dir      string
+	manifest *perigee.Manifest
+	view     atomic.Pointer[perigee.View]
+	changing sync.Mutex
+	nodes    sync.Map // by ID: its latest *process
+
+	replies   atomic.Int64 // writes to the streams of files, each of which ends a round trip
+	loseReply atomic.Bool  // the next one breaks its stream
+}
+
+type process struct {
+	state  *state.Service
+	files  *pagefile.Service
+	server *httptest.Server
+}
+
+// newWorld makes the first node the primary.
+func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
+	t.Parallel()
+	dir, err := os.MkdirTemp("/dev/shm", "pagefile") // syncing a real disk would take most of the time
+	if err != nil {
+		dir = t.TempDir()
+	}
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	live := &perigee.Revision{Manifest: perigee.Manifest{Name: function, SQL: map[string]perigee.Database{"main": {}}}}
+	w := &world{t: t, dir: dir, manifest: new(live.Manifest)}
+	if slices.Contains(ids, "old") { // a deploy would refuse the key
+		live.Manifest.SQL = nil
+	}
+	v := &perigee.View{
+		Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{function: {Name: function, Live: live}}, Regions: perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{}},
+		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
+	}
+	for _, id := range ids {
+		v.Observed.Nodes[id] = newPeer(id)
+	}
+	w.view.Store(v)
+	for _, id := range ids {
+		w.start(id)
+	}
+	w.must(w.node(ids[0]).state.Found(t.Context(), function))
+	return w
+}
+
+// newPeer describes a node of this release, or of the previous one if it is called old.
+func newPeer(id perigee.NodeID) *perigee.Peer {
+	p := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: "fra"}, State: perigee.NodeAlive}
+	if p.Version, p.Manifests = "test", feature.Level; id == "old" {
+		p.Manifests = uint32(feature.Databases) - 1
+	}
+	return p
+}
+
+func (w *world) change(f func(*perigee.Desired, *perigee.Observed)) {
+	w.changing.Lock()
+	defer w.changing.Unlock()
+	d, o := *w.view.Load().Desired, *w.view.Load().Observed
+	d.Homes, o.Nodes = maps.Clone(d.Homes), maps.Clone(o.Nodes)
+	f(&d, &o)
+	w.view.Store(&perigee.View{Desired: &d, Observed: &o})
+}
+
+func (w *world) node(id perigee.NodeID) *process {
+	entry, _ := w.nodes.Load(id)
+	p, _ := entry.(*process)
+	return p
+}
+
+type roundTripper func(*http.Request) (*http.Response, error)
+
+func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
+
+func (w *world) start(id perigee.NodeID) *process {
+	link := func(to perigee.NodeID) http.RoundTripper {
+		return roundTripper(func(r *http.Request) (*http.Response, error) {
+			p := w.node(to)
+			if p == nil {
+				return nil, errors.New("the node is down")
+			}
+			r = r.Clone(r.Context())
+			r.URL.Scheme, r.URL.Host = "https", p.server.Listener.Addr().String()
+			r.Header.Set("From", string(id))
+			return p.server.Client().Transport.RoundTrip(r)
+		})
+	}
+	p, log := &process{}, slog.New(slog.DiscardHandler)
+	p.state = state.New(state.Config{
+		Dir: filepath.Join(w.dir, string(id)), Socket: filepath.Join(w.dir, string(id)+".sock"), Self: newPeer(id).NodeClaims, View: w.view.Load,
+		Watch: func(context.Context) <-chan struct{} { return nil }, Control: link, Bulk: link, Logger: log, Full: func() error { return nil },
+		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
+			return newPeer(perigee.NodeID(r.Header.Get("From"))).NodeClaims, true
+		},
+		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
+			w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+				d.Homes[function] = []*perigee.Home{{Node: id, Number: number, Standby: standby, Since: time.Now()}}
+			})
+			return nil
+		},
+	})
+	p.files = pagefile.New(pagefile.Config{Groups: p.state.Groups(), View: w.view.Load, Logger: log})
+	mux := http.NewServeMux()
+	p.state.Handle(mux)
+	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
+		if r.URL.Query().Has("uri") {
+			out = watchedWriter{out, w}
+		}
+		mux.ServeHTTP(out, r)
+	}))
+	p.server.EnableHTTP2, p.server.Config.ErrorLog = true, slog.NewLogLogger(log.Handler(), slog.LevelError)
+	p.server.StartTLS()
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	running.Go(func() { _ = p.state.Run(ctx) })
+	w.t.Cleanup(func() { cancel(); running.Wait(); p.stop() })
+	w.nodes.Store(id, p)
+	return p
+}
+
+func (p *process) stop() {
+	p.state.Close()
+	p.server.Listener.Close()
+	p.server.CloseClientConnections()
+}
+
+type watchedWriter struct {
+	http.ResponseWriter
+	world *world
+}
+
+func (w watchedWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+func (w watchedWriter) Write(p []byte) (int, error) {
+	if len(p) > 1 && w.world.loseReply.Swap(false) {
+		return 0, io.ErrClosedPipe
+	}
+	if len(p) > 1 && len(p) < 32<<10 { // neither a sign of life nor a full part of a long reply
+		w.world.replies.Add(1)
+	}
+	return w.ResponseWriter.Write(p)
+}
+
+func (w *world) must(err error) {
+	w.t.Helper()
+	if err != nil {
+		w.t.Fatal(err)
+	}
+}
+
+// primary returns the group at the node that the Home record names.
+func (w *world) primary() *replica.Group {
+	v := w.view.Load()
+	return w.node(group.LatestHome(v, function).Node).state.Groups().ReplicaOf(v, function)
+}
+
+func (w *world) awaitMembers(n int) {
+	w.t.Helper()
+	poll.NoError(w.t, time.Minute, "the group to settle", func() error {
+		if s := w.primary().Status(); !s.Settled || len(s.Members) != n {
+			return errors.New("it is changing")
+		}
+		return nil
+	})
+}
+
+// guest is a SQLite connection that outlives its requests.
+type guest struct {
+	*pagesql.Conn
+	w       *world
+	at      *process
+	session *pagefile.Session
+	cancel  context.CancelFunc
+}
+
+func (w *world) guestAt(id perigee.NodeID) *guest {
+	conn, err := pagesql.Open(nil)
+	w.must(err)
+	g := &guest{Conn: conn, w: w, at: w.node(id)}
+	g.nextRequest()
+	w.t.Cleanup(func() { conn.Close(); g.cancel() })
+	return g
+}
+
+func (g *guest) nextRequest() *guest {
+	if g.session != nil {
+		g.w.must(g.session.Close())
+		g.cancel()
+	}
+	ctx, cancel := context.WithCancel(context.Background())
+	g.session, g.cancel = g.at.files.NewSession(ctx, g.w.manifest, pagedb.Options{LockTimeout: time.Minute}), cancel
+	f, err := g.session.Open("main")
+	g.w.must(err)
+	g.File = f
+	return g
+}
+
+func (g *guest) expect(sql, want string) {
+	g.w.t.Helper()
+	if got, err := g.Run(sql); err != nil || got != want {
+		g.w.t.Fatalf("%s = %.200q, %v; want %q", sql, got, err, want)
+	}
+}
+
+func (g *guest) expectError(sql string, want error) {
+	g.w.t.Helper()
+	if _, err := g.Run(sql); !errors.Is(err, want) {
+		g.w.t.Fatalf("%s failed with %v, want %v", sql, err, want)
+	}
+}
