@@ -65,7 +65,8 @@ func init() { vfs.Register("pagesql", pagesVFS{}) }
 
 // Open returns a connection.
 func Open(f File) (c *Conn, err error) {
-	c, name := &Conn{File: f}, rand.Text()
+	c, name := &Conn{}, rand.Text()
+	defer func(c *Conn) { c.File = f }(c) // registering FTS5 reads the schema, for which an empty file will do
 	opening.Store(name, c)
 	defer opening.Delete(name)
 	if c.sqlite, err = sqlite3.Open("file:" + name + "?vfs=pagesql"); err != nil {
@@ -150,6 +151,9 @@ type mainFile struct {
 }
 
 func (m mainFile) Lock(level vfs.LockLevel) error {
+	if m.c.File == nil {
+		return nil
+	}
 	if level != vfs.LOCK_SHARED {
 		return m.c.note(m.c.File.Reserve())
 	}
@@ -185,7 +189,14 @@ func (m mainFile) WriteAt(p []byte, offset int64) (int, error) {
 func (m mainFile) Truncate(size int64) error {
 	return m.c.note(m.c.File.Truncate(uint32(size / pagedb.PageSize)))
 }
-func (m mainFile) Size() (int64, error)  { return int64(m.c.File.Pages()) * pagedb.PageSize, nil }
+
+func (m mainFile) Size() (int64, error) {
+	if !m.c.locked {
+		return 0, nil
+	}
+	return int64(m.c.File.Pages()) * pagedb.PageSize, nil
+}
+
 func (m mainFile) CommitPhaseTwo() error { return m.c.note(m.c.File.Commit()) }
 
 // scratchFile is a journal or a temporary table.
