@@ -4,6 +4,7 @@ import (
 	"errors"
 	"reflect"
 	"runtime/debug"
+	"runtime/metrics"
 	"time"
 
 	"github.com/tetratelabs/wazero/api"
@@ -81,8 +82,14 @@ func (i *Instance) releaseHeapReservations() {
 	}
 }
 
-// gcDelay delays garbage collection, so that one cycle frees the stacks of many requests.
-const gcDelay = 500 * time.Millisecond
+// gcDelay returns how long to delay a garbage collection, so that one cycle frees the stacks of many requests. A cycle
+// takes time in proportion to the heap that it scans, which grows with the number of instances, and so does the delay.
+func gcDelay() time.Duration {
+	const least, most, scannedBytesPerDelay = 500 * time.Millisecond, 5 * time.Second, 32 << 20
+	scanned := []metrics.Sample{{Name: "/gc/scan/heap:bytes"}}
+	metrics.Read(scanned)
+	return min(least*time.Duration(max(1, scanned[0].Value.Uint64()/scannedBytesPerDelay)), most)
+}
 
 // releaseAfterGC returns n bytes of unreferenced Go heap to the budget after they have been released to the OS.
 func (b *memoryBudget) releaseAfterGC(n int64) {
@@ -90,7 +97,7 @@ func (b *memoryBudget) releaseAfterGC(n int64) {
 	node.mu.Lock()
 	defer node.mu.Unlock()
 	if len(node.awaitingGC) == 0 {
-		time.AfterFunc(gcDelay, node.collectGarbage)
+		time.AfterFunc(gcDelay(), node.collectGarbage)
 	}
 	node.awaitingGC[b] += n
 }

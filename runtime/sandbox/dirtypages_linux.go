@@ -85,14 +85,17 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 
 func (t *dirtyPageTracker) close() { _ = t.pagemap.Close() }
 
-// restore resets the dirty pages of b to the image, and zeroes those beyond its end.
-func (t *dirtyPageTracker) restore(b []byte, img *memoryImage) error {
+// restore resets the dirty pages of b to the image, and zeroes those beyond its end. They stay private, and the result is
+// their size in bytes.
+func (t *dirtyPageTracker) restore(b []byte, img *memoryImage) (dirty int64, err error) {
 	if len(b) == 0 {
-		return nil
+		return 0, nil
 	}
-	return t.forEachDirtyRange(uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))), int64(len(b)), func(from, to int64) {
+	err = t.forEachDirtyRange(uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))), int64(len(b)), func(from, to int64) {
 		img.restore(b[from:to], from)
+		dirty += to - from
 	})
+	return dirty, err
 }
 
 // release drops all pages of b. Later accesses see the mapped image again, or zeroes beyond its end.

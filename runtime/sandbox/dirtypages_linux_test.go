@@ -9,6 +9,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
+const smallPageBytes = 4 << 10
+
 // TestMemoryResetFindsEveryWrittenPage dirties more page ranges than the kernel reports in one call, inside and beyond the
 // image. All of them must be restored.
 func TestMemoryResetFindsEveryWrittenPage(t *testing.T) {
@@ -23,11 +25,11 @@ func TestMemoryResetFindsEveryWrittenPage(t *testing.T) {
 }
 
 func findsAll(t *testing.T, tracker *dirtyPageTracker) {
-	want := make([]byte, 2000*zeroCheckBlockBytes/pageBytes*pageBytes)
-	for at := 0; at < len(want); at += 3 * zeroCheckBlockBytes {
+	want := make([]byte, 2000*smallPageBytes/pageBytes*pageBytes)
+	for at := 0; at < len(want); at += 3 * smallPageBytes {
 		want[at] = byte(at>>12) | 1
 	}
-	img, err := imageFromMemory(want)
+	img, err := newImage(want, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,16 +43,16 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 	if err := m.space.load(img); err != nil {
 		t.Fatal(err)
 	}
-	got := m.Reallocate(uint64(len(want) + 640*zeroCheckBlockBytes))
-	want = append(want, make([]byte, 640*zeroCheckBlockBytes)...)
+	got := m.Reallocate(uint64(len(want) + 640*smallPageBytes))
+	want = append(want, make([]byte, 640*smallPageBytes)...)
 	for turn := range 3 {
-		for at := turn; at < len(got); at += 2 * zeroCheckBlockBytes {
+		for at := turn; at < len(got); at += 2 * smallPageBytes {
 			got[at] = 0xaa
 		}
 		if bytes.Equal(got, want) {
 			t.Fatal("nothing was written")
 		}
-		if err := tracker.restore(got, img); err != nil {
+		if _, err := tracker.restore(got, img); err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got, want) {
@@ -67,13 +69,13 @@ func TestDirtyPageTrackerStaysCorrectWhenGoroutineStackGrows(t *testing.T) {
 		t.Skipf("needs kernel support: dirty page tracking (%v)", err)
 	}
 	defer tr.close()
-	const size = 64 * zeroCheckBlockBytes
+	const size = 64 * smallPageBytes
 	mem, err := unix.Mmap(-1, 0, size, unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_ANON)
 	if err != nil {
 		t.Fatal(err)
 	}
 	defer func() { _ = unix.Munmap(mem) }()
-	for i := 0; i < size; i += 2 * zeroCheckBlockBytes {
+	for i := 0; i < size; i += 2 * smallPageBytes {
 		mem[i] = 1 // every second page, for the maximum number of ranges
 	}
 	start := uint64(uintptr(unsafe.Pointer(unsafe.SliceData(mem))))
@@ -83,12 +85,12 @@ func TestDirtyPageTrackerStaysCorrectWhenGoroutineStackGrows(t *testing.T) {
 			nest(depth, func() {
 				n := 0
 				err := tr.scanDirtyPages(start, size, func(from, to int64) {
-					if from != int64(n)*2*zeroCheckBlockBytes || to-from != zeroCheckBlockBytes {
+					if from != int64(n)*2*smallPageBytes || to-from != smallPageBytes {
 						t.Errorf("depth %d: range %d to %d", depth, from, to)
 					}
 					n++
 				})
-				if err != nil || n != size/zeroCheckBlockBytes/2 {
+				if err != nil || n != size/smallPageBytes/2 {
 					t.Errorf("depth %d: %d ranges, %v", depth, n, err)
 				}
 			})

@@ -13,6 +13,6 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 
 func (*dirtyPageTracker) close() {}
 
-func (*dirtyPageTracker) restore([]byte, *memoryImage) error { return nil }
+func (*dirtyPageTracker) restore([]byte, *memoryImage) (int64, error) { return 0, nil }
 
 func (*dirtyPageTracker) release([]byte) error { return nil }

@@ -10,8 +10,10 @@
 // instance to a pool. The instance is discarded instead if it failed, grew too much, or can modify state that cannot be
 // restored (tables, opaque globals or segments). Tests compare restored instances with new ones.
 //
-// All guest memory, including images, comes from one budget, of which a module may use three quarters. Idle instances
-// are evicted when memory is needed.
+// All guest memory, including images, comes from one budget, of which a module may use three quarters. What modules
+// share is held and charged once: equal machine code, and the unchanged pages of a language engine (see memoryImage). A
+// running instance is charged for its whole memory, and an idle one for its private pages. Idle instances are evicted
+// when memory is needed.
 //
 // The package starts no goroutines apart from timers that release idle memory, and a short one that moves a busy
 // module's code to huge pages.
@@ -27,6 +29,8 @@ import (
 	goruntime "runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
@@ -54,6 +58,12 @@ type Engine struct {
 
 	dirtyPages *dirtyPageTracker // nil if instances cannot be reset
 
+	code       refCounted[codeKey, *mappedCode]
+	baseImages refCounted[string, *memoryImage] // by Options.LanguageEngine
+
+	maxMappings  int64 // see mappings.go
+	freeMappings atomic.Int64
+
 	mu      sync.Mutex // guards modules
 	modules map[*Module]struct{}
 }
@@ -70,9 +80,11 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 		c.Logger = slog.Default()
 	}
 	e := &Engine{
-		scheduler: &scheduler{freeTimeSlices: c.Turns},
-		modules:   map[*Module]struct{}{},
+		scheduler:   &scheduler{freeTimeSlices: c.Turns},
+		modules:     map[*Module]struct{}{},
+		maxMappings: maxImageMappings(),
 	}
+	e.freeMappings.Store(e.maxMappings)
 	e.memoryBudget = newMemoryBudget(c.Memory, c.Taken, e.evictIdleInstances)
 	defer func() {
 		if err != nil {
@@ -116,29 +128,46 @@ func (e *Engine) Close(ctx context.Context) (err error) {
 	return err
 }
 
-// evictIdleInstances evicts idle instances, least recently used module first, until need bytes are free. If evicting
-// all of them would not be enough, it evicts none, to avoid pointless cold starts.
+// evictionBatchDivisor makes an eviction free an additional 1/64 of the exhausted resource. Finding the least recently
+// used instances takes time in proportion to the number of modules, so it should not happen for every request.
+const evictionBatchDivisor = 64
+
+// evictIdleInstances evicts idle instances until need bytes are free. If evicting all of them would not be enough, it
+// evicts none, to avoid pointless cold starts.
 func (e *Engine) evictIdleInstances(need int64) {
+	available := e.memoryBudget.freeBytes()
+	e.mu.Lock()
+	for m := range e.modules {
+		if available += m.pool.reservedBytes(); available >= need {
+			break
+		}
+	}
+	e.mu.Unlock()
+	if available >= need {
+		e.evictIdlePools(func() bool { return e.memoryBudget.freeBytes() >= need+e.memoryBudget.totalBytes/evictionBatchDivisor })
+	}
+}
+
+// evictIdlePools evicts idle instances, least recently used module first, until enough returns true.
+func (e *Engine) evictIdlePools(enough func() bool) {
+	type idlePool struct {
+		pool     *instancePool
+		lastUsed time.Time
+	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	var pools []*instancePool
-	idle := int64(0)
+	var pools []idlePool
 	for m := range e.modules {
-		if n := m.pool.reservedBytes(); n > 0 {
-			pools = append(pools, &m.pool)
-			idle += n
+		if t := m.pool.lastUsed(); !t.IsZero() {
+			pools = append(pools, idlePool{&m.pool, t})
 		}
 	}
-	if need -= e.memoryBudget.freeBytes(); idle < need {
-		return
-	}
-	slices.SortFunc(pools, func(a, b *instancePool) int { return a.lastUsed().Compare(b.lastUsed()) })
+	slices.SortFunc(pools, func(a, b idlePool) int { return a.lastUsed.Compare(b.lastUsed) })
 	for _, p := range pools {
-		if need <= 0 {
+		if enough() {
 			return
 		}
-		need -= p.reservedBytes()
-		p.evictAll()
+		p.pool.evictAll()
 	}
 }
 

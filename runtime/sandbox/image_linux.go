@@ -2,12 +2,15 @@ package sandbox
 
 import (
 	"fmt"
+	"os"
+	"strconv"
+	"strings"
 	"unsafe"
 
 	"golang.org/x/sys/unix"
 )
 
-// imageStorage stores an image in a memfd, which instances map copy-on-write.
+// imageStorage stores an image in a sparse memfd, which instances map copy-on-write.
 type imageStorage struct {
 	fd   int
 	view []byte // read-only mapping of the file
@@ -39,10 +42,10 @@ func (c *imageStorage) write(at int64, b []byte) error {
 
 // seal maps the finished image read-only.
 func (img *memoryImage) seal() (err error) {
-	if img.residentBytes == 0 {
+	if img.mappedBytes == 0 {
 		return nil
 	}
-	if img.view, err = unix.Mmap(img.fd, 0, int(img.residentBytes), unix.PROT_READ, unix.MAP_SHARED); err != nil {
+	if img.view, err = unix.Mmap(img.fd, 0, int(img.mappedBytes), unix.PROT_READ, unix.MAP_SHARED); err != nil {
 		img.close()
 		return fmt.Errorf("map memory image: %w", err)
 	}
@@ -57,17 +60,48 @@ func (c *imageStorage) close() {
 	_ = unix.Close(c.fd)
 }
 
-// load maps an image at the start of a newly reserved address range.
+// load maps an image at the start of a newly reserved address range. The holes of its file are covered with the base
+// image or anonymous memory, because the kernel would allocate each page of a hole that an instance touches.
 func (s *addressSpace) load(img *memoryImage) error {
-	_ = unix.Madvise(s.mapping, unix.MADV_NOHUGEPAGE) // avoids dirtying 2 MiB per write; fails harmlessly without huge pages
-	if img.residentBytes == 0 {
-		return nil
+	if img.mappedBytes > 0 {
+		if err := s.mapRun(img, blockRun{ownBlock, 0, img.mappedBytes}); err != nil {
+			return err
+		}
 	}
-	at := unsafe.Pointer(unsafe.SliceData(s.mapping))
-	if _, err := unix.MmapPtr(img.fd, 0, at, uintptr(img.residentBytes), unix.PROT_READ|unix.PROT_WRITE, unix.MAP_PRIVATE|unix.MAP_FIXED|unix.MAP_NORESERVE); err != nil {
+	for _, run := range img.unstoredRuns {
+		if err := s.mapRun(img, run); err != nil {
+			return err
+		}
+	}
+	s.size = img.mappedBytes
+	_ = unix.Madvise(s.mapping, unix.MADV_NOHUGEPAGE) // avoids dirtying 2 MiB per write; fails harmlessly without huge pages
+	return nil
+}
+
+// mapRun maps a range of an image copy-on-write.
+func (s *addressSpace) mapRun(img *memoryImage, run blockRun) error {
+	fd, offset, flags := img.fd, run.start, unix.MAP_PRIVATE|unix.MAP_FIXED|unix.MAP_NORESERVE
+	switch run.kind {
+	case baseBlock:
+		fd = img.base.fd
+	case zeroBlock:
+		fd, offset, flags = -1, 0, flags|unix.MAP_ANON
+	}
+	b := s.mapping[run.start:run.end]
+	if _, err := unix.MmapPtr(fd, offset, unsafe.Pointer(unsafe.SliceData(b)), uintptr(len(b)), unix.PROT_READ|unix.PROT_WRITE, flags); err != nil {
 		return fmt.Errorf("map memory image: %w", err)
 	}
-	_ = unix.Madvise(s.mapping[:img.residentBytes], unix.MADV_NOHUGEPAGE)
-	s.size = img.residentBytes
 	return nil
+}
+
+// maxImageMappings returns how many mappings all instances may use for images. The remainder is for their address
+// spaces, which take three each, and for the rest of the process.
+func maxImageMappings() int64 {
+	const linuxDefault = 65530
+	text, _ := os.ReadFile("/proc/sys/vm/max_map_count")
+	limit, err := strconv.ParseInt(strings.TrimSpace(string(text)), 10, 64)
+	if err != nil {
+		limit = linuxDefault
+	}
+	return limit * 3 / 5
 }

@@ -20,8 +20,7 @@ func (img *memoryImage) seal() error { return nil }
 func (c *imageStorage) close() {}
 
 // load copies an image to the start of a newly reserved address range.
-func (s *addressSpace) load(img *memoryImage) error {
-	b, err := s.grow(img.residentBytes)
-	copy(b, img.view)
-	return err
-}
+func (s *addressSpace) load(img *memoryImage) error { return s.copyImage(img) }
+
+// maxImageMappings returns no real limit, because images are copied.
+func maxImageMappings() int64 { return 1 << 40 }

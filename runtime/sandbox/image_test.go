@@ -10,7 +10,7 @@ import (
 func TestMemorySnapshotsArePaddedToWhole64KiBPages(t *testing.T) {
 	memory := make([]byte, 3*pageBytes)
 	memory[pageBytes+5] = 1
-	ready, err := imageFromMemory(memory)
+	ready, err := newImage(memory, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -24,8 +24,8 @@ func TestMemorySnapshotsArePaddedToWhole64KiBPages(t *testing.T) {
 	}
 	defer raw.close()
 	for name, img := range map[string]*memoryImage{"ready": ready, "raw": raw} {
-		if img.residentBytes != 2*pageBytes {
-			t.Errorf("the %s image has %d bytes, want two pages of 64 KiB", name, img.residentBytes)
+		if img.mappedBytes != 2*pageBytes {
+			t.Errorf("the %s image has %d bytes, want two pages of 64 KiB", name, img.mappedBytes)
 		}
 	}
 }

@@ -25,7 +25,9 @@ type Instance struct {
 	stackReservedBytes int64                   // bytes reserved for stacks
 	heapReservedBytes  int64                   // bytes reserved by Take
 	reused             bool                    // the instance is being reused
+	hasCopyOfImage     bool                    // the image is copied instead of mapped; see loadImage
 	resets             int                     // times that the memory was reset to the image
+	privateBytes       int64                   // bytes of memory that the instance did not share with its image after the last reset
 	idleSince          time.Time               // when the instance entered the pool
 
 	attached  interface{ Close() } // see Attach
@@ -68,7 +70,7 @@ func (i *Instance) Start(ctx context.Context) error {
 		return nil
 	}
 	m := i.module
-	mod, err := m.engine.wasm.InstantiateModule(experimental.WithMemoryAllocator(ctx, i.memory), m.code, moduleConfig())
+	mod, err := m.engine.wasm.InstantiateModule(experimental.WithMemoryAllocator(ctx, i.memory), m.code.CompiledModule, moduleConfig())
 	if err != nil {
 		return err
 	}
@@ -133,13 +135,20 @@ func (i *Instance) End(clean bool) {
 		m.updatePeak(i.memory.size)
 		i.countUse()
 	}
-	if clean && i.mod != nil && !i.mod.IsClosed() && i.prepareForReuse() {
-		i.memory.trimReservation(m.peakMemoryBytes.Load())
-		m.pool.put(i)
+	if !clean || i.mod == nil || i.mod.IsClosed() || !i.prepareForReuse() {
+		i.destroy()
 		return
 	}
-	i.destroy()
+	i.memory.trimReservation(m.peakMemoryBytes.Load())
+	if m.options.Isolation == Request {
+		i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)
+	}
+	m.pool.put(i)
 }
+
+// idleInstanceOverheadBytes is about what an instance of a language engine needs for wazero's function table and the
+// kernel's page tables.
+const idleInstanceOverheadBytes = 512 << 10
 
 // busyModuleUses is the number of uses after which a module's code is worth moving to huge pages, which copies
 // all of it.
@@ -147,7 +156,7 @@ const busyModuleUses = 200
 
 // countUse counts a use of the module's code.
 func (i *Instance) countUse() {
-	if i.module.uses.Add(1) != busyModuleUses {
+	if i.module.code.uses.Add(1) != busyModuleUses {
 		return
 	}
 	for _, f := range i.exportedFuncs {
@@ -166,6 +175,9 @@ func (i *Instance) prepareForReuse() bool {
 		i.grantedCallDepth = wasmbin.DepthIncrement
 		return true
 	case Request:
+		if i.hasCopyOfImage && m.engine.freeMappings.Load() >= i.image.mappings() {
+			return false // Its successor maps the image, which makes resets much cheaper.
+		}
 		return m.restorable && i.restoreFromImage(m.engine.dirtyPages)
 	}
 	return false
@@ -206,11 +218,13 @@ func (i *Instance) restoreFromImage(t *dirtyPageTracker) bool {
 const resetsPerRelease = 256
 
 // restoreMemory resets the instance's memory, b, to the image.
-func (i *Instance) restoreMemory(t *dirtyPageTracker, b []byte) error {
-	if i.resets++; i.resets%resetsPerRelease == 0 {
+func (i *Instance) restoreMemory(t *dirtyPageTracker, b []byte) (err error) {
+	if i.resets++; i.resets%resetsPerRelease == 0 && !i.hasCopyOfImage {
+		i.privateBytes = 0
 		return t.release(b)
 	}
-	return t.restore(b, i.image)
+	i.privateBytes, err = t.restore(b, i.image)
+	return err
 }
 
 // shrinkMemoryToImage reduces the guest's memory to the size of the image, for which wazero has no API. Compiled code
@@ -239,4 +253,5 @@ func (i *Instance) destroy() {
 	i.releaseHeapReservations()
 	i.releaseAttached()
 	i.memory.release()
+	i.releaseMappings()
 }

@@ -84,7 +84,8 @@ type linearMemory struct {
 	space             addressSpace
 	limit             int64
 	size              int64         // current size in bytes
-	reservedBytes     int64         // bytes reserved from the budget; at least the peak size
+	reservedBytes     int64         // bytes reserved from the budget; at least the peak size, unless suspended
+	suspendedBytes    int64         // bytes that suspend has returned to the budget
 	peakSize          int64         // peak size in bytes
 	hostReservedBytes int64         // bytes reserved by TakeBeside, which count against limit
 	budget            *memoryBudget // the module's budget
@@ -129,6 +130,24 @@ func (m *linearMemory) trimReservation(need int64) {
 		m.reservedBytes -= spare
 		m.budget.release(spare)
 	}
+}
+
+// suspend lowers the reservation of an idle instance to the bytes that it really holds. Most of its memory is the
+// image's, which is charged already, and it cannot write to that until resume.
+func (m *linearMemory) suspend(held int64) {
+	if spare := m.reservedBytes - held; spare > 0 {
+		m.reservedBytes, m.suspendedBytes = held, spare
+		m.budget.release(spare)
+	}
+}
+
+// resume reserves again what suspend has released, and reports whether that was possible.
+func (m *linearMemory) resume() bool {
+	if m.suspendedBytes > 0 && !m.budget.reserve(m.suspendedBytes) {
+		return false
+	}
+	m.reservedBytes, m.suspendedBytes = m.reservedBytes+m.suspendedBytes, 0
+	return true
 }
 
 // Free does nothing, because host functions may still be using the memory. release frees it later.

@@ -3,6 +3,7 @@ package sandbox
 import (
 	"context"
 	"crypto/rand"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"sync/atomic"
@@ -28,12 +29,18 @@ type Options struct {
 	Memory     int64 // limit on linear memory in bytes; default 4 GiB, of which the last page is never available
 	Isolation  Isolation
 	ExtraDepth int64 // allowance for nested calls beyond wasmbin.MaxDepth, in the same units
+
+	// LanguageEngine identifies a module whose initial memory is public, such as an interpreter. Modules with the same
+	// value must have the same data. They share the pages of that memory which they do not change. "" shares nothing.
+	LanguageEngine string
 }
 
 // Sentinel errors.
 var (
 	ErrMemory  = errors.New("the node's memory budget, or this function's share of it, is exhausted")
 	ErrNoImage = errors.New("guest state cannot be captured in a memory image")
+
+	ErrNotMapped = errors.New("no other module has mapped the code")
 )
 
 // Module is a compiled module and its instances. It is safe for concurrent use, except that Prepare, Sleep, Wake and
@@ -42,15 +49,17 @@ type Module struct {
 	engine             *Engine
 	memoryBudget       *memoryBudget // the module's share of the engine's budget
 	options            Options
-	code               wazero.CompiledModule // nil between Sleep and Wake
-	initialMemoryBytes int64                 // bytes of memory that the guest starts with
-	mutableGlobalNames []string              // export names of the mutable globals
+	codeKey            codeKey
+	code               *mappedCode // nil between Sleep and Wake
+	initialMemoryBytes int64       // bytes of memory that the guest starts with
+	mutableGlobalNames []string    // export names of the mutable globals
 
 	restorable      bool         // memory and globals are the only mutable state
 	image           *memoryImage // initial state of new instances
+	base            *memoryImage // initial memory of Options.LanguageEngine, or nil; it is the image until Prepare
 	pool            instancePool
+	closed          bool
 	peakMemoryBytes atomic.Int64 // recent peak memory use, reserved for each new instance
-	uses            atomic.Int64 // uses of instances since the code was mapped
 }
 
 // Load maps the code of a rewritten module. The code must be in the cache: wazero looks it up by the skeleton, and on a
@@ -70,19 +79,22 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	}
 	m.peakMemoryBytes.Store(m.initialMemoryBytes)
 	var err error
-	if m.image, err = imageFromDataSegments(w); err != nil {
-		return nil, err
+	if o.LanguageEngine == "" {
+		m.image, err = reserveInitialImage(w, m.memoryBudget)
+	} else {
+		m.base, err = e.acquireBaseImage(o.LanguageEngine, w)
+		m.image = m.base
 	}
-	if !m.memoryBudget.reserve(m.image.residentBytes) {
-		m.image.close()
-		return nil, ErrMemory
+	if err != nil {
+		return nil, err
 	}
 	wasm := w.Skeleton
 	if e.cache == nil {
 		wasm = w.Wasm
 	}
+	m.codeKey = sha256.Sum256(wasm)
 	if err := m.Wake(ctx, wasm); err != nil {
-		m.releaseImage()
+		m.Close()
 		return nil, err
 	}
 	e.mu.Lock()
@@ -118,11 +130,12 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if memory := i.mod.Memory(); memory != nil {
 		b, _ = memory.Read(0, memory.Size())
 	}
-	img, err := imageFromMemory(b)
+	img, err := newImage(b, m.base)
 	if err != nil {
 		return err
 	}
-	if !m.memoryBudget.reserve(img.residentBytes) {
+	img.takenAfterInit = true
+	if !m.memoryBudget.reserve(img.storedBytes) {
 		img.close()
 		return ErrMemory
 	}
@@ -142,6 +155,10 @@ func (m *Module) Started() bool { return m.image.takenAfterInit }
 // Get returns a pooled instance or a new one that still needs Start. It fails with ErrMemory or an OS error.
 func (m *Module) Get() (*Instance, error) {
 	if i := m.pool.get(); i != nil {
+		if !i.memory.resume() {
+			i.destroy()
+			return nil, ErrMemory
+		}
 		i.reused = true
 		return i, nil
 	}
@@ -155,12 +172,12 @@ func (m *Module) Get() (*Instance, error) {
 		return nil, err
 	}
 	i := &Instance{module: m, image: m.image, memory: memory}
-	if err := memory.space.load(m.image); err != nil {
-		memory.release()
+	if err := i.loadImage(); err != nil {
+		i.destroy()
 		return nil, err
 	}
 	if memory.Reallocate(uint64(m.initialMemoryBytes)) == nil && m.initialMemoryBytes > 0 {
-		memory.release()
+		i.destroy()
 		return nil, fmt.Errorf("allocate %d KiB of memory: %s", m.initialMemoryBytes>>10, memory.denialReason)
 	}
 	return i, nil
@@ -180,34 +197,36 @@ func (m *Module) updatePeak(size int64) {
 // Sleep releases the compiled code and idle instances but keeps the image.
 func (m *Module) Sleep() {
 	m.pool.evictAll()
-	if m.code != nil {
-		_ = m.code.Close(context.Background())
-		m.code = nil
-	}
+	m.releaseCode()
 }
 
-// Wake maps the code again; wasm is the Skeleton field of the module that Load was given.
-func (m *Module) Wake(ctx context.Context, wasm []byte) (err error) {
-	m.uses.Store(0)
-	if m.code, err = m.engine.wasm.CompileModule(ctx, wasm); err != nil {
-		return fmt.Errorf("map compiled code: %w", err)
-	}
-	return nil
-}
+// Wake maps the code again; wasm is the Skeleton field of the module that Load was given. With a nil wasm, it only joins
+// another module that has the same code mapped, and otherwise returns ErrNotMapped.
+func (m *Module) Wake(ctx context.Context, wasm []byte) error { return m.mapCode(ctx, wasm) }
 
-// Close releases the module's code, instances and image.
+// Close releases the module's code, instances and image. It may be called more than once.
 func (m *Module) Close() {
+	if m.closed {
+		return
+	}
+	m.closed = true
 	m.engine.mu.Lock()
 	delete(m.engine.modules, m)
 	m.engine.mu.Unlock()
 	m.pool.close()
 	m.Sleep()
 	m.releaseImage()
+	if m.base != nil {
+		m.engine.releaseBaseImage(m.options.LanguageEngine, m.base)
+	}
 }
 
+// releaseImage frees the module's own image, if it has one.
 func (m *Module) releaseImage() {
-	m.image.close()
-	m.memoryBudget.release(m.image.residentBytes)
+	if m.image != m.base {
+		m.image.close()
+		m.memoryBudget.release(m.image.storedBytes)
+	}
 }
 
 // moduleConfig configures an anonymous instance whose start functions do not run automatically.

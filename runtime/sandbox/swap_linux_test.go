@@ -22,10 +22,10 @@ func TestMemoryResetRestoresWrittenPagesThatWereSwappedOut(t *testing.T) {
 	}
 	defer tracker.close()
 	want := make([]byte, 64*pageBytes)
-	for at := 0; at < len(want)/2; at += 2 * zeroCheckBlockBytes {
+	for at := 0; at < len(want)/2; at += 2 * smallPageBytes {
 		want[at] = byte(at>>12) | 1
 	}
-	img, err := imageFromMemory(want)
+	img, err := newImage(want, nil)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -41,16 +41,16 @@ func TestMemoryResetRestoresWrittenPagesThatWereSwappedOut(t *testing.T) {
 			t.Fatal(err)
 		}
 		got := m.Reallocate(uint64(len(want)))
-		for at := 0; at < len(got); at += zeroCheckBlockBytes {
+		for at := 0; at < len(got); at += smallPageBytes {
 			got[at+7] = 0xaa
 		}
 		if err := unix.Madvise(got, unix.MADV_PAGEOUT); err != nil {
 			t.Skipf("needs kernel support: MADV_PAGEOUT (%v)", err)
 		}
-		if n := swapped(t, got); n < len(got)/zeroCheckBlockBytes/2 {
-			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/zeroCheckBlockBytes)
+		if n := swapped(t, got); n < len(got)/smallPageBytes/2 {
+			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/smallPageBytes)
 		}
-		if err := tracker.restore(got, img); err != nil {
+		if _, err := tracker.restore(got, img); err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got, want) {
@@ -66,8 +66,8 @@ func swapped(t *testing.T, b []byte) (n int) {
 		t.Fatal(err)
 	}
 	defer f.Close()
-	entries := make([]byte, len(b)/zeroCheckBlockBytes*pagemapEntryBytes)
-	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/zeroCheckBlockBytes*pagemapEntryBytes); err != nil {
+	entries := make([]byte, len(b)/smallPageBytes*pagemapEntryBytes)
+	if _, err := f.ReadAt(entries, int64(uintptr(unsafe.Pointer(unsafe.SliceData(b))))/smallPageBytes*pagemapEntryBytes); err != nil {
 		t.Fatal(err)
 	}
 	for ; len(entries) > 0; entries = entries[pagemapEntryBytes:] {
