@@ -150,20 +150,21 @@ func measureCodeReload(ctx context.Context, out io.Writer) error {
 		return err
 	}
 	return withRuntime(ctx, runtime.Config{CodeMemory: 1}, func(r *runtime.Runtime) error { // keep only one revision's code loaded
-		for _, id := range []perigee.RevisionID{"a", "b"} {
-			if err := loadRevision(ctx, r, id, hello, 0); err != nil {
+		for id, wasm := range map[perigee.RevisionID][]byte{"hello": hello, "other": wasmtest.Answer("other")} {
+			if err := loadRevision(ctx, r, id, wasm, 0); err != nil {
 				return err
 			}
 		}
 		var took []time.Duration
-		for range 10 {
-			for _, id := range []perigee.RevisionID{"a", "b"} {
-				d, err := timeRequest(ctx, r, id)
-				if err != nil {
-					return err
-				}
-				took = append(took, d)
+		for range 20 {
+			if _, err := timeRequest(ctx, r, "other"); err != nil {
+				return err
 			}
+			d, err := timeRequest(ctx, r, "hello")
+			if err != nil {
+				return err
+			}
+			took = append(took, d)
 		}
 		printMillis(out, "reload_from_cache_ms", stats.Quantile(took, 0.5))
 		return nil

@@ -28,7 +28,9 @@ const (
 // module has a file only while it is being loaded or has recorded crashes.
 type crashLoopBreaker struct {
 	dir string
-	mu  sync.Mutex // serializes writes to the files
+
+	mu    sync.Mutex             // serializes writes to the files, and guards loads
+	loads map[perigee.Digest]int // loads in progress; programs have their language engine as their module
 }
 
 // crashRecord counts how often the process crashed while loading a module. It is stored as JSON.
@@ -74,17 +76,29 @@ func (b *crashLoopBreaker) beginLoad(module perigee.Digest) error {
 	}
 	s.Loading = true
 	err := b.writeRecord(name, s)
-	if errors.Is(err, syscall.ENOSPC) && s.Crashes == 0 {
-		return nil // a full disk must not block a module that has never caused a crash
+	if full := errors.Is(err, syscall.ENOSPC) && s.Crashes == 0; err != nil && !full { // a full disk must not block a module that has never caused a crash
+		return err
 	}
-	return err
+	if b.loads == nil {
+		b.loads = map[perigee.Digest]int{}
+	}
+	b.loads[module]++
+	return nil
 }
 
-// endLoad clears a module's crash record, because the process has survived loading it.
+// hasCrashed reports whether the process crashed during the module's last load.
+func (b *crashLoopBreaker) hasCrashed(module perigee.Digest) bool {
+	return b.readRecord(compileRecordFileName(module)).Crashes > 0
+}
+
+// endLoad clears a module's crash record, because the process has survived all loads of it.
 func (b *crashLoopBreaker) endLoad(module perigee.Digest) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	_ = os.Remove(filepath.Join(b.dir, compileRecordFileName(module)))
+	if b.loads[module]--; b.loads[module] == 0 {
+		delete(b.loads, module)
+		_ = os.Remove(filepath.Join(b.dir, compileRecordFileName(module)))
+	}
 }
 
 // readRecord returns a crash record, or the zero value if the file is unreadable.

@@ -61,6 +61,18 @@ func TestModuleThatCrashesLoadsIsQuarantined(t *testing.T) {
 	}
 }
 
+func TestCrashIsRecordedWhileAnyLoadOfModuleIsUnfinished(t *testing.T) {
+	b, engine := &crashLoopBreaker{dir: t.TempDir()}, perigee.Digest{1}
+	if err := errors.Join(b.beginLoad(engine), b.beginLoad(engine)); err != nil {
+		t.Fatal(err)
+	}
+	b.endLoad(engine)
+	restarted := &crashLoopBreaker{dir: b.dir}
+	if err := restarted.recordInterruptedLoads(); err != nil || !restarted.hasCrashed(engine) {
+		t.Errorf("the crash was not recorded: %v", err)
+	}
+}
+
 func TestCorruptRecordsOfEarlierCrashesDoNotPreventModuleLoad(t *testing.T) {
 	dir := t.TempDir()
 	for name, content := range map[string]string{compileRecordFileName(perigee.Digest{1}): "{", ".tmp-1": "half", "other": ""} {

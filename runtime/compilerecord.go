@@ -92,7 +92,7 @@ func (r *Runtime) readCompileRecord(module perigee.Digest) (compileRecord, error
 	case !filepath.IsLocal(rec.CodePath):
 		return rec, errors.New("the compile record points to a file outside the code cache")
 	}
-	got, size, err := digestFile(r.codePath(rec))
+	got, size, err := r.codeDigests.digest(r.codePath(rec))
 	if err != nil {
 		return rec, err
 	}

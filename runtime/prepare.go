@@ -6,10 +6,12 @@ import (
 	"log/slog"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -62,6 +64,9 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		}
 		if rev.program != nil {
 			q.reportStartupWarnings()
+			if slices.Contains(rev.compileRecord.Report.Imports, wasip2.HostCallImport) { // the JavaScript engine
+				clearFreeHeap(q.memory(), rev.linkedEngine)
+			}
 		}
 		if rev.hooks.saveState != nil {
 			return rev.hooks.saveState(q)

@@ -73,7 +73,7 @@ type revision struct {
 	mayShareStartupRandomness bool             // requests may share random values from startup
 	randStates                goRandStateAddrs // addresses of Go's random number generators in the memory image
 	compileRecord             compileRecord
-	linkedEngine              *wasmbin.Rewritten // the linked language engine, or nil if not read yet
+	linkedEngine              *wasmbin.Rewritten // nil unless the module is a language engine; keeps it in Runtime.linkedEngines
 	env                       map[string]string
 	environ                   []string // env as NAME=value strings
 	args                      []string // a module's command line
@@ -162,7 +162,7 @@ func (r *Runtime) loadAndRegister(ctx context.Context, id perigee.RevisionID, sp
 
 // buildRevision builds and initializes a revision without registering it.
 func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec Spec) (*revision, error) {
-	rec, linked, err := r.compiledModuleFor(ctx, &spec)
+	rec, err := r.compiledModuleFor(ctx, &spec)
 	if err != nil {
 		return nil, err
 	}
@@ -174,7 +174,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		return nil, &ErrRefused{Rule: "isolation", Detail: `the function is a component, whose instances serve one request each; remove isolation = "shared"`}
 	}
 	rev := &revision{
-		id: id, function: spec.Function, compileRecord: rec, linkedEngine: linked, hooks: hooksByABI[rec.Report.ABI],
+		id: id, function: spec.Function, compileRecord: rec, hooks: hooksByABI[rec.Report.ABI],
 		env: spec.Env, environ: sortedEnviron(spec.Env), files: spec.Files, program: spec.Program, outboundTransport: spec.Outbound, dial: spec.Dial, resolve: spec.Resolve,
 		timeout: time.Duration(spec.Limits.Timeout), fuelLimit: spec.Limits.Fuel,
 		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
@@ -198,6 +198,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
 	options := sandbox.Options{Memory: int64(spec.Limits.Memory)}
 	if spec.Program != nil {
+		options.LanguageEngine = rec.Module.String()
 		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit
 		// first and throws an exception that the program can catch.
 		options.ExtraDepth = wasmbin.MaxDepth
@@ -219,11 +220,14 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 // initRevision maps a revision's code and initializes the guest. If the process crashes meanwhile, the breaker
 // attributes the crash to the module.
 func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, o sandbox.Options) error {
-	done, err := acquireSemaphore(ctx, r.loadSem)
-	if err != nil {
-		return err
+	slots := int64(1)
+	if r.crashBreaker.hasCrashed(rev.compileRecord.Module) {
+		slots = r.loadSlots // It loads alone, so that another crash is not attributed to others too.
 	}
-	defer done()
+	if r.loadSem.Acquire(ctx, slots) != nil {
+		return fmt.Errorf("wait for other revisions to load: %w", context.Cause(ctx))
+	}
+	defer r.loadSem.Release(slots)
 	if err := r.crashBreaker.beginLoad(rev.compileRecord.Module); err != nil {
 		return err
 	}
@@ -231,7 +235,7 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 	if err := r.mapCode(ctx, rev, wasm, o); err != nil {
 		return err
 	}
-	err = r.prepareImage(ctx, rev) // other revisions can map their code meanwhile
+	err := r.prepareImage(ctx, rev) // other revisions can map their code meanwhile
 	if errors.Is(err, errPreloadDiscarded) {
 		err = r.prepareImage(ctx, rev)
 	}
@@ -255,16 +259,17 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 	}
 	defer done()
 	start := time.Now()
-	module := rev.linkedEngine
-	if module == nil {
-		if module, err = r.instrumentModule(rev.compileRecord, wasm); err != nil { // yields the same cache key as in the compiler process
-			return asRefusedError(err)
-		}
+	var module *wasmbin.Rewritten // has the same cache key as in the compiler process
+	if rev.program == nil {
+		module, err = r.instrumentModule(rev.compileRecord, wasm)
+	} else {
+		module, err = r.linkedEngineFor(ctx, rev, wasm)
+		rev.linkedEngine = module
+	}
+	if err != nil {
+		return asRefusedError(err)
 	}
 	_, rev.outlivesClient = module.Export(watchesClientExport)
-	if rev.program != nil {
-		rev.linkedEngine = module // reused by other programs on this engine
-	}
 	if err := r.storeSkeleton(rev.compileRecord, module.Skeleton); err != nil {
 		return err
 	}

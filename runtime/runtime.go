@@ -10,7 +10,8 @@
 // the environment, the time and random seeds, are frozen in the image; later reads return fresh values. A guest that
 // cannot be restored from an image is initialized for each request.
 //
-// When mapped code exceeds its budget, idle revisions sleep: their code is unmapped until their next request.
+// When mapped code exceeds its budget, idle revisions sleep: their code is unmapped until their next request. Code
+// that several revisions share, such as a language engine, counts once, and they sleep together.
 //
 // Memory (per instance and per node), time, fuel, response size, log output and concurrency are limited. A guest that
 // exceeds a limit fails with a *GuestError without affecting the node. Guests can access only the functions of their
@@ -42,6 +43,8 @@ import (
 	goruntime "runtime"
 	"slices"
 	"sync"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -99,6 +102,10 @@ const (
 	maxHeaderBytes = 48 << 10
 )
 
+// memoryPerLoad is the part of the memory budget that allows one more concurrent load. A load briefly needs a guest's
+// memory twice, for the instance and its image, and most of the budget should remain for requests.
+const memoryPerLoad = 512 * perigee.MiB
+
 // Sentinel errors of Invoke. Both mean that the guest was not started.
 var (
 	ErrNotLoaded  = errors.New("revision is not loaded")
@@ -116,9 +123,12 @@ type Runtime struct {
 
 	crashBreaker    crashLoopBreaker
 	languageEngines languageEngineCache
-	compileSem      chan struct{} // semaphore: one compiler process at a time
-	loadSem         chan struct{} // semaphore: one revision is loaded and initialized at a time
-	mapCodeSem      chan struct{} // semaphore: one module is read into memory at a time
+	codeDigests     fileDigests
+	linkedEngines   linkedEngines       // guarded by mapCodeSem
+	compileSem      chan struct{}       // semaphore: one compiler process at a time
+	loadSem         *semaphore.Weighted // limits the revisions that are loaded and initialized at a time
+	loadSlots       int64               // the size of loadSem
+	mapCodeSem      chan struct{}       // semaphore: one module is read into memory at a time
 
 	mu               sync.RWMutex // guards revisions and closed
 	revisions        map[perigee.RevisionID]*revision
@@ -150,12 +160,14 @@ func New(c Config) (*Runtime, error) {
 		limits:       abi.Limits{Response: int64(c.MaxResponse), Buffer: int64(c.MaxBuffer), Headers: maxHeaders, HeaderBytes: maxHeaderBytes},
 		cacheDirLock: lock,
 
-		crashBreaker: crashLoopBreaker{dir: filepath.Join(c.Dir, crashRecordDir)},
-		compileSem:   make(chan struct{}, 1),
-		loadSem:      make(chan struct{}, 1),
-		mapCodeSem:   make(chan struct{}, 1),
-		revisions:    map[perigee.RevisionID]*revision{},
+		crashBreaker:  crashLoopBreaker{dir: filepath.Join(c.Dir, crashRecordDir)},
+		compileSem:    make(chan struct{}, 1),
+		linkedEngines: linkedEngines{},
+		loadSlots:     min(max(1, int64(c.MemoryBudget/memoryPerLoad)), int64(goruntime.GOMAXPROCS(0))),
+		mapCodeSem:    make(chan struct{}, 1),
+		revisions:     map[perigee.RevisionID]*revision{},
 	}
+	r.loadSem = semaphore.NewWeighted(r.loadSlots)
 	if !c.DisableLimit {
 		r.cpuLimiter = newCPULimiter(c.Metrics)
 	}

@@ -12,29 +12,45 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// unmapIdleRevisions unmaps the least recently used revisions until the mapped code fits its budget. It skips revisions
-// in use and the most recently used one.
-func (r *Runtime) unmapIdleRevisions() {
+// codeUsers is the set of awake revisions that share one mapping of compiled code.
+type codeUsers struct {
+	revisions        []*revision
+	size             perigee.Bytes
+	lastRequestNanos int64
+	busy             bool // a request is in progress
+}
+
+// awakeRevisionsByCode groups the awake revisions by their code, least recently used first.
+func (r *Runtime) awakeRevisionsByCode() (groups []*codeUsers, total perigee.Bytes) {
 	r.mu.RLock()
-	var awake []*revision
-	total := perigee.Bytes(0)
+	bySkeleton := map[perigee.Digest]*codeUsers{}
 	for _, rev := range r.revisions {
-		if !rev.codeUnmapped.Load() {
-			awake = append(awake, rev)
-			total += rev.compileRecord.Size
+		if rev.codeUnmapped.Load() {
+			continue
 		}
+		g := bySkeleton[rev.compileRecord.Skeleton]
+		if g == nil {
+			g = &codeUsers{size: rev.compileRecord.Size}
+			bySkeleton[rev.compileRecord.Skeleton], groups, total = g, append(groups, g), total+g.size
+		}
+		g.revisions = append(g.revisions, rev)
+		g.lastRequestNanos, g.busy = max(g.lastRequestNanos, rev.lastRequestNanos.Load()), g.busy || rev.refs.Load() > 1
 	}
 	r.mu.RUnlock()
-	if total <= r.config.CodeMemory {
-		return
-	}
-	slices.SortFunc(awake, func(a, b *revision) int { return cmp.Compare(a.lastRequestNanos.Load(), b.lastRequestNanos.Load()) })
-	for _, rev := range awake[:max(0, len(awake)-1)] {
+	slices.SortFunc(groups, func(a, b *codeUsers) int { return cmp.Compare(a.lastRequestNanos, b.lastRequestNanos) })
+	return groups, total
+}
+
+// unmapIdleRevisions unmaps the least recently used code until the mapped code fits its budget. It skips code that is in
+// use and the most recently used code.
+func (r *Runtime) unmapIdleRevisions() {
+	groups, total := r.awakeRevisionsByCode()
+	for _, g := range groups[:max(0, len(groups)-1)] {
 		if total <= r.config.CodeMemory {
 			return
 		}
-		if r.unmapIfIdle(rev) {
-			total -= rev.compileRecord.Size
+		if !g.busy && !slices.ContainsFunc(g.revisions, func(rev *revision) bool { return !r.unmapIfIdle(rev) }) {
+			total -= g.size
 		}
 	}
 }
@@ -86,7 +102,11 @@ func (r *Runtime) wakeRevision(ctx context.Context, rev *revision) error {
 }
 
 // remapCode maps the code and verifies its digest concurrently, which is safe because mapping does not run it.
+// Code that another revision has mapped needs neither.
 func (r *Runtime) remapCode(ctx context.Context, rev *revision) error {
+	if rev.module.Wake(ctx, nil) == nil {
+		return nil
+	}
 	wasm, err := r.readSkeleton(rev.compileRecord)
 	if err != nil {
 		return err

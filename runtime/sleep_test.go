@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/perigee-edge/perigee"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
@@ -19,7 +21,7 @@ import (
 // requests.
 func TestCodeIsEvictedLRUAndReloadedOnDemand(t *testing.T) {
 	r := open(t, runtime.Config{CodeMemory: 1}) // no room, so only the most recently used code stays loaded
-	ids := []perigee.RevisionID{"a", "b", "c"}
+	ids := []perigee.RevisionID{"a", "bb", "ccc"} // The length of the answer is part of the code.
 	for _, id := range ids {
 		load(t, r, id, Answer("from "+string(id)), perigee.Limits{})
 	}
@@ -49,7 +51,7 @@ func TestRevisionIsUnloadedIfItsEvictedCodeIsDamagedOnDisk(t *testing.T) {
 		c := runtime.Config{Dir: t.TempDir(), CodeMemory: 1}
 		r := open(t, c)
 		load(t, r, "a", Answer("a"), perigee.Limits{})
-		load(t, r, "b", Answer("b"), perigee.Limits{})
+		load(t, r, "b", Answer("other code"), perigee.Limits{})
 		damage(t, filepath.Join(c.Dir, dir))
 		if _, _, err := invoke(t, r, "a", get("/")); !errors.Is(err, runtime.ErrNotLoaded) {
 			t.Errorf("%s damaged: %v", dir, err)
@@ -123,4 +125,46 @@ func TestCodeCacheEvictsUnusedFiles(t *testing.T) {
 		t.Errorf("%q, %v", w.Body, err)
 	}
 	t.Logf("loaded again in %v", time.Since(start))
+}
+
+// Components that differ only in their data have the same code, like the programs of a language engine.
+func TestRevisionsWithTheSameCodeCountOnceAndSleepTogether(t *testing.T) {
+	texts := []string{"good day", "good one", "good two"}
+	first := open(t, runtime.Config{})
+	shared, err := first.Admit(t.Context(), perigee.Digest{}, AnswerComponent(texts[0]))
+	if err != nil {
+		t.Fatal(err)
+	}
+	registry := prometheus.NewRegistry()
+	r := open(t, runtime.Config{CodeMemory: shared.Compiled, Metrics: runtime.NewMetrics(registry)})
+	inTurn := func(wantSleeps float64) {
+		t.Helper()
+		for _, text := range append(texts, texts...) {
+			if w, _, err := invoke(t, r, perigee.RevisionID(text), get("/")); err != nil || w.Body.String() != text {
+				t.Errorf("%s: %q, %v", text, w.Body, err)
+			}
+		}
+		if got := metricValue(t, registry, "perigee_runtime_sleeps_total"); got != wantSleeps {
+			t.Errorf("%v revisions went to sleep, want %v", got, wantSleeps)
+		}
+	}
+	for _, text := range texts {
+		load(t, r, perigee.RevisionID(text), AnswerComponent(text), perigee.Limits{})
+	}
+	inTurn(0)
+	load(t, r, "other", Answer("other"), perigee.Limits{})
+	inTurn(4) // all three for the other code, and then its revision
+}
+
+// metricValue returns the value of a counter or gauge without labels.
+func metricValue(t *testing.T, registry *prometheus.Registry, name string) float64 {
+	t.Helper()
+	families, err := registry.Gather()
+	for _, f := range families {
+		if f.GetName() == name {
+			return f.Metric[0].GetCounter().GetValue() + f.Metric[0].GetGauge().GetValue()
+		}
+	}
+	t.Fatalf("no metric %s: %v", name, err)
+	return 0
 }

@@ -5,9 +5,11 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"slices"
 	"strings"
 	"time"
+	"weak"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
@@ -19,14 +21,14 @@ import (
 type Program struct {
 	Files     fs.FS                                 // source.js and its supporting files
 	Engine    perigee.Digest                        // digest of the engine component
-	Component func(context.Context) ([]byte, error) // fetches the engine if it is not loaded yet
+	Component func(context.Context) ([]byte, error) // fetches the engine if it has to be compiled or linked
 	Places    func(line string) string              // applies the source map to a log line; may be nil
 	Modified  time.Time                             // the modification time of its files, from which web frameworks derive ETags
 }
 
 // AdmitProgram is like Admit, for source code that runs on a language engine.
 func (r *Runtime) AdmitProgram(ctx context.Context, d perigee.Digest, p *Program) error {
-	if _, _, err := r.compiledModuleFor(ctx, &Spec{Digest: d, Program: p}); err != nil {
+	if _, err := r.compiledModuleFor(ctx, &Spec{Digest: d, Program: p}); err != nil {
 		return fmt.Errorf("admit %s: %w", d.Short(), err)
 	}
 	return nil
@@ -85,29 +87,45 @@ func (q *invocation) startupError(err error, output []string) error {
 	return &ErrRefused{Rule: "start", Detail: detail}
 }
 
-// compiledModuleFor returns the compileRecord of a revision's module. If another program already runs on the same
-// language engine, it also returns the linked engine, which avoids reading and verifying it again.
-func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileRecord, linked *wasmbin.Rewritten, err error) {
+// compiledModuleFor returns the compileRecord of a revision's module. It fetches a language engine into spec.Wasm only
+// if the engine has to be compiled.
+func (r *Runtime) compiledModuleFor(ctx context.Context, spec *Spec) (rec compileRecord, err error) {
 	if p := spec.Program; p != nil {
-		if rev := r.mappedRevisionUsingEngine(p.Engine); rev != nil {
-			return rev.compileRecord, rev.linkedEngine, nil
+		if rec, err = r.readCompileRecord(p.Engine); err == nil {
+			return rec, nil
 		}
 		if spec.Wasm, err = p.Component(ctx); err != nil {
-			return rec, nil, err
+			return rec, err
 		}
 	}
-	rec, err = r.ensureCompiled(ctx, spec.Digest, spec.Wasm)
-	return rec, nil, err
+	return r.ensureCompiled(ctx, spec.Digest, spec.Wasm)
 }
 
-// mappedRevisionUsingEngine returns a revision that uses the given language engine and whose code is mapped, or nil.
-func (r *Runtime) mappedRevisionUsingEngine(engine perigee.Digest) *revision {
-	r.mu.RLock()
-	defer r.mu.RUnlock()
-	for _, rev := range r.revisions {
-		if rev.program != nil && rev.program.Engine == engine && !rev.codeUnmapped.Load() {
-			return rev
+// linkedEngines holds the language engines that revisions use, so that each is read and kept in memory once.
+type linkedEngines map[linkedEngineKey]weak.Pointer[wasmbin.Rewritten]
+
+type linkedEngineKey struct{ module, skeleton perigee.Digest }
+
+// linkedEngineFor returns the language engine of a program. wasm may be nil. The caller must hold mapCodeSem.
+func (r *Runtime) linkedEngineFor(ctx context.Context, rev *revision, wasm []byte) (*wasmbin.Rewritten, error) {
+	rec := rev.compileRecord
+	key := linkedEngineKey{rec.Module, rec.Skeleton}
+	if linked := r.linkedEngines[key].Value(); linked != nil {
+		return linked, nil
+	}
+	linked, err := r.readLinkedComponent(rec)
+	if err != nil && wasm == nil {
+		if wasm, err = rev.program.Component(ctx); err != nil {
+			return nil, err
 		}
 	}
-	return nil
+	if linked == nil {
+		if linked, err = r.instrumentModule(rec, wasm); err != nil {
+			return nil, err
+		}
+		linked.Wasm = nil // It is compiled already.
+	}
+	maps.DeleteFunc(r.linkedEngines, func(_ linkedEngineKey, p weak.Pointer[wasmbin.Rewritten]) bool { return p.Value() == nil })
+	r.linkedEngines[key] = weak.Make(linked)
+	return linked, nil
 }

@@ -8,6 +8,8 @@ import (
 	"testing/fstest"
 	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
@@ -57,5 +59,33 @@ func TestJavaScriptStartupRunsOnceAndRequestsAreIsolated(t *testing.T) {
 		if no := (*runtime.ErrRefused)(nil); !errors.As(err, &no) || no.Rule != "start" || !strings.Contains(no.Detail, tt.want) {
 			t.Errorf("%q: %v; want a refusal with %q", tt.script, err, tt.want)
 		}
+	}
+}
+
+// The test also shows that the engine has the heap layout that clearFreeHeap expects.
+func TestJavaScriptFunctionIsNotChargedForEngineOrFreedMemory(t *testing.T) {
+	registry := prometheus.NewRegistry()
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t), Metrics: runtime.NewMetrics(registry)})
+	const script = `
+		const kept = JSON.stringify(Array.from({ length: 1000 }, (_, i) => 'item ' + i));
+		const freed = new Uint8Array(8 << 20).fill(1);
+		const after = new Uint8Array(1 << 20).fill(2);
+		freed.buffer.transfer(0);
+		addEventListener('fetch', (e) => e.respondWith(new Response([JSON.parse(kept)[999], after.every((b) => b === 2)].join())));`
+	var charged []float64
+	for _, id := range []perigee.RevisionID{"a", "b"} {
+		if err := r.Load(t.Context(), id, runtime.Spec{Function: "js", Program: &runtime.Program{
+			Engine: engine.JavaScript.Digest, Component: func(context.Context) ([]byte, error) { return engine.JavaScript.Component() },
+			Files: engine.WithGeneratedFiles(fstest.MapFS{"source.js": {Data: []byte(script)}}, nil),
+		}}); err != nil {
+			t.Fatal(err)
+		}
+		charged = append(charged, metricValue(t, registry, "perigee_runtime_memory_bytes"))
+	}
+	if first, second := charged[0], charged[1]-charged[0]; second > first-1<<20 || second > 4<<20 {
+		t.Errorf("the first function is charged %.0f bytes and the second %.0f; want the engine's data once, and no freed memory", first, second)
+	}
+	if w, _, err := invoke(t, r, "b", get("/")); err != nil || w.Body.String() != "item 999,true" {
+		t.Errorf("%q, %v", w.Body, err)
 	}
 }
