@@ -100,7 +100,7 @@ func New(cfg Config) *Deployer {
 func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive io.Reader, progress func(admin.DeployEvent)) (last admin.DeployEvent, err error) {
 	defer func() { d.metrics.countDeploy(err) }()
 	timeout := Timeout + releaseTimeout(revision)
-	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v", timeout))
+	ctx, cancel := context.WithTimeoutCause(ctx, timeout, fmt.Errorf("timed out after %v; a node that is still compiling the function continues, so deploy it again", timeout))
 	defer cancel()
 	select {
 	case d.deploySemaphore <- struct{}{}:

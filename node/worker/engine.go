@@ -31,26 +31,35 @@ func (r *Replicator) sourceProgram(rev *perigee.Revision, b *bundle.Bundle) *run
 	}
 }
 
+// keepEngine makes sure that the store has a revision's engine, even if the runtime has no need to read it. An embedded
+// engine is stored in the background, because it is only needed from there after an upgrade.
+func (r *Replicator) keepEngine(ctx context.Context, d perigee.Digest) error {
+	defer r.Use(d)()
+	e := engine.Find(d)
+	switch {
+	case r.store.Has(d):
+	case e == nil:
+		return r.fetchEngine(ctx, d)
+	case r.tryAddBackgroundTask():
+		go func() {
+			defer r.goroutines.Done()
+			defer r.Use(d)()
+			if _, err, _ := r.downloadGroup.Do("engine "+d.String(), func() (any, error) { return nil, r.storeEngine(r.lifetimeCtx, d) }); err != nil {
+				r.log.Warn("failed to store a language engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)
+			}
+		}()
+	}
+	return nil
+}
+
 // readEngine returns the WebAssembly module of the language engine with the given digest.
 func (r *Replicator) readEngine(ctx context.Context, d perigee.Digest) ([]byte, error) {
 	defer r.Use(d)()
 	if e := engine.Find(d); e != nil {
-		b, err := e.Component()
-		if err == nil && !r.store.Has(d) && r.tryAddBackgroundTask() {
-			go func() {
-				defer r.goroutines.Done()
-				defer r.Use(d)()
-				if err := r.store.Put(r.lifetimeCtx, d, int64(len(b)), bytes.NewReader(b)); err != nil {
-					r.log.Warn("failed to store a language engine for use after an upgrade", "language", e.Language, "digest", d, "err", err)
-				}
-			}()
-		}
-		return b, err
+		return e.Component()
 	}
-	if !r.store.Has(d) {
-		if err := r.fetchEngine(ctx, d); err != nil {
-			return nil, err
-		}
+	if err := r.keepEngine(ctx, d); err != nil {
+		return nil, err
 	}
 	in, _, err := r.store.Open(d)
 	if err != nil {

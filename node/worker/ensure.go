@@ -42,18 +42,19 @@ const (
 
 // Ensure downloads, verifies, compiles and loads a revision as needed to reach the given state. from is a node known to
 // have the bundle, or "" to use the nodes that advertise it. Concurrent calls share the work, which continues if a
-// caller gives up.
+// caller gives up (but see cancelAbandonedLoads).
 func (r *Replicator) Ensure(ctx context.Context, rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
 	if r.replicaState(rev.ID) >= to {
 		return nil
 	}
+	defer r.trackWaiter(rev.ID)()
 	done := r.loadGroup.DoChan(string(rev.ID)+" "+to.String(), func() (any, error) {
 		if !r.tryAddBackgroundTask() {
 			return nil, errStopping
 		}
 		defer r.goroutines.Done()
 		defer r.publishStatus() // callers may route requests here immediately
-		return nil, r.replicate(rev, to, from, r.foregroundLoadSemaphore)
+		return nil, r.replicate(rev, to, from, r.foregroundLoads)
 	})
 	select {
 	case res := <-done:
@@ -145,8 +146,8 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 	}
 }
 
-// replicate does the work of Ensure after acquiring a slot in the given semaphore.
-func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, semaphore chan struct{}) error {
+// replicate does the work of Ensure after acquiring a slot in the given queue.
+func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, queue *loadQueue) error {
 	defer r.Use(rev.Bundle)()
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
@@ -156,15 +157,19 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if err := r.canaries.register(rev.ID, proven); err != nil {
 		return err
 	}
-	select {
-	case semaphore <- struct{}{}:
-		defer func() { <-semaphore }()
-	case <-r.lifetimeCtx.Done():
-		return errStopping
+	ctx, done := r.trackLoad(rev, queue == r.foregroundLoads)
+	defer done()
+	priority := 0.0 // Callers are served in order of arrival.
+	if queue == r.backgroundLoads {
+		priority = r.requestRate(rev.Manifest.Name, time.Now())
 	}
-	err := r.fetchAndLoad(rev, to, from)
+	err := queue.acquire(ctx, priority)
+	if err == nil {
+		defer queue.release()
+		err = r.fetchAndLoad(ctx, rev, to, from)
+	}
 	if errors.Is(err, bundle.ErrCorrupt) { // the store has removed the corrupt copy
-		err = r.fetchAndLoad(rev, to, from)
+		err = r.fetchAndLoad(ctx, rev, to, from)
 	}
 	if r.lifetimeCtx.Err() != nil {
 		return errStopping
@@ -173,13 +178,13 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	return err
 }
 
-func (r *Replicator) fetchAndLoad(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
-	ctx, cancel := context.WithTimeout(r.lifetimeCtx, baseDownloadTimeout+downloadTimeoutPerMiB*time.Duration(rev.Size/perigee.MiB))
+func (r *Replicator) fetchAndLoad(ctx context.Context, rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID) error {
+	download, cancel := context.WithTimeout(ctx, baseDownloadTimeout+downloadTimeoutPerMiB*time.Duration(rev.Size/perigee.MiB))
 	defer cancel()
-	if err := r.Fetch(ctx, rev, from); err != nil {
+	if err := r.Fetch(download, rev, from); err != nil {
 		return err
 	}
-	return r.load(r.lifetimeCtx, rev, to)
+	return r.load(ctx, rev, to)
 }
 
 // recordAttempt records the result of an attempt and updates the backoff.
@@ -222,6 +227,11 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	b, err := r.store.Load(rev.Bundle)
 	if err != nil {
 		return fmt.Errorf("read the bundle of %s %s: %w", name, rev.ID, err)
+	}
+	if b.Source != nil {
+		if err := r.keepEngine(ctx, rev.Manifest.Engine); err != nil {
+			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
+		}
 	}
 	spec := r.newSpec(rev, b)
 	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it

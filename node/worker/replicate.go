@@ -32,6 +32,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
+	"github.com/perigee-edge/perigee/usage"
 )
 
 // Replicator reconciles this node's revisions with the placement plan. It downloads, compiles and loads the assigned
@@ -58,18 +59,20 @@ type Replicator struct {
 	routes           *affinity.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	rtt              func(perigee.NodeID) (time.Duration, bool)
+	usage            *usage.Table
 	metrics          *Metrics
 	log              *slog.Logger
 	disposable       bool
 	unloadDelay      time.Duration
 	signGood         func(*record.GoodRevision) ([]byte, error)
 
-	loadGroup               singleflight.Group // deduplicates loads by revision and target state
-	downloadGroup           singleflight.Group // deduplicates downloads by bundle
-	foregroundLoadSemaphore chan struct{}      // semaphore for work that a request or deploy is waiting for
-	backgroundLoadSemaphore chan struct{}      // semaphore for background work
-	lifetimeCtx             context.Context    // canceled by Stop
-	cancelLifetime          context.CancelFunc
+	loadGroup       singleflight.Group // deduplicates loads by revision and target state
+	downloadGroup   singleflight.Group // deduplicates downloads by bundle
+	foregroundLoads *loadQueue         // work that a request or deploy is waiting for
+	backgroundLoads *loadQueue         // the busiest functions first
+	requestRates    requestRates
+	lifetimeCtx     context.Context // canceled by Stop
+	cancelLifetime  context.CancelFunc
 
 	idleStats       idleTimeStats   // time between requests, by function
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
@@ -88,6 +91,8 @@ type Replicator struct {
 	stopped                   bool // set by Stop; no new work may start
 	startedAt                 time.Time
 	replicationInProgress     map[perigee.RevisionID]bool // background work in progress
+	runningLoads              map[*runningLoad]time.Time  // when each began
+	loadWaiters               map[perigee.RevisionID]int  // callers of Ensure
 	backoffs                  map[perigee.RevisionID]retryBackoff
 	peerBannedUntil           map[perigee.NodeID]time.Time         // ban expiry for peers that sent corrupt slices
 	unadvertisedRevisionCount int                                  // revisions that do not fit in the node's gossip status
@@ -172,9 +177,6 @@ const (
 	// downloadStartupDelay delays downloads after startup. Until all members are discovered, the plan assigns too many functions
 	// to each known node.
 	downloadStartupDelay = 2 * time.Second
-
-	maxForegroundLoads = 4 // concurrent foreground loads; each holds a module in memory
-	maxBackgroundLoads = 2 // concurrent background loads
 )
 
 // Config holds the dependencies of a Replicator.
@@ -198,6 +200,7 @@ type Config struct {
 	Runtime *runtime.Runtime
 	Egress  *egress.Egress
 	Routes  *affinity.Service // receives the round trips of requests; may be nil
+	Usage   *usage.Table      // tells which functions to load first; may be nil
 	Control func(perigee.NodeID) http.RoundTripper
 	RTT     func(perigee.NodeID) (time.Duration, bool)
 	Metrics *Metrics
@@ -215,8 +218,9 @@ func NewReplicator(cfg Config) *Replicator {
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
 		state: cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
-		unloadDelay:             cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
-		foregroundLoadSemaphore: make(chan struct{}, maxForegroundLoads), backgroundLoadSemaphore: make(chan struct{}, maxBackgroundLoads),
+		unloadDelay:     cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
+		foregroundLoads: newLoadQueue(minForegroundLoads), backgroundLoads: newLoadQueue(minBackgroundLoads), usage: cfg.Usage,
+		runningLoads: map[*runningLoad]time.Time{}, loadWaiters: map[perigee.RevisionID]int{},
 		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},
 		pendingDeploys: map[perigee.RevisionID]pendingDeploy{}, bundleRefCounts: map[perigee.Digest]int{},
 		statusChanged: make(chan struct{}, 1), needsBundleGC: true, transferLimiter: transferLimiter{byPeer: map[perigee.NodeID]int{}},
@@ -338,6 +342,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	for fn, plan := range here {
 		r.keepForRollback(fn, plan, targets, now)
 	}
+	r.cancelAbandonedLoads(view, now)
 	r.releaseUnneededRevisions(view, targets, now)
 	r.publishStatus()
 	r.initialLoadsDone = r.initialLoadsDone || idle
@@ -469,7 +474,7 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	}
 	r.replicationInProgress[rev.ID] = true
 	r.goroutines.Go(func() {
-		err := r.replicate(rev, to, "", r.backgroundLoadSemaphore)
+		err := r.replicate(rev, to, "", r.backgroundLoads)
 		r.mu.Lock()
 		delete(r.replicationInProgress, rev.ID)
 		r.mu.Unlock()

@@ -252,7 +252,7 @@ func TestRestartReloadsBundlesAndRefetchesCorrupt(t *testing.T) {
 	if err := os.Remove(path); err != nil {
 		t.Fatal(err)
 	}
-	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.backgroundLoadSemaphore); err != nil || !s.store.Has(rev.Bundle) {
+	if err := s.rep.replicate(rev, perigee.Warm, "x", s.rep.backgroundLoads); err != nil || !s.store.Has(rev.Bundle) {
 		t.Errorf("lost file: %v", err)
 	}
 }
