@@ -101,6 +101,10 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 bench-scale: ## node startup time with many functions and ten years of history
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestMeasuresNodeStartupTimeWithManyFunctions|TestMeasuresShareOfDeploysAcceptedOnBusyCPU)$$' -v ./node | $(FIGURES)
 
+.PHONY: bench-density
+bench-density: bin/perigee ## CPU time and memory of a node with 1,000 functions (Linux); BENCH="-javascript 30 -python 6" sets the counts
+	$(call benchmark,density) $(BENCH)
+
 .PHONY: bench-python-pages
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
 	PERIGEE_FIGURES=1 $(MAKE) -s test-apps APP=python-page V=1 | sed -n -e 's/^FIGURE //p' -e '/FAIL/p'
