@@ -141,7 +141,7 @@ func TestReloadingEvictedCodeDoesNotWaitForSlowStartOfOtherGuest(t *testing.T) {
 	starts := make(chan struct{}, 1)
 	r := open(t, runtime.Config{CodeMemory: 1, Lines: func(runtime.Line) { starts <- struct{}{} }})
 	load(t, r, "a", Answer("a"), perigee.Limits{})
-	load(t, r, "b", Answer("b"), perigee.Limits{}) // evicts the code of "a"
+	load(t, r, "b", Answer("other code"), perigee.Limits{}) // evicts the code of "a"
 	var slow Module
 	log := slow.Import("http_handler", "log", "iii:")
 	slow.Memory(1, 0)

@@ -24,8 +24,8 @@ import (
 
 const (
 	fewFunctions     = 4
-	rounds           = 5
-	requestsPerRound = 2000
+	rounds           = 3
+	requestsPerRound = 1000
 	parallelDeploys  = 3
 
 	codeDir = "../bin/benchmarks/density-code" // keeps the compiled engines between runs
