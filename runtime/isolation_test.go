@@ -211,7 +211,7 @@ func TestGoGuestStateIsResetBetweenRequests(t *testing.T) {
 }
 
 func TestIdleInstancesYieldMemoryToOtherFunctions(t *testing.T) {
-	r := open(t, runtime.Config{MemoryBudget: 19 * 64 * perigee.KiB})
+	r := open(t, runtime.Config{MemoryBudget: 13 * 64 * perigee.KiB})
 	for _, id := range []perigee.RevisionID{"a", "b", "a", "b"} {
 		load(t, r, id, scribbler().Bytes(), perigee.Limits{})
 		if _, usage, err := invoke(t, r, id, get("/")); err != nil || usage.Start != runtime.StartImage {

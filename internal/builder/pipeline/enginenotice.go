@@ -19,7 +19,7 @@ func AnnounceEngineCompile(w io.Writer) (stop func()) {
 	timer := time.AfterFunc(engineCompileNoticeDelay, func() {
 		defer close(done)
 		if !engineCompileAnnounced.Swap(true) {
-			fmt.Fprintln(w, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds, or a minute for Python")
+			fmt.Fprintln(w, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds")
 		}
 	})
 	return func() {
