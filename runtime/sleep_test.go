@@ -20,7 +20,7 @@ import (
 // Revisions whose code does not fit are evicted, least recently used first. They must still respond, also to concurrent
 // requests.
 func TestCodeIsEvictedLRUAndReloadedOnDemand(t *testing.T) {
-	r := open(t, runtime.Config{CodeMemory: 1}) // no room, so only the most recently used code stays loaded
+	r := open(t, runtime.Config{CodeMemory: 1})   // no room, so only the most recently used code stays loaded
 	ids := []perigee.RevisionID{"a", "bb", "ccc"} // The length of the answer is part of the code.
 	for _, id := range ids {
 		load(t, r, id, Answer("from "+string(id)), perigee.Limits{})
