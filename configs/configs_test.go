@@ -33,6 +33,9 @@ func TestSampleConfigShowsEveryDefault(t *testing.T) {
 		t.Errorf("node.toml and Default differ:\n%+v\n%+v", shown, Default())
 	}
 	for _, key := range strict.Keys(Node{}) {
+		if strings.Contains(key, "[") { // the keys of a table are in the comment or the page that it names
+			continue
+		}
 		line := regexp.MustCompile(`(?m)^# .*\n` + key + ` = `)
 		if len(line.FindAll(sample, -1)) != 1 {
 			t.Errorf("node.toml must show %s once, below a comment that gives the reason", key)
@@ -64,6 +67,24 @@ log_level = "debug"
 	want.Memory, want.DrainTimeout, want.LogLevel = 2*perigee.GiB, perigee.Duration(time.Minute), "debug"
 	if err != nil || !reflect.DeepEqual(n, want) {
 		t.Errorf("got  %+v, %v\nwant %+v", n, err, want)
+	}
+}
+
+func TestS3ServicesAreChecked(t *testing.T) {
+	const valid = `{ name = "media", region = "fra", endpoint = "https://s3.example.com", bucket = "media", prefix = "a/b", credentials = "file" }`
+	if n, err := Parse("f.toml", []byte("s3_services = ["+valid+"]")); err != nil || n.S3Services[0].Prefix != "a/b" {
+		t.Errorf("%+v, %v", n.S3Services, err)
+	}
+	for key, list := range map[string]string{
+		"[1].name":        valid + "," + valid,
+		"[0].region":      strings.Replace(valid, `region = "fra",`, "", 1),
+		"[0].endpoint":    strings.Replace(valid, "//", "//user:hunter2@", 1),
+		"[0].prefix":      strings.Replace(valid, "a/b", "a/../b", 1),
+		"[0].credentials": strings.Replace(valid, `"file"`, `""`, 1),
+	} {
+		if _, err := Parse("f.toml", []byte("s3_services = ["+list+"]")); err == nil || !strings.Contains(err.Error(), key) || strings.Contains(err.Error(), "hunter2") {
+			t.Errorf("%s: %v", key, err)
+		}
 	}
 }
 
