@@ -75,7 +75,7 @@ func (d *download) fetch(wanted Range) (data []byte, err error) {
 			return data, nil
 		}
 	}
-	out, err := d.read(d.ctx, d.storeID, &request{Read: readData, Token: d.object.Version, Range: &wanted})
+	out, err := d.call(d.ctx, d.storeID, &request{Read: readData, Token: d.object.Version, Range: &wanted})
 	if err != nil {
 		return nil, err
 	}

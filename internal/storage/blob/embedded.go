@@ -89,7 +89,7 @@ func (l *located) errorOf(f store.Failure) error {
 
 // look performs a read of the objects.
 func (e embedded) look(ctx context.Context, req *request) (*reply, error) {
-	out, err := e.read(ctx, e.storeID, req)
+	out, err := e.call(ctx, e.storeID, req)
 	switch {
 	case err != nil:
 		return nil, err

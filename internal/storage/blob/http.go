@@ -82,8 +82,6 @@ func (l *located) errorResponse(r *http.Request, err error) *http.Response {
 		if e = unavailable("%s", p.Text); p.Status == http.StatusInsufficientStorage || p.Status == http.StatusForbidden {
 			e.Status = p.Status
 		}
-	} else if errors.Is(err, errReplyLost) {
-		e = unavailable("%v", err)
 	} else if !ok {
 		if e = (&Error{http.StatusInternalServerError, codeInternal, err.Error()}); r.Context().Err() == nil {
 			l.log.Error("blob request failed", "function", l.function, "store", l.name, "err", err)

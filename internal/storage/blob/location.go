@@ -52,7 +52,7 @@ func (l *located) errNoSuchStore() error {
 func (l *located) locate(ctx context.Context) (*place, error) {
 	for range 2 {
 		began := time.Now()
-		out, err := l.read(ctx, l.storeID, &request{Read: readPlace})
+		out, err := l.call(ctx, l.storeID, &request{Read: readPlace})
 		if err != nil {
 			return nil, err
 		}

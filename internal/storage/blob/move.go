@@ -205,7 +205,7 @@ func (m *mover) checkUploads(ctx context.Context) error {
 		if count = int64(len(uploads)); err != nil {
 			return err
 		}
-	} else if out, err := m.read(ctx, m.storeID, &request{Read: readChanges}); err != nil {
+	} else if out, err := m.call(ctx, m.storeID, &request{Read: readChanges}); err != nil {
 		return err
 	} else {
 		count = out.Uploads
@@ -222,7 +222,7 @@ func (m *mover) catchUp(ctx context.Context) error {
 		return m.step(ctx, store.OpBlobMove, store.BlobOp{Step: s, Mover: m.id, Changes: changes})
 	}
 	for round, pausedAt := 0, (time.Time{}); ; round++ {
-		out, err := m.read(ctx, m.storeID, &request{Read: readChanges, Limit: maxKeys})
+		out, err := m.call(ctx, m.storeID, &request{Read: readChanges, Limit: maxKeys})
 		if err != nil {
 			return err
 		}

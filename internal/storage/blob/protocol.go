@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"context"
 	"encoding/hex"
-	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -77,32 +76,23 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, e
 	}
 	requestID := store.NewRequestID(time.Now())
 	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {hex.EncodeToString(requestID[:])}}}
-	resp, err := s.cfg.Groups.Route(s.newCall(id, r.WithContext(ctx), req, body))
-	if err != nil {
-		return nil, err
-	}
-	defer resp.Body.Close()
-	data, err := readMessage(resp.Body, resp.ContentLength)
-	if err != nil {
-		return nil, fmt.Errorf("%w: %w", errReplyLost, err)
-	}
-	if resp.StatusCode != http.StatusOK {
-		return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(data))
-	}
-	out := &reply{}
-	return out, decoder.Unmarshal(data, out)
-}
-
-var errReplyLost = errors.New("the primary's response was cut off")
-
-// read is call for a read. A large reply can be cut off by a failover after it has begun.
-func (s *Service) read(ctx context.Context, id storeID, req *request) (out *reply, err error) {
-	for range 3 {
-		if out, err = s.call(ctx, id, req); !errors.Is(err, errReplyLost) {
-			break
+	for range 3 { // a failover or an upgrade can cut a reply off after it has begun
+		var resp *http.Response
+		if resp, err = s.cfg.Groups.Route(s.newCall(id, r.WithContext(ctx), req, body)); err != nil {
+			return nil, err
 		}
+		var data []byte
+		data, err = readMessage(resp.Body, resp.ContentLength)
+		if resp.Body.Close(); err != nil {
+			continue
+		}
+		if resp.StatusCode != http.StatusOK {
+			return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(data))
+		}
+		out := &reply{}
+		return out, decoder.Unmarshal(data, out)
 	}
-	return out, err
+	return nil, group.UnavailableError(s.newCall(id, r, req, body), fmt.Errorf("read the primary's response: %w", err))
 }
 
 // isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.
