@@ -39,6 +39,7 @@ const (
 	bindAssets      = "assets"
 	bindKV          = "kv"
 	bindD1          = "d1"
+	bindR2          = "r2"
 	bindQueue       = "queue"
 	bindService     = "service"
 	bindJSON        = "json"
@@ -52,6 +53,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindAssets:      {"assets", "Perigee.Fetcher"},
 	bindKV:          {"kv", "Perigee.KVNamespace"},
 	bindD1:          {"d1", "Perigee.D1Database"},
+	bindR2:          {"r2", "Perigee.R2Bucket"},
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
 	bindJSON:        {"variables", "unknown"},
@@ -155,6 +157,7 @@ func (p *Project) addManifestBindings() {
 		bind(bindKV, bucket, bucket)
 	}
 	p.bindDatabases(bind)
+	p.bindBlobStores(bind)
 	for i, t := range m.On {
 		id := t.Queue
 		if t.Queue != "" {

@@ -182,6 +182,12 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 			stores = append(stores, name)
 		}
 	}
+	var blobStores []string
+	for _, name := range slices.Sorted(maps.Keys(production.Blobs)) {
+		if production.Blobs[name].Store != "" && m.Blobs[name].Store == "" {
+			blobStores = append(blobStores, name)
+		}
+	}
 	note("schedules", schedules)
 	note("events", events)
 	note("the sender keys of the queues", senders)
@@ -190,6 +196,7 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 		return listed || len(production.AllowedSenders[queue]) == 0
 	}))
 	note("the external store of the buckets", stores)
+	note("the S3 service of the blob stores", blobStores)
 	if production.Account != "" && m.Account == "" {
 		notes = append(notes, fmt.Sprintf("the account %s and its budgets", production.Account))
 	}

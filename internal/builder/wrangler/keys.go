@@ -14,7 +14,6 @@ import (
 // unsupportedBindings maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
 var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"durable_objects":           {"Durable Objects", "use a bucket with conditional writes"},
-	"r2_buckets":                {"R2", "use R2's S3 API"},
 	"ai":                        {"Workers AI", "use the Workers AI REST API"},
 	"vectorize":                 {"Vectorize", "use Vectorize's REST API"},
 	"workflows":                 {"Workflows", "use a queue"},
@@ -58,6 +57,7 @@ var knownKeys = strict.Table{
 	"secrets_store_secrets": strict.Table{"binding store_id secret_name": strict.Accepted},
 	"kv_namespaces":         strict.Table{"binding id preview_id remote": strict.Accepted},
 	"d1_databases":          strict.Table{"binding database_name database_id preview_database_id migrations_dir migrations_table database_internal_env remote": strict.Accepted},
+	"r2_buckets":            strict.Table{"binding bucket_name preview_bucket_name jurisdiction remote": strict.Accepted},
 	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
 	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
 	"triggers":              strict.Table{"crons": strict.Accepted},

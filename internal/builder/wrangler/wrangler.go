@@ -46,6 +46,7 @@ type Config struct {
 	StoreSecrets []Binding                   `json:"secrets_store_secrets"`
 	KVNamespaces []Binding                   `json:"kv_namespaces"`
 	D1Databases  []D1Database                `json:"d1_databases"`
+	R2Buckets    []R2Bucket                  `json:"r2_buckets"`
 	Hyperdrive   []Binding                   `json:"hyperdrive"`
 	Services     []Service                   `json:"services"`
 	Queues       Queues                      `json:"queues"`
@@ -76,6 +77,12 @@ type D1Database struct {
 	ID              string `json:"database_id"`
 	MigrationsDir   string `json:"migrations_dir"`
 	MigrationsTable string `json:"migrations_table"`
+}
+
+// R2Bucket is a binding to a blob store.
+type R2Bucket struct {
+	Binding, Jurisdiction string
+	Name                  string `json:"bucket_name"`
 }
 
 // Service is a binding to another Worker.

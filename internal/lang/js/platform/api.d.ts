@@ -200,6 +200,126 @@ declare namespace Perigee {
     noRetry(): void;
   }
 
+  /** A blob store, with the interface of R2. */
+  interface R2Bucket {
+    head(key: string): Promise<R2Object | null>;
+    /** The result has no body if the conditions do not hold. */
+    get(key: string, options: R2GetOptions & { onlyIf: R2Conditional | Headers }): Promise<R2ObjectBody | R2Object | null>;
+    get(key: string, options?: R2GetOptions): Promise<R2ObjectBody | null>;
+    /** Resolves with null if the conditions do not hold. */
+    put(key: string, value: R2Value | null, options: R2PutOptions & { onlyIf: R2Conditional | Headers }): Promise<R2Object | null>;
+    put(key: string, value: R2Value | null, options?: R2PutOptions): Promise<R2Object>;
+    delete(keys: string | string[]): Promise<void>;
+    list(options?: R2ListOptions): Promise<R2Objects>;
+    createMultipartUpload(key: string, options?: R2MultipartOptions): Promise<R2MultipartUpload>;
+    resumeMultipartUpload(key: string, uploadId: string): R2MultipartUpload;
+  }
+
+  type R2Value = string | ArrayBuffer | ArrayBufferView | Blob | ReadableStream;
+  type R2Algorithm = 'md5' | 'sha1' | 'sha256' | 'sha384' | 'sha512';
+
+  interface R2Object {
+    readonly key: string;
+    readonly version: string;
+    readonly size: number;
+    readonly etag: string;
+    /** The etag in quotes. */
+    readonly httpEtag: string;
+    readonly checksums: R2Checksums;
+    readonly uploaded: Date;
+    readonly httpMetadata: R2HTTPMetadata;
+    readonly customMetadata: Record<string, string>;
+    readonly range?: { offset: number; length: number };
+    readonly storageClass: string;
+    writeHttpMetadata(headers: Headers): void;
+  }
+
+  interface R2ObjectBody extends R2Object {
+    readonly body: ReadableStream;
+    readonly bodyUsed: boolean;
+    arrayBuffer(): Promise<ArrayBuffer>;
+    bytes(): Promise<Uint8Array>;
+    text(): Promise<string>;
+    json<Value = unknown>(): Promise<Value>;
+    blob(): Promise<Blob>;
+  }
+
+  interface R2Checksums extends Readonly<Partial<Record<R2Algorithm, ArrayBuffer>>> {
+    toJSON(): Partial<Record<R2Algorithm, string>>;
+  }
+
+  interface R2HTTPMetadata {
+    contentType?: string;
+    contentLanguage?: string;
+    contentDisposition?: string;
+    contentEncoding?: string;
+    cacheControl?: string;
+    cacheExpiry?: Date;
+  }
+
+  interface R2Conditional {
+    /** An etag without quotes, or "*". */
+    etagMatches?: string;
+    etagDoesNotMatch?: string;
+    uploadedBefore?: Date;
+    uploadedAfter?: Date;
+    secondsGranularity?: boolean;
+  }
+
+  interface R2Range {
+    offset?: number;
+    length?: number;
+    suffix?: number;
+  }
+
+  interface R2GetOptions {
+    onlyIf?: R2Conditional | Headers;
+    range?: R2Range | Headers;
+    ssecKey?: never;
+  }
+
+  interface R2MultipartOptions {
+    httpMetadata?: R2HTTPMetadata | Headers;
+    customMetadata?: Record<string, string>;
+    /** Has no effect. */
+    storageClass?: string;
+    ssecKey?: never;
+  }
+
+  interface R2PutOptions extends R2MultipartOptions, Partial<Record<R2Algorithm, string | ArrayBuffer | ArrayBufferView>> {
+    onlyIf?: R2Conditional | Headers;
+  }
+
+  interface R2ListOptions {
+    prefix?: string;
+    delimiter?: string;
+    cursor?: string;
+    startAfter?: string;
+    limit?: number;
+    include?: ('httpMetadata' | 'customMetadata')[];
+  }
+
+  interface R2Objects {
+    objects: R2Object[];
+    delimitedPrefixes: string[];
+    truncated: boolean;
+    cursor?: string;
+  }
+
+  interface R2MultipartUpload {
+    readonly key: string;
+    readonly uploadId: string;
+    /** Every part but the last must have at least 5 MiB. */
+    uploadPart(partNumber: number, value: R2Value): Promise<R2UploadedPart>;
+    complete(parts: R2UploadedPart[]): Promise<R2Object>;
+    abort(): Promise<void>;
+  }
+
+  interface R2UploadedPart {
+    partNumber: number;
+    etag: string;
+  }
+
   interface Fetcher {
     fetch(input: Request | URL | string, init?: RequestInit): Promise<Response>;
   }

@@ -29,7 +29,7 @@ export interface Config {
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'd1' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
+  type: 'assets' | 'kv' | 'd1' | 'r2' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
   /** A bucket, a database, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */

@@ -6,7 +6,7 @@ from _perigee import outbound, wasi
 
 
 class ServiceError(OSError):
-    """A bucket or a queue has rejected a request. After status 503, a write may or may not have been applied."""
+    """A bucket, a blob store or a queue has rejected a request. After status 503, a write may or may not have been applied."""
 
     def __init__(self, status: int, message: str) -> None:
         super().__init__(f'{message} (status {status})')

@@ -1,0 +1,61 @@
+package project
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+)
+
+// applyWranglerBlobStores declares the R2 buckets. A table of perigee.toml with the same binding or name takes precedence.
+func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
+	m := p.Manifest
+	for _, r2 := range c.R2Buckets {
+		if slices.Contains(m.Wrangler.Ignore, r2.Binding) {
+			continue
+		}
+		if r2.Jurisdiction != "" && !p.residesIn(r2.Jurisdiction) {
+			return fmt.Errorf("r2_buckets: %s has the jurisdiction %q: keep the function there with placement.residency = [%[2]q] in perigee.toml, or remove the key", r2.Binding, r2.Jurisdiction)
+		}
+		name := cmp.Or(toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
+		for declared, b := range m.Blobs {
+			if b.Binding == r2.Binding {
+				name = declared
+			}
+		}
+		if m.Blobs == nil {
+			m.Blobs = map[string]perigee.BlobStore{}
+		}
+		if _, declared := m.Blobs[name]; !declared {
+			m.Blobs[name] = perigee.BlobStore{}
+		}
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: r2.Binding, Type: bindR2, Resource: name})
+	}
+	return nil
+}
+
+// residesIn reports whether the manifest's residency keeps the function within a group of regions.
+func (p *Project) residesIn(group string) bool {
+	residency := p.Manifest.Placement.Residency
+	return len(residency) > 0 && !slices.ContainsFunc(residency, func(place string) bool {
+		return place != group && !slices.Contains(perigee.BuiltinRegions().Groups(perigee.Region(place)), group)
+	})
+}
+
+// bindBlobStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.
+func (p *Project) bindBlobStores(bind func(kind, name, resource string)) {
+	for _, name := range slices.Sorted(maps.Keys(p.Manifest.Blobs)) {
+		switch given := p.Manifest.Blobs[name].Binding; {
+		case given == "":
+			bind(bindR2, name, name)
+		case p.bindingByName(given).Name == "" && !p.hasVariable(given):
+			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: given, Type: bindR2, Resource: name})
+		case p.bindingByName(given).Type != bindR2 && !source.IsPython(p.Manifest.Source):
+			p.warn("env.%s is already defined, so the blob store %s is not available under that name", given, name)
+		}
+	}
+}
