@@ -46,7 +46,7 @@ func run(ctx context.Context) (err error) {
 	parts := map[string]func(ctx context.Context, dir string) error{
 		"kills": b.measureKills, "power": b.measurePowerCuts, "upgrades": b.measureUpgrades, "latency": b.measureLatency,
 		"throughput": b.measureThroughput, "keys": b.measureManyKeys, "idle": b.measureIdle, "drain": b.measureDrain,
-		"flips": b.measureFlips, "cost": b.measureCost,
+		"flips": b.measureFlips, "cost": b.measureCost, "sql-blobs": b.measureBlobs,
 	}
 	if len(os.Args) != 2 || parts[os.Args[1]] == nil {
 		return fmt.Errorf("usage: state %s", strings.Join(slices.Sorted(maps.Keys(parts)), "|"))
