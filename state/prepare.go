@@ -87,7 +87,7 @@ func bufferBody(r *http.Request) error {
 	return nil
 }
 
-var errTooLarge = newHTTPError(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in an object store and save its URL here", engine.MaxValue)
+var errTooLarge = newHTTPError(http.StatusRequestEntityTooLarge, "the value exceeds %d bytes: split it, or put it in a blob store", engine.MaxValue)
 
 // bufferedBody is the body of a request after bufferBody.
 type bufferedBody struct {

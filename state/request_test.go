@@ -88,7 +88,7 @@ func (w *world) requests(largest int) {
 		{"GET", cart + "?limit=0", "", "", 400, "use 1 to 1000"},
 		{"GET", cart + "?prefix=x/", "", "", 200, `"key":"x//y/"`},
 		{"PUT", cart + "big", strings.Repeat("x", largest), "", 204, ""},
-		{"PUT", cart + "big", strings.Repeat("x", engine.MaxValue+1), "", 413, "object store"},
+		{"PUT", cart + "big", strings.Repeat("x", engine.MaxValue+1), "", 413, "blob store"},
 		{"GET", "card.state.internal/a", "", "", 400, "write [state.card]"},
 		{"OPTIONS", "card.state.internal", "", "", 400, "write [state.card]"},
 		{"OPTIONS", cart, "", "", 204, ""},
