@@ -234,6 +234,7 @@ budget = { amount = "1000", price = { requests = "1" } }
 on = [{ cron = "0 0 1 1 *", path = "/yearly" }, { queue = "mail", path = "/mail", key = "sha256:%x" }]
 [state.carts]
 [blob.files]
+store = "s3:unused" # a development cluster keeps it on the nodes
 `, sha256.Sum256(nil)), string(talker(private))))
 	served(t, f, "shop", private)
 	var bucket string

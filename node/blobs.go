@@ -23,7 +23,7 @@ const blobUploadTimeout = 24 * time.Hour
 
 func (n *Node) initBlobs() {
 	n.blobs = blob.New(blob.Config{
-		Groups: n.state.Groups(), Self: n.Claims(), View: n.View, Full: n.disk.Full, S3: n.cfg.S3,
+		Groups: n.state.Groups(), Self: n.Claims(), View: n.View, Full: n.disk.Full, S3: n.cfg.S3, EmbedAll: n.cfg.EmbedBlobs,
 		Observe: newBlobRequestMetrics(n.metricsRegistry), Logger: n.log,
 	})
 }

@@ -53,8 +53,9 @@ type Config struct {
 	OutboundAllow []string // non-public addresses that functions may connect to: ranges, IP or IP:PORT
 	OutboundDeny  []string // addresses that functions must not connect to; overrides OutboundAllow
 
-	NATS state.NATS           // external cluster for buckets with store = "nats"; default: none
-	S3   map[string]S3Service // services for blob stores with store = "s3:NAME", by name; default: none
+	NATS       state.NATS           // external cluster for buckets with store = "nats"; default: none
+	S3         map[string]S3Service // services for blob stores with store = "s3:NAME", by name; default: none
+	EmbedBlobs bool                 // keeps those stores on the nodes instead, for development
 
 	MaxConns      int            // limit on open client connections; default: set by edgeproxy
 	MaxConnsPerIP int            // limit on open connections per client; default: set by edgeproxy

@@ -230,6 +230,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		UnloadDelay: f.cfg.UnloadDelay,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
+	cfg.EmbedBlobs = true // nor an S3 service
 	if f.cfg.PlainHTTP {
 		cfg.HTTP = anyLoopbackPort()
 	}

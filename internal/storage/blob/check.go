@@ -51,11 +51,11 @@ func (s *Service) checkService(ctx context.Context, location string, p *perigee.
 // CheckChange returns an error if a function must not become next, by a deploy or a change of placement. It refuses a
 // service that the hard rules forbid, and a manifest that expects a store's objects where they are not. Any node may call it.
 func (s *Service) CheckChange(ctx context.Context, next *perigee.Function) error {
-	v, stores := s.cfg.View(), next.Live.Manifest.Blobs
+	v, stores := s.cfg.View(), s.storesOf(&next.Live.Manifest)
 	var live map[string]perigee.BlobStore
 	newRules := true
 	if fn := v.Desired.Functions[next.Name]; fn != nil {
-		live, newRules = fn.Live.Manifest.Blobs, !reflect.DeepEqual(fn.Policy(), next.Policy())
+		live, newRules = s.storesOf(&fn.Live.Manifest), !reflect.DeepEqual(fn.Policy(), next.Policy())
 	}
 	isNew := func(name string) bool {
 		before, ok := live[name]
@@ -152,8 +152,9 @@ func (s *Service) warnings() (warnings []string) {
 		if _, allowed := group.MayStore(v, function, s.cfg.Self); !allowed || len(fn.Live.Manifest.Blobs) == 0 {
 			continue
 		}
-		for _, name := range slices.Sorted(maps.Keys(fn.Live.Manifest.Blobs)) {
-			location := fn.Live.Manifest.Blobs[name].Store
+		stores := s.storesOf(&fn.Live.Manifest)
+		for _, name := range slices.Sorted(maps.Keys(stores)) {
+			location := stores[name].Store
 			if p, ok := s.places.Load(storeID{function, name}); ok {
 				location = p.(*place).Location
 			}

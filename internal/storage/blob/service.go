@@ -26,6 +26,8 @@ type Config struct {
 	Full   func() error // returns an error while the disk is too full for new data; optional
 
 	S3 map[string]S3Config // by name
+	// EmbedAll keeps the stores on the nodes whose manifests select a service. It is for development.
+	EmbedAll bool
 	// Lease is how long a node uses an S3 location without asking the primary again. All nodes must agree. Default 15 s.
 	Lease time.Duration
 
@@ -84,16 +86,28 @@ func (s *Service) Open(function, name string, m *perigee.Manifest) Store {
 func (s *Service) open(function, name string, m *perigee.Manifest) *located {
 	l := &located{Service: s, storeID: storeID{function, name}}
 	if m != nil {
-		l.declaration, l.declared = m.Blobs[name]
+		l.declaration, l.declared = s.storesOf(m)[name]
 		l.policy = &m.Placement
 	}
 	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
-		if live, ok := fn.Live.Manifest.Blobs[name]; ok {
+		if live, ok := s.storesOf(&fn.Live.Manifest)[name]; ok {
 			l.declaration, l.declared = live, true
 		}
 		l.policy = fn.Policy()
 	}
 	return l
+}
+
+// storesOf returns the stores that a manifest declares.
+func (s *Service) storesOf(m *perigee.Manifest) map[string]perigee.BlobStore {
+	if !s.cfg.EmbedAll {
+		return m.Blobs
+	}
+	stores := map[string]perigee.BlobStore{}
+	for name, declared := range m.Blobs {
+		stores[name] = perigee.BlobStore{Binding: declared.Binding, Size: declared.Size}
+	}
+	return stores
 }
 
 // limiter bounds the chunks in flight for each function. Waiters are served in order.

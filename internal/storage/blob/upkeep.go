@@ -23,7 +23,7 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 	if err != nil {
 		return next // the replica reports its own faults
 	}
-	if notices := noticesOf(v.Desired.Functions[function], summary.BlobStores); len(notices) > 0 {
+	if notices := s.noticesOf(v.Desired.Functions[function], summary.BlobStores); len(notices) > 0 {
 		s.notices.Store(function, notices)
 	} else {
 		s.notices.Delete(function)
@@ -72,7 +72,7 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 func (s *Service) storeChanges(v *perigee.View, function string, stores []*store.BlobStore, now time.Time) (ops []store.Op) {
 	var live, fallback map[string]perigee.BlobStore
 	if fn := v.Desired.Functions[function]; fn != nil {
-		if live = fn.Live.Manifest.Blobs; len(live)+len(stores) == 0 {
+		if live = s.storesOf(&fn.Live.Manifest); len(live)+len(stores) == 0 {
 			return nil
 		}
 		if m := s.cfg.Groups.Fallback(v, fn); m != nil {
@@ -105,13 +105,13 @@ func (s *Service) storeChanges(v *perigee.View, function string, stores []*store
 }
 
 // noticesOf returns what only the primary knows about a function's stores. fn may be nil.
-func noticesOf(fn *perigee.Function, stores []*store.BlobStore) (notices []string) {
+func (s *Service) noticesOf(fn *perigee.Function, stores []*store.BlobStore) (notices []string) {
+	if fn == nil {
+		return nil
+	}
 	for _, b := range stores {
-		if fn == nil {
-			break
-		}
 		command := fmt.Sprintf("perigee blob move %s %s --to", fn.Name, b.Name)
-		switch declared, ok := fn.Live.Manifest.Blobs[b.Name]; {
+		switch declared, ok := s.storesOf(&fn.Live.Manifest)[b.Name]; {
 		case b.Move.Phase == store.Copying:
 			notices = append(notices, fmt.Sprintf("blob store %s of %s is being moved: if that command has stopped, continue with `%s %s`", b.Name, fn.Name, command, LocationName(b.Move.Other)))
 		case b.Move.Phase == store.Cleaning:
