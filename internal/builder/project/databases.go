@@ -102,6 +102,17 @@ func (p *Project) bindDatabases(bind func(kind, name, resource string)) {
 	}
 }
 
+// prismaEnginePattern matches the WebAssembly modules of Prisma Client.
+var prismaEnginePattern = regexp.MustCompile(`query_(compiler|engine)\w*_bg[\w.]*\.wasm`)
+
+// prismaWarnings warns about Prisma Client, whose first query would otherwise fail without naming the cause.
+func prismaWarnings(inputs []string) []string {
+	if i := slices.IndexFunc(inputs, prismaEnginePattern.MatchString); i >= 0 {
+		return []string{fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: use Drizzle, Kysely or plain SQL", filepath.Base(inputs[i]))}
+	}
+	return nil
+}
+
 // MigrationsDir returns the directory with the migrations of a database, or "" if it has none.
 func (p *Project) MigrationsDir(database string) string {
 	if dir := cmp.Or(p.migrationDirs[database], p.Manifest.SQL[database].Migrations); dir != "" {

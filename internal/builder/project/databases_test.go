@@ -58,6 +58,9 @@ func TestDatabasesAndMigrations(t *testing.T) {
 			return nil
 		})
 	}
+	if summary, _, err := describe(files{"index.js": "import m from './query_compiler_bg.wasm?module'; export default () => m", "query_compiler_bg.wasm": "x"}.write(t)); !strings.Contains(summary, "Prisma Client cannot run") {
+		t.Errorf("no warning about Prisma: %s, %v", summary, err)
+	}
 	for table, want := range map[string]string{
 		"[sql.main]\nmigrations = 'missing'":               "does not exist",
 		"[sql.Main]":                                       "sql.Main",

@@ -73,7 +73,7 @@ func (p *Project) packCode(ctx context.Context, progress io.Writer, finish func(
 	if err != nil {
 		return nil, err
 	}
-	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes, p.procfileWarnings())
+	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes, prismaWarnings(program.Inputs), p.procfileWarnings())
 	return archive, nil
 }
 
