@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 const (
@@ -130,7 +131,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 			e = errUnknownOutcome(err)
 		case wasOpen && e.Reason == sqlapi.Unavailable:
 			e = sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back: %v", err)
-		case !c.Resume && errors.Is(err, replica.ErrNotLeader):
+		case !c.Resume && (errors.Is(err, replica.ErrNotLeader) || errors.Is(err, store.ErrClosed) || errors.Is(err, store.ErrDamaged)):
 			return nil, err
 		case e.Reason == sqlapi.UnknownOutcome: // that of another client's write, which this call has seen
 			e.Reason = sqlapi.Unavailable
