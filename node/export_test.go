@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -40,3 +41,6 @@ func MonitoringHandler(n *Node) http.Handler { return n.healthHandler() }
 func (n *Node) QueueTransport(function string) http.RoundTripper {
 	return n.queue.RevisionTransport(n.View().Desired.Functions[function].Live, nil)
 }
+
+// FilesOf returns the service that gives a node's guests their SQL databases as files.
+func FilesOf(n *Node) *pagefile.Service { return n.files }
