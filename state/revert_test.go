@@ -168,6 +168,7 @@ func TestNodeRestoredFromOldDiskImageNeverOverwritesCurrentData(t *testing.T) {
 		"single, then standby":  {before: 1, after: 2, cold: true, forkWrites: 10},
 		"single, then majority": {before: 1, after: 4, moved: true, forkWrites: 10, recordsDelay: -time.Second},
 		"single, equal terms":   {before: 1, after: 4, forkWrites: 20, recordsDelay: 3 * time.Second},
+		"single, no new entry":  {before: 1, after: 2, cold: true, recordsDelay: -2 * time.Second},
 		"standby":               {before: 2, after: 2, forkWrites: 10, recordsDelay: time.Second},
 		"standby, handed over":  {before: 2, after: 2, moved: true, recordsDelay: time.Second},
 		"async, handed over":    {before: 3, after: 3, async: true, moved: true, forkWrites: 10},
@@ -192,7 +193,7 @@ func TestMeasuresWriteLossWhenNodeRestartsFromOldDiskImage(t *testing.T) {
 			forkWrites: []int{0, 1, 20}[rng.IntN(3)], recordsDelay: time.Duration(rng.IntN(6000)-3000) * time.Millisecond,
 		}
 		r.after = max(2, r.before+rng.IntN(5-r.before))
-		t.Run(fmt.Sprint(i), func(t *testing.T) { r.run(t, &sum) })
+		t.Run(fmt.Sprintf("%d %+v", i, r), func(t *testing.T) { r.run(t, &sum) })
 	}
 	fmt.Printf("FIGURE state_revert_lost %d\nFIGURE state_revert_lost_trials %d\n", sum.lost, trials)
 	fmt.Printf("FIGURE state_revert_unreported %d\nFIGURE state_revert_unreported_trials %d\n", sum.unreported, trials)

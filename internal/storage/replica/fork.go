@@ -21,6 +21,7 @@ const (
 	compareTimeout  = 3 * time.Second
 	compareInterval = time.Second // between comparisons that messages from one node cause
 	maxHistoryBytes = 1 << 16
+	concedeAttempts = 30
 )
 
 var (
@@ -39,10 +40,12 @@ type history struct {
 	Members []uint64 `json:"members"`
 	Leads   bool     `json:"leads,omitempty"` // it is the sole voter, or a majority has just confirmed its leadership
 	Lineage lineage  `json:"lineage"`
+	// GaveWay says that the replica has been set aside in favor of the receiver.
+	GaveWay bool `json:"gave_way,omitempty"`
 }
 
 func (g *Group) history() *history {
-	return &history{g.group, g.id, g.state.Term, g.state.Applied, g.state.Config.members(), g.state.Config.isSoleVoter(g.id), g.lineage}
+	return &history{g.group, g.id, g.state.Term, g.state.Applied, g.state.Config.members(), g.state.Config.isSoleVoter(g.id), g.lineage, false}
 }
 
 func (h *history) encode() []byte {
@@ -117,9 +120,9 @@ func (g *Group) isForkOf(other *history) bool {
 // resolveFork acts on a comparison of two copies. It returns ErrForked unless they agree or the other one gives way.
 func (g *Group) resolveFork(own, other *history, node perigee.NodeID) error {
 	switch {
-	case !g.isForkOf(other):
+	case other == nil || !other.GaveWay && !g.isForkOf(other):
 		return nil
-	case other.givesWayTo(own):
+	case other.GaveWay || other.givesWayTo(own):
 		if g.state.Config.isSoleVoter(other.ID) && !g.orphaned {
 			g.orphaned = true
 			g.publish()
@@ -127,8 +130,29 @@ func (g *Group) resolveFork(own, other *history, node perigee.NodeID) error {
 		return nil
 	case own.givesWayTo(other):
 		g.giveWay(other, node)
+		if other.has(own.tip()) {
+			g.host.spawn(func() { g.concede(*own, node) })
+		}
 	}
 	return ErrForked
+}
+
+// concede tells a node that this replica has given way. That node cannot work it out if the old copy has added nothing to
+// their common history, because the copy then looks like one that was described a moment too early.
+func (g *Group) concede(own history, node perigee.NodeID) {
+	own.GaveWay = true
+	for range concedeAttempts {
+		ctx, cancel := context.WithTimeout(g.host.ctx, compareTimeout)
+		_, err := g.host.cfg.Call(ctx, node, CallCompare, g.name, bytes.NewReader(own.encode()))
+		if cancel(); err == nil {
+			return
+		}
+		select {
+		case <-time.After(compareInterval):
+		case <-g.host.ctx.Done():
+			return
+		}
+	}
 }
 
 // giveWay sets this replica aside, and tells the members that may have followed it into the fork.
