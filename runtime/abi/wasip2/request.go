@@ -358,6 +358,9 @@ func (b *requestBodyPipe) ready() pollEvent {
 func (b *requestBodyPipe) freeBytes() int {
 	b.mu.Lock()
 	defer b.mu.Unlock()
+	if b.closeErr != nil { // nobody empties the buffer any more, so let the next write report that
+		return b.capacity
+	}
 	return max(0, b.capacity-len(b.buf))
 }
 
