@@ -18,8 +18,12 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 		if slices.Contains(m.Wrangler.Ignore, r2.Binding) {
 			continue
 		}
-		if r2.Jurisdiction != "" && !p.residesIn(r2.Jurisdiction) {
-			return fmt.Errorf("r2_buckets: %s has the jurisdiction %q: keep the function there with placement.residency = [%[2]q] in perigee.toml, or remove the key", r2.Binding, r2.Jurisdiction)
+		group := r2.Jurisdiction
+		if group == "eu" { // the group of that name includes London and Zurich
+			group = "eu27"
+		}
+		if group != "" && !p.residesIn(group) {
+			return fmt.Errorf("r2_buckets: %s has the jurisdiction %q: keep the function there with placement.residency = [%q] in perigee.toml, or remove the key", r2.Binding, r2.Jurisdiction, group)
 		}
 		name := cmp.Or(toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
 		for declared, b := range m.Blobs {

@@ -24,8 +24,8 @@ func TestBlobStoresOfWranglerAndOfTheManifest(t *testing.T) {
 		{plain, "[environments.preview.blob.media]\nstore = 's3:main'", preview, "a preview cannot use an external store"},
 		{plain, "[blob.media]\nstore = 's3'", perigee.Environment{}, `write "s3:NAME"`},
 		{plain, inS3 + "size = '1GiB'", perigee.Environment{}, "cannot be limited"},
-		{inEU, "", perigee.Environment{}, `placement.residency = ["eu"]`},
-		{inEU, "placement.residency = ['fra', 'us']", perigee.Environment{}, `placement.residency = ["eu"]`},
+		{inEU, "", perigee.Environment{}, `placement.residency = ["eu27"]`},
+		{inEU, "placement.residency = ['fra', 'eu']", perigee.Environment{}, `placement.residency = ["eu27"]`},
 		{inEU, "placement.residency = ['fra']", perigee.Environment{}, `{"a":{}} a`},
 	} {
 		project := files{"wrangler.json": `{"name": "shop", "main": "a.js", "r2_buckets": [` + tt.bucket + `]}`, "a.js": "export default {}", "perigee.toml": tt.manifest}
