@@ -23,10 +23,12 @@ until run python -c pass >/dev/null 2>&1; do
 	sleep 2
 done
 
-run suite.py /tmp/db.sqlite3 "${suites[@]}" >ordinary
+run suite.py /tmp/db.sqlite3 "${suites[@]}" >ordinary &
 run suite.py db.sqlite3 "${suites[@]}" >replicated
+wait $!
 diff ordinary replicated >&2 || true
 echo "sql_django_tests $(wc -l <ordinary)"
 echo "sql_django_tests_passed $(grep -c ' passed$' replicated)"
+# This includes the tests that Django expects to fail on SQLite.
 echo "sql_django_tests_skipped $(grep -c ' skipped$' replicated)"
 echo "sql_django_tests_different $(comm -3 <(sort ordinary) <(sort replicated) | awk '{ print $1 }' | sort -u | wc -l)"
