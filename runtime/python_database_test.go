@@ -27,7 +27,7 @@ func TestPythonSQLiteUsesTheHostsDatabases(t *testing.T) {
 	if err := os.CopyFS(dir, os.DirFS("testdata/database")); err != nil {
 		t.Fatal(err)
 	}
-	p, err := source.Bundle(dir, "app.py", source.Options{})
+	p, err := source.Bundle(dir, "app.py", source.Options{Warm: []string{"/warm_up"}})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -67,7 +67,7 @@ func TestPythonSQLiteUsesTheHostsDatabases(t *testing.T) {
 	if err := errors.Join(load("request"), load("shared")); err != nil {
 		t.Fatal(err)
 	}
-	if warning := r.StartWarning("request"); !strings.Contains(warning, "left a database transaction open") {
+	if warning := r.StartWarning("request"); !strings.Contains(warning, "left a database transaction open") || strings.Contains(warning, "warm-up") {
 		t.Errorf("warning %q", warning)
 	}
 	call(t, "request", "startup")

@@ -30,6 +30,11 @@ def total(db):
     return db.execute('select sum(a) from t').fetchone()[0]
 
 
+def warm_up():
+    equal(total(sqlite3.connect(FILE)), 6)
+    fails('warm-up request cannot write', sqlite3.connect('counter.db').execute, 'create table w(a)')
+
+
 def startup():
     equal((EXISTED, os.path.exists(FILE), os.path.getsize(FILE), os.listdir('instance')), (False, True, 3 * 4096, []))
     equal(total(KEPT), 6)
