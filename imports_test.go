@@ -41,7 +41,7 @@ var groups = map[string][]string{
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
 	"edgeproxy": {"internal/sys", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/replicastats", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
-	"state":     {"internal/sys", "internal/storage", "internal/cluster/feature", "placement", "queue"},
+	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/feature", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/cluster/origin"},
 

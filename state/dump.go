@@ -21,11 +21,14 @@ import (
 // A dump is a sequence of parts. Each part is a line of JSON (dumpHeader) followed by entries in the format of
 // engine.Entry.Write, bucket by bucket in write order. A key that is written during the dump appears again in a later
 // part, and the last part is read in one transaction, so the dump describes the state at that moment. Backups store the
-// parts unchanged, and nodes of earlier releases request and serve them too.
+// parts unchanged, and nodes of earlier releases request and serve them too. State with more than buckets
+// has another format (snapshot.go).
 
 type dumpRequest struct {
 	Next map[string]uint64 `json:"next"`           // by bucket: the position at which to continue
 	Once bool              `json:"once,omitempty"` // false if the sender is a standby of an earlier release
+	// Snapshot is set if the sender can fetch a snapshot instead.
+	Snapshot bool `json:"snapshot,omitempty"`
 }
 
 type dumpHeader struct {
@@ -34,6 +37,8 @@ type dumpHeader struct {
 	Buckets []dumpBucket `json:"buckets"`
 	Sync    bool         `json:"sync,omitempty"`    // the function uses synchronous replication
 	Chooser string       `json:"chooser,omitempty"` // see store.Settings
+	// Snapshot is set, with nothing else, if the buckets are not all of the data. Such a header is never stored.
+	Snapshot bool `json:"snapshot,omitempty"`
 
 	lastWrite time.Time // of the entries in this part
 }
@@ -49,7 +54,15 @@ const dumpPartTimeout = time.Minute
 
 // Dump passes all state of a function to part, in pieces that Restore and Restorer accept.
 func (s *Service) Dump(ctx context.Context, function string, part func([]byte) error) error {
-	return s.dump(function, part, func(next map[string]uint64) ([]byte, error) { return s.fetchDumpPart(ctx, function, next) })
+	err := s.dump(function, part, func(next map[string]uint64) ([]byte, error) { return s.fetchDumpPart(ctx, function, next) })
+	if !errors.Is(err, errNeedsSnapshot) {
+		return err
+	}
+	snapshot, err := s.groups.Stream(ctx, function, "/state/snapshot/"+function, func() (io.ReadCloser, error) { return s.openCurrentSnapshot(ctx, function) })
+	if err != nil {
+		return err
+	}
+	return splitSnapshot(snapshot, part)
 }
 
 // DumpCopy is like Dump, but reads this node's replica without asking the primary. It returns when that copy was last
@@ -71,10 +84,14 @@ func (s *Service) DumpCopy(function string, part func([]byte) error) (confirmed,
 		}
 		return encodeDumpPart(header, &entries)
 	})
+	if errors.Is(err, errNeedsSnapshot) {
+		err = splitSnapshot(openSnapshot(g), part)
+	}
 	return confirmed, lastWrite, err
 }
 
-// dump passes the parts that read returns to part, until the dump is whole.
+// dump passes the parts that read returns to part, until the dump is whole. It returns errNeedsSnapshot only
+// before the first part.
 func (s *Service) dump(function string, part func([]byte) error, read func(next map[string]uint64) ([]byte, error)) error {
 	if rule, ok := group.MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store the state of %s: %s", s.cfg.Self.ID, function, rule)
@@ -89,6 +106,11 @@ func (s *Service) dump(function string, part func([]byte) error, read func(next 
 		var header dumpHeader
 		if err := json.Unmarshal(line, &header); err != nil {
 			return fmt.Errorf("read the state of %s: %w", function, err)
+		}
+		if header.Snapshot && len(next) == 0 {
+			return errNeedsSnapshot
+		} else if header.Snapshot {
+			return fmt.Errorf("%s got its first SQL database or blob store during the backup: try again", function)
 		}
 		if number != 0 && header.Number != number { // the state was converted or promoted, so log positions may have changed
 			return fmt.Errorf("the state of %s was converted or promoted during the backup: try again", function)
@@ -105,10 +127,10 @@ func (s *Service) dump(function string, part func([]byte) error, read func(next 
 
 // fetchDumpPart asks the primary for the next part. Positions are the same on all replicas, so a dump survives a failover.
 func (s *Service) fetchDumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {
-	text, _ := json.Marshal(dumpRequest{Next: next, Once: true}) // cannot fail, because the request holds only strings and numbers
+	text, _ := json.Marshal(dumpRequest{Next: next, Once: true, Snapshot: true}) // cannot fail, because the request holds only strings and numbers
 	ctx, cancel := context.WithTimeout(ctx, dumpPartTimeout)
 	defer cancel()
-	return s.groups.Fetch(ctx, function, "/state/log/"+function, text, func() ([]byte, error) { return s.dumpPart(ctx, function, next) })
+	return s.groups.Fetch(ctx, function, "/state/log/"+function, text, func() ([]byte, error) { return s.dumpPart(ctx, function, next, true) })
 }
 
 func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
@@ -119,11 +141,11 @@ func (s *Service) serveDumpPart(r *http.Request, _ perigee.NodeClaims) (*http.Re
 	if !req.Once {
 		return nil, newHTTPError(http.StatusGone, "%s no longer replicates to nodes of earlier releases: upgrade this node", s.cfg.Self.ID)
 	}
-	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next)
+	body, err := s.dumpPart(r.Context(), r.PathValue("function"), req.Next, req.Snapshot)
 	return respond(r, http.StatusOK, http.Header{}, body), err
 }
 
-func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64) ([]byte, error) {
+func (s *Service) dumpPart(ctx context.Context, function string, next map[string]uint64, acceptsSnapshot bool) ([]byte, error) {
 	if _, err := s.groups.AwaitStorage(ctx); err != nil {
 		return nil, err
 	}
@@ -142,6 +164,9 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 	} else if err != nil {
 		return nil, err
 	}
+	if header.Snapshot && !acceptsSnapshot {
+		return nil, newHTTPError(http.StatusConflict, "the state of %s has SQL databases or blobs, which this release cannot back up: upgrade this node", function)
+	}
 	return encodeDumpPart(header, &entries)
 }
 
@@ -151,6 +176,9 @@ func encodeDumpPart(header dumpHeader, entries *bytes.Buffer) ([]byte, error) {
 }
 
 func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {
+	if !tx.HasOnlyBuckets() {
+		return dumpHeader{Snapshot: true}, nil
+	}
 	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Chooser: tx.Settings().Chooser, Whole: true}
 	for _, b := range tx.Buckets() {
 		one := dumpBucket{Name: b.Name, Limits: wire.EncodeLimits(b.Limits), Next: max(next[b.Name], 1)}

@@ -20,6 +20,7 @@ func (s *Service) newKind() *group.Kind {
 func (s *Service) peerRoutes() map[string]group.PeerHandler {
 	return map[string]group.PeerHandler{
 		"POST /state/log/{function}":        s.groups.FromAllowedNode(s.serveDumpPart),
+		"POST /state/snapshot/{function}":   s.groups.FromAllowedNode(s.serveSnapshot),
 		"GET /state/export/{function}/{id}": s.groups.FromAllowedNode(s.serveExport),
 		"GET /state/kept":                   s.serveBucketList,
 	}

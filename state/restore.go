@@ -37,14 +37,9 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 		return err
 	}
 	defer st.Replicas.Discard(db)
-	// These settings apply to empty state. A dump replaces them.
-	if err := db.Update(false, func(tx *store.Tx) error {
-		tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
-		return nil
-	}); err != nil {
-		return err
-	}
-	for {
+	loader, empty := &dumpLoader{db: db}, true
+	defer loader.close()
+	for ; ; empty = false {
 		part, err := next()
 		if err == io.EOF {
 			break
@@ -52,8 +47,19 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 		if err := errors.Join(err, s.cfg.Full()); err != nil {
 			return err
 		}
-		if err := loadDumpPart(db, part, false); err != nil {
+		if err := loader.add(part); err != nil {
 			return fmt.Errorf("restore the state of %s: %w", function, err)
+		}
+	}
+	if loader.snapshot != nil {
+		return fmt.Errorf("restore the state of %s: the last part of its snapshot is missing", function)
+	}
+	if empty {
+		if err := db.Update(false, func(tx *store.Tx) error {
+			tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
+			return nil
+		}); err != nil {
+			return err
 		}
 	}
 	if err := s.checkRestorable(function); err != nil {
@@ -94,7 +100,7 @@ func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, fu
 	return nil
 }
 
-// loadDumpPart adds a part of a dump to a database that is not in service yet.
+// loadDumpPart adds a part of a bucket dump to a database that is not in service yet.
 func loadDumpPart(db *store.DB, part []byte, durable bool) error {
 	in := bufio.NewReader(bytes.NewReader(part))
 	line, err := in.ReadBytes('\n')
@@ -131,12 +137,12 @@ func restoredPath(dir, function string) string { return filepath.Join(dir, resto
 type Restorer struct {
 	dir       string
 	lock      *os.File
-	databases map[string]*store.DB // databases being restored, by function name
+	databases map[string]*dumpLoader // databases being restored, by function name
 }
 
 // OpenRestorer opens a state directory, and creates it if necessary.
 func OpenRestorer(dir string) (*Restorer, error) {
-	r := &Restorer{dir: dir, databases: map[string]*store.DB{}}
+	r := &Restorer{dir: dir, databases: map[string]*dumpLoader{}}
 	var err error
 	if r.lock, err = group.LockDir(dir); err == nil {
 		err = os.MkdirAll(filepath.Join(dir, restoredDir), 0o700)
@@ -144,10 +150,14 @@ func OpenRestorer(dir string) (*Restorer, error) {
 	return r, err
 }
 
-// Close releases the directory. Everything that Add has accepted is on the disk.
+// Close releases the directory. Every dump whose last part Add has accepted is on the disk.
 func (r *Restorer) Close() {
-	for _, db := range r.databases {
-		db.Close()
+	for _, l := range r.databases {
+		incomplete := l.snapshot != nil
+		_ = l.close() // fails only for an incomplete snapshot
+		if l.db.Close(); incomplete {
+			_ = os.RemoveAll(l.db.Dir()) // the caller is already reporting why the restore failed
+		}
 	}
 	if r.lock != nil {
 		r.lock.Close()
@@ -167,20 +177,23 @@ func (r *Restorer) add(function string, part []byte) error {
 		return err
 	}
 	if r.databases[function] == nil {
-		for _, other := range r.databases {
-			other.Release()
+		for name, other := range r.databases {
+			if other.snapshot != nil {
+				return fmt.Errorf("the last part of the snapshot of %s is missing", name)
+			}
+			other.db.Release()
 		}
 		path := restoredPath(r.dir, function)
 		db, err := store.Create(path)
 		if err != nil {
 			return err
 		}
-		r.databases[function] = db
+		r.databases[function] = &dumpLoader{db: db, durable: true}
 		if err := errors.Join(atomicfile.SyncDir(filepath.Dir(path)), atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir))); err != nil {
 			return err
 		}
 	}
-	return loadDumpPart(r.databases[function], part, true)
+	return r.databases[function].add(part)
 }
 
 // startRestoredGroups starts the databases that a Restorer has written.

@@ -10,6 +10,7 @@
 //	2 record  a signed record (package record), as it is
 //	3 bundle  the BLAKE3 digest of an archive, 32 bytes, and the archive
 //	5 state   the length of a function's name, 1 byte; the name; a part of the function's dump (package state)
+//	6 store   like state, for a part that starts with SnapshotPrefix
 //	4 end     once, last: the Ed25519 signature, by the node of the head's chain, over the ASCII text
 //	          "perigee backup v1\x00" and the BLAKE3 digest of all bytes before this entry
 //
@@ -18,7 +19,8 @@
 // or one that starts with "perigee stale state v1\n", which holds a JSON array of StaleState.
 //
 // The signature detects truncation, corruption and removed entries. All records precede the first bundle. Releases
-// without buckets can read a backup only if it has no state entries.
+// without buckets can read a backup only if it has no state entries, and releases without SQL databases and blobs
+// only if it has no store entries.
 package backup
 
 import (
@@ -49,7 +51,11 @@ const (
 	kindBundle entryKind = 3
 	kindEnd    entryKind = 4
 	kindState  entryKind = 5
+	kindStore  entryKind = 6
 )
+
+// SnapshotPrefix starts each part of the dump of a function that has more than buckets.
+const SnapshotPrefix = "perigee snapshot v1\n"
 
 // Head identifies the cluster, the author and the time of a backup.
 type Head struct {

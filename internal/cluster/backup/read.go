@@ -24,7 +24,7 @@ type Handler struct {
 	Record func(raw []byte) error
 	// Bundle is called for each bundle archive and need not read it to the end. It may be nil.
 	Bundle func(d perigee.Digest, size int64, r io.Reader) error
-	// State is called for each part of a function's key-value data. It may be nil.
+	// State is called for each part of a function's state. It may be nil.
 	State func(function string, part []byte) error
 }
 
@@ -68,7 +68,7 @@ func (b *reader) readAll(h Handler) error {
 			err = b.readRecord(length, h)
 		case k == kindBundle:
 			last, err = k, b.readBundle(length, h)
-		case k == kindState:
+		case k == kindState || k == kindStore:
 			last, err = k, b.readStatePart(length, h)
 		default:
 			return invalidBackupError("unexpected entry before byte %d: kind %d, %d bytes", b.offset, k, length)

@@ -20,7 +20,7 @@ type StaleState struct {
 	Function string `json:"function"`
 	// Confirmed is when the replica was last known to be up to date. It is zero if its node has restarted since.
 	Confirmed time.Time `json:"confirmed,omitzero"`
-	LastWrite time.Time `json:"last_write,omitzero"` // the newest entry in the copy; zero if it is empty
+	LastWrite time.Time `json:"last_write,omitzero"` // the newest entry in the copy; zero if it is empty or has more than buckets
 }
 
 // Stale adds the marks of stale state, if there are any. Like Fallbacks, they are stored as a bundle entry that no

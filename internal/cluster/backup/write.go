@@ -1,6 +1,7 @@
 package backup
 
 import (
+	"bytes"
 	"crypto/ed25519"
 	"encoding/binary"
 	"fmt"
@@ -48,9 +49,13 @@ func (b *Writer) Bundle(d perigee.Digest, size int64, r io.Reader) error {
 	return nil
 }
 
-// State adds a part of a function's key-value data. The parts of a function must be consecutive and in order.
+// State adds a part of a function's state. The parts of a function must be consecutive and in order.
 func (b *Writer) State(function string, part []byte) error {
-	head := append(append(entryHeader(kindState, int64(1+len(function)+len(part))), byte(len(function))), function...)
+	kind := kindState
+	if bytes.HasPrefix(part, []byte(SnapshotPrefix)) {
+		kind = kindStore // an earlier release then rejects the file before it restores anything
+	}
+	head := append(append(entryHeader(kind, int64(1+len(function)+len(part))), byte(len(function))), function...)
 	if err := b.write(head); err != nil {
 		return err
 	}

@@ -6,6 +6,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"strconv"
 	"time"
@@ -182,25 +183,51 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 
 // Fetch posts a repeatable request to one of the primary's routes over the bulk link, and returns the response body. If
 // this node is the primary, it calls local instead. It repeats the request during a failover.
-func (s *Service) Fetch(ctx context.Context, function, path string, request []byte, local func() ([]byte, error)) (body []byte, err error) {
+func (s *Service) Fetch(ctx context.Context, function, path string, request []byte, local func() ([]byte, error)) ([]byte, error) {
+	return askPrimary(ctx, s, function, local, func(link http.RoundTripper) ([]byte, error) {
+		return RequestFromPeer(ctx, link, http.MethodPost, path, bytes.NewReader(request))
+	})
+}
+
+// Stream is like Fetch for a response of any size. A failover after the response has begun makes its reads fail.
+func (s *Service) Stream(ctx context.Context, function, path string, local func() (io.ReadCloser, error)) (io.ReadCloser, error) {
+	return askPrimary(ctx, s, function, local, func(link http.RoundTripper) (io.ReadCloser, error) {
+		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
+		if err != nil {
+			return nil, err
+		}
+		resp, err := link.RoundTrip(r)
+		if err != nil {
+			return nil, err
+		}
+		if resp.StatusCode == http.StatusOK {
+			return resp.Body, nil
+		}
+		defer resp.Body.Close()
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
+		return nil, Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+	})
+}
+
+func askPrimary[T any](ctx context.Context, s *Service, function string, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
 	for began := time.Now(); ; {
 		v := s.cfg.View()
 		h, homeErr := Home(v, function)
 		primary := s.primaryOf(v, function)
 		switch {
 		case h == nil || homeErr != nil && primary == h.Node:
-			return nil, homeErr
+			return body, homeErr
 		case primary == s.cfg.Self.ID:
 			body, err = local()
 		default:
-			body, err = RequestFromPeer(ctx, s.cfg.Bulk(primary), http.MethodPost, path, bytes.NewReader(request))
+			body, err = remote(s.cfg.Bulk(primary))
 		}
 		p, answered := errors.AsType[*StatusError](err)
 		if err == nil || answered && p.Status != http.StatusMisdirectedRequest {
 			return body, err
 		}
 		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !Sleep(ctx, maxRetryPause) {
-			return nil, err
+			return body, err
 		}
 	}
 }
