@@ -71,6 +71,7 @@ var groups = map[string][]string{
 
 var commandImports = []string{
 	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
+	"internal/storage/blob", "internal/storage/sqlapi",
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }
 
@@ -100,7 +101,7 @@ var libraryUsers = map[string][]string{
 	"github.com/mholt/acmez":               {"edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},
 	"github.com/fxamacker/cbor/v2":         {"internal/cluster", "internal/storage"},
-	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/storage/sqlrun", "internal/test"},
+	"github.com/ncruces/go-sqlite3":        {"internal/storage/store", "internal/cli/sqltool", "internal/storage/sqlrun", "internal/test"},
 	"go.etcd.io/raft/v3":                   {"internal/storage/replica"},
 	"google.golang.org/protobuf":           {"internal/storage/replica"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},

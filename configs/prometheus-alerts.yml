@@ -168,6 +168,18 @@ groups:
           summary: "Bucket {{ $labels.bucket }} of {{ $labels.function }} is {{ $value | humanizePercentage }} full."
           description: "Delete keys, or raise the bucket's size in the manifest."
 
+      - alert: PerigeeStoreAlmostFull
+        expr: |
+          max by (job, function, database, store) (
+            perigee_sql_database_bytes / perigee_sql_database_limit_bytes or perigee_blob_store_bytes / perigee_blob_store_limit_bytes
+          ) > 0.9
+          unless on (job, function) perigee_function_info{environment="preview"}
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Database or blob store {{ $labels.database }}{{ $labels.store }} of {{ $labels.function }} is {{ $value | humanizePercentage }} full."
+          description: "Raise its size in the manifest, or delete data. A database shrinks only with VACUUM."
+
       - alert: PerigeeBucketRequestsFail
         expr: sum by (job, instance) (rate(perigee_bucket_requests_total{outcome=~"failed|full"}[5m])) > 0.02
         for: 10m

@@ -108,6 +108,15 @@ var adminRoutes = []struct {
 	{route: "GET /v1/state-promote/{function}", request: "GET /v1/state-promote/shop?at=nowhere", needs: deployKey, status: 409},
 	{route: "POST /v1/state-reinstate/{function}/{node}/{id}", request: "POST /v1/state-reinstate/shop/wdc-1/none", needs: deployKey, status: 409},
 	{route: "POST /v1/state-discard/{function}/{node}/{id}", request: "POST /v1/state-discard/shop/wdc-1/none", needs: deployKey, status: 409},
+	{route: "POST /v1/sql/{function}/{database}/run", body: literalBody(`{"statements":[{"sql":"CREATE TABLE IF NOT EXISTS t AS SELECT '` + private + `'; SELECT * FROM t"}]}`), needs: deployKey, reads: true, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/migrations", body: literalBody(`[{"name":"1.sql","sql":"CREATE TABLE u (v)"}]`), needs: deployKey, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/migrations", needs: deployKey, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/bookmark", needs: deployKey, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/export", needs: deployKey, reads: true, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/import", body: literalBody("not a database"), needs: deployKey, status: 400, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/restore", request: "POST /v1/sql/shop/main/restore?at=2001-01-01T00:00:00Z", needs: deployKey, status: 409, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/erase-history", needs: deployKey, resident: true},
+	{route: "POST /v1/sql/{function}/{database}/delete", needs: deployKey, status: 409, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "POST /v1/queue/shop/mail?delay=1h", body: literalBody(private), needs: deployKey, status: 202, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail?do=retry", needs: deployKey, reads: true, resident: true},
@@ -235,6 +244,7 @@ on = [{ cron = "0 0 1 1 *", path = "/yearly" }, { queue = "mail", path = "/mail"
 [state.carts]
 [blob.files]
 store = "s3:unused" # a development cluster keeps it on the nodes
+[sql.main]
 `, sha256.Sum256(nil)), string(talker(private))))
 	served(t, f, "shop", private)
 	var bucket string
@@ -260,7 +270,7 @@ store = "s3:unused" # a development cluster keeps it on the nodes
 	period := "from=" + now.AddDate(0, 0, -1).Format(time.RFC3339) + "&to=" + now.AddDate(0, 0, 1).Format(time.RFC3339)
 	digest, err := perigee.Digest{1}.MarshalText()
 	noError(t, err)
-	return strings.NewReplacer("{name}", "shop", "{function}", "shop", "{node}", "fra-1", "{id}", bucket, "{period}", period, "{digest}", string(digest))
+	return strings.NewReplacer("{name}", "shop", "{function}", "shop", "{database}", "main", "{node}", "fra-1", "{id}", bucket, "{period}", period, "{digest}", string(digest))
 }
 
 // adminCaller is a key with a connection to one node's mesh port.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -76,6 +77,17 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"GET /v1/cron", n.selectedFunctionInScope, jsonHandler(n.serveCron)},
 		{"GET /v1/queue", n.selectedFunctionInScope, jsonHandler(n.serveQueues)},
 		{"/v1/queue/{function}/{line}", n.functionInScope, stream(n.serveQueue)},
+
+		// SQL databases
+		{"POST /v1/sql/{function}/{database}/run", n.functionInScope, stream(n.serveSQLRun)},
+		{"GET /v1/sql/{function}/{database}/migrations", n.functionInScope, stream(n.serveSQLMigrations)},
+		{"POST /v1/sql/{function}/{database}/migrations", n.functionInScope, stream(n.serveSQLMigrations)},
+		{"GET /v1/sql/{function}/{database}/bookmark", n.functionInScope, n.sqlCommand(sqladmin.Bookmark, "")},
+		{"GET /v1/sql/{function}/{database}/export", n.functionInScope, n.sqlCommand(sqladmin.Export, "")},
+		{"POST /v1/sql/{function}/{database}/import", n.functionInScope, n.sqlCommand(sqladmin.Import, admin.ActionSQLImport)},
+		{"POST /v1/sql/{function}/{database}/restore", n.functionInScope, n.sqlCommand(sqladmin.Restore, admin.ActionSQLRestore)},
+		{"POST /v1/sql/{function}/{database}/erase-history", n.functionInScope, n.sqlCommand(sqladmin.EraseHistory, admin.ActionSQLEraseHistory)},
+		{"POST /v1/sql/{function}/{database}/delete", n.functionInScope, n.sqlCommand(sqladmin.Delete, admin.ActionSQLDelete)},
 
 		// Certificates
 		{"GET /v1/certs", anyKey, jsonHandler(func(r *http.Request) (any, error) { return n.certIssuer.Status(r.Context(), n.webCerts), nil })},

@@ -133,7 +133,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 	slices.SortFunc(metrics, func(a, b metric) int { return cmp.Compare(a.name, b.name) })
 	var doc strings.Builder
 	for _, group := range []struct{ pkg, title string }{
-		{"function", "Functions"}, {"bucket", "Buckets"}, {"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"},
+		{"function", "Functions"}, {"bucket", "Buckets"}, {"sql", "SQL databases"}, {"blob", "Blob stores"}, {"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"},
 		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
 		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
 	} {
@@ -157,7 +157,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 // checkName checks that a metric is named perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
-	if !regexp.MustCompile(`^perigee_(function|bucket|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
+	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
 		t.Errorf("%s: want perigee_<package>_<noun>_<unit>", m.name)
 	}
 	if total := strings.HasSuffix(m.name, "_total"); total != (m.kind == "counter") {

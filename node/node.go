@@ -49,6 +49,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
+	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -103,6 +104,7 @@ type Node struct {
 	secrets         *worker.Secrets
 	state           *state.Service
 	sql             *sqldb.Service
+	sqlAdmin        *sqladmin.Service
 	blobs           *blob.Service
 	files           *pagefile.Service
 	removal         removalLock

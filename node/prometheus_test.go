@@ -71,6 +71,8 @@ health = "/ok"
 budget = { amount = "1000000", price = { requests = "1" } }
 on = [{ cron = "0 0 1 1 *", path = "/yearly" }, { queue = "mail", path = "/", retry = 0 }]
 state.carts.size = "1MiB"
+sql.main = {}
+blob.files = {}
 `, string(throwAtRoot("TypeError: no cart"))))
 	noError(t, f.Deploy(t.Context(), `name = "spent"
 wasm = "f.wasm"

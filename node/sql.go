@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
+	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 )
@@ -20,6 +21,7 @@ func (n *Node) initSQL() {
 			return sqldb.Resolve(n.View(), m, name, n.Claims())
 		},
 	})
+	n.sqlAdmin = sqladmin.New(sqladmin.Config{Groups: groups, Pages: n.files.Set(), Self: n.ID(), View: n.View, Bulk: n.meshLink.Bulk})
 	n.sql = sqldb.New(sqldb.Config{
 		Self: n.Claims(), View: n.View, Groups: groups, Files: n.files.Set(),
 		Pool:    sqlrun.Config{TempDir: string(n.cfg.Dir), Full: n.disk.Full, ShareCPU: n.runtime.ShareCPU},

@@ -37,8 +37,14 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 		mu.Lock()
 		defer mu.Unlock()
 		for _, k := range list {
-			if checkAccess(k.Function) == nil {
+			switch {
+			case checkAccess(k.Function) != nil:
+			case k.Kind == "":
 				out.Buckets = append(out.Buckets, k)
+			case k.Kind == state.KindSQL:
+				out.Databases = append(out.Databases, k)
+			case k.Kind == state.KindBlob:
+				out.Blobs = append(out.Blobs, k)
 			}
 		}
 		return err
@@ -57,7 +63,7 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 		}
 		if len(claims) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
 			h := survey.home(name)
-			for _, p := range survey.forkProblems(name) {
+			for _, p := range slices.Concat(survey.forkProblems(name), survey.fullProblems(name)) {
 				h.Warnings = append(h.Warnings, p.Message)
 			}
 			out.Homes[name] = h
@@ -71,17 +77,19 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 			}
 		}
 	}
-	slices.SortFunc(out.Buckets, func(a, b state.Kept) int {
-		return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
-	})
+	for _, list := range [][]state.Kept{out.Buckets, out.Databases, out.Blobs} {
+		slices.SortFunc(list, func(a, b state.Kept) int {
+			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
+		})
+	}
 	return out, err
 }
 
 func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
 	if id == n.ID() {
-		return n.state.Kept(function)
+		return n.state.KeptOfAllKinds(function)
 	}
-	b, err := control.Fetch(ctx, n.meshLink.Control(id), "/state/kept?function="+url.QueryEscape(function))
+	b, err := control.Fetch(ctx, n.meshLink.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
 	if err != nil {
 		return nil, err
 	}

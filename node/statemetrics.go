@@ -17,13 +17,15 @@ import (
 // stateMetricsTimeout limits how long a scrape waits for the storage. Values that take longer are omitted.
 const stateMetricsTimeout = 3 * time.Second
 
-// stateMetrics exports buckets, queues, schedules and budgets. Only the node that is responsible for one of them
+// stateMetrics exports buckets, databases, blob stores, queues, schedules and budgets. Only the node that is responsible for one of them
 // exports it, so a sum over the cluster counts it once.
 type stateMetrics struct {
 	node  *Node
 	descs []*prometheus.Desc
 
 	bucketKeys, bucketBytes, bucketLimit     *prometheus.Desc
+	sqlBytes, sqlLimit, sqlHistory           *prometheus.Desc
+	blobObjects, blobBytes, blobLimit        *prometheus.Desc
 	queueWaiting, queueDead, queueDeliveries *prometheus.Desc
 	cronRuns, cronLastRun, cronLastFailed    *prometheus.Desc
 	budgetSpent, budgetAmount                *prometheus.Desc
@@ -32,7 +34,7 @@ type stateMetrics struct {
 func newStateMetrics(n *Node) *stateMetrics {
 	m := &stateMetrics{node: n}
 	labelHelp := map[string]string{
-		"function": "its name", "bucket": "its name", "queue": "its name", "schedule": "the cron expression and the path",
+		"function": "its name", "bucket": "its name", "database": "its name", "store": "its name", "queue": "its name", "schedule": "the cron expression and the path",
 		"budget": "function NAME or account NAME", "then": "stop, throttle or warn",
 	}
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
@@ -48,6 +50,12 @@ func newStateMetrics(n *Node) *stateMetrics {
 	m.bucketKeys = desc("bucket_keys", "Keys in a bucket whose primary is this node.", "function", "bucket")
 	m.bucketBytes = desc("bucket_bytes", "Size of a bucket whose primary is this node.", "function", "bucket")
 	m.bucketLimit = desc("bucket_limit_bytes", "Size at which the bucket rejects writes.", "function", "bucket")
+	m.sqlBytes = desc("sql_database_bytes", "Size of a SQL database whose primary is this node, including its free pages.", "function", "database")
+	m.sqlLimit = desc("sql_database_limit_bytes", "Size beyond which the database cannot grow.", "function", "database")
+	m.sqlHistory = desc("sql_history_bytes", "Size of the earlier versions to which the database can be restored.", "function", "database")
+	m.blobObjects = desc("blob_store_objects", "Objects in an embedded blob store whose primary is this node.", "function", "store")
+	m.blobBytes = desc("blob_store_bytes", "Size of those objects.", "function", "store")
+	m.blobLimit = desc("blob_store_limit_bytes", "Size at which the store rejects uploads.", "function", "store")
 	m.queueWaiting = desc("queue_waiting_messages", "Messages that have not been delivered yet, including delayed ones.", "function", "queue")
 	m.queueDead = desc("queue_dead_messages", "Dead-lettered messages.", "function", "queue")
 	m.queueDeliveries = desc("queue_deliveries_total", "Attempts to deliver a message. Label outcome: ok, retry, dead.", "function", "queue", "outcome")
@@ -87,21 +95,31 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 		gauge(m.budgetAmount, b.Terms.Amount.Float(), b.Budget, then)
 	}
 
-	buckets, err := n.state.Kept("")
+	buckets, err := n.state.KeptOfAllKinds("")
 	if err != nil {
 		n.log.Debug("failed to list buckets for the metrics", "err", err)
 	}
-	exported := map[[2]string]bool{} // a bucket is listed twice while it is converted from an earlier format
+	exported := map[[3]string]bool{} // a bucket is listed twice while it is converted from an earlier format
 	for _, b := range buckets {
-		id := [2]string{b.Function, b.Bucket}
-		if b.Role != state.KeptHome || strings.HasPrefix(b.Bucket, "_") || exported[id] {
+		id := [3]string{b.Function, b.Bucket, b.Kind}
+		if b.Role != state.KeptHome || strings.HasPrefix(b.Bucket, "_") || b.Location != "" || exported[id] {
 			continue
 		}
 		exported[id] = true
-		gauge(m.bucketKeys, float64(b.Keys), id[:]...)
-		gauge(m.bucketBytes, float64(b.Bytes), id[:]...)
+		size, limit := m.bucketBytes, m.bucketLimit
+		switch b.Kind {
+		case state.KindSQL:
+			size, limit = m.sqlBytes, m.sqlLimit
+			gauge(m.sqlHistory, float64(b.HistoryBytes), id[:2]...)
+		case state.KindBlob:
+			size, limit = m.blobBytes, m.blobLimit
+			gauge(m.blobObjects, float64(b.Keys), id[:2]...)
+		default:
+			gauge(m.bucketKeys, float64(b.Keys), id[:2]...)
+		}
+		gauge(size, float64(b.Bytes), id[:2]...)
 		if b.Limits.Size > 0 {
-			gauge(m.bucketLimit, float64(b.Limits.Size), id[:]...)
+			gauge(limit, float64(b.Limits.Size), id[:2]...)
 		}
 	}
 

@@ -6,9 +6,11 @@ import (
 	"net/http"
 	"net/url"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/state"
@@ -64,7 +66,24 @@ func (n *Node) promoteState(ctx context.Context, function string, at perigee.Nod
 		return admin.Promotion{Outcome: admin.PromotionUnnecessary, Primary: after.Leader}, nil
 	}
 	n.awaitNewPrimary(ctx, function, &home.Home)
+	if result.Outcome == admin.PromotionSalvaged {
+		result.Lost = strings.Join(describeLosses(function, report.Functions[function].Losses), "\n")
+	}
 	return result, nil
+}
+
+func describeLosses(function string, losses []store.Loss) (list []string) {
+	for _, l := range losses {
+		switch l.Extension {
+		case store.Databases:
+			list = append(list, fmt.Sprintf("database %s has lost %d of its pages and may be corrupt: replace it with `perigee sql import %s %[1]s FILE`, from an earlier export or from what sqlite3's .recover finds in a new one", l.Name, l.Count, function))
+		case store.Blobs:
+			list = append(list, fmt.Sprintf("blob store %s has lost %d of its objects", l.Name, l.Count))
+		default:
+			list = append(list, fmt.Sprintf("bucket %s has lost %d of its keys", l.Name, l.Count))
+		}
+	}
+	return list
 }
 
 // choosePromotion returns the node to promote, given the operator's choice, which may be "". If no promotion is needed,

@@ -72,7 +72,7 @@ func (s *stateSurvey) warnings() (out []admin.Problem) {
 			out = append(out, stateProblem(kind, severity, []string{name}, text))
 		}
 	}
-	out = slices.Concat(out, s.forkProblems(""), s.repairProblems())
+	out = slices.Concat(out, s.forkProblems(""), s.repairProblems(), s.fullProblems(""))
 	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
 	return out
 }
@@ -90,6 +90,20 @@ func (s *stateSurvey) repairProblems() (out []admin.Problem) {
 				id, r.Name, r.At.Format(time.RFC3339), cause, next))
 			p.Since = r.At
 			out = append(out, p)
+		}
+	}
+	return out
+}
+
+// fullProblems reports the databases and blob stores of a function, or of all if function is "", that are nearly full.
+func (s *stateSurvey) fullProblems(function string) (out []admin.Problem) {
+	for _, report := range s.reports {
+		for name, r := range report.Functions {
+			for _, text := range r.Full {
+				if function == "" || function == name {
+					out = append(out, stateProblem(admin.ProblemStateFull, admin.SeverityWarning, []string{name}, text))
+				}
+			}
 		}
 	}
 	return out

@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"io"
 	"net/http"
-	"slices"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -38,7 +37,7 @@ func (e *Exported) Data() []byte {
 const exportBarrierWait = time.Second
 
 // Export writes a bucket on this node or in NATS as JSON Lines of Exported, oldest write first. id is a Kept.ID, and the
-// bucket may have any role.
+// bucket may have any role. A SQL database is written as a SQLite file, and a blob store as a tar archive.
 func (s *Service) Export(function, id string, w io.Writer) error {
 	name, remote := strings.CutPrefix(id, engine.RemoteID(function, ""))
 	if m, _ := s.manifestFor(s.cfg.View(), function, name); remote && m != nil && s.inNATS(m, name) {
@@ -54,20 +53,12 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 	}
 	found := false
 	label, aside, _ := strings.Cut(id, asideIDSeparator)
-	exportIfFound := func(tx *store.Tx) error {
-		buckets := tx.Buckets()
-		i := slices.IndexFunc(buckets, func(b *store.Bucket) bool { return b.Label == label })
-		if found = i >= 0; !found {
-			return nil
-		}
-		return export(localKeyspace{tx, buckets[i]}, w, nil)
-	}
 	if st != nil {
 		if g := st.Replicas.Group(function); g != nil && aside == "" {
 			ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)
 			_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
 			cancel()
-			if err := g.View(exportIfFound); err != nil || found {
+			if found, err := exportFrom(g, label, w); err != nil || found {
 				return err
 			}
 		}
@@ -75,7 +66,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		for _, stored := range unused {
 			if stored.Name == function && !stored.Damaged && (aside == "" || aside == group.AsideID(stored)) && err == nil && !found {
 				db := store.Open(stored.Dir)
-				err = db.View(exportIfFound)
+				found, err = exportFrom(db, label, w)
 				db.Close()
 			}
 		}

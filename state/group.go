@@ -128,8 +128,8 @@ func (s *Service) Replication(ctx context.Context, function string) (Replication
 	return s.groups.Replication(ctx, function)
 }
 
-// Report describes this node's replica of a function's state, or all its replicas if function is "". It reads no
-// database and contacts no other node.
+// Report describes this node's replica of a function's state, or all its replicas if function is "". It contacts
+// no other node.
 func (s *Service) Report(function string) Report { return s.groups.Report(function) }
 
 // Warnings returns the problems of the state on this node, each with its remedy.

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// Kept describes a bucket on one node.
+// Kept describes a bucket on one node. With Kind, it describes a SQL database or a blob store, whose name is in Bucket.
 type Kept struct {
 	Function string         `json:"function"`
 	Bucket   string         `json:"bucket"`
@@ -29,6 +29,12 @@ type Kept struct {
 	Number   uint64         `json:"number"`          // generation of the primary, which is the first part of the ETags of new writes
 	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
 	Copy     string         `json:"copy,omitempty"`  // with KeptAside: selects the whole copy for Reinstate and Discard on that node
+
+	Kind         string    `json:"kind,omitempty"`          // "" for a bucket, KindSQL or KindBlob
+	Bookmark     string    `json:"bookmark,omitempty"`      // a database's position
+	HistoryBytes int64     `json:"history_bytes,omitempty"` // size of its earlier versions
+	HistorySince time.Time `json:"history_since,omitzero"`  // the earliest time to which it can be restored
+	Location     string    `json:"location,omitempty"`      // "s3:NAME" for a blob store whose objects are not on the nodes
 }
 
 // The roles of a Kept bucket.
@@ -47,6 +53,12 @@ const asideIDSeparator = "@"
 
 // Kept lists this node's buckets of a function, or of all functions if function is "".
 func (s *Service) Kept(function string) (list []Kept, err error) {
+	list, err = s.KeptOfAllKinds(function)
+	return slices.DeleteFunc(list, func(k Kept) bool { return k.Kind != "" }), err
+}
+
+// KeptOfAllKinds is like Kept, but also lists SQL databases and blob stores.
+func (s *Service) KeptOfAllKinds(function string) (list []Kept, err error) {
 	st, err := s.groups.OpenExisting()
 	if st == nil {
 		return nil, err
@@ -65,22 +77,20 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 		} else if err != nil {
 			return nil, err
 		}
-		for _, b := range summary.Buckets {
-			k := s.describeBucket(g.Name(), b, g.Status().Settings)
+		for _, k := range s.describe(g.Name(), summary, g.Status().Settings) {
 			switch {
 			case !g.Reads():
-				k.Role, k.Whole = KeptCopy, g.Confirmed()
-			case !b.Removed.IsZero():
-				k.Role, k.Since, k.Until = KeptRemoved, b.Removed, b.Removed.Add(removedBucketRetention)
+				k.Role, k.Whole, k.Until = KeptCopy, g.Confirmed(), time.Time{}
+			case !k.Until.IsZero():
+				k.Role, k.Since = KeptRemoved, k.Until.Add(-removedBucketRetention)
 			}
 			list = append(list, k)
 		}
 	}
 	for name, r := range s.groups.ReadReplicas(function) {
 		_ = r.Copy.View(func(tx *store.Tx) error { // fails if it has no usable data, which Report shows
-			for _, b := range tx.Buckets() {
-				k := s.describeBucket(name, b, tx.Settings())
-				k.Role, k.ID, k.Whole = KeptRead, "", r.Confirmed
+			for _, k := range s.describeTx(name, tx) {
+				k.Role, k.ID, k.Whole, k.Until = KeptRead, "", r.Confirmed, time.Time{}
 				list = append(list, k)
 			}
 			return nil
@@ -90,7 +100,7 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 	for _, stored := range unused {
 		if !stored.Damaged && (function == "" || stored.Name == function) {
 			for _, k := range s.setAsideBuckets(stored) {
-				if stored.Note().Forked || slices.ContainsFunc(list, func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }) {
+				if k.Kind != "" || stored.Note().Forked || slices.ContainsFunc(list, func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }) {
 					k.ID += asideIDSeparator + k.Copy
 				}
 				list = append(list, k)
@@ -119,9 +129,8 @@ func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
 	db := store.Open(stored.Dir)
 	defer db.Close()
 	if err := db.View(func(tx *store.Tx) error {
-		for _, b := range tx.Buckets() {
-			k := s.describeBucket(stored.Name, b, tx.Settings())
-			k.Role, k.Since, k.Copy = KeptAside, stored.Since, group.AsideID(stored)
+		for _, k := range s.describeTx(stored.Name, tx) {
+			k.Role, k.Since, k.Until, k.Copy = KeptAside, stored.Since, time.Time{}, group.AsideID(stored)
 			list = append(list, k)
 		}
 		return nil
@@ -137,7 +146,11 @@ func (s *Service) setAsideBuckets(stored replica.Stored) []Kept {
 }
 
 func (s *Service) serveBucketList(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	list, err := s.Kept(r.URL.Query().Get("function"))
+	kept := s.Kept
+	if r.URL.Query().Has("kinds") { // an earlier release would take every entry for a bucket
+		kept = s.KeptOfAllKinds
+	}
+	list, err := kept(r.URL.Query().Get("function"))
 	if err != nil {
 		return nil, err
 	}

@@ -21,12 +21,12 @@ func newBackup(t *clusterTarget) *cobra.Command {
 	var via string
 	var allowStale bool
 	c := &cobra.Command{
-		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and key-value data to a file",
+		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and stored data to a file",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
-			"the buckets and queues of functions. It omits the code and data of functions whose placement\n" +
-			"excludes the node that takes it, and names those functions. Take another backup for them on an\n" +
-			"allowed node, or select one with --node. The file is verified while it is written, and an incomplete\n" +
-			"file is deleted.\n\n" +
+			"the buckets, queues, SQL databases and embedded blobs of functions. Objects in S3 are not included.\n" +
+			"It omits the code and data of functions whose placement excludes the node that takes it, and names\n" +
+			"those functions. Take another backup for them on an allowed node, or select one with --node. The file\n" +
+			"is verified while it is written, and an incomplete file is deleted.\n\n" +
 			"If the node may store a function but cannot fetch its live code or reach the primary of its state, the\n" +
 			"file is written without that part and the command exits with status 1. --allow-stale saves the node's\n" +
 			"own replica of such state instead.\n\n" +
@@ -101,6 +101,9 @@ func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix s
 	}
 	if len(stateless) > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the state of %s, which %s may not store or could not reach: take another backup on an allowed node (--node)\n", strings.Join(stateless, ", "), b.Node)
+	}
+	if len(b.External) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: the backup lacks the objects of %s, which are declared to be in S3: use the tools of that service\n", strings.Join(b.External, ", "))
 	}
 	for _, s := range b.Stale {
 		warnIfStale(cmd, b, s.Function)

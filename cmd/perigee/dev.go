@@ -11,9 +11,11 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/dev"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -29,8 +31,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"It defaults to the current directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project\n" +
 			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
 			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
-			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster and deletes its data. Use --keep\n" +
-			"to preserve buckets and queues between runs.",
+			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster. The project's SQL databases and\n" +
+			"blobs are kept for the next run. Use --keep to preserve buckets and queues too.",
 		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
 		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -45,6 +47,12 @@ func newDev(t *clusterTarget) *cobra.Command {
 			}
 			if err := checkDevFlags(&d, listen); err != nil {
 				return err
+			}
+			if d.DataDir == "" && d.Dir != "" {
+				var err error
+				if d.DataDir, err = devDataDir(d.Dir); err != nil {
+					return err
+				}
 			}
 			d.Environment, d.SaveContext = t.environment, saveDevContext
 			if t.jsonOutput {
@@ -63,6 +71,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringVar(&listen, "listen", "", "`ADDRESS` for clients, as IP, IP:PORT or :PORT; the port is for plain HTTP (default: localhost:8080, or a free port)")
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
+	f.StringVar(&d.DataDir, "data", "", "keep SQL databases and blobs in this `DIR` (default: one for the project, beside the saved contexts)")
 	f.BoolVarP(&d.Verbose, "verbose", "v", false, "print the nodes' logs")
 	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, kill the primary of a counter, and let a route move to its data")
 	f.BoolVar(&d.ExitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")
@@ -92,6 +101,14 @@ func checkDevFlags(d *dev.Config, listen string) (err error) {
 		}
 	}
 	return nil
+}
+
+// devDataDir returns the default directory for a project's databases and blobs. It is outside the project, from where they
+// could be committed, or published as static files.
+func devDataDir(dir string) (string, error) {
+	home, errHome := configHomeDir()
+	dir, err := filepath.Abs(pipeline.ProjectDir(dir))
+	return filepath.Join(home, "dev", filepath.Base(dir)+"-"+digest.Sum([]byte(dir)).Short()), errors.Join(errHome, err)
 }
 
 // saveDevContext implements dev.Config.SaveContext.

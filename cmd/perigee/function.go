@@ -77,6 +77,7 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			if f.Placement != nil {
 				fmt.Fprintln(w, "a placement override is in effect")
 			}
+			printStoreSizes(cmd.Context(), w, p, &f.Live.Manifest)
 			if err := printRevisions(cmd, f); err != nil {
 				return err
 			}
@@ -135,8 +136,8 @@ func formatReplicaState(w perigee.Warmth) string {
 func newRmCommand(t *clusterTarget) *cobra.Command {
 	return addYesFlag(&cobra.Command{
 		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
-		Long: "Rm stops a function and deletes its code and secrets. Its buckets are kept for 30 days, and a deploy\n" +
-			"under the same name finds them again. On a terminal, rm asks for confirmation.",
+		Long: "Rm stops a function and deletes its code and secrets. Its stored data is kept for 30 days, and a deploy\n" +
+			"under the same name finds it again. On a terminal, rm asks for confirmation.",
 		Example: "  perigee rm shop --env staging",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())

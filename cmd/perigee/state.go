@@ -25,20 +25,21 @@ import (
 )
 
 func newState(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("state", "Manage key-value storage",
+	return newCommandGroup("state", "Manage key-value storage, and the replicas of all stored data",
 		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t),
 		newStateReinstate(t), newStateDiscard(t), newStateReset(t))
 }
 
 func newStateLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, or the keys in a bucket", Args: maxArgs(3),
+		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, databases and blob stores, or the keys in a bucket", Args: maxArgs(3),
 		Long: "Without a bucket, ls lists the buckets on every node with their role: \"primary\", \"replica\", \"set aside\" for\n" +
 			"data that a promotion or a restore has superseded, or \"removed\" for a bucket that is no longer in the\n" +
 			"manifest. Removed buckets are deleted after 30 days, unless you declare them again. In JSON, the first two\n" +
 			"roles are \"home\" and \"copy\". A \"read replica\" only serves local reads, and does not protect the data.\n\n" +
-			"A second table shows when each function's writes are acknowledged: once two of three nodes have them\n" +
-			"(\"majority\"), once both nodes have them (\"standby\"), or once the primary has them (\"async\" and \"single\").\n" +
+			"SQL databases and blob stores have their own tables. The last table shows when each function's writes are\n" +
+			"acknowledged: once two of three nodes have them (\"majority\"), once both nodes have them (\"standby\"),\n" +
+			"or once the primary has them (\"async\" and \"single\").\n" +
 			"The write latency is a disk sync plus the round trip from the primary to the replica that it waits for.\n\n" +
 			"With a bucket, ls lists its keys, ordered by their last write.",
 		Example: "  perigee state ls\n  perigee state ls shop carts users/",
@@ -82,12 +83,15 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 		}
 		out.AddRow(k.Function, k.Bucket, location, formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)), since, cmp.Or(k.ID, "-"))
 	}
-	if err := out.Write(stdout); err != nil {
-		return err
+	if len(s.Buckets) == 0 && len(s.All()) > 0 {
+		out = nil
 	}
-	if replication := replicationTable(s.Homes); replication != nil {
-		fmt.Fprintln(stdout)
-		if err := replication.Write(stdout); err != nil {
+	tables := []*display.Table{out, storeTable(s.Databases, "DATABASE", "HISTORY"), storeTable(s.Blobs, "BLOB STORE", "OBJECTS"), replicationTable(s.Homes)}
+	for i, table := range slices.DeleteFunc(tables, func(t *display.Table) bool { return t == nil }) {
+		if i > 0 {
+			fmt.Fprintln(stdout)
+		}
+		if err := table.Write(stdout); err != nil {
 			return err
 		}
 	}
@@ -103,6 +107,48 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 		fmt.Fprintf(stderr, "buckets on %s are not listed: %s\n", id, s.Missing[id])
 	}
 	return nil
+}
+
+// storeTable lists databases or blob stores. It returns nil if there are none.
+func storeTable(list []state.Kept, name, detail string) *display.Table {
+	if len(list) == 0 {
+		return nil
+	}
+	out := display.NewTable("FUNCTION", name, "NODE", "ROLE", detail, "SIZE", "SINCE", "ID")
+	for _, k := range list {
+		detail, size := strconv.Itoa(k.Keys), formatStoreSize(k)
+		if k.Kind == state.KindSQL {
+			detail = display.Size(perigee.Bytes(k.HistoryBytes))
+		} else if k.Location != "" {
+			detail = "-"
+		}
+		out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), detail, size, display.Age(k.Since), cmp.Or(k.ID, "-"))
+	}
+	return out
+}
+
+func formatStoreSize(k state.Kept) string {
+	switch size := display.Size(perigee.Bytes(k.Bytes)); {
+	case k.Location != "":
+		return "in " + k.Location
+	case k.Limits.Size == 0:
+		return size
+	default:
+		return size + " of " + perigee.Bytes(k.Limits.Size).String()
+	}
+}
+
+// printStoreSizes prints a line for each database and blob store of a function. It prints nothing if the key may not see them.
+func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perigee.Manifest) {
+	if len(m.SQL)+len(m.Blobs) == 0 {
+		return
+	}
+	s, _ := p.State(ctx, m.Name) // `perigee state ls` explains a failure
+	for _, k := range slices.Concat(s.Databases, s.Blobs) {
+		if k.Role == state.KeptHome {
+			fmt.Fprintf(w, "[%s.%s]: %s, primary %s\n", k.Kind, k.Bucket, formatStoreSize(k), k.Node)
+		}
+	}
 }
 
 // formatBucketRole translates a role into the terms of the documentation. The JSON values are older and cannot change.
@@ -259,7 +305,9 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 		Use: "export FUNCTION BUCKET", Short: "Export a bucket as JSON Lines", Args: exactArgs("FUNCTION", "BUCKET"),
 		Long: "Export reads the bucket on the primary. Use --id to export another entry of `perigee state ls`, such as a\n" +
 			"replica while there is no primary, or a bucket that was set aside by a promotion. If several nodes have\n" +
-			"an entry with that ID, choose one with --id NODE/ID.",
+			"an entry with that ID, choose one with --id NODE/ID.\n\n" +
+			"BUCKET may also name a SQL database, which is written as a SQLite file, or a blob store, which is written as a\n" +
+			"tar archive.",
 		Example: "  perigee state export shop carts > carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -269,6 +317,9 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			k, err := findBucket(cmd.Context(), p, args[0], args[1], id)
 			if err != nil {
 				return err
+			}
+			if k.Location != "" {
+				return fmt.Errorf("the objects of %s are in %s: copy them with the tools of that service, or with `perigee blob get`", k.Bucket, k.Location)
 			}
 			lines, err := p.ExportBucket(cmd.Context(), k)
 			if err != nil {
@@ -291,19 +342,20 @@ func findBucket(ctx context.Context, p *admin.Person, function, bucket, id strin
 			return state.Kept{}, err
 		}
 		h := s.Homes[function]
-		candidates, plainID, err := narrowToNode(s.Buckets, bucket, id)
+		all := slices.Concat(s.Blobs, s.Databases, s.Buckets) // of equal names, selectBucket takes the last
+		candidates, plainID, err := narrowToNode(all, bucket, id)
 		if err != nil {
 			return state.Kept{}, err
 		}
 		if k, ok := selectBucket(candidates, primaryOf(h), bucket, plainID); ok {
 			return k, nil
 		}
-		i := slices.IndexFunc(s.Buckets, func(k state.Kept) bool { return k.Bucket == bucket && k.Role == state.KeptCopy })
+		i := slices.IndexFunc(all, func(k state.Kept) bool { return k.Bucket == bucket && k.Role == state.KeptCopy })
 		switch {
 		case id != "" || i < 0:
 			return state.Kept{}, fmt.Errorf("bucket not found on any reachable node: see `perigee state ls %s`", function)
 		case !hasMajority(h.Replication) || time.Now().After(deadline):
-			return state.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", function, s.Buckets[i].ID)
+			return state.Kept{}, fmt.Errorf("the primary of the state of %s is unavailable: --id %s exports a replica, which may lack the last writes", function, all[i].ID)
 		}
 	}
 }
@@ -354,7 +406,7 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			}
 			return exactArgs("FUNCTION")(cmd, args)
 		},
-		Long: "Move makes an allowed node the primary of all buckets and queues of a function, after copying them there if\n" +
+		Long: "Move makes an allowed node the primary of all data that a function stores, after copying them there if\n" +
 			"necessary. The other replicas follow to nodes near it. The function keeps running, and no write is lost or\n" +
 			"rejected.\n\n" +
 			"The choice is permanent: after a failover or a restart, that node becomes the primary again as soon as it\n" +
@@ -395,7 +447,7 @@ func moveState(ctx context.Context, p *admin.Person, function string, to perigee
 		}
 		if s, err := p.State(ctx, function); err == nil {
 			sizes := map[perigee.NodeID]perigee.Bytes{}
-			for _, k := range s.Buckets {
+			for _, k := range s.All() {
 				if k.Role != state.KeptAside && k.Role != state.KeptNATS && k.Role != state.KeptRead {
 					sizes[k.Node] += perigee.Bytes(k.Bytes)
 				}

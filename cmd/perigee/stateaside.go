@@ -9,8 +9,8 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-const asideCopyHelp = "`perigee status` and `perigee state ls` name each set-aside copy as NODE/COPY. A copy has all the buckets and\n" +
-	"queues of the function."
+const asideCopyHelp = "`perigee status` and `perigee state ls` name each set-aside copy as NODE/COPY. A copy has all the buckets,\n" +
+	"queues, databases and blobs of the function."
 
 func newStateReinstate(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{

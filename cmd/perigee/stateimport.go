@@ -31,7 +31,9 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at\n" +
 			"the first invalid record; the records before it have been written.\n\n" +
 			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have\n" +
-			"already expired according to their \"modified\" field and the bucket's TTL are skipped.",
+			"already expired according to their \"modified\" field and the bucket's TTL are skipped.\n\n" +
+			"If BUCKET names a blob store, the input is a tar archive, and each file becomes an object with a new upload\n" +
+			"time. For a SQL database, use `perigee sql import`.",
 		Example: "  perigee state import shop carts < carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil && !internal {
@@ -40,6 +42,18 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
+			}
+			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil { // the bucket request explains any error
+				switch storeKind(&fn.Live.Manifest, args[1]) {
+				case state.KindSQL:
+					return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", args[1], args[0])
+				case state.KindBlob:
+					n, err := remote.ImportBlobs(cmd.Context(), p.Client, args[0], args[1], cmd.InOrStdin())
+					if err != nil {
+						return fmt.Errorf("after %s: %w", display.Plural(n, "object"), err)
+					}
+					return t.printResult(cmd, map[string]int{"keys": n}, "%s written\n", display.Plural(n, "object"))
+				}
 			}
 			if err := checkBucketAccess(cmd.Context(), p, args[0], args[1]); err != nil {
 				return err
@@ -83,6 +97,20 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 	c.Flags().BoolVar(&keepExpired, "keep-expired", false, "also import records that have already expired")
 	c.Flags().BoolVar(&internal, "internal", false, "allow a bucket whose name starts with _, for example to recover queued messages that a promotion set aside")
 	return c
+}
+
+// storeKind returns the state.Kept.Kind of a name. If it is declared twice, it chooses as `perigee state export` does.
+func storeKind(m *perigee.Manifest, name string) string {
+	if _, ok := m.State[name]; ok {
+		return ""
+	}
+	if _, ok := m.SQL[name]; ok {
+		return state.KindSQL
+	}
+	if _, ok := m.Blobs[name]; ok {
+		return state.KindBlob
+	}
+	return ""
 }
 
 // bucketTTL returns the TTL that is in effect for a bucket, or zero.

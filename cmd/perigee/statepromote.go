@@ -3,6 +3,7 @@ package main
 import (
 	"errors"
 	"fmt"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,7 +24,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			"Writes that had not reached that copy are lost, so promote first prints how old the copy is; --dry-run stops\n" +
 			"there. If a node that has those writes returns, its data is set aside: find it with `perigee state ls`, and\n" +
 			"read it with `perigee state export --id` or go back to it with `perigee state reinstate`.\n\n" +
-			"If the only copy is damaged, --at PRIMARY --force keeps the keys that are still readable.",
+			"If the only copy is damaged, --at PRIMARY --force keeps the data that is still readable.",
 		Example: "  perigee state promote shop --dry-run\n  perigee state promote shop\n  perigee state promote shop --at fra-1 --force",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
@@ -74,7 +75,7 @@ func formatPromotion(function string, p admin.Promotion) string {
 	case admin.PromotionUnnecessary:
 		return fmt.Sprintf("nothing was promoted: the state of %s has a working primary, %s", function, p.Primary)
 	case admin.PromotionSalvaged:
-		return fmt.Sprintf("salvaged the damaged state of %s on %s: unreadable keys and writes were dropped, and that node's log has the number of known keys among them", function, p.Primary)
+		return strings.TrimSpace(fmt.Sprintf("salvaged the damaged state of %s on %s: unreadable data and writes were dropped\n%s", function, p.Primary, p.Lost))
 	case admin.PromotionDone:
 		return fmt.Sprintf("the state of %s has failed over to %s\n%s", function, p.Primary, missingWritesNote)
 	}

@@ -48,30 +48,35 @@ func (c Change) Description() string {
 		target = c.TargetName + " (" + c.Target + ")"
 	}
 	text, known := map[Action]string{
-		ActionDeploy:         "deployed " + revision,
-		ActionRollback:       "rolled back " + c.Function + " to " + string(c.Revision),
-		ActionPromote:        "promoted " + revision,
-		ActionRolloutFailed:  "stopped the failed rollout of " + c.Function + " " + c.Target,
-		ActionSplit:          "split the traffic of " + c.Function,
-		ActionPlacement:      "changed the placement of " + c.Function,
-		ActionRemove:         "removed " + c.Function,
-		ActionSecretSet:      "set secret " + target + " of " + c.Function,
-		ActionSecretRemove:   "removed secret " + target + " of " + c.Function,
-		ActionCachePurge:     "purged the cache of " + cmp.Or(c.Function, "all functions"),
-		ActionCommandStart:   "started command " + target + " of " + revision,
-		ActionCommandEnd:     "ended command " + target + " of " + revision,
-		ActionStateMove:      "moved the state of " + c.Function + " to " + target,
-		ActionStateAuto:      "let the state of " + c.Function + " follow its traffic",
-		ActionTokenCreate:    "created token " + target,
-		ActionTokenRevoke:    "revoked token " + target,
-		ActionKeyAdd:         "added key " + target,
-		ActionKeyRename:      "renamed key " + c.Target,
-		ActionKeyRevoke:      "revoked key " + target,
-		ActionNodeJoin:       "added node " + target,
-		ActionNodeRemove:     "removed node " + target,
-		ActionRegionSet:      "defined region " + target,
-		ActionClusterInit:    "created the cluster",
-		ActionClusterRestore: "restored the cluster from a backup",
+		ActionDeploy:          "deployed " + revision,
+		ActionRollback:        "rolled back " + c.Function + " to " + string(c.Revision),
+		ActionPromote:         "promoted " + revision,
+		ActionRolloutFailed:   "stopped the failed rollout of " + c.Function + " " + c.Target,
+		ActionSplit:           "split the traffic of " + c.Function,
+		ActionPlacement:       "changed the placement of " + c.Function,
+		ActionRemove:          "removed " + c.Function,
+		ActionSecretSet:       "set secret " + target + " of " + c.Function,
+		ActionSecretRemove:    "removed secret " + target + " of " + c.Function,
+		ActionCachePurge:      "purged the cache of " + cmp.Or(c.Function, "all functions"),
+		ActionCommandStart:    "started command " + target + " of " + revision,
+		ActionCommandEnd:      "ended command " + target + " of " + revision,
+		ActionStateMove:       "moved the state of " + c.Function + " to " + target,
+		ActionStateAuto:       "let the state of " + c.Function + " follow its traffic",
+		ActionSQLImport:       "imported database " + target + " of " + c.Function,
+		ActionSQLRestore:      "restored database " + target + " of " + c.Function,
+		ActionSQLMigrate:      "migrated database " + target + " of " + c.Function,
+		ActionSQLEraseHistory: "erased the history of database " + target + " of " + c.Function,
+		ActionSQLDelete:       "deleted database " + target + " of " + c.Function,
+		ActionTokenCreate:     "created token " + target,
+		ActionTokenRevoke:     "revoked token " + target,
+		ActionKeyAdd:          "added key " + target,
+		ActionKeyRename:       "renamed key " + c.Target,
+		ActionKeyRevoke:       "revoked key " + target,
+		ActionNodeJoin:        "added node " + target,
+		ActionNodeRemove:      "removed node " + target,
+		ActionRegionSet:       "defined region " + target,
+		ActionClusterInit:     "created the cluster",
+		ActionClusterRestore:  "restored the cluster from a backup",
 	}[c.Action]
 	if !known {
 		text = string(c.Action) + " " + cmp.Or(c.Function, target)
@@ -107,6 +112,13 @@ const (
 
 	ActionStateMove Action = "state_move" // the primary of the function's state moved to the node in Target
 	ActionStateAuto Action = "state_auto" // the primary may follow its traffic again
+
+	// Target is the name of the database. Statements are not recorded.
+	ActionSQLImport       Action = "sql_import"
+	ActionSQLRestore      Action = "sql_restore"
+	ActionSQLMigrate      Action = "sql_migrate"
+	ActionSQLEraseHistory Action = "sql_erase_history"
+	ActionSQLDelete       Action = "sql_delete"
 )
 
 // The actions that concern the cluster.

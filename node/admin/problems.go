@@ -124,6 +124,7 @@ const (
 	ProblemStateTwoPrimaries ProblemKind = "state_two_primaries" // two nodes accept writes to a function's state independently
 	ProblemStateRepaired     ProblemKind = "state_repaired"      // a node has recently discarded a damaged replica
 	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
+	ProblemStateFull         ProblemKind = "state_full"          // a SQL database or a blob store is at or near its size limit
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
 	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic
 	ProblemReadReplica       ProblemKind = "read_replica"        // a read replica is not current, so reads on its node go to the primary
@@ -171,6 +172,7 @@ var headlines = []struct {
 	{ProblemCertificateMissing, "function %s lacks a certificate", "%d functions lack certificates"},
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
 	{ProblemStateTwoPrimaries, "the state of %s has two primaries", "the state of %d functions has two primaries"},
+	{ProblemStateFull, "a store of %s is nearly full", "%d functions have nearly full stores"},
 	{ProblemDetour, "node %s needs a relay", "%d nodes need a relay"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
 	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},

@@ -18,13 +18,19 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// State lists the key-value buckets on all nodes.
+// State lists the buckets, SQL databases and blob stores on all nodes.
 type State struct {
 	Buckets []state.Kept              `json:"buckets"`
 	Homes   map[string]StateHome      `json:"homes"`          // by function
 	Missing map[perigee.NodeID]string `json:"missing"`        // errors of the nodes that did not respond
 	NATS    string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
+
+	Databases []state.Kept `json:"databases,omitempty"`
+	Blobs     []state.Kept `json:"blobs,omitempty"` // blob stores
 }
+
+// All returns the buckets, then the databases, then the blob stores.
+func (s State) All() []state.Kept { return slices.Concat(s.Buckets, s.Databases, s.Blobs) }
 
 // StateHome describes the primary and the other replicas of a function's state.
 type StateHome struct {
@@ -43,6 +49,8 @@ type Promotion struct {
 	Primary perigee.NodeID `json:"primary,omitempty"`
 	// Confirmed is when the promoted copy was last known to be up to date. It is zero if that is unknown.
 	Confirmed time.Time `json:"confirmed,omitzero"`
+	// Lost has a line for each bucket, database and blob store of which a salvage could not read a part.
+	Lost string `json:"lost,omitempty"`
 }
 
 // The outcomes of a Promotion.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"time"
 
@@ -39,6 +40,8 @@ type Backup struct {
 	Unreached []string `json:"unreached,omitempty"`
 	// Unfetched lists the functions whose live bundle or engine is not in the backup although the node may store it.
 	Unfetched []string `json:"unfetched,omitempty"`
+	// External lists the blob stores whose manifests name an S3 service, as FUNCTION/STORE. No backup has objects that are in S3.
+	External []string `json:"external,omitempty"`
 	// Stale lists the state that was read from the node's own replica during an outage, and may lack the last writes.
 	Stale []backup.StaleState `json:"stale,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
@@ -123,6 +126,11 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		}
 		if fn.Live.Manifest.KeepsState() && !kept[fn.Name] {
 			b.Stateless = append(b.Stateless, fn.Name)
+		}
+		for _, name := range slices.Sorted(maps.Keys(fn.Live.Manifest.Blobs)) {
+			if fn.Live.Manifest.Blobs[name].Store != "" {
+				b.External = append(b.External, fn.Name+"/"+name)
+			}
 		}
 		_, allowed := placement.Allowed(fn.Policy(), b.author, past.Regions)
 		if allowed && !kept[fn.Name] && (fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0) {

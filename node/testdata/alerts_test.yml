@@ -72,6 +72,8 @@ tests:
       - {series: 'perigee_queue_dead_messages', values: '2x60'}
       - {series: 'perigee_queue_waiting_messages', values: '900+100x60'}
       - {series: 'perigee_cron_last_run_failed', values: '1x60'}
+      - {series: 'perigee_sql_database_bytes', values: '95x60'}
+      - {series: 'perigee_sql_database_limit_bytes', values: '100x60'}
       - {series: 'perigee_bucket_bytes', values: '95x60'}
       - {series: 'perigee_bucket_limit_bytes', values: '100x60'}
       - {series: 'perigee_bucket_requests_total{outcome="failed"}', values: '0+60x60'}
@@ -108,6 +110,7 @@ tests:
           - {labels: '{alertname="PerigeeQueueBacklog"}', value: 1}
           - {labels: '{alertname="PerigeeScheduleFailed"}', value: 1}
           - {labels: '{alertname="PerigeeBucketAlmostFull"}', value: 1}
+          - {labels: '{alertname="PerigeeStoreAlmostFull"}', value: 1}
           - {labels: '{alertname="PerigeeBucketRequestsFail"}', value: 1}
           - {labels: '{alertname="PerigeeBudgetAlmostSpent"}', value: 1}
           - {labels: '{alertname="PerigeeBudgetSpent"}', value: 1}

@@ -38,7 +38,8 @@ type Config struct {
 	Port                int      // HTTPS port of the first node; 0 = free ports
 	Address             Address
 	OutboundAllow       []string // outbound_allow of the nodes
-	StateFile           string   // file that preserves state between runs; "" = none
+	StateFile           string   // file that preserves buckets and queues between runs; "" = none
+	DataDir             string   // directory that preserves databases and blobs between runs
 	Verbose             bool     // print the nodes' logs
 	Tour, ExitAfterTour bool
 
@@ -66,6 +67,7 @@ type session struct {
 	inputModTimes   map[string]time.Time // modification times of the files in the last bundle
 	awaitingSecrets *perigee.Manifest    // the function, while it waits for its secrets to be set
 	variables       localSecrets
+	stores          *keptStores
 }
 
 // Run runs a session until ctx is canceled, or with ExitAfterTour until the tour ends. It checks the project and the
@@ -127,6 +129,9 @@ func (d *session) run(ctx context.Context) (err error) {
 		}
 		err = errors.Join(err, d.cluster.Close())
 	}()
+	d.stores = &keptStores{dir: d.DataDir, client: d.cluster.Operator().Client, stderr: d.Stderr, saved: map[string]string{}}
+	stopSaving := d.stores.savePeriodically(ctx)
+	defer func() { err = errors.Join(err, stopSaving()) }()
 	withdraw, err := d.writeContext()
 	if err != nil {
 		return err

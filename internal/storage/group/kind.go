@@ -37,6 +37,9 @@ type Kind struct {
 	// Upkeep is called on the primary after the group, its data or the View has changed, and at the time that it last
 	// returned, unless that is zero. It must not block; see Service.StartJob. It is optional.
 	Upkeep func(v *perigee.View, g *replica.Group, now time.Time) (next time.Time)
+	// Full describes the stores that are at or near their size limits, each with its remedy. It is called on the primary, and is
+	// optional.
+	Full func(v *perigee.View, g *replica.Group, contents *replica.Summary) []string
 	// Expire is called periodically on every node, to drop cached data. It must not block. It is optional.
 	Expire func(now time.Time)
 	// Warnings returns this node's problems for its Report. It must not block. It is optional.

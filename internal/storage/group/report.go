@@ -43,13 +43,17 @@ type LocalReplica struct {
 	Outdated   bool           `json:"outdated,omitempty"` // it leads, but serves nothing because another node was the primary later
 	Abstains   bool           `json:"abstains,omitempty"` // it is from an old copy of its disk, and does not vote until it has caught up
 	Origin     replica.Origin `json:"origin,omitzero"`
+
+	// These are set only by the primary.
+	Full   []string     `json:"full,omitempty"`   // see Kind.Full
+	Losses []store.Loss `json:"losses,omitempty"` // of the last salvage, however long ago
 }
 
 // HasCopy reports whether the node has a copy in the current format, which may be damaged.
 func (r LocalReplica) HasCopy() bool { return r.Group != 0 }
 
-// Report describes this node's replica of a function's state, or all its replicas if function is "". It reads no
-// database and contacts no other node.
+// Report describes this node's replica of a function's state, or all its replicas if function is "". It contacts
+// no other node.
 func (s *Service) Report(function string) Report {
 	v, self := s.cfg.View(), s.cfg.Self.ID
 	r := Report{Functions: map[string]LocalReplica{}}
@@ -135,6 +139,14 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 	}
 	if replication, err := s.localReplication(v, function); err == nil {
 		r.Replication = &replication
+	}
+	if contents, err := g.Summary(); err == nil { // the replica reports its own faults
+		r.Losses = contents.Losses
+		for _, k := range s.kinds {
+			if k.Full != nil {
+				r.Full = append(r.Full, k.Full(v, g, contents)...)
+			}
+		}
 	}
 	return r
 }

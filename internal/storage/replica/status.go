@@ -192,6 +192,7 @@ type Summary struct {
 	BlobStores []*store.BlobStore // do not modify
 	Size       int64              // see store.Tx.Size
 	NextSweep  time.Time          // see store.Tx.NextSweep
+	Losses     []store.Loss       // do not modify
 
 	applied uint64
 }
@@ -208,7 +209,7 @@ func (g *Group) Summary() (*Summary, error) {
 	}
 	if err := g.View(func(tx *store.Tx) error {
 		next.Buckets, next.Databases, next.Size, next.NextSweep = tx.Buckets(), tx.Databases(), tx.Size(), tx.NextSweep()
-		next.BlobStores = tx.BlobStores()
+		next.BlobStores, next.Losses = tx.BlobStores(), tx.Losses()
 		return nil
 	}); err != nil {
 		return nil, err

@@ -66,3 +66,9 @@ func compareNames(a, b string) int {
 	y, yMissing := number(b)
 	return cmp.Or(cmp.Compare(xMissing, yMissing), cmp.Compare(len(x), len(y)), cmp.Compare(x, y), cmp.Compare(a, b))
 }
+
+// Replacement is the result of an import or a restore.
+type Replacement struct {
+	Before string `json:"before,omitempty"` // the bookmark that undoes it; "" if the history is too small for that
+	After  string `json:"after"`
+}

@@ -29,7 +29,7 @@ func salvageBlobs(from, to *DB) (lost int, err error) {
 		case err != nil:
 			return 0, err
 		case b == nil:
-			return lost, nil
+			return lost, noteLostBlobs(to, stores, copies)
 		}
 		if id, gap = b.id+1, 0; b.state != blobPublished || copies[b.store] == nil {
 			continue
@@ -40,7 +40,14 @@ func salvageBlobs(from, to *DB) (lost int, err error) {
 			lost--
 		}
 	}
-	return lost, nil
+	return lost, noteLostBlobs(to, stores, copies)
+}
+
+func noteLostBlobs(to *DB, stores []*BlobStore, copies map[int64]*BlobStore) (err error) {
+	for _, s := range stores {
+		err = errors.Join(err, to.noteLoss(Loss{Blobs, s.Name, int(s.Objects - copies[s.id].Objects)}))
+	}
+	return err
 }
 
 // salvageBlob copies one object, without its division into parts. If it is damaged, its beginning is left to the sweeps.

@@ -154,7 +154,7 @@ func (databaseExtension) salvage(from, to *DB) (lost int, err error) {
 	pages := make([]byte, MaxDiffPages*PageSize)
 	for _, source := range sources {
 		var target *Database
-		next, limit := uint32(0), uint32(MaxDiffPages)
+		next, limit, lostBefore := uint32(0), uint32(MaxDiffPages), lost
 		if err := to.Load(func(tx *Tx) (size int, err error) {
 			if target == nil {
 				target = tx.CreateDatabase(*source)
@@ -184,6 +184,9 @@ func (databaseExtension) salvage(from, to *DB) (lost int, err error) {
 			next, limit = next+count, min(2*limit, MaxDiffPages)
 			return int(count) * PageSize, nil
 		}); err != nil {
+			return 0, err
+		}
+		if err := to.noteLoss(Loss{Databases, source.Name, lost - lostBefore}); err != nil {
 			return 0, err
 		}
 	}

@@ -56,6 +56,9 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 			return 0, err
 		}
 		lostKeys += max(0, source.Keys-target.Keys)
+		if err := to.noteLoss(Loss{Name: source.Name, Count: source.Keys - target.Keys}); err != nil {
+			return 0, err
+		}
 	}
 	for _, e := range extensions {
 		if settings.Uses&e.layout().bit != 0 {

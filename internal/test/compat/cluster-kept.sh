@@ -189,6 +189,14 @@ check_scope() {
 	if ci "$NEW" deploy fn/mailer > out 2>&1 || ! grep -q signup out; then fail "the CI credential's scope did not refuse a deploy of mailer: $(tail -1 out)"; fi
 }
 
+# deploy_stores NODE deploys a function with a database and a blob store, and prints any error.
+deploy_stores() {
+	mkdir -p fn/stores; cp relay.wasm fn/stores/
+	printf 'name = "stores"\nwasm = "relay.wasm"\n[sql.main]\n[blob.files]\n' > fn/stores/perigee.toml
+	cli "$1" deploy fn/stores --rollout all --timeout 5m 2>&1
+}
+put_blob() { echo kept > blob.txt; cli "$1" blob put stores files note blob.txt; }
+
 retry_dead_letter() {
 	expect "204 " relay ams shop PUT seen.state/open open
 	retry is_delivered_or_retried
@@ -245,10 +253,18 @@ check_cluster
 make_primary ams; change two-new-primary
 make_primary lon; change two-old-primary
 redeploy_sender "$old" mixed-old
+step "databases and blob stores are refused while lon is old, and the error names it"
+if deploy_stores fra > out || ! grep -q lon-1 out; then fail "the deploy was not refused because of lon-1: $(tail -1 out)"; fi
 step "lon, the primary, is stopped during writes and starts with the new binary"
 during_writes lon upgrade_after TERM lon
 step "all nodes are new: everything is kept"
 check_cluster; change new
+step "databases and blob stores work now, and the old release refuses a backup that has them"
+retry deploy_stores fra
+retry cli fra sql exec stores main "CREATE TABLE IF NOT EXISTS t AS SELECT 'kept' AS v"; retry put_blob fra
+expect kept query lon '.rows[0].v' sql exec stores main 'SELECT v FROM t'; expect kept cli lon blob get stores files note
+retry cli lon backup stores.backup; retry "$NEW" restore --check stores.backup
+if "$old" restore --check stores.backup > out 2>&1; then fail "the old release accepts a backup whose databases it would drop"; fi
 step "the CI credential keeps its scope, and its function still sends to another function's queue after redeploys"
 check_scope; redeploy_sender "$NEW" new; redeploy_sender "$NEW" newer
 step "the dead letter is delivered, and the candidate is promoted"

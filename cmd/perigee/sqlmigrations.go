@@ -1,0 +1,111 @@
+package main
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+)
+
+func newSQLMigrations(t *clusterTarget) *cobra.Command {
+	return newCommandGroup("migrations", "List and apply the SQL migrations of a database", newSQLMigrationsLs(t), newSQLMigrationsApply(t))
+}
+
+const migrationsDirHelp = "DIR has the *.sql files. The default is the directory that the project in the current directory declares for\n" +
+	"the database."
+
+// localMigrations reads the directory in args[2], or that of the current project. It returns nil if there is neither.
+func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, error) {
+	var dir string
+	if len(args) > 2 {
+		dir = args[2]
+	} else if p, err := project.Load(".", project.Options{Environment: t.environment}); errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	} else if p.Manifest.Name != args[0] || p.MigrationsDir(args[1]) == "" { // another function's migrations must not be applied
+		return nil, nil
+	} else {
+		dir = p.MigrationsDir(args[1])
+	}
+	list, err := sqlapi.ReadMigrations(os.DirFS(dir))
+	if err != nil {
+		return nil, fmt.Errorf("read the migrations in %s: %w", dir, err)
+	}
+	return list, nil
+}
+
+func migrationsArgs(cmd *cobra.Command, args []string) error {
+	return cmp.Or(exactArgs("FUNCTION", "DATABASE")(cmd, args[:min(len(args), 2)]), rejectExtraArgs(3, args))
+}
+
+func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "ls FUNCTION DATABASE [DIR]", Short: "List the applied and the pending migrations", Args: migrationsArgs,
+		Long:    migrationsDirHelp + " Without one, only the applied migrations are listed. In JSON, a pending migration has an empty\n\"applied_at\".",
+		Example: "  perigee sql migrations ls shop main",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			local, err := t.localMigrations(args)
+			if err != nil {
+				return err
+			}
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			applied, err := db.AppliedMigrations(cmd.Context())
+			if err != nil {
+				return err
+			}
+			list, out := append([]sqlapi.AppliedMigration{}, applied...), display.NewTable("MIGRATION", "APPLIED")
+			out.EmptyMessage = "no migrations"
+			for _, m := range local {
+				if !slices.ContainsFunc(applied, func(a sqlapi.AppliedMigration) bool { return a.Name == m.Name }) {
+					list = append(list, sqlapi.AppliedMigration{Name: m.Name})
+				}
+			}
+			for _, m := range list {
+				out.AddRow(m.Name, cmp.Or(m.AppliedAt, "pending"))
+			}
+			return t.printTable(cmd, list, out)
+		},
+	}
+}
+
+func newSQLMigrationsApply(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "apply FUNCTION DATABASE [DIR]", Short: "Apply the pending migrations", Args: migrationsArgs,
+		Long:    "A deploy applies the migrations by itself. Use this command after an import or a restore.\n\n" + migrationsDirHelp,
+		Example: "  perigee sql migrations apply shop main\n  perigee sql migrations apply shop main drizzle",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			local, err := t.localMigrations(args)
+			if err != nil {
+				return err
+			}
+			if len(local) == 0 {
+				return fmt.Errorf("found no migrations for database %s of %s: run this command in its project, or name a directory with *.sql files", args[1], args[0])
+			}
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			report, err := db.Migrate(cmd.Context(), local)
+			if err != nil {
+				return err
+			}
+			if len(report.Applied) == 0 {
+				return t.printResult(cmd, sqlapi.MigrationReport{Applied: []string{}}, "%s has no pending migrations\n", db)
+			}
+			return t.printResult(cmd, report, "applied %s to %s\n%s", strings.Join(report.Applied, ", "), db, undoHint(db, report.Before))
+		},
+	}
+}

@@ -1,0 +1,119 @@
+package main
+
+import (
+	"fmt"
+	"regexp"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+)
+
+func newSQLRestore(t *clusterTarget) *cobra.Command {
+	return addYesFlag(&cobra.Command{
+		Use: "restore FUNCTION DATABASE POINT", Short: "Return a database to an earlier time or a bookmark", Args: exactArgs("FUNCTION", "DATABASE", "POINT"),
+		Long: "POINT is a bookmark, a time with its zone such as 2026-01-31T09:00:00Z, or an age such as 90m or 2d.\n" +
+			"`perigee sql ls` shows how far back the history goes. To look first, use `perigee sql export --at POINT`.\n\n" +
+			"The restore is one new transaction, and prints the bookmark that undoes it. It affects neither the code nor\n" +
+			"the function's other data. On a terminal, restore asks for confirmation.",
+		Example: "  perigee sql restore shop main 15m\n  perigee sql restore shop main 0000000000000001-000000000000002a",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			point, err := parseRestorePoint(args[2], time.Now())
+			if err != nil {
+				return err
+			}
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			bookmark, err := db.Bookmark(cmd.Context(), point)
+			if err != nil {
+				return err
+			}
+			if err := confirmOutage(cmd, fmt.Sprintf("the restore undoes all writes to %s after %s", db, point)); err != nil {
+				return err
+			}
+			result, err := db.Restore(cmd.Context(), bookmark)
+			if err != nil {
+				return err
+			}
+			return t.printResult(cmd, result, "restored %s to %s\n%s", db, point, undoHint(db, result.Before))
+		},
+	})
+}
+
+var bookmarkPattern = regexp.MustCompile(`^[0-9a-f]{16}-[0-9a-f]{16}$`)
+
+// parseRestorePoint returns a bookmark or a time in the form of the admin API.
+func parseRestorePoint(text string, now time.Time) (string, error) {
+	if bookmarkPattern.MatchString(text) {
+		return text, nil
+	}
+	at, err := time.Parse(time.RFC3339, text)
+	if age := new(perigee.Duration); err != nil && age.UnmarshalText([]byte(text)) == nil && *age > 0 {
+		at, err = now.Add(-time.Duration(*age)).Truncate(time.Millisecond), nil
+	}
+	switch {
+	case err != nil:
+		return "", usageErrorf("invalid point %q: expected a bookmark, a time with its zone such as 2026-01-31T09:00:00Z, or an age such as 90m", text)
+	case at.After(now):
+		return "", usageErrorf("%s is in the future: check the time zone", text)
+	}
+	return at.UTC().Format(time.RFC3339Nano), nil
+}
+
+// undoHint returns a line with the command that restores a bookmark, if there is one.
+func undoHint(db sqltool.Database, bookmark string) string {
+	if bookmark == "" {
+		return ""
+	}
+	return fmt.Sprintf("to undo it: perigee sql restore %s %s %s\n", db.Function, db.Name, bookmark)
+}
+
+func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
+	return addYesFlag(&cobra.Command{
+		Use: "erase-history FUNCTION DATABASE", Short: "Delete the earlier versions of a database", Args: exactArgs("FUNCTION", "DATABASE"),
+		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command deletes\n" +
+			"it from all replicas, and cannot be undone. Deleted rows can also remain in the unused space of the database\n" +
+			"itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks for\n" +
+			"confirmation.",
+		Example: "  perigee sql exec shop main VACUUM && perigee sql erase-history shop main",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			if err := confirmOutage(cmd, fmt.Sprintf("without its history, %s cannot be restored to any earlier time", db)); err != nil {
+				return err
+			}
+			if err := db.EraseHistory(cmd.Context()); err != nil {
+				return err
+			}
+			return t.printResult(cmd, struct{}{}, "erased the history of %s\n", db)
+		},
+	})
+}
+
+func newSQLRm(t *clusterTarget) *cobra.Command {
+	return addYesFlag(&cobra.Command{
+		Use: "rm FUNCTION DATABASE", Short: "Delete a database that is no longer in the manifest", Args: exactArgs("FUNCTION", "DATABASE"),
+		Long: "A database is kept for 30 days after it has left the manifest or its function was removed. Rm deletes it now,\n" +
+			"with its history. This cannot be undone. On a terminal, rm asks for confirmation.",
+		Example: "  perigee sql rm shop old",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			if err := confirmOutage(cmd, fmt.Sprintf("deleting %s cannot be undone", db)); err != nil {
+				return err
+			}
+			if err := db.Delete(cmd.Context()); err != nil {
+				return err
+			}
+			return t.printResult(cmd, struct{}{}, "deleted %s\n", db)
+		},
+	})
+}

@@ -1,0 +1,155 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"time"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+)
+
+func newSQLImport(t *clusterTarget) *cobra.Command {
+	return addYesFlag(&cobra.Command{
+		Use: "import FUNCTION DATABASE FILE", Short: "Replace a database with a SQLite file or a SQL dump", Args: exactArgs("FUNCTION", "DATABASE", "FILE"),
+		Long: "FILE is a SQLite database, the output of sqlite3's .dump or of `wrangler d1 export`, or - for standard input.\n" +
+			"Import converts it in the temporary directory and checks its integrity before it sends anything. It then\n" +
+			"replaces the whole database in one transaction, and prints the bookmark that undoes this. The function's\n" +
+			"writes wait or fail while that transaction commits. On a terminal, import asks for confirmation.\n\n" +
+			"To add rows to the existing tables instead, use `perigee sql shell FUNCTION DATABASE < FILE`.",
+		Example: "  perigee sql import shop main db.sqlite3\n  gunzip < shop.sql.gz | perigee sql import shop main -",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			if _, err := db.Bookmark(cmd.Context(), ""); err != nil { // before a long conversion
+				return err
+			}
+			return sqltool.WithScratchFile(func(scratch string) error { return t.importDatabase(cmd, db, args[2], scratch) })
+		},
+	})
+}
+
+func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, source, scratch string) error {
+	path := source
+	if source == "-" {
+		path, source = "", "standard input"
+	}
+	show := display.NewProgress(cmd.ErrOrStderr())
+	show.ShowPending("checking %s", source)
+	converted, err := sqltool.Convert(cmd.Context(), path, cmd.InOrStdin(), scratch)
+	if show.ClearPending(); err == nil && converted.Tables == 0 {
+		err = errors.New("it has no tables")
+	}
+	if err != nil {
+		return fmt.Errorf("read %s: %w; nothing was changed", source, err)
+	}
+	if converted.Orphans > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: a foreign key has no parent row in %s: PRAGMA foreign_key_check lists them\n", display.Plural(converted.Orphans, "row"))
+	}
+	if err := confirmOutage(cmd, fmt.Sprintf("the import replaces all tables of %s", db)); err != nil {
+		return err
+	}
+	file, err := os.Open(scratch)
+	if err != nil {
+		return err
+	}
+	defer file.Close()
+	info, err := file.Stat()
+	if err != nil {
+		return err
+	}
+	result, err := db.Import(cmd.Context(), &progressReader{Reader: file, show: show, verb: "sent", shown: time.Now()})
+	if show.ClearPending(); err != nil {
+		return err
+	}
+	return t.printResult(cmd, result, "imported %s (%s) into %s\n%s", display.Plural(converted.Tables, "table"), display.Size(perigee.Bytes(info.Size())), db, undoHint(db, result.Before))
+}
+
+// progressReader shows how much has been read.
+type progressReader struct {
+	io.Reader
+	show  *display.Progress
+	verb  string
+	bytes perigee.Bytes
+	shown time.Time
+}
+
+func (r *progressReader) Read(p []byte) (int, error) {
+	n, err := r.Reader.Read(p)
+	if r.bytes += perigee.Bytes(n); time.Since(r.shown) > progressInterval {
+		r.show.ShowPending("%s %s", r.verb, display.Size(r.bytes))
+		r.shown = time.Now()
+	}
+	return n, err
+}
+
+func newSQLExport(t *clusterTarget) *cobra.Command {
+	var dump bool
+	var at string
+	c := &cobra.Command{
+		Use: "export FUNCTION DATABASE FILE", Short: "Save a database as a SQLite file or a SQL dump", Args: exactArgs("FUNCTION", "DATABASE", "FILE"),
+		Long: "Export writes the database as of one moment, while the function keeps running. FILE must not exist, and gets\n" +
+			"its name only when it is complete. Use - for standard output.\n\n" +
+			"To export a replica while there is no primary, or a copy that was set aside, use `perigee state export --id`.",
+		Example: "  perigee sql export shop main shop.sqlite3\n  perigee sql export shop main - --dump | gzip > shop.sql.gz\n  perigee sql export shop main before.sqlite3 --at 2h",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			point, err := parseRestorePoint(at, time.Now())
+			if err != nil && cmd.Flags().Changed("at") {
+				return err
+			}
+			if out, ok := cmd.OutOrStdout().(*os.File); args[2] == "-" && !dump && ok && term.IsTerminal(int(out.Fd())) {
+				return usageErrorf("a SQLite file is binary: redirect the output, name a file, or add --dump")
+			}
+			if args[2] != "-" && exists(args[2]) {
+				return fmt.Errorf("%s already exists: choose another name, or remove it", args[2])
+			}
+			db, err := t.database(cmd.Context(), args[0], args[1])
+			if err != nil {
+				return err
+			}
+			body, err := db.Export(cmd.Context(), point)
+			if err != nil {
+				return err
+			}
+			defer body.Close()
+			download := &progressReader{Reader: body, show: display.NewProgress(cmd.ErrOrStderr()), verb: "received", shown: time.Now()}
+			if args[2] == "-" {
+				defer download.show.ClearPending()
+				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)
+			}
+			err = atomicfile.WriteFunc(args[2], func(f *os.File) error { return errors.Join(writeExport(cmd.Context(), download, f, dump), f.Sync()) })
+			if download.show.ClearPending(); err != nil {
+				return err
+			}
+			return t.printResult(cmd, map[string]any{"file": args[2], "bytes": int64(download.bytes)}, "exported %s (%s) to %s\n", db, display.Size(download.bytes), args[2])
+		},
+	}
+	c.Flags().BoolVar(&dump, "dump", false, "write SQL statements instead of a SQLite file")
+	c.Flags().StringVar(&at, "at", "", "export an earlier version; `POINT` is as for perigee sql restore")
+	return c
+}
+
+func writeExport(ctx context.Context, file io.Reader, to io.Writer, dump bool) error {
+	if dump {
+		return sqltool.WithScratchFile(func(scratch string) error {
+			if err := atomicfile.WriteFunc(scratch, func(f *os.File) error { return writeExport(ctx, file, f, false) }); err != nil {
+				return err
+			}
+			return sqltool.Dump(ctx, scratch, to)
+		})
+	}
+	if _, err := io.Copy(to, file); err != nil {
+		return fmt.Errorf("the export is incomplete: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,198 @@
+package dev
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"iter"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// saveInterval bounds what a session loses if it is killed. Large stores are saved less often.
+const saveInterval = 2 * time.Second
+
+// keptStores keeps the databases and blob stores of the project between sessions, as SQLite files and tar archives.
+type keptStores struct {
+	dir    string
+	client *admin.Client
+	stderr io.Writer
+
+	mu sync.Mutex // held while files are loaded or saved; guards saved
+	// saved has the version in each file that has been loaded or did not exist. Other files are never overwritten.
+	saved map[string]string
+}
+
+func (k *keptStores) file(function, kind, name string) string {
+	if kind == state.KindSQL {
+		return filepath.Join(k.dir, function, name+".sqlite3")
+	}
+	return filepath.Join(k.dir, function, name+".tar")
+}
+
+// awaitsLoad reports whether load has a file to load for a function.
+func (k *keptStores) awaitsLoad(m *perigee.Manifest) bool {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	awaits := func(kind string, names iter.Seq[string]) bool {
+		return slices.ContainsFunc(slices.Collect(names), func(name string) bool {
+			_, done := k.saved[k.file(m.Name, kind, name)]
+			_, err := os.Stat(k.file(m.Name, kind, name))
+			return !done && err == nil
+		})
+	}
+	return awaits(state.KindSQL, maps.Keys(m.SQL)) || awaits(state.KindBlob, maps.Keys(m.Blobs))
+}
+
+// load fills the stores that a deployed project declares for the first time in this session.
+func (k *keptStores) load(ctx context.Context, p *project.Project) {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	m, before := p.Manifest, len(k.saved)
+	for name, declared := range m.SQL {
+		db := sqltool.Database{Client: k.client, Function: m.Name, Name: name}
+		if declared.Function == "" && k.loadFile(k.file(m.Name, state.KindSQL, name), func(f *os.File) error { return loadDatabase(ctx, db, f.Name()) }) && p.MigrationsDir(name) != "" {
+			if err := migrate(ctx, db, p.MigrationsDir(name)); err != nil { // the deploy has only migrated the empty database
+				fmt.Fprintf(k.stderr, "migrate the saved %s: %v\n", db, err)
+			}
+		}
+	}
+	for name := range m.Blobs {
+		k.loadFile(k.file(m.Name, state.KindBlob, name), func(f *os.File) error { _, err := remote.ImportBlobs(ctx, k.client, m.Name, name, f); return err })
+	}
+	if before == 0 && len(k.saved) > 0 {
+		fmt.Fprintf(k.stderr, "databases and blobs are kept in %s; delete it between runs to start empty\n", filepath.Join(k.dir, m.Name))
+	}
+}
+
+// loadFile reports whether it has loaded the file now.
+func (k *keptStores) loadFile(path string, load func(*os.File) error) bool {
+	if _, done := k.saved[path]; done {
+		return false
+	}
+	f, err := os.Open(path)
+	if err == nil {
+		err = load(f)
+		f.Close()
+	} else if errors.Is(err, fs.ErrNotExist) {
+		k.saved[path] = ""
+		return false
+	}
+	if err != nil {
+		fmt.Fprintf(k.stderr, "load %s: %v\nthe file stays as it is, and changes in this run are not saved\n", path, err)
+		return false
+	}
+	k.saved[path] = ""
+	return true
+}
+
+// loadDatabase converts the file, because its owner may have edited or replaced it.
+func loadDatabase(ctx context.Context, db sqltool.Database, path string) error {
+	return sqltool.WithScratchFile(func(scratch string) error {
+		if _, err := sqltool.Convert(ctx, path, nil, scratch); err != nil {
+			return err
+		}
+		f, err := os.Open(scratch)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		_, err = db.Import(ctx, f)
+		return err
+	})
+}
+
+func migrate(ctx context.Context, db sqltool.Database, dir string) error {
+	all, err := sqlapi.ReadMigrations(os.DirFS(dir))
+	if len(all) > 0 {
+		_, err = db.Migrate(ctx, all)
+	} else if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+// savePeriodically saves the changed stores until stop is called, which saves them once more.
+func (k *keptStores) savePeriodically(ctx context.Context) (stop func() error) {
+	periodic, cancel := context.WithCancel(ctx)
+	var running sync.WaitGroup
+	running.Go(func() {
+		for wait := saveInterval; ; {
+			select {
+			case <-periodic.Done():
+				return
+			case <-time.After(wait):
+			}
+			began := time.Now()
+			_ = k.save(periodic, false) // a region may be stopped for now; the last save reports a lasting error
+			wait = max(saveInterval, 10*time.Since(began))
+		}
+	})
+	return func() error {
+		cancel()
+		running.Wait()
+		return k.save(context.WithoutCancel(ctx), true)
+	}
+}
+
+// save writes the stores that have changed. An object that was replaced by one of the same size does not show as a change, so
+// the last save writes all blob stores.
+func (k *keptStores) save(ctx context.Context, last bool) error {
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if len(k.saved) == 0 {
+		return nil
+	}
+	s, err := k.client.State(ctx, "")
+	for _, store := range append(s.Databases, s.Blobs...) {
+		path, version := k.file(store.Function, store.Kind, store.Bucket), fmt.Sprint(store.Bookmark, store.Keys, store.Bytes)
+		saved, loaded := k.saved[path]
+		if !loaded || store.Location != "" || store.Role != state.KeptHome && store.Role != state.KeptRemoved || saved == version && !(last && store.Kind == state.KindBlob) {
+			continue
+		}
+		if failure := k.saveFile(ctx, store, path); failure != nil {
+			err = errors.Join(err, fmt.Errorf("save %s: %w", path, failure))
+		} else {
+			k.saved[path] = version
+		}
+	}
+	for function, h := range s.Homes {
+		if h.Trouble != "" {
+			err = errors.Join(err, fmt.Errorf("the last changes to the stores of %s were not saved: %s", function, h.Trouble))
+		}
+	}
+	return err
+}
+
+func (k *keptStores) saveFile(ctx context.Context, store state.Kept, path string) error {
+	if store.Kind == state.KindSQL && store.Bytes == 0 {
+		return nil // nothing was ever written
+	}
+	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
+		return err
+	}
+	contents, err := k.client.ExportBucket(ctx, store)
+	if err != nil {
+		return err
+	}
+	defer contents.Close()
+	return atomicfile.WriteFunc(path, func(f *os.File) error {
+		_, err := io.Copy(f, contents)
+		return errors.Join(err, f.Sync())
+	})
+}

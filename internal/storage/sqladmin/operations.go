@@ -1,0 +1,149 @@
+package sqladmin
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+func errNoDatabase(c Command) error {
+	return group.Errorf(http.StatusNotFound, "%s has no database %.80q: `perigee sql ls %[1]s` lists them", c.Function, c.Database)
+}
+
+// run runs a command on this node, which has just confirmed that it is the primary.
+func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
+	v := s.cfg.View()
+	g := s.cfg.Groups.ReplicaOf(v, c.Function)
+	if g == nil {
+		return nil, explain(c, replica.ErrNotLeader)
+	}
+	summary, err := g.Summary()
+	if err != nil {
+		return nil, explain(c, err)
+	}
+	i := slices.IndexFunc(summary.Databases, func(d *store.Database) bool { return d.Name == c.Database })
+	if i < 0 && !c.Declared {
+		return nil, errNoDatabase(c)
+	}
+	var options pagedb.Options
+	if fn := v.Desired.Functions[c.Function]; fn != nil {
+		options.MaxSize = int64(fn.Live.Manifest.SQL[c.Database].Size)
+	}
+	f := s.cfg.Pages.Open(g, c.Database, options)
+	point, err := parsePoint(c)
+	if err != nil {
+		return nil, err
+	}
+	var result any = struct{}{}
+	switch c.Operation {
+	case Export:
+		return export(ctx, c, f, point)
+	case Bookmark:
+		var b pagedb.Bookmark
+		if c.At == "" {
+			b, err = pagedb.Position(g, c.Database)
+		} else {
+			b, err = f.Resolve(ctx, point)
+		}
+		result = b.String()
+	case Import, Restore:
+		result, err = replace(ctx, c, f, point)
+	case EraseHistory:
+		err = f.EraseHistory(ctx)
+	case Delete:
+		if c.Declared || summary.Databases[i].Removed.IsZero() {
+			return nil, group.Errorf(http.StatusConflict, "database %s is in use: deploy %s without it first, and wait for the rollout to finish", c.Database, c.Function)
+		}
+		drop := &store.Command{ID: store.NewRequestID(time.Now()), Ops: []store.Op{{Kind: store.OpDropDatabase, Bucket: c.Database}}}
+		_, err = s.cfg.Groups.Write(ctx, g, drop, false)
+	default:
+		return nil, group.Errorf(http.StatusBadRequest, "%s does not know the operation %.40q: upgrade that node", s.cfg.Self, c.Operation)
+	}
+	if err != nil {
+		return nil, explain(c, err)
+	}
+	text, err := json.Marshal(result)
+	return io.NopCloser(bytes.NewReader(append(text, '\n'))), err
+}
+
+func parsePoint(c Command) (p pagedb.Point, err error) {
+	if c.At == "" && c.Operation != Restore {
+		return p, nil
+	}
+	if p.Bookmark, err = pagedb.ParseBookmark(c.At); err != nil {
+		p.Time, err = time.Parse(time.RFC3339, c.At)
+	}
+	if err != nil {
+		return p, group.Errorf(http.StatusBadRequest, "invalid parameter at=%.60q: expected a bookmark or a time in RFC 3339 format", c.At)
+	}
+	return p, nil
+}
+
+// export waits for the first bytes, so that most failures are errors rather than truncated files.
+func export(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (io.ReadCloser, error) {
+	r, w := io.Pipe()
+	go func() { // ends when the result is closed
+		var err error
+		if c.At == "" {
+			_, err = f.Export(ctx, w)
+		} else {
+			_, err = f.ExportAt(ctx, w, p)
+		}
+		w.CloseWithError(err)
+	}()
+	file := bufio.NewReader(r)
+	if _, err := file.Peek(1); err != nil && err != io.EOF {
+		return nil, explain(c, err)
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{file, r}, nil
+}
+
+func replace(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (r sqlapi.Replacement, err error) {
+	var before, after pagedb.Bookmark
+	if c.Operation == Import {
+		before, after, err = f.Import(ctx, c.File)
+	} else {
+		before, after, err = f.Restore(ctx, p)
+	}
+	if err != nil {
+		return r, err
+	}
+	if _, err := f.Resolve(ctx, pagedb.Point{Bookmark: before}); err == nil { // a large change may not fit into the history
+		r.Before = before.String()
+	}
+	r.After = after.String()
+	return r, nil
+}
+
+// explain returns a final error for the operator.
+func explain(c Command, err error) error {
+	status, advice := http.StatusConflict, ""
+	switch known, ok := errors.AsType[*group.StatusError](err); {
+	case errors.Is(err, pagedb.ErrFull):
+		status = http.StatusInsufficientStorage
+	case ok:
+		return known
+	case errors.Is(err, pagedb.ErrUnknown):
+		status, advice = http.StatusServiceUnavailable, "; check the outcome with `perigee sql ls`"
+	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, store.ErrClosed):
+		status, advice = http.StatusServiceUnavailable, "; the primary has changed, so try again"
+	case errors.Is(err, pagedb.ErrInvalid):
+		status = http.StatusBadRequest
+	}
+	return group.Errorf(status, "database %s of %s: %v%s", c.Database, c.Function, err, advice)
+}
