@@ -3,6 +3,7 @@
 WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
 WORKERD     := workerd@1.20261211.1
+MINIFLARE   := miniflare@4.20260426.0
 HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1
 QUICKJS     := quickjs-wasi@3.7.1
 CADDY       := github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9
@@ -66,6 +67,28 @@ state-part-move:
 	$(call state_test,TestStateMovesToNewRegionWhileWritesContinue,./internal/test/lab/cluster)
 state-part-guest:
 	$(call state_test,TestMeasuresBucketLatencyOnPrimary,./internal/cli/devcluster)
+
+SQL_PROGRAM := kills power upgrades latency throughput query runaway blobs
+SQL_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(SQL_PROGRAM) simulated size django forbidden)
+
+.PHONY: bench-sql
+bench-sql: bin/perigee ## durability and speed of SQL databases and blobs (Linux, root, npm); ONLY=part,part selects parts
+	@$(MAKE) -s -k -j1 $(addprefix sql-part-,$(SQL_PARTS))
+
+$(addprefix sql-part-,$(SQL_PROGRAM)): sql-part-%:
+	$(call benchmark,state) sql-$*
+sql-part-query: bin/sql/node_modules/miniflare
+bin/sql/node_modules/miniflare:
+	mkdir -p bin/sql && echo '{}' >bin/sql/package.json
+	npm install --prefix bin/sql --no-audit --no-fund $(MINIFLARE) >&2
+sql-part-simulated:
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakSQL,./internal/storage/replica)
+sql-part-size:
+	$(call state_test,TestMeasuresCostInALargeDatabase,./internal/storage/pagedb)
+sql-part-django:
+	bench/sql/django.sh bin/perigee
+sql-part-forbidden:
+	$(call state_test,TestDatabasesAndBlobsNeverReachNodeOutsideResidency,./internal/test/lab/cluster)
 
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)

@@ -27,8 +27,8 @@ func (b *bench) measureCost(ctx context.Context, dir string) error {
 	if err := os.Setenv("XDG_CACHE_HOME", filepath.Join(dir, "cache")); err != nil { // releases evict each other's compiled code
 		return err
 	}
-	return b.withReplicatedBucket(ctx, filepath.Join(dir, "new"), func(ours *survive.Cluster, ourClient client) error {
-		return baseline.withReplicatedBucket(ctx, filepath.Join(dir, "baseline"), func(theirs *survive.Cluster, theirClient client) error {
+	return b.withReplicatedState(ctx, filepath.Join(dir, "new"), manifest, func(ours *survive.Cluster, ourClient client) error {
+		return baseline.withReplicatedState(ctx, filepath.Join(dir, "baseline"), manifest, func(theirs *survive.Cluster, theirClient client) error {
 			for _, n := range []int{1, writers} {
 				figures := map[string][]float64{}
 				for range b.scaled(throughputTurns) {

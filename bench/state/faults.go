@@ -29,19 +29,19 @@ func (b *bench) measureKills(ctx context.Context, dir string) error {
 	printFigure("state_failover_max_s", stats.NearestRank(r.Failovers, 1).Seconds())
 	printFigure("state_failover_asleep_p50_s", stats.NearestRank(r.SleepingFailovers, 0.5).Seconds())
 	printCount("state_failover_asleep_trials", len(r.SleepingFailovers))
-	return errors.Join(err, printLosses("state_kill", r))
+	return errors.Join(err, b.printLosses("state_kill", r))
 }
 
 // measurePowerCuts uses many short-lived clusters, because the first cut of each one tests a newly created database.
 func (b *bench) measurePowerCuts(ctx context.Context, dir string) error {
 	single, errSingle := b.injectFaults(ctx, filepath.Join(dir, "1"), survive.ClusterConfig.CutPower, faultPlan{faults: 150, perCluster: 15, parallel: 2, nodes: 1})
-	errSingle = errors.Join(errSingle, printLosses("state_power", single))
+	errSingle = errors.Join(errSingle, b.printLosses("state_power", single))
 	three, err := b.injectFaults(ctx, filepath.Join(dir, "3"), survive.ClusterConfig.CutPower, faultPlan{faults: 60, perCluster: 15, parallel: 4, nodes: 3})
-	return errors.Join(errSingle, err, printLosses("state_power_three", three), printFalseDamage(dir, single.Faults+3*three.Faults))
+	return errors.Join(errSingle, err, b.printLosses("state_power_three", three), printFalseDamage("state_power", dir, single.Faults+3*three.Faults))
 }
 
 // printFalseDamage counts the log lines that declare a replica damaged or outdated. A power cut justifies neither.
-func printFalseDamage(dir string, restarts int) error {
+func printFalseDamage(prefix, dir string, restarts int) error {
 	logs, err := filepath.Glob(filepath.Join(dir, "*/*/log"))
 	n := 0
 	for _, path := range logs {
@@ -49,8 +49,8 @@ func printFalseDamage(dir string, restarts int) error {
 		n += bytes.Count(text, []byte(store.ErrDamaged.Error())) + bytes.Count(text, []byte("data directory restored"))
 		err = errors.Join(err, errRead)
 	}
-	printCount("state_power_false_damage", n)
-	printCount("state_power_false_damage_trials", restarts)
+	printCount(prefix+"_false_damage", n)
+	printCount(prefix+"_false_damage_trials", restarts)
 	if n > 0 {
 		return errors.Join(err, errors.New("a replica was declared damaged after a power cut"))
 	}
@@ -59,16 +59,18 @@ func printFalseDamage(dir string, restarts int) error {
 
 // measureUpgrades upgrades three voters in turn for two thirds of the trials, and a single node for the rest.
 func (b *bench) measureUpgrades(ctx context.Context, dir string) error {
-	upgrade := func(cfg survive.ClusterConfig, ctx context.Context, seed uint64, n int) (survive.StateResult, error) {
-		u, err := survive.UpgradeConfig{
-			Programs: []string{cfg.Program}, Dir: cfg.Dir, Host: cfg.Host, Nodes: cfg.Nodes, Log: cfg.Log, Seed: seed, Upgrades: n, StateOnly: true,
-		}.Upgrade(ctx)
-		return survive.StateResult{StateCounts: u.State, Faults: u.Upgrades}, err
-	}
 	r, errThree := b.injectFaults(ctx, filepath.Join(dir, "3"), upgrade, faultPlan{faults: 200, perCluster: 50, parallel: 4, nodes: 3})
 	single, err := b.injectFaults(ctx, filepath.Join(dir, "1"), upgrade, faultPlan{faults: 100, perCluster: 50, parallel: 2, nodes: 1})
 	r.Add(single)
-	return errors.Join(errThree, err, printLosses("state_upgrade", r))
+	return errors.Join(errThree, err, b.printLosses("state_upgrade", r))
+}
+
+// upgrade is a faultRun.
+func upgrade(cfg survive.ClusterConfig, ctx context.Context, seed uint64, n int) (survive.StateResult, error) {
+	u, err := survive.UpgradeConfig{
+		Programs: []string{cfg.Program}, Dir: cfg.Dir, Host: cfg.Host, Nodes: cfg.Nodes, Log: cfg.Log, Seed: seed, Upgrades: n, StateOnly: true, Writes: cfg.Writes,
+	}.Upgrade(ctx)
+	return survive.StateResult{StateCounts: u.State, Faults: u.Upgrades}, err
 }
 
 // faultPlan spreads faults over clusters.
@@ -109,10 +111,10 @@ func (b *bench) injectFaults(ctx context.Context, dir string, inject faultRun, p
 }
 
 // printLosses returns an error if any write was lost, so that the logs are kept.
-func printLosses(prefix string, r survive.StateResult) error {
+func (b *bench) printLosses(prefix string, r survive.StateResult) error {
 	printCount(prefix+"_lost", r.Lost.Total())
 	printCount(prefix+"_lost_trials", r.Faults)
-	for _, kind := range []survive.WriteKind{survive.Put, survive.Message, survive.Webhook} {
+	for _, kind := range b.writes {
 		printCount(fmt.Sprintf("%s_lost_%ss", prefix, kind), r.Lost[kind])
 		printCount(fmt.Sprintf("%s_lost_%ss_trials", prefix, kind), r.Acked[kind])
 	}

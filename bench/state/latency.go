@@ -17,6 +17,10 @@ import (
 
 // measureLatency sends one put at a time to the primary of three nodes with simulated distances.
 func (b *bench) measureLatency(ctx context.Context, dir string) error {
+	return b.measureWrites(ctx, dir, "state_put", manifest, func(c client, i int) error { return c.put(ctx, function, strconv.Itoa(i)) })
+}
+
+func (b *bench) measureWrites(ctx context.Context, dir, prefix, manifest string, write func(c client, i int) error) error {
 	const primary, nearest, farthest perigee.Region = "fra", "mad", "wdc"
 	c, err := devcluster.Start(ctx, devcluster.Config{
 		Dir: dir, Regions: []perigee.Region{primary, nearest, farthest}, Admit: []string{b.program, "admit"}, Logger: slog.New(slog.DiscardHandler),
@@ -38,13 +42,13 @@ func (b *bench) measureLatency(ctx context.Context, dir string) error {
 	}); err != nil {
 		return err
 	}
-	took, err := timeEach(b.scaled(500), func(i int) error { return client.put(ctx, function, strconv.Itoa(i)) })
+	took, err := timeEach(b.scaled(500), func(i int) error { return write(client, i) })
 	if err != nil {
 		return err
 	}
 	roundTrip := c.RoundTripTime(primary, nearest)
-	printFigure("state_put_round_trip_ms", milliseconds(roundTrip))
-	printFigure("state_put_beyond_round_trip_p50_ms", milliseconds(stats.Median(took)-roundTrip))
-	printFigure("state_put_beyond_round_trip_p99_ms", milliseconds(stats.NearestRank(took, 0.99)-roundTrip))
+	printFigure(prefix+"_round_trip_ms", milliseconds(roundTrip))
+	printFigure(prefix+"_beyond_round_trip_p50_ms", milliseconds(stats.Median(took)-roundTrip))
+	printFigure(prefix+"_beyond_round_trip_p99_ms", milliseconds(stats.NearestRank(took, 0.99)-roundTrip))
 	return nil
 }

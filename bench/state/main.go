@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command state measures the durability and speed of functions' state; see docs/bench.md.
+// Command state measures the durability and speed of functions' state, including SQL and blobs; see docs/bench.md.
 //
 // Its argument names the part to run. SEED repeats a run. SCALE multiplies the number of faults, keys, functions and
 // messages, so SCALE=0.1 gives a quick run. HOST_IP is the loopback address for all servers. With PAUSE=1, a part with
@@ -30,6 +30,7 @@ type bench struct {
 	program, host string
 	seed          uint64
 	scale         float64
+	writes        []survive.WriteKind // during faults
 }
 
 func main() {
@@ -42,16 +43,21 @@ func main() {
 }
 
 func run(ctx context.Context) (err error) {
-	b := &bench{host: cmp.Or(os.Getenv("HOST_IP"), "127.0.0.1")}
+	b := &bench{host: cmp.Or(os.Getenv("HOST_IP"), "127.0.0.1"), writes: survive.BucketWrites}
 	parts := map[string]func(ctx context.Context, dir string) error{
 		"kills": b.measureKills, "power": b.measurePowerCuts, "upgrades": b.measureUpgrades, "latency": b.measureLatency,
 		"throughput": b.measureThroughput, "keys": b.measureManyKeys, "idle": b.measureIdle, "drain": b.measureDrain,
-		"flips": b.measureFlips, "cost": b.measureCost, "sql-blobs": b.measureBlobs,
+		"flips": b.measureFlips, "cost": b.measureCost,
+		"sql-kills": b.measureSQLKills, "sql-power": b.measureSQLPowerCuts, "sql-upgrades": b.measureSQLUpgrades, "sql-latency": b.measureCommitLatency,
+		"sql-throughput": b.measureInserts, "sql-query": b.measureQueries, "sql-runaway": b.measureRunaways, "sql-blobs": b.measureBlobs,
 	}
 	if len(os.Args) != 2 || parts[os.Args[1]] == nil {
 		return fmt.Errorf("usage: state %s", strings.Join(slices.Sorted(maps.Keys(parts)), "|"))
 	}
 	name := os.Args[1]
+	if strings.HasPrefix(name, "sql-") {
+		b.writes = []survive.WriteKind{survive.Transaction, survive.Blob}
+	}
 	if b.seed, err = strconv.ParseUint(cmp.Or(os.Getenv("SEED"), fmt.Sprint(rand.Uint64())), 10, 64); err != nil {
 		return fmt.Errorf("SEED: %w", err)
 	}
@@ -93,7 +99,7 @@ func (b *bench) withCluster(dir string, nodes int, use func(survive.ClusterConfi
 		return err
 	}
 	defer log.Close()
-	return use(survive.ClusterConfig{Program: b.program, Dir: dir, Host: b.host, Nodes: nodes, Log: log})
+	return use(survive.ClusterConfig{Program: b.program, Dir: dir, Host: b.host, Nodes: nodes, Log: log, Writes: b.writes})
 }
 
 func printCount(name string, n int)      { fmt.Println(name, n) }

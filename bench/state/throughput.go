@@ -30,7 +30,7 @@ func (b *bench) measureThroughput(ctx context.Context, dir string) error {
 		return err
 	}
 	defer etcd.stop()
-	return b.withReplicatedBucket(ctx, dir, func(_ *survive.Cluster, client client) error {
+	return b.withReplicatedState(ctx, dir, manifest, func(_ *survive.Cluster, client client) error {
 		var ours, theirs, ratios []float64
 		for range b.scaled(throughputTurns) {
 			our, errOur := putRate(writers, func(key string) error { return client.put(ctx, function, key) })
@@ -47,8 +47,8 @@ func (b *bench) measureThroughput(ctx context.Context, dir string) error {
 	})
 }
 
-// withReplicatedBucket calls use with three nodes that replicate a bucket, and a client of the primary.
-func (b *bench) withReplicatedBucket(ctx context.Context, dir string, use func(*survive.Cluster, client) error) error {
+// withReplicatedState calls use with three nodes that replicate the stores of a manifest, and a client of the primary.
+func (b *bench) withReplicatedState(ctx context.Context, dir, manifest string, use func(*survive.Cluster, client) error) error {
 	return b.withCluster(dir, 3, func(cfg survive.ClusterConfig) error {
 		c, err := cfg.Start(ctx)
 		if err != nil {

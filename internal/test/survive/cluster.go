@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"os/exec"
 	"path/filepath"
 	"slices"
 
@@ -23,17 +24,23 @@ type ClusterConfig struct {
 	Host    string    // loopback address of all listeners; default 127.0.0.1
 	Nodes   int       // 1 to 3
 	Log     io.Writer // receives the node logs
+
+	Writes []WriteKind // what the tests of faults write; default BucketWrites
 }
 
 // Cluster is a set of `perigee node run` processes. Its methods identify a node by its position in the start order.
 type Cluster struct {
 	dir      string
 	machines []*nodeProcess
+	writes   []WriteKind
 }
 
 // Start creates a cluster and waits until its nodes agree on its members.
 func (cfg ClusterConfig) Start(ctx context.Context) (_ *Cluster, err error) {
-	c := &Cluster{dir: cfg.Dir}
+	c := &Cluster{dir: cfg.Dir, writes: cfg.Writes}
+	if c.writes == nil {
+		c.writes = BucketWrites
+	}
 	defer func() {
 		if err != nil {
 			c.Kill()
@@ -121,6 +128,19 @@ func (c *Cluster) WaitReplicated(ctx context.Context, function string) (primary 
 
 // DataDir returns a node's data directory.
 func (c *Cluster) DataDir(i int) join.Dir { return c.machines[i].dataDir() }
+
+// Gateway returns the URL of a node's HTTP listener, and the host name of a function.
+func (c *Cluster) Gateway(i int, function string) (url, host string) {
+	return "http://" + c.machines[i].httpAddr, function + "." + domain
+}
+
+// Command returns a command line that manages the cluster through its first node.
+func (c *Cluster) Command(ctx context.Context, args ...string) *exec.Cmd {
+	m := c.machines[0]
+	cmd := exec.CommandContext(ctx, m.program, args...)
+	cmd.Dir, cmd.Env = m.dir, append(cmd.Environ(), "PERIGEE_HOME="+filepath.Join(m.dir, "home"))
+	return cmd
+}
 
 // StateDir returns the directory in which a node stores the functions' state.
 func (c *Cluster) StateDir(i int) string { return c.machines[i].stateDir() }

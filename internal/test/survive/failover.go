@@ -82,7 +82,7 @@ func (t *stateTest) startBurst(ctx context.Context) (stop func(), done <-chan st
 	ended, last := make(chan struct{}), t.ledger.lastNumber.Load()+minBurst+t.rng.Uint64N(maxBurst-minBurst)
 	go func() {
 		defer close(ended)
-		t.ledger.writeUntil(writing, t.machines, 1, 0)
+		t.ledger.writeUntil(writing, t.machines, t.writes, 0)
 	}()
 	for ctx.Err() == nil && t.ledger.lastNumber.Load() < last {
 		time.Sleep(time.Millisecond)
@@ -108,7 +108,7 @@ func (t *stateTest) killPrimary(ctx context.Context) error {
 	killed := time.Now()
 	primary.kill()
 	stop()
-	err = retry(ctx, func() error { return t.ledger.write(ctx, survivor, Put) })
+	err = retry(ctx, func() error { return t.ledger.write(ctx, survivor, t.writes[0]) })
 	failover := time.Since(killed)
 	if <-done; err != nil {
 		return fmt.Errorf("write after the kill: %w", err)

@@ -31,16 +31,28 @@ const (
 	Put WriteKind = iota
 	Message
 	Webhook
+	Transaction
+	Blob
 	writeKinds
 )
 
-func (k WriteKind) String() string { return [...]string{"put", "message", "webhook"}[k] }
+// BucketWrites are the kinds of write that are stored in buckets.
+var BucketWrites = []WriteKind{Put, Message, Webhook}
+
+func (k WriteKind) String() string {
+	return [...]string{"put", "message", "webhook", "transaction", "blob"}[k]
+}
 
 // ByKind holds a count for each WriteKind.
 type ByKind [writeKinds]int
 
 // Total returns the sum of the counts.
-func (b ByKind) Total() int { return b[Put] + b[Message] + b[Webhook] }
+func (b ByKind) Total() (sum int) {
+	for _, n := range b {
+		sum += n
+	}
+	return sum
+}
 
 // StateCounts counts writes to a function's state.
 type StateCounts struct {
@@ -84,6 +96,9 @@ func (c *Cluster) deployLedgerFunction(ctx context.Context) error {
 		return err
 	}
 	manifest := fmt.Sprintf(ledgerManifest, queue.DigestOf(queueKey))
+	if slices.Contains(c.writes, Transaction) || slices.Contains(c.writes, Blob) {
+		manifest = storesManifest + manifest
+	}
 	for _, m := range c.machines {
 		manifest += string(m.region) + " = 1\n"
 	}
@@ -96,6 +111,9 @@ func (c *Cluster) deployLedgerFunction(ctx context.Context) error {
 		}
 	}
 	_, err := c.WaitReplicated(ctx, ledgerFunction)
+	if err == nil && slices.Contains(c.writes, Transaction) {
+		err = retry(ctx, func() error { _, err := runSQL(ctx, c.machines[0], sqlRequest(ledgerSchema)); return err })
+	}
 	return err
 }
 
@@ -124,15 +142,15 @@ type stateLedger struct {
 	counts   StateCounts
 }
 
-// writeUntil runs some writers of each kind for each node until ctx is canceled. It then waits for the writes in flight,
+// writeUntil runs a writer of each kind for each node until ctx is canceled. It then waits for the writes in flight,
 // because those are the most likely to be lost.
-func (l *stateLedger) writeUntil(ctx context.Context, nodes []*nodeProcess, writers int, interval time.Duration) {
+func (l *stateLedger) writeUntil(ctx context.Context, nodes []*nodeProcess, kinds []WriteKind, interval time.Duration) {
 	var wg sync.WaitGroup
 	for _, m := range nodes {
-		for i := range writers * int(writeKinds) {
+		for _, kind := range kinds {
 			wg.Go(func() {
 				for ctx.Err() == nil {
-					if l.write(context.WithoutCancel(ctx), m, WriteKind(i)%writeKinds) != nil {
+					if l.write(context.WithoutCancel(ctx), m, kind) != nil {
 						pause(ctx, 10*time.Millisecond)
 					}
 					pause(ctx, interval)
@@ -201,7 +219,10 @@ func (l *stateLedger) verify(ctx context.Context, m *nodeProcess) error {
 // verifyAll also finds writes that survived one fault but not a later one.
 func (l *stateLedger) verifyAll(ctx context.Context, m *nodeProcess) error {
 	l.verified = 0
-	return l.verify(ctx, m)
+	if err := l.verify(ctx, m); err != nil || l.counts.Acked[Transaction] == 0 {
+		return err
+	}
+	return checkDatabase(ctx, m)
 }
 
 // stateWrite is one write to ledgerFunction.
@@ -214,6 +235,9 @@ func (w stateWrite) id() string { return strconv.FormatUint(w.number, 10) }
 
 // body returns the value or message. Some are large, so that the database also runs checkpoints during a test.
 func (w stateWrite) body() []byte {
+	if w.kind == Blob && w.number%32 == 1 { // several chunks
+		return bytes.Repeat([]byte(w.id()+" "), 600_000/len(w.id()+" "))
+	}
 	if w.number%16 == 1 {
 		return bytes.Repeat([]byte(w.id()+" "), 10_000)
 	}
@@ -230,6 +254,10 @@ func (w stateWrite) send(ctx context.Context, m *nodeProcess) error {
 		_, err = w.postToGateway(ctx, m, "/.well-known/perigee/queue/jobs?delay=1d", http.Header{"Ce-Id": {w.id()}, "Authorization": {"Bearer " + queueKey}})
 	case Webhook:
 		_, err = w.sendWebhook(ctx, m)
+	case Transaction:
+		err = w.commit(ctx, m)
+	case Blob:
+		_, _, err = exchange(ctx, m.adminTransport(), http.MethodPut, blobURL(w.id()), nil, w.body())
 	}
 	return err
 }
@@ -240,8 +268,13 @@ func (w stateWrite) exists(ctx context.Context, m *nodeProcess) (bool, error) {
 		status, err := w.sendWebhook(ctx, m)
 		return status == http.StatusOK, err
 	}
+	if w.kind == Transaction {
+		return w.isCommitted(ctx, m)
+	}
 	url := bucketURL("kv", w.id())
-	if w.kind == Message {
+	if w.kind == Blob {
+		url = blobURL(w.id())
+	} else if w.kind == Message {
 		url = bucketURL(state.Messages, (&queue.Message{ID: w.id()}).Key("jobs"))
 	}
 	status, value, err := exchange(ctx, m.adminTransport(), http.MethodGet, url, nil, nil)

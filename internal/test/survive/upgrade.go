@@ -22,8 +22,9 @@ type UpgradeConfig struct {
 	Upgrades int
 	Log      io.Writer // receives node logs and unexpected client errors
 
-	// StateOnly limits the clients to puts, queue messages and webhooks. It requires a single program.
+	// StateOnly limits the clients to those of Writes. It requires a single program.
 	StateOnly bool
+	Writes    []WriteKind // see ClusterConfig
 }
 
 // UpgradeResult is the result of an upgrade test.
@@ -102,7 +103,7 @@ type upgradeTest struct {
 // startCluster starts the nodes and deploys the functions.
 func (u *upgradeTest) startCluster(ctx context.Context) error {
 	var err error
-	u.cluster, err = ClusterConfig{Program: u.Programs[0], Dir: u.Dir, Host: u.Host, Nodes: u.Nodes, Log: u.Log}.Start(ctx)
+	u.cluster, err = ClusterConfig{Program: u.Programs[0], Dir: u.Dir, Host: u.Host, Nodes: u.Nodes, Log: u.Log, Writes: u.Writes}.Start(ctx)
 	if err != nil {
 		return err
 	}
@@ -186,7 +187,7 @@ func (u *upgradeTest) writeAll(ctx context.Context) (stop func()) {
 	}
 	if u.usesBucket() {
 		nodes := []*nodeProcess{u.writeNode}
-		wg.Go(func() { u.stateLedger.writeUntil(ctx, nodes, 1, 10*time.Millisecond) })
+		wg.Go(func() { u.stateLedger.writeUntil(ctx, nodes, u.cluster.writes, 10*time.Millisecond) })
 	}
 	return func() {
 		cancel()
