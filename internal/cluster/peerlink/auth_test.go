@@ -371,3 +371,28 @@ func TestRevokedOrMismatchedKeyIsRefused(t *testing.T) {
 		t.Errorf("a request under way of a revoked key: %v", err)
 	}
 }
+
+func TestAdminClientReconnectsAfterIdleTime(t *testing.T) {
+	m := newMesh(t)
+	b, _ := m.node("b", func(c *Config) { c.Admin, c.UnusedTimeout = http.HandlerFunc(echo), 5*time.Second })
+	key, err := identity.NewKey()
+	if err != nil {
+		t.Fatal(err)
+	}
+	conf, err := identity.AdminClientTLS(ALPNAdmin, key, m.root(), m.cluster)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := Dial(t.Context(), b.Addr().String(), conf)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer c.Close()
+	for latest, round := c, 0; round < 2; latest, round = c.successor, round+1 {
+		<-latest.conn.quicConn.Context().Done()
+		resp, err := c.RoundTrip(request(t, "POST", "http://b/", "hello"))
+		if err != nil || readBody(t, resp) != "hello" {
+			t.Fatalf("request after idle time %d: %v", round+1, err)
+		}
+	}
+}

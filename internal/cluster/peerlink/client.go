@@ -1,6 +1,7 @@
 package peerlink
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"crypto/tls"
@@ -41,6 +42,10 @@ type Client struct {
 
 	probesAnswered atomic.Int64
 
+	mu        sync.Mutex  // guards the two fields below
+	redial    *tls.Config // for a new connection; nil if the client must not make one
+	successor *Client     // replaces a connection that the node has closed as unused
+
 	once   sync.Once
 	cancel context.CancelFunc
 	wg     sync.WaitGroup // waits for the goroutines that answer probes
@@ -59,8 +64,31 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 		_ = socket.Close()
 		return nil, err
 	}
-	c.socket = socket
+	if c.socket = socket; c.conn.proto == protoAdmin { // the proofs of a join are bound to its connection
+		c.redial = tlsConf
+	}
 	return c, nil
+}
+
+// current returns the client for the next request. A node closes idle connections, for example while a deploy builds or
+// a command waits for the user, so current then connects again.
+func (c *Client) current(ctx context.Context) (*Client, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	latest := cmp.Or(c.successor, c)
+	closed, ok := errors.AsType[*quic.ApplicationError](context.Cause(latest.conn.quicConn.Context()))
+	if c.redial == nil || !ok || !closed.Remote || closed.ErrorMessage != reasonUnused {
+		return latest, nil
+	}
+	next, err := Dial(ctx, c.addr, c.redial)
+	if err != nil {
+		return nil, err
+	}
+	if c.successor != nil {
+		_ = c.successor.Close() // its connection has already ended
+	}
+	c.successor = next
+	return next, nil
 }
 
 // DialFromSocket is like Dial but uses the caller's socket. Close leaves the socket open so that it can be passed to New. Until
@@ -221,6 +249,15 @@ func (c *Client) ReceivedProbe() bool { return c.probesAnswered.Load() > 0 }
 
 // RoundTrip sends a request to the node. It closes the request's body, also after an error.
 func (c *Client) RoundTrip(r *http.Request) (*http.Response, error) {
+	current, err := c.current(r.Context())
+	if err != nil {
+		closeBody(r)
+		return nil, err
+	}
+	return current.roundTrip(r)
+}
+
+func (c *Client) roundTrip(r *http.Request) (*http.Response, error) {
 	ctx := r.Context()
 	head, err := newRequestHeader(r, 0)
 	if err != nil {
@@ -262,6 +299,11 @@ func (c *Client) TLS() tls.ConnectionState { return c.conn.quicConn.ConnectionSt
 // Close closes the connection, aborts in-flight requests and releases the socket. It is idempotent.
 func (c *Client) Close() (err error) {
 	c.once.Do(func() {
+		c.mu.Lock()
+		if c.redial = nil; c.successor != nil {
+			err = c.successor.Close()
+		}
+		c.mu.Unlock()
 		c.conn.close(closeCodeUnused, "done")
 		if t := tunnelOf(c.conn.quicConn); t != nil {
 			t.close()
@@ -271,7 +313,7 @@ func (c *Client) Close() (err error) {
 			_ = d.SetDeadline(time.Now()) // stops answerTCPProbes without closing the listener
 		}
 		c.wg.Wait()
-		err = c.closeTransports()
+		err = errors.Join(err, c.closeTransports())
 		if c.socket != nil {
 			err = errors.Join(err, c.socket.Close())
 		}

@@ -309,6 +309,9 @@ func (l *Link) unregister(c *conn) {
 	}
 }
 
+// reasonUnused tells the peer that a connection was closed only because it had no requests.
+const reasonUnused = "unused"
+
 // maxJoinDuration limits the lifetime of join connections, which are unauthenticated.
 const maxJoinDuration = time.Minute
 
@@ -350,7 +353,7 @@ func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
 		limit /= 10
 	}
 	if c.idleDuration(now) >= limit || c.proto == protoJoin && now.Sub(c.openedAt) >= maxJoinDuration {
-		c.close(closeCodeUnused, "unused")
+		c.close(closeCodeUnused, reasonUnused)
 	}
 }
 
