@@ -86,6 +86,13 @@ func (n *Node) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 	go readSQLRequests(ctx, cancel, r.Body, requests)
 	defer func() {
 		cancel(nil)
+		select {
+		case _, reading := <-requests:
+			if !reading { // a deadline would cancel the next request on an HTTP/1 connection
+				return
+			}
+		default:
+		}
 		_ = stream.SetReadDeadline(time.Now())
 		for range requests { // the body must not be read after the handler has returned
 		}

@@ -2,9 +2,12 @@ package node_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
+	"net"
+	"net/http"
 	"net/http/httptest"
 	"slices"
 	"strings"
@@ -129,6 +132,21 @@ func TestDatabasesAndBlobsFollowTheLifeOfTheirFunction(t *testing.T) {
 	noError(t, err)
 	conn.Close()
 	s.awaitQuery("UPDATE t SET v = v RETURNING v", "[[second]]")
+
+	t.Log("an HTTP/1 connection can be used again")
+	socket := admin.SocketPath(f.Member("fra-1").Dir.Socket())
+	keepAlive := &http.Transport{DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, "unix", socket)
+	}}
+	defer keepAlive.CloseIdleConnections()
+	for range 10 {
+		body, err := admin.NewClient(keepAlive, socket).SQL(ctx, "POST", "shop", "main", "run", nil, strings.NewReader(`{"statements":[{"sql":"SELECT v FROM t"}]}`))
+		noError(t, err)
+		text, err := io.ReadAll(body)
+		if noError(t, errors.Join(err, body.Close())); !strings.Contains(string(text), "second") || strings.Contains(string(text), "error") {
+			t.Fatalf("response: %s", text)
+		}
+	}
 
 	t.Log("status says why writes fail, until there is room again")
 	s.awaitQuery("INSERT INTO t VALUES (zeroblob(1000000))", "[]")

@@ -75,10 +75,10 @@ func undoHint(db sqltool.Database, bookmark string) string {
 func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 	return addYesFlag(&cobra.Command{
 		Use: "erase-history FUNCTION DATABASE", Short: "Delete the earlier versions of a database", Args: exactArgs("FUNCTION", "DATABASE"),
-		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command deletes\n" +
-			"it from all replicas, and cannot be undone. Deleted rows can also remain in the unused space of the database\n" +
-			"itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks for\n" +
-			"confirmation.",
+		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command\n" +
+			"deletes it from all replicas, and cannot be undone. Deleted rows can also remain in the unused space of the\n" +
+			"database itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks\n" +
+			"for confirmation.",
 		Example: "  perigee sql exec shop main VACUUM && perigee sql erase-history shop main",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			db, err := t.database(cmd.Context(), args[0], args[1])
