@@ -28,6 +28,8 @@ type batch struct {
 	pages  uint32   // the size after it
 	holds  []func() // see replica.Group.Hold
 
+	receipts []store.RequestID
+
 	done chan struct{}
 	err  error // ErrUnknown or ErrAborted; valid once done is closed
 }
@@ -42,7 +44,7 @@ func (b *batch) wait(ctx context.Context) error {
 }
 
 // join adds a transaction to a batch, and takes over its hold. The transaction has the write lock and began at version.
-func (d *database) join(l *layer, version uint64, pages uint32, hold func()) (b *batch, commits uint64, err error) {
+func (d *database) join(l *layer, version uint64, pages uint32, hold func(), receipt store.RequestID) (b *batch, commits uint64, err error) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.isCurrent() {
@@ -57,6 +59,9 @@ func (d *database) join(l *layer, version uint64, pages uint32, hold func()) (b 
 	b = d.batches[len(d.batches)-1]
 	l.users.Add(1)
 	b.layers, b.pages, b.holds = append(b.layers, l), pages, append(b.holds, hold)
+	if receipt != (store.RequestID{}) {
+		b.receipts = append(b.receipts, receipt)
+	}
 	d.commits++
 	return b, d.commits, nil
 }
@@ -118,6 +123,8 @@ func (d *database) propose(b *batch) error {
 		large := len(p.remaining) > 0
 		if large {
 			op.Kind = store.OpStagePages
+		} else {
+			op.Pages.Receipts = b.receipts
 		}
 		for err == nil && staged == 0 && (stored.IsStaging() || large && stored.IsMerging()) {
 			if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {

@@ -47,6 +47,7 @@ type File struct {
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
 	last      *database // of the latest transaction
 	bookmark  Bookmark
+	receipt   store.RequestID // for the next commit; zero if there is none
 	// These are the batches that Wait has not reported yet.
 	seen    *batch // the latest that the file has read or written
 	written *batch // the earliest that it has written
@@ -93,6 +94,14 @@ func (f *File) SetOptions(o Options) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.options = o
+}
+
+// SetReceipt has the next commit store an ID, unless it is zero. Until then, Begin refuses a writer with ErrRepeated if the
+// ID is stored already. So at most one attempt of a call commits, even across a failover.
+func (f *File) SetReceipt(id store.RequestID) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.receipt = id
 }
 
 // Active reports whether the file is between Begin and End.

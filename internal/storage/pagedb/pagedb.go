@@ -42,6 +42,8 @@ var (
 	// ErrAborted means that none of a File's writes since the last Wait were applied, and that its reads are void. It is
 	// safe to repeat them.
 	ErrAborted = errors.New("the transaction was not applied")
+	// ErrRepeated means that another File has committed with the same receipt. Wait tells whether that commit is durable.
+	ErrRepeated = errors.New("an earlier attempt has already committed")
 	// ErrUnknown means that the primary was lost while it committed.
 	ErrUnknown = errors.New("the primary of the database has changed; the transaction may or may not have been applied")
 )

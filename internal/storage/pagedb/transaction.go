@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"math"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -51,7 +52,11 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	defer f.mu.Unlock()
 	t.began = time.Now()
 	f.transaction, f.last, f.usedAt = t, t.db, t.began
-	if err := f.takeSnapshot(); err != nil {
+	repeated := f.hasReceipt() && f.db.isCommitting(f.receipt) // before the view, so that no batch is missing from both
+	if err = f.takeSnapshot(); err == nil && (repeated || f.hasReceipt() && f.view.HasReceipt(f.receipt)) {
+		err = ErrRepeated
+	}
+	if err != nil {
 		f.end()
 		return err
 	}
@@ -60,6 +65,15 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	}
 	f.checkDeadlines()
 	return nil
+}
+
+func (f *File) hasReceipt() bool { return f.hold != nil && f.receipt != store.RequestID{} }
+
+// isCommitting reports whether an unconfirmed batch has a receipt.
+func (d *database) isCommitting(receipt store.RequestID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.ContainsFunc(d.batches, func(b *batch) bool { return slices.Contains(b.receipts, receipt) })
 }
 
 // unlessWritten keeps an error from inviting a repetition if earlier commits may have been applied.
@@ -232,10 +246,11 @@ func (f *File) Commit() error {
 			return fmt.Errorf("%w: %v", ErrFull, err)
 		}
 	}
-	b, commits, err := f.db.join(f.dirty, f.bookmark.Version, f.pages, f.hold)
+	b, commits, err := f.db.join(f.dirty, f.bookmark.Version, f.pages, f.hold, f.receipt)
 	if err != nil {
 		return unlessWritten(f.written, err)
 	}
+	f.receipt = store.RequestID{}
 	f.seen, f.written, f.commits, f.bookmark.Version = b, cmp.Or(f.written, b), commits, b.base+1
 	f.layers, f.dirty, f.lockedPages, f.hold = append(f.layers, f.dirty), nil, f.pages, func() {}
 	return nil

@@ -109,7 +109,11 @@ func (c *Conn) run(ctx context.Context, request *sqlapi.Request, traits sqlapi.T
 			head.Token = rand.Text()
 		}
 		head.MayCommit = traits.Commits || head.Write && !traits.OnlyBegins() && (!c.inTransaction || traits.Controls && traits.Count > 1)
-		r, answered := c.send(ctx, head, request, body)
+		send := c.send
+		if head.MayCommit && head.Write && len(body) <= maxRepeatedBytes && (!head.Resume || c.inTransaction && endsTransaction(traits)) {
+			send = c.sendWithReceipt
+		}
+		r, answered := send(ctx, head, request, body)
 		if !answered {
 			if c.token = head.Token; c.inTransaction {
 				c.lost = !endsTransaction(traits)

@@ -96,13 +96,20 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	switch {
 	case c.Close:
 		return encodeHead(replyHead{}), nil
+	case c.receiptExpired(time.Now()):
+		if ses != nil {
+			ses.close()
+		}
+		return s.encodeReply(replyHead{RolledBack: c.Resume}, &sqlrun.Outcome{Error: s.errReceiptExpired(), State: c.State}, "", true), nil
+	case ses == nil && c.Resume && c.Repeated:
+		return s.findCommit(ctx, g, key, c)
 	case ses == nil && c.Resume:
-		e := sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back, because it was open for too long or the primary has changed")
-		return s.encodeReply(replyHead{RolledBack: true}, &sqlrun.Outcome{Error: e, State: c.State}, "", true), nil
+		return s.transactionLost(c), nil
 	case ses == nil:
 		file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
 		ses = &session{Session: s.pool.NewSession(key, file), key: key, file: file}
 	}
+	ses.file.SetReceipt(c.Receipt)
 	wasOpen, status := ses.InTransaction(), g.Status()
 	leading := leadership{status.Group, status.Term}
 	out := runWithTimeout(ctx, ses.Session, c)
@@ -155,6 +162,12 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		ses.close()
 	}
 	return s.encodeReply(head, out, bookmark, true), nil
+}
+
+// transactionLost is the reply to a call whose session no longer exists.
+func (s *Service) transactionLost(c *call) []byte {
+	e := sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back, because it was open for too long or the primary has changed")
+	return s.encodeReply(replyHead{RolledBack: true}, &sqlrun.Outcome{Error: e, State: c.State}, "", true)
 }
 
 func errUnknownOutcome(cause error) *sqlapi.Error {

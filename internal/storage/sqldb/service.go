@@ -5,8 +5,8 @@
 // primary keeps nothing, unless there is an open transaction or a temporary table. The primary then holds the session under
 // a token that the Conn has chosen.
 //
-// A call is repeated during a failover only if it cannot commit, or is known to have had no effect. Otherwise the caller
-// learns that the outcome is unknown.
+// A call that cannot commit is simply repeated during a failover. One that can commit needs a receipt for that; see
+// receipt.go.
 //
 // Between nodes, a call is POST /sql/FUNCTION/DATABASE. Both bodies are a line of JSON (callHead or replyHead), followed by
 // the JSON of package sqlapi. The service's goroutines end with the calls that start them.

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -39,7 +40,7 @@ func TestTransactionEndsWithItsRequest(t *testing.T) {
 	}
 }
 
-func TestLostResponseRepeatsOnlyCallsThatCannotCommit(t *testing.T) {
+func TestLostResponseNeverAppliesAWriteTwice(t *testing.T) {
 	w := newWorld(t, "fra", "ams")
 	r := w.request("ams")
 	lose := func(sql, want string) {
@@ -56,8 +57,40 @@ func TestLostResponseRepeatsOnlyCallsThatCannotCommit(t *testing.T) {
 	r.expect("COMMIT", sqlapi.TransactionLost)
 
 	r.expect("BEGIN; INSERT INTO t VALUES (4)", "[]")
-	lose("COMMIT", sqlapi.UnknownOutcome)
+	lose("COMMIT", "[]")
 	r.expect("SELECT count(*), sum(n = 4) FROM t", "[[2,1]]")
+
+	// A second run would report a violated constraint, or add a row.
+	lose("INSERT INTO t VALUES (5)", sqlapi.UnknownOutcome)
+	lose("DELETE FROM t WHERE n = 6; INSERT INTO t VALUES (random()); INSERT INTO t VALUES (6)", sqlapi.UnknownOutcome)
+	r.expect("SELECT count(*) FROM t", "[[5]]")
+}
+
+func TestWriteThatNeverArrivedIsRepeated(t *testing.T) {
+	w := newWorld(t, "fra", "ams")
+	r := w.request("ams")
+	w.loseRequest.Store(true)
+	r.expect("INSERT INTO t VALUES (1); INSERT INTO t VALUES (2) RETURNING n", "[[2]]")
+
+	r.expect("BEGIN; INSERT INTO t VALUES (3)", "[]")
+	w.loseRequest.Store(true)
+	r.expect("COMMIT", "[]")
+
+	r.expect("BEGIN; INSERT INTO t VALUES (4)", "[]")
+	w.nodes["fra"].Close() // a new primary has no sessions either
+	w.loseRequest.Store(true)
+	r.expect("COMMIT", sqlapi.TransactionLost)
+	r.expect("SELECT n FROM t ORDER BY n", "[[1],[2],[3]]")
+}
+
+func TestWriteIsRefusedIfItsReceiptMayBeForgotten(t *testing.T) {
+	w := newWorld(t, "fra")
+	request := &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: "INSERT INTO t VALUES (1)"}}}
+	head := callHead{Write: true, MayCommit: true, Receipt: store.NewRequestID(time.Now().Add(-store.RequestLifetime))}
+	if r, _ := w.nodes["fra"].Connect("shop", "main").send(t.Context(), head, request, nil); r.Reason != sqlapi.Unavailable {
+		t.Errorf("the reply is %s", r.body)
+	}
+	w.request("fra").expect("SELECT count(*) FROM t", "[[0]]")
 }
 
 func TestStatementsUseTheCallersFuelAndTime(t *testing.T) {

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 const (
@@ -29,6 +30,9 @@ type callHead struct {
 	Write     bool `json:"write,omitempty"`      // the call may take the write lock
 	MayCommit bool `json:"may_commit,omitempty"` // repeating it could apply a write twice
 	Admin     bool `json:"admin,omitempty"`      // the limits for operators and commands apply
+
+	Receipt  store.RequestID `json:"receipt,omitzero"`   // is stored with the call's first commit
+	Repeated bool            `json:"repeated,omitempty"` // the outcome of an earlier attempt with this Receipt is unknown
 
 	Token  string `json:"token,omitempty"`  // names the session if the primary has to hold it; "" = never hold it
 	Resume bool   `json:"resume,omitempty"` // the primary holds the session already
@@ -108,7 +112,7 @@ func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, bod
 	}
 	return &group.Call{
 		Kind: s.kind, Function: key.Function, Name: key.Database, Request: r.WithContext(context.WithValue(ctx, callKey{}, c)),
-		Repeatable: c.Close || !c.MayCommit && !c.Resume, RepeatIfRefused: true, ReadOnly: !c.MayCommit,
+		Repeatable: c.Close || c.Repeated || !c.MayCommit && !c.Resume, RepeatIfRefused: true, ReadOnly: !c.MayCommit,
 		LocalRead: c.request.Replica && !c.Write && !c.Resume && !c.forwarded,
 	}
 }

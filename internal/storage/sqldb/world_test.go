@@ -37,6 +37,7 @@ type world struct {
 	nodes map[perigee.NodeID]*node
 
 	loseResponse atomic.Bool // of the next SQL call between nodes
+	loseRequest  atomic.Bool // likewise
 	mu           sync.Mutex  // serializes changes of the View
 }
 
@@ -173,6 +174,9 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	if strings.HasPrefix(r.URL.Path, "/sql/") {
 		body, _ := io.ReadAll(r.Body)
 		r.Body, hasStatements = io.NopCloser(bytes.NewReader(body)), bytes.Contains(body, []byte("statements"))
+	}
+	if hasStatements && l.w.loseRequest.Swap(false) {
+		return nil, errors.New("the connection was refused")
 	}
 	resp, err := server.Client().Transport.RoundTrip(r)
 	if err == nil && hasStatements && l.w.loseResponse.Swap(false) {

@@ -31,6 +31,9 @@ type PageChange struct {
 	Staged int    `cbor:"2,keyasint,omitempty"` // the number of parts of the transaction that precede this one
 	Pages  uint32 `cbor:"3,keyasint,omitempty"` // the size after the commit; Diff must zero the pages that it cuts off
 	Diff   Diff   `cbor:"4,keyasint,omitempty"` // its pages follow those of the earlier parts
+
+	// Receipts identify the calls whose transactions a commit contains. They are kept like the IDs of commands.
+	Receipts []RequestID `cbor:"5,keyasint,omitempty"`
 }
 
 type databaseExtension struct{}
@@ -114,6 +117,12 @@ func (c *PageChange) follows(d *Database, kind OpKind) bool {
 
 func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
 	tx.changePages(d, c.Diff, false, now)
+	for _, id := range c.Receipts {
+		tx.exec("INSERT OR IGNORE INTO requests VALUES (?, ?)", id[:], []byte(emptyResult))
+	}
+	if len(c.Receipts) > 1 { // Apply expects about one ID per command
+		tx.forgetRequests(now)
+	}
 	if d.staged > 0 && tx.firstOverlayRow(d) != 0 {
 		d.merging = true
 		d.schedule(now)
@@ -123,6 +132,14 @@ func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
 	if d.HistoryBytes > d.maxHistoryBytes() && tx.trimHistory(d, now, 2*tidyBytes) <= 0 {
 		d.schedule(now)
 	}
+}
+
+// emptyResult is the encoding of a Result without fields.
+const emptyResult = "\xa0"
+
+// HasReceipt reports whether a commit had a receipt. That is known for the RequestLifetime.
+func (tx *Tx) HasReceipt(id RequestID) bool {
+	return tx.queryInt("SELECT count(*) FROM requests WHERE id = ?", id[:]) > 0
 }
 
 // changePages applies a diff and adds it to the history.
