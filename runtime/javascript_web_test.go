@@ -228,3 +228,20 @@ func TestFeaturesRewrittenByBundlerGiveCorrectResultsAtRuntime(t *testing.T) {
 		}
 	}
 }
+
+func TestLongStringsAreSerializedWithinTheDefaultMemoryLimit(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	loadRoutes(t, r, "js", `
+		const routes = {
+			plain: () => JSON.stringify({ a: 'x'.repeat(1.5e6) }).length,
+			options: () => {
+				const json = JSON.stringify({ a: ['"' + '😀'.repeat(7.5e5)], n: 1 }, (_, v) => (v === 1 ? '\n'.repeat(1e5) : v), 1);
+				return json === '{\n "a": [\n  "\\"' + '😀'.repeat(7.5e5) + '"\n ],\n "n": "' + '\\n'.repeat(1e5) + '"\n}';
+			},
+		};`, perigee.Limits{})
+	for path, want := range map[string]string{"/plain": "1500008", "/options": "true"} {
+		if w, _, err := invoke(t, r, "js", get(path)); err != nil || w.Body.String() != want {
+			t.Errorf("%s: got %.100q, %v; want %q", path, w.Body, err, want)
+		}
+	}
+}

@@ -2,6 +2,7 @@
 import '../runtime/engine.ts'; // captures the engine's globals before they are replaced
 import './abort.ts';
 import './corrections.ts';
+import './json.ts';
 import './stack-trace.ts';
 import { logException } from '../runtime/console.ts';
 import { define, defineInterfaces } from './define.ts';
