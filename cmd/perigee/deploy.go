@@ -106,7 +106,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	}
 	commit, subject := gitCommit(ctx, pipeline.ProjectDir(d.dir)) // before the build, whose output could count as a change
 	d.opt.Commit, d.opt.Message = commit, cmp.Or(d.opt.Message, subject)
-	m, archive, err := d.build(ctx, planned.Name, stderr)
+	m, archive, err := d.build(ctx, p, planned.Name, stderr)
 	if err != nil {
 		return err
 	}
@@ -191,7 +191,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 }
 
 // build builds the bundle of the function that was checked under this name.
-func (d *deployCommand) build(ctx context.Context, name string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
+func (d *deployCommand) build(ctx context.Context, p *admin.Person, name string, stderr io.Writer) (*perigee.Manifest, *bundle.Archive, error) {
 	options := d.project
 	if options.Environment.Name == "" {
 		options.Name = name // a build may generate a configuration with another name
@@ -205,6 +205,15 @@ func (d *deployCommand) build(ctx context.Context, name string, stderr io.Writer
 	}
 	if built.Manifest.Name != name {
 		return nil, nil, fmt.Errorf("the build changed the function's name from %s to %s: set name in perigee.toml", name, built.Manifest.Name)
+	}
+	if built.TakesAllSecrets() {
+		added, err := remote.AddSecrets(ctx, p, built.Manifest)
+		if err != nil {
+			return nil, nil, err
+		}
+		if len(added) > 0 {
+			fmt.Fprintf(stderr, "the project lists no secrets, so it gets those that are set, as with Wrangler: %s\n", strings.Join(added, ", "))
+		}
 	}
 	if hint := built.LocalReadsHint(); hint != "" {
 		fmt.Fprintf(stderr, "hint: %s\n", hint)

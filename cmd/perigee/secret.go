@@ -61,6 +61,7 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			warnOfUnusedSecrets(cmd, p, args[0], []string{name})
 			return t.printResult(cmd, struct {
 				admin.Ack
 				Sealed []perigee.NodeID `json:"sealed_to"`
@@ -69,6 +70,21 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
 	return c
+}
+
+// warnOfUnusedSecrets names the secrets that a deployed function does not receive. It would run without them silently.
+func warnOfUnusedSecrets(cmd *cobra.Command, p *admin.Person, function string, names []string) {
+	fn, _, err := p.Function(cmd.Context(), function)
+	if err != nil { // it is not deployed yet
+		return
+	}
+	for _, name := range names {
+		if _, isVariable := fn.Live.Manifest.Env[name]; isVariable {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s gets %s as a plain variable, not this secret: remove the variable, list the name under secrets in perigee.toml, and deploy again\n", function, name)
+		} else if !slices.Contains(fn.Live.Manifest.SecretNames(), name) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s does not get %s yet: list it under secrets in perigee.toml, unless this is a Wrangler project that lists none, and deploy again\n", function, name)
+		}
+	}
 }
 
 // placementPolicyForSecrets returns the placement rules that decide which nodes may decrypt a function's secrets, and

@@ -65,6 +65,12 @@ type Options struct {
 	Environment perigee.Environment // the environment or preview to load, without Of; zero = production
 }
 
+// TakesAllSecrets reports whether the function expects every secret that is set for it. Wrangler binds them all, so its
+// projects rarely list any.
+func (p *Project) TakesAllSecrets() bool {
+	return p.platform.HasWranglerConfig && len(p.Manifest.Secrets) == 0
+}
+
 // Load reads the project at a path, which is a directory or a source file. The project need not have been built.
 // If a directory contains no project, the error wraps fs.ErrNotExist.
 func Load(path string, o Options) (*Project, error) {

@@ -146,7 +146,7 @@ func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 	entries, _ := dotenv.Parse(".dev.vars", local)                             // `perigee dev` reports invalid entries
 	for _, e := range entries {
 		if !p.hasVariable(e.Name) && e.Value != "" && !p.options.Dev {
-			p.warn(".dev.vars sets %s, which will be undefined: add it to secrets in perigee.toml and run `perigee secret set`", e.Name)
+			p.warn(".dev.vars sets %s, which a deploy does not upload: run `perigee secret set` first, and add the name to secrets in perigee.toml if the project lists any", e.Name)
 		}
 	}
 	return nil

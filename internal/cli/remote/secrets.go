@@ -49,6 +49,23 @@ func Secrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]admin
 	return own, err
 }
 
+// AddSecrets adds the secrets that are set for a manifest's function to the manifest, unless it uses their names already.
+// It returns the names that it has added.
+func AddSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) (added []string, err error) {
+	set, err := Secrets(ctx, p, m)
+	if err != nil {
+		return nil, fmt.Errorf("list the secrets of %s: %w", m.Name, err)
+	}
+	for _, s := range set {
+		if _, isVariable := m.Env[s.Name]; !isVariable && !slices.Contains(m.SecretNames(), s.Name) {
+			added = append(added, s.Name)
+		}
+	}
+	slices.Sort(added)
+	m.Secrets = append(m.Secrets, added...)
+	return added, nil
+}
+
 // MissingSecrets returns the names of the secrets that a manifest needs and that have no value.
 func MissingSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) ([]string, error) {
 	names := m.SecretNames()
