@@ -93,6 +93,27 @@ func TestLockWaitAndTransactionAreLimited(t *testing.T) {
 	})
 }
 
+func TestLockTimeoutsAreReportedForAWhile(t *testing.T) {
+	simulate(t, func(w *world) {
+		busy := w.file()
+		busy.SetOptions(pagedb.Options{IdleTimeout: -1})
+		w.must(busy.Begin(w.t.Context(), true))
+		defer busy.End()
+		if got := w.set.Contended(time.Now()); got != nil {
+			t.Errorf("before a timeout: %v", got)
+		}
+		for range 2 {
+			w.expectError(w.file().Begin(w.t.Context(), true), pagedb.ErrBusy)
+		}
+		if got := w.set.Contended(time.Now()); len(got) != 1 || got[0].Function != "shop" || got[0].Database != name || got[0].Timeouts != 2 {
+			t.Errorf("after two timeouts: %v", got)
+		}
+		if got := w.set.Contended(time.Now().Add(time.Hour)); got != nil {
+			t.Errorf("an hour later: %v", got)
+		}
+	})
+}
+
 func TestOutdatedReaderCannotBecomeAWriter(t *testing.T) {
 	simulate(t, func(w *world) {
 		c, f := w.connect(), w.file()

@@ -89,6 +89,9 @@ type database struct {
 	mu      sync.Mutex // guards the fields below
 	batches []*batch   // the one that is being proposed, and at most one that still takes commits
 	commits uint64     // counts the transactions that have joined a batch
+
+	lockTimeouts    int // with less than contentionWindow between them
+	lastLockTimeout time.Time
 }
 
 // NewSet returns an empty Set.

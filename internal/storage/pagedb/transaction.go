@@ -102,6 +102,9 @@ func (d *database) awaitLock(ctx context.Context, timeout time.Duration) (hold f
 	select {
 	case d.lock <- struct{}{}:
 	case <-ctx.Done():
+		if timeout >= DefaultLockTimeout && errors.Is(context.Cause(ctx), ErrBusy) {
+			d.countLockTimeout(time.Now())
+		}
 		return nil, context.Cause(ctx)
 	}
 	if b := d.congestion(); b != nil && b.wait(ctx) != nil && ctx.Err() != nil {
