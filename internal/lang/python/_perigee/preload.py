@@ -8,9 +8,10 @@ import contextlib
 import importlib
 import os
 import sys
+from types import ModuleType
 from typing import NoReturn
 
-from . import host, outbound, scheduler
+from . import hooks, host, outbound, scheduler
 from .exchange import flush_logs
 from .program import settings
 from .stdlib import seeds
@@ -24,6 +25,19 @@ LAZY_IMPORTS = {
     'requests': ['netrc'],
     'werkzeug': ['encodings.idna'],
 }
+
+
+def install() -> None:
+    """Runs before the program is imported."""
+    if settings.get('startup_hooks', True):
+        for package in 'flask', 'werkzeug', 'blinker':
+            hooks.on_import(package, record_library)
+
+
+def record_library(_package: ModuleType) -> None:
+    if seeds.draws is not None:  # A library that a request imports gets no rehearsal.
+        from .platforms import flask_rehearsal
+        flask_rehearsal.record()
 
 
 def run() -> None:
@@ -65,8 +79,11 @@ def prepare_libraries(used: list[str]) -> None:
             with contextlib.suppress(ImportError):
                 importlib.import_module(name)
     if 'flask.app' in sys.modules:
-        from .platforms import flask
+        from .platforms import flask, flask_rehearsal
         flask.preload()
+        if not settings.get('warm') and not host.shared:
+            with contextlib.suppress(Exception):  # An unknown version is left to initialize itself in each request.
+                flask_rehearsal.rehearse()
 
 
 def discard(reason: str) -> NoReturn:

@@ -55,6 +55,7 @@ def prepare_process() -> None:
 
 def load() -> Handler:
     prepare_process()
+    preload.install()
     handler = entry.load()
     scheduler.finish_startup()
     stdlib.after_import()

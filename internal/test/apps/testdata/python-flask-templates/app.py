@@ -1,11 +1,20 @@
 """Perigee compiles templates during startup, which must not change what they render."""
-from flask import Flask, render_template, request
+from flask import Flask, render_template, request, request_started
 from jinja2 import DictLoader, pass_context
 
 app = Flask(__name__)
 app.add_template_filter(lambda text: f"{request.args['lang'] if request else 'default'}:{text}", 'translate')
 app.add_template_filter(pass_context(lambda context, name: context[name]), 'lookup')
 app.add_template_test(lambda name: bool(request) and name in request.args, 'given')
+
+# Perigee's own app, which rehearses requests during startup, must not reach a receiver.
+other_apps = []
+request_started.connect(lambda sender, **_: sender is app or other_apps.append(sender.name), weak=False)
+
+
+@app.get('/others')
+def others():
+    return {'others': other_apps}
 
 
 @app.get('/filters')
