@@ -17,6 +17,9 @@ const { from, byteLength, isEncoding } = Buffer;
 const encoder = new TextEncoder();
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 
+/** Stays below the engine's limit on arguments. */
+const maxSearchBytes = 8192;
+
 function normalize(encoding: unknown): string {
   const name = typeof encoding === 'string' ? encoding.toLowerCase() : '';
   return name === '' || name === 'utf-8' ? 'utf8' : name;
@@ -80,6 +83,26 @@ for (const name of ['copy', 'equals', 'indexOf', 'lastIndexOf']) {
     return inherited[name].call(this, asBuffer(other), ...args);
   };
 }
+
+/** The package compares one byte at a time. The engine searches a string with one character per byte much faster. */
+function search(haystack: Uint8Array, needle: Uint8Array, start: number): number {
+  const characters = (bytes: Uint8Array, at: number, length: number): string => Reflect.apply(String.fromCharCode, null, new Uint8Array(bytes.buffer, bytes.byteOffset + at, length));
+  const wanted = characters(needle, 0, needle.length);
+  // The window grows, so that an early match is cheap too.
+  for (let at = start, step = 256; at + needle.length <= haystack.length; at += step, step = Math.min(2 * step, maxSearchBytes)) {
+    const found = characters(haystack, at, Math.min(step + needle.length - 1, haystack.length - at)).indexOf(wanted);
+    if (found >= 0) return at + found;
+  }
+  return -1;
+}
+
+const { indexOf } = prototype;
+prototype.indexOf = function (value, ...args) {
+  const start = args[0] ?? 0;
+  const needle = args[1] !== undefined || !Number.isInteger(start) ? undefined : typeof value === 'string' ? encoder.encode(value) : value;
+  if (!(needle instanceof Uint8Array) || needle.length === 0 || needle.length > maxSearchBytes) return indexOf.call(this, value, ...args);
+  return search(this, needle, (start as number) < 0 ? Math.max(this.length + (start as number), 0) : (start as number));
+};
 
 for (const name of Object.keys(inherited)) {
   if (name.includes('BigUInt')) prototype[name.replace('UInt', 'Uint')] = inherited[name];

@@ -3,6 +3,7 @@
 // costs more than the code itself.
 import { host } from '../host.ts';
 import { clientHeaders } from '../platform/client-headers.ts';
+import { Headers } from '../web/headers.ts';
 import { now } from '../web/performance.ts';
 import { dispatch, type Handler } from './dispatch.ts';
 import { nodeSettings } from './engine.ts';
@@ -29,6 +30,7 @@ const handlers: Handler[] = [
     let chunks = 1;
     return new WebResponse(new ReadableStream({ pull: (controller) => (chunks-- ? controller.enqueue(new Uint8Array(1)) : controller.close()) }));
   },
+  (request) => new WebResponse(new Uint8Array(1), { headers: [...request.headers, ...new Headers({ a: 'b', c: 'd' })] }),
   () => new WebResponse(new WebResponse('text').body, new WebResponse('')),
 ];
 

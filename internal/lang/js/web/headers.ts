@@ -32,8 +32,12 @@ export class HeaderList {
   entries(): Entry[] {
     if (this.sorted) return this.sorted;
     const entries: Entry[] = [];
-    for (const name of [...this.values.keys()].sort()) {
-      for (const value of this.values.get(name)!.split('\n')) entries.push([name, value]);
+    const { values } = this;
+    const names = [...values.keys()].sort();
+    for (let i = 0, count = 0; i < names.length; i++) { // Iterators and calls are slow in the engine.
+      const name = names[i];
+      if (name !== 'set-cookie') entries[count++] = [name, values.get(name)!];
+      else for (const value of values.get(name)!.split('\n')) entries[count++] = [name, value];
     }
     return (this.sorted = entries);
   }
@@ -69,7 +73,7 @@ export class Headers {
       return;
     }
     for (const item of source) {
-      const pair = typeof item === 'string' ? [] : [...item];
+      const pair = typeof item === 'string' ? [] : Array.isArray(item) ? item : [...item];
       if (pair.length !== 2) throw new TypeError('each header must be a [name, value] pair');
       list.append(validName(pair[0]), validValue(pair[1]));
     }
@@ -112,7 +116,9 @@ export class Headers {
   }
 
   forEach(callback: (value: string, name: string, headers: Headers) => void, self?: unknown): void {
-    for (const entry of this[state].entries()) callback.call(self, entry[1], entry[0], this);
+    const entries = this[state].entries();
+    const call = self === undefined ? callback : callback.bind(self);
+    for (let i = 0; i < entries.length; i++) call(entries[i][1], entries[i][0], this);
   }
 
   entries(): IterableIterator<Entry> {
@@ -153,7 +159,7 @@ export const token = /^[\w!#$%&'*+.^`|~-]+$/;
 /** Maps names that were validated before to their lowercase form. Regular expressions are slow in the engine. */
 const knownNames = new Map<unknown, string>();
 
-for (const name of ['Accept', 'Authorization', 'Cache-Control', 'Content-Length', 'Content-Type', 'Cookie', 'Host', 'Location', 'Origin', 'Set-Cookie']) {
+for (const name of ['Accept', 'Authorization', 'Cache-Control', 'Content-Length', 'Content-Type', 'Cookie', 'ETag', 'Host', 'Location', 'Origin', 'Set-Cookie', 'X-Forwarded-For', 'X-Powered-By']) {
   validName(validName(name));
 }
 

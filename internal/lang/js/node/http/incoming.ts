@@ -71,7 +71,7 @@ export function addHeader(message: IncomingMessage, name: string, value: string)
 
 /** Gives a message the headers and the body of a Request or Response. */
 export function receive(message: IncomingMessage, { headers, body }: Request | Response): void {
-  for (const [name, value] of headers) addHeader(message, name, value);
+  headers.forEach((value, name) => addHeader(message, name, value));
   if (body) {
     readers.set(message, body.getReader());
   } else {

@@ -18,6 +18,15 @@ export default {
     const bytes = Uint8Array.of(98, 0);
     return [Buffer.from('abc').copy(bytes, 1, 2), Buffer.from('bc').equals(bytes), Buffer.from('abc').indexOf(bytes), Buffer.concat([bytes, bytes], 3)];
   },
+  search() {
+    const text = Buffer.from(`-${'a'.repeat(20000)}`).subarray(1);
+    const found = [0, 254, 255, 256, 767, 16127, 19997].map((at) => {
+      const copy = Buffer.from(text);
+      copy.write('é<', at);
+      return [copy.indexOf('é<'), copy.indexOf(Buffer.from('é<'), at + 1), copy.indexOf(Uint8Array.of(0xa9, 0x3c), -20000), copy.includes('<', at - 20000)];
+    });
+    return [found, text.indexOf('-a'), text.indexOf('aa', -2), text.indexOf('aa', 30000), text.indexOf('aa', -30000), text.indexOf('', 3), text.indexOf('6161', 'hex'), text.indexOf(97, 5)];
+  },
   'newer methods': () => [String(Buffer.alloc(8, 1).readBigUint64BE()), Buffer.copyBytesFrom(Uint16Array.of(1, 2, 3), 1, 1), Buffer.from('abc').latin1Slice(1, 2)],
   validation: () => [[65], [0xc3, 0xa9], [0xc3]].map((bytes) => [isUtf8(Buffer.from(bytes)), isAscii(Buffer.from(bytes))]),
   StringDecoder() {
