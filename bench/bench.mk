@@ -4,7 +4,7 @@ WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
 WORKERD     := workerd@1.20261211.1
 MINIFLARE   := miniflare@4.20260426.0
-HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1
+HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1 express@5.3.0
 QUICKJS     := quickjs-wasi@3.7.1
 CADDY       := github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9
 H2SPEC      := github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible
@@ -185,11 +185,10 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
 
 .PHONY: bench-http
-bench-http: bin/perigee ## real programs compared with workerd, gunicorn and wasmtime serve (needs wrk, npm, pip and cargo)
-	-$(MAKE) bin/wasmtime
+bench-http: bin/perigee ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, npm, pip and cargo); BENCH="-only NAME -rounds 3" selects
+	-$(if $(findstring -baseline,$(BENCH)),,$(MAKE) bin/wasmtime)
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
-	[ -e bin/http/lib ] || python3 -m pip install -q --target bin/http/lib flask==3.1.3 gunicorn==23.0.0
 	cd bench && go build -trimpath -o ../bin/benchmarks/http ./http && ../bin/benchmarks/http $(BENCH)
 
 .PHONY: bench-fuel

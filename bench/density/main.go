@@ -70,7 +70,7 @@ func measure(ctx context.Context, l language, count int) error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(ctx)
-	started, err := serve.StartNodeWithCode(ctx, dir, addr, codeDir)
+	started, err := serve.StartNodeWithCode(ctx, serve.Binary{}, dir, addr, codeDir)
 	defer func() {
 		if cancel(); started != nil && started.Process != nil {
 			_ = started.Process.Wait()

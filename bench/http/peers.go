@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -25,21 +26,20 @@ func startBare(ctx context.Context, _, addr string) (*exec.Cmd, error) {
 	return c, c.Start()
 }
 
+// workerdConfig gives the Worker a cache in which every lookup misses.
 const workerdConfig = `using Workerd = import "/workerd/workerd.capnp";
 const config :Workerd.Config = (
-  services = [(name = "app", worker = (modules = [(name = "app", esModule = embed "bundle.js")], compatibilityDate = "2026-01-01"))],
+  services = [
+    (name = "app", worker = (modules = [(name = "app", esModule = embed "bundle.js")], %s, cacheApiOutbound = "cache")),
+    (name = "cache", worker = (modules = [(name = "cache", esModule = "export default { fetch: () => new Response(null, { status: 504, headers: { 'cf-cache-status': 'MISS' } }) }")], compatibilityDate = "2026-01-01")),
+  ],
   sockets = [(name = "http", address = %q, http = (), service = "app")],
 );
 `
 
 func onWorkerd(file string) server {
 	return server{name: "workerd", start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
-		found, _ := filepath.Glob(filepath.Join(packagesDir, "node_modules/@cloudflare/workerd-*/bin/workerd")) // bypass npm's wrapper process
-		if len(found) == 0 {
-			return nil, errors.New("workerd is not installed in " + packagesDir)
-		}
-		config := filepath.Join(dir, "workerd.capnp")
-		if err := errors.Join(copySource(dir, file), os.WriteFile(config, fmt.Appendf(nil, workerdConfig, addr), 0o600)); err != nil {
+		if err := copySource(dir, file); err != nil {
 			return nil, err
 		}
 		bundle := esbuild.Build(esbuild.BuildOptions{
@@ -49,18 +49,73 @@ func onWorkerd(file string) server {
 		if len(bundle.Errors) > 0 {
 			return nil, errors.New(bundle.Errors[0].Text)
 		}
-		c := exec.CommandContext(ctx, found[0], "serve", config)
-		return c, c.Start()
+		return startWorkerd(ctx, dir, addr, `compatibilityDate = "2026-01-01"`)
 	}}
 }
 
-// onGunicorn runs one worker per core.
-func onGunicorn(file string) server {
-	return server{name: "gunicorn", start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
+// bundleOnWorkerd runs a script that Wrangler has bundled.
+func bundleOnWorkerd(script string) server {
+	return server{name: "workerd", start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
+		if err := os.Link(script, filepath.Join(dir, "bundle.js")); err != nil {
+			return nil, err
+		}
+		return startWorkerd(ctx, dir, addr, `compatibilityDate = "2026-04-01", compatibilityFlags = ["nodejs_compat"]`)
+	}}
+}
+
+// startWorkerd serves the file bundle.js in dir.
+func startWorkerd(ctx context.Context, dir, addr, compatibility string) (*exec.Cmd, error) {
+	found, _ := filepath.Glob(filepath.Join(packagesDir, "node_modules/@cloudflare/workerd-*/bin/workerd")) // bypass npm's wrapper process
+	if len(found) == 0 {
+		return nil, errors.New("workerd is not installed in " + packagesDir)
+	}
+	config := filepath.Join(dir, "workerd.capnp")
+	if err := os.WriteFile(config, fmt.Appendf(nil, workerdConfig, compatibility, addr), 0o600); err != nil {
+		return nil, err
+	}
+	c := exec.CommandContext(ctx, found[0], "serve", config)
+	return c, c.Start()
+}
+
+// startListening starts a command that takes its address from the variables HOST and PORT.
+func startListening(ctx context.Context, dir, addr string, command ...string) (*exec.Cmd, error) {
+	ip, port, err := net.SplitHostPort(addr)
+	if err != nil {
+		return nil, err
+	}
+	c := exec.CommandContext(ctx, command[0], command[1:]...)
+	c.Dir, c.Env = dir, append(os.Environ(), "HOST="+ip, "PORT="+port, "NODE_ENV=production", "NEXT_TELEMETRY_DISABLED=1")
+	return c, c.Start()
+}
+
+func onNode(file string) server {
+	return server{name: "node", start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
 		if err := copySource(dir, file); err != nil {
 			return nil, err
 		}
-		c := exec.CommandContext(ctx, "python3", "-m", "gunicorn", "-w", strconv.Itoa(runtime.NumCPU()), "-b", addr, strings.TrimSuffix(file, ".py")+":app")
+		return startListening(ctx, dir, addr, "node", file)
+	}}
+}
+
+func startNextOnNode(ctx context.Context, _, addr string) (*exec.Cmd, error) {
+	return startListening(ctx, filepath.Join(packagesDir, "next"), addr, "node", "node_modules/next/dist/bin/next", "start", "--hostname", *ip)
+}
+
+func startNativeServer(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
+	binary := filepath.Join(dir, "server")
+	if err := serve.Run(exec.CommandContext(ctx, "go", "build", "-C", "http/testdata/server", "-trimpath", "-o", binary)); err != nil {
+		return nil, err
+	}
+	return startListening(ctx, dir, addr, binary)
+}
+
+// onGunicorn runs one worker per core.
+func onGunicorn(write func(context.Context, string) error, entry string) server {
+	return server{name: "gunicorn", start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
+		if err := write(ctx, dir); err != nil {
+			return nil, err
+		}
+		c := exec.CommandContext(ctx, "python3", "-m", "gunicorn", "-w", strconv.Itoa(runtime.NumCPU()), "-b", addr, strings.TrimSuffix(entry, ".py")+":app")
 		c.Dir, c.Env = dir, append(os.Environ(), "PYTHONPATH=lib")
 		return c, c.Start()
 	}}

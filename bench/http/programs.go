@@ -2,6 +2,8 @@ package main
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"os"
 	"os/exec"
 	"path/filepath"
@@ -9,59 +11,121 @@ import (
 	"github.com/perigee-edge/perigee/bench/serve"
 )
 
-// packagesDir is where `make bench-http` installs the npm packages and, in lib, the Python packages.
+// packagesDir is where `make bench-http` installs the npm packages, and where builds and compiled engines are kept.
 var packagesDir, _ = filepath.Abs("../bin/http")
 
 // program is an application and the servers that run it.
 type program struct {
 	name         string
+	build        func(context.Context) error // may be nil
 	servers      []server
+	seconds      int  // the length of a turn, if one second has too few requests
 	sameResponse bool // all servers run the same source, so their responses must be equal
 }
 
 // server is one way to run a program.
 type server struct {
-	name      string
-	isPerigee bool
+	name     string
+	function *function // nil for a peer
 	// start starts a server that listens on addr and keeps its files in dir. It returns a started process even on error.
 	start func(ctx context.Context, dir, addr string) (*exec.Cmd, error)
 }
 
+// function is a program for Perigee.
+type function struct {
+	write    func(ctx context.Context, dir string) error // writes its files
+	settings string                                      // the top-level keys of its manifest
+}
+
 var programs = []program{
 	{name: "go", servers: []server{
-		onPerigee("default", buildGoHello, `wasm = "f.wasm"`),
-		onPerigee("shared", buildGoHello, "wasm = \"f.wasm\"\nisolation = \"shared\""),
+		onPerigee("default", function{buildGoHello, `wasm = "f.wasm"`}),
+		onPerigee("shared", function{buildGoHello, "wasm = \"f.wasm\"\nisolation = \"shared\""}),
 		onWorkerd("hello.js"), {name: "wasmtime", start: startRustOnWasmtime}, {name: "bare", start: startBare},
 	}},
 	sourceProgram("hello", "hello.js", onWorkerd, onWasmtime),
 	sourceProgram("hono", "hono.js", onWorkerd, onWasmtime),
 	sourceProgram("react", "react.js", onWorkerd, onWasmtime),
-	sourceProgram("flask", "web.py", onGunicorn),
+	pythonProgram("flask", "web.py", "flask==3.1.3"),
+	{name: "server", sameResponse: true, servers: []server{
+		onPerigee("default", function{copyTestdata("server"), `source = "main.go"`}),
+		onPerigee("image", function{copyTestdata("server"), "source = \"main.go\"\nisolation = \"image\""}),
+		{name: "native", start: startNativeServer},
+	}},
+	sourceProgram("express", "express.cjs", onNode),
+	frameworkProgram("sveltekit", "out/worker.js", 1),
+	frameworkProgram("next", ".open-next/worker.js", 3, server{name: "node", start: startNextOnNode}),
+	pythonProgram("django", "wsgi.py", "django==5.2.20"),
 }
 
-// sourceProgram runs a file in testdata on its peers, and on Perigee with default and tuned settings.
-func sourceProgram(name, file string, peers ...func(file string) server) program {
-	p := program{name: name, sameResponse: true}
+// variants runs source code on Perigee with default and tuned settings.
+func variants(write func(context.Context, string) error, entry string) (servers []server) {
 	for _, v := range [][2]string{{"default", ""}, {"warm", "warm = \"" + path + "\""}, {"shared", `isolation = "shared"`}} {
-		prepare := func(_ context.Context, dir string) error { return copySource(dir, file) }
-		p.servers = append(p.servers, onPerigee(v[0], prepare, "source = \""+file+"\"\n"+v[1]))
+		servers = append(servers, onPerigee(v[0], function{write, "source = \"" + entry + "\"\n" + v[1]}))
 	}
+	return servers
+}
+
+// sourceProgram runs a JavaScript file in testdata.
+func sourceProgram(name, file string, peers ...func(file string) server) program {
+	p := program{name: name, sameResponse: true, servers: variants(func(_ context.Context, dir string) error { return copySource(dir, file) }, file)}
 	for _, peer := range peers {
 		p.servers = append(p.servers, peer(file))
 	}
 	return p
 }
 
-// copySource copies a program into dir, with its packages if it is written in Python.
+// pythonProgram runs the directory NAME in testdata with one package and its dependencies.
+func pythonProgram(name, entry, requirement string) program {
+	lib := filepath.Join(packagesDir, requirement)
+	write := func(ctx context.Context, dir string) error {
+		return errors.Join(copyTestdata(name)(ctx, dir), os.CopyFS(filepath.Join(dir, "lib"), os.DirFS(lib)))
+	}
+	return program{
+		name: name, sameResponse: true, servers: append(variants(write, entry), onGunicorn(write, entry)),
+		build: func(ctx context.Context) error {
+			if _, err := os.Stat(lib); err == nil {
+				return nil
+			}
+			return serve.Run(exec.CommandContext(ctx, "python3", "-m", "pip", "install", "--no-compile", "--target", lib, requirement, "gunicorn==23.0.0"))
+		},
+	}
+}
+
+// frameworkProgram runs the Worker that the project NAME in testdata builds. The build is kept, since it takes minutes.
+func frameworkProgram(name, worker string, seconds int, peers ...server) program {
+	project := filepath.Join(packagesDir, name)
+	write := func(_ context.Context, dir string) error {
+		entry, err := filepath.Rel(dir, filepath.Join(project, worker))
+		return errors.Join(err, os.WriteFile(filepath.Join(dir, "app.js"), fmt.Appendf(nil, "export { default } from %q;\n", entry), 0o600))
+	}
+	bundle := filepath.Join(project, "bundle", "worker.js")
+	return program{
+		name: name, seconds: seconds, servers: append(append(variants(write, "app.js"), bundleOnWorkerd(bundle)), peers...),
+		build: func(ctx context.Context) error {
+			if _, err := os.Stat(bundle); err == nil {
+				return nil
+			}
+			build := exec.CommandContext(ctx, "sh", "-c", "npm install --no-audit --no-fund && npm run worker")
+			build.Dir, build.Env = project, append(os.Environ(), "CI=1", "NEXT_TELEMETRY_DISABLED=1", "WRANGLER_SEND_METRICS=false")
+			if err := errors.Join(os.RemoveAll(project), copyTestdata(name)(ctx, project)); err != nil {
+				return err
+			}
+			return serve.Run(build)
+		},
+	}
+}
+
+func copyTestdata(name string) func(context.Context, string) error {
+	return func(_ context.Context, dir string) error {
+		return os.CopyFS(dir, os.DirFS(filepath.Join("http/testdata", name)))
+	}
+}
+
 func copySource(dir, file string) error {
 	source, err := os.ReadFile(filepath.Join("http/testdata", file))
 	if err != nil {
 		return err
-	}
-	if filepath.Ext(file) == ".py" {
-		if err := os.CopyFS(filepath.Join(dir, "lib"), os.DirFS(filepath.Join(packagesDir, "lib"))); err != nil {
-			return err
-		}
 	}
 	return os.WriteFile(filepath.Join(dir, file), source, 0o600)
 }
@@ -72,25 +136,42 @@ func buildGoHello(ctx context.Context, dir string) error {
 	return serve.Run(build)
 }
 
-// onPerigee returns a node that runs only this function. prepare writes the function's files to a directory.
-func onPerigee(name string, prepare func(ctx context.Context, dir string) error, settings string) server {
-	return server{name: name, isPerigee: true, start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
-		app := filepath.Join(dir, "app")
+// onPerigee returns a node that runs only this function.
+func onPerigee(name string, f function) server { return onBinary(name, f, serve.Binary{}, "code") }
+
+// baselinePrefix starts the names of the servers that run on the binary of the flag -baseline.
+const baselinePrefix = "baseline_"
+
+// withBaseline replaces the peers with a copy of each Perigee server that runs on the other binary.
+func withBaseline(servers []server) (pairs []server) {
+	binary := serve.Binary{Path: *baseline, Cache: filepath.Join(packagesDir, "baseline-cache")}
+	for _, s := range servers {
+		if s.function != nil {
+			pairs = append(pairs, s, onBinary(baselinePrefix+s.name, *s.function, binary, "baseline-code"))
+		}
+	}
+	return pairs
+}
+
+// onBinary keeps the node's compiled code in the directory codeName, for the next node.
+func onBinary(name string, f function, binary serve.Binary, codeName string) server {
+	return server{name: name, function: &f, start: func(ctx context.Context, dir, addr string) (*exec.Cmd, error) {
+		app, code := filepath.Join(dir, "app"), filepath.Join(packagesDir, codeName)
 		if err := os.Mkdir(app, 0o700); err != nil {
 			return nil, err
 		}
-		if err := prepare(ctx, app); err != nil {
+		if err := f.write(ctx, app); err != nil {
 			return nil, err
 		}
-		node, err := serve.StartNodeWithCode(ctx, dir, addr, filepath.Join(packagesDir, "code"))
+		node, err := serve.StartNodeWithCode(ctx, binary, dir, addr, code)
 		if node == nil {
 			return nil, err
 		}
 		if err == nil {
-			err = node.DeployDir(ctx, "app", settings)
+			err = node.DeployDir(ctx, "app", f.settings)
 		}
 		if err == nil {
-			err = node.SaveCode(filepath.Join(packagesDir, "code"))
+			err = node.SaveCode(code)
 		}
 		return node.Process, err
 	}}

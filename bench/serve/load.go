@@ -43,8 +43,13 @@ var (
 )
 
 // Load runs wrk against a server for one second.
-func Load(ctx context.Context, addr, host, path string, connections int) (s Sample, err error) {
-	out, err := exec.CommandContext(ctx, "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d1s", "--latency", "-H", "Host: "+host, "http://"+addr+path).CombinedOutput()
+func Load(ctx context.Context, addr, host, path string, connections int) (Sample, error) {
+	return LoadFor(ctx, 1, addr, host, path, connections)
+}
+
+// LoadFor is like Load, for the given number of seconds.
+func LoadFor(ctx context.Context, seconds int, addr, host, path string, connections int) (s Sample, err error) {
+	out, err := exec.CommandContext(ctx, "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d"+strconv.Itoa(seconds), "--timeout", "30s", "--latency", "-H", "Host: "+host, "http://"+addr+path).CombinedOutput()
 	r, t := wrkRatePattern.FindSubmatch(out), wrkLatencyPattern.FindAllSubmatch(out, -1)
 	if err != nil || wrkErrorPattern.Match(out) || r == nil || len(t) != 2 {
 		return s, fmt.Errorf("wrk: %v\n%s", err, out)

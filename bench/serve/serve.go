@@ -3,6 +3,7 @@
 package serve
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -21,17 +22,24 @@ import (
 type Node struct {
 	Process   *exec.Cmd
 	Addr, dir string
+	binary    Binary
+}
+
+// Binary is a build of the perigee command. The zero value is ../bin/perigee.
+type Binary struct {
+	Path  string
+	Cache string // its XDG_CACHE_HOME, since releases evict each other's compiled engines; "" = the user's
 }
 
 // StartNode starts a node that listens on addr and stores its files in dir. The node is killed when ctx is
 // done. A started process is returned even on error.
 func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
-	return StartNodeWithCode(ctx, dir, addr, "")
+	return StartNodeWithCode(ctx, Binary{}, dir, addr, "")
 }
 
 // StartNodeWithCode is like StartNode, but starts with the compiled code that SaveCode wrote to codeDir, if any.
-func StartNodeWithCode(ctx context.Context, dir, addr, codeDir string) (*Node, error) {
-	n := &Node{Addr: addr, dir: dir}
+func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir string) (*Node, error) {
+	n := &Node{Addr: addr, dir: dir, binary: binary}
 	ip, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -97,12 +105,15 @@ func (n *Node) DeployDir(ctx context.Context, name, settings string) error {
 }
 
 func (n *Node) command(ctx context.Context, args ...string) (*exec.Cmd, error) {
-	perigee, err := filepath.Abs("../bin/perigee")
+	perigee, err := filepath.Abs(cmp.Or(n.binary.Path, "../bin/perigee"))
 	if err != nil {
 		return nil, err
 	}
 	c := exec.CommandContext(ctx, perigee, args...)
 	c.Dir, c.Env = n.dir, append(os.Environ(), "PERIGEE_HOME="+filepath.Join(n.dir, "home"))
+	if n.binary.Cache != "" {
+		c.Env = append(c.Env, "XDG_CACHE_HOME="+n.binary.Cache)
+	}
 	return c, nil
 }
 

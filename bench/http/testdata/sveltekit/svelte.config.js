@@ -1,0 +1,1 @@
+import adapter from '@sveltejs/adapter-cloudflare'; export default { kit: { adapter: adapter() } }
