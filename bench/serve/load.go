@@ -39,7 +39,7 @@ func MedianRatio(a, b []Sample, of func(Sample) float64) float64 {
 var (
 	wrkErrorPattern   = regexp.MustCompile(`Non-2xx|Socket errors`)
 	wrkRatePattern    = regexp.MustCompile(`Requests/sec: +([\d.]+)`)
-	wrkLatencyPattern = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s)$`)
+	wrkLatencyPattern = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s) *$`)
 )
 
 // Load runs wrk against a server for one second.

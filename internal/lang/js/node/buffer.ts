@@ -100,8 +100,8 @@ const { indexOf } = prototype;
 prototype.indexOf = function (value, ...args) {
   const start = args[0] ?? 0;
   const needle = args[1] !== undefined || !Number.isInteger(start) ? undefined : typeof value === 'string' ? encoder.encode(value) : value;
-  if (!(needle instanceof Uint8Array) || needle.length === 0 || needle.length > maxSearchBytes) return indexOf.call(this, value, ...args);
-  return search(this, needle, (start as number) < 0 ? Math.max(this.length + (start as number), 0) : (start as number));
+  if (!(needle instanceof Uint8Array) || needle.length > maxSearchBytes) return indexOf.call(this, value, ...args);
+  return search(this, needle, (start as number) < 0 ? Math.max(this.length + (start as number), 0) : Math.min(start as number, this.length));
 };
 
 for (const name of Object.keys(inherited)) {
