@@ -34,10 +34,10 @@ def install() -> None:
             hooks.on_import(package, record_library)
 
 
-def record_library(_package: ModuleType) -> None:
+def record_library(package: ModuleType) -> None:
     if seeds.draws is not None:  # A library that a request imports gets no rehearsal.
         from .platforms import flask_rehearsal
-        flask_rehearsal.record()
+        flask_rehearsal.record(package)
 
 
 def run() -> None:

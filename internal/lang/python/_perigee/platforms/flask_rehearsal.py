@@ -24,10 +24,12 @@ def contents(owner: Any) -> list[object]:
     return [value for name, value in vars(owner).items() if type(value) is not ModuleType and name not in CACHES]
 
 
-def record() -> None:
+def record(package: ModuleType) -> None:
     """Runs when one of the packages has been imported, before the program can change it."""
     for name, module in list(sys.modules.items()):
-        if name.partition('.')[0] in PACKAGES and type(module) is ModuleType:
+        if name.partition('.')[0] not in PACKAGES or type(module) is not ModuleType:
+            continue
+        if module is package or not getattr(module.__spec__, '_initializing', False):  # Flask imports the others midway.
             classes = [value for value in vars(module).values() if issubclass(type(value), type) and value.__module__ == name]
             for owner in module, *classes:
                 originals.setdefault(id(owner), (owner, contents(owner)))
