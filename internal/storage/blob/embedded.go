@@ -78,7 +78,7 @@ func (l *located) errorOf(f store.Failure) error {
 		return l.errNoSuchStore()
 	case store.BlobStoreFull:
 		return &Error{http.StatusInsufficientStorage, codeTooLarge, fmt.Sprintf(
-			"blob store %s is full (limit %s): delete objects, raise blob.%[1]s.size in perigee.toml, or move the store to S3", l.name, perigee.Bytes(SizeLimit(l.declaration)))}
+			"blob store %s is full (limit %s, including unfinished uploads): delete objects, raise blob.%[1]s.size in perigee.toml, or move the store to S3", l.name, perigee.Bytes(SizeLimit(l.declaration)))}
 	case store.BlobUploadMissing:
 		return unavailable("nothing was written, because the upload paused for an hour or the store was restored meanwhile: upload it again")
 	case store.RequestExpired:

@@ -148,10 +148,19 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	if err == nil {
 		err = m.catchUp(ctx)
 	}
+	if isInvalid(err) {
+		err = fmt.Errorf("%w; replace or delete that object", err)
+	}
 	if err != nil {
 		return fmt.Errorf("%w; repeat the command to continue, or cancel the move with --to %s", err, LocationName(m.from.Location))
 	}
 	return nil
+}
+
+// isInvalid reports whether a store refuses a key or an object, so that another attempt would fail too.
+func isInvalid(err error) bool {
+	e, ok := errors.AsType[*Error](err)
+	return ok && e.Status == http.StatusBadRequest
 }
 
 // eachPage calls f with batches of keys that together include those of all objects.
@@ -285,13 +294,13 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool) error {
 	}
 	o, body, err := m.source.Get(ctx, key, GetOptions{})
 	if errors.Is(err, ErrNotFound) {
-		if _, toService := m.dest.(s3Store); toService && checkS3Text(key) != nil {
-			return nil
-		}
 		if err := stillMoving(); err != nil {
 			return err
 		}
-		return m.dest.Delete(ctx, key)
+		if err := m.dest.Delete(ctx, key); !isInvalid(err) { // the destination cannot have a key that it refuses
+			return err
+		}
+		return nil
 	} else if err != nil {
 		return err
 	}

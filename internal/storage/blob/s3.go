@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http"
 	"slices"
 	"strconv"
 	"strings"
@@ -20,8 +21,16 @@ type s3Store struct {
 	prefix string
 }
 
+// maxS3NameBytes is S3's limit on the name of an object.
+const maxS3NameBytes = 1024
+
 func (s s3Store) nameOf(key string) (string, error) {
-	return s.prefix + escapeKey(key), cmp.Or(s.invalid, checkS3Text(key))
+	name := s.prefix + escapeKey(key)
+	if len(name) > maxS3NameBytes {
+		return "", &Error{http.StatusBadRequest, codeInvalidKey, fmt.Sprintf(
+			"invalid key %.80q: its name in S3 would have %d bytes with the prefix %s, but the limit is %d", key, len(name), s.prefix, maxS3NameBytes)}
+	}
+	return name, cmp.Or(s.invalid, checkS3Text(key))
 }
 
 func (s s3Store) Head(ctx context.Context, key string) (*Object, error) {
@@ -136,15 +145,19 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	case o.Delimiter != "" && o.Delimiter != "/":
 		return nil, invalid("a store in S3 supports only the delimiter /")
 	}
-	after := ""
+	prefix, after := s.prefix+escapePrefix(o.Prefix), ""
+	if len(prefix) > maxS3NameBytes {
+		return &Page{}, nil
+	}
 	if o.StartAfter != "" && token == "" {
 		after = s.prefix + escapePrefix(o.StartAfter)
+		after = strings.ToValidUTF8(after[:min(len(after), maxS3NameBytes)], "")
 	}
 	var listed minio.ListBucketV2Result
 	done := make(chan error, 1)
 	go func() { // this method of the library takes no context
 		var err error
-		listed, err = s.client.ListObjectsV2(s.cfg.Bucket, s.prefix+escapePrefix(o.Prefix), after, token, o.Delimiter, cmp.Or(o.Limit, maxKeys))
+		listed, err = s.client.ListObjectsV2(s.cfg.Bucket, prefix, after, token, o.Delimiter, cmp.Or(o.Limit, maxKeys))
 		done <- err
 	}()
 	select {
@@ -153,7 +166,7 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 			return nil, err
 		}
 	case <-ctx.Done():
-		return nil, context.Cause(ctx)
+		return nil, s.result(ctx, ctx.Err())
 	}
 	page := &Page{}
 	if listed.IsTruncated {

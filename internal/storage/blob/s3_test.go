@@ -132,6 +132,10 @@ func TestS3(t *testing.T) {
 			g.want("PUT", "/?key="+url.QueryEscape(key), "mine", 200, "")
 		}
 		g.want("GET", "/?key="+url.QueryEscape(`..\..\..\other\secret`), "", 400, "backslash")
+		long := strings.Repeat("é", 512)
+		g.want("PUT", "/"+url.PathEscape(long), "mine", 400, "its name in S3")
+		g.want("GET", "/?prefix="+url.QueryEscape(long), "", 200, `"objects":[]`)
+		g.want("GET", "/?startAfter="+url.QueryEscape(long), "", 200, `"objects":[]`)
 		g.want("PUT", "/plain/a.txt", "mine", 200, "")
 		if names := s.names(t, prefix); len(names) != 4 || !slices.Contains(names, prefix+"plain/a.txt") {
 			t.Errorf("the service has %q", names)

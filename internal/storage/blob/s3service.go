@@ -47,6 +47,7 @@ type s3Service struct {
 
 	mu        sync.Mutex // guards the fields below
 	failure   error      // of the last request or check
+	inDoubt   bool       // a request has ended without an answer since the last check
 	checkedAt time.Time
 }
 
@@ -82,7 +83,10 @@ func (s *s3Service) open(id storeID) s3Store {
 
 // result translates the outcome of a request, and remembers whether the service works.
 func (s *s3Service) result(ctx context.Context, err error) error {
-	if err != nil && ctx.Err() != nil {
+	if err != nil && ctx.Err() != nil { // the client has left or the service hangs, and a check tells which
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.inDoubt = true
 		return context.Cause(ctx)
 	}
 	var failure error
@@ -125,10 +129,12 @@ func (s *s3Service) check(ctx context.Context) error {
 	}
 	if errors.Is(err, context.Canceled) {
 		return err
+	} else if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		err = errors.New("it does not answer in time")
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure, s.checkedAt = err, time.Now(); err != nil {
+	if s.failure, s.inDoubt, s.checkedAt = err, false, time.Now(); err != nil {
 		return unavailable("the S3 service %s is unusable: %v", s.name, err)
 	}
 	s.verified.Store(true)
@@ -166,5 +172,5 @@ func (s *s3Service) tryConditionalWrites(ctx context.Context) error {
 func (s *s3Service) health(now time.Time) (due bool, failure error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return (s.failure != nil || !s.verified.Load()) && now.Sub(s.checkedAt) > recheckInterval, s.failure
+	return (s.failure != nil || s.inDoubt || !s.verified.Load()) && now.Sub(s.checkedAt) > recheckInterval, s.failure
 }
