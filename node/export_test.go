@@ -44,3 +44,6 @@ func (n *Node) QueueTransport(function string) http.RoundTripper {
 
 // FilesOf returns the service that gives a node's guests their SQL databases as files.
 func FilesOf(n *Node) *pagefile.Service { return n.files }
+
+// SetHandedOver makes a node refuse requests as it does during an upgrade.
+func SetHandedOver(n *Node, handedOver bool) { n.handedOver.Store(handedOver) }

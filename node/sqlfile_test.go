@@ -56,6 +56,10 @@ func TestDatabaseFileWorksOverTheMeshAndSurvivesItsPrimary(t *testing.T) {
 			t.Fatalf("%s = %q, %v; want %q", sql, got, err, want)
 		}
 	}
+	// The first transaction finds the primary at the start of an upgrade, and waits.
+	node.SetHandedOver(primary.Node(), true)
+	time.AfterFunc(200*time.Millisecond, func() { node.SetHandedOver(primary.Node(), false) })
+	expect("SELECT count(*) FROM sqlite_schema", "0")
 	// The value is large enough to be staged, and to move both halves of the stream to lanes.
 	expect("CREATE TABLE t (b); INSERT INTO t VALUES (randomblob(3000000)); INSERT INTO t VALUES ('x'); PRAGMA integrity_check", "ok")
 	if err := primary.Kill(); err != nil {

@@ -174,11 +174,14 @@ func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
 // rejectAfterHandover rejects requests once the data directory has been handed over to a new process.
 func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if n.handedOver.Load() {
+		switch {
+		case !n.handedOver.Load():
+			h.ServeHTTP(w, r)
+		case n.state.Groups().IsCall(r): // with this status, the sender repeats the call until it finds the next primary
+			http.Error(w, control.ErrRestarts.Error(), http.StatusMisdirectedRequest)
+		default:
 			writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
-			return
 		}
-		h.ServeHTTP(w, r)
 	})
 }
 

@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -26,6 +27,16 @@ type PeerHandler func(r *http.Request, peer perigee.NodeClaims) (*http.Response,
 // Handle registers the routes for other nodes.
 func (s *Service) Handle(mux *http.ServeMux) {
 	s.handlePeers(mux, func(r *http.Request) (perigee.NodeClaims, bool) { return s.cfg.Peer(r) })
+}
+
+// IsCall reports whether a request from another node is a forwarded Call. The sender repeats one that gets status 421.
+func (s *Service) IsCall(r *http.Request) bool {
+	for _, k := range s.kinds {
+		if strings.HasPrefix(r.URL.Path, k.PeerPath+"/") {
+			return true
+		}
+	}
+	return false
 }
 
 func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
