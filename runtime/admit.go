@@ -98,6 +98,9 @@ func (r *Runtime) ensureCompiled(ctx context.Context, d perigee.Digest, wasm []b
 			return rec, nil
 		}
 	}
+	if linked != nil {
+		linked.Wasm = nil // The child links the component again.
+	}
 	if len(wasm) > maxModuleBytes/4 {
 		debug.FreeOSMemory() // Linking leaves several copies behind, and the child needs the memory.
 	}
