@@ -73,6 +73,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		restorable: w.Restorable(),
 	}
 	m.memoryBudget = e.memoryBudget.newModuleShare(func(int64) { m.pool.evictAll() })
+	m.pool.keepsLast = o.LanguageEngine != "" && o.Isolation == Request // Shared instances hold connections.
 	m.options.Memory = min(o.Memory, wasmbin.MaxMemoryBytes) / pageBytes * pageBytes
 	if w.Memory != nil {
 		m.initialMemoryBytes = int64(w.Memory.Min) * pageBytes

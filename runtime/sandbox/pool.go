@@ -9,12 +9,18 @@ import (
 // idleTimeout is how long an unused instance stays in the pool.
 const idleTimeout = 10 * time.Second
 
+// lastInstanceIdleTimeout replaces idleTimeout for the last instance of a program. A new instance of a language engine
+// costs several times as much as a short request, and on a node with many functions, most are called less often than
+// every ten seconds. The instance still gives way when memory or mappings are needed.
+const lastInstanceIdleTimeout = 5 * time.Minute
+
 // instancePool holds a module's reusable instances. It grows to the peak concurrency and shrinks as instances stay idle.
 type instancePool struct {
 	mu        sync.Mutex
 	instances []*Instance // most recently used last
 	timer     *time.Timer
 	closed    bool
+	keepsLast bool // see lastInstanceIdleTimeout
 }
 
 // get returns an instance, or nil.
@@ -51,7 +57,14 @@ func (p *instancePool) evictExpired() {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	p.timer = nil
-	p.evictIdleBefore(time.Now().Add(-idleTimeout))
+	if n := len(p.instances); p.keepsLast && n > 0 && time.Since(p.instances[n-1].idleSince) < lastInstanceIdleTimeout {
+		last := p.instances[n-1]
+		p.instances = p.instances[:n-1]
+		p.evictIdleBefore(time.Now().Add(-idleTimeout))
+		p.instances = append(p.instances, last)
+	} else {
+		p.evictIdleBefore(time.Now().Add(-idleTimeout))
+	}
 	if len(p.instances) > 0 {
 		p.timer = time.AfterFunc(idleTimeout, p.evictExpired)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"strings"
 	"testing"
+	"time"
 
 	"golang.org/x/sys/unix"
 
@@ -167,6 +168,25 @@ func TestIdleInstanceIsChargedOnlyForItsPrivatePages(t *testing.T) {
 		i.End(true)
 		if got := s.charged() - images; got != 1<<20+idleInstanceOverheadBytes {
 			t.Errorf("an idle instance that wrote 1 MiB is charged %d bytes", got)
+		}
+	}
+}
+
+func TestLastInstanceOfProgramOutlivesTheOthers(t *testing.T) {
+	s := newSharingTest(t)
+	m, want := s.load("a")
+	first, _ := s.start(m, want)
+	last, _ := s.start(m, want)
+	first.End(true)
+	last.End(true)
+	for _, step := range []struct {
+		idle time.Duration
+		left int
+	}{{0, 2}, {idleTimeout, 1}, {lastInstanceIdleTimeout, 0}} {
+		m.pool.timer.Stop()
+		first.idleSince, last.idleSince = time.Now().Add(-step.idle), time.Now().Add(-step.idle)
+		if m.pool.evictExpired(); len(m.pool.instances) != step.left {
+			t.Fatalf("%d instances are left after %v, want %d", len(m.pool.instances), step.idle, step.left)
 		}
 	}
 }
