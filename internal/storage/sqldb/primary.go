@@ -94,6 +94,8 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		ses = nil
 	}
 	switch {
+	case ses == nil && (c.Close || c.Resume) && !g.Reads():
+		return nil, replica.ErrNotLeader // a node that has just started may wrongly take itself for the primary
 	case c.Close:
 		return encodeHead(replyHead{}), nil
 	case c.receiptExpired(time.Now()):

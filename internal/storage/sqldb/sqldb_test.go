@@ -2,6 +2,7 @@ package sqldb
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"strings"
 	"sync"
@@ -10,7 +11,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -81,6 +84,20 @@ func TestWriteThatNeverArrivedIsRepeated(t *testing.T) {
 	w.loseRequest.Store(true)
 	r.expect("COMMIT", sqlapi.TransactionLost)
 	r.expect("SELECT n FROM t ORDER BY n", "[[1],[2],[3]]")
+}
+
+// The real primary would keep the write lock of a transaction that its caller has given up.
+func TestOnlyThePrimaryDeclaresATransactionLost(t *testing.T) {
+	w := newWorld(t, "fra", "ams", "par")
+	w.awaitMajority()
+	follower := w.nodes["ams"]
+	g := follower.cfg.Groups.ReplicaOf(w.view.Load(), "shop")
+	for _, head := range []callHead{{Token: "a", Resume: true}, {Token: "a", Close: true}} {
+		reply, err := follower.runOnPrimary(t.Context(), g, sqlrun.Key{Function: "shop", Database: "main"}, &call{callHead: head})
+		if !errors.Is(err, replica.ErrNotLeader) {
+			t.Errorf("%+v: %s, %v", head, reply, err)
+		}
+	}
 }
 
 func TestWriteIsRefusedIfItsReceiptMayBeForgotten(t *testing.T) {
