@@ -42,6 +42,9 @@ func (s *Service) Release() {
 	s.Close()
 }
 
+// Released reports whether Release has finished transferring leaderships.
+func (s *Service) Released() bool { return s.dirReleased.Load() }
+
 func (s *Service) listenForOtherProcess() *http.Server {
 	if s.cfg.Socket == "" {
 		return nil

@@ -99,8 +99,14 @@ func (d *database) awaitLock(ctx context.Context, timeout time.Duration) (hold f
 	}
 	d.waiters.Add(1)
 	defer d.waiters.Add(-1)
+	changed := d.group.LeaderChanged()
+	if !d.isCurrent() {
+		return nil, replica.ErrNotLeader
+	}
 	select {
 	case d.lock <- struct{}{}:
+	case <-changed: // the holder's client has moved on to the new primary, and will not release this lock
+		return nil, replica.ErrNotLeader
 	case <-ctx.Done():
 		if timeout >= DefaultLockTimeout && errors.Is(context.Cause(ctx), ErrBusy) {
 			d.countLockTimeout(time.Now())

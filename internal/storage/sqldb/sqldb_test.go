@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
@@ -97,6 +98,33 @@ func TestOnlyThePrimaryDeclaresATransactionLost(t *testing.T) {
 		if !errors.Is(err, replica.ErrNotLeader) {
 			t.Errorf("%+v: %s, %v", head, reply, err)
 		}
+	}
+}
+
+func TestWriterThatWaitsForTheLockFollowsThePrimary(t *testing.T) {
+	w := newWorld(t, "fra", "ams", "par")
+	w.awaitMajority()
+	fra := w.nodes["fra"]
+	g := fra.cfg.Groups.ReplicaOf(w.view.Load(), "shop")
+	holder := fra.cfg.Files.Open(g, "main", pagedb.Options{IdleTimeout: -1, Timeout: -1})
+	if err := holder.Begin(t.Context(), true); err != nil {
+		t.Fatal(err)
+	}
+	defer holder.End()
+	result := make(chan error, 1)
+	go func() {
+		result <- fra.cfg.Files.Open(g, "main", pagedb.Options{LockTimeout: time.Minute}).Begin(t.Context(), true)
+	}()
+	poll.NoError(t, time.Minute, "another primary", func() error {
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		if g.Resign(ctx); len(result) == 0 {
+			return errors.New("the writer still waits")
+		}
+		return nil
+	})
+	if err := <-result; !errors.Is(err, replica.ErrNotLeader) {
+		t.Errorf("the writer got %v", err)
 	}
 }
 
