@@ -5,6 +5,7 @@ import (
 	"errors"
 	"net/http"
 	"os"
+	"path/filepath"
 	"slices"
 	"strconv"
 	"strings"
@@ -114,6 +115,59 @@ func TestPythonSQLiteUsesTheHostsDatabases(t *testing.T) {
 			}
 		}
 	})
+}
+
+func TestWarmAdviceDoesNotRepeatWritesToADatabase(t *testing.T) {
+	e, dir := enginetest.Python(t), t.TempDir()
+	const app = `import sqlite3
+db = sqlite3.connect('app.db', isolation_level=None)
+db.execute('create table if not exists visits(a)')
+
+def app(environ, start_response):
+    db.execute('insert into visits values (?)', [sum(i * i for i in range(50000))])
+    start_response('200 OK', [])
+    return [b'%d' % db.execute('select count(*) from visits').fetchone()]
+`
+	if err := os.WriteFile(filepath.Join(dir, "app.py"), []byte(app), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	p, err := source.Bundle(dir, "app.py", source.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, store := open(t, runtime.Config{Dir: enginetest.CodeDir(t)}), &memoryDatabases{byName: map[string]*memoryDatabase{}}
+	if err := r.Load(t.Context(), "py", runtime.Spec{
+		Function: "py", Digest: e.Digest,
+		Program: &runtime.Program{
+			Engine: e.Digest, Component: func(context.Context) ([]byte, error) { return e.Component() },
+			Files: engine.WithGeneratedFiles(engine.InMemoryFS(p.Files), nil),
+		},
+		Databases: &sqlfile.Databases{
+			Names:   map[string]string{"/app/source/app.db": "main"},
+			Connect: func(context.Context, bool) sqlfile.Session { return &memorySession{store: store} },
+			Code:    func(error) sqlfile.Code { return sqlfile.IOError },
+		},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	visit := func(path, want string) {
+		t.Helper()
+		if w, _, err := invoke(t, r, "py", get(path)); err != nil || w.Body.String() != want {
+			t.Fatalf("GET %s: %q visits, %v; want %s", path, w.Body, err, want)
+		}
+	}
+	measure := func(want string) {
+		t.Helper()
+		if advice, err := r.WarmAdvice(t.Context(), "py", true); err != nil || !strings.Contains(advice, want) {
+			t.Errorf("got %q, %v; want %q", advice, err, want)
+		}
+	}
+	visit("/first", "1")
+	measure("warm cannot speed up GET /first")
+	visit("/second", "2")
+
+	store = &memoryDatabases{byName: map[string]*memoryDatabase{}} // The startup now has to create its table.
+	measure("cannot be measured")
 }
 
 var (

@@ -54,7 +54,7 @@ func (q *invocation) noteCostlyPath() {
 
 // WarmAdvice says what a loaded revision would gain from the manifest key warm, or returns "" if it has served no
 // expensive page. The figures need a measurement, which only runs if measure is true, and takes as long as two startups.
-// It repeats GET requests on private copies of the program, which have no network, storage or log.
+// It repeats GET requests on private copies of the program, which have no network or log, and only read their databases.
 func (r *Runtime) WarmAdvice(ctx context.Context, id perigee.RevisionID, measure bool) (string, error) {
 	r.mu.RLock()
 	rev := r.revisions[id]
@@ -81,7 +81,9 @@ func (r *Runtime) WarmAdvice(ctx context.Context, id perigee.RevisionID, measure
 		return fmt.Sprintf("GET %s takes much computation: `perigee show %s` measures how much of it the key warm would save", paths[0], rev.function), nil
 	}
 	advice, err := r.measureWarmGain(ctx, rev, paths)
-	if err != nil {
+	if refused, ok := errors.AsType[*ErrRefused](err); ok && refused.Rule == "start" {
+		advice = fmt.Sprintf("GET %s takes much computation, but the effect of warm cannot be measured: the program does not start as a copy that has no network and cannot write to its storage", paths[0])
+	} else if err != nil {
 		return "", fmt.Errorf("measure the effect of warm on %s: %w", rev.function, err)
 	}
 	a.mu.Lock()
@@ -130,6 +132,10 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 	spec := of.spec
 	spec.Dial, spec.Resolve, spec.private, spec.warm = nil, nil, true, warm
 	spec.Outbound = offlineTransport{spec.Outbound}
+	if spec.Databases != nil {
+		readOnly := *spec.Databases
+		readOnly.ReadOnly, spec.Databases = true, &readOnly
+	}
 	rev, err := r.buildRevision(ctx, of.id, spec)
 	if err != nil {
 		return nil, false, err

@@ -34,6 +34,8 @@ type Databases struct {
 	Names   map[string]string // the name of each database, by its absolute path in the guest
 	Connect func(ctx context.Context, command bool) Session
 	Code    func(error) Code // classifies the errors of a Session and its files
+
+	ReadOnly bool // refuses all writes, as after FS.BeginWarmUp
 }
 
 // Session is the access of one request, command or startup to the databases.
@@ -113,7 +115,7 @@ type FS struct {
 }
 
 // New returns the files of a guest.
-func New(d *Databases, g Guest) *FS { return &FS{databases: d, guest: g} }
+func New(d *Databases, g Guest) *FS { return &FS{databases: d, guest: g, warmingUp: d.ReadOnly} }
 
 // SetIntent applies to the transactions that begin from now on. They wait for the write lock for at least timeout.
 func (f *FS) SetIntent(intent Intent, timeout time.Duration) {
