@@ -1,10 +1,11 @@
 """Compiles Django's templates. See the module preload for the rules."""
 import contextlib
+import functools
 import os
 import sys
 from collections.abc import Iterator
 from importlib import import_module
-from types import FunctionType
+from types import FunctionType, MethodType, ModuleType
 from typing import Any, NoReturn
 
 BACKEND = 'django.template.backends.django.DjangoTemplates'
@@ -12,6 +13,10 @@ FORM_RENDERER = 'django.forms.renderers.DjangoTemplates'
 LOADERS = [f'django.template.loaders.{name}.Loader' for name in ('cached', 'filesystem', 'app_directories', 'locmem')]
 SUFFIXES = '.html', '.htm', '.xml', '.txt'
 SOURCE_LIMIT = 512 << 10  # characters per engine, which take about a second; the other templates are compiled on first use
+OWN_PACKAGES = 'django', 'asgiref', '_perigee', 'perigee_runtime'
+WRAPPERS: dict[type, str] = {
+    MethodType: '__func__', staticmethod: '__func__', classmethod: '__func__', property: 'fget', functools.partial: 'func', functools.partialmethod: 'func',
+}
 
 # The interpreter specializes bytecode after it has run several times, which every request would otherwise repeat.
 REHEARSALS = 4
@@ -25,14 +30,40 @@ def preload(settings: Any) -> None:
     """The constructors of other backends and loaders may be the program's code."""
     engines = import_module('django.template').engines
     aliases = [alias for alias, backend in engines.templates.items() if backend['BACKEND'] == BACKEND]
+    if not aliases or is_patched():
+        return
     for alias in aliases:
         engines[alias].engine.template_context_processors
-        compile_templates(engines[alias].engine, '')
-    if not aliases:
+    if is_patched():  # An engine imports the tag libraries.
         return
+    for alias in aliases:
+        compile_templates(engines[alias].engine, '')
     if 'django.forms.renderers' in sys.modules and type(settings.FORM_RENDERER) is str and settings.FORM_RENDERER == FORM_RENDERER:
         compile_templates(sys.modules['django.forms.renderers'].get_default_renderer().engine.engine, 'django/forms/')
     rehearse()
+
+
+def is_patched() -> bool:
+    """Reports whether Django's template system calls foreign code, as with component libraries and tracers."""
+    for name, module in list(sys.modules.items()):
+        if name.startswith('django.template') and name != 'django.template.response' and type(module) is ModuleType:
+            values = list(vars(module).values())
+            members = [member for value in values if issubclass(type(value), type) and value.__module__ == name for member in vars(value).values()]
+            if any(map(is_foreign, values + members)):
+                return True
+    return False
+
+
+def is_foreign(value: Any) -> bool:
+    """Looks at where code was defined, which functools.wraps does not hide. It evaluates no lazy object."""
+    kind = type(value)
+    if wrapped := WRAPPERS.get(kind):
+        return is_foreign(getattr(value, wrapped))
+    module = str(value.__globals__.get('__name__') if kind is FunctionType else (value if issubclass(kind, type) else kind).__module__)
+    if module not in sys.modules:  # generated code, as in a named tuple
+        return False
+    package = module.partition('.')[0]
+    return module.startswith('django.test') or package not in OWN_PACKAGES and package not in sys.stdlib_module_names
 
 
 def are_builtin(loaders: Any) -> bool:

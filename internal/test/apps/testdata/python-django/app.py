@@ -1,5 +1,6 @@
 """Django under ASGI, and under WSGI with ?wsgi. Both switch between synchronous and asynchronous code in asgiref."""
 import asyncio
+import sys
 
 from asgiref.sync import async_to_sync, sync_to_async
 from asgiref.wsgi import WsgiToAsgi
@@ -9,7 +10,7 @@ from django.core.wsgi import get_wsgi_application
 from django.db import connection
 from django.http import JsonResponse
 from django.shortcuts import render
-from django.template import Library
+from django.template import Library, engines
 from django.template.base import TextNode
 from django.urls import path
 
@@ -53,7 +54,13 @@ def page(request, name):
     return render(request, name, {'n': 1})
 
 
-urlpatterns = [path('page/<name>', page), path('count', count), path('gather', gather), path('error', lambda request: 1 / 0)]
+def precompiled(request):
+    """Unmodified Django must not be mistaken for a patched one, which would only show as slower pages."""
+    has_hook = '_perigee.platforms.django_templates' in sys.modules
+    return JsonResponse({'ok': has_hook == ('get_template' in vars(engines['django'].engine.template_loaders[0]))})
+
+
+urlpatterns = [path('precompiled', precompiled), path('page/<name>', page), path('count', count), path('gather', gather), path('error', lambda request: 1 / 0)]
 asgi, wsgi = get_asgi_application(), WsgiToAsgi(get_wsgi_application())
 
 
