@@ -47,11 +47,8 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 	var migrations string
 	defer func() { probeResult, err = d.withMigrationReport(migrations, fn, probeResult, err) }()
 	err = d.withPendingDeploy(fn, func() (err error) {
-		if !d.store.Has(fn.Live.Bundle) {
-			size := int64(fn.Live.Size)
-			if err := d.store.Put(ctx, fn.Live.Bundle, size, io.LimitReader(archive, size)); err != nil {
-				return fmt.Errorf("on %s: %w", d.self, wrapUploadTimeout(err))
-			}
+		if err := d.storeUpload(ctx, fn.Live, archive); err != nil {
+			return err
 		}
 		if migrations, err = d.applyMigrations(ctx, fn); err != nil {
 			return err
@@ -76,6 +73,20 @@ func (d *Deployer) receiveBundle(ctx context.Context, fn *perigee.Function, arch
 		return nil, err
 	}
 	return d.withStartWarning(probeResult, fn.Live.ID), nil
+}
+
+// storeUpload stores the archive of a revision, unless this node already has it.
+func (d *Deployer) storeUpload(ctx context.Context, rev *perigee.Revision, archive io.Reader) error {
+	if d.store.Has(rev.Bundle) {
+		return nil
+	}
+	size := int64(rev.Size)
+	if err := d.store.Put(ctx, rev.Bundle, size, io.LimitReader(archive, size)); err != nil {
+		return fmt.Errorf("on %s: %w", d.self, wrapUploadTimeout(err))
+	}
+	// Over HTTP/1, net/http notices a client that disconnects only after the end of the request body has been read.
+	_, _ = io.CopyN(io.Discard, archive, 1)
+	return nil
 }
 
 // withStartWarning adds the warnings of a revision's startup to the probe result, and creates a result for them if there
