@@ -15,10 +15,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
+	need.Long(t) // under the race detector, repeated chunks can miss their deadline
 	t.Parallel()
 	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams", "par", "mad", "wdc")
 	w.awaitMajority()

@@ -259,19 +259,12 @@ func TestHardStop(t *testing.T) {
 		"SELECT instr(printf('%.*c', 4000000, 'a'), printf('%.*c', 2000000, 'a') || 'b')", // minutes in one instruction
 		"SELECT ltrim(printf('%.*c', 1000000, 'a'), printf('%.*c', 100000, 'b') || 'a')",
 	} {
-		// The best of three attempts, because a busy machine can delay any goroutine.
-		best := time.Hour
-		for attempt := 0; attempt < 3 && best > 250*time.Millisecond; attempt++ {
-			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
-			got, _ := c.call(ctx, Call{Request: script("BEGIN; INSERT INTO t VALUES (1);" + sql)})
-			deadline, _ := ctx.Deadline()
-			best = min(best, time.Since(deadline))
-			if cancel(); !strings.Contains(got, "time limit") || c.file.locked {
-				t.Fatalf("%s = %s", sql, got)
-			}
-		}
-		if t.Logf("stopped %v after the deadline", best); best > 250*time.Millisecond {
-			t.Errorf("%s ran on", sql)
+		// The bound only tells a stop from a statement that ran to its end. `make bench-sql` measures the delay.
+		ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		got, _ := c.call(ctx, Call{Request: script("BEGIN; INSERT INTO t VALUES (1);" + sql)})
+		deadline, _ := ctx.Deadline()
+		if cancel(); !strings.Contains(got, "time limit") || c.file.locked || time.Since(deadline) > 10*time.Second {
+			t.Fatalf("%s = %s, %v after the deadline", sql, got, time.Since(deadline))
 		}
 		c.expect("SELECT count(*) FROM t", "[[0]]")
 	}

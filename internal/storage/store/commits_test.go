@@ -26,6 +26,9 @@ func write(t *testing.T, db *DB, index uint64, durable bool) int {
 // afterCrash opens a copy of a database's files, of which alter may change the write-ahead log. A power cut also loses
 // syncedFile.
 func afterCrash(t *testing.T, db *DB, powerCut bool, alter func(wal []byte) []byte) *DB {
+	db.mu.Lock()
+	_ = db.markUsed() // an idle database would empty its log; a closed one already has
+	db.mu.Unlock()
 	dir := filepath.Join(tempDir(t), "copy")
 	must(t, os.CopyFS(dir, os.DirFS(db.Dir())))
 	wal, err := os.ReadFile(filepath.Join(dir, walName))
