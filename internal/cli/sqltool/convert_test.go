@@ -142,7 +142,9 @@ func FuzzSplitterAgreesWithSQLite(f *testing.F) {
 					return nil
 				}
 				prepared, tail, err := c.Prepare(s.sql)
-				defer prepared.Close()
+				if err == nil {
+					defer prepared.Close()
+				}
 				if err == nil && tail != "" || err != nil && terminated && strings.Contains(err.Error(), "incomplete input") {
 					t.Errorf("%q is not one statement: tail %q, %v", s.sql, tail, err)
 				}
