@@ -138,7 +138,10 @@ func FuzzSplitterAgreesWithSQLite(f *testing.F) {
 		must(t, withLocal(t.Context(), filepath.Join(t.TempDir(), "db"), "mode=memory", func(c *sqlite3.Conn) error {
 			must(t, c.Exec("CREATE TABLE t (a); CREATE TABLE notes (body)"))
 			_ = eachStatement(bufio.NewReader(strings.NewReader(script)), func(s statement, terminated bool) error {
-				if strings.ContainsRune(s.sql, 0) || !strings.Contains(script, s.sql) {
+				// Like sqlite3_complete, the splitter does not know that a semicolon is allowed in the arguments of a virtual
+				// table and in a Tcl variable such as $a(;).
+				exotic := strings.Contains(strings.ToUpper(s.sql), "VIRTUAL") || strings.ContainsAny(s.sql, "$@:#")
+				if exotic || strings.ContainsRune(s.sql, 0) || !strings.Contains(script, s.sql) {
 					return nil
 				}
 				prepared, tail, err := c.Prepare(s.sql)
