@@ -34,7 +34,7 @@ func (rev *revision) reportRestarts(ctx context.Context, err error, startup time
 	case errors.Is(err, sandbox.ErrNoImage):
 		cause = &restartCause{"changes state that a snapshot cannot hold, such as tables", `set isolation = "shared" if requests may see each other's data`}
 	}
-	// A command always starts anew, a shared instance starts only once, and requests report a crash themselves.
+	// A command always gets a new instance, a shared instance starts only once, and requests report a crash themselves.
 	if isolation := rev.spec.Isolation; cause == nil || rev.compileRecord.Report.ABI == ABICGI || isolation == "fresh" || isolation == "shared" {
 		rev.logger.Debug("guest starts without a snapshot", "err", err)
 		return

@@ -342,7 +342,7 @@ func findBucket(ctx context.Context, p *admin.Person, function, bucket, id strin
 			return state.Kept{}, err
 		}
 		h := s.Homes[function]
-		all := slices.Concat(s.Blobs, s.Databases, s.Buckets) // of equal names, selectBucket takes the last
+		all := slices.Concat(s.Blobs, s.Databases, s.Buckets) // selectBucket takes the last one if names are equal
 		candidates, plainID, err := narrowToNode(all, bucket, id)
 		if err != nil {
 			return state.Kept{}, err

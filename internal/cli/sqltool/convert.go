@@ -19,7 +19,7 @@ import (
 
 const (
 	fileMagic      = "SQLite format 3\x00"
-	encodingOffset = 56 // of the text encoding in the file header; 1 is UTF-8
+	encodingOffset = 56 // offset of the text encoding in the file header; 1 is UTF-8
 	// localMemory lets a statement of a dump hold the largest row.
 	localMemory = 1 << 30
 )

@@ -37,7 +37,7 @@ type Shell struct {
 
 	split   splitter
 	pending []statement // complete, but not sent yet
-	size    int         // of pending, in bytes
+	size    int         // bytes in pending
 }
 
 // RunScript runs all of its input, and stops at the first error.

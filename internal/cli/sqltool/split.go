@@ -17,7 +17,7 @@ type statement struct {
 // splitter finds the ends of statements in lines of text. Like sqlite3_complete, it knows only quotes, comments and
 // triggers, whose bodies contain semicolons. The zero value is ready for use.
 type splitter struct {
-	text  strings.Builder // of the unfinished statement
+	text  strings.Builder // the unfinished statement
 	lines int             // read so far
 	first int             // line of the unfinished statement; 0 if there is none
 	until string          // the end of the open quote or comment

@@ -248,7 +248,7 @@ func (f *FS) declaredSize(name string) (int64, error) {
 		})
 	}
 	if err != nil {
-		// os.path.exists would return false, after which many programs create their tables anew.
+		// os.path.exists would return false, after which many programs create their tables again.
 		f.guest.Fail(fmt.Errorf("cannot tell whether database %s exists: %w", database, err))
 	}
 	if f.returnFile(database, file); pages == 0 {

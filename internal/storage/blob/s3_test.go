@@ -109,7 +109,7 @@ func (s seaweed) names(t *testing.T, prefix string) (names []string) {
 
 var inS3 = perigee.BlobStore{Store: "s3:media"}
 
-func TestS3(t *testing.T) {
+func TestBlobStoresWorkOnRealS3Server(t *testing.T) {
 	t.Parallel()
 	s := startSeaweed(t)
 	t.Run("FollowsTheAPI", func(t *testing.T) {

@@ -26,7 +26,7 @@ const s3Scheme = "s3:"
 type S3Config struct {
 	Endpoint      string         // URL without a path
 	Bucket        string         // it must exist
-	Prefix        string         // of all keys; optional
+	Prefix        string         // prefix of all keys; optional
 	Region        perigee.Region // where the service keeps its data, for the hard placement rules
 	SigningRegion string         // the service's own name for its region; default us-east-1
 	Credentials   string         // path of a file in the format of ~/.aws/credentials; its default profile is used

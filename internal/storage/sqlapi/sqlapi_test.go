@@ -8,7 +8,7 @@ import (
 	"testing/fstest"
 )
 
-func TestTraits(t *testing.T) {
+func TestStatementsAreClassifiedWithoutRunningThem(t *testing.T) {
 	for sql, want := range map[string]Traits{
 		"/* insert */ select 'a; delete' -- ; drop":                                    {Verb: "SELECT", Count: 1},
 		`WITH a AS (SELECT replace(x, "update", 1)) SELECT * FROM a`:                   {Verb: "WITH", Count: 1},
