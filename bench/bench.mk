@@ -126,7 +126,7 @@ bench-scale: ## node startup time with many functions and ten years of history
 
 .PHONY: bench-density
 bench-density: bin/perigee ## CPU time and memory of a node with 1,000 functions (Linux); BENCH="-javascript 30 -python 6" sets the counts
-	$(call benchmark,density) $(BENCH)
+	cd bench && go build -trimpath -o ../bin/benchmarks/density ./density && ../bin/benchmarks/density $(BENCH)
 
 .PHONY: bench-python-pages
 bench-python-pages: ## request times of Flask, Django and FastAPI compared with CPython (needs Node.js 24 and Python 3.12 or later)
