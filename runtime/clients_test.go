@@ -281,8 +281,14 @@ func TestJavaScriptNegatedRegexpClassHonoursIgnoreCaseFlagSetAtRuntime(t *testin
 func TestPythonWarmUpThatCachesRandomValuesIsDiscarded(t *testing.T) {
 	enginetest.Python(t)
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
-	for expression, warns := range map[string]bool{"kept() + uuid.uuid4().hex": true, "uuid.uuid4().hex + str(random.random())": false} {
-		code := "import functools, random, uuid\n@functools.cache\ndef kept(): return uuid.uuid4().hex\ndef handler(request): return " + expression
+	for expression, warns := range map[string]bool{
+		"kept() + uuid.uuid4().hex":                       true,
+		"str(keys.setdefault(1, uuid.uuid4()))":           true,
+		"keys.setdefault(1, secrets.token_urlsafe())":     true,
+		"keys.setdefault(1, (secrets.token_hex(), 1))[0]": true,
+		"uuid.uuid4().hex + str(random.random())":         false,
+	} {
+		code := "import functools, random, secrets, uuid\nkeys = {}\n@functools.cache\ndef kept(): return uuid.uuid4().hex\ndef handler(request): return " + expression
 		if err := r.Load(t.Context(), "py", programSpec(t, "app.py", code, source.Options{Warm: []string{"/"}}, nil)); err != nil {
 			t.Fatal(err)
 		}

@@ -102,7 +102,7 @@ def warm_up_program(handler: Handler, path: str) -> None:
         rounds.append(seeds.take_draws())
 
     stdlib.before_warm_up()
-    seeds.take_draws()
+    seeds.begin_warm_up()
     try:
         status = warm_up(tracking_handler, path)
         if len(rounds) == 1 and rounds[0] and status < 500:  # A second round shows which values were kept.

@@ -13,7 +13,7 @@ from types import FrameType
 from typing import Any, NamedTuple
 
 from .. import host
-from . import fork
+from . import fork, survivors
 
 SEED_BYTES = 32  # Without an argument, seed reads 2,496 bytes in ten host calls.
 
@@ -38,6 +38,11 @@ class Draw(NamedTuple):
 
 draws: set[Draw] | None = set()  # the draws since the last call of take_draws; None after startup
 
+# A shorter value could occur in the heap by chance.
+MIN_SEARCHED_BYTES = 8
+# The start of each longer value that a warm-up request has drawn, reversed so that a search does not find this copy.
+drawn_values: dict[bytes, Draw] | None = None
+
 
 def is_current_time(value: object) -> bool:
     now = time.time()
@@ -55,6 +60,7 @@ def tracking_seed(self: random.Random, a: Any = None, version: int = 2) -> None:
 
 def tracking_urandom(size: int, /) -> bytes:
     """Replaces os.urandom during startup. Modules that import it by name keep it."""
+    value = original_urandom(size)
     if draws is not None:
         frame: FrameType | None = sys._getframe(1)
         while frame and frame.f_globals.get('__name__') in RANDOM_MODULES:
@@ -62,8 +68,10 @@ def tracking_urandom(size: int, /) -> bytes:
         if frame and not frame.f_code.co_filename.startswith(('<python>', '<perigee>')):
             stack = itertools.islice(traceback.walk_stack(frame), CALLERS)
             callers = tuple(f'{f.f_code.co_filename}:{line}' for f, line in stack if not f.f_code.co_filename.startswith('<perigee>'))
-            draws.add(Draw(frame.f_globals.get('__name__', ''), callers))
-    return original_urandom(size)
+            draws.add(draw := Draw(frame.f_globals.get('__name__', ''), callers))
+            if drawn_values is not None and size >= MIN_SEARCHED_BYTES and draw.module not in fork.aware_modules:
+                drawn_values[value[:survivors.PREFIX_BYTES][::-1]] = draw
+    return value
 
 
 def install() -> None:
@@ -81,12 +89,22 @@ def take_draws() -> set[Draw]:
     return taken
 
 
-def report_kept_values(path: str, kept: set[Draw]) -> None:
-    """Makes the host discard a warm-up request with draws that its repetition did not make, as in a lazily created key."""
+def begin_warm_up() -> None:
+    global drawn_values
+    take_draws()
+    drawn_values = {}
+
+
+def report_kept_values(path: str, unrepeated: set[Draw]) -> None:
+    """Makes the host discard a warm-up request whose values are still in the heap, or that made draws which its
+    repetition did not make, as for a lazily created key."""
+    global drawn_values
+    values, drawn_values = drawn_values or {}, None
+    kept = unrepeated or {values[value] for value in survivors.find(values)}
     if not kept:
         return
     place = min(draw.callers[0] for draw in kept)
-    print(f'{place} draws a random value only in the first warm-up request GET {path}, so all requests would share it', file=sys.stderr)
+    print(f'the warm-up request GET {path} keeps a random value from {place}, which all requests would share', file=sys.stderr)
     if host.node_settings:
         original_urandom(1)
         host.call('start.phase', 'warm-up')
@@ -102,8 +120,8 @@ def report_shared_values() -> None:
 
 
 def before_snapshot() -> None:
-    global draws
-    draws = None
+    global draws, drawn_values
+    draws = drawn_values = None
     vars(os)['urandom'] = vars(random)['_urandom'] = original_urandom
     setattr(random.Random, 'seed', original_seed)
     generators.extend(unpredictable.values())
