@@ -34,7 +34,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
 			if now := s.primaryOf(v, function); election != 0 && (now != primary && now != node || s.latestElection(v, function) > election) {
-				if c.RepeatIfRefused && !c.Repeatable { // the node probably still answers, and nothing else can tell the outcome
+				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) { // the node probably still answers, and nothing else has the result
 					select {
 					case <-answered:
 					case <-time.After(primaryDownWait):

@@ -102,7 +102,25 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 		t.Fatal(err)
 	}
 	w.request(ids[0]).expect("CREATE TABLE t(n UNIQUE)", "[]")
+	w.awaitReplicas()
 	return w
+}
+
+// awaitReplicas waits until the allowed nodes have joined the group. A node that joins during a slow call takes the
+// term that it learns for an election, and stops waiting for the result.
+func (w *world) awaitReplicas() {
+	poll.NoError(w.t, time.Minute, "the replicas", func() error {
+		v := w.view.Load()
+		for id, n := range w.nodes {
+			if _, allowed := group.MayStore(v, "shop", claims(id)); !allowed {
+				continue
+			}
+			if g := n.cfg.Groups.ReplicaOf(v, "shop"); g == nil || !g.Status().HasData || g.Status().Leader == "" {
+				return fmt.Errorf("%s has not joined", id)
+			}
+		}
+		return nil
+	})
 }
 
 func (w *world) newNode(id perigee.NodeID) *node {
