@@ -323,8 +323,13 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	dropInternalHeaders(f.request.Header) // an earlier local attempt may have added internal headers
 	f.request.Body, f.request.GetBody = v.attemptBody(), nil
 	if f.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
+		original := f.request.Body
 		f.request.GetBody = func() (io.ReadCloser, error) {
-			f.bodyCopies = append(f.bodyCopies, v.attemptBody())
+			if v.upgrade != nil {
+				f.bodyCopies = append(f.bodyCopies, v.upgrade.newEarlyReader(original))
+			} else {
+				f.bodyCopies = append(f.bodyCopies, v.attemptBody())
+			}
 			return f.bodyCopies[len(f.bodyCopies)-1], nil
 		}
 	}

@@ -384,3 +384,21 @@ func TestExtendedConnectRejectsUnknownProtocol(t *testing.T) {
 		equal(t, "status", resp.StatusCode, 501)
 	}
 }
+
+// The mesh sends a copy of the stream early, and falls back to the original if it has to dial again.
+func TestWebSocketSurvivesRedialOfItsHop(t *testing.T) {
+	u := &webSocketUpgrade{src: strings.NewReader("data"), opened: make(chan struct{}), done: make(chan struct{}), idleTimer: time.NewTimer(time.Hour)}
+	defer u.idleTimer.Stop()
+	earlierAttempt, original := u.newReader(), u.newReader()
+	early := u.newEarlyReader(original)
+	close(u.opened)
+	b := make([]byte, 2)
+	if n, err := original.Read(b); err != nil || string(b[:n]) != "da" {
+		t.Errorf("the original: %q, %v", b[:n], err)
+	}
+	for _, replaced := range []io.Reader{early, earlierAttempt} {
+		if n, err := replaced.Read(b); err == nil {
+			t.Errorf("a replaced reader took %q", b[:n])
+		}
+	}
+}

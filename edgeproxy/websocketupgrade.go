@@ -167,6 +167,14 @@ func (u *webSocketUpgrade) newReader() io.ReadCloser {
 	return v
 }
 
+// newEarlyReader is like newReader, for the copy of an attempt's stream that is sent before the peer has accepted. If that
+// connection fails, the mesh may use the original on a new one, which then takes over again.
+func (u *webSocketUpgrade) newEarlyReader(original io.Reader) io.ReadCloser {
+	v := &webSocketAttemptReader{u: u, original: original, closed: make(chan struct{})}
+	u.currentReader.Store(v)
+	return v
+}
+
 // closeWebSocket cleans up after a WebSocket request.
 func (p *Proxy) closeWebSocket(u *webSocketUpgrade) {
 	p.tunnels.remove(&u.tunnel)
@@ -178,13 +186,17 @@ func (p *Proxy) closeWebSocket(u *webSocketUpgrade) {
 
 // webSocketAttemptReader reads the client's WebSocket data for a single attempt.
 type webSocketAttemptReader struct {
-	u      *webSocketUpgrade
-	once   sync.Once
-	closed chan struct{}
+	u        *webSocketUpgrade
+	original io.Reader // see newEarlyReader; otherwise nil
+	once     sync.Once
+	closed   chan struct{}
 }
 
 // Read waits for the upgrade to complete, then reads from the client.
 func (v *webSocketAttemptReader) Read(p []byte) (int, error) {
+	if current := v.u.currentReader.Load(); current.original == io.Reader(v) {
+		v.u.currentReader.CompareAndSwap(current, v)
+	}
 	select {
 	case <-v.u.opened:
 	case <-v.closed:
