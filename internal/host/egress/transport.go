@@ -88,7 +88,13 @@ func (t *Transport) Close() {
 
 // RoundTrip sends a request without following redirects. The request is canceled with its context, and the caller must
 // close the response body. An error is a *DeniedError, a *LimitError or a network error.
-func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) { return t.send(r, nil) }
+func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	up, _ := r.Context().Value(clientUpgradeKey{}).(*Upgrade)
+	if up != nil && up.requested.Swap(true) { // a function that was called inherits the context
+		up = nil
+	}
+	return t.send(r, up)
+}
 
 // send implements RoundTrip. It requests a WebSocket upgrade if up is not nil.
 func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {

@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"strings"
 	"sync"
+	"sync/atomic"
 )
 
 // webSocketProtocol is the only supported Upgrade protocol.
@@ -18,6 +19,8 @@ const webSocketProtocol = "websocket"
 // Upgrade holds a WebSocket connection to an origin until the caller takes it. The caller relays the traffic after the
 // proxying function has returned.
 type Upgrade struct {
+	requested atomic.Bool // the handshake of OpenWebSocket has been sent
+
 	mu   sync.Mutex // guards conn
 	conn io.ReadWriteCloser
 }
@@ -29,6 +32,16 @@ type upgradeContextKey struct{}
 func WithUpgrade(ctx context.Context) (context.Context, *Upgrade) {
 	u := &Upgrade{}
 	return context.WithValue(ctx, upgradeContextKey{}, u), u
+}
+
+type clientUpgradeKey struct{}
+
+// OpenWebSocket sends a function's own WebSocket handshake through rt, which must lead to a Transport. The connection is
+// nil unless the origin has accepted.
+func OpenWebSocket(rt http.RoundTripper, r *http.Request) (*http.Response, io.ReadWriteCloser, error) {
+	u := &Upgrade{}
+	resp, err := rt.RoundTrip(r.WithContext(context.WithValue(r.Context(), clientUpgradeKey{}, u)))
+	return resp, u.TakeConn(), err
 }
 
 // TakeConn returns the connection, or nil if there is none. The caller must close it.

@@ -1,0 +1,74 @@
+package socket
+
+import (
+	"context"
+	"crypto/sha1"
+	"encoding/base64"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/coder/websocket"
+
+	"github.com/perigee-edge/perigee/internal/host/egress"
+)
+
+const dialTimeout = 30 * time.Second
+
+// Dial connects to a ws: or wss: URL through a function's outbound transport, which applies its rules. It calls opened
+// with the subprotocol or the error, and then runs the client's side of the connection until it is closed or ctx is done.
+func (c *Conn) Dial(ctx context.Context, outbound http.RoundTripper, url string, protocols []string, header http.Header, opened func(protocol string, err error)) {
+	dialCtx, cancel := context.WithTimeout(ctx, dialTimeout)
+	go func() {
+		select {
+		case <-c.closing:
+			cancel()
+		case <-dialCtx.Done():
+		}
+	}()
+	t := &clientTransport{outbound: outbound}
+	client := &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
+	ws, _, err := websocket.Dial(dialCtx, url, &websocket.DialOptions{HTTPClient: client, HTTPHeader: header, Subprotocols: protocols})
+	if cancel(); err != nil {
+		if t.err != nil {
+			err = t.err // without the library's prefixes
+		}
+		opened("", err)
+		c.Abort()
+		return
+	}
+	opened(ws.Subprotocol(), nil)
+	c.run(ctx, ws, t)
+}
+
+// clientTransport makes one handshake for the library, and then is the connection.
+type clientTransport struct {
+	outbound http.RoundTripper
+	conn     io.ReadWriteCloser
+	err      error
+}
+
+// RoundTrip translates between the library's handshake and that of package egress, which verifies a key of its own.
+func (t *clientTransport) RoundTrip(r *http.Request) (resp *http.Response, err error) {
+	sum := sha1.Sum([]byte(r.Header.Get("Sec-Websocket-Key") + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11")) // RFC 6455, section 1.3
+	if resp, t.conn, t.err = egress.OpenWebSocket(t.outbound, r); t.conn == nil {
+		return resp, t.err
+	}
+	resp.StatusCode, resp.Body = http.StatusSwitchingProtocols, t
+	resp.Header.Set("Connection", "Upgrade")
+	resp.Header.Set("Upgrade", "websocket")
+	resp.Header.Set("Sec-Websocket-Accept", base64.StdEncoding.EncodeToString(sum[:]))
+	return resp, nil
+}
+
+func (t *clientTransport) Read(p []byte) (int, error) {
+	n, err := t.conn.Read(p)
+	return n, disconnected(err)
+}
+
+func (t *clientTransport) Write(p []byte) (int, error) {
+	n, err := t.conn.Write(p)
+	return n, disconnected(err)
+}
+
+func (t *clientTransport) Close() error { return t.conn.Close() }

@@ -1,0 +1,120 @@
+package socket
+
+import (
+	"bufio"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/coder/websocket"
+)
+
+// errDisconnected replaces all errors of a transport, which tells them from violations of the protocol.
+var errDisconnected = errors.New("the connection has ended")
+
+// Serve runs the server's side of a connection until it is closed or ctx is done. The gateway has already completed the
+// handshake: in is the client's stream, and out is the response, which must send each write at once.
+func (c *Conn) Serve(ctx context.Context, in io.Reader, out http.ResponseWriter) {
+	// The client's stream cannot be interrupted, but a pipe can.
+	r, w := io.Pipe()
+	go func() {
+		_, _ = io.CopyBuffer(w, struct{ io.Reader }{in}, make([]byte, 4<<10))
+		w.Close()
+	}()
+	t := &serverTransport{in: r, out: out}
+	defer t.awaitWrite()
+	ws, err := websocket.Accept(completedHandshake{t, http.Header{}}, &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, Header: HandshakeHeader()}, nil)
+	if err != nil {
+		r.Close()
+		c.Abort()
+		return
+	}
+	c.run(ctx, ws, t)
+}
+
+// HandshakeHeader returns the headers with which a client would have asked for a WebSocket over HTTP/1. Gateways remove
+// them, but server libraries insist on them.
+func HandshakeHeader() http.Header {
+	var key [16]byte
+	_, _ = rand.Read(key[:]) // never fails
+	return http.Header{
+		"Connection": {"Upgrade"}, "Upgrade": {"websocket"},
+		"Sec-Websocket-Version": {"13"}, "Sec-Websocket-Key": {base64.StdEncoding.EncodeToString(key[:])},
+	}
+}
+
+// completedHandshake gives the library a connection, and discards its response.
+type completedHandshake struct {
+	conn   net.Conn
+	header http.Header
+}
+
+func (h completedHandshake) Header() http.Header       { return h.header }
+func (completedHandshake) WriteHeader(int)             {}
+func (completedHandshake) Write(p []byte) (int, error) { return len(p), nil }
+
+func (h completedHandshake) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	return h.conn, bufio.NewReadWriter(bufio.NewReader(h.conn), bufio.NewWriter(h.conn)), nil
+}
+
+// serverTransport joins a request body and a response into a connection.
+type serverTransport struct {
+	net.Conn // nil; the library uses only the methods below
+	in       *io.PipeReader
+	out      http.ResponseWriter
+	writeMu  sync.Mutex // held during a write
+	closed   atomic.Bool
+
+	closeMu sync.Mutex // held during Close
+}
+
+func (t *serverTransport) Read(p []byte) (int, error) {
+	n, err := t.in.Read(p)
+	return n, disconnected(err)
+}
+
+func (t *serverTransport) Write(p []byte) (int, error) {
+	t.writeMu.Lock()
+	defer t.writeMu.Unlock()
+	if t.closed.Load() {
+		return 0, errDisconnected
+	}
+	n, err := t.out.Write(p)
+	return n, disconnected(err)
+}
+
+// Close interrupts reads and writes.
+func (t *serverTransport) Close() error {
+	t.closeMu.Lock()
+	defer t.closeMu.Unlock()
+	if t.closed.Swap(true) {
+		return nil
+	}
+	if t.writeMu.TryLock() {
+		t.writeMu.Unlock()
+	} else { // Without support for deadlines, the gateway's own timeout ends the write.
+		_ = http.NewResponseController(t.out).SetWriteDeadline(time.Unix(1, 0))
+	}
+	return t.in.Close()
+}
+
+// awaitWrite closes the transport and waits until the response is no longer in use.
+func (t *serverTransport) awaitWrite() {
+	_ = t.Close()
+	t.writeMu.Lock()
+	defer t.writeMu.Unlock()
+}
+
+func disconnected(err error) error {
+	if err != nil {
+		return errDisconnected
+	}
+	return nil
+}
