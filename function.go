@@ -20,7 +20,7 @@ type Manifest struct {
 	Fallback  string            `toml:"fallback" json:"fallback,omitempty"`   // file served for page paths that match no file; "" = respond with 404
 	NotFound  string            `toml:"not_found" json:"not_found,omitempty"` // file served as the 404 page; "" = plain text
 	Next      string            `toml:"next" json:"next,omitempty"`           // upstream of an http-wasm handler: "files" (default), "https://host:port" or "fn:<name>"
-	Isolation string            `toml:"isolation" json:"isolation,omitempty"` // "request", the default, "image", "fresh" or "shared"
+	Isolation string            `toml:"isolation" json:"isolation,omitempty"` // "request", the default, "image", "fresh", "shared" or "single"
 	Secrets   []string          `toml:"secrets" json:"secrets,omitempty"`     // secrets passed as environment variables
 	Outbound  []string          `toml:"outbound" json:"outbound,omitempty"`   // origins that the guest may call: "https://host", "https://*.host", "fn:<name>"; none = no calls
 	Health    string            `toml:"health" json:"health,omitempty"`       // health check path for the canary phase; "" = none

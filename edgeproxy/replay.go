@@ -32,6 +32,9 @@ func (e *replayError) Error() string { return e.response.message }
 
 // tryWithReplays is tryCandidates, repeated where the function asks for it.
 func (v *requestState) tryWithReplays(ctx context.Context) error {
+	if v.needsPrimary() {
+		return v.tryPrimary(ctx)
+	}
 	err := v.tryCandidates(ctx)
 	for replays := 0; err == errReplay; replays++ {
 		target := strings.Join(v.response.Header()[headerReplay], ", ")

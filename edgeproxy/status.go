@@ -83,10 +83,13 @@ func errorResponseFor(err error, fn *perigee.Function) errorResponse {
 		hop     *perigee.HopError
 		refusal *placementRefusalError
 		replay  *replayError
+		primary *noPrimaryError
 	)
 	switch {
 	case errors.As(err, &replay):
 		return replay.response
+	case errors.As(err, &primary):
+		return primary.response
 	case errors.As(err, &refusal):
 		return errorResponseForRefusal(refusal.Refusal, fn)
 	case errors.As(err, &guest):

@@ -75,6 +75,9 @@ type nextHandler struct{}
 func (nextHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p := currentCall
 	switch {
+	case residentWork != nil: // a WebSocket handshake, which static files and other functions do not accept
+		http.NotFound(w, r)
+		return
 	case p == nil:
 		panic("guest: next was called outside of a request")
 	case p.calledNext:

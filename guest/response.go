@@ -1,6 +1,7 @@
 package guest
 
 import (
+	"bufio"
 	"errors"
 	"fmt"
 	"net"
@@ -24,6 +25,12 @@ type responseSink interface {
 	writeTrailers(h http.Header)
 }
 
+// concurrentSink is a responseSink in an instance that serves several clients at once.
+type concurrentSink interface {
+	clientGone() bool
+	hijack(header http.Header) (net.Conn, *bufio.ReadWriter, error)
+}
+
 // responseBufferBytes is the number of response bytes buffered before calling the host. Host calls are cheap, but
 // templates make many small writes.
 const responseBufferBytes = 4 << 10
@@ -43,6 +50,8 @@ type response struct {
 
 	bodyStarted       bool // body data or a flush has been sent to out
 	disconnected      bool // the client was gone when data was last sent to it
+	switching         bool // the handler has set the status 101, which Hijack sends
+	hijacked          bool
 	sentByNextHandler bool // the next handler sent the response
 }
 
@@ -59,12 +68,13 @@ var reusableResponseBuffer []byte
 // net/http documents: announced in the header Trailer, or with http.TrailerPrefix.
 func (w *response) Header() http.Header { return w.header }
 
-// WriteHeader sends the status and headers. It ignores informational codes, which the ABI does not support.
+// WriteHeader sends the status and headers. It ignores informational codes, except for 101 before Hijack.
 func (w *response) WriteHeader(status int) {
 	if status < 100 || status > 999 {
 		panic(fmt.Sprintf("guest: invalid status code %d: use 200 to 599", status))
 	}
 	if w.status != 0 || status < 200 {
+		w.switching = w.switching || status == http.StatusSwitchingProtocols
 		return
 	}
 	w.status = status
@@ -90,6 +100,9 @@ func (w *response) Write(p []byte) (int, error) {
 	if w.sentByNextHandler {
 		return 0, errSentByNextHandler
 	}
+	if w.hijacked {
+		return 0, http.ErrHijacked
+	}
 	if !w.writeDeadline.IsZero() && time.Now().After(w.writeDeadline) {
 		return 0, os.ErrDeadlineExceeded
 	}
@@ -99,7 +112,7 @@ func (w *response) Write(p []byte) (int, error) {
 	}
 	if len(w.buf)+len(p) > responseBufferBytes {
 		w.flushBuffer()
-		w.disconnected = clientGone()
+		w.disconnected = w.clientGone()
 	}
 	if w.disconnected {
 		return 0, errDisconnected
@@ -122,14 +135,14 @@ func (w *response) WriteString(s string) (int, error) { return w.Write([]byte(s)
 
 // Flush sends buffered data to the client.
 func (w *response) Flush() {
-	if w.sentByNextHandler {
+	if w.sentByNextHandler || w.hijacked {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
 	w.flushBuffer()
 	w.bodyStarted = true
 	w.sink.writeBody(nil)
-	w.disconnected = clientGone()
+	w.disconnected = w.clientGone()
 }
 
 // FlushError is Flush for http.ResponseController.
@@ -138,6 +151,30 @@ func (w *response) FlushError() error {
 		return errDisconnected
 	}
 	return nil
+}
+
+func (w *response) clientGone() bool {
+	if s, ok := w.sink.(concurrentSink); ok {
+		return s.clientGone()
+	}
+	return clientGone()
+}
+
+var errNoHijack = fmt.Errorf("guest: only the connection of a WebSocket handshake can be hijacked: %w", http.ErrNotSupported)
+
+// Hijack hands the connection of a WebSocket handshake to the handler. It fails for any other request.
+func (w *response) Hijack() (net.Conn, *bufio.ReadWriter, error) {
+	s, ok := w.sink.(concurrentSink)
+	if !ok || w.status != 0 {
+		return nil, nil, errNoHijack
+	}
+	var header http.Header
+	if w.switching {
+		header = w.header
+	}
+	conn, buffered, err := s.hijack(header)
+	w.hijacked = w.hijacked || err == nil
+	return conn, buffered, err
 }
 
 // finish sends buffered data and trailers after the handler has returned.

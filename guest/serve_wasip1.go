@@ -12,6 +12,8 @@ import (
 // other way to reach it.
 var registeredHandler http.Handler
 
+const noHandlerMessage = "guest: no handler: call guest.Serve in an init function, since main does not run in a module built with -buildmode=c-shared"
+
 // isMiddleware is true if registeredHandler is a middleware.
 var isMiddleware bool
 
@@ -62,7 +64,7 @@ func Rand() *rand.Rand {
 //go:wasmexport handle_request
 func handleRequest() uint64 {
 	if registeredHandler == nil {
-		panic("guest: no handler: call guest.Serve in an init function, since main does not run in a module built with -buildmode=c-shared")
+		panic(noHandlerMessage)
 	}
 	requestRand = nil
 	host.Invocations++

@@ -147,6 +147,7 @@ func (n *Node) drain(ctx context.Context) {
 	control.Pause(ctx, drainPropagationDelay)
 	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)
+	n.replicator.StopResidents(ctx)
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}

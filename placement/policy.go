@@ -30,6 +30,18 @@ func AllowedFrom(p *perigee.Policy, caller perigee.Region, n perigee.NodeClaims,
 	return r.formatRule(ex), ex == notExcluded
 }
 
+// AllowedForAllCallers is like Allowed, but also applies every caller rule. It is for a node that has to serve all of a
+// function's clients.
+func AllowedForAllCallers(p *perigee.Policy, n perigee.NodeClaims, regions *perigee.Regions) (rule string, ok bool) {
+	r := compileHardRules(p, regions, make([]perigee.Term, 0, 8))
+	for i := range r.policy.Callers {
+		run, _, _ := parseTerms(r.policy.Callers[i].Run, nil)
+		r.callers = append(r.callers, callerRule{i, run})
+	}
+	ex := r.excludingRule(n)
+	return r.formatRule(ex), ex == notExcluded
+}
+
 // exclusion is the hard rule that excludes a node.
 type exclusion uint8
 

@@ -59,6 +59,9 @@ func saveHTTPWasmFeatures(q *invocation) error {
 }
 
 func serveHTTPWasmHandler(ctx context.Context, q *invocation, next http.Handler) error {
+	if q.resident != nil {
+		return serveHTTPWasmResident(ctx, q)
+	}
 	call := httpwasm.NewCall(q.exchange)
 	call.SetFeatures(q.httpWasmFeatures)
 	return call.Serve(q.outbound.Context(call.Context(ctx)), q.instance.Function, next)

@@ -213,7 +213,8 @@ func startComponent(ctx context.Context, q *invocation) error {
 func saveComponentState(q *invocation) (err error) {
 	q.rev.mayOutliveClient.Store(q.component.Startup().Lingers)
 	q.rev.outlivesClient = q.component.Startup().OutlivesClient
-	q.rev.advisor.applies = q.component.Startup().TakesWarmPaths && !q.instance.Shared()
+	q.rev.advisor.applies = q.component.Startup().TakesWarmPaths && !q.instance.Shared() && !q.rev.single
+	q.rev.takesEvents = q.component.Startup().TakesEvents
 	q.rev.runsCommand = q.component.Startup().RunsCommand
 	q.rev.primed = q.component.Startup().NeedsPriming
 	if q.rev.program != nil {
@@ -246,6 +247,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
 
 		Lingers: q.canLinger(), SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
+		Mailbox: q.openMailbox, Single: q.rev.single,
 		Command:    q.rev.command.args(),
 		StartFiles: q.rev.startFiles, Modified: modified,
 	}

@@ -37,6 +37,6 @@ func (r *Runtime) ShareCPU() (yield func(context.Context), pause func()) {
 // settleHostWork adds the computation that services have done for the guest to its fuel.
 func (q *invocation) settleHostWork() {
 	if q.rev.outboundTransport != nil {
-		q.instance.AddFuel(q.scope.Settle(int64(min(q.rev.fuelLimit, 1<<62)), int64(q.instance.Fuel())))
+		q.instance.AddFuel(q.scope.Settle(int64(min(q.rev.fuelLimit, 1<<62)), int64(q.instance.Fuel()-q.earlierFuel)))
 	}
 }

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
@@ -31,14 +32,17 @@ type invocation struct {
 	exchange         *abi.Exchange
 	wasiPreview1     *wasip1.System
 	outbound         *outbound.Call
-	sockets          *socket.Set    // nil until the guest opens a socket
-	cgiCall          *cgi.Call      // set for CGI commands
-	component        *wasip2.Call   // set for components
-	shared           *sharedProgram // set for programs with isolation = "shared"
+	sockets          *socket.Set      // nil until the guest opens a socket
+	cgiCall          *cgi.Call        // set for CGI commands
+	component        *wasip2.Call     // set for components
+	shared           *sharedProgram   // set for programs with isolation = "shared"
+	resident         *resident        // set if the instance takes its requests from the mailbox
+	mailbox          *mailbox.Mailbox // nil until it is needed; see openMailbox
 	writer           http.ResponseWriter
 	flushResponse    func()          // flushes the response written so far
 	ctx              context.Context // the guest's context, for host functions that do not receive one
 	started          time.Time
+	earlierFuel      uint64        // fuel of a resident instance before its limit was last renewed
 	initDuration     time.Duration // time until the guest received the request
 	bytesIn          atomic.Int64  // request body bytes; the next handler may read from another goroutine
 	droppedLogBytes  atomic.Int64
@@ -219,6 +223,7 @@ func (q *invocation) usage() Usage {
 
 // close releases all resources of the request except its instance.
 func (q *invocation) close() {
+	q.closeMailbox()
 	q.outbound.Close()
 	q.closeComponent()
 	q.scope.Close()
@@ -296,6 +301,10 @@ func (q *invocation) requestSockets() *socket.Set {
 type requestPoller invocation
 
 func (p *requestPoller) Poll(fd uint32, write bool) (ready, exists bool) {
+	if fd == mailboxFD && p.resident != nil {
+		_, ready = p.mailbox.Waiting()
+		return ready, true
+	}
 	return p.outbound.Poll(fd, write)
 }
 func (p *requestPoller) Wake() <-chan struct{} { return (*invocation)(p).requestSockets().Wake() }

@@ -103,6 +103,9 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if err != nil {
 		return usage, err
 	}
+	if b := rev.residentBinding(ctx, req); b != nil {
+		return r.invokeResident(ctx, rev, b, w, req)
+	}
 	i, err := r.acquireInstance(ctx, rev, w, req)
 	if err != nil {
 		r.releaseRevision(rev)
@@ -200,7 +203,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		}
 		r.unmapIdleRevisions()
 	}
-	if i, err = rev.module.Get(); err != nil {
+	if i, err = r.getInstance(rev); err != nil {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {

@@ -23,6 +23,7 @@ type Metrics struct {
 	queueSeconds       prometheus.Histogram
 	requestsOnCPU      prometheus.Gauge
 	cpuLimit           prometheus.Gauge
+	residents          prometheus.Gauge
 }
 
 // NewMetrics registers the metrics; if reg is nil, they are recorded but not exported.
@@ -90,13 +91,17 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_runtime_computing_requests",
 			Help: "Requests that are using the CPU, excluding those that wait for I/O.",
 		}),
+		residents: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: "perigee_runtime_resident_instances",
+			Help: "Instances that serve WebSockets or are the single instance of their function.",
+		}),
 		cpuLimit: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_runtime_limit_requests",
 			Help: "The adaptive limit on the number of requests that may use the CPU concurrently.",
 		}),
 	}
 	if reg != nil {
-		reg.MustRegister(m.invocations, m.invokeSeconds, m.compilations, m.compileSeconds, m.loadSeconds, m.loadedRevisions, m.unmappedRevisions, m.codeCacheEvictions, m.inFlight, m.memoryBytes, m.droppedLogBytes, m.overloadRejections, m.queueSeconds, m.requestsOnCPU, m.cpuLimit)
+		reg.MustRegister(m.invocations, m.invokeSeconds, m.compilations, m.compileSeconds, m.loadSeconds, m.loadedRevisions, m.unmappedRevisions, m.codeCacheEvictions, m.inFlight, m.memoryBytes, m.droppedLogBytes, m.overloadRejections, m.queueSeconds, m.requestsOnCPU, m.cpuLimit, m.residents)
 	}
 	return m
 }

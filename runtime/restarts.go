@@ -34,8 +34,8 @@ func (rev *revision) reportRestarts(ctx context.Context, err error, startup time
 	case errors.Is(err, sandbox.ErrNoImage):
 		cause = &restartCause{"changes state that a snapshot cannot hold, such as tables", `set isolation = "shared" if requests may see each other's data`}
 	}
-	// A command always gets a new instance, a shared instance starts only once, and requests report a crash themselves.
-	if isolation := rev.spec.Isolation; cause == nil || rev.compileRecord.Report.ABI == ABICGI || isolation == "fresh" || isolation == "shared" {
+	// A command always gets a new instance, a shared or single instance starts only once, and requests report a crash themselves.
+	if isolation := rev.spec.Isolation; cause == nil || rev.compileRecord.Report.ABI == ABICGI || isolation == "fresh" || isolation == "shared" || rev.single {
 		rev.logger.Debug("guest starts without a snapshot", "err", err)
 		return
 	}

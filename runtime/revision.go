@@ -42,7 +42,7 @@ type Spec struct {
 
 	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
-	// "shared", instances are reused without being reset.
+	// "shared", instances are reused without being reset. With "single", one instance serves all requests concurrently.
 	Isolation string
 
 	command *Command // set by RunCommand
@@ -104,6 +104,11 @@ type revision struct {
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
+	takesEvents     bool         // the guest can run as a resident instance
+	single          bool         // isolation = "single"
+	residentBytes   atomic.Int64 // memory of its resident instances and sockets
+	residentStartMu sync.Mutex   // held while a resident instance with a key is looked up or started
+
 	limiterFlow      overload.Flow // guarded by the limiter
 	inFlight         atomic.Int32
 	refs             atomic.Int32 // one reference while loaded plus one per request; releasing the last closes the module
@@ -153,6 +158,7 @@ func (r *Runtime) loadAndRegister(ctx context.Context, id perigee.RevisionID, sp
 	r.config.Metrics.loadedRevisions.Set(float64(len(r.revisions)))
 	r.mu.Unlock()
 	if ok {
+		r.stopResidents(old)
 		old.unref()
 	}
 	r.config.Logger.Info("revision loaded", "function", spec.Function, "digest", spec.Digest, "dur", time.Since(start))
@@ -213,8 +219,17 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		options.Isolation = sandbox.Shared
 	case "image":
 		rev.mayShareStartupRandomness = true
+	case "single":
+		rev.single, rev.mayShareStartupRandomness = spec.command == nil, spec.Program != nil
 	}
-	return rev, r.initRevision(ctx, rev, spec.Wasm, options)
+	if err := r.initRevision(ctx, rev, spec.Wasm, options); err != nil {
+		return nil, err
+	}
+	if err := rev.checkSingle(); err != nil {
+		rev.module.Close()
+		return nil, err
+	}
+	return rev, nil
 }
 
 // initRevision maps a revision's code and initializes the guest. If the process crashes meanwhile, the breaker
@@ -270,6 +285,7 @@ func (r *Runtime) mapCode(ctx context.Context, rev *revision, wasm []byte, o san
 		return asRefusedError(err)
 	}
 	_, rev.outlivesClient = module.Export(watchesClientExport)
+	_, rev.takesEvents = module.Export(residentExport)
 	if err := r.storeSkeleton(rev.compileRecord, module.Skeleton); err != nil {
 		return err
 	}
@@ -318,6 +334,7 @@ func (r *Runtime) Unload(id perigee.RevisionID) {
 	r.config.Metrics.loadedRevisions.Set(float64(len(r.revisions)))
 	r.mu.Unlock()
 	if ok {
+		r.stopResidents(rev)
 		rev.unref()
 		r.config.Logger.Info("revision unloaded", "function", rev.function)
 	}

@@ -29,7 +29,8 @@
 //
 // Compiled code is trusted, so it is never accepted from another machine and is always verified against the digest
 // recorded at compilation. New starts no goroutines. Admit waits for its child process and goroutines before it
-// returns. So does Invoke, unless the guest continues in the background (see Lingering).
+// returns. So does Invoke, unless the guest continues in the background (see Lingering) or is a resident instance, which
+// outlives its requests (see resident.go).
 package runtime
 
 import (
@@ -120,6 +121,8 @@ type Runtime struct {
 	cpuLimiter       *cpuLimiter // nil with Config.DisableLimit
 	wazeroVersionDir string      // name of the engine's directory under code/: version, architecture, system
 	cacheDirLock     dirLock
+
+	residents residents
 
 	crashBreaker    crashLoopBreaker
 	languageEngines languageEngineCache
@@ -285,6 +288,7 @@ func (r *Runtime) Close(ctx context.Context) error {
 		rev.unref()
 	}
 	r.mu.Unlock()
+	r.endResidents()
 	done := make(chan struct{})
 	go func() {
 		r.inFlightRequests.Wait()

@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"errors"
 	"fmt"
 	"strings"
 
@@ -22,7 +23,20 @@ func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) e
 	if len(plan.Holders) == 0 {
 		return errUnsatisfied(plan)
 	}
-	return nil
+	return checkPrimaryServesAllCallers(v, fn)
+}
+
+// checkPrimaryServesAllCallers rejects a function with a single instance if no node may serve all of its clients.
+func checkPrimaryServesAllCallers(v *perigee.View, fn *perigee.Function) error {
+	if fn.Live.Manifest.Isolation != "single" || len(fn.Policy().Callers) == 0 {
+		return nil
+	}
+	for id, p := range v.Observed.Nodes {
+		if _, ok := placement.AllowedForAllCallers(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && !v.Desired.Revoked[id] {
+			return nil
+		}
+	}
+	return errors.New(`with isolation = "single", one node serves all clients, but no node satisfies every rule in placement.callers: relax the rules, or deploy one function for each group of clients`)
 }
 
 // checkKeepsGoodRevision rejects a deploy that would displace the last good revision in a cluster whose older nodes keep

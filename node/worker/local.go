@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -32,6 +33,9 @@ func NewLocal(rep *Replicator, table *usage.Table, budgets *billing.Budgets, cra
 // Invoke runs a revision on this node. The live revision is loaded on demand, which happens if it is only stored here
 // or no replica could serve the request. Any other revision that is not loaded is rejected with RefusedNotHere.
 func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
+	if isSingle(&fn.Live.Manifest) {
+		rev = l.replicator.singleRevision(fn.Name, rev)
+	}
 	other := l.otherRevisionFile(ctx, fn.Name, rev, w, r)
 	res, err := l.invoke(ctx, fn, rev, w, r, other)
 	if other != nil && other.found {
@@ -50,7 +54,12 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err != nil {
 		return res, l.translateError(rev, err)
 	}
-	defer spending.End()
+	spendingEnded := false
+	defer func() {
+		if !spendingEnded {
+			spending.End()
+		}
+	}()
 	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r)
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
 		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
@@ -58,7 +67,13 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}, isHeadRequest: r.Method == http.MethodHead}
 	defer m.finishAfterPanic()
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
-	if r.Header.Get("Upgrade") != "" { // data after the headers belongs to the origin, not the guest
+	isUpgrade := r.Header.Get("Upgrade") != ""
+	resident := l.bindResident(ctx, fn, h, m.key, isUpgrade)
+	if resident != nil || isUpgrade {
+		ctx = mailbox.WithBinding(ctx, resident)
+		defer abortUnservedSocket(resident)
+	}
+	if isUpgrade { // data after the headers belongs to the socket or the origin, not to the request
 		c := *asked
 		c.Body, c.ContentLength = http.NoBody, 0
 		ctx, m.upgrade = egress.WithUpgrade(ctx)
@@ -108,7 +123,11 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.countResponse(h, guest != nil || m.status >= http.StatusInternalServerError)
 	}
 	res.Fuel, res.Exception = used.Fuel, used.Exception
-	if err == nil {
+	if err == nil && resident != nil && resident.Socket != nil {
+		spending.End() // the instance's lease accounts for the socket
+		spendingEnded = true
+		l.serveSocket(ctx, resident, r.Body, w)
+	} else if err == nil {
 		err = m.tunnelWebSocket(ctx, r.Body)
 	}
 	return res, l.translateError(rev, err)

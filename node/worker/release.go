@@ -97,7 +97,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 		case a.keepBundle && a.replicaState == perigee.Held && h.replicaState == perigee.Warm:
 			h.unneededSince = time.Time{}
 			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly)
-		case a.keepBundle || r.pendingDeploys[id].fn != nil || h.keepUntil.After(now) && r.placementAllows(view, h):
+		case a.keepBundle || r.pendingDeploys[id].fn != nil || (h.keepUntil.After(now) || r.leases.isLeased(id)) && r.placementAllows(view, h):
 			h.unneededSince = time.Time{}
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
 			h.unneededSince = now
@@ -127,7 +127,7 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 // for rollbacks is unloaded after unloadGracePeriod. The caller holds mu.
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
-	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
+	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
 	held := &localRevision{rev: h.rev, replicaState: perigee.Held}

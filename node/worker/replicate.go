@@ -79,6 +79,8 @@ type Replicator struct {
 	splitMeter      splitMeter      // requests of traffic splits
 	transferLimiter transferLimiter // slice transfers to peers
 
+	leases residentLeases
+
 	revisions     localRevisions // modified only while mu is held
 	statusChanged chan struct{}  // capacity 1; signals a change that has not been advertised yet
 

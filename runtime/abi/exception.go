@@ -18,6 +18,12 @@ func (x *Exchange) Exception() string {
 	return x.Log.exception
 }
 
+// TakeException returns the last line that reports an exception, or "", and forgets it.
+func (l *Log) TakeException() (line string) {
+	line, l.exception = l.exception, ""
+	return line
+}
+
 // MarkFailed makes the logged exception count whatever the status is.
 func (l *Log) MarkFailed() { l.failed = true }
 

@@ -75,6 +75,12 @@ func NewLog(out *slog.Logger, rate *LogRate, dropped *atomic.Int64) *Log {
 // Tag sets the request ID that is attached to each log line. If keep is not nil, it also receives each line.
 func (l *Log) Tag(request string, keep func(Line)) { l.requestID, l.onLine = request, keep }
 
+// Renew resets the limit that applies per request, for a guest that handles many events in one call.
+func (l *Log) Renew() {
+	l.remainingBytes = maxLogBytesPerRequest
+	l.reportDropped()
+}
+
 // Enabled reports whether messages of a level are logged. The callback passed to Tag receives INFO and above,
 // regardless of the node's log level.
 func (l *Log) Enabled(level slog.Level) bool {

@@ -43,6 +43,8 @@ type Module struct {
 	UsesAdapter bool // false if the program registers its handler with the guest package
 	Lambda      bool // the program imports the Lambda runtime
 
+	Source []byte // the text of the main module's Go files
+
 	CgoPackages []string // the packages whose C code was left out
 	UsesSQL     bool     // the program imports a driver for the function's databases
 }
@@ -116,7 +118,7 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 	if err != nil {
 		return nil, err
 	}
-	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath), CgoPackages: cgoPackages(b.packages)}
+	m := &Module{UsesAdapter: !b.imports(guestImportPath) || !guestCallPattern.Match(source), Lambda: b.imports(lambdaImportPath), CgoPackages: cgoPackages(b.packages), Source: source}
 	m.UsesSQL = len(drivers) > 0 || b.imports(sqlImportPath)
 	if m.UsesAdapter {
 		if err := b.addStdlibHooks(); err != nil {

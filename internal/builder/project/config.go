@@ -205,7 +205,6 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 	if m.Lambda.Handler != "" {
 		platform.Modules, platform.Node = append(platform.Modules, "lambda"), true
 	}
-	platform.Ignore = m.Wrangler.Ignore
 	platform.Data = map[string]any{
 		"config":    config,
 		"locations": map[string]any{"regions": cmp.Or(p.options.Regions, perigee.BuiltinRegions()).All(), "countries": geo.CountryGroups()},

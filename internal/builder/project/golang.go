@@ -128,6 +128,9 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 	if module.UsesSQL && len(m.SQL) == 0 {
 		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)
 	}
+	if m.Isolation != "single" {
+		p.warnings = append(p.warnings, source.GoBroadcastWarnings(module.Source)...)
+	}
 	if module.Lambda {
 		p.setVariable("LAMBDA_TASK_ROOT", "/")
 		if !slices.Contains(m.Secrets, "AWS_DEFAULT_REGION") {

@@ -15,7 +15,10 @@ import (
 // files maps paths to contents. A content of "-> TARGET" makes a symbolic link.
 type files map[string]string
 
-const worker = "export default { fetch() {} }"
+const (
+	worker    = "export default { fetch() {} }"
+	broadcast = "const all = new Set(); export default () => { all.add(new WebSocketPair()[1]); for (const socket of all) socket.send('joined') }"
+)
 
 func (f files) write(t *testing.T) string {
 	t.Helper()
@@ -79,6 +82,9 @@ func TestManifestIsDerivedForEachProjectKind(t *testing.T) {
 		"python reference":         {files{"perigee.toml": "source = 'shop.web:api'", "src/shop/web.py": "", ".env": ""}, "", []string{`"source":"src/shop/web.py"`, "credentials): .env"}},
 		"python file in a package": {files{"manage.py": "", "site1/__init__.py": "", "site1/wsgi.py": ""}, "site1/wsgi.py", []string{`"source":"site1/wsgi.py"`, `"name":"my-app"`}},
 		"python with a front end":  {files{"requirements.txt": "", "app.py": "", "src/index.js": ""}, "", []string{`"source":"app.py"`}},
+		"broadcast":                {files{"index.js": broadcast}, "", []string{"no client would hear another"}},
+		"single instance":          {files{"index.js": broadcast, "perigee.toml": "isolation = 'single'"}, "", []string{"!no client would hear another", "start.resident"}},
+		"without a socket":         {files{"index.js": worker}, "", []string{"!mailbox.next"}},
 		"NODE_ENV and TZ": {files{
 			"perigee.toml": "env = {NODE_ENV = 'staging', TZ = 'Europe/Berlin'}", "index.js": "export default () => new Response(process.env.NODE_ENV)",
 		}, "", []string{`Response("staging")`, "TZ has no effect"}},
@@ -157,7 +163,6 @@ func TestUnsupportedProjectsAreRejectedWithReason(t *testing.T) {
 		"is outside the project":          wrangler(`"assets": {"directory": "link"}`),
 		"build the project first":         wrangler(`"assets": {"directory": "dist"}`),
 		"assets.html_handling":            wrangler(`"assets": {"directory": ".", "html_handling": "x"}`),
-		"index.js uses WebSocketPair":     {"index.js": "export default () => new WebSocketPair()"},
 		"outside of the project's folder": {"package.json": "{}", "index.js": "import '../a.js'", "../a.js": "", "../package.json": `{"workspaces": ["other"]}`},
 		"decorator metadata":              {"package.json": `{"dependencies": {"@nestjs/core": "1"}}`, "src/main.ts": ""},
 		"deno install":                    {"main.ts": "import 'jsr:@std/x'"},

@@ -101,9 +101,12 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 		return nil, err
 	}
 	p.Omitted = contents.Omitted
+	if m.Isolation != "single" {
+		contents.Warnings = append(contents.Warnings, source.PythonBroadcastWarnings(contents.Files)...)
+	}
 	config := p.finalRuntimeConfig()
 	settings := map[string]any{
-		"name": m.Name, "warm": m.WarmPaths(), "shares_random": m.Isolation == "image", "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
+		"name": m.Name, "warm": m.WarmPaths(), "shares_random": m.Isolation == "image" || m.Isolation == "single", "timeout": config.Lambda.TimeoutMillis, "memory": config.Lambda.MemoryMiB,
 		"lambda": config.Lambda, "startup_hooks": !p.startupHooksDisabled(),
 		"strips_prefix": slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return r.StripPrefix }),
 	}

@@ -18,7 +18,7 @@ import (
 // was written against. The Workers builds are the default.
 
 var (
-	nodeEntryPattern       = regexp.MustCompile(`\bexports\.\w*[hH]andler\s*=|\bmodule\.exports\s*=\s*\{[^}]*[hH]andler\b|\bexport\s*(const\s|(async\s+)?function\s|\{[^}]*)\s*\w*[hH]andler\b|\.listen\(`)
+	nodeEntryPattern       = regexp.MustCompile(`\bexports\.\w*[hH]andler\s*=|\bmodule\.exports\s*=\s*\{[^}]*[hH]andler\b|\bexport\s*(const\s|(async\s+)?function\s|\{[^}]*)\s*\w*[hH]andler\b|\.listen\(|\bWebSocket\.?Server\(`)
 	fetchHandlerPattern    = regexp.MustCompile(`\bexport\s+default\b|\bas default\b|\bexport\b.*\b(GET|POST|fetch)\b|\b(Deno|Bun)\.serve\b|addEventListener\(['"]fetch`)
 	serverFrameworkPattern = regexp.MustCompile(`\n// \S*node_modules/(express|koa|fastify|@nestjs/core|@hapi/hapi|@hono/node-server)/`)
 )

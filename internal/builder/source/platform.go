@@ -31,9 +31,8 @@ type Platform struct {
 	TSConfig          string
 	Node              bool // resolve packages as Node.js does, without waiting for the program to show that it needs this
 	KeepNames         bool
-	HasWranglerConfig bool     // the project has a wrangler configuration
-	Rules             []Rule   // the first match applies
-	Ignore            []string // unsupported globals that the program may mention
+	HasWranglerConfig bool   // the project has a wrangler configuration
+	Rules             []Rule // the first match applies
 }
 
 // Rule makes matching files importable as text or as an ArrayBuffer.
@@ -117,30 +116,6 @@ func (p *Platform) setup(b esbuild.PluginBuild, dir string) {
 		text := fmt.Sprintf("import { fromBase64 } from 'perigee:js/platform/bytes.ts';\nexport default fromBase64(%q).buffer;\n", base64.StdEncoding.EncodeToString(content))
 		return esbuild.OnLoadResult{Contents: &text, Loader: esbuild.LoaderJS}, err
 	})
-}
-
-// unsupportedGlobals are platform APIs that Perigee does not provide, with the advice for each.
-var unsupportedGlobals = []struct{ name, use, advice string }{
-	{"WebSocketPair", "new WebSocketPair(", "functions cannot be WebSocket servers, so use server-sent events"},
-}
-
-// checkGlobals rejects a script in which the project's own code uses an unsupported global without testing for it.
-// A use inside a package is only a warning, because packages contain much code that never runs.
-func (p *Platform) checkGlobals(script []byte) (warnings []string, err error) {
-	for section := range bytes.SplitSeq(script, []byte("\n\n// ")) {
-		file, _, _ := bytes.Cut(section, []byte("\n"))
-		for _, g := range unsupportedGlobals {
-			if !bytes.Contains(section, []byte(g.use)) || slices.Contains(p.Ignore, g.name) || regexp.MustCompile(`(typeof|globalThis\.|class|var) ?`+g.name+`\b`).Match(script) {
-				continue
-			}
-			message := fmt.Sprintf("%s uses %s, which Perigee does not support: %s", file, g.name, g.advice)
-			if !bytes.Contains(file, []byte("node_modules/")) {
-				return nil, fmt.Errorf("%s, or add %q to wrangler.ignore in perigee.toml if that code never runs", message, g.name)
-			}
-			warnings = append(warnings, message)
-		}
-	}
-	return warnings, nil
 }
 
 // ContainsWord reports whether the JavaScript of the project or of its packages contains a word.

@@ -51,6 +51,7 @@ func IsJavaScript(file string) bool {
 type Options struct {
 	Warm     []string // paths of the requests that the program answers while it starts
 	Shared   bool     // instances serve several requests without a reset
+	Single   bool     // one resident instance serves all requests
 	Include  []string // files and directories that the program can read with node:fs
 	Command  bool     // run the file once as a one-off command, instead of serving requests with it
 	Platform Platform
@@ -101,10 +102,11 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if p.mainFile != "" {
 		rewriteMainModuleChecks(program.Files[scriptName], name)
 	}
-	warnings, err := o.Platform.checkGlobals(program.Files[scriptName])
-	program.Notes = slices.Concat(program.Notes, warnings, memoryStoreWarnings(program.Files[scriptName], o.Shared))
-	if err != nil {
-		return nil, err
+	if !o.Single && !o.Command {
+		program.Notes = append(program.Notes, scriptBroadcastWarnings(program.Files[scriptName])...)
+	}
+	if !o.Single {
+		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
 	}
 	return program, program.adaptToEngine(p)
 }
@@ -114,6 +116,9 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 	optional := append([]string{globalsModule}, o.Platform.modulePaths()...)
 	if o.Command { // A command finds its unhandled rejections with the help of lowerAwait.
 		optional = slices.Insert(optional, 0, "js/web/async-promises.ts")
+	}
+	if o.Single && !o.Command {
+		optional = append(optional, "js/runtime/resident.ts")
 	}
 	if p.deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")

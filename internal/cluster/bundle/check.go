@@ -140,7 +140,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
 	c.checkOneOf("reads", m.Reads, "primary", "local")
 	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
-	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared")
+	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "single")
 	c.checkUpstream(m.Next)
 	c.checkOutbound(m.Outbound)
 	c.checkSecrets(m)

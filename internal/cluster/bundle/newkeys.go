@@ -58,6 +58,7 @@ var manifestKeyLevels = []struct {
 	{7, `outbound with "*"`, func(m *perigee.Manifest) bool {
 		return slices.Contains(m.Outbound, origin.AnyHost) || slices.Contains(m.Outbound, origin.AnyHTTPSHost)
 	}},
+	{7, `isolation = "single"`, func(m *perigee.Manifest) bool { return m.Isolation == "single" }},
 	{7, "release", func(m *perigee.Manifest) bool { return m.Release != "" }},
 	{7, "sql", func(m *perigee.Manifest) bool { return len(m.SQL) > 0 }},
 	{7, "blob", func(m *perigee.Manifest) bool { return len(m.Blobs) > 0 }},

@@ -85,6 +85,9 @@ func NewSession(host Host, tables ...Ops) *Session { return &Session{host: host,
 // carry over, so Host.ReserveMemory must reserve for the life of the instance.
 func (s *Session) Resume(host Host) { s.host, s.pendingEvent, s.dnsQueryCount = host, nil, 0 }
 
+// Renew resets the limits that apply per request, for a guest that handles many events in one call.
+func (s *Session) Renew() { s.dnsQueryCount = 0 }
+
 // Crowded reports whether so many resources are open that another request might reach the limit.
 func (s *Session) Crowded() bool { return len(s.resources) > maxOpenResources/2 }
 

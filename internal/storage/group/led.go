@@ -9,18 +9,40 @@ import (
 // Led returns the functions whose state this node serves as the primary, each with the ID of its group. The ID changes when
 // the database is replaced. The result follows the Raft leadership, which the Home record can lag.
 func (s *Service) Led() map[string]uint64 {
-	v, self, st := s.cfg.View(), s.cfg.Self, s.storage.Load()
-	led := map[string]uint64{}
+	v, led := s.cfg.View(), map[string]uint64{}
 	for function := range v.Desired.Homes {
-		if g := s.ReplicaOf(v, function); g != nil {
-			if _, allowed := MayStore(v, function, self); allowed && g.Reads() && s.primaryOf(v, function) == self.ID && !v.Desired.Revoked[self.ID] {
-				led[function] = g.Status().Group
-			}
-		} else if h, err := Home(v, function); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {
-			led[function] = IDOf(h) // the data is not converted yet, or the other process of an upgrade has it
+		if id, ok := s.ledGroup(v, function); ok {
+			led[function] = id
 		}
 	}
 	return led
+}
+
+// Leads reports whether Led includes a function.
+func (s *Service) Leads(function string) bool {
+	_, ok := s.ledGroup(s.cfg.View(), function)
+	return ok
+}
+
+func (s *Service) ledGroup(v *perigee.View, function string) (id uint64, ok bool) {
+	self, st := s.cfg.Self, s.storage.Load()
+	if g := s.ReplicaOf(v, function); g != nil {
+		if _, allowed := MayStore(v, function, self); allowed && g.Reads() && s.primaryOf(v, function) == self.ID && !v.Desired.Revoked[self.ID] {
+			return g.Status().Group, true
+		}
+	} else if h, err := Home(v, function); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {
+		return IDOf(h), true // the data is not converted yet, or the other process of an upgrade has it
+	}
+	return 0, false
+}
+
+// ConfirmLead returns an error unless a majority of a function's voters still follows this node. Without a replica in this
+// process, there is nobody to ask, and Leads decides.
+func (s *Service) ConfirmLead(ctx context.Context, function string) error {
+	if g := s.ReplicaOf(s.cfg.View(), function); g != nil {
+		return g.Barrier(ctx)
+	}
+	return nil
 }
 
 // WatchLed is like Config.Watch, but also signals when the result of Led may have changed.

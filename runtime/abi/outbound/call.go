@@ -48,6 +48,7 @@ type Call struct {
 	requestCount    uint32 // number of requests started, which is also the latest handle
 	sqlCount        uint32 // those of them that went to a database, which fuel limits instead of Limits.Total
 	firstDescriptor uint32 // the handles of nonblocking requests count from here; 0 until there is one
+	renewedAt       uint32 // the requests that counted towards Limits.Total before the last call of Renew
 	bodyBytes       int64
 	lastError       string // text of the last error
 }
@@ -63,6 +64,9 @@ type callContextKey struct{}
 func (c *Call) Context(ctx context.Context) context.Context {
 	return context.WithValue(ctx, callContextKey{}, c)
 }
+
+// Renew resets the totals that Limits restricts, for a guest that handles many events in one call.
+func (c *Call) Renew() { c.renewedAt, c.bodyBytes = c.requestCount-c.sqlCount, 0 }
 
 // Close cancels open requests and waits for their goroutines. The Call must not be used afterwards.
 func (c *Call) Close() {
@@ -86,7 +90,7 @@ func (c *Call) checkCanSend() error {
 		return notAllowedError{}
 	case len(c.exchanges) >= c.Limits.Open:
 		return limitError(fmt.Sprintf("the limit of %d open outbound requests is reached: close some before sending more", len(c.exchanges)))
-	case int(c.requestCount-c.sqlCount) >= c.Limits.Total:
+	case int(c.requestCount-c.sqlCount-c.renewedAt) >= c.Limits.Total:
 		return limitError(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
 	}
 	return nil

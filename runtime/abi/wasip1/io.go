@@ -54,6 +54,9 @@ func (v *iovecs) next() ([]byte, errno) {
 
 // fdWrite implements fd_write(fd, iovs, count, result).
 func fdWrite(s *System, m api.Memory, p []uint64) errno {
+	if uint32(p[0]) == callFD && s.calls != nil {
+		return s.transferCall(m, p, s.calls.Write)
+	}
 	var to io.Writer
 	switch d := s.descriptorAt(p[0]); {
 	case d == nil, d.rights&rightWrite == 0:
@@ -140,6 +143,9 @@ func fdPwrite(s *System, m api.Memory, p []uint64) errno {
 
 // fdRead implements fd_read(fd, iovs, count, result).
 func fdRead(s *System, m api.Memory, p []uint64) errno {
+	if uint32(p[0]) == callFD && s.calls != nil {
+		return s.transferCall(m, p, s.calls.Read)
+	}
 	d := s.descriptorAt(p[0])
 	switch {
 	case d == nil, d.rights&rightRead == 0:

@@ -73,6 +73,7 @@ type System struct {
 	tempDir         *tempdir.Dir           // nil without a writable /tmp
 	sockets         map[uint32]*descriptor // keyed by descriptor number
 	lastSocketFD    uint32
+	calls           io.ReadWriter // see SetCalls
 
 	standardFDs   [numStandardFDs]descriptor
 	inlineFDTable [2 * numStandardFDs]*descriptor

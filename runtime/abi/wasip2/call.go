@@ -14,6 +14,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/sys"
 
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/internal/wasm/component"
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -47,6 +48,9 @@ type Config struct {
 	Command     []string        // the one-off command that a program runs instead of serving requests; nil = none
 
 	Databases *sqlfile.Databases // the replicated databases that a program opens as files; nil means none
+
+	Mailbox func() *mailbox.Mailbox // returns the mailbox of a program, or nil while it starts
+	Single  bool                    // one resident instance of the program serves all requests
 
 	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none
 	Modified   time.Time   // the modification time of files that have none

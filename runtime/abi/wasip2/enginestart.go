@@ -15,6 +15,7 @@ type Startup struct {
 	RandomWarmUp   bool // the program's warm-up request generated random values
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
+	TakesEvents    bool // the program can run as a resident instance
 	RunsCommand    bool // the program runs Config.Command when it gets a request
 	TakesWarmPaths bool // the program has asked for Config.WarmPaths
 
@@ -78,7 +79,8 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Shared  bool     `json:"shared"`
 		Command []string `json:"command,omitempty"`
 		Watch   bool     `json:"watch"` // the node has start.outlives, http.gone and http.watch
-	}{c.config.Shared, c.config.Command, true}, nil
+		Single  bool     `json:"single,omitempty"`
+	}{c.config.Shared, c.config.Command, true, c.config.Single}, nil
 }
 
 // requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.

@@ -7,6 +7,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/intl"
 	"github.com/perigee-edge/perigee/internal/host/lambda"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 )
 
 const hostCallInterface = "perigee:engine/host"
@@ -16,7 +17,7 @@ const hostCallInterface = "perigee:engine/host"
 const HostCallImport = hostCallInterface + ".call"
 
 // hostOpTables lists the tables of host operations that language engines can call.
-var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops(clientProtocol)}
+var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops(clientProtocol), mailbox.Ops(mailboxOf)}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
@@ -48,6 +49,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"start.prime":       requestPriming,
 	"start.clockReads":  countClockReads,
 	"start.immortalize": immortalizeObjects,
+	"start.resident":    declareResident,
 	"start.outlives":    declareOutliving,
 	"http.gone":         clientIsGone,
 	"http.watch":        watchClient,

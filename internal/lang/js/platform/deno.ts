@@ -1,6 +1,7 @@
 // The parts of the Deno namespace that HTTP servers use. The bundler replaces references to it with perigeeDeno (deno.go).
 //perigee:provides perigeeDeno
 import { waitUntil } from '../runtime/background.ts';
+import { residency } from '../runtime/dispatch.ts';
 import process from '../node/process.ts';
 import { fetchDefaults } from '../web/fetch.ts';
 import { config } from './config.ts';
@@ -63,6 +64,7 @@ const errorNames = ['NotFound', 'PermissionDenied', 'NotCapable', 'AlreadyExists
 export const deno = {
   serve,
   cron,
+  upgradeWebSocket: (request: Request, options?: { protocol?: string }) => residency.upgradeForDeno!(request, options), // websocket-server.ts
   env: {
     get: (name: string) => (Object.hasOwn(process.env, name) ? process.env[name] : undefined),
     has: (name: string) => Object.hasOwn(process.env, name),
@@ -79,7 +81,6 @@ export const deno = {
   /** Supabase's EdgeRuntime.waitUntil. */
   waitUntil,
   ...unsupported('openKv', 'use a bucket'),
-  ...unsupported('upgradeWebSocket', 'functions cannot be WebSocket servers, so use server-sent events'),
   ...unsupported('listen listenTls serveHttp', 'use Deno.serve'),
   ...unsupported('connect connectTls startTls', 'use node:net or node:tls'),
   ...unsupported('writeFile writeTextFile mkdir remove Command exit', 'a function has no disk or processes'),

@@ -13,7 +13,7 @@ import { env, type Env } from './env.ts';
 import { placeholder } from './host-transport.ts';
 import { renewSeeds } from './seeds.ts';
 import { catchUp, resume } from './shared.ts';
-import { transport } from './transport.ts';
+import { transport, type Transport } from './transport.ts';
 
 /** The third argument of a handler. */
 export interface Context {
@@ -39,12 +39,29 @@ export function currentContext(): Context {
   return context ?? newContext();
 }
 
+/** Sends the response to one request. */
+export interface Responder extends Pick<Transport, 'requestBody' | 'respond'> {
+  /** Accepts a WebSocket, and passes its handle to connect. */
+  upgrade?(headers: HeaderList | undefined, connect: (handle: number, open: boolean) => void): void;
+}
+
+/** The modules for resident instances and WebSocket servers register here if they are in the bundle. */
+export const residency: {
+  /** Takes the event with which the host starts a resident instance, and returns false for any other. */
+  serve?(event: FetchEvent): boolean;
+  /** Returns the function that connects the webSocket of a response to the client. */
+  connectorFor?(webSocket: unknown): (handle: number, open: boolean) => void;
+  upgradeForDeno?(request: Request, options?: { protocol?: string }): object;
+} = {};
+
 const started = Promise.withResolvers<Handler>();
 
 let handler: Handler = async (...args) => {
   if (!instance.deferred) throw new Error('the program has not finished starting: a top-level await never completed');
   return (await started.promise)(...args);
 };
+
+export const callHandler: Handler = (...args) => handler(...args);
 
 export function setHandler(h: Handler): void {
   handler = h;
@@ -61,6 +78,7 @@ function prime(event: FetchEvent): void {
 function serveEvent(event: FetchEvent): void {
   const { url, method } = event.request;
   begin(event, method);
+  if (method === 'OPTIONS' && residency.serve?.(event)) return;
   const response = dispatch(handler, url, method);
   if (!nodeSettings) event.respondWith(response);
   else if (response !== placeholder || instance.lingers) event.waitUntil(response as Promise<unknown>); // allows waitUntil in a microtask
@@ -70,6 +88,7 @@ function serveShared(event: FetchEvent): void {
   const { method, unread } = resume();
   const { url } = event.request;
   begin(event, method);
+  if (method === 'OPTIONS' && residency.serve?.(event)) return;
   const fields = transport.requestHeaders(); // The program may keep the request, and later the host only knows another.
   const serve = (): Response | Promise<Response> => dispatch(handler, url, method, () => clientHeaders(fields));
   event.waitUntil((catchUp(unread)?.then(serve) ?? serve()) as Promise<unknown>);
@@ -90,33 +109,38 @@ addEventListener('fetch', (event) => listener(event as FetchEvent));
 const requestHeaders = (): Headers => clientHeaders(transport.requestHeaders());
 
 /** Serves a request. A synchronous handler needs no promise, each of which costs a tenth of a short request. */
-export function dispatch(serve: Handler, url: string, method: string, headers = requestHeaders): Response | Promise<Response> {
+export function dispatch(serve: Handler, url: string, method: string, headers = requestHeaders, to: Responder = transport): Response | Promise<Response> {
   try {
-    const request = incomingRequest(url, method, headers, method === 'GET' || method === 'HEAD' ? null : transport.requestBody());
+    const request = incomingRequest(url, method, headers, method === 'GET' || method === 'HEAD' ? null : to.requestBody());
     const result: unknown = serve(request as unknown as Request, env, newContext());
-    return result instanceof WebResponse ? send(result) : sendLater(result);
+    return result instanceof WebResponse ? send(result, to) : sendLater(result, to);
   } catch (error) {
-    return sendError(error);
+    return sendError(error, to);
   }
 }
 
-async function sendLater(result: unknown): Promise<Response> {
+async function sendLater(result: unknown, to: Responder): Promise<Response> {
   try {
-    return send(await result);
+    return send(await result, to);
   } catch (error) {
-    return sendError(error);
+    return sendError(error, to);
   }
 }
 
-function send(result: unknown): Response | Promise<Response> {
-  const { status, headers, content } = (result as WebResponse | null)?.[state] ?? convert(result)[state];
+function send(result: unknown, to: Responder): Response | Promise<Response> {
+  const { status, headers, content, webSocket } = (result as WebResponse | null)?.[state] ?? convert(result)[state];
   if (!status) throw new TypeError('the handler returned Response.error() or a value that is not a Response');
+  if (webSocket) {
+    if (!to.upgrade || !residency.connectorFor) throw new TypeError('the response has a WebSocket, but the request did not ask for one: check its Upgrade header first');
+    to.upgrade(headers?.[state], residency.connectorFor(webSocket));
+    return placeholder;
+  }
   const payload = content ? content.take() : '';
   // A string is never compressed, whatever a copied header says. The gateway compresses it for clients that accept that.
   if (headers && payload && typeof payload === 'string' && headers[state].values.get('content-encoding') !== 'identity') {
     headers[state].values.delete('content-encoding');
   }
-  return transport.respond(status, headers?.[state], payload);
+  return to.respond(status, headers?.[state], payload);
 }
 
 /** Accepts the imitations of Response that server adapters and fetch polyfills make. */
@@ -127,7 +151,7 @@ function convert(result: unknown): WebResponse {
 }
 
 /** The host recognizes an exception by the logged error together with the status (runtime/abi/exception.go). */
-function sendError(error: unknown): Response | Promise<Response> {
+function sendError(error: unknown, to: Responder): Response | Promise<Response> {
   logException(error);
-  return transport.respond(500, new HeaderList(), '');
+  return to.respond(500, new HeaderList(), '');
 }

@@ -28,11 +28,13 @@ export const instance: {
   lingers?: boolean;
   /** Set while the seeds of a library are those of the snapshot (seeds.ts). */
   seeded?: boolean;
+  /** Set while the instance takes concurrent requests (resident.ts). The result of onDisconnect cancels the callback. */
+  resident?: { onDisconnect(ctx: object, callback: () => void): (() => void) | undefined };
   /** Set once the program has a handler. */
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };
 
-function readSettings(): { shared: boolean; watch?: boolean; command?: string[] } | undefined {
+function readSettings(): { shared: boolean; watch?: boolean; single?: boolean; command?: string[] } | undefined {
   try {
     return host('start.settings');
   } catch {

@@ -18,7 +18,7 @@ export const unreferencedSockets = new Set<unknown>();
 
 /** Call this when the response has ended. The request continues while a fetch or a short timeout is pending, or working() is true. */
 export function keepAliveUntilIdle(working?: () => boolean): void {
-  if (!instance.event) return;
+  if (!instance.event || instance.resident) return;
   const horizon = now() + timerHorizon;
   waitUntil(new Promise<void>((resolve) => {
     const check = (): void => {

@@ -21,6 +21,6 @@ define(globalThis, {
   navigator: { userAgent: 'Perigee', hardwareConcurrency: 1, language: 'en', languages: ['en'], platform: '' },
   reportError: logException,
   WebSocket: function WebSocket() {
-    throw new TypeError('WebSocket is not supported: use fetch and server-sent events');
+    throw new TypeError('WebSocket is only available if the text of the program contains that name');
   },
 });

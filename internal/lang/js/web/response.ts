@@ -21,6 +21,7 @@ export interface ResponseState {
   type?: ResponseType;
   url?: string;
   redirected?: boolean;
+  webSocket?: unknown;
 }
 
 export const isRedirect = (status: number): boolean => [301, 302, 303, 307, 308].includes(status);
@@ -101,7 +102,10 @@ function fromState(fields: ResponseState): Response {
 
 function initialize(body: unknown, init: Init, type?: string): ResponseState {
   if (typeof init !== 'object') throw new TypeError('the options of a response must be an object');
-  if (init.webSocket) throw new TypeError('WebSocket servers are not supported: use server-sent events');
+  if (init.webSocket) {
+    if (init.status !== 101 || (body !== null && body !== '')) throw new RangeError('a response with a WebSocket must have the status 101 and no body');
+    return { status: 101, statusText: 'Switching Protocols', headers: new Headers(init.headers ?? undefined), content: null, webSocket: init.webSocket };
+  }
   const status = init.status === undefined ? 200 : Math.trunc(init.status);
   if (!(status >= 200 && status <= 599)) throw new RangeError(`invalid response status ${init.status}: expected 200 to 599`);
   const statusText = init.statusText === undefined ? '' : `${init.statusText}`;

@@ -1,11 +1,14 @@
-"""An ASGI 3 server with the HTTP and lifespan protocols. Where the specification leaves a choice, it behaves like uvicorn."""
+"""An ASGI 3 server with the HTTP and lifespan protocols. Where the specification leaves a choice, it behaves like uvicorn.
+
+WebSockets and concurrent requests are in resident.py.
+"""
 import asyncio
 import contextlib
-from collections.abc import Callable
+from collections.abc import Callable, Coroutine
 from typing import Any
 from urllib.parse import unquote
 
-from . import background, eventloop, host, outbound, wasi
+from . import background, eventloop, host, outbound, resident, wasi
 from .exchange import Disconnected, Exchange
 
 Message = dict[str, Any]
@@ -21,6 +24,7 @@ class Server:
 
     def __init__(self, app: App) -> None:
         self.app, self.runner = app, background.Runner()
+        resident.declare()
         lifespan = Lifespan(app)
         with outbound.record_network_use() as attempts:
             try:
@@ -33,7 +37,7 @@ class Server:
         self.shared = None if attempts else lifespan
         if attempts:
             self.runner.cancel_tasks()
-            print(f'The ASGI lifespan uses the network, so it runs for each {"instance" if host.shared else "request"}.')
+            print(f'The ASGI lifespan uses the network, so it runs for each {"instance" if host.shared or host.single else "request"}.')
 
     def serve(self, exchange: Exchange) -> None:
         if host.shared and not self.shared and exchange.has_client:
@@ -41,14 +45,30 @@ class Server:
             self.runner.run(lifespan.startup())
             self.shared = lifespan
         if self.shared:
-            self.runner.serve(exchange, Connection(exchange).run(self.app, self.shared.state))
+            self.runner.serve(exchange, self.handle(exchange, self.shared.state))
         elif exchange.has_client:  # A warm-up request has no network either.
             lifespan = Lifespan(self.app)
             self.runner.run(lifespan.startup())
             try:
-                self.runner.serve(exchange, Connection(exchange).run(self.app, lifespan.state))
+                self.runner.serve(exchange, self.handle(exchange, lifespan.state))
             finally:
                 self.runner.run(lifespan.shutdown())
+
+    def handle(self, exchange: Exchange, state: Message) -> Coroutine[Any, Any, None]:
+        if resident.is_start(exchange):
+            return resident.serve(self.app, lambda head: scope_of(head, state))
+        return Connection(exchange).run(self.app, state)
+
+
+def scope_of(x: Exchange, state: Message) -> Message:
+    prefix, client = x.prefix, x.client
+    raw_path, _, query = (prefix + x.raw_target).encode('latin-1').partition(b'?')
+    return {
+        'type': 'http', 'asgi': {'version': '3.0', 'spec_version': '2.4'}, 'http_version': '1.1', 'method': x.method, 'scheme': x.scheme,
+        'root_path': unquote(prefix), 'path': unquote(prefix + x.path), 'raw_path': raw_path,
+        'query_string': query, 'headers': wasi.encode_headers(x.headers_with_host()),
+        'client': (client, 0) if client else None, 'server': x.server, 'state': state.copy(),
+    }
 
 
 class Lifespan:
@@ -91,14 +111,7 @@ class Connection:
 
     async def run(self, app: App, state: Message) -> None:
         x = self.exchange
-        prefix, client = x.prefix, x.client
-        raw_path, _, query = (prefix + x.raw_target).encode('latin-1').partition(b'?')
-        await app({
-            'type': 'http', 'asgi': {'version': '3.0', 'spec_version': '2.4'}, 'http_version': '1.1', 'method': x.method, 'scheme': x.scheme,
-            'root_path': unquote(prefix), 'path': unquote(prefix + x.path), 'raw_path': raw_path,
-            'query_string': query, 'headers': wasi.encode_headers(x.headers_with_host()),
-            'client': (client, 0) if client else None, 'server': x.server, 'state': state.copy(),
-        }, self.receive, self.send)
+        await app(scope_of(x, state), self.receive, self.send)
         if not x.finished and not x.client_gone():
             raise RuntimeError('the ASGI application returned without completing its response')
 

@@ -34,6 +34,9 @@ class Exchange:
             self.method, self.scheme, self.host = 'GET', 'https', 'localhost'
             self.headers = [('accept', '*/*'), ('x-forwarded-for', '127.0.0.1')]
             target = target.encode().decode('latin-1')
+        self.parse(target)
+
+    def parse(self, target: str) -> None:
         self.last_values = dict(self.headers)
         self.raw_target = target  # one character for each byte that the client sent
         self.target = target if target.isascii() else target.encode('latin-1').decode(errors='replace')

@@ -23,10 +23,11 @@ fillers: list[object] = []
 
 def prepare_snapshot() -> None:
     gc.collect()
-    if host.node_settings and not host.shared and sys.version_info[:2] == (3, 14):
+    is_reset = not host.shared and not host.single
+    if host.node_settings and is_reset and sys.version_info[:2] == (3, 14):
         immortalize()
     gc.freeze()  # Collections during a request skip the objects in the snapshot.
-    if not host.shared:
+    if is_reset:
         fill_holes()
         gc.freeze()
 

@@ -96,3 +96,4 @@ node_settings = read_settings()
 can_watch_client = bool(node_settings and node_settings.get('watch'))
 command: list[str] | None = node_settings.get('command') if node_settings else None
 shared = bool(node_settings and node_settings['shared'])
+single = bool(node_settings and node_settings.get('single'))

@@ -15,6 +15,9 @@ export type RequestListener = (req: IncomingMessage, res: ServerResponse) => unk
 
 const { Response } = globalThis; // @hono/node-server replaces the global with a class of its own.
 
+/** upgrade.ts registers here. takeOver returns the socket and the head for the "upgrade" event if the request is a handshake. */
+export const upgrades: { takeOver?(ctx: Context, plain: Socket): [socket: object, head: Uint8Array] | undefined } = {};
+
 export function toFetchHandler(target: RequestListener | Server): Handler {
   return (request, _env, ctx) => serveRequest(target, request, ctx);
 }
@@ -28,10 +31,16 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   const socket = new Socket(request.url.startsWith('https:'), request.headers.get('x-forwarded-for')?.split(',').pop()?.trim());
   const req = new (server?.options.IncomingMessage ?? IncomingMessage)(socket);
   readRequest(req, request);
+  const upgrade = server?.listenerCount('upgrade') ? upgrades.takeOver?.(ctx, socket) : undefined;
+  if (upgrade) {
+    Object.assign(req, { upgrade: true, socket: upgrade[0], connection: upgrade[0] });
+    server?.emit('upgrade', req, ...upgrade);
+    return new Promise(() => {}); // The listener responds on the socket.
+  }
   const res = new (server?.options.ServerResponse ?? ServerResponse)(req);
   res.assignSocket(socket);
 
-  const client = watchClient(res, socket);
+  const client = watchClient(res, socket, ctx);
   const response = writeResponse(res, socket, client);
   // Loggers do their work in the last events. A handler whose client has left goes on until it ends the response.
   const earlierTimer = lastTimerId();
@@ -56,14 +65,14 @@ export function serveRequest(target: RequestListener | Server, request: Request,
 }
 
 /** Closes the socket when the client disconnects. */
-function watchClient(res: ServerResponse, socket: Socket): { gone: boolean } {
+function watchClient(res: ServerResponse, socket: Socket, ctx: Context): { gone: boolean } {
   const client = { gone: false };
   if (!nodeSettings?.watch || !instance.event) return client;
   const disconnect = (): void => {
     client.gone = true;
     socket.destroy();
   };
-  res.once('close', whenReady(disconnect, 'http.watch'));
+  res.once('close', instance.resident?.onDisconnect(ctx, disconnect) ?? whenReady(disconnect, 'http.watch'));
   return client;
 }
 

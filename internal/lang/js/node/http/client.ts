@@ -182,7 +182,7 @@ export class ClientRequest extends OutgoingMessage {
 
   async #fetch(): Promise<Response> {
     await this.#connected;
-    if (this.hasHeader('upgrade')) throw notSupported('a protocol upgrade, such as a WebSocket,');
+    if (this.hasHeader('upgrade')) throw notSupported('a protocol upgrade (for a WebSocket, use the global class WebSocket)');
     if (new URL(`${this.protocol}//${this.getHeader('host') ?? this.#origin.host}`).hostname !== this.#origin.hostname) {
       throw notSupported('a Host header that differs from the host of the request', 'remove the header');
     }

@@ -1,7 +1,7 @@
 import EventEmitter from 'node:events';
 import { serve } from '../../platform/entry.ts';
 import { codedError } from '../internal/errors.ts';
-import { type RequestListener, toFetchHandler } from './bridge.ts';
+import { type RequestListener, toFetchHandler, upgrades } from './bridge.ts';
 import type { IncomingMessage } from './incoming.ts';
 import type { ServerResponse } from './response.ts';
 
@@ -27,7 +27,7 @@ export class Server extends EventEmitter {
     this.options = options ?? {};
     if (listener) this.on('request', listener);
     this.on('newListener', (event) => {
-      if (event === 'upgrade') console.warn('node:http: the "upgrade" event never fires, because WebSocket servers are not supported');
+      if (event === 'upgrade' && !upgrades.takeOver) console.warn('node:http: the "upgrade" event never fires, because the program contains no WebSocket server');
     });
   }
 

@@ -1,0 +1,123 @@
+package guest
+
+import (
+	"encoding/binary"
+	"errors"
+	"math"
+	"os"
+	"syscall"
+)
+
+// A resident instance takes events from a mailbox in the host (internal/host/mailbox in the main module). It makes host
+// calls by writing a request to one descriptor and reading the reply, and polls another for events. Unlike imports,
+// descriptors do not keep the module from running on earlier releases.
+const (
+	callFD    = 0xfffe
+	mailboxFD = 0xfffd
+)
+
+// The kinds of events. A Go guest hijacks its sockets, so it gets no others.
+const (
+	eventRequest  = 1
+	eventBytes    = 3
+	eventClose    = 4
+	eventWritable = 6
+	eventError    = 7
+	eventStop     = 8
+
+	eventKinds = 16
+)
+
+// The results of the operations that write.
+const (
+	streamClosed = 0
+	streamFull   = 2
+)
+
+// The tags of the values in a host call, and the most bytes that one may write.
+const (
+	tagBool   = 1
+	tagNumber = 2
+	tagString = 3
+	tagBytes  = 4
+	tagError  = 6
+	tagBits   = 3
+
+	maxChunkBytes = 64 << 10
+)
+
+// callBuffer is shared, because a module has one thread and a call does not yield.
+var callBuffer []byte
+
+// callHost runs an operation and returns the payload of its reply.
+func callHost(values ...any) ([]byte, error) {
+	b := callBuffer[:0]
+	header := func(tag, size int) []byte { return binary.LittleEndian.AppendUint32(b, uint32(size<<tagBits|tag)) }
+	for _, v := range values {
+		switch v := v.(type) {
+		case string:
+			b = append(header(tagString, len(v)), v...)
+		case []byte:
+			b = append(header(tagBytes, len(v)), v...)
+		case int:
+			b = binary.LittleEndian.AppendUint64(header(tagNumber, 8), math.Float64bits(float64(v)))
+		case bool:
+			if b = append(header(tagBool, 1), 0); v {
+				b[len(b)-1] = 1
+			}
+		}
+	}
+	callBuffer = b
+	var head [4]byte
+	if err := errors.Join(transfer(syscall.Write, b), transfer(syscall.Read, head[:])); err != nil {
+		return nil, err
+	}
+	sizeAndTag := binary.LittleEndian.Uint32(head[:])
+	reply := make([]byte, sizeAndTag>>tagBits)
+	if err := transfer(syscall.Read, reply); err != nil {
+		return nil, err
+	}
+	if sizeAndTag%(1<<tagBits) == tagError {
+		return nil, errors.New("guest: " + string(reply))
+	}
+	return reply, nil
+}
+
+func transfer(move func(int, []byte) (int, error), b []byte) error {
+	for len(b) > 0 {
+		n, err := move(callFD, b)
+		if err != nil {
+			return err
+		}
+		b = b[n:]
+	}
+	return nil
+}
+
+// callHostForNumber runs an operation that returns a number.
+func callHostForNumber(values ...any) (int, error) {
+	reply, err := callHost(values...)
+	if err != nil {
+		return 0, err
+	}
+	return int(math.Float64frombits(binary.LittleEndian.Uint64(reply))), nil
+}
+
+// takeEvents calls deliver for each event, forever. It waits in the network poller before each one, so that the
+// goroutines which the previous event has woken run first, and other connections are not starved.
+func takeEvents(deliver func(kind, handle int, data []byte)) {
+	mailbox, err := os.NewFile(mailboxFD, "mailbox").SyscallConn()
+	for err == nil {
+		var event int
+		var data []byte
+		woken := false
+		if err = mailbox.Read(func(uintptr) bool { woken = !woken; return !woken }); err == nil {
+			event, err = callHostForNumber("mailbox.next")
+		}
+		if err == nil && event != 0 {
+			data, err = callHost("mailbox.data")
+			deliver(event%eventKinds, event/eventKinds, data)
+		}
+	}
+	panic(err)
+}

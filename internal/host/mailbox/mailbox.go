@@ -1,0 +1,261 @@
+// Package mailbox passes concurrent events to one instance of a guest: requests, parts of their bodies, and the messages
+// of WebSockets. The guest takes them one at a time with the host calls in ops.go, none of which blocks.
+//
+// Every request and every socket has a handle and at most a few waiting events, because the guest asks for each chunk
+// and each message. The number of requests and sockets therefore bounds the queue.
+//
+// A Mailbox holds no state of the guest. It owns the sockets, and Attach connects it to an instance. Each request is
+// written to its client by the goroutine that posted it. The package's own goroutines read one chunk of a request body,
+// or run a socket that the guest has opened.
+package mailbox
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+// kind is the type of an event. Deployed programs contain these numbers.
+type kind int
+
+const (
+	kindRequest  kind = iota + 1 // a new request; the data is its head
+	kindText                     // a text message
+	kindBytes                    // a binary message, or a part of a body or of a hijacked stream; an empty part ends a body
+	kindClose                    // the last event of a handle; the data is a close code, a space and a reason
+	kindOpen                     // a socket that the guest opened is connected; the data is its subprotocol
+	kindWritable                 // there is room for more output
+	kindError                    // a body cannot be read, or a socket cannot connect; the data is the cause
+	kindStop                     // no request or accepted socket is left, so the guest finishes its work and returns
+
+	kindBits = 4
+)
+
+type event struct {
+	kind      kind
+	handle    int
+	data      any // a string or a []byte
+	requestID string
+	postedAt  time.Time
+}
+
+// Config configures a Mailbox.
+type Config struct {
+	Budget   socket.Budget     // for sockets and their buffers
+	Outbound http.RoundTripper // for the sockets that the guest opens; nil denies them
+
+	// Resident says that requests arrive through the mailbox. Otherwise it has only the sockets that the guest opens during
+	// an ordinary request.
+	Resident bool
+	// OnPost is called when an event is posted to an empty queue, and OnIdle when the last request or accepted socket has
+	// ended. They must not block, and may be nil.
+	OnPost, OnIdle func()
+}
+
+// Guest connects a Mailbox to an instance.
+type Guest struct {
+	Wake   <-chan struct{} // signaled by Notify
+	Notify func()          // called from any goroutine when an event is posted
+
+	// The remaining functions are called from the guest's goroutine, and may be nil.
+	BeginEvent func(requestID string) // the guest has taken an event
+	Exception  func() string          // returns the exception that the guest has just logged
+}
+
+// Errors of Post.
+var (
+	ErrStopped  = errors.New("the instance takes no more requests")
+	ErrNoMemory = errors.New("the memory for resident instances and their sockets is used up")
+)
+
+// Mailbox is the queue of events for one instance. It is safe for concurrent use.
+type Mailbox struct {
+	config            Config
+	bytesIn, bytesOut atomic.Int64 // payload of accepted sockets
+	current           event        // the event that the guest took last; used only by the guest's goroutine
+
+	mu          sync.Mutex // guards the rest, and the marked fields of streams
+	guest       Guest
+	queue       []event
+	streams     map[int]*stream
+	incoming    int // requests and accepted sockets
+	dialed      int // sockets that the guest has opened since the last event that renewed its limits
+	closeCode   int // set by Stop
+	closeReason string
+	stopping    chan struct{} // closed by Stop
+	failure     error         // set by Close
+	closed      chan struct{} // closed by Close
+}
+
+// New returns an empty mailbox.
+func New(c Config) *Mailbox {
+	return &Mailbox{config: c, streams: map[int]*stream{}, stopping: make(chan struct{}), closed: make(chan struct{})}
+}
+
+// Attach directs the events to an instance, including those that are waiting. Call it before the guest runs.
+func (m *Mailbox) Attach(g Guest) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.guest = g
+}
+
+// lastHandle makes handles unique across mailboxes, because a shared instance may keep one from an earlier request.
+var lastHandle atomic.Int64
+
+func (m *Mailbox) addLocked(s *stream) {
+	s.mailbox, s.handle = m, int(lastHandle.Add(1))
+	m.streams[s.handle] = s
+}
+
+// removeLocked forgets a stream and frees its memory. It does nothing the second time.
+func (m *Mailbox) removeLocked(s *stream) {
+	if m.streams[s.handle] == nil {
+		return
+	}
+	delete(m.streams, s.handle)
+	m.config.Budget.Release(s.reservedBytes)
+	if s.reservedBytes = 0; s.request == nil {
+		return
+	}
+	if m.incoming--; m.incoming > 0 {
+		return
+	}
+	if m.closeCode != 0 {
+		m.postLocked(event{kind: kindStop})
+	} else if m.config.OnIdle != nil {
+		m.config.OnIdle()
+	}
+}
+
+func (m *Mailbox) postLocked(e event) {
+	if m.failure != nil {
+		return
+	}
+	e.postedAt = time.Now()
+	if m.queue = append(m.queue, e); len(m.queue) > 1 {
+		return
+	}
+	if m.guest.Notify != nil {
+		m.guest.Notify()
+	}
+	if m.config.OnPost != nil {
+		m.config.OnPost()
+	}
+}
+
+// take removes the oldest event.
+func (m *Mailbox) take() (e event, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.queue) == 0 {
+		return e, false
+	}
+	e, m.queue[0], m.queue, m.dialed = m.queue[0], event{}, m.queue[1:], 0
+	return e, true
+}
+
+// Waiting returns when the oldest event that the guest has not taken was posted, or false if there is none.
+func (m *Mailbox) Waiting() (since time.Time, ok bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if len(m.queue) == 0 {
+		return since, false
+	}
+	return m.queue[0].postedAt, true
+}
+
+// Connections returns the number of requests and accepted sockets.
+func (m *Mailbox) Connections() int {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.incoming
+}
+
+// TakeTraffic returns the bytes that accepted sockets have received and sent since the previous call.
+func (m *Mailbox) TakeTraffic() (in, out int64) { return m.bytesIn.Swap(0), m.bytesOut.Swap(0) }
+
+// Stop rejects new requests and closes the accepted sockets with a code. Once the remaining requests have ended, the guest
+// is told to return.
+func (m *Mailbox) Stop(code int, reason string) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.closeCode != 0 {
+		return
+	}
+	m.closeCode, m.closeReason = code, reason
+	close(m.stopping)
+	for _, s := range m.streams {
+		if s.request != nil && s.conn != nil {
+			s.conn.Close(code, reason)
+		}
+	}
+	if m.incoming == 0 {
+		m.postLocked(event{kind: kindStop})
+	}
+}
+
+// Stopping returns a channel that Stop closes.
+func (m *Mailbox) Stopping() <-chan struct{} { return m.stopping }
+
+// Close must be called when the guest has ended. Requests without a complete response fail with cause. Accepted sockets
+// are closed with code 1011 unless Stop has chosen another.
+func (m *Mailbox) Close(cause error) {
+	m.Stop(socket.CloseInternalError, "the function has failed")
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failure, m.queue = cause, nil
+	close(m.closed)
+	for _, s := range m.streams {
+		if s.request == nil {
+			s.conn.Close(socket.CloseGoingAway, "")
+		}
+	}
+}
+
+// Binding is the node's part in a request that a resident instance may serve.
+type Binding struct {
+	// Key names the instance that gets the request, and that later requests with the same key share. An instance of
+	// another revision with that key is stopped. If Key is empty, the request gets an instance of its own.
+	Key string
+	// Lease is called if an instance has to be started.
+	Lease func() (Lease, error)
+
+	// Socket is set if the guest has accepted a WebSocket. The node must call its Serve or its Abort.
+	Socket *socket.Conn
+}
+
+// Lease lets an instance run beyond the request that started it.
+type Lease struct {
+	// Context has the values for the guest's calls. When it is done, the instance is stopped with close code 1012.
+	Context context.Context
+	// Record receives the usage since its previous call. An error stops the instance with close code 1013.
+	Record func(Usage) error
+	// Release is called when the instance has ended.
+	Release func()
+}
+
+// Usage is the resource usage of a resident instance during a period.
+type Usage struct {
+	Wall, Guest       time.Duration
+	Fuel              uint64
+	MemoryPages       int
+	BytesIn, BytesOut int64 // messages of accepted sockets
+}
+
+type bindingKey struct{}
+
+// WithBinding returns a context for a request that a resident instance may serve.
+func WithBinding(ctx context.Context, b *Binding) context.Context {
+	return context.WithValue(ctx, bindingKey{}, b)
+}
+
+// BindingOf returns the context's Binding, or nil.
+func BindingOf(ctx context.Context) *Binding {
+	b, _ := ctx.Value(bindingKey{}).(*Binding)
+	return b
+}

@@ -1,0 +1,202 @@
+package mailbox
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"net/http"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+// Ops returns the host operations, for the mailbox that from finds in the context of a call. from returns nil while the
+// guest starts.
+//
+// The operations on a handle do nothing once its stream has ended, because the guest may not have seen that event yet.
+// Those that write return 0 then, 1 if there is room for more, and 2 if the guest should wait for the event "writable".
+func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
+	ops := hostcall.Ops{}
+	add := func(name string, op func(*Mailbox, *hostcall.Call) (any, error)) {
+		ops[name] = func(c *hostcall.Call) (any, error) {
+			if m := from(c.Context()); m != nil {
+				return op(m, c)
+			}
+			return nil, errors.New("a function cannot use WebSockets while it starts: open them in a request handler")
+		}
+	}
+	add("mailbox.resident", func(m *Mailbox, _ *hostcall.Call) (any, error) { return m.config.Resident, nil })
+	add("mailbox.wait", (*Mailbox).waitOp)
+	add("mailbox.next", (*Mailbox).nextOp)
+	add("mailbox.data", (*Mailbox).dataOp)
+	add("websocket.connect", (*Mailbox).connectOp)
+	for name, op := range streamOps {
+		add(name, func(m *Mailbox, c *hostcall.Call) (any, error) {
+			handle := c.Int(0)
+			m.mu.Lock()
+			s := m.streams[handle]
+			m.mu.Unlock()
+			if s == nil {
+				return int(socket.Closed), nil
+			}
+			result, err := op(s, c)
+			return int(result), err
+		})
+	}
+	return ops
+}
+
+var streamOps = map[string]func(*stream, *hostcall.Call) (socket.SendResult, error){
+	"stream.read":     (*stream).readOp,
+	"stream.write":    (*stream).writeOp,
+	"stream.close":    (*stream).closeOp,
+	"request.respond": (*stream).respondOp,
+	"request.hijack":  (*stream).hijackOp,
+	"websocket.send":  (*stream).sendOp,
+}
+
+// waitOp implements the event mailbox.wait(), which occurs when mailbox.next has a result.
+func (m *Mailbox) waitOp(*hostcall.Call) (any, error) {
+	return hostcall.Event(func() <-chan struct{} {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		if len(m.queue) > 0 || m.failure != nil {
+			return nil
+		}
+		return m.guest.Wake
+	}), nil
+}
+
+// nextOp implements mailbox.next(). It takes an event and returns its handle times 16 plus its kind, or 0 if there is none.
+func (m *Mailbox) nextOp(*hostcall.Call) (any, error) {
+	e, ok := m.take()
+	if !ok {
+		return 0, nil
+	}
+	if m.current = e; m.guest.BeginEvent != nil {
+		m.guest.BeginEvent(e.requestID)
+	}
+	return e.handle<<kindBits | int(e.kind), nil
+}
+
+// dataOp implements mailbox.data(). It returns the data of the event that was taken last, once.
+func (m *Mailbox) dataOp(*hostcall.Call) (data any, _ error) {
+	data, m.current.data = m.current.data, nil
+	return data, nil
+}
+
+// connectOp implements websocket.connect(url, subprotocols, headers) and returns a handle. Subprotocols are separated by
+// commas, and headers are lines of the form name:value.
+func (m *Mailbox) connectOp(c *hostcall.Call) (any, error) {
+	const fuel = 2 << 10
+	c.Charge(fuel)
+	header := http.Header{}
+	for _, field := range parseHeader(c.String(2)) {
+		header.Add(field[0], field[1])
+	}
+	s, err := m.dial(c.Context(), c.String(0), strings.FieldsFunc(c.String(1), func(r rune) bool { return r == ',' }), header)
+	if err != nil {
+		return nil, err
+	}
+	return s.handle, nil
+}
+
+// readOp implements stream.read(handle), which asks for the next chunk of a request body, or the next message.
+func (s *stream) readOp(*hostcall.Call) (socket.SendResult, error) {
+	if s.conn != nil {
+		s.conn.Next()
+		return socket.Sent, nil
+	}
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	if s.hijacked == nil {
+		s.request.readLocked()
+	}
+	return socket.Sent, nil
+}
+
+// respondOp implements request.respond(handle, status, headers, body, last). headers are lines of the form name:value.
+// The status 101 accepts a WebSocket. Otherwise stream.write follows unless last is true.
+func (s *stream) respondOp(c *hostcall.Call) (socket.SendResult, error) {
+	status, header, body, last, exception := c.Int(1), parseHeader(string(c.Bytes(2))), c.Bytes(3), c.Bool(4), ""
+	if s.request == nil || s.hijacked != nil {
+		return socket.Closed, errResponded
+	}
+	if status == 0 {
+		return socket.Closed, errors.New("invalid response status 0")
+	}
+	if f := s.mailbox.guest.Exception; f != nil && status == http.StatusInternalServerError {
+		exception = f()
+	}
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	if err := s.request.respondLocked(status, header, exception); err != nil || s.conn != nil {
+		return socket.Sent, err
+	}
+	return s.request.writeLocked(body, last)
+}
+
+// hijackOp implements request.hijack(handle). The guest then writes a response as on an HTTP/1 connection, and frames if
+// its status is 101. It receives frames without asking for the first.
+func (s *stream) hijackOp(*hostcall.Call) (socket.SendResult, error) {
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	switch {
+	case s.request == nil || s.request.responded || s.hijacked != nil:
+		return socket.Closed, errResponded
+	case !s.request.upgrade:
+		return socket.Closed, errNoUpgrade
+	}
+	s.hijacked = &hijacked{}
+	return socket.Sent, nil
+}
+
+// writeOp implements stream.write(handle, bytes, last), for at most 64 KiB of a response body or of a hijacked stream.
+func (s *stream) writeOp(c *hostcall.Call) (socket.SendResult, error) {
+	p, last := c.Bytes(1), c.Bool(2)
+	if s.hijacked != nil {
+		return s.writeHijacked(p)
+	}
+	if s.request == nil {
+		return socket.Closed, errNotWritable
+	}
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	return s.request.writeLocked(p, last)
+}
+
+// sendOp implements websocket.send(handle, data, text).
+func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
+	m := socket.Message{Data: c.Bytes(1), Text: c.Bool(2)}
+	switch {
+	case s.conn == nil:
+		return socket.Closed, errors.New("the WebSocket has not been accepted")
+	case m.Text && !utf8.Valid(m.Data):
+		return socket.Closed, errors.New("a text message must be valid UTF-8")
+	}
+	m.Data = bytes.Clone(m.Data)
+	return s.send(m), nil
+}
+
+// closeOp implements stream.close(handle, code, reason). It closes a socket, ends the response on a hijacked stream, and
+// abandons any other response for the given reason.
+func (s *stream) closeOp(c *hostcall.Call) (socket.SendResult, error) {
+	const maxReasonBytes = 300
+	code, reason := c.Int(1), c.String(2)
+	if s.conn != nil {
+		s.conn.Close(code, reason)
+		return socket.Closed, nil
+	}
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	if q := s.request; s.hijacked != nil && q.responded && !q.complete {
+		return q.writeLocked(nil, true)
+	}
+	if reason = reason[:min(len(reason), maxReasonBytes)]; reason == "" {
+		reason = "the connection was closed without a response"
+	}
+	s.request.failLocked(reason)
+	return socket.Closed, nil
+}

@@ -1,0 +1,251 @@
+package mailbox
+
+import (
+	"context"
+	"errors"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+const (
+	chunkBytes = 64 << 10
+	// maxQueuedOutput stops a guest that goes on writing although it was told to wait.
+	maxQueuedOutput = 4 * chunkBytes
+	// socketBytes is the memory of a socket's goroutines and fixed buffers.
+	socketBytes = 48 << 10
+)
+
+// Request is a request in a mailbox, as seen by the goroutine that serves its client.
+type Request struct {
+	stream  *stream
+	body    io.Reader // nil if there is none
+	upgrade bool
+	changed chan struct{} // signaled when output changes
+
+	// These are guarded by the mailbox's mutex.
+	output    Output
+	hasOutput bool
+	responded bool
+	complete  bool
+	wantsRoom bool
+	readDone  chan struct{} // closed when the read of the body has returned; nil if there is none
+	readSize  int
+}
+
+// Output is the next part of a response.
+type Output struct {
+	Status    int         // 0 except in the first part
+	Header    [][2]string // not validated
+	Exception string      // the logged exception behind the status 500
+	Body      []byte
+	Last      bool
+
+	Socket  *socket.Conn // the guest has accepted a WebSocket, and Status is 101
+	Failure string       // the guest has abandoned the response for this reason
+}
+
+// IsUpgrade reports whether a request from a gateway asks for a WebSocket.
+func IsUpgrade(r *http.Request) bool { return strings.EqualFold(r.Header.Get("Upgrade"), "websocket") }
+
+// Post adds a request. target is its path and query. The caller must call End.
+func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
+	q := &Request{upgrade: IsUpgrade(r), changed: make(chan struct{}, 1), readSize: 4 << 10}
+	if r.Body != nil && r.Body != http.NoBody {
+		q.body = r.Body
+	}
+	q.stream = &stream{request: q, requestID: id}
+	head := encodeHead(r, target, q)
+	if q.upgrade {
+		if q.stream.reservedBytes = socketBytes; !m.config.Budget.Reserve(socketBytes) {
+			return nil, ErrNoMemory
+		}
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if m.closeCode != 0 {
+		m.config.Budget.Release(q.stream.reservedBytes)
+		return nil, ErrStopped
+	}
+	m.addLocked(q.stream)
+	m.incoming++
+	q.stream.postLocked(kindRequest, head)
+	return q, nil
+}
+
+// encodeHead returns lines with the method, the scheme, the host, the target, the protocol, the client's address and the
+// length of the body, which is -1 if it is unknown. One line each for the lowercase name and the value of every header
+// follows.
+func encodeHead(r *http.Request, target string, q *Request) []byte {
+	header, scheme, length := maps.Clone(r.Header), "http", r.ContentLength
+	if header == nil {
+		header = http.Header{}
+	}
+	if proto := header.Get("X-Forwarded-Proto"); proto == "https" || proto == "" && r.TLS != nil {
+		scheme = "https"
+	}
+	delete(header, "Host")
+	if q.body == nil {
+		length = 0
+	} else if length == 0 {
+		length = -1
+	}
+	if length > 0 {
+		header["Content-Length"] = []string{strconv.FormatInt(length, 10)}
+	}
+	if q.upgrade {
+		maps.Copy(header, socket.HandshakeHeader())
+		delete(header, "Sec-Websocket-Extensions") // The host negotiates none, so the guest must not either.
+	}
+	b := []byte(strings.Join([]string{r.Method, scheme, r.Host, target, r.Proto, r.RemoteAddr, strconv.FormatInt(length, 10)}, "\n"))
+	for _, name := range slices.Sorted(maps.Keys(header)) {
+		for _, value := range header[name] {
+			b = append(append(b, '\n'), strings.ToLower(name)...)
+			b = append(append(b, '\n'), strings.ReplaceAll(value, "\n", " ")...)
+		}
+	}
+	return b
+}
+
+// Next waits for the next part of the response. It fails with the cause of ctx, or with the one given to Mailbox.Close.
+// If stop, which may be nil, is closed first, the result is an empty last part.
+func (q *Request) Next(ctx context.Context, stop <-chan struct{}) (Output, error) {
+	m := q.stream.mailbox
+	for {
+		m.mu.Lock()
+		out, ok, failure := q.output, q.hasOutput, m.failure
+		q.output, q.hasOutput = Output{}, false
+		if ok && q.wantsRoom {
+			q.wantsRoom = false
+			q.stream.postLocked(kindWritable, "")
+		}
+		m.mu.Unlock()
+		if ok {
+			return out, nil
+		} else if failure != nil {
+			return out, failure
+		}
+		select {
+		case <-q.changed:
+		case <-m.closed:
+		case <-stop:
+			return Output{Last: true}, nil
+		case <-ctx.Done():
+			return out, context.Cause(ctx)
+		}
+	}
+}
+
+// End removes the request, and tells the guest unless it has completed the response. If a read of the body is in
+// progress, End calls interrupt and waits for it. A socket that Next has returned stays open.
+func (q *Request) End(interrupt func()) {
+	s := q.stream
+	s.mailbox.mu.Lock()
+	readDone, unclaimed := q.readDone, q.output.Socket
+	if q.body = nil; s.conn == nil {
+		if !q.complete || s.hijacked != nil {
+			s.postLocked(kindClose, closeData(socket.CloseAbnormal, ""))
+		}
+		s.mailbox.removeLocked(s)
+	}
+	s.mailbox.mu.Unlock()
+	if unclaimed != nil {
+		unclaimed.Abort()
+	}
+	if readDone != nil {
+		interrupt()
+		<-readDone
+	}
+}
+
+var (
+	errResponded   = errors.New("the request already has a response")
+	errNotWritable = errors.New("the response has not begun, is complete, or has no room for more data")
+	errNoUpgrade   = errors.New("the request did not ask for a WebSocket: check its Upgrade header first")
+)
+
+// respondLocked begins the response. With the status 101, it accepts a WebSocket.
+func (q *Request) respondLocked(status int, header [][2]string, exception string) error {
+	s, m := q.stream, q.stream.mailbox
+	if m.streams[s.handle] == nil { // End has just run, and nobody would serve a socket.
+		q.responded = true
+		return nil
+	}
+	if q.responded {
+		return errResponded
+	}
+	if status == http.StatusSwitchingProtocols {
+		if !q.upgrade {
+			return errNoUpgrade
+		}
+		if s.conn = socket.New(s, m.config.Budget); m.closeCode != 0 {
+			s.conn.Close(m.closeCode, m.closeReason)
+		}
+		if s.hijacked != nil {
+			s.conn.Next()
+		}
+		q.complete = true
+	}
+	q.responded, q.output = true, Output{Status: status, Header: header, Exception: exception, Socket: s.conn, Last: q.complete}
+	q.notifyLocked()
+	return nil
+}
+
+// writeLocked adds to the body.
+func (q *Request) writeLocked(p []byte, last bool) (socket.SendResult, error) {
+	if !q.responded || q.complete || len(q.output.Body)+len(p) > maxQueuedOutput {
+		return socket.Closed, errNotWritable
+	}
+	q.output.Body, q.output.Last, q.complete = append(q.output.Body, p...), last, last
+	if q.notifyLocked(); !last && len(q.output.Body) >= chunkBytes {
+		q.wantsRoom = true
+		return socket.Full, nil
+	}
+	return socket.Sent, nil
+}
+
+// failLocked abandons a response that is not complete.
+func (q *Request) failLocked(reason string) {
+	if !q.complete {
+		q.responded, q.complete, q.output = true, true, Output{Failure: reason}
+		q.notifyLocked()
+	}
+}
+
+func (q *Request) notifyLocked() {
+	q.hasOutput = true
+	select {
+	case q.changed <- struct{}{}:
+	default:
+	}
+}
+
+// readLocked posts the next chunk of the body once it has arrived.
+func (q *Request) readLocked() {
+	s, body := q.stream, q.body
+	if q.readDone != nil {
+		return
+	}
+	if body == nil {
+		s.postLocked(kindBytes, []byte{})
+		return
+	}
+	b, done := make([]byte, q.readSize), make(chan struct{})
+	q.readSize, q.readDone = min(4*q.readSize, chunkBytes), done
+	go func() {
+		defer close(done)
+		n, err := io.ReadAtLeast(body, b, 1)
+		s.mailbox.mu.Lock()
+		defer s.mailbox.mu.Unlock()
+		if q.readDone = nil; err != nil && err != io.EOF {
+			s.postLocked(kindError, err.Error())
+		} else {
+			s.postLocked(kindBytes, b[:n])
+		}
+	}()
+}

@@ -1,0 +1,74 @@
+// Takes the events of WebSockets, and of the requests to a resident instance. The host's side is internal/host/mailbox.
+import { host, prepare, whenReady } from '../host.ts';
+import type { Bytes } from '../web/source.ts';
+import { bindFrame } from './async-context.ts';
+import { uncaught } from './console.ts';
+import { instance } from './engine.ts';
+
+export const Kind = { Request: 1, Text: 2, Bytes: 3, Close: 4, Open: 5, Writable: 6, Error: 7, Stop: 8 } as const;
+const kinds = 16;
+
+/** The results of the operations that write. */
+export const Written = { Closed: 0, Sent: 1, Full: 2 } as const;
+
+export const abnormalClose = 1006;
+
+export type Listener = (kind: number, data: string | Bytes, handle: number) => void;
+
+const nextEvent = prepare<number>('mailbox.next');
+const eventData = prepare<string | Bytes>('mailbox.data');
+
+/** The listener of each handle, with the request of a shared instance to which it belongs. */
+const listeners = new Map<number, { listener: Listener; request: number }>();
+/** Receives the events that have no listener. Only a resident instance has it. */
+let fallback: Listener | undefined;
+let waiting = false;
+let lastRequest = 0;
+
+/** Passes the events of a handle to a listener, until the close event or forget. */
+export function listen(handle: number, listener: Listener): void {
+  listeners.set(handle, { listener: bindFrame(listener), request: instance.requests });
+  wait();
+}
+
+export function listenToRest(listener: Listener): void {
+  fallback = bindFrame(listener);
+  wait();
+}
+
+export function forget(handle: number): void {
+  listeners.delete(handle);
+}
+
+/** Asks for the next message, or the next chunk of a request body. */
+export function readNext(handle: number): void {
+  host('stream.read', handle);
+}
+
+function wait(): void {
+  if (waiting) return;
+  waiting = true;
+  whenReady(takeEvent, 'mailbox.wait');
+}
+
+/** Handles one event. The engine runs the microtasks before the next. */
+function takeEvent(): void {
+  waiting = false;
+  if (lastRequest !== instance.requests) {
+    lastRequest = instance.requests;
+    for (const [handle, { request }] of listeners) if (request !== lastRequest) deliver(Kind.Close, `${abnormalClose} `, handle);
+  }
+  const event = nextEvent('');
+  if (event) deliver(event % kinds, eventData(''), Math.floor(event / kinds));
+  if (fallback || listeners.size > 0) wait();
+}
+
+function deliver(kind: number, data: string | Bytes, handle: number): void {
+  const listener = listeners.get(handle)?.listener ?? fallback;
+  if (kind === Kind.Close) forget(handle);
+  try {
+    listener?.(kind, data, handle);
+  } catch (error) {
+    uncaught.handle(error);
+  }
+}

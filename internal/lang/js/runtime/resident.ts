@@ -1,0 +1,185 @@
+// A resident instance takes concurrent requests from its mailbox. The host starts one for each WebSocket, or one for all
+// requests with isolation = "single" (runtime/resident.go).
+import { host } from '../host.ts';
+import { clientHeaders } from '../platform/client-headers.ts';
+import { textType } from '../web/content.ts';
+import { HeaderList, receivedLengths } from '../web/headers.ts';
+import { decoder, encoder, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { logException } from './console.ts';
+import { callHandler, dispatch, residency, type Handler, type Responder } from './dispatch.ts';
+import { instance } from './engine.ts';
+import { chunkSize, fitsOneChunk, networkError } from './exchange.ts';
+import { placeholder } from './host-transport.ts';
+import { keepAliveUntilIdle } from './idle.ts';
+import { abnormalClose, forget, Kind, listen, listenToRest, readNext, Written } from './mailbox.ts';
+
+try {
+  host('start.resident');
+} catch {
+  // Other hosts and earlier releases have no resident instances.
+}
+
+residency.serve = (event) => {
+  if (!isResident()) return false;
+  const stopped = Promise.withResolvers<void>();
+  event.waitUntil(stopped.promise);
+  instance.resident = { onDisconnect: (ctx, callback) => requestOf(ctx)?.onDisconnect(callback) };
+  listenToRest((kind, data, handle) => {
+    if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
+    if (kind !== Kind.Stop) return;
+    instance.resident = undefined;
+    keepAliveUntilIdle(); // for the work that close listeners have begun
+    stopped.resolve();
+  });
+  return true;
+};
+
+function isResident(): boolean {
+  try {
+    return host<boolean>('mailbox.resident');
+  } catch {
+    return false;
+  }
+}
+
+const requests = new WeakMap<object, ResidentRequest>();
+
+/** Returns the request that a handler was called for. */
+export const requestOf = (ctx: object): ResidentRequest | undefined => requests.get(ctx);
+
+/** The set of received lengths is otherwise cleared for each request. */
+const maxReceivedLengths = 1000;
+
+export class ResidentRequest implements Responder, Source {
+  length: number | undefined;
+  isUpgrade = false;
+  private method = '';
+  private gone = false;
+  private chunk: PromiseWithResolvers<Bytes | null> | undefined;
+  private resume: (() => void) | undefined;
+  private readonly watchers = new Set<() => void>();
+
+  constructor(readonly handle: number) {}
+
+  serve(head: Bytes): void {
+    const lines = latin1(head).split('\n');
+    const [method, scheme, authority, target, , , length] = lines;
+    const fields = new Map([['host', authority]]);
+    for (let i = 7; i < lines.length; i += 2) {
+      const name = lines[i];
+      const earlier = fields.get(name);
+      fields.set(name, earlier === undefined ? lines[i + 1] : earlier + (name === 'set-cookie' ? '\n' : name === 'cookie' ? '; ' : ', ') + lines[i + 1]);
+    }
+    this.method = method;
+    this.isUpgrade = fields.has('sec-websocket-key') && fields.get('upgrade') === 'websocket';
+    if (length !== '-1') this.length = Number(length);
+    if (receivedLengths.size > maxReceivedLengths) receivedLengths.clear();
+    listen(this.handle, (kind, data) => this.receive(kind, data));
+    const serve: Handler = (request, env, ctx) => {
+      requests.set(ctx, this);
+      return callHandler(request, env, ctx);
+    };
+    void dispatch(serve, `${scheme}://${authority}${target}`, method, () => clientHeaders(fields), this);
+  }
+
+  private receive(kind: number, data: string | Bytes): void {
+    if (kind === Kind.Bytes) this.chunk?.resolve(data.length > 0 ? (data as Bytes) : null);
+    else if (kind === Kind.Error) this.chunk?.reject(networkError('reading the request body', new Error(data as string)));
+    else if (kind === Kind.Writable) this.resume?.();
+    else if (kind === Kind.Close) {
+      this.end();
+      this.watchers.forEach((watcher) => watcher());
+    }
+  }
+
+  private end(): void {
+    this.gone = true;
+    forget(this.handle);
+    this.chunk?.reject(bodyGone());
+    this.resume?.();
+  }
+
+  /** Calls back if the client leaves before it has the response. The result cancels that. */
+  onDisconnect(callback: () => void): () => void {
+    this.watchers.add(callback);
+    return () => void this.watchers.delete(callback);
+  }
+
+  requestBody(): Source {
+    return this;
+  }
+
+  async read(): Promise<Bytes | null> {
+    if (this.length === 0) return null;
+    if (this.gone) throw bodyGone();
+    readNext(this.handle);
+    try {
+      return await (this.chunk = Promise.withResolvers()).promise;
+    } finally {
+      this.chunk = undefined;
+    }
+  }
+
+  cancel(): void {}
+
+  upgrade(headers: HeaderList | undefined, connect: (handle: number, open: boolean) => void): void {
+    if (!this.isUpgrade) throw new TypeError('the response has a WebSocket, but the request did not ask for one: check its Upgrade header first');
+    connect(this.handle, host<number>('request.respond', this.handle, 101, headerBytes(headers ?? new HeaderList()), '', false) !== Written.Closed);
+  }
+
+  respond(status: number, given: HeaderList | undefined, payload: Payload): Response | Promise<Response> {
+    const headers = new HeaderList(given?.values);
+    const { values } = headers;
+    if (!given) values.set('content-type', textType);
+    const source = toSource(payload);
+    if (receivedLengths.has(values.get('content-length'))) values.delete('content-length');
+    if (source.length !== undefined && (source.length > 0 || this.method !== 'HEAD')) values.set('content-length', `${source.length}`);
+    if (fitsOneChunk(payload) && !values.has('content-encoding')) {
+      host<number>('request.respond', this.handle, status, headerBytes(headers), payload, true);
+      this.end();
+    } else {
+      void this.stream(status, headers, source);
+    }
+    return placeholder;
+  }
+
+  private async stream(status: number, headers: HeaderList, source: Source): Promise<void> {
+    const cancel = (): void => source.cancel(new DOMException('The client has disconnected', 'AbortError'));
+    try {
+      // As on Cloudflare Workers, the header on an uncompressed body asks for compression, which the gateway does itself.
+      let chunk = headers.values.get('content-encoding') === 'gzip' && status !== 206 ? await source.read() : undefined;
+      if (chunk?.length && (chunk[0] !== 0x1f || (chunk.length > 1 && chunk[1] !== 0x8b))) headers.values.delete('content-encoding');
+      const isHead = this.method === 'HEAD';
+      if (host<number>('request.respond', this.handle, status, headerBytes(headers), '', isHead) === Written.Closed || isHead) return cancel();
+      this.onDisconnect(cancel);
+      for (chunk ??= await source.read(); chunk && !this.gone; chunk = await source.read()) {
+        for (let at = 0; at < chunk.length && !this.gone; at += chunkSize) {
+          const written = host<number>('stream.write', this.handle, chunk.subarray(at, at + chunkSize), false);
+          if (written !== Written.Sent) await new Promise<void>((resolve) => (this.resume = resolve)); // writable or close
+        }
+      }
+      host('stream.write', this.handle, '', true);
+    } catch (error) {
+      if (!this.gone) logException(error);
+      host('stream.close', this.handle, abnormalClose, error instanceof Error ? `${error.name}: ${error.message}` : 'see the log');
+    } finally {
+      this.end();
+    }
+  }
+}
+
+const bodyGone = (): TypeError => networkError('reading the request body', new Error('its request has ended'));
+
+/** As in the Fetch standard, each byte of a header is one character. */
+function latin1(bytes: Bytes): string {
+  const text = decoder.decode(bytes);
+  return /[^\0-\x7f]/.test(text) ? Array.from(bytes, (byte) => String.fromCharCode(byte)).join('') : text;
+}
+
+/** A header is sent as Latin-1 if possible, and otherwise as UTF-8. */
+function headerBytes(headers: HeaderList): string | Bytes {
+  const lines = headers.serialize();
+  if (!/[^\0-\x7f]/.test(lines)) return lines;
+  const encode = (line: string): number[] => (/[^\0-\xff]/.test(line) ? [...encoder.encode(line)] : Array.from(line, (c) => c.charCodeAt(0)));
+  return Uint8Array.from(lines.split(/(?<=\n)/).flatMap(encode));
+}

@@ -1,0 +1,239 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/usage"
+)
+
+const (
+	leaseCheckInterval = time.Second
+	// primaryCheckTimeout is how long the primary may fail to reach a majority before its single instance is stopped.
+	primaryCheckTimeout = 3 * time.Second
+	// socketCloseWait is how long a stopping node waits for the close frames of its sockets to be sent.
+	socketCloseWait = time.Second
+	// budgetWait limits how long the recording of an instance's usage waits for an allowance.
+	budgetWait = time.Second
+)
+
+// residentLeases decides how long the resident instances on this node may run. The zero value is ready to use.
+type residentLeases struct {
+	mu         sync.Mutex // guards the fields below
+	byRevision map[perigee.RevisionID]*revisionLease
+	sockets    int // accepted sockets that are being served
+}
+
+// revisionLease is shared by the resident instances of a revision. One goroutine watches it.
+type revisionLease struct {
+	ctx       context.Context
+	end       context.CancelFunc
+	instances int // guarded by residentLeases.mu
+}
+
+func isSingle(m *perigee.Manifest) bool { return m.Isolation == "single" }
+
+var errNotPrimary = errors.New("this node is not the function's primary")
+
+// singleRevision returns the revision that a function's single instance runs. The gateway may know of an earlier or a later
+// one, and serving that would replace the instance back and forth. For other functions, it returns rev.
+func (r *Replicator) singleRevision(name string, rev perigee.RevisionID) perigee.RevisionID {
+	view := r.gossip.View()
+	if fn := view.Desired.Functions[name]; fn != nil {
+		if mine := r.rollouts.On(view, fn, r.self().ID); mine != nil && isSingle(&mine.Live.Manifest) {
+			return mine.Live.ID
+		}
+	}
+	return rev
+}
+
+// bindResident lets a resident instance serve a request, if it may need one. ctx has the values for the guest's calls.
+func (l *Local) bindResident(ctx context.Context, fn *perigee.Function, h *localRevision, key usage.Key, upgrade bool) *mailbox.Binding {
+	m := &h.rev.Manifest
+	if isSingle(m) {
+		// The instance works for all clients, so it inherits nothing from the first.
+		key.Caller = string(key.Region)
+		return l.newBinding(group.WithSession(context.Background(), fn.Name, placement.StateCaller{Region: key.Region}, true), h, key, fn.Name)
+	}
+	if !upgrade || h.transports.originProxy != nil && m.Source == "" { // the guest may pass the handshake on to its origin
+		return nil
+	}
+	return l.newBinding(ctx, h, key, "")
+}
+
+func (l *Local) newBinding(ctx context.Context, h *localRevision, key usage.Key, instance string) *mailbox.Binding {
+	b := &mailbox.Binding{Key: instance}
+	b.Lease = func() (mailbox.Lease, error) {
+		lease, release, err := l.replicator.leaseRevision(h.rev)
+		if err != nil {
+			return mailbox.Lease{}, l.notLoadedError(err)
+		}
+		ctx, cancel := context.WithCancel(context.WithoutCancel(ctx))
+		stop := context.AfterFunc(lease, cancel)
+		return mailbox.Lease{
+			Context: ctx,
+			Record:  func(u mailbox.Usage) error { return l.recordResident(key, u) },
+			Release: func() { stop(); cancel(); release() },
+		}, nil
+	}
+	return b
+}
+
+// recordResident adds the usage of a resident instance. It fails once the function's budget is spent.
+func (l *Local) recordResident(key usage.Key, u mailbox.Usage) error {
+	c := usage.Counts{
+		Fuel: u.Fuel, Guest: uint64(u.Guest), BytesIn: uint64(u.BytesIn), BytesOut: uint64(u.BytesOut),
+		PageMicros: uint64(u.MemoryPages) * uint64(u.Wall/time.Microsecond), PeakPages: uint64(u.MemoryPages),
+	}
+	l.usage.Add(key, &c, time.Now())
+	ctx, cancel := context.WithTimeout(context.Background(), budgetWait)
+	defer cancel()
+	spending, err := l.budgets.For(key.Function).Begin(ctx, func() {})
+	spending.Add(&c)
+	spending.End()
+	if _, spent := errors.AsType[*billing.SpentError](err); spent {
+		return err
+	}
+	return nil
+}
+
+// serveSocket runs a socket that the guest has accepted, until it is closed.
+func (l *Local) serveSocket(ctx context.Context, b *mailbox.Binding, client io.Reader, w http.ResponseWriter) {
+	t := &l.replicator.leases
+	t.addSockets(1)
+	defer t.addSockets(-1)
+	b.Socket.Serve(ctx, client, w)
+}
+
+// abortUnservedSocket drops a socket whose handshake has failed. It does nothing after serveSocket.
+func abortUnservedSocket(b *mailbox.Binding) {
+	if b != nil && b.Socket != nil {
+		b.Socket.Abort()
+	}
+}
+
+func (t *residentLeases) addSockets(n int) (total int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.sockets += n
+	return t.sockets
+}
+
+// leaseRevision returns a context that is done once resident instances of a revision may no longer run on this node.
+func (r *Replicator) leaseRevision(rev *perigee.Revision) (_ context.Context, release func(), _ error) {
+	if isSingle(&rev.Manifest) {
+		if err := r.checkLease(rev); err != nil {
+			return nil, nil, err
+		}
+	}
+	t := &r.leases
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	lease := t.byRevision[rev.ID]
+	if lease == nil || lease.ctx.Err() != nil {
+		if t.byRevision == nil {
+			t.byRevision = map[perigee.RevisionID]*revisionLease{}
+		}
+		lease = &revisionLease{}
+		lease.ctx, lease.end = context.WithCancel(r.lifetimeCtx)
+		t.byRevision[rev.ID] = lease
+		go r.watchLease(rev, lease)
+	}
+	lease.instances++
+	return lease.ctx, func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		if lease.instances--; lease.instances > 0 {
+			return
+		}
+		if lease.end(); t.byRevision[rev.ID] == lease {
+			delete(t.byRevision, rev.ID)
+		}
+	}, nil
+}
+
+// isLeased reports whether a revision has resident instances that may go on running.
+func (t *residentLeases) isLeased(id perigee.RevisionID) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byRevision[id] != nil && t.byRevision[id].ctx.Err() == nil
+}
+
+// watchLease ends a lease when its conditions no longer hold.
+func (r *Replicator) watchLease(rev *perigee.Revision, lease *revisionLease) {
+	defer lease.end()
+	changed, tick := r.gossip.Watch(lease.ctx), time.NewTicker(leaseCheckInterval)
+	defer tick.Stop()
+	for lease.ctx.Err() == nil {
+		var err error
+		select {
+		case <-changed: // closed with the context
+		case <-tick.C:
+			err = r.confirmPrimary(lease.ctx, rev)
+		}
+		if err == nil {
+			err = r.checkLease(rev)
+		}
+		if err != nil && lease.ctx.Err() == nil {
+			r.log.Info("stopping resident instances", "function", rev.Manifest.Name, "revision", rev.ID, "cause", err)
+			return
+		}
+	}
+}
+
+// checkLease returns why resident instances of a revision may not run on this node, or nil.
+func (r *Replicator) checkLease(rev *perigee.Revision) error {
+	view, self := r.gossip.View(), r.self()
+	fn := view.Desired.Functions[rev.Manifest.Name]
+	if fn == nil {
+		return errors.New("the function was removed")
+	}
+	if rule, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok {
+		return fmt.Errorf("the placement excludes this node (%s)", rule)
+	}
+	mine, split := r.rollouts.On(view, fn, self.ID), r.rollouts.SplitOf(view, fn)
+	if (mine == nil || mine.Live.ID != rev.ID) && !(split.Running() && split.Candidate == rev.ID) {
+		return errors.New("another revision is live")
+	}
+	if isSingle(&rev.Manifest) && !r.state.Groups().Leads(fn.Name) {
+		return errNotPrimary
+	}
+	return nil
+}
+
+// confirmPrimary checks that the primary of a single instance still reaches a majority. An idle group has no heartbeats, so
+// a primary that is cut off would otherwise go on serving beside its successor.
+func (r *Replicator) confirmPrimary(ctx context.Context, rev *perigee.Revision) error {
+	if !isSingle(&rev.Manifest) {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, primaryCheckTimeout)
+	defer cancel()
+	return r.state.Groups().ConfirmLead(ctx, rev.Manifest.Name)
+}
+
+// StopResidents stops the resident instances of a node that is about to drain its gateway, which would close their sockets
+// with a less specific code. It waits briefly for the sockets to close. A request that still arrives is served by a
+// new instance.
+func (r *Replicator) StopResidents(ctx context.Context) {
+	t := &r.leases
+	t.mu.Lock()
+	for _, lease := range t.byRevision {
+		lease.end()
+	}
+	t.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, socketCloseWait)
+	defer cancel()
+	for t.addSockets(0) > 0 && group.Sleep(ctx, 10*time.Millisecond) {
+	}
+}

@@ -1,0 +1,34 @@
+package wasip2
+
+import (
+	"context"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+)
+
+// A resident instance gets one request with the method OPTIONS and no client, which mailbox.resident tells from a real
+// one. The program does not return from it, but takes events from its mailbox (internal/host/mailbox).
+
+// declareResident implements start.resident(), with which a program says that it can do so.
+func declareResident(c *Call, _ *hostcall.Call) (any, error) {
+	c.startup.TakesEvents = true
+	return nil, nil
+}
+
+// mailboxOf returns the mailbox of the request that a host call belongs to, or nil.
+func mailboxOf(ctx context.Context) *mailbox.Mailbox {
+	if open := ctx.Value(callContextKey{}).(*Call).config.Mailbox; open != nil {
+		return open()
+	}
+	return nil
+}
+
+// Renew resets the limits that apply per request, and forgets the bodies that are not being read.
+func (c *Call) Renew() {
+	c.bodyReaders = slices.DeleteFunc(c.bodyReaders, func(s *asyncBodyReader) bool { return !s.readInProgress() })
+	if c.hostCalls != nil {
+		c.hostCalls.session.Renew()
+	}
+}

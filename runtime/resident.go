@@ -1,0 +1,269 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
+	"github.com/perigee-edge/perigee/runtime/sandbox"
+)
+
+const (
+	// maxStopTime limits how long a stopped instance may finish its requests and background work.
+	maxStopTime = 30 * time.Second
+	// renewalInterval is how often the limits of an instance that only timers wake are renewed.
+	renewalInterval = time.Second
+	// An instance's usage is recorded at least this often while it is busy, and while it is idle.
+	busyRecordInterval = time.Second
+	idleRecordInterval = 10 * time.Second
+)
+
+// resident is an instance that takes events from a mailbox, in one call of its guest that lasts until it is stopped.
+// One goroutine runs the guest, and another supervises it.
+//
+// The limits of a request apply to each event. The instance holds no concurrency slot and no slot in the CPU limiter,
+// and no time slice while it waits.
+type resident struct {
+	runtime *Runtime
+	rev     *revision
+	key     string // see mailbox.Binding; "" = the instance ends with its only request
+	lease   mailbox.Lease
+	mailbox *mailbox.Mailbox
+	q       *invocation
+	ctx     context.Context
+	kill    context.CancelCauseFunc
+	busy    chan struct{} // signaled when there is usage to record or a deadline to watch
+	idle    chan struct{} // signaled when no request or socket is left
+	ended   chan struct{} // closed when the guest has returned and its memory is free
+
+	runningSince atomic.Int64 // Unix nanoseconds at which the guest woke or took its event; 0 while it waits
+	lastEvent    atomic.Int64 // Unix nanoseconds
+
+	// These belong to the guest's goroutine.
+	renewedAt    time.Time
+	countedBytes int64 // the instance's memory in the totals of residents
+
+	mu    sync.Mutex    // guards usage
+	usage mailbox.Usage // totals, as of the guest's last event or wait
+}
+
+// newResident prepares an instance, without running it. host is the host name of its first request.
+func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host string, lease mailbox.Lease) *resident {
+	s := &resident{runtime: r, rev: rev, key: key, lease: lease, busy: make(chan struct{}, 1), idle: make(chan struct{}, 1), ended: make(chan struct{})}
+	s.ctx, s.kill = context.WithCancelCause(context.WithoutCancel(lease.Context))
+	s.mailbox = mailbox.New(mailbox.Config{
+		Budget: residentBudget{r, rev}, Outbound: rev.outboundTransport, Resident: true,
+		OnPost: func() { wake(s.busy) }, OnIdle: func() { wake(s.idle) },
+	})
+	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodOptions, Host: host, URL: &url.URL{Path: "/"}, Header: http.Header{}})
+	s.q, q.resident, q.mailbox = q, s, s.mailbox
+	q.exchange.Await, q.exchange.Linger, q.exchange.Outlive = s.await, nil, nil
+	sockets := q.requestSockets()
+	s.mailbox.Attach(mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest, BeginEvent: s.beginEvent, Exception: q.exchange.Log.TakeException})
+	s.lastEvent.Store(time.Now().UnixNano())
+	s.countMemory(i.Reserved())
+	return s
+}
+
+func wake(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+// start runs the guest and its supervisor. The caller holds a reference to the revision.
+func (s *resident) start() {
+	s.rev.refs.Add(1)
+	s.runtime.inFlightRequests.Add(1)
+	s.runtime.config.Metrics.residents.Inc()
+	s.runningSince.Store(time.Now().UnixNano())
+	go s.run()
+	go s.supervise()
+}
+
+// errResidentStopped ends a guest that has had its time to finish.
+var errResidentStopped = errors.New("the instance was stopped")
+
+func (s *resident) run() {
+	heap.GrowStack()
+	q := s.q
+	err := q.run(s.ctx, nil)
+	failure, failed := errors.AsType[*GuestError](context.Cause(s.ctx))
+	if !failed {
+		failure, failed = errors.AsType[*GuestError](err)
+	}
+	select {
+	case <-s.mailbox.Stopping(): // Returning without a response is the guest's normal end.
+		failed = failed && failure.Kind != GuestNoResponse && failure.Kind != GuestBadResponse
+	default:
+		if !failed {
+			failure, failed = &GuestError{Kind: GuestNoResponse, Detail: "the program stopped taking events"}, true
+		}
+	}
+	if failed {
+		q.exchange.Log.Line(slog.LevelError, []byte("the instance failed: "+failure.Error()))
+	} else {
+		failure = &GuestError{Kind: GuestDeadline, Detail: "the instance was stopped before it had responded"}
+	}
+	s.mailbox.Close(failure)
+	s.kill(nil)
+	s.publishUsage()
+	q.instanceReusable = false
+	q.finish()
+	s.countMemory(0)
+	s.runtime.residents.remove(s)
+	close(s.ended)
+}
+
+// await replaces invocation.awaitIO.
+func (s *resident) await(f func()) {
+	s.publishUsage()
+	s.runningSince.Store(0)
+	s.q.awaitIO(f)
+	now := time.Now()
+	s.runningSince.Store(now.UnixNano())
+	if wake(s.busy); now.Sub(s.renewedAt) >= renewalInterval {
+		s.renew(now)
+	}
+}
+
+// beginEvent is called when the guest takes an event, which belongs to the request with the given ID.
+func (s *resident) beginEvent(requestID string) {
+	now := time.Now()
+	s.runningSince.Store(now.UnixNano())
+	s.lastEvent.Store(now.UnixNano())
+	s.publishUsage()
+	s.q.exchange.Log.TakeException() // it must not be blamed for a later response
+	s.q.exchange.Log.Tag(requestID, s.rev.onLogLine)
+	s.renew(now)
+}
+
+// renew resets the limits that apply per request.
+func (s *resident) renew(now time.Time) {
+	q := s.q
+	s.renewedAt = now
+	q.settleHostWork()
+	q.instance.RenewFuel(s.rev.fuelLimit)
+	q.earlierFuel = q.instance.Fuel()
+	q.settleHostWork()
+	q.exchange.Log.Renew()
+	q.outbound.Renew()
+	q.wasiPreview1.Renew()
+	q.sockets.NextRequest()
+	if q.shared != nil {
+		q.shared.sockets.NextRequest()
+	}
+	if q.component != nil {
+		q.component.Renew()
+	}
+}
+
+// publishUsage makes the instance's usage visible to the supervisor.
+func (s *resident) publishUsage() {
+	i := s.q.instance
+	s.countMemory(i.Reserved())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.usage.Fuel, s.usage.Guest, s.usage.MemoryPages = i.Fuel(), time.Since(s.q.started)-i.Waited()+s.q.scope.Computed(), int(i.MemorySize()/pageBytes)
+}
+
+func (s *resident) countMemory(bytes int64) {
+	if bytes != s.countedBytes {
+		residentBudget{s.runtime, s.rev}.count(bytes - s.countedBytes)
+		s.countedBytes = bytes
+	}
+}
+
+// stop closes the instance's sockets with a code, and lets it finish its requests and background work.
+func (s *resident) stop(code int, reason string) { s.mailbox.Stop(code, reason) }
+
+const restartReason = "the function is restarting"
+
+// supervise records the instance's usage, enforces its timeout and stops it when its lease ends.
+func (s *resident) supervise() {
+	r := s.runtime
+	defer r.inFlightRequests.Done()
+	defer s.rev.unref()
+	defer r.config.Metrics.residents.Dec()
+	defer s.lease.Release()
+	defer context.AfterFunc(s.lease.Context, func() { s.stop(websocket.CloseRestart, restartReason) })()
+	busyInterval, stopTime := busyRecordInterval, maxStopTime
+	if t := s.rev.timeout; t > 0 {
+		busyInterval, stopTime = min(busyInterval, t/4), min(stopTime, t)
+	}
+	meter := residentMeter{resident: s}
+	defer meter.record()
+	timer := time.NewTimer(busyInterval)
+	defer timer.Stop()
+	var busy <-chan struct{} // nil while the timer runs for busyInterval
+	for stopping := s.mailbox.Stopping(); ; {
+		select {
+		case <-s.ended:
+			return
+		case <-s.idle:
+			if s.key == "" {
+				s.stop(websocket.CloseNormal, "")
+			}
+		case <-stopping:
+			stopping = nil
+			defer time.AfterFunc(stopTime, func() { s.kill(errResidentStopped) }).Stop()
+		case <-busy:
+			busy = nil
+			timer.Reset(busyInterval)
+		case <-timer.C:
+			working := s.enforceTimeout()
+			if err := meter.record(); err != nil {
+				s.stop(websocket.CloseOverloaded, "the function's budget is spent")
+			}
+			if busy = nil; working {
+				timer.Reset(busyInterval)
+			} else {
+				busy = s.busy
+				timer.Reset(idleRecordInterval)
+			}
+		}
+	}
+}
+
+// enforceTimeout ends a guest that has computed without a pause, or has left an event waiting, for limits.timeout. It
+// reports whether either is going on.
+func (s *resident) enforceTimeout() (working bool) {
+	since, working := s.mailbox.Waiting()
+	if nanos := s.runningSince.Load(); nanos != 0 && (!working || nanos < since.UnixNano()) {
+		since, working = time.Unix(0, nanos), true
+	}
+	if elapsed := time.Since(since); working && s.rev.timeout > 0 && elapsed > s.rev.timeout {
+		s.kill(&GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("busy with one event for %v", elapsed.Round(time.Millisecond))})
+	}
+	return working
+}
+
+// residentMeter turns an instance's totals into the usage of each period.
+type residentMeter struct {
+	resident *resident
+	recorded mailbox.Usage
+}
+
+func (m *residentMeter) record() error {
+	s := m.resident
+	s.mu.Lock()
+	total := s.usage
+	s.mu.Unlock()
+	total.Wall = time.Since(s.q.started)
+	u := mailbox.Usage{Wall: total.Wall - m.recorded.Wall, Guest: max(0, total.Guest-m.recorded.Guest), Fuel: total.Fuel - m.recorded.Fuel, MemoryPages: total.MemoryPages}
+	u.BytesIn, u.BytesOut = s.mailbox.TakeTraffic()
+	m.recorded = total
+	s.rev.lastRequestNanos.Store(time.Now().UnixNano())
+	s.runtime.config.Metrics.droppedLogBytes.Add(float64(s.q.droppedLogBytes.Swap(0)))
+	return s.lease.Record(u)
+}

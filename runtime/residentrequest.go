@@ -1,0 +1,199 @@
+package runtime
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/runtime/abi"
+)
+
+// residentBinding returns the binding of a request that a resident instance has to serve, and otherwise nil.
+func (rev *revision) residentBinding(ctx context.Context, req *http.Request) *mailbox.Binding {
+	if !rev.single && !(rev.takesEvents && mailbox.IsUpgrade(req)) {
+		return nil
+	}
+	b := mailbox.BindingOf(ctx)
+	if b == nil && rev.single { // A health check gets an instance of its own, because it runs on every replica.
+		return &mailbox.Binding{Lease: func() (mailbox.Lease, error) {
+			return mailbox.Lease{Context: context.WithoutCancel(ctx), Record: func(mailbox.Usage) error { return nil }, Release: func() {}}, nil
+		}}
+	}
+	return b
+}
+
+// residentRequest writes the response of a resident instance to its client. The instance's fuel and memory are recorded
+// through its lease, so they are not part of the request's usage.
+type residentRequest struct {
+	resident *resident
+	posted   *mailbox.Request
+	binding  *mailbox.Binding
+	writer   *upgradeWriter
+	answer   *abi.Answer
+	bytesIn  atomic.Int64
+	started  time.Time
+	result   Usage // the fields that do not change with time
+}
+
+// invokeResident is Invoke for a request that a resident instance serves. If the guest accepts a WebSocket, it returns
+// after the status 101, and leaves the socket in the binding.
+func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.Binding, w http.ResponseWriter, req *http.Request) (usage Usage, err error) {
+	defer r.releaseRevision(rev)
+	if a, ok := w.(Accepter); ok && b.Key != "" { // No other node can serve it, and Accept must not block in post.
+		a.Accept()
+	}
+	if cause := context.Cause(ctx); cause != nil && !isDeadline(cause) {
+		return usage, fmt.Errorf("invoke %s: %w", rev.function, cause)
+	}
+	if end, ok := ctx.Deadline(); rev.timeout > 0 && (!ok || time.Until(end) > rev.timeout) {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
+		defer cancel()
+	}
+	q := &residentRequest{binding: b, writer: &upgradeWriter{ResponseWriter: w}, started: time.Now(), result: Usage{Start: StartShared}}
+	q.answer = abi.NewAnswer(q.writer, req.Method, r.limits)
+	in := *req
+	if in.Body != nil && in.Body != http.NoBody {
+		in.Body = countingBody{in.Body, &q.bytesIn}
+	}
+	if v := req.Header.Get("Sec-Websocket-Version"); mailbox.IsUpgrade(req) && v != "" && v != "13" { // RFC 6455, section 4.4
+		return q.rejectVersion(w)
+	}
+	var started bool
+	if q.resident, q.posted, started, err = r.post(ctx, rev, b, w, &in); err != nil {
+		return usage, err
+	}
+	if started {
+		q.result.Start = StartImage
+	}
+	if m, ok := w.(Metered); ok {
+		m.Meter(q.usage)
+	}
+	r.config.Metrics.inFlight.Inc()
+	end := interruptIOOnCancel(ctx, w, q.answer)
+	defer func() {
+		end(err == nil)
+		q.posted.End(func() {
+			if http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) != nil {
+				_ = in.Body.Close()
+			}
+		})
+		usage = q.usage()
+		r.config.Metrics.inFlight.Dec()
+		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
+		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
+	}()
+	if err = q.copyResponse(ctx); err == nil {
+		return usage, nil
+	}
+	if isDeadline(context.Cause(ctx)) {
+		err = &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", time.Since(q.started).Round(time.Millisecond))}
+	}
+	return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
+}
+
+func (q *residentRequest) rejectVersion(w http.ResponseWriter) (Usage, error) {
+	if m, ok := w.(Metered); ok {
+		m.Meter(q.usage)
+	}
+	err := q.setHead(http.StatusUpgradeRequired, [][2]string{{"Sec-WebSocket-Version", "13"}})
+	if q.result.Final = true; err == nil {
+		err = q.answer.Finish()
+	}
+	return q.usage(), err
+}
+
+func (q *residentRequest) usage() Usage {
+	u := q.result
+	u.Wall, u.Sent, u.BytesIn, u.BytesOut = time.Since(q.started), q.answer.Sent(), q.bytesIn.Load(), q.answer.Bytes()
+	return u
+}
+
+func (q *residentRequest) copyResponse(ctx context.Context) error {
+	var stop <-chan struct{}
+	for {
+		out, err := q.posted.Next(ctx, stop)
+		if err != nil {
+			return err
+		}
+		if out.Failure != "" {
+			return &GuestError{Kind: GuestTrap, Detail: "the response failed: " + out.Failure}
+		}
+		if q.result.Final = out.Last; out.Socket != nil {
+			return q.switchProtocols(out)
+		}
+		if out.Status != 0 {
+			if err := q.setHead(out.Status, out.Header); err != nil {
+				return err
+			}
+			// An event stream never ends by itself, and its client reconnects to the next instance.
+			if q.result.Exception = out.Exception; strings.HasPrefix(q.answer.Header().Map().Get("Content-Type"), "text/event-stream") {
+				stop = q.resident.mailbox.Stopping()
+			}
+		}
+		if err := q.answer.Write(out.Body); err != nil {
+			return err
+		}
+		if out.Last {
+			return q.answer.Finish()
+		}
+		if err := q.answer.Flush(); err != nil {
+			return err
+		}
+	}
+}
+
+func (q *residentRequest) setHead(status int, header [][2]string) error {
+	for _, field := range header {
+		if !abi.Token(field[0]) || strings.ContainsAny(field[1], "\r\x00") {
+			return &GuestError{Kind: GuestBadResponse, Detail: fmt.Sprintf("invalid header %.40q", field[0])}
+		}
+		if err := q.answer.Header().Add(field[0], field[1]); err != nil {
+			return err
+		}
+	}
+	return q.answer.SetStatus(status)
+}
+
+// switchProtocols completes the handshake of an accepted socket.
+func (q *residentRequest) switchProtocols(out mailbox.Output) error {
+	q.binding.Socket = out.Socket
+	if err := q.setHead(http.StatusOK, out.Header); err != nil {
+		return err
+	}
+	for _, name := range []string{"Sec-Websocket-Extensions", "Perigee-Replay"} { // Neither can apply to an accepted socket.
+		delete(q.answer.Header().Map(), name)
+	}
+	q.writer.switching = true
+	return q.answer.Flush()
+}
+
+// upgradeWriter sends the status 101, which abi.Answer does not accept from a guest.
+type upgradeWriter struct {
+	http.ResponseWriter
+	switching bool
+}
+
+// Unwrap is for http.ResponseController.
+func (w *upgradeWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (w *upgradeWriter) WriteHeader(status int) {
+	if w.switching {
+		status = http.StatusSwitchingProtocols
+	}
+	w.ResponseWriter.WriteHeader(status)
+}
+
+// requestTarget returns the path and the query of a request as the client has sent them.
+func requestTarget(r *http.Request) string {
+	u := *r.URL
+	u.Scheme, u.Host, u.User, u.Opaque = "", "", nil, ""
+	origin.KeepRawPath(&u)
+	return u.RequestURI()
+}

@@ -1,0 +1,263 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/sandbox"
+)
+
+// residents holds a Runtime's resident instances. The zero value is ready to use.
+type residents struct {
+	bytes atomic.Int64 // memory of all instances and their sockets
+
+	mu    sync.Mutex // guards the maps
+	all   map[*resident]struct{}
+	byKey map[string]*resident
+}
+
+// residentBudget accounts for the memory of a revision's resident instances and sockets. They can stay for days, so
+// together they get at most half of the node's budget, and those of one revision three quarters of that.
+type residentBudget struct {
+	runtime *Runtime
+	rev     *revision
+}
+
+func (b residentBudget) count(bytes int64) {
+	b.runtime.residents.bytes.Add(bytes)
+	b.rev.residentBytes.Add(bytes)
+}
+
+func (b residentBudget) nodeLimit() int64 { return int64(b.runtime.config.MemoryBudget) / 2 }
+
+func (b residentBudget) revisionLimit() int64 { return b.nodeLimit() / 4 * 3 }
+
+func (b residentBudget) exceeded() bool {
+	return b.runtime.residents.bytes.Load() > b.nodeLimit() || b.rev.residentBytes.Load() > b.revisionLimit()
+}
+
+// makeRoom drops an idle instance other than keep, and reports whether it has freed memory. It spares other revisions if this
+// one has used up its own share, apart from a margin for one socket.
+func (b residentBudget) makeRoom(keep *resident) bool {
+	const margin = 64 << 10
+	ownShare := b.rev.residentBytes.Load()+margin > b.revisionLimit()
+	return b.runtime.dropIdleResident(func(s *resident) bool { return s != keep && (s.rev == b.rev || !ownShare) })
+}
+
+// Reserve implements socket.Budget.
+func (b residentBudget) Reserve(bytes int64) bool {
+	if b.count(bytes); b.exceeded() || !b.rev.module.Reserve(bytes) {
+		b.count(-bytes)
+		return false
+	}
+	return true
+}
+
+// Release implements socket.Budget.
+func (b residentBudget) Release(bytes int64) {
+	if bytes > 0 {
+		b.count(-bytes)
+		b.rev.module.Release(bytes)
+	}
+}
+
+// post passes a request to the instance that its binding names, which it starts if necessary.
+func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w http.ResponseWriter, req *http.Request) (_ *resident, _ *mailbox.Request, started bool, _ error) {
+	if b.Key != "" {
+		rev.residentStartMu.Lock()
+		defer rev.residentStartMu.Unlock()
+		if s := r.residents.lookup(b.Key); s != nil && s.rev == rev && s.lease.Context.Err() == nil {
+			if posted, err := s.post(req); !errors.Is(err, mailbox.ErrStopped) {
+				return s, posted, false, r.asOverload(rev, err)
+			}
+		}
+	}
+	i, err := r.acquireResidentInstance(ctx, rev, w, req)
+	if err != nil {
+		return nil, nil, false, err
+	}
+	lease, err := b.Lease()
+	if err != nil {
+		i.End(true)
+		return nil, nil, false, err
+	}
+	s := newResident(r, rev, i, b.Key, req.Host, lease)
+	posted, err := s.post(req)
+	if err != nil {
+		s.countMemory(0)
+		s.kill(nil)
+		s.q.finish()
+		lease.Release()
+		return nil, nil, false, r.asOverload(rev, err)
+	}
+	if replaced := r.residents.add(s); replaced != nil {
+		replaced.stop(websocket.CloseRestart, restartReason)
+	}
+	s.start()
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	if r.revisions[rev.id] != rev { // it was unloaded before the instance was registered
+		s.stop(websocket.CloseRestart, restartReason)
+	}
+	return s, posted, true, nil
+}
+
+func (s *resident) post(req *http.Request) (*mailbox.Request, error) {
+	for {
+		posted, err := s.mailbox.Post(req, requestTarget(req), req.Header.Get(abi.RequestID))
+		if !errors.Is(err, mailbox.ErrNoMemory) || !(residentBudget{s.runtime, s.rev}).makeRoom(s) {
+			return posted, err
+		}
+	}
+}
+
+func (r *Runtime) asOverload(rev *revision, err error) error {
+	if err == nil {
+		return nil
+	}
+	return r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
+}
+
+// acquireResidentInstance returns an instance that fits into the budget of residents.
+func (r *Runtime) acquireResidentInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (*sandbox.Instance, error) {
+	i, err := r.acquireInstance(ctx, rev, w, req)
+	if err != nil {
+		return nil, err
+	}
+	if r.cpuLimiter != nil {
+		r.cpuLimiter.release(&rev.limiterFlow, 0, 0)
+	}
+	b, bytes := residentBudget{r, rev}, i.Reserved()
+	b.count(bytes)
+	defer b.count(-bytes) // newResident counts them from now on
+	for b.exceeded() {
+		if !b.makeRoom(nil) {
+			i.End(true)
+			return nil, r.asOverload(rev, mailbox.ErrNoMemory)
+		}
+	}
+	return i, nil
+}
+
+// getInstance returns an instance of a revision. It drops resident instances if their memory is needed.
+func (r *Runtime) getInstance(rev *revision) (*sandbox.Instance, error) {
+	for {
+		i, err := rev.module.Get()
+		if !errors.Is(err, sandbox.ErrMemory) || !r.dropIdleResident(func(*resident) bool { return true }) && !r.dropOversizedResident() {
+			return i, err
+		}
+	}
+}
+
+// dropIdleResident ends the least recently used instance that has no requests or sockets, among the eligible ones. It
+// reports whether it has freed memory.
+func (r *Runtime) dropIdleResident(eligible func(*resident) bool) bool {
+	return r.residents.leastRecentlyUsed(func(s *resident) bool { return eligible(s) && s.mailbox.Connections() == 0 }).drop()
+}
+
+// dropOversizedResident ends the least recently used instance if residents have grown beyond their half of the memory.
+func (r *Runtime) dropOversizedResident() bool {
+	return r.residents.bytes.Load() > residentBudget{runtime: r}.nodeLimit() && r.residents.leastRecentlyUsed(func(*resident) bool { return true }).drop()
+}
+
+// dropTimeout limits how long a request waits for the memory of a dropped instance.
+const dropTimeout = time.Second
+
+// drop ends an instance at once, and reports whether its memory is free. s may be nil.
+func (s *resident) drop() bool {
+	if s == nil {
+		return false
+	}
+	s.stop(websocket.CloseOverloaded, "the node is short of memory")
+	s.kill(errResidentStopped)
+	s.rev.logger.Info("resident instance dropped to free memory")
+	select {
+	case <-s.ended:
+		return true
+	case <-time.After(dropTimeout):
+		return false
+	}
+}
+
+// stopResidents stops the instances of a revision that is no longer loaded.
+func (r *Runtime) stopResidents(rev *revision) {
+	for _, s := range r.residents.list() {
+		if s.rev == rev {
+			s.stop(websocket.CloseRestart, restartReason)
+		}
+	}
+}
+
+// closeTimeout limits how long resident instances delay Runtime.Close.
+const closeTimeout = 2 * time.Second
+
+// endResidents stops all instances, and ends them if they take too long.
+func (r *Runtime) endResidents() {
+	for _, s := range r.residents.list() {
+		s.stop(websocket.CloseRestart, restartReason)
+		time.AfterFunc(closeTimeout, func() { s.kill(errResidentStopped) })
+	}
+}
+
+// checkSingle rejects a revision with isolation = "single" whose guest cannot take events.
+func (rev *revision) checkSingle() error {
+	if !rev.single || rev.takesEvents {
+		return nil
+	}
+	return &ErrRefused{Rule: "isolation", Detail: fmt.Sprintf(
+		`isolation = "single" needs a JavaScript program, an ASGI application or a Go HTTP handler that was built by this release: rebuild %s, or remove the key`, rev.function)}
+}
+
+// add registers an instance, and returns the one that had its key, or nil.
+func (t *residents) add(s *resident) (replaced *resident) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.all == nil {
+		t.all, t.byKey = map[*resident]struct{}{}, map[string]*resident{}
+	}
+	if t.all[s] = struct{}{}; s.key != "" {
+		replaced, t.byKey[s.key] = t.byKey[s.key], s
+	}
+	return replaced
+}
+
+func (t *residents) remove(s *resident) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if delete(t.all, s); t.byKey[s.key] == s {
+		delete(t.byKey, s.key)
+	}
+}
+
+func (t *residents) lookup(key string) *resident {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byKey[key]
+}
+
+func (t *residents) list() (list []*resident) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for s := range t.all {
+		list = append(list, s)
+	}
+	return list
+}
+
+// leastRecentlyUsed returns the eligible instance whose last event is the oldest, or nil.
+func (t *residents) leastRecentlyUsed(eligible func(*resident) bool) (oldest *resident) {
+	for _, s := range t.list() {
+		if eligible(s) && (oldest == nil || s.lastEvent.Load() < oldest.lastEvent.Load()) {
+			oldest = s
+		}
+	}
+	return oldest
+}
