@@ -38,6 +38,8 @@ type Manifest struct {
 	SQL   map[string]Database  `toml:"sql" json:"sql,omitempty"`   // SQLite databases by name
 	Blobs map[string]BlobStore `toml:"blob" json:"blob,omitempty"` // blob stores by name
 
+	Objects map[string]ObjectClass `toml:"objects" json:"objects,omitempty"` // classes of Durable Objects by name
+
 	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
 	Reads       string `toml:"reads" json:"reads,omitempty"`             // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
 

@@ -20,3 +20,27 @@ type BlobStore struct {
 	Store   string `toml:"store" json:"store,omitempty"`     // "s3:NAME" for an S3 service of the node configuration; "" = stored on the Perigee nodes
 	Size    Bytes  `toml:"size" json:"size,omitempty"`       // size limit on the Perigee nodes; 0 = the default
 }
+
+// ObjectClass configures a class of Durable Objects. Its objects run and are stored at the function's primary.
+type ObjectClass struct {
+	Bindings  []string `toml:"bindings" json:"bindings,omitempty"`   // names of the class in a JavaScript program's env
+	Namespace string   `toml:"namespace" json:"namespace,omitempty"` // name under which the objects are stored, which a renamed class keeps; "" = the class's name
+	Deleted   bool     `toml:"deleted" json:"deleted,omitempty"`     // the class is gone, and its objects may be removed
+	Size      Bytes    `toml:"size" json:"size,omitempty"`           // size limit of each object's storage; 0 = the default
+
+	Function         string   `toml:"function" json:"function,omitempty"`                   // the function that implements the class; "" = this one
+	AllowedFunctions []string `toml:"allowed_functions" json:"allowed_functions,omitempty"` // other functions that may bind it; * is a wildcard
+}
+
+// HasObjects reports whether the function implements a class of Durable Objects.
+func (m *Manifest) HasObjects() bool {
+	for _, c := range m.Objects {
+		if c.Function == "" && !c.Deleted {
+			return true
+		}
+	}
+	return false
+}
+
+// RunsAtPrimary reports whether some of the function's code must run at its primary, whoever the caller is.
+func (m *Manifest) RunsAtPrimary() bool { return m.Isolation == "single" || m.HasObjects() }

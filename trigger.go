@@ -131,9 +131,9 @@ func (m *Manifest) SecretNames() []string {
 func (t *Trigger) Where() string { return cmp.Or(t.Path, "/") }
 
 // KeepsState reports whether the function stores data on the nodes, in its own buckets, databases or blob stores, or for
-// its triggers. With isolation = "single", it needs a primary even if it stores nothing.
+// its triggers. A function that runs at its primary needs one even if it stores nothing.
 func (m *Manifest) KeepsState() bool {
-	if m.Isolation == "single" {
+	if m.RunsAtPrimary() {
 		return true
 	}
 	for _, b := range m.State {

@@ -91,7 +91,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore = nil
 	old.Release, old.Args, old.SQL = "", nil, nil
-	old.Blobs = nil
+	old.Blobs, old.Objects = nil, nil
 	return CheckManifest(&old, nil)
 }
 

@@ -62,6 +62,7 @@ var manifestKeyLevels = []struct {
 	{7, "release", func(m *perigee.Manifest) bool { return m.Release != "" }},
 	{7, "sql", func(m *perigee.Manifest) bool { return len(m.SQL) > 0 }},
 	{7, "blob", func(m *perigee.Manifest) bool { return len(m.Blobs) > 0 }},
+	{7, "objects", func(m *perigee.Manifest) bool { return len(m.Objects) > 0 }},
 	{7, "args", func(m *perigee.Manifest) bool { return len(m.Args) > 0 }},
 	{7, "reads", func(m *perigee.Manifest) bool {
 		return m.Reads != "" || slices.ContainsFunc(slices.Collect(maps.Values(m.State)), func(b perigee.Bucket) bool { return b.Reads != "" })

@@ -35,6 +35,8 @@ const (
 	Databases Feature = 7
 	// Blobs applies the Raft commands of blob stores, and serves their requests.
 	Blobs Feature = 7
+	// Objects applies the Raft commands of Durable Objects, and runs them.
+	Objects Feature = 7
 
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel

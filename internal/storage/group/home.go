@@ -66,7 +66,7 @@ func MayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule s
 	if fn == nil {
 		return "", true // the state of a removed function stays where it is
 	}
-	if fn.Live.Manifest.Isolation == "single" { // any member may become the primary, which serves all clients
+	if fn.Live.Manifest.RunsAtPrimary() { // any member may become the primary, which serves all clients
 		return placement.AllowedForAllCallers(fn.Policy(), node, v.Desired.Regions)
 	}
 	return placement.Allowed(fn.Policy(), node, v.Desired.Regions)
