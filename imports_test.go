@@ -34,7 +34,7 @@ var groups = map[string][]string{
 	"internal/wasm":    nil,
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
-	"internal/host":    {"internal/sys", "internal/cluster/origin", "queue", "runtime/abi/socket"},
+	"internal/host":    {"internal/sys", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
 	"internal/storage": {"internal/sys", "internal/cluster/feature", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
@@ -57,6 +57,9 @@ var groups = map[string][]string{
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
 
+	// A call to a Durable Object is checked against its ID.
+	"internal/cluster/objectaccess": {"internal/storage/objectid"},
+
 	// DNS challenges are subject to residency rules.
 	"internal/cluster/ingress": {"internal/cluster/feature", "placement"},
 
@@ -71,7 +74,7 @@ var groups = map[string][]string{
 
 var commandImports = []string{
 	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
-	"internal/storage/blob", "internal/storage/sqlapi",
+	"internal/storage/blob", "internal/storage/objectid", "internal/storage/sqlapi",
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }
 

@@ -40,6 +40,10 @@ var StandardOps = Ops{
 	"codec.read":       codecRead,
 	"codec.crc32":      codecCRC32,
 
+	"objectid.fromName": objectIDFromName,
+	"objectid.new":      objectIDNew,
+	"objectid.valid":    objectIDValid,
+
 	"dns.query":  dnsQuery,
 	"dns.wait":   dnsWait,
 	"dns.result": dnsResult,

@@ -1,0 +1,148 @@
+// Package objectaccess decides which Durable Objects a function may call, and which changes to its classes a deploy may
+// make. It does no I/O.
+//
+// A key of Manifest.Objects is usually the name of a class. FUNCTION.CLASS tells apart classes of other functions, and
+// CLASS~N a deleted class from a new one with its name.
+package objectaccess
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+)
+
+// Target is an object that a function may call.
+type Target struct {
+	Function, Class, Namespace string
+	ID                         objectid.ID
+}
+
+// Resolve returns the object with an ID in the class that has a key in the caller's manifest. It fails unless the class's
+// owner consents, and its residency satisfies the ID's jurisdiction.
+func Resolve(v *perigee.View, caller *perigee.Manifest, key, id string) (Target, error) {
+	t, err := FindClass(v, caller, key)
+	if err != nil {
+		return t, err
+	}
+	if t.ID, err = objectid.Parse(t.Namespace, id); err != nil {
+		return t, err
+	}
+	if j := t.ID.Jurisdiction(); j != objectid.Anywhere {
+		policy := &caller.Placement // only while the function's first revision is being checked
+		if owner := v.Desired.Functions[t.Function]; owner != nil {
+			policy = owner.Policy()
+		}
+		if !ResidesIn(policy, j.Group(), v.Desired.Regions) {
+			return t, fmt.Errorf("the jurisdiction %q is not available, because %s may run elsewhere: set placement.residency = [%q] in its perigee.toml", j, t.Function, j.Group())
+		}
+	}
+	return t, nil
+}
+
+// FindClass is Resolve without an ID.
+func FindClass(v *perigee.View, caller *perigee.Manifest, key string) (Target, error) {
+	declared, ok := caller.Objects[key]
+	switch {
+	case !ok || declared.Deleted:
+		return Target{}, fmt.Errorf("%s has no Durable Object class %.80q: declare it with [objects.CLASS] in perigee.toml", caller.Name, key)
+	case declared.Function == "":
+		return Target{Function: caller.Name, Class: key, Namespace: namespaceOf(key, declared)}, nil
+	}
+	t := Target{Function: declared.Function, Class: key[strings.LastIndexByte(key, '.')+1:]}
+	owner := v.Desired.Functions[t.Function]
+	if owner == nil {
+		return t, fmt.Errorf("the Durable Object class %s belongs to %s, which is not deployed: deploy that function first", t.Class, t.Function)
+	}
+	if t.Namespace, ok = Namespace(&owner.Live.Manifest, t.Class); !ok {
+		return t, fmt.Errorf("%s implements no Durable Object class %s: use the name from its configuration", t.Function, t.Class)
+	}
+	if !slices.ContainsFunc(owner.Live.Manifest.Objects[t.Class].AllowedFunctions, func(pattern string) bool {
+		ok, _ := path.Match(pattern, caller.Name) // an invalid pattern matches nothing
+		return ok
+	}) {
+		return t, fmt.Errorf("%s does not let %s use its Durable Object class %s: add %[2]q to objects.%[3]s.allowed_functions in the perigee.toml of %[1]s", t.Function, caller.Name, t.Class)
+	}
+	return t, nil
+}
+
+// ResidesIn reports whether a policy's residency keeps a function within a group of regions.
+func ResidesIn(p *perigee.Policy, group string, regions *perigee.Regions) bool {
+	return len(p.Residency) > 0 && !slices.ContainsFunc(p.Residency, func(place string) bool {
+		return place != group && !slices.Contains(regions.Groups(perigee.Region(place)), group)
+	})
+}
+
+func namespaceOf(key string, c perigee.ObjectClass) string { return cmp.Or(c.Namespace, key) }
+
+// Namespace returns the namespace of a class, and whether the manifest implements the class.
+func Namespace(m *perigee.Manifest, class string) (string, bool) {
+	c, ok := m.Objects[class]
+	if !ok || c.Deleted || c.Function != "" {
+		return "", false
+	}
+	return namespaceOf(class, c), true
+}
+
+// Class returns the class whose objects are stored in a namespace, and whether the manifest implements one.
+func Class(m *perigee.Manifest, namespace string) (string, bool) {
+	for class := range m.Objects {
+		if own, ok := Namespace(m, class); ok && own == namespace {
+			return class, true
+		}
+	}
+	return "", false
+}
+
+// DeletedNamespaces returns the sorted namespaces whose objects may be removed. A namespace that a manifest merely lacks
+// is not among them.
+func DeletedNamespaces(m *perigee.Manifest) (deleted []string) {
+	for key, c := range m.Objects {
+		if c.Deleted {
+			deleted = append(deleted, namespaceOf(key, c))
+		}
+	}
+	slices.Sort(deleted)
+	return deleted
+}
+
+// CheckKeepsObjects returns an error if a revision that replaces the live one would lose its objects without saying so.
+func CheckKeepsObjects(live, next *perigee.Manifest) error {
+	for _, class := range slices.Sorted(maps.Keys(live.Objects)) {
+		namespace, implemented := Namespace(live, class)
+		if _, kept := Class(next, namespace); implemented && !kept && !slices.Contains(DeletedNamespaces(next), namespace) {
+			return fmt.Errorf("the Durable Objects of the class %s would become unreachable, because the revision has no class with their namespace %q. "+
+				"To keep them, deploy with all earlier migrations in the Wrangler file, or with namespace = %[2]q under [objects.CLASS] in perigee.toml. "+
+				"To delete them, deploy with a migration that lists the class in deleted_classes, or with that namespace and deleted = true", class, namespace)
+		}
+	}
+	return nil
+}
+
+// CheckNewRevision returns an error if a new revision could not use the classes of other functions, or if one of its own
+// would inherit the objects of a deleted class. A rollback may do the latter.
+func CheckNewRevision(v *perigee.View, m *perigee.Manifest) error {
+	var deleted []string
+	if fn := v.Desired.Functions[m.Name]; fn != nil && !m.Environment.IsPreview() {
+		deleted = DeletedNamespaces(&fn.Live.Manifest)
+	}
+	for _, key := range slices.Sorted(maps.Keys(m.Objects)) {
+		if m.Objects[key].Deleted {
+			continue
+		}
+		t, err := FindClass(v, m, key)
+		if err != nil {
+			return err
+		}
+		if t.Function == m.Name && slices.Contains(deleted, t.Namespace) {
+			return fmt.Errorf("the Durable Object class %s has the namespace %q, which the live revision has deleted: to start empty, keep all earlier migrations in the Wrangler file "+
+				"and add one that creates the class, or choose another namespace under [objects.%[1]s] in perigee.toml", key, t.Namespace)
+		}
+	}
+	return nil
+}
