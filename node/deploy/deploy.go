@@ -175,6 +175,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.checkDatabases(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
+	if err := d.checkObjects(view, fn); err != nil {
+		return fn, plan, err
+	}
 	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
 		return fn, plan, errUnsatisfied(plan)
 	}

@@ -85,6 +85,9 @@ func (d *Deployer) CheckPromotions(records ...[]byte) error {
 		if err := checkCanServe(v, next, placement.NewPlanner(v).Plan(next)); err != nil {
 			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
 		}
+		if err := d.checkObjects(v, next); err != nil {
+			return fmt.Errorf("nothing was changed: revision %s cannot become live: %w", id, err)
+		}
 	}
 	return nil
 }

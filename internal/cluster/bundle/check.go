@@ -71,6 +71,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkBuckets(m.State)
 	c.checkDatabases(m)
 	c.checkBlobStores(m)
+	c.checkObjects(m)
 	c.checkTriggers(m)
 	c.checkCommands(m)
 	c.checkPrivate(m)

@@ -100,6 +100,7 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *pe
 	m.Env, m.Secrets, m.State = maps.Clone(m.Env), slices.Clone(m.Secrets), maps.Clone(m.State)
 	m.SQL, m.Blobs = maps.Clone(m.SQL), maps.Clone(m.Blobs)
 	isolateDatabases(m.SQL, e)
+	m.Objects = isolateObjects(m.Objects, e)
 	m.Outbound, m.On = slices.Clone(m.Outbound), slices.Clone(m.On)
 	if !slices.Contains(inherit, InheritVariables) {
 		m.Env = nil

@@ -29,6 +29,7 @@ var sharedManifestKeys = []struct {
 	{"state", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{State: m.State} }},
 	{"sql", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{SQL: m.SQL} }},
 	{"blob", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Blobs: m.Blobs} }},
+	{"objects", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Objects: m.Objects} }},
 	{"replication", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Replication: m.Replication} }},
 	{"account", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Account: m.Account} }},
 	{"budget", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Budget: m.Budget} }},

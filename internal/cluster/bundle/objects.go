@@ -1,0 +1,101 @@
+package bundle
+
+import (
+	"cmp"
+	"maps"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+const (
+	maxObjectClasses = 100
+	minObjectSize    = perigee.MiB
+)
+
+var (
+	// objectKeyPattern matches CLASS, FUNCTION.CLASS and CLASS~N (see package objectaccess).
+	objectKeyPattern       = regexp.MustCompile(`^([a-z0-9-]{1,63}\.)?[A-Za-z_$][\w$]{0,99}(~\d{1,4})?$`)
+	objectNamespacePattern = regexp.MustCompile(`^[\w$~-]{1,128}$`)
+)
+
+// checkObjects checks the tables under [objects].
+func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
+	switch {
+	case len(m.Objects) > maxObjectClasses:
+		c.addProblem("objects", "there are %d classes: use at most %d, including deleted ones", len(m.Objects), maxObjectClasses)
+		return
+	case len(m.Objects) > 0 && (m.Source == "" || strings.HasSuffix(m.Source, ".py")):
+		c.addProblem("objects", `only JavaScript and TypeScript can implement or call Durable Objects: use isolation = "single" with a database, or call a JavaScript function that has the objects`)
+		return
+	}
+	namespaces, bindings := map[string]string{}, map[string]string{}
+	for _, name := range slices.Sorted(maps.Keys(m.Objects)) {
+		key, class := "objects."+name, m.Objects[name]
+		if parts := objectKeyPattern.FindStringSubmatch(name); parts == nil || parts[1] != "" && class.Function == "" || parts[2] != "" && !class.Deleted {
+			c.addProblem(key, "%s is not a valid class name: use the name of an export, in ASCII letters, digits and underscores", quote(name))
+		}
+		for _, binding := range class.Bindings {
+			if len(binding) > maxDatabaseLabel || !bindingNamePattern.MatchString(binding) {
+				c.addProblem(key+".bindings", "%s is not a valid name: use letters, digits and underscores, as in ROOMS", quote(binding))
+			} else if other := bindings[binding]; other != "" {
+				c.addProblem(key+".bindings", "the class %s already has the binding %s: choose another name", other, binding)
+			}
+			bindings[binding] = name
+		}
+		if class.Function != "" {
+			c.checkBorrowedClass(key, m.Name, class)
+			continue
+		}
+		namespace := cmp.Or(class.Namespace, name)
+		if class.Namespace != "" && !objectNamespacePattern.MatchString(namespace) {
+			c.addProblem(key+".namespace", "%s is not a valid namespace: use the name that the class had first", quote(namespace))
+		} else if other := namespaces[namespace]; other != "" {
+			c.addProblem(key, "the class %s has the namespace %s too: after a rename, keep only the table of the new name", other, quote(namespace))
+		}
+		namespaces[namespace] = name
+		if class.Deleted && len(class.Bindings) > 0 {
+			c.addProblem(key, "the class is deleted, but has the binding %s: remove the binding", quote(class.Bindings[0]))
+		}
+		if class.Size != 0 && class.Size < minObjectSize {
+			c.addProblem(key+".size", "%s is too small: use %s or more", class.Size, minObjectSize)
+		}
+		c.checkFunctionPatterns(key+".allowed_functions", class.AllowedFunctions)
+	}
+}
+
+func (c *manifestChecker) checkBorrowedClass(key, self string, class perigee.ObjectClass) {
+	if err := perigee.CheckLabel(class.Function); err != nil {
+		c.addProblem(key+".function", "%v", err)
+	} else if class.Function == self {
+		c.addProblem(key+".function", "this key names another function that implements the class: remove it")
+	}
+	if class.Namespace != "" || class.Deleted || class.Size != 0 || len(class.AllowedFunctions) > 0 {
+		c.addProblem(key, "only the owner sets namespace, deleted, size and allowed_functions: move them to the manifest of %s", quote(class.Function))
+	}
+}
+
+// isolateObjects returns the classes of an environment, which shares objects only with the same environment of other functions.
+func isolateObjects(production map[string]perigee.ObjectClass, e perigee.Environment) map[string]perigee.ObjectClass {
+	all := maps.Clone(production)
+	for name, class := range production {
+		if class.Function != "" {
+			class.Function = RequiredCounterpart(class.Function, e)
+		}
+		class.AllowedFunctions = nil
+		for _, pattern := range production[name].AllowedFunctions {
+			if other := Counterpart(pattern, e); other != "" {
+				class.AllowedFunctions = append(class.AllowedFunctions, other)
+			}
+		}
+		all[name] = class
+	}
+	return all
+}
+
+// RequiredCounterpart is like Counterpart, but returns a name that is too long, which CheckManifest then reports.
+func RequiredCounterpart(function string, e perigee.Environment) string {
+	return cmp.Or(Counterpart(function, e), function+"-"+e.Name)
+}
