@@ -5,6 +5,7 @@ import { waitUntil } from '../runtime/background.ts';
 import type { Context } from '../runtime/dispatch.ts';
 import { env, type Env } from '../runtime/env.ts';
 
+export { DurableObject, RpcStub, RpcTarget } from '../rpc/classes.ts';
 export { env, waitUntil };
 
 export class WorkerEntrypoint {
@@ -13,9 +14,6 @@ export class WorkerEntrypoint {
   constructor(readonly ctx: Context, readonly env: Env) {}
 }
 
-/** Subclasses work as ordinary objects. Passing one through a service binding throws. */
-export class RpcTarget {}
-
 // Frameworks export subclasses of these even if no binding uses them, so only creating an instance fails.
 function unsupported(feature: string): () => never {
   return function () {
@@ -23,7 +21,5 @@ function unsupported(feature: string): () => never {
   };
 }
 
-export const DurableObject = unsupported('Durable Objects');
 export const WorkflowEntrypoint = unsupported('Workflows');
-export const RpcStub = unsupported('RPC stubs');
 export const withEnv = unsupported('withEnv');

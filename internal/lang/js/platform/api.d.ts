@@ -327,6 +327,25 @@ declare namespace Perigee {
   /** Another function. Every property other than fetch is an RPC method. */
   type Service = Fetcher & Record<string, (...args: unknown[]) => Promise<unknown>>;
 
+  interface DurableObjectId {
+    readonly name?: string;
+    readonly jurisdiction?: string;
+    equals(other: DurableObjectId): boolean;
+    toString(): string;
+  }
+
+  /** A Durable Object. Every other property is an RPC method. */
+  type DurableObjectStub = { readonly id: DurableObjectId; readonly name?: string } & Service;
+
+  interface DurableObjectNamespace {
+    idFromName(name: string): DurableObjectId;
+    idFromString(id: string): DurableObjectId;
+    newUniqueId(options?: { jurisdiction?: 'eu' | 'fedramp' }): DurableObjectId;
+    get(id: DurableObjectId, options?: { locationHint?: string }): DurableObjectStub;
+    getByName(name: string, options?: { locationHint?: string }): DurableObjectStub;
+    jurisdiction(name: 'eu' | 'fedramp'): DurableObjectNamespace;
+  }
+
   interface Secret {
     get(): Promise<string>;
   }

@@ -1,4 +1,5 @@
 // Receives calls from the service bindings of other functions.
+import { notImplemented } from '../rpc/classes.ts';
 import type { Context, Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { deserialize, serialize } from './clone.ts';
@@ -50,9 +51,7 @@ async function answerCall(exported: unknown, member: string, request: Request, c
 // Only members of the class are exposed. Instance properties, such as env, stay private.
 function invoke(exported: unknown, member: string, args: unknown[] | undefined, ctx: Context): unknown {
   if (!isEntrypoint(exported)) throw new TypeError('The RPC receiver is not an exported class that extends WorkerEntrypoint.');
-  if (!(member in exported.prototype) || member in Object.prototype || reserved.includes(member)) {
-    throw new TypeError(`The RPC receiver does not implement the method "${member}".`);
-  }
+  if (!(member in exported.prototype) || member in Object.prototype || reserved.includes(member)) throw notImplemented(member);
   const instance = new exported(ctx, env);
   return args ? (instance[member] as (...args: unknown[]) => unknown)(...args) : instance[member];
 }

@@ -25,12 +25,14 @@ export interface Config {
     routes?: LambdaRoute[];
   };
   vercel?: unknown;
+  /** The namespace of each class of Durable Objects that the program implements. */
+  namespaces?: Record<string, string>;
 }
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'd1' | 'r2' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
-  /** A bucket, a database, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
+  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
+  /** A bucket, a database, a class's key in the manifest, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */
   delay?: number;

@@ -19,6 +19,7 @@ export const adapters: {
   lambda?: (program: Program) => Handler | undefined;
   triggers?: Middleware;
   callee?: Middleware;
+  objects?: Middleware;
 } = {};
 
 /** Marks WorkerEntrypoint and its subclasses. */
@@ -44,7 +45,7 @@ export async function findHandler(program: Program, file: string): Promise<Handl
   let handler = adapters.router?.(program) ?? exportedHandler(program) ?? (await serverHandler());
   if (!handler && program.default === undefined) throw new TypeError(`${file} exports nothing that answers requests: ${advice}`);
   if (!handler) throw new TypeError(`the default export of ${file} is not a function and has no fetch method: ${advice}`);
-  for (const wrap of [adapters.triggers, adapters.callee]) handler = wrap?.(handler, program) ?? handler;
+  for (const wrap of [adapters.triggers, adapters.callee, adapters.objects]) handler = wrap?.(handler, program) ?? handler;
   return handler;
 }
 
@@ -66,7 +67,7 @@ function exportedHandler(program: Program): Handler | undefined {
   if (handler) return handler;
   if (typeof program.fetch === 'function') return program.fetch as Handler;
   if (listeners.fetch) return callFetchListeners;
-  const withoutFetch = eventHandler(program, 'scheduled') || eventHandler(program, 'queue') || Object.values(program).some(isEntrypoint);
+  const withoutFetch = eventHandler(program, 'scheduled') || eventHandler(program, 'queue') || Object.values(program).some(isEntrypoint) || adapters.objects;
   return served ?? adapters.lambda?.(program) ?? (withoutFetch ? notFound : undefined);
 }
 

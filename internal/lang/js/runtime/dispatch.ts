@@ -20,6 +20,8 @@ export interface Context {
   waitUntil(promise: unknown): void;
   passThroughOnException(): void;
   props: Record<string, unknown>;
+  /** Only in a program with Durable Objects. */
+  exports?: Record<string, unknown>;
 }
 
 export type Handler = (request: Request, env: Env, ctx: Context) => Response | Promise<Response>;

@@ -1,0 +1,152 @@
+// Bindings to classes of Durable Objects: namespaces and stubs. Also connects RPC to the objects that the program runs.
+import { host, prepare } from '../host.ts';
+import { DurableObjectId } from '../objects/id.ts';
+import { DurableObject, rpc } from '../rpc/classes.ts';
+import { callMain, localStub, Session } from '../rpc/session.ts';
+import { dispose, follow, Member, type Callee } from '../rpc/stub.ts';
+import { openChannel, type Target } from '../runtime/channel.ts';
+import { bind, config } from './config.ts';
+import { adapters, isEntrypoint } from './entry.ts';
+import { fetchObject } from './object-fetch.ts';
+import { objectHooks, reportFailure } from './object.ts';
+
+const idFromName = prepare<string>('objectid.fromName');
+
+class DurableObjectNamespace {
+  /** The class's key in the manifest. */
+  readonly #key: string;
+  readonly #jurisdiction: string;
+
+  constructor(key: string, jurisdiction = '') {
+    this.#key = key;
+    this.#jurisdiction = jurisdiction;
+  }
+
+  /** The namespace of another function's class can change while this program is deployed. */
+  #namespace(): string {
+    return config.namespaces?.[this.#key] ?? host<string>('channel.namespace', this.#key);
+  }
+
+  idFromName(name: string): DurableObjectId {
+    const namespace = this.#namespace();
+    const text = `${name}`;
+    return new DurableObjectId(namespace, idFromName(`${namespace} ${this.#jurisdiction} ${text}`), text);
+  }
+
+  newUniqueId(options?: { jurisdiction?: string | null }): DurableObjectId {
+    const namespace = this.#namespace();
+    return new DurableObjectId(namespace, host<string>('objectid.new', namespace, this.#narrow(options?.jurisdiction)), undefined);
+  }
+
+  idFromString(text: string): DurableObjectId {
+    const namespace = this.#namespace();
+    const hex = `${text}`.toLowerCase();
+    if (!/^[0-9a-f]{64}$/.test(hex)) throw new TypeError('Invalid Durable Object ID: must be 64 hex digits');
+    if (!host<boolean>('objectid.valid', namespace, hex)) throw wrongNamespace();
+    return new DurableObjectId(namespace, hex, undefined);
+  }
+
+  /** Objects run at the function's primary, so a locationHint has no effect. */
+  get(id: DurableObjectId): DurableObjectStub {
+    const namespace = DurableObjectId.namespaceOf(id);
+    if (namespace === undefined) throw new TypeError("Failed to execute 'get' on 'DurableObjectNamespace': parameter 1 is not of type 'DurableObjectId'.");
+    if (namespace !== this.#namespace()) throw wrongNamespace();
+    if (this.#jurisdiction && id.jurisdiction !== this.#jurisdiction) throw new TypeError(`The Durable Object ID is not in the jurisdiction "${this.#jurisdiction}".`);
+    return new DurableObjectStub(this.#key, id);
+  }
+
+  getByName(name: string): DurableObjectStub {
+    return new DurableObjectStub(this.#key, this.idFromName(name));
+  }
+
+  /** The node checks each call against the function's residency. */
+  jurisdiction(name: string | null | undefined): DurableObjectNamespace {
+    return new DurableObjectNamespace(this.#key, this.#narrow(name));
+  }
+
+  #narrow(jurisdiction: string | null | undefined): string {
+    if (jurisdiction === null || jurisdiction === undefined) return this.#jurisdiction;
+    if (jurisdiction !== 'eu' && jurisdiction !== 'fedramp') throw new TypeError(`unknown jurisdiction "${jurisdiction}": use "eu" or "fedramp"`);
+    if (this.#jurisdiction && this.#jurisdiction !== jurisdiction) throw new TypeError(`the namespace is already restricted to the jurisdiction "${this.#jurisdiction}"`);
+    return jurisdiction;
+  }
+}
+
+const wrongNamespace = (): TypeError => new TypeError('Durable Object ID is not valid for this namespace.');
+
+class DurableObjectStub {
+  readonly #target: Target;
+  // Fields are defined directly, whereas an assignment would consult the proxy below.
+  readonly name: string | undefined = undefined;
+  readonly id: DurableObjectId | undefined = undefined;
+
+  constructor(key: string, id: DurableObjectId) {
+    this.id = id;
+    this.name = id.name;
+    this.#target = { className: key, id: id.toString(), name: id.name };
+  }
+
+  async fetch(input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
+    return fetchObject(this.#target, new Request(input, init));
+  }
+
+  connect(): never {
+    throw new TypeError('Perigee does not support connect() on a Durable Object: use a WebSocket, or pass streams through RPC');
+  }
+
+  static {
+    const callee = (target: Target): Callee => ({ invoke: (path, args) => callMain((first, receiver) => openChannel(target, first, receiver), path, args) });
+    // Every name that a stub lacks is a remote member.
+    Object.setPrototypeOf(this.prototype, new Proxy({}, {
+      get(object, key, stub: object) {
+        const isLocal = typeof key === 'symbol' || key in object || key === 'then' || key === 'toJSON' || !(#target in stub);
+        return isLocal ? Reflect.get(object, key, stub) : new Member(callee(stub.#target), key).proxy();
+      },
+    }));
+  }
+}
+
+const reserved = new Set(['fetch', 'connect', 'alarm', 'webSocketMessage', 'webSocketClose', 'webSocketError', 'dup', 'constructor']);
+
+function invoke(object: object, path: string[], args: unknown[] | undefined): unknown {
+  if (!(object instanceof DurableObject)) {
+    throw new TypeError('The receiving Durable Object does not support RPC, because its class was not declared with `extends DurableObject`. ' +
+      'In order to enable RPC, make sure your class extends the special class `DurableObject`, which can be imported from the module "cloudflare:workers".');
+  }
+  if (reserved.has(path[0])) throw new TypeError(`'${path[0]}' is a reserved method and cannot be called over RPC.`);
+  return follow(object, path, args);
+}
+
+/** The value of ctx.exports. */
+const exports: Record<string, unknown> = {};
+for (const name in config.namespaces) exports[name] = new DurableObjectNamespace(name);
+
+adapters.objects = (next, program) => {
+  for (const [name, value] of Object.entries(program)) {
+    if (Object.hasOwn(exports, name)) {
+      if (typeof value !== 'function') throw new TypeError(`the export ${name} must be a class, because the configuration declares it as a Durable Object`);
+    } else if (name === 'default' || isEntrypoint(value)) {
+      Object.defineProperty(exports, name, {
+        get() {
+          throw new TypeError(`Perigee supports only Durable Objects in ctx.exports: use a service binding to call ${name}`);
+        },
+      });
+    }
+  }
+  return (request, env, ctx) => {
+    ctx.exports = exports;
+    return next(request, env, ctx);
+  };
+};
+
+objectHooks.exports = exports;
+objectHooks.createId = ({ className, id, name }) => new DurableObjectId(config.namespaces![className], id, name);
+objectHooks.serveCall = (object, first, channel) => {
+  const session = new Session(channel, { invoke: (path, args) => invoke(object, path, args), failed: reportFailure });
+  channel.receiver = session;
+  session.message(first, false);
+};
+rpc.createStub = localStub;
+if (!('dispose' in Symbol)) Object.defineProperty(Symbol, 'dispose', { value: dispose });
+
+bind('object', ({ resource }) => new DurableObjectNamespace(resource));

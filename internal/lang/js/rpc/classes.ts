@@ -1,0 +1,28 @@
+// The base classes of cloudflare:workers whose instances can be called remotely.
+import type { Env } from '../runtime/env.ts';
+
+/** An instance of a subclass is passed by reference: the receiver gets a stub. */
+export class RpcTarget {}
+
+export class DurableObject {
+  constructor(readonly ctx: unknown, readonly env: Env) {}
+}
+
+/** platform/namespaces.ts registers here, so that programs without Durable Objects do not contain the protocol. */
+export const rpc: { createStub?(target: unknown): RpcStub } = {};
+
+export class RpcStub {
+  constructor(target: unknown) {
+    if (!rpc.createStub) throw new TypeError('Perigee supports RPC stubs only in programs with Durable Objects: see docs/migrate.md');
+    return rpc.createStub(target);
+  }
+}
+
+/** Reports whether callers may use a member of a class instance. Its own properties, such as env, stay private. */
+export function isExposed(instance: object, name: string): boolean {
+  return name in instance && !Object.hasOwn(instance, name) && !(name in Object.prototype);
+}
+
+export function notImplemented(name: string): TypeError {
+  return new TypeError(`The RPC receiver does not implement the method "${name}".`);
+}

@@ -1,0 +1,276 @@
+// The RPC protocol. Each call to a Durable Object opens a session on a channel of its own, and most end with its answer.
+// A session that passes stubs or streams stays open for their calls, in both directions, until all are disposed.
+//
+// A text message is a Head as JSON, then a line break and a value from platform/clone.ts. A binary message answers a
+// call with a Uint8Array: the call's ID as a little-endian uint32, then the bytes. Deployed programs contain their side of
+// the protocol and call each other, so it may be extended but never changed.
+import { decode, encode } from '../platform/clone.ts';
+import type { Message, Receiver } from '../runtime/channel.ts';
+import { logException } from '../runtime/console.ts';
+import type { Bytes } from '../web/source.ts';
+import { dispose, disposeOf, follow, handlerOf, isPlainObject, Result, Stub, type Remote } from './stub.ts';
+import { describe, revive, type Description } from './values.ts';
+
+const enum Op {
+  /** [id, target, path] with the arguments, or without a value to read a property. */
+  Call,
+  /** [id, disposer?] with the result. disposer is an export that stands for the result's own disposer. */
+  Return,
+  /** [id] with the exception. */
+  Throw,
+  /** [id]: no more calls on that call's result follow. */
+  Finish,
+  /** [id]: that export has no stubs left. */
+  Release,
+}
+
+/** A target is the ID of one of the receiver's exports, or the negated ID of a call whose result is meant. */
+type Head = [op: Op, id: number, target?: number, path?: string[]];
+
+/** The target that stands for the object with which a session begins. */
+const mainObject = 0;
+const idSize = 4;
+
+interface Link {
+  send(message: Message, last: boolean): unknown;
+  close(): void;
+}
+
+/** The object with which a session begins. */
+export interface Main {
+  invoke(path: string[], args: unknown[] | undefined): unknown;
+  /** Learns of each exception that is sent to the caller. */
+  failed(error: unknown): void;
+}
+
+interface Question {
+  result: Result;
+  /** For a call on the result of another. */
+  base?: Result;
+  path: string[];
+}
+
+/** A session without a main object belongs to the caller, who closes it when nothing is in use. */
+export class Session implements Receiver {
+  private readonly questions: Record<number, Question | undefined> = {};
+  private readonly answers: Record<number, Promise<unknown> | undefined> = {};
+  private lastId = 0;
+  /** The number of unfinished calls, exports and imports. */
+  private uses = 0;
+  declare private exports: Map<number, unknown> | undefined;
+  declare private hasImported: boolean | undefined;
+  declare private ended: Error | true | undefined;
+
+  constructor(private readonly link: Link, private readonly main?: Main) {}
+
+  call(target: number, path: string[], args: unknown[] | undefined, base?: Result): Result {
+    const result = new Result();
+    if (this.ended) return result.reject(this.endError());
+    const id = ++this.lastId;
+    try {
+      this.send([Op.Call, id, target, path], args && this.encode(args));
+    } catch (error) {
+      this.use(0);
+      return result.reject(error);
+    }
+    this.uses++;
+    this.questions[id] = { result, base, path };
+    result.pipeline = (morePath, moreArgs) => this.call(-id, morePath, moreArgs, result);
+    return result;
+  }
+
+  message(data: Message, last: boolean): void {
+    if (last) this.ended = true;
+    if (typeof data === 'string') {
+      const at = data.indexOf('\n');
+      const head = JSON.parse(data.slice(0, at)) as Head;
+      const id = head[1];
+      if (head[0] === Op.Call) this.answer(id, head[2]!, head[3]!, data.slice(at + 1));
+      else if (head[0] === Op.Finish) delete this.answers[id];
+      else if (head[0] === Op.Release) this.unexport(id);
+      else this.settle(id, head[0], data.slice(at + 1), head[2]);
+    } else {
+      this.settle(new DataView(data.buffer, data.byteOffset).getUint32(0, true), Op.Return, data.slice(idSize));
+    }
+    if (last && this.uses > 0) this.abandon();
+  }
+
+  close(error: Error | undefined): void {
+    this.ended = error ?? true;
+    this.abandon();
+  }
+
+  private abandon(): void {
+    for (const id in this.questions) {
+      const { result, base, path } = this.questions[id]!;
+      delete this.questions[id];
+      // The callee does not wait for calls on a result that has no stubs. They fail in the same way here.
+      if (base) base.invoke(path, undefined).promise.then((value) => follow(value, [], [])).then(() => result.reject(this.endError()), (error) => result.reject(error));
+      else result.reject(this.endError());
+    }
+    this.exports?.forEach((_value, id) => this.unexport(id));
+  }
+
+  private endError(): Error {
+    return this.ended instanceof Error ? this.ended : new Error('The RPC stub is disconnected, because the request or object that it refers to has ended.');
+  }
+
+  private send(head: Head, value = '', last = false): void {
+    if (this.ended) return;
+    this.link.send(`${JSON.stringify(head)}\n${value}`, last);
+    if (last) this.ended = true;
+  }
+
+  private use(change: number): void {
+    if ((this.uses += change) > 0 || this.main || this.ended) return;
+    this.ended = true;
+    this.link.close();
+  }
+
+  private settle(id: number, op: Op, content: string | Bytes, disposer?: number): void {
+    const { result } = this.questions[id]!;
+    delete this.questions[id];
+    const stubs = disposer ? [new Stub(this.import(disposer))] : [];
+    try {
+      const value = typeof content === 'string' ? this.decode(content, stubs) : content;
+      if (op === Op.Throw) throw Object.assign(value as Error, { remote: true });
+      if (typeof value === 'object' && value !== null) {
+        Object.defineProperty(value, dispose, { value: () => stubs.forEach((stub) => stub.dispose()), configurable: true, writable: true });
+      }
+      result.resolve(value);
+    } catch (error) {
+      result.reject(error);
+    }
+    this.use(-1);
+    if (!this.ended) this.send([Op.Finish, id]);
+  }
+
+  private answer(id: number, target: number, path: string[], text: string): void {
+    const stubs: Stub[] = [];
+    let outcome: Promise<unknown>;
+    this.uses++;
+    try {
+      const args = text ? (this.decode(text, stubs) as unknown[]) : undefined;
+      if (target < 0) outcome = this.answers[-target]!.then((value) => follow(value, path, args));
+      else outcome = Promise.resolve(target === mainObject ? this.main!.invoke(path, args) : follow(this.exports!.get(target), path, args));
+    } catch (error) {
+      outcome = Promise.reject(error);
+    }
+    const finish = (reply: (id: number, value: unknown, last: boolean) => void, value: unknown): void => {
+      const last = this.uses === 1 && this.main !== undefined && !this.hasImported;
+      try {
+        reply.call(this, id, value, last);
+      } catch (error) {
+        this.replyError(id, error, last);
+      }
+      for (let i = 0; i < stubs.length; i++) stubs[i].dispose();
+      this.use(-1);
+    };
+    (this.answers[id] = outcome).then((value) => finish(this.reply, value), (error) => finish(this.replyError, error));
+  }
+
+  private reply(id: number, value: unknown, last: boolean): void {
+    if (value instanceof Uint8Array && Object.getPrototypeOf(value) === Uint8Array.prototype) {
+      const message = new Uint8Array(idSize + value.length);
+      new DataView(message.buffer).setUint32(0, id, true);
+      message.set(value, idSize);
+      if (!this.ended) this.link.send(message, last && !this.exports);
+      return;
+    }
+    const returned: Stub[] = [];
+    const text = this.encode(value, returned);
+    const head: Head = isPlainObject(value) && dispose in value ? [Op.Return, id, this.export(value)] : [Op.Return, id];
+    this.send(head, text, last && !this.exports);
+    for (let i = 0; i < returned.length; i++) returned[i].dispose(); // the caller owns them now
+    if (this.ended && this.exports) this.abandon();
+  }
+
+  private replyError(id: number, error: unknown, last: boolean): void {
+    this.main?.failed(error);
+    this.send([Op.Throw, id], encodeError(error), last && !this.exports);
+  }
+
+  /** Exports what a value passes by reference, and adds the stubs that it contains to the list. */
+  private encode(value: unknown, stubs?: Stub[]): string {
+    const before = this.lastId;
+    const replace = (object: object): unknown => {
+      const handler = handlerOf(object);
+      if (handler instanceof Stub) stubs?.push(handler);
+      return describe(object, (exported) => this.export(exported));
+    };
+    try {
+      return encode(value, { replace });
+    } catch (error) {
+      for (let id = before + 1; id <= this.lastId; id++) this.unexport(id);
+      throw error;
+    }
+  }
+
+  private decode(text: string, stubs: Stub[]): unknown {
+    return decode(text, (description: Description) => revive(description, (id) => this.import(id), stubs));
+  }
+
+  export(value: unknown): number {
+    this.uses++;
+    (this.exports ??= new Map()).set(++this.lastId, value);
+    return this.lastId;
+  }
+
+  private unexport(id: number): void {
+    const value = this.exports?.get(id);
+    if (!this.exports?.delete(id)) return;
+    try {
+      disposeOf(value);
+    } catch (error) {
+      logException(error);
+    }
+    this.use(-1);
+  }
+
+  import(id: number): Remote {
+    let references = 1;
+    this.hasImported = true;
+    this.uses++;
+    return {
+      invoke: (path, args) => this.call(id, path, args),
+      retain: () => void references++,
+      release: () => {
+        if (--references > 0) return;
+        this.send([Op.Release, id]);
+        this.use(-1);
+      },
+    };
+  }
+}
+
+/** An exception arrives as an Error, even if it is another value or has properties that cannot be sent. */
+function encodeError(error: unknown): string {
+  if (!(error instanceof Error)) return encode(new Error(typeof error === 'object' ? Object.prototype.toString.call(error) : String(error)));
+  try {
+    return encode(error, { instances: true });
+  } catch {
+    return encode(Object.assign(new Error(error.message), { name: error.name }));
+  }
+}
+
+/** Calls the object at the other end of the link that open returns for the first message. */
+export function callMain(open: (first: Message, receiver: Receiver) => Link, path: string[], args: unknown[] | undefined): Result {
+  let link: Link | undefined;
+  const session: Session = new Session({
+    send: (message, last) => (link ? link.send(message, last) : (link = open(message, session))),
+    close: () => link?.close(),
+  });
+  return session.call(mainObject, path, args);
+}
+
+/** Returns a stub for an object of this program. Its calls copy their values and are asynchronous, like all others. */
+export function localStub(target: unknown): object {
+  if (typeof target !== 'function' && (typeof target !== 'object' || target === null)) throw new TypeError('RpcStub can only wrap objects and functions.');
+  const linkTo = (other: () => Session): Link => ({
+    send: (message) => queueMicrotask(() => other().message(message, false)),
+    close: () => queueMicrotask(() => other().close(undefined)),
+  });
+  const caller: Session = new Session(linkTo(() => callee));
+  const callee: Session = new Session(linkTo(() => caller), { invoke() {}, failed() {} });
+  return new Stub(caller.import(callee.export(target))).proxy();
+}
