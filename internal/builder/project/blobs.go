@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 )
 
 // applyWranglerBlobStores declares the R2 buckets. A table of perigee.toml with the same binding or name takes precedence.
@@ -22,7 +23,7 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 		if group == "eu" { // the group of that name includes London and Zurich
 			group = "eu27"
 		}
-		if group != "" && !p.residesIn(group) {
+		if group != "" && !objectaccess.ResidesIn(&m.Placement, group, perigee.BuiltinRegions()) {
 			return fmt.Errorf("r2_buckets: %s has the jurisdiction %q: keep the function there with placement.residency = [%q] in perigee.toml, or remove the key", r2.Binding, r2.Jurisdiction, group)
 		}
 		name := cmp.Or(toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
@@ -40,14 +41,6 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: r2.Binding, Type: bindR2, Resource: name})
 	}
 	return nil
-}
-
-// residesIn reports whether the manifest's residency keeps the function within a group of regions.
-func (p *Project) residesIn(group string) bool {
-	residency := p.Manifest.Placement.Residency
-	return len(residency) > 0 && !slices.ContainsFunc(residency, func(place string) bool {
-		return place != group && !slices.Contains(perigee.BuiltinRegions().Groups(perigee.Region(place)), group)
-	})
 }
 
 // bindBlobStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.

@@ -23,6 +23,8 @@ type runtimeConfig struct {
 	RoutePrefix        string         `json:"routePrefix,omitempty"`
 	Lambda             lambdaConfig   `json:"lambda"`
 	Vercel             map[string]any `json:"vercel,omitzero"`
+
+	Namespaces map[string]string `json:"namespaces,omitempty"`
 }
 
 type binding struct {
@@ -40,6 +42,7 @@ const (
 	bindKV          = "kv"
 	bindD1          = "d1"
 	bindR2          = "r2"
+	bindObject      = "object"
 	bindQueue       = "queue"
 	bindService     = "service"
 	bindJSON        = "json"
@@ -54,6 +57,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindKV:          {"kv", "Perigee.KVNamespace"},
 	bindD1:          {"d1", "Perigee.D1Database"},
 	bindR2:          {"r2", "Perigee.R2Bucket"},
+	bindObject:      {"namespaces", "Perigee.DurableObjectNamespace"},
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
 	bindJSON:        {"variables", "unknown"},
@@ -195,6 +199,9 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 	m, platform, config := p.Manifest, p.platform, p.finalRuntimeConfig()
 	for _, b := range config.Bindings {
 		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
+	}
+	if m.HasObjects() {
+		platform.Modules = append(platform.Modules, "namespaces")
 	}
 	if config.BindingsAreGlobals {
 		platform.Modules = append(platform.Modules, "variables")

@@ -115,7 +115,7 @@ func (p *Project) bundleJavaScript() (*source.Program, error) {
 func (p *Project) bundlerOptions() source.Options {
 	m := p.Manifest
 	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Single: m.Isolation == "single", Include: m.Include, Platform: p.bundlerPlatformOptions()}
-	o.NoStartupHooks = p.startupHooksDisabled()
+	o.NoStartupHooks, o.Classes = p.startupHooksDisabled(), slices.Sorted(maps.Keys(p.jsRuntimeConfig.Namespaces))
 	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
 	if mode, ok := m.Env["NODE_ENV"]; ok {
 		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}

@@ -292,6 +292,9 @@ func (p *Project) completeManifest(file string, sourceNamed bool) error {
 			return fmt.Errorf("cannot name a function after %q: %w: choose a name with --name", name, perigee.CheckLabel(m.Name))
 		}
 	}
+	if err := p.bindObjects(); err != nil {
+		return err
+	}
 	p.addManifestBindings()
 	return nil
 }

@@ -31,7 +31,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	m := p.Manifest
 	p.warnings = append(p.warnings, c.Warnings...)
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
-	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerBindings, p.applyWranglerTriggers} {
+	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerBindings, p.applyWranglerTriggers} {
 		if err := apply(c); err != nil {
 			return fmt.Errorf("%s: %w", c.File, err)
 		}

@@ -52,6 +52,7 @@ type Options struct {
 	Warm     []string // paths of the requests that the program answers while it starts
 	Shared   bool     // instances serve several requests without a reset
 	Single   bool     // one resident instance serves all requests
+	Classes  []string // the exports that implement Durable Objects
 	Include  []string // files and directories that the program can read with node:fs
 	Command  bool     // run the file once as a one-off command, instead of serving requests with it
 	Platform Platform
@@ -102,7 +103,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if p.mainFile != "" {
 		rewriteMainModuleChecks(program.Files[scriptName], name)
 	}
-	if !o.Single && !o.Command {
+	if !o.Single && !o.Command && len(o.Classes) == 0 {
 		program.Notes = append(program.Notes, scriptBroadcastWarnings(program.Files[scriptName])...)
 	}
 	if !o.Single {
@@ -117,7 +118,7 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 	if o.Command { // A command finds its unhandled rejections with the help of lowerAwait.
 		optional = slices.Insert(optional, 0, "js/web/async-promises.ts")
 	}
-	if o.Single && !o.Command {
+	if (o.Single || len(o.Classes) > 0) && !o.Command {
 		optional = append(optional, "js/runtime/resident.ts")
 	}
 	if p.deno.isDenoProject {
@@ -159,6 +160,7 @@ func entryModule(file string, optional []string, o Options) string {
 		fmt.Fprintf(&b, "import { runCommand } from %s;\nrunCommand(() => import(%s));\n", quoteJS("perigee:js/runtime/command.ts"), quoteJS("./"+file))
 		return b.String()
 	}
+	b.WriteString(importClasses(file, o.Classes))
 	fmt.Fprintf(&b, "%sawait run(program, %s, %s);\n", o.Platform.importProgram(file), quoteJS(file), quoteJS(append([]string{}, o.Warm...)))
 	return b.String()
 }
@@ -182,6 +184,9 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 	})
 	if p.deferMissingModules(r.Errors) {
 		return bundleScript(p, entry)
+	}
+	if err := missingClassError(r.Errors); err != nil {
+		return nil, err
 	}
 	if len(r.Errors) > 0 {
 		return nil, errors.New(formatMessages(r.Errors, esbuild.ErrorMessage))

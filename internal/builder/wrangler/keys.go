@@ -13,7 +13,6 @@ import (
 
 // unsupportedBindings maps the keys of bindings that Perigee lacks to their product names and, where one exists, an alternative.
 var unsupportedBindings = map[string]struct{ product, alternative string }{
-	"durable_objects":           {"Durable Objects", "use a bucket with conditional writes"},
 	"ai":                        {"Workers AI", "use the Workers AI REST API"},
 	"vectorize":                 {"Vectorize", "use Vectorize's REST API"},
 	"workflows":                 {"Workflows", "use a queue"},
@@ -39,7 +38,7 @@ var knownKeys = strict.Table{
 	tsconfig keep_names vars`: strict.Accepted,
 
 	// These only concern Cloudflare's tools or dashboard.
-	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush migrations minify no_bundle
+	`$schema account_id base_dir dev find_additional_modules keep_vars legacy_env logpush minify no_bundle
 	node_compat observability preserve_file_names preview_urls previews send_metrics upload_source_maps usage_model`: strict.Accepted,
 
 	"assets": strict.Table{
@@ -61,6 +60,12 @@ var knownKeys = strict.Table{
 	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
 	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
 	"triggers":              strict.Table{"crons": strict.Accepted},
+	"durable_objects":       strict.Table{"bindings": strict.Table{"name class_name script_name environment": strict.Accepted}},
+	"migrations": strict.Table{
+		"tag new_classes new_sqlite_classes deleted_classes": strict.Accepted,
+		"renamed_classes":     strict.Table{"from to": strict.Accepted},
+		"transferred_classes": strict.Rejected("is not supported, because objects cannot move between functions: bind the class in its original Worker with script_name, or list it in new_sqlite_classes to start empty"),
+	},
 	"queues": strict.Table{
 		"producers": strict.Table{"binding queue delivery_delay remote": strict.Accepted},
 		"consumers": strict.Table{"queue type max_batch_size max_batch_timeout max_retries max_concurrency retry_delay dead_letter_queue": strict.Accepted},
@@ -81,7 +86,7 @@ var generatedKeys = strict.Table{
 func isInheritedKey(key string) bool {
 	return slices.Contains(strings.Fields(`name main compatibility_date compatibility_flags workers_dev route routes
 		assets pages_build_output_dir build alias rules tsconfig keep_names triggers limits placement compliance_region site
-		text_blobs data_blobs wasm_modules`), key)
+		text_blobs data_blobs wasm_modules migrations`), key)
 }
 
 // checkKeys rejects unsupported bindings, including kinds that are newer than this package, and warns about other

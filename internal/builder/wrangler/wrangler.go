@@ -51,6 +51,9 @@ type Config struct {
 	Services     []Service                   `json:"services"`
 	Queues       Queues                      `json:"queues"`
 	Triggers     struct{ Crons []string }    `json:"triggers"`
+
+	DurableObjects struct{ Bindings []ObjectBinding } `json:"durable_objects"`
+	Migrations     []Migration                        `json:"migrations"`
 }
 
 // Assets configures static files.
@@ -162,6 +165,11 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 	for i, s := range c.Services {
 		if s.Environment != "" && s.Environment != defaultServiceEnvironment {
 			c.Services[i].Service += "-" + s.Environment
+		}
+	}
+	for i, b := range c.DurableObjects.Bindings {
+		if b.Script != "" && b.Environment != "" && b.Environment != defaultServiceEnvironment {
+			c.DurableObjects.Bindings[i].Script += "-" + b.Environment
 		}
 	}
 	return c, nil
