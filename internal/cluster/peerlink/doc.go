@@ -38,7 +38,8 @@
 //
 // A body whose reader keeps up gets a lane to itself. Its window grows out of Config.WindowBudget, and the lane is reused
 // for later bodies unless its congestion window has collapsed. On such a lane, a backlog frame asks for a replacement.
-// All other large bodies share one common lane with small windows. Lanes close with their shared connection.
+// All other large bodies share one common lane with small windows, and so does a body that has become quiet.
+// Lanes close with their shared connection.
 //
 // The dialer of a lane opens one bidirectional stream and sends a lane frame. It ends that stream to ask for the lane to
 // be closed once it is idle. Older releases skip backlog frames and so never open a lane.
@@ -99,6 +100,7 @@
 //	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
 //	0x81 confirm   (empty)                  permits the worker to start
 //	0x82 backlog   (empty)                  the sender could use a new lane
+//	0x83 quiet     (empty)                  the sender would give up its lane for the common one
 //
 //	flags    1 = the worker must send accepted or refused first
 //	         2 = the request has no body
@@ -111,7 +113,7 @@
 //	load     0, or 1 in-flight(varint) slots(varint) service(varint): median in microseconds, 0 = not known
 //
 // A lane frame names the shared connection by 16 bytes of its TLS keying material, and the stream that needs the lane by
-// its ID plus one, or by 0 for the common lane. Backlog and moved frames may appear between any two other frames.
+// its ID plus one, or by 0 for the common lane. Backlog, quiet and moved frames may appear between any two other frames.
 //
 // A request frame with its fields, like a response, end or interim frame, has at most 64 KiB and 256 fields;
 // other frames but data have at most 1 KiB. The request direction is

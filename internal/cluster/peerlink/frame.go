@@ -30,6 +30,7 @@ const (
 	frameInterimResponse frameType = 0x80 // a 1xx response, which older releases skip
 	frameConfirm         frameType = 0x81 // skipped by the reader; only its arrival matters
 	frameBacklog         frameType = 0x82 // the sender could use a new lane
+	frameQuiet           frameType = 0x83 // the sender would give up its lane for the common one
 )
 
 const (
@@ -145,6 +146,9 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 		}
 		if t == frameBacklog && r.stream != nil {
 			r.stream.noteBacklog()
+		}
+		if t == frameQuiet && r.stream != nil && r.stream.conn.lanes != nil {
+			r.stream.conn.lanes.requestCommon()
 		}
 		if t < firstSkippableFrameType || t == frameInterimResponse {
 			return t, size, nil

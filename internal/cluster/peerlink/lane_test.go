@@ -222,6 +222,49 @@ func TestIdleDedicatedConnectionReleasesWindowMemory(t *testing.T) {
 	})
 }
 
+func TestQuietStreamGivesUpItsDedicatedConnectionUntilItsNextBurst(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const burst = 2 << 20
+		again := make(chan struct{})
+		a, _ := newWorld(t).pair(t, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+			w.(Responder).Accept(perigee.Load{})
+			for more := true; more; _, more = <-again {
+				_, _ = io.Copy(w, noise(burst)) // the reader checks the result
+				w.(http.Flusher).Flush()
+			}
+		}))
+		body := startDownload(t, a, 0)
+		want, _ := sum(noise(burst))
+		reading := make(chan []byte)
+		go func() {
+			for range 2 {
+				got, _ := sum(io.LimitReader(body, burst))
+				reading <- got
+			}
+			rest, err := io.ReadAll(body)
+			if err != nil {
+				t.Error(err)
+			}
+			reading <- rest
+		}()
+		for i := range 2 {
+			if got := <-reading; !bytes.Equal(got, want) || a.windows.Used() == 0 {
+				t.Errorf("burst %d has the hash %x and a window of %d bytes", i, got, a.windows.Used())
+			}
+			if time.Sleep(4 * quietLaneInterval); a.windows.Used() != 0 {
+				t.Errorf("after burst %d, the quiet stream keeps %d bytes", i, a.windows.Used())
+			}
+			if i == 0 {
+				again <- struct{}{}
+			}
+		}
+		if close(again); len(<-reading) > 0 {
+			t.Error("the body is too long")
+		}
+		body.Close()
+	})
+}
+
 func TestBodyAbortedOnDedicatedConnectionReturnsStreamError(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		a, _ := newWorld(t).pair(t, func(w http.ResponseWriter, r *http.Request) {

@@ -30,6 +30,7 @@ type stream struct {
 	*quic.Stream
 	conn *conn
 
+	writeMu sync.Mutex      // held by the writer, which is a caller or the timer of watchForQuiet
 	send    sendProgress    // belongs to the writer
 	receive receiveProgress // belongs to the reader
 
@@ -61,6 +62,8 @@ type sendProgress struct {
 	since     time.Time     // time of the last check
 	blocked   time.Duration // time spent in Write since then
 	enlisted  bool          // a backlog has occurred, and laneSet.enlist was called
+	closed    bool
+	quiet     quietWatch
 
 	growth         windowGrowth // of the current lane
 	replacedWindow uint64       // congestion window of the previous lane; 0 if there was none
@@ -78,6 +81,8 @@ type receiveProgress struct {
 
 // Write sends whole frames.
 func (s *stream) Write(p []byte) (n int, err error) {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
 	began := time.Now()
 	if s.send.written == 0 {
 		s.send.since, s.send.nextCheck = began, backlogCheckBytes
@@ -200,13 +205,18 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		return err
 	}
 	s.out, s.moves = out, append(s.moves, move{lane, out, stats.BytesSent})
+	if !lane.common {
+		s.watchForQuiet()
+	}
 	return out.SetWriteDeadline(s.writeDeadline)
 }
 
 // Close ends the sending direction. After a move, all its QUIC streams stay open until the receiver stops the original
 // one. That shows that the lanes are free, and the resets that follow discard whatever the receiver never claimed.
 func (s *stream) Close() error {
-	if s.out != nil {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	if s.send.closed = true; s.out != nil {
 		return s.writeFrame(frameFinished)
 	}
 	return s.Stream.Close()
