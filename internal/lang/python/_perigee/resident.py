@@ -15,7 +15,7 @@ Message = dict[str, Any]
 REQUEST, TEXT, BYTES, CLOSE, OPEN, WRITABLE, ERROR, STOP = range(1, 9)  # the kinds of events
 KINDS = 16
 CLOSED, SENT, FULL = range(3)  # the results of the operations that write
-NORMAL, ABNORMAL, INTERNAL_ERROR = 1000, 1006, 1011  # close codes
+NORMAL, ABNORMAL = 1000, 1006  # close codes
 
 
 def declare() -> None:
@@ -103,7 +103,8 @@ class Connection:
             if not self.responded:
                 host.call('request.respond', self.handle, 500, b'', b'', True)
             else:
-                host.call('stream.close', self.handle, INTERNAL_ERROR, 'the application has failed')  # unless it is complete
+                # This does nothing to a complete response or a closed socket. Like uvicorn, it sends no close frame.
+                host.call('stream.close', self.handle, ABNORMAL, 'the application has failed')
 
     def check_complete(self) -> None:
         if not self.finished and self.close_status is None:
@@ -199,9 +200,7 @@ class WebSocket(Connection):
         await super().run(app, scope)
 
     def check_complete(self) -> None:
-        if self.accepted:
-            host.call('stream.close', self.handle, NORMAL, '')
-        elif not self.finished and self.close_status is None:
+        if not self.accepted and not self.finished and self.close_status is None:
             raise RuntimeError('the ASGI application returned without accepting or closing the WebSocket')
 
     async def receive(self) -> Message:
