@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha1"
 	"encoding/base64"
+	"fmt"
 	"io"
 	"net/http"
 	"time"
@@ -28,10 +29,12 @@ func (c *Conn) Dial(ctx context.Context, outbound http.RoundTripper, url string,
 	}()
 	t := &clientTransport{outbound: outbound}
 	client := &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
-	ws, _, err := websocket.Dial(dialCtx, url, &websocket.DialOptions{HTTPClient: client, HTTPHeader: header, Subprotocols: protocols})
+	ws, resp, err := websocket.Dial(dialCtx, url, &websocket.DialOptions{HTTPClient: client, HTTPHeader: header, Subprotocols: protocols})
 	if cancel(); err != nil {
 		if t.err != nil {
 			err = t.err // without the library's prefixes
+		} else if resp != nil && resp.StatusCode != http.StatusSwitchingProtocols {
+			err = fmt.Errorf("the server refused the handshake with status %d", resp.StatusCode) // deployed programs parse this
 		}
 		opened("", err)
 		c.Abort()

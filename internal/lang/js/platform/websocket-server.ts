@@ -14,7 +14,7 @@ function newPair(role: SocketState['role'], readyState: number): [WebSocket, Web
   return ends;
 }
 
-class WebSocketPair {
+export class WebSocketPair {
   declare 0: WebSocket;
   declare 1: WebSocket;
 

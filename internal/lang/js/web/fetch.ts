@@ -19,6 +19,9 @@ const cloudflareFeatures = ['apps', 'image', 'minify', 'mirage', 'polish', 'reso
 /** The User-Agent of requests that set none. The host sends no header for an empty one, as Workers do. */
 export const fetchDefaults = { userAgent: '' };
 
+/** Set by platform/websocket-fetch.ts if it is in the bundle. It returns undefined for a request that is no handshake. */
+export const fetchHooks: { upgrade?(request: Outgoing): Promise<Response> | undefined } = {};
+
 /** For bindings and Node.js modules, which must not call a wrapper that the program has put in place of the global. */
 export const runtimeFetch = fetch as unknown as typeof globalThis.fetch;
 
@@ -35,6 +38,8 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
   applyCacheMode(options.cache, outgoing.headers.values);
   dropAddedAddress(outgoing);
   if (hasHost && !outgoing.headers.values.has('user-agent')) outgoing.headers.values.set('user-agent', fetchDefaults.userAgent);
+  const upgraded = fetchHooks.upgrade?.(outgoing);
+  if (upgraded) return upgraded;
   for (let redirects = 0; ; redirects++) {
     const { status, statusText, headers: fields, body } = await (instance.event ? (url.startsWith('blob:') ? engineTransport : transport).send(outgoing) : sendDuringStartup(outgoing));
     const headers = receivedHeaders(fields);
