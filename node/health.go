@@ -11,7 +11,6 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/worker"
 )
 
 const (
@@ -132,7 +131,7 @@ func (n *Node) countLoadedFunctions(v *perigee.View) (loaded, total int, missing
 		if fn = n.rollouts.On(v, fn, n.ID()); fn == nil {
 			continue
 		}
-		id, want := fn.Live.ID, worker.Wanted(plans.Plan(fn), n.ID())
+		id, want := fn.Live.ID, n.replicator.Wanted(v, fn, plans.Plan(fn))
 		if want == perigee.Absent {
 			continue
 		}

@@ -63,8 +63,12 @@ func (n *Node) functionUnavailableWarning(v *perigee.View, fn *perigee.Function,
 }
 
 func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
+	allowed := placement.Allowed
+	if fn.Live.Manifest.Isolation == "single" {
+		allowed = placement.AllowedForAllCallers
+	}
 	for _, p := range v.Observed.Nodes {
-		if _, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && isNodeUp(v, p.ID) {
+		if _, ok := allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && isNodeUp(v, p.ID) {
 			return true
 		}
 	}

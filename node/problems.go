@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
@@ -216,7 +217,7 @@ func fewStateNodesProblems(v *perigee.View) (out []admin.Problem) {
 		}
 		allowed := 0
 		for _, p := range v.Observed.Nodes {
-			if _, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && !v.Desired.Revoked[p.ID] {
+			if _, ok := group.MayStore(v, fn.Name, p.NodeClaims); ok && !v.Desired.Revoked[p.ID] {
 				if allowed++; allowed == nodesForFailover {
 					break
 				}

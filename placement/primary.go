@@ -21,7 +21,8 @@ const (
 	// minPrimarySignificance is the gain in standard deviations. It keeps a few random requests from moving a primary.
 	minPrimarySignificance = 3
 
-	// A move must save as much waiting within repayTime as it takes: movePause, plus the copies at stateCopyRate.
+	// A move must save as much waiting within repayTime as it takes: movePause, once more for each WebSocket that has to
+	// reconnect, plus the copies at stateCopyRate.
 	repayTime     = time.Hour
 	movePause     = 2 * time.Second
 	stateCopyRate = 10 << 20 // bytes per second
@@ -29,6 +30,8 @@ const (
 	// After the second move of a series, the primary rests for firstRest. Each further move doubles that, up to maxRest.
 	firstRest = 10 * time.Minute
 	maxRest   = 4 * time.Hour
+	// socketRest is the least time between two moves if the second would close WebSockets.
+	socketRest = 30 * time.Minute
 
 	// freeReadReplicaBytes is the size up to which a single read justifies a read replica.
 	freeReadReplicaBytes = 1 << 20
@@ -54,6 +57,7 @@ type PrimaryInput struct {
 	Regions *perigee.Regions
 	Traffic *StateTraffic
 	Bytes   int64 // size of the state
+	Sockets int   // open WebSockets that a move would close
 
 	Current    PrimaryNode
 	Candidates []PrimaryNode // the available nodes that the hard rules allow; earlier ones win ties
@@ -75,6 +79,9 @@ type PrimaryMove struct {
 // better in each of the two latest windows of traffic, so traffic that alternates faster than a window moves nothing.
 func ChoosePrimary(in PrimaryInput) (move PrimaryMove, ok bool) {
 	rest, sinceMove := restAfter(in.Series), in.Now.Sub(in.LastMove)
+	if in.Sockets > 0 {
+		rest = max(rest, socketRest)
+	}
 	older, newer, span := in.Traffic.windows(in.Now)
 	if span == 0 || sinceMove < rest {
 		return move, false
@@ -90,7 +97,7 @@ func ChoosePrimary(in PrimaryInput) (move PrimaryMove, ok bool) {
 		}
 		site.PrimaryLayout = in.Layout(node)
 		saved := present.wait(both) - site.wait(both)
-		cost := movePause + time.Duration(site.NewCopies)*stateCopyTime(in.Bytes)
+		cost := time.Duration(1+in.Sockets)*movePause + time.Duration(site.NewCopies)*stateCopyTime(in.Bytes)
 		if improves(site) && site.wait(both) < best.wait(both) && site.isSignificant(present, both) && saved*repayTime.Seconds()/span.Seconds() >= cost.Seconds() {
 			best, move.To = site, node.ID
 		}

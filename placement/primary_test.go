@@ -13,6 +13,7 @@ import (
 type primaryTrial struct {
 	start   perigee.Region
 	bytes   int64
+	sockets int
 	quorums map[perigee.Region]time.Duration                    // by candidate: the round trip to its nearest voter
 	traffic func(elapsed time.Duration) (from []perigee.Region) // the writes of one second
 }
@@ -27,7 +28,7 @@ func (p primaryTrial) run(length time.Duration) (moves []trialMove) {
 		p.quorums = map[perigee.Region]time.Duration{"fra": 8 * time.Millisecond, "wdc": 20 * time.Millisecond, "syd": 15 * time.Millisecond}
 	}
 	began := time.Unix(1_800_000_003, 0)
-	in := PrimaryInput{Regions: perigee.BuiltinRegions(), Traffic: &StateTraffic{}, Bytes: p.bytes, Current: PrimaryNode{perigee.NodeID(p.start), p.start}}
+	in := PrimaryInput{Regions: perigee.BuiltinRegions(), Traffic: &StateTraffic{}, Bytes: p.bytes, Sockets: p.sockets, Current: PrimaryNode{perigee.NodeID(p.start), p.start}}
 	in.Layout = func(n PrimaryNode) PrimaryLayout { return PrimaryLayout{WriteRTT: p.quorums[n.Region], NewCopies: 3} }
 	for region := range p.quorums {
 		in.Candidates = append(in.Candidates, PrimaryNode{perigee.NodeID(region), region})
@@ -105,10 +106,18 @@ func TestPrimaryRestsLongerAfterEachMoveOfASeries(t *testing.T) {
 	}
 }
 
+func TestMovesThatCloseSocketsAreHalfAnHourApart(t *testing.T) {
+	moves := primaryTrial{start: "fra", sockets: 10, traffic: alternatingEvery(5 * time.Minute)}.run(time.Hour)
+	if len(moves) != 2 || moves[0].at > 5*time.Minute || moves[1].at-moves[0].at < 30*time.Minute {
+		t.Errorf("12 changes of the traffic caused %+v", moves)
+	}
+}
+
 func TestPrimaryStaysWithoutALastingGainThatRepaysTheMove(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
 	for name, trial := range map[string]primaryTrial{
 		"a large state with little traffic": {bytes: 10 << 30, traffic: everyInterval(time.Second, "syd")},
+		"many sockets with little traffic":  {sockets: 1000, traffic: everyInterval(time.Second, "syd")},
 		"only triggers":                     {traffic: everyInterval(time.Second, "")},
 		"a distant nearest voter":           {quorums: map[perigee.Region]time.Duration{"fra": time.Millisecond, "syd": 250 * time.Millisecond}, traffic: everyInterval(time.Second, "syd")},
 		"a small distance":                  {quorums: map[perigee.Region]time.Duration{"fra": 0, "ams": 5 * time.Millisecond}, traffic: everyInterval(time.Second, "ams")},

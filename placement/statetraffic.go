@@ -68,27 +68,39 @@ type stateWindow map[perigee.Region]stateLoad
 
 type stateLoad struct{ trips, reads, writes float64 }
 
+func (l stateLoad) plus(other stateLoad) stateLoad {
+	return stateLoad{l.trips + other.trips, l.reads + other.reads, l.writes + other.writes}
+}
+
 // Add counts an operation.
 func (t *StateTraffic) Add(now time.Time, op StateOperation) {
+	var load stateLoad
+	if op.Trip && op.Region != "" {
+		load.trips = 1
+	}
+	if op.Write {
+		load.writes = 1
+	} else {
+		load.reads = 1
+	}
+	t.add(now, op.Region, load)
+}
+
+// AddTrips counts round trips to code that runs at the primary. They wait for no replica.
+func (t *StateTraffic) AddTrips(now time.Time, from perigee.Region, trips float64) {
+	t.add(now, from, stateLoad{trips: trips})
+}
+
+func (t *StateTraffic) add(now time.Time, region perigee.Region, more stateLoad) {
 	if n := len(t.slots); n == 0 {
 		t.slots = []stateSlot{{now, stateWindow{}}}
 	} else if last := t.slots[n-1].start; now.Sub(last) >= StateTrafficSlot {
 		t.slots = append(slices.Delete(t.slots, 0, max(0, n+1-maxStateSlots)), stateSlot{last.Add(now.Sub(last).Truncate(StateTrafficSlot)), stateWindow{}})
 	}
 	loads := t.slots[len(t.slots)-1].loads
-	load, known := loads[op.Region]
-	if !known && len(loads) == maxStateRegions {
-		return
+	if load, known := loads[region]; known || len(loads) < maxStateRegions {
+		loads[region] = load.plus(more)
 	}
-	if op.Trip && op.Region != "" {
-		load.trips++
-	}
-	if op.Write {
-		load.writes++
-	} else {
-		load.reads++
-	}
-	loads[op.Region] = load
 }
 
 // Clone returns a copy that later calls of Add do not change.
@@ -147,8 +159,7 @@ func (w stateWindow) plus(other stateWindow) stateWindow {
 	sum := stateWindow{}
 	for _, part := range []stateWindow{w, other} {
 		for region, load := range part {
-			s := sum[region]
-			sum[region] = stateLoad{s.trips + load.trips, s.reads + load.reads, s.writes + load.writes}
+			sum[region] = sum[region].plus(load)
 		}
 	}
 	return sum

@@ -93,7 +93,7 @@ func (s *Service) DumpCopy(function string, part func([]byte) error) (confirmed,
 // dump passes the parts that read returns to part, until the dump is whole. It returns errNeedsSnapshot only
 // before the first part.
 func (s *Service) dump(function string, part func([]byte) error, read func(next map[string]uint64) ([]byte, error)) error {
-	if rule, ok := group.MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+	if rule, ok := group.MayHandle(s.cfg.View(), function, s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store the state of %s: %s", s.cfg.Self.ID, function, rule)
 	}
 	var number uint64

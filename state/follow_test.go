@@ -129,3 +129,49 @@ func TestPrimaryStaysIfARuleRemovesTheGain(t *testing.T) {
 		})
 	}
 }
+
+// chatFrom keeps a socket open on the primary, for a client that sends a message every second.
+func (w *world) chatFrom(region perigee.Region) (closed func()) {
+	began := time.Now()
+	return w.service(w.home().Node).groups.TrackSocket(function, region, func() int64 { return int64(time.Since(began) / time.Second) })
+}
+
+func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) {
+	simulateTwoContinents(t, perigee.Policy{}, func(w *world) {
+		load := func(nodes ...perigee.NodeID) {
+			live := w.View().Desired.Functions[function].Live.ID
+			for _, node := range nodes {
+				w.changePeer(node, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{live: perigee.Warm} })
+			}
+		}
+		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })
+		load("fra-1")
+		defer w.chatFrom("syd")()
+		for began := time.Now(); !w.service("syd-1").groups.MayBecomePrimary(w.View(), function); time.Sleep(5 * time.Second) {
+			if time.Since(began) > 5*time.Minute {
+				w.t.Fatal("no move has begun")
+			}
+		}
+		if time.Sleep(20 * time.Second); w.home().Node != "fra-1" {
+			w.t.Fatalf("%s has taken over without the code", w.home().Node)
+		}
+		load("syd-1", "syd-2", "syd-3")
+		w.until("the move", func() bool { return strings.HasPrefix(string(w.home().Node), "syd") })
+	})
+}
+
+func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
+	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
+		w.settled(GuaranteeMajority)
+		w.cutOff("fra-1", true)
+		w.want("fra-2", "PUT", key, "1", 204, "")
+		w.until("the failover", func() bool { return w.home().Node != "fra-1" })
+		closed := w.chatFrom("fra")
+		w.cutOff("fra-1", false)
+		if time.Sleep(40 * time.Second); w.home().Node == "fra-1" {
+			w.t.Error("the leadership has returned although a socket is open")
+		}
+		closed()
+		w.awaitPrimary("fra-1")
+	})
+}

@@ -46,7 +46,7 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 
 // openRemote returns a bucket in the operator's cluster.
 func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*engine.RemoteBucket, error) {
-	if rule, ok := group.MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+	if rule, ok := group.MayHandle(s.cfg.View(), function, s.cfg.Self); !ok {
 		return nil, newHTTPError(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through an allowed node", s.cfg.Self.ID, function, rule)
 	}
 	if len(s.cfg.NATS.Servers) == 0 {

@@ -287,15 +287,17 @@ func (d *Deployer) checkNoConcurrentChange(fn *perigee.Function, pointer []byte)
 	return nil
 }
 
-// deliverBundle delivers the archive to a planned replica and returns its ID. It prefers this node, and otherwise sends
-// the archive and the records to the nearest replica that accepts them.
+// deliverBundle delivers the archive and the records to the first node in uploadOrder that accepts them, and returns its ID.
 func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, archive io.Reader, progress func(admin.DeployEvent), records ...[]byte) (perigee.NodeID, error) {
 	admitted := admin.DeployEvent{Step: admin.StepAdmitted, Node: d.self, Revision: fn.Live.ID}
 	var errs []error
-	plan.Holders = d.nodesForFirstUpload(fn, plan.Holders)
-	if slices.Contains(plan.Holders, d.self) {
-		err := d.replicator.Room(fn.Live)
-		if err == nil {
+	for _, to := range d.uploadOrder(fn, plan.Holders) {
+		if to == d.self {
+			if err := d.replicator.Room(fn.Live); err != nil {
+				errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", d.self, err))
+				progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
+				continue
+			}
 			answered, err := d.receiveBundle(ctx, fn, archive)
 			if err != nil {
 				return "", err
@@ -306,14 +308,7 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 			}
 			return d.self, nil
 		}
-		errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", d.self, err))
-		progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
-	}
-	// This node does not store the bundle, so the upload is streamed directly to a replica.
-	for _, to := range d.replicator.Nearest(plan.Holders) {
-		if to == d.self {
-			continue
-		}
+		// This node does not store the bundle, so the upload is streamed directly to a replica.
 		send, err := d.offerBundle(ctx, to, records...)
 		if ctx.Err() != nil {
 			return "", context.Cause(ctx)

@@ -1,7 +1,6 @@
 package deploy
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -26,17 +25,26 @@ func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) e
 	return checkPrimaryServesAllCallers(v, fn)
 }
 
-// checkPrimaryServesAllCallers rejects a function with a single instance if no node may serve all of its clients.
+// checkPrimaryServesAllCallers rejects a function with a single instance or with objects if no node may serve all of its clients.
 func checkPrimaryServesAllCallers(v *perigee.View, fn *perigee.Function) error {
-	if fn.Live.Manifest.Isolation != "single" || len(fn.Policy().Callers) == 0 {
+	if !fn.Live.Manifest.RunsAtPrimary() || len(fn.Policy().Callers) == 0 {
 		return nil
 	}
-	for id, p := range v.Observed.Nodes {
-		if _, ok := placement.AllowedForAllCallers(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && !v.Desired.Revoked[id] {
+	for _, p := range v.Observed.Nodes {
+		if mayServeAllCallers(v, fn, p) {
 			return nil
 		}
 	}
-	return errors.New(`with isolation = "single", one node serves all clients, but no node satisfies every rule in placement.callers: relax the rules, or deploy one function for each group of clients`)
+	cause := "Durable Objects"
+	if fn.Live.Manifest.Isolation == "single" {
+		cause = `isolation = "single"`
+	}
+	return fmt.Errorf("with %s, one node serves all clients, but no node satisfies every rule in placement.callers: relax the rules, or deploy one function for each group of clients", cause)
+}
+
+func mayServeAllCallers(v *perigee.View, fn *perigee.Function, p *perigee.Peer) bool {
+	_, ok := placement.AllowedForAllCallers(fn.Policy(), p.NodeClaims, v.Desired.Regions)
+	return ok && !v.Desired.Revoked[p.ID]
 }
 
 // checkKeepsGoodRevision rejects a deploy that would displace the last good revision in a cluster whose older nodes keep

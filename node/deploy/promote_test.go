@@ -2,6 +2,8 @@ package deploy
 
 import (
 	"crypto/ed25519"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -43,5 +45,33 @@ func TestMixedClusterRefusesDeployThatDisplacesLastGoodRevision(t *testing.T) {
 		if err := checkKeepsGoodRevision(v, &perigee.Function{Name: "shop", Rollout: tt.rollout}, nil, pointer); (err != nil) != tt.refused {
 			t.Errorf("%+v: %v", tt, err)
 		}
+	}
+}
+
+func TestPrimaryOfObjectsMustServeAllCallers(t *testing.T) {
+	v := &perigee.View{Desired: perigee.NewDesired(perigee.Desired{Regions: perigee.BuiltinRegions()}), Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
+	for _, region := range []perigee.Region{"fra", "par", "wdc"} {
+		p := &perigee.Peer{State: perigee.NodeAlive}
+		p.ID, p.Region = perigee.NodeID(region), region
+		v.Observed.Nodes[p.ID] = p
+	}
+	fn := &perigee.Function{Name: "chat", Live: &perigee.Revision{}}
+	m := &fn.Live.Manifest
+	m.Placement.Callers = []perigee.CallerRule{{From: []string{"fra"}, Run: []string{"fra", "par"}}, {From: []string{"wdc"}, Run: []string{"wdc"}}}
+	m.Objects = map[string]perigee.ObjectClass{"Room": {Function: "other"}}
+	if err := checkPrimaryServesAllCallers(v, fn); err != nil {
+		t.Errorf("with another function's class: %v", err)
+	}
+	m.Objects["Room"] = perigee.ObjectClass{}
+	if err := checkPrimaryServesAllCallers(v, fn); err == nil || !strings.Contains(err.Error(), "with Durable Objects") {
+		t.Errorf("with rules that exclude each other: %v", err)
+	}
+
+	m.Placement.Callers[1].Run = []string{"wdc", "par"}
+	if err := checkPrimaryServesAllCallers(v, fn); err != nil {
+		t.Error(err)
+	}
+	if got := nodesForNewPrimary(v, fn, []perigee.NodeID{"fra", "wdc"}); !slices.Equal(got, []perigee.NodeID{"par"}) {
+		t.Errorf("the first upload goes to %v", got)
 	}
 }

@@ -56,6 +56,61 @@ func probeLackedState(v *perigee.View, fn *perigee.Function, probeSummary string
 	return h == nil && err != nil && strings.Contains(probeSummary, err.Error())
 }
 
+// uploadOrder returns the nodes to which a new revision is offered: this node if it is suitable, and then the nearest.
+func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
+	v, ids := d.gossip.View(), d.nodesForFirstUpload(fn, planned)
+	if fn.Live.Manifest.RunsAtPrimary() && len(v.Desired.Homes[fn.Name]) == 0 {
+		ids = nodesForNewPrimary(v, fn, ids)
+	}
+	if ids = d.replicator.Nearest(ids); slices.Contains(ids, d.self) {
+		ids = withFirst(ids, d.self)
+	}
+	if primary := primaryForCanary(v, fn); primary != "" {
+		ids = withFirst(ids, primary)
+	}
+	return ids
+}
+
+func withFirst(ids []perigee.NodeID, first perigee.NodeID) []perigee.NodeID {
+	return slices.Insert(slices.DeleteFunc(ids, func(id perigee.NodeID) bool { return id == first }), 0, first)
+}
+
+// nodesForNewPrimary narrows the nodes for the first upload, which becomes the primary, to those that may serve all callers.
+// If that leaves none, it returns other nodes that may.
+func nodesForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.NodeID) []perigee.NodeID {
+	var suitable, others []perigee.NodeID
+	for _, p := range v.Observed.ByID() {
+		switch {
+		case !p.Routable() || !mayServeAllCallers(v, fn, p):
+		case slices.Contains(ids, p.ID):
+			suitable = append(suitable, p.ID)
+		default:
+			others = append(others, p.ID)
+		}
+	}
+	switch {
+	case len(suitable) > 0:
+		return suitable
+	case len(others) > 0:
+		return others
+	}
+	return ids // the state moves when such a node is back
+}
+
+// primaryForCanary returns the primary if it should run a new revision first, and otherwise "". A canary on another node
+// would never execute the code that runs at the primary.
+func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
+	live := v.Desired.Functions[fn.Name]
+	h, err := state.Home(v, fn.Name)
+	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || live != nil && live.Live.ID == fn.Live.ID {
+		return ""
+	}
+	if p := v.Observed.Nodes[h.Node]; p == nil || !p.Routable() || !mayServeAllCallers(v, fn, p) {
+		return ""
+	}
+	return h.Node
+}
+
 // nodesForFirstUpload returns the nodes that may receive a new revision first and run its health check. If the function
 // has state, it prefers nodes that can already reach the state: a change of placement takes effect only after the
 // check, and the state of a function that is not deployed is accessible only on its primary and standby.

@@ -61,6 +61,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		}
 	}()
 	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r)
+	l.countSingleRequest(ctx, &h.rev.Manifest)
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
 		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
 		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.replicator.self().Region, Caller: usageCaller(ctx, r), Account: h.rev.Manifest.Account},
@@ -126,6 +127,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err == nil && resident != nil && resident.Socket != nil {
 		spending.End() // the instance's lease accounts for the socket
 		spendingEnded = true
+		defer l.trackSingleSocket(ctx, &h.rev.Manifest, resident.Socket)()
 		l.serveSocket(ctx, resident, r.Body, w)
 	} else if err == nil {
 		err = m.tunnelWebSocket(ctx, r.Body)

@@ -300,7 +300,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		}
 		mine := r.rollouts.On(view, fn, r.self().ID)
 		if mine != fn {
-			r.prefetchLiveBundle(fn, plan, targets, now)
+			r.prefetchLiveBundle(view, fn, plan, targets, now)
 		}
 		if full && Wanted(plan, r.self().ID) == perigee.Absent {
 			r.advertiseStoredBundle(view, fn, targets, now)
@@ -342,7 +342,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	idle := len(r.replicationInProgress) == 0
 	r.mu.Unlock()
 	for fn, plan := range here {
-		r.keepForRollback(fn, plan, targets, now)
+		r.keepForRollback(view, fn, plan, targets, now)
 	}
 	r.cancelAbandonedLoads(view, now)
 	r.releaseUnneededRevisions(view, targets, now)
@@ -366,7 +366,7 @@ func (r *Replicator) reloadIfSecretsChanged(view *perigee.View, rev *perigee.Rev
 // desiredStateOfLiveRevision returns the target state of a function's live revision on this node.
 func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.Function, plan placement.Plan) desiredRevisionState {
 	self := r.self()
-	if want := Wanted(plan, self.ID); want > perigee.Absent {
+	if want := r.Wanted(view, fn, plan); want > perigee.Absent {
 		return desiredRevisionState{replicaState: want, keepBundle: true}
 	}
 	if _, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok || fullyReplicated(view, fn, plan) {
@@ -381,8 +381,8 @@ func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.
 }
 
 // prefetchLiveBundle makes a replica store the bundle of a live revision whose rollout has not reached this node.
-func (r *Replicator) prefetchLiveBundle(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if Wanted(plan, r.self().ID) == perigee.Absent {
+func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
+	if r.Wanted(view, fn, plan) == perigee.Absent {
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true, rollbackOnly: true}
@@ -404,8 +404,8 @@ func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Funct
 }
 
 // keepForRollback makes a replica store the bundles that are kept for rollbacks.
-func (r *Replicator) keepForRollback(fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if Wanted(plan, r.self().ID) == perigee.Absent {
+func (r *Replicator) keepForRollback(view *perigee.View, fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
+	if r.Wanted(view, fn, plan) == perigee.Absent {
 		return
 	}
 	for _, rev := range fn.Kept {

@@ -64,6 +64,7 @@ func (c *Conn) enqueue(m outgoing) (_ SendResult, closeCode int, reason string) 
 		}
 	}
 	c.queue, c.queuedBytes = append(c.queue, m), c.queuedBytes+m.size()
+	c.messages.Add(1)
 	c.startWriterLocked()
 	if c.queuedBytes > fullQueueBytes {
 		c.wantsRoom = true

@@ -80,6 +80,7 @@ type Conn struct {
 	reported sync.Once
 	silence  atomic.Int32 // pings since the peer last showed that it is there
 	held     atomic.Int64 // memory reserved for the message that the receiver has
+	messages atomic.Int64 // received and sent
 
 	mu          sync.Mutex // guards the rest
 	ws          *websocket.Conn
@@ -109,6 +110,9 @@ func (c *Conn) Next() {
 	c.budget.Release(c.held.Swap(0))
 	signal(c.wanted)
 }
+
+// Messages returns how many messages the connection has received and sent.
+func (c *Conn) Messages() int64 { return c.messages.Load() }
 
 func signal(c chan struct{}) {
 	select {
@@ -148,6 +152,7 @@ func (c *Conn) readMessages() error {
 			continue
 		}
 		c.held.Add(reserved)
+		c.messages.Add(1)
 		c.receiver.Message(m)
 		wanted = c.awaitReply()
 	}

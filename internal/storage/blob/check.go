@@ -149,7 +149,7 @@ func (s *Service) warnings() (warnings []string) {
 	var led map[string]uint64
 	for _, function := range slices.Sorted(maps.Keys(v.Desired.Functions)) {
 		fn := v.Desired.Functions[function]
-		if _, allowed := group.MayStore(v, function, s.cfg.Self); !allowed || len(fn.Live.Manifest.Blobs) == 0 {
+		if _, allowed := group.MayHandle(v, function, s.cfg.Self); !allowed || len(fn.Live.Manifest.Blobs) == 0 {
 			continue
 		}
 		stores := s.storesOf(&fn.Live.Manifest)

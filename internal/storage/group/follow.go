@@ -51,19 +51,24 @@ func (s *Service) count(c *Call) {
 	if c.operation == nil {
 		return
 	}
-	entry, ok := s.meters.Load(c.Function)
-	if !ok {
-		entry, _ = s.meters.LoadOrStore(c.Function, &trafficMeter{})
-	}
-	m, op := entry.(*trafficMeter), *c.operation
+	m, op := s.meterOf(c.Function), *c.operation
 	op.Write = !c.ReadOnly
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.traffic.Add(time.Now(), op)
 }
 
+func (s *Service) meterOf(function string) *trafficMeter {
+	entry, ok := s.meters.Load(function)
+	if !ok {
+		entry, _ = s.meters.LoadOrStore(function, &trafficMeter{})
+	}
+	return entry.(*trafficMeter)
+}
+
 // followTraffic starts a decision for each function that is due. It does not wake a group unless the primary moves.
 func (s *Service) followTraffic(v *perigee.View, now time.Time) {
+	s.countSocketTraffic(now)
 	for key, entry := range s.meters.Range {
 		function, m := key.(string), entry.(*trafficMeter)
 		m.mu.Lock()
@@ -145,7 +150,7 @@ func (s *Service) adviceFor(function string) string {
 func (s *Service) primaryInput(v *perigee.View, function string, status replica.Status, now time.Time) placement.PrimaryInput {
 	in := placement.PrimaryInput{
 		Now: now, Regions: v.Desired.Regions, Current: placement.PrimaryNode{ID: s.cfg.Self.ID, Region: s.cfg.Self.Region},
-		LastMove: time.UnixMilli(status.Settings.Moved.At), Series: status.Settings.Moved.Series,
+		LastMove: time.UnixMilli(status.Settings.Moved.At), Series: status.Settings.Moved.Series, Sockets: s.sockets.count(function),
 	}
 	planner := memberPlanner{view: v, function: function, self: s.cfg.Self, status: status, now: now, asyncReplication: s.replicatesAsync(v, function, status)}
 	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool { return !c.canLead || c.unreachableOrDiskFull })

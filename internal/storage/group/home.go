@@ -43,7 +43,7 @@ func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
 	if h != nil {
 		alternative = string(h.Node)
 	}
-	if rule, ok := MayStore(v, function, node); !ok {
+	if rule, ok := MayHandle(v, function, node); !ok {
 		return Errorf(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, function, rule, alternative)
 	}
 	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // the function was removed, or this node has not received its deploy yet
@@ -62,12 +62,17 @@ func LatestHome(v *perigee.View, function string) *perigee.Home {
 
 // MayStore reports whether a function's hard placement rules allow its state on a node, and if not, which rule forbids it.
 func MayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
+	if fn := v.Desired.Functions[function]; fn != nil && fn.Live.Manifest.RunsAtPrimary() { // any member may become the primary, which serves all clients
+		return placement.AllowedForAllCallers(fn.Policy(), node, v.Desired.Regions)
+	}
+	return MayHandle(v, function, node)
+}
+
+// MayHandle is like MayStore, for a node that only uses the state. A node that serves some of the callers may do that.
+func MayHandle(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
 	fn := v.Desired.Functions[function]
 	if fn == nil {
 		return "", true // the state of a removed function stays where it is
-	}
-	if fn.Live.Manifest.RunsAtPrimary() { // any member may become the primary, which serves all clients
-		return placement.AllowedForAllCallers(fn.Policy(), node, v.Desired.Regions)
 	}
 	return placement.Allowed(fn.Policy(), node, v.Desired.Regions)
 }

@@ -114,9 +114,10 @@ func (s *Service) moveAsPrimary(ctx context.Context, function string, next choic
 	return fmt.Errorf("%v; the move was canceled", err)
 }
 
-// copyForMove returns the preferred primary once all members that a move needs have a current copy.
+// copyForMove returns the preferred primary once all members that a move needs have a current copy, and the destination
+// has loaded any code that runs at the primary.
 func (s *Service) copyForMove(ctx context.Context, function string, to perigee.NodeID) (choice, error) {
-	for unavailableSince := time.Now(); ; {
+	for unavailableSince, copyingAt := time.Now(), time.Now(); ; {
 		v := s.cfg.View()
 		g := s.ReplicaOf(v, function)
 		if g != nil && g.Status().Fault != nil && len(g.Status().Members) == 1 {
@@ -134,8 +135,13 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 			m := status.Member(node)
 			return m == nil || !m.Current && (node == to || !m.Voter)
 		}
-		if to == s.cfg.Self.ID || future.Leader == to && !slices.ContainsFunc(future.Voters, lacksCopy) {
+		if to == s.cfg.Self.ID || future.Leader == to && !lacksCode(v, function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy) {
 			return choice{Node: perigee.NodeID(status.Settings.Primary), Chooser: status.Settings.Chooser, Moved: status.Settings.Moved}, nil
+		}
+		if lacksCopy(to) || !lacksCode(v, function, s.cfg.Self.ID, to) {
+			copyingAt = time.Now()
+		} else if time.Since(copyingAt) > codeWait {
+			return choice{}, fmt.Errorf("%s has not loaded the function within %v: see `perigee show %s`; the move was canceled", to, codeWait, function)
 		}
 		err := s.checkDestination(v, function, to)
 		if m := status.Member(to); err == nil && m != nil && !m.SilentSince.IsZero() {
@@ -162,7 +168,12 @@ func (s *Service) planAfterMove(function string, status replica.Status, to perig
 func (s *Service) planWithMove(function string, status replica.Status) replica.Target {
 	t := s.planMembers(function, status)
 	if to, moving := s.moves.Load(function); moving && len(t.Voters) > 0 {
-		for _, node := range s.planAfterMove(function, status, *to.(*perigee.NodeID)).Voters {
+		destination := *to.(*perigee.NodeID)
+		future := s.planAfterMove(function, status, destination)
+		if slices.Contains(future.Learners, destination) { // it votes only once it has loaded the code
+			future.Voters = append(future.Voters, destination)
+		}
+		for _, node := range future.Voters {
 			if !slices.Contains(t.Voters, node) && !slices.Contains(t.Learners, node) {
 				t.Learners = append(t.Learners, node)
 			}

@@ -22,7 +22,7 @@ func (s *Service) planMembers(function string, status replica.Status) replica.Ta
 	}
 	return memberPlanner{
 		view: v, function: function, self: s.cfg.Self, status: status, now: time.Now(),
-		asyncReplication: s.replicatesAsync(v, function, status), leaderIsStopping: s.shuttingDown.Load(),
+		asyncReplication: s.replicatesAsync(v, function, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(function, status),
 	}.targetMembership()
 }
 
@@ -47,6 +47,7 @@ type memberPlanner struct {
 	now              time.Time
 	asyncReplication bool
 	leaderIsStopping bool // the leader is about to stop
+	leaderStays      bool // see Service.leaderStays
 }
 
 // replicaCandidate is a node that may hold a replica.
@@ -185,9 +186,12 @@ func (p memberPlanner) compareDistance(from perigee.NodeClaims, a, b replicaCand
 // chooseLeader returns the preferred primary if that node can lead. Otherwise it keeps the current leader if possible.
 func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
+	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.function, p.self.ID, c.ID) }
 	for _, suitable := range []func(replicaCandidate) bool{
-		func(c replicaCandidate) bool { return c.canLead && c.ID == chosen[0].ID },
+		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays },
+		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) },
+		isReady,
 		func(c replicaCandidate) bool { return c.canLead },
 		isSelf,
 	} {

@@ -17,7 +17,7 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 	// A node is written as ID[:FLAG...]. The first one leads, and the policy allows only Europe.
 	for _, tt := range []struct {
 		name, nodes, survive, preferred string
-		async                           bool
+		async, single, sockets          bool
 		want                            string // leader, voters, learners
 	}{
 		{name: "one node", nodes: "fra-1:member wdc-1", want: "fra-1 [fra-1] []"},
@@ -34,12 +34,21 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		{name: "equal nodes do not displace members", nodes: "fra-1:member fra-2 fra-3 fra-4:member fra-5:member", want: "fra-1 [fra-1 fra-4 fra-5] []"},
 		{name: "the preferred node is down", nodes: "ams-1:member fra-1:member:silent par-1:member", preferred: "fra-1", want: "ams-1 [ams-1 fra-1 par-1] []"},
 		{name: "the preferred node is back", nodes: "ams-1:member fra-1:member", preferred: "fra-1", want: "fra-1 [fra-1] [ams-1]"},
+		{name: "open sockets keep the leader", nodes: "ams-1:member fra-1:member", preferred: "fra-1", sockets: true, want: "ams-1 [ams-1] [fra-1]"},
+		{name: "the preferred node is loading", nodes: "ams-1:member:warm fra-1:member", preferred: "fra-1", single: true, want: "ams-1 [ams-1] [fra-1]"},
+		{name: "the preferred node has loaded", nodes: "ams-1:member:warm fra-1:member:warm", preferred: "fra-1", single: true, want: "fra-1 [fra-1] [ams-1]"},
+		{name: "a caller rule binds a single instance", nodes: "fra-1:member fra-2 par-1 mad-1", single: true, want: "fra-1 [fra-1 fra-2 mad-1] []"},
+		{name: "a caller rule does not bind other state", nodes: "fra-1:member fra-2 par-1 mad-1", want: "fra-1 [fra-1 fra-2 par-1] []"},
 		{name: "a forbidden leader", nodes: "wdc-1:member mad-1:member", want: "mad-1 [mad-1] []"},
 		{name: "nowhere to go", nodes: "wdc-1:member", want: " [] []"},
 	} {
-		policy := perigee.Policy{Residency: []string{"eu"}, Survive: tt.survive}
-		p := memberPlanner{function: function, now: time.Now(), asyncReplication: tt.async, status: replica.Status{Settings: store.Settings{Primary: tt.preferred}}, view: &perigee.View{
-			Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{function: {Placement: &policy}}},
+		policy := perigee.Policy{Residency: []string{"eu"}, Survive: tt.survive, Callers: []perigee.CallerRule{{From: []string{"syd"}, Run: []string{"fra", "ams", "mad"}}}}
+		live := &perigee.Revision{ID: "live"}
+		if tt.single {
+			live.Manifest.Isolation = "single"
+		}
+		p := memberPlanner{function: function, now: time.Now(), asyncReplication: tt.async, leaderStays: tt.sockets, status: replica.Status{Settings: store.Settings{Primary: tt.preferred}}, view: &perigee.View{
+			Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{function: {Placement: &policy, Live: live}}},
 			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 		}}
 		for i, node := range strings.Fields(tt.nodes) {
@@ -50,6 +59,8 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 			switch {
 			case has("b"):
 				peer.Zone = "b"
+			case has("warm"):
+				peer.Revisions = map[perigee.RevisionID]perigee.Warmth{live.ID: perigee.Warm}
 			case has("old"):
 				peer.Manifests--
 			case has("dead"):

@@ -34,7 +34,7 @@ func resolve(v *perigee.View, m *perigee.Manifest, name string, node perigee.Nod
 	if e != nil || t.Function == m.Name {
 		return t, e
 	}
-	if rule, ok := group.MayStore(v, t.Function, node); !ok {
+	if rule, ok := group.MayHandle(v, t.Function, node); !ok {
 		return t, sqlapi.Errorf(sqlapi.CodeAuth, sqlapi.Forbidden, "the database %s may not be used on %s, which the placement of its owner %s excludes (%s): give %s the same rule in [placement]",
 			name, node.ID, t.Function, rule, m.Name)
 	}

@@ -81,7 +81,7 @@ func (s *Service) Close() {
 func (s *Service) expire(now time.Time) {
 	v := s.cfg.View()
 	s.pool.Expire(now, func(function string) bool {
-		_, allowed := group.MayStore(v, function, s.cfg.Self)
+		_, allowed := group.MayHandle(v, function, s.cfg.Self)
 		return allowed
 	})
 }

@@ -1,0 +1,147 @@
+package group
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// A single instance and Durable Objects run at their function's primary. Their requests and messages are therefore traffic
+// that the primary follows, a new primary needs their code, and a change of primary closes their WebSockets.
+
+const (
+	socketCountInterval = placement.StateTrafficSlot / 2
+	// tripsPerMessage is the share of a round trip that a message travels.
+	tripsPerMessage = 0.5
+	// codeWait is how long the destination of a move may take to load the function.
+	codeWait = 90 * time.Second
+)
+
+// openSockets holds the WebSockets that depend on this node being a primary. The zero value is ready to use.
+type openSockets struct {
+	mu         sync.Mutex // guards the fields below, and openSocket.counted
+	byFunction map[string]map[*openSocket]struct{}
+	countedAt  time.Time
+}
+
+type openSocket struct {
+	from     perigee.Region
+	messages func() int64
+	counted  int64 // messages that are in the function's trafficMeter
+}
+
+// OriginOf returns the region for which a request to a function counts as traffic, or "" if it does not count.
+func OriginOf(ctx context.Context, function string) perigee.Region {
+	if session := SessionOf(ctx, function); session != nil {
+		return session.caller.Region
+	}
+	return ""
+}
+
+// Origin is like OriginOf, for a call that Kind.Serve has received.
+func (c *Call) Origin() perigee.Region {
+	if c.operation == nil {
+		return ""
+	}
+	return c.operation.Region
+}
+
+// CountRequest records a request that this node has served because it is the function's primary, without a Call.
+func (s *Service) CountRequest(function string, from perigee.Region) { s.countTrips(function, from, 1) }
+
+func (s *Service) countTrips(function string, from perigee.Region, trips float64) {
+	if from == "" || trips == 0 {
+		return
+	}
+	m := s.meterOf(function)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.traffic.AddTrips(time.Now(), from, trips)
+}
+
+// TrackSocket records a WebSocket that closes if the function's primary moves. messages returns how many it has received
+// and sent so far, and must not block. The caller calls closed when the socket has closed.
+func (s *Service) TrackSocket(function string, from perigee.Region, messages func() int64) (closed func()) {
+	t, socket := &s.sockets, &openSocket{from: from, messages: messages}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.byFunction == nil {
+		t.byFunction = map[string]map[*openSocket]struct{}{}
+	}
+	if t.byFunction[function] == nil {
+		t.byFunction[function] = map[*openSocket]struct{}{}
+	}
+	t.byFunction[function][socket] = struct{}{}
+	return func() {
+		t.mu.Lock()
+		defer t.mu.Unlock()
+		s.countMessages(function, socket)
+		if delete(t.byFunction[function], socket); len(t.byFunction[function]) == 0 {
+			delete(t.byFunction, function)
+		}
+	}
+}
+
+// countSocketTraffic adds the latest messages of all sockets to the traffic, if that is due. Counting them in batches
+// keeps the meter's lock out of broadcasts.
+func (s *Service) countSocketTraffic(now time.Time) {
+	t := &s.sockets
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if now.Sub(t.countedAt) < socketCountInterval {
+		return
+	}
+	t.countedAt = now
+	for function, sockets := range t.byFunction {
+		for socket := range sockets {
+			s.countMessages(function, socket)
+		}
+	}
+}
+
+func (s *Service) countMessages(function string, socket *openSocket) {
+	total := socket.messages()
+	s.countTrips(function, socket.from, tripsPerMessage*float64(total-socket.counted))
+	socket.counted = total
+}
+
+func (t *openSockets) count(function string) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.byFunction[function])
+}
+
+// leaderStays reports whether this node should go on leading although another one is preferred. After a failover, going
+// back would close the sockets a second time. An operator's choice and a move are worth that.
+func (s *Service) leaderStays(function string, status replica.Status) bool {
+	if to, moving := s.moves.Load(function); moving && string(*to.(*perigee.NodeID)) == status.Settings.Primary {
+		return false
+	}
+	return status.Settings.Chooser == store.ChosenAutomatically && s.sockets.count(function) > 0
+}
+
+// lacksCode reports whether a node would have to load code that runs at the primary, and that the leader has loaded.
+func lacksCode(v *perigee.View, function string, leader, node perigee.NodeID) bool {
+	fn := v.Desired.Functions[function]
+	isLoadedOn := func(id perigee.NodeID) bool {
+		p := v.Observed.Nodes[id]
+		return p != nil && p.Revisions[fn.Live.ID] == perigee.Warm
+	}
+	return fn != nil && fn.Live.Manifest.RunsAtPrimary() && isLoadedOn(leader) && !isLoadedOn(node)
+}
+
+// MayBecomePrimary reports whether this node is a member of a function's group. The Home record answers for a process that
+// has not opened its replicas yet.
+func (s *Service) MayBecomePrimary(v *perigee.View, function string) bool {
+	h, self := LatestHome(v, function), s.cfg.Self
+	if h == nil || h.Node != self.ID && h.Standby != self.ID && s.ReplicaOf(v, function) == nil {
+		return false
+	}
+	_, allowed := MayStore(v, function, self)
+	return allowed
+}

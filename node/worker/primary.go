@@ -1,0 +1,34 @@
+package worker
+
+import (
+	"context"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Wanted returns the state in which this node should have a revision. That is the planned one, except for code that runs at
+// the primary. Every member of its group keeps it loaded, so that a failover waits for no download or compilation.
+func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan placement.Plan) perigee.Warmth {
+	if fn.Live.Manifest.RunsAtPrimary() && r.state.Groups().MayBecomePrimary(view, fn.Name) {
+		return perigee.Warm
+	}
+	return Wanted(plan, r.self().ID)
+}
+
+// countSingleRequest lets the primary of a single instance follow a request. ctx has the request's session.
+func (l *Local) countSingleRequest(ctx context.Context, m *perigee.Manifest) {
+	if isSingle(m) {
+		l.replicator.state.Groups().CountRequest(m.Name, group.OriginOf(ctx, m.Name))
+	}
+}
+
+// trackSingleSocket does the same for the messages of a socket, until closed is called.
+func (l *Local) trackSingleSocket(ctx context.Context, m *perigee.Manifest, c *socket.Conn) (closed func()) {
+	if !isSingle(m) {
+		return func() {}
+	}
+	return l.replicator.state.Groups().TrackSocket(m.Name, group.OriginOf(ctx, m.Name), c.Messages)
+}
