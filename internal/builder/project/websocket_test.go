@@ -147,6 +147,10 @@ func TestWebSocketServersRunOnCluster(t *testing.T) {
 			r := all.Homes["node"].Replication
 			return r != nil && len(r.Replicas) == 3 && !slices.ContainsFunc(r.Replicas, func(m state.Replica) bool { return !m.Voter || !m.Current })
 		})
+		poll.Until(s.t, "the code on every voter, although the plan has two replicas", func() bool {
+			v := first.View()
+			return !slices.ContainsFunc(v.Observed.ByID(), func(p *perigee.Peer) bool { return p.Revisions[v.Desired.Functions["node"].Live.ID] != perigee.Warm })
+		})
 		isolated := s.connect(first)
 		cluster.SetPartitioned(first.Region(), true)
 		isolated.expect("closed 1012")
