@@ -1,6 +1,10 @@
 package peerlink
 
-import "time"
+import (
+	"time"
+
+	"github.com/quic-go/quic-go"
+)
 
 // A WebSocket or an event stream can stay open for days after a burst has given it a lane. Its window would be missing from
 // the receiver's budget all that time, so a stream that has become quiet moves to the common lane.
@@ -34,16 +38,28 @@ func (s *stream) leaveLaneIfQuiet() {
 		return
 	}
 	s.mu.Lock()
-	hasDeadline := !s.writeDeadline.IsZero() // it could cut off a frame, and nobody would see the error
+	expired := !s.writeDeadline.IsZero() && time.Until(s.writeDeadline) < time.Second
 	s.mu.Unlock()
-	if p.written-p.quiet.written < backlogCheckBytes && !hasDeadline {
-		// After an error, the next Write fails too.
-		if common := s.conn.lanes.joinCommon(commonLaneBytes); common != nil {
-			_ = s.moveTo(common, time.Now())
-		} else if p.quiet.askedAt != p.written { // a receiver skips only a few frames in a row
-			p.quiet.askedAt = p.written
-			_ = s.writeFrame(frameQuiet)
+	if p.written-p.quiet.written < backlogCheckBytes && !expired {
+		if err := s.moveToCommonLane(); err != nil { // a part of the frame may have been sent
+			s.CancelWrite(quic.StreamErrorCode(ResetCanceled))
+			return
 		}
 	}
 	s.watchForQuiet()
+}
+
+// moveToCommonLane asks the receiver to open the common lane if there is none.
+func (s *stream) moveToCommonLane() error {
+	if common := s.conn.lanes.joinCommon(commonLaneBytes); common != nil {
+		if err := s.moveTo(common, time.Now()); err != nil || s.ownLane() != nil {
+			return err
+		}
+		return s.writeFrame(frameQuiet) // the receiver sees the new stream only once it has data
+	}
+	if s.send.quiet.askedAt == s.send.written { // a receiver skips only a few frames in a row
+		return nil
+	}
+	s.send.quiet.askedAt = s.send.written
+	return s.writeFrame(frameQuiet)
 }
