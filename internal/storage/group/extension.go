@@ -20,6 +20,7 @@ var extensionFeatures = []struct {
 }{
 	{store.Databases, feature.Databases, "SQL databases"},
 	{store.Blobs, feature.Blobs, "blob stores"},
+	{store.Objects, feature.Objects, "Durable Objects"},
 }
 
 // unsupportedExtension names an extension that a node's release lacks, or returns "". p may be nil.

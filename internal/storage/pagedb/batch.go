@@ -120,11 +120,14 @@ func (d *database) propose(b *batch) error {
 			return aborted(err)
 		}
 		op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff}}
+		if op.Pages.Reset = p.reset && staged == 0; p.reset || b.layers.alarm() != nil {
+			op.Key = b.layers[len(b.layers)-1].name
+		}
 		large := len(p.remaining) > 0
 		if large {
 			op.Kind = store.OpStagePages
 		} else {
-			op.Pages.Receipts = b.receipts
+			op.Pages.Receipts, op.Pages.Alarm = b.receipts, b.layers.alarm()
 		}
 		for err == nil && staged == 0 && (stored.IsStaging() || large && stored.IsMerging()) {
 			if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {
@@ -160,6 +163,8 @@ func (d *database) send(op store.Op, needsSpace bool) error {
 			}
 		case errors.Is(err, replica.ErrNotLeader):
 			return fmt.Errorf("%w: %w", errInLog, err)
+		case result.Failure == store.TooManyObjects:
+			return fmt.Errorf("%w: a function can store %d objects: delete some with deleteAll", ErrFull, store.MaxObjects)
 		case err == nil && result.Failure != store.Succeeded: // the database was dropped, or staged parts have expired
 			return replica.ErrNotLeader
 		default:
@@ -173,13 +178,19 @@ type parts struct {
 	*database
 	batch     *batch
 	started   bool
+	reset     bool     // see store.PageChange.Reset
 	remaining []uint32 // the pages that have not been compared yet
 }
 
 // next returns the diff of the next operation.
 func (p *parts) next() (diff store.Diff, stored *store.Database, err error) {
 	err = p.group.View(func(tx *store.Tx) error {
-		if stored = databaseIn(tx, p.name); stored.Version != p.batch.base {
+		stored = databaseIn(tx, p.name)
+		// The parts of a large transaction cannot replace stored pages atomically.
+		if ls := p.batch.layers; !p.started && store.IsObject(p.name) && ls.hideStored() && (stored.Pages == 0 || len(ls.touched(0)) <= store.MaxDiffPages) {
+			p.reset, stored = true, &store.Database{Version: p.batch.base}
+		}
+		if stored.Version != p.batch.base {
 			return replica.ErrNotLeader
 		}
 		if !p.started {

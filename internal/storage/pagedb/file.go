@@ -27,6 +27,10 @@ type Options struct {
 	LockTimeout time.Duration // wait for the write lock
 	IdleTimeout time.Duration // time between two calls of a writer; enforced only while another writer waits
 	Timeout     time.Duration // whole transaction
+
+	// These are for a Durable Object.
+	Term uint64 // the only Raft term in which the file may be used; 0 = any
+	Name string // is stored with the object
 }
 
 // Copy is a function's database on this node, which may be stale.
@@ -224,6 +228,9 @@ func checkLimit(pages, limit int64) error {
 func (f *File) writable() *layer {
 	if f.dirty == nil {
 		f.dirty = newLayer(f.tempFile())
+		if f.dirty.name = f.options.Name; f.pages == 0 && store.IsObject(f.key.name) {
+			f.dirty.floor = 0 // an empty object may be deleted at any time, so the commit must not build on it
+		}
 	}
 	return f.dirty
 }

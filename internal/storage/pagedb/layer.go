@@ -21,6 +21,10 @@ type layer struct {
 	pages map[uint32]location
 	floor uint32 // pages from here on were cut off, and are zero unless they are in pages
 
+	// These are for a Durable Object.
+	alarm *store.Alarm // nil if the transaction leaves it alone
+	name  string
+
 	inMemory int
 	tempFile func() (*os.File, error) // nil keeps all pages in memory
 	spill    *os.File
@@ -115,6 +119,21 @@ func (ls layers) touched(count uint32) (numbers []uint32) {
 	}
 	slices.Sort(numbers)
 	return slices.Compact(numbers)
+}
+
+// alarm returns the alarm that the layers set, or nil.
+func (ls layers) alarm() *store.Alarm {
+	for _, l := range slices.Backward(ls) {
+		if l.alarm != nil {
+			return l.alarm
+		}
+	}
+	return nil
+}
+
+// hideStored reports whether the layers have cut off all stored pages.
+func (ls layers) hideStored() bool {
+	return slices.ContainsFunc(ls, func(l *layer) bool { return l.floor == 0 })
 }
 
 func (ls layers) release() {

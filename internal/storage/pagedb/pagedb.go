@@ -138,14 +138,17 @@ func (d *database) isCurrent() bool {
 }
 
 // idleLifetime is how long an unused database is remembered. Forgetting it empties the caches of its connections.
-const idleLifetime = 10 * time.Minute
+const (
+	idleLifetime       = 10 * time.Minute
+	idleObjectLifetime = 15 * time.Second
+)
 
 // Expire forgets the databases that are idle, or whose primary has changed.
 func (s *Set) Expire(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, d := range s.databases {
-		if d.users.Load() == 0 && (now.Sub(d.usedAt) > idleLifetime || !d.isCurrent()) {
+		if d.users.Load() == 0 && (now.Sub(d.usedAt) > idleLifetime || !d.isCurrent() || store.IsObject(key.name) && now.Sub(d.usedAt) > idleObjectLifetime) {
 			delete(s.databases, key)
 		}
 	}

@@ -37,7 +37,9 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 			return err
 		}
 		// A reader must see the file's own commits, and a batch of another term would hide their failure from Wait.
-		if seen != nil && (!write || t.db != last) {
+		if term := f.options.Term; term != 0 && term != t.db.term {
+			err = replica.ErrNotLeader
+		} else if seen != nil && (!write || t.db != last) {
 			err = f.outcome(ctx)
 		}
 		if err == nil && write {
@@ -168,10 +170,13 @@ func (f *File) takeSnapshot() (err error) {
 	}
 	f.stored = databaseIn(f.view, f.key.name)
 	f.bookmark = Bookmark{f.view.Settings().Number, f.stored.Version}
+	if f.stored.Created.IsZero() && store.IsObject(f.key.name) { // the bookmarks of a deleted object must not name new versions
+		f.bookmark.Version = uint64(time.Now().UnixMicro())
+	}
 	if top != nil {
 		f.bookmark.Version = top.base + 1
 	} else if f.pages = f.stored.Pages; f.db != nil {
-		top = f.db.unacknowledged(f.stored.Version)
+		top = f.db.unacknowledged(f.bookmark.Version)
 	}
 	if f.db != nil && !f.db.isCurrent() { // the view may have the writes of another leader
 		return replica.ErrNotLeader

@@ -82,6 +82,12 @@ func (g *Group) Status() Status {
 // Reads reports whether Barrier may succeed here.
 func (g *Group) Reads() bool { return g.soleVoter.Load() || g.status.Load().IsLeader }
 
+// LeadsAlone reports whether Barrier would succeed at once, because this replica is the only voter.
+func (g *Group) LeadsAlone() bool { return g.soleVoter.Load() && !g.isUnverified() }
+
+// Stopped returns a channel that is closed when the replica has stopped for good.
+func (g *Group) Stopped() <-chan struct{} { return g.done }
+
 // LeaderChanged returns a channel that is closed when Status.Leader or Status.IsLeader changes.
 func (g *Group) LeaderChanged() <-chan struct{} {
 	g.mu.Lock()
@@ -190,6 +196,7 @@ type Summary struct {
 	Buckets    []*store.Bucket    // do not modify
 	Databases  []*store.Database  // do not modify
 	BlobStores []*store.BlobStore // do not modify
+	Namespaces []*store.Namespace // do not modify
 	Size       int64              // see store.Tx.Size
 	NextSweep  time.Time          // see store.Tx.NextSweep
 	Losses     []store.Loss       // do not modify
@@ -209,7 +216,7 @@ func (g *Group) Summary() (*Summary, error) {
 	}
 	if err := g.View(func(tx *store.Tx) error {
 		next.Buckets, next.Databases, next.Size, next.NextSweep = tx.Buckets(), tx.Databases(), tx.Size(), tx.NextSweep()
-		next.BlobStores, next.Losses = tx.BlobStores(), tx.Losses()
+		next.BlobStores, next.Namespaces, next.Losses = tx.BlobStores(), tx.Namespaces(), tx.Losses()
 		return nil
 	}); err != nil {
 		return nil, err

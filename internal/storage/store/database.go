@@ -40,13 +40,16 @@ type Database struct {
 	OldestTime   time.Time // the earliest time that it can restore
 	HistoryBytes int64
 
+	object                       []byte // the key of a Durable Object; nil for any other database
+	countedBytes, countedHistory int64  // the object's share of its namespace's counters
+
 	id         int64
 	dropped    bool
 	nextChange int64
 	staged     int // the parts of an unpublished transaction, or discarding
 	stagedTime time.Time
 	merging    bool      // the overlay has published pages
-	erasing    bool      // the file is erased once the changes up to Oldest are deleted
+	erasing    bool      // the file is erased once the changes up to Oldest, or the dropped database, are deleted
 	due        time.Time // when sweep has work; zero if never
 	storedDue  time.Time
 }
@@ -71,18 +74,32 @@ func (d *Database) changeRow(counter int64) int64  { return d.id<<changeBits + c
 const selectDatabases = "SELECT * FROM databases "
 
 func scanDatabase(row *sqlite3.Stmt) *Database {
-	at := func(column int) (t time.Time) {
-		if milliseconds := row.ColumnInt64(column); milliseconds != 0 {
-			t = time.UnixMilli(milliseconds).UTC()
-		}
-		return t
-	}
-	return &Database{
-		id: row.ColumnInt64(0), dropped: row.ColumnType(1) == sqlite3.NULL, Name: row.ColumnText(1), Version: uint64(row.ColumnInt64(2)),
+	at := func(column int) time.Time { return timeIn(row, column) }
+	d := &Database{
+		id: row.ColumnInt64(0), Version: uint64(row.ColumnInt64(2)),
 		Pages: uint32(row.ColumnInt64(3)), MaxSize: row.ColumnInt64(4), Created: at(5), Modified: at(6), Removed: at(7),
 		Oldest: uint64(row.ColumnInt64(8)), OldestTime: at(9), HistoryBytes: row.ColumnInt64(10), nextChange: row.ColumnInt64(11),
 		staged: row.ColumnInt(12), stagedTime: at(13), merging: row.ColumnBool(14), erasing: row.ColumnBool(15), due: at(16), storedDue: at(16),
 	}
+	switch row.ColumnType(1) {
+	case sqlite3.NULL:
+		d.dropped = true
+	case sqlite3.BLOB:
+		d.object, d.countedBytes, d.countedHistory = row.ColumnBlob(1, nil), d.Size(), d.HistoryBytes
+	default:
+		d.Name = row.ColumnText(1)
+	}
+	return d
+}
+
+func timeIn(row *sqlite3.Stmt, column int) time.Time { return timeAt(row.ColumnInt64(column)) }
+
+// timeAt is the inverse of storedTime.
+func timeAt(milliseconds int64) time.Time {
+	if milliseconds == 0 {
+		return time.Time{}
+	}
+	return time.UnixMilli(milliseconds).UTC()
 }
 
 // storedTime returns a time in Unix milliseconds, or 0 for the zero time.
@@ -93,20 +110,31 @@ func storedTime(t time.Time) int64 {
 	return t.UnixMilli()
 }
 
-// Database returns the named SQL database, or nil.
+// Database returns the named SQL database or object, or nil.
 func (tx *Tx) Database(name string) *Database {
+	var stored any = name
+	if namespace, id, ok := parseObjectDatabase(name); ok {
+		n := tx.Namespace(namespace)
+		if n == nil {
+			return nil
+		}
+		stored = n.key(id)
+	}
 	if tx.uses(Databases) {
-		for row := range tx.query(selectDatabases+"WHERE name = ?", name) {
+		for row := range tx.query(selectDatabases+"WHERE name = ?", stored) {
 			return scanDatabase(row)
 		}
 	}
 	return nil
 }
 
-// Databases returns all SQL databases, ordered by name.
+// notObjects selects the rows of the table databases whose names are text, using the index.
+const notObjects = "WHERE name >= '' AND name < x''"
+
+// Databases returns all SQL databases, ordered by name. Objects are not among them.
 func (tx *Tx) Databases() (list []*Database) {
 	if tx.uses(Databases) {
-		for row := range tx.query(selectDatabases + "WHERE name IS NOT NULL ORDER BY name") {
+		for row := range tx.query(selectDatabases + notObjects + " ORDER BY name") {
 			list = append(list, scanDatabase(row))
 		}
 	}
@@ -118,12 +146,27 @@ func (tx *Tx) Databases() (list []*Database) {
 func (tx *Tx) CreateDatabase(from Database) *Database {
 	tx.use(Databases)
 	d := &Database{
-		id: tx.queryInt("SELECT max(id) FROM databases") + 1, Name: from.Name, Version: from.Version, Pages: from.Pages, MaxSize: from.MaxSize,
+		id: tx.takeDatabaseID(), object: from.object, Name: from.Name, Version: from.Version, Pages: from.Pages, MaxSize: from.MaxSize,
 		Created: from.Created, Modified: from.Modified, Removed: from.Removed, Oldest: from.Version, OldestTime: from.Modified,
 	}
-	tx.exec("INSERT INTO databases VALUES (?, ?, 0, 0, 0, ?, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, NULL)", d.id, d.Name, storedTime(d.Created))
-	tx.saveDatabase(d)
+	var name any = d.Name
+	if d.object != nil {
+		name = d.object
+		tx.countObject(d, 1, d.Size(), 0)
+	}
+	tx.exec("INSERT INTO databases VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, 0, 0, 0, 0, 0, 0, NULL)", d.id, name, d.Version, int64(d.Pages), d.MaxSize,
+		storedTime(d.Created), storedTime(d.Modified), storedTime(d.Removed), d.Oldest, storedTime(d.OldestTime))
 	return d
+}
+
+func (tx *Tx) takeDatabaseID() int64 {
+	if tx.uses(Objects) {
+		if id := tx.queryInt("SELECT min(id) FROM free_databases"); id != 0 {
+			tx.exec("DELETE FROM free_databases WHERE id = ?", id)
+			return id
+		}
+	}
+	return tx.queryInt("SELECT max(id) FROM databases") + 1
 }
 
 func (tx *Tx) saveDatabase(d *Database) {
@@ -134,6 +177,9 @@ func (tx *Tx) saveDatabase(d *Database) {
 	if !d.due.Equal(d.storedDue) { // most commits leave the index alone
 		tx.exec("UPDATE databases SET due = nullif(?, 0) WHERE id = ?", storedTime(d.due), d.id)
 		d.storedDue = d.due
+	}
+	if d.object != nil {
+		tx.countObject(d, 0, d.Size(), d.HistoryBytes)
 	}
 }
 

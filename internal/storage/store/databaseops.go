@@ -1,6 +1,7 @@
 package store
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"io"
@@ -34,6 +35,14 @@ type PageChange struct {
 
 	// Receipts identify the calls whose transactions a commit contains. They are kept like the IDs of commands.
 	Receipts []RequestID `cbor:"5,keyasint,omitempty"`
+
+	// The remaining fields are only for objects. Op.Key is the object's name, if it has one.
+
+	// Reset makes the first part of a transaction replace the database with an empty one of the version Base. Nothing else
+	// creates an object.
+	Reset bool `cbor:"6,keyasint,omitempty"`
+	// Alarm, unless it is nil, replaces the alarm in the commit.
+	Alarm *Alarm `cbor:"7,keyasint,omitempty"`
 }
 
 type databaseExtension struct{}
@@ -47,12 +56,13 @@ func (databaseExtension) layout() *layout { return &databaseLayout }
 
 func (databaseExtension) validate(op *Op) error {
 	c := op.Pages
+	_, _, object := parseObjectDatabase(op.Bucket)
 	switch {
-	case op.Bucket == "":
+	case op.Bucket == "" || IsObject(op.Bucket) && (!object || op.Kind > OpTidyDatabase):
 		return errors.New("an operation names no database")
 	case op.Kind != OpStagePages && op.Kind != OpCommitPages:
 		return nil
-	case c == nil || c.Staged < 0 || c.Pages > MaxPages:
+	case c == nil || c.Staged < 0 || c.Pages > MaxPages || c.Reset && c.Staged > 0 || !object && (c.Reset || c.Alarm != nil):
 		return errors.New("invalid change of pages")
 	}
 	return c.Diff.validate()
@@ -65,12 +75,18 @@ func (databaseExtension) grows(op *Op) bool {
 func (databaseExtension) isUserWrite(op *Op) bool { return op.Kind == OpCommitPages }
 
 func (databaseExtension) size(tx *Tx) int64 {
-	return tx.queryInt("SELECT sum(pages * ? + history_bytes) FROM databases", PageSize)
+	const sum = "SELECT sum(pages * ? + history_bytes) FROM databases "
+	return tx.queryInt(sum+notObjects, PageSize) + tx.queryInt(sum+"WHERE name IS NULL", PageSize)
 }
 
 func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
 	d := tx.Database(op.Bucket)
-	if e.grows(op) && !op.Pages.follows(d, op.Kind) {
+	if e.grows(op) && op.Pages.Reset {
+		var failure Failure
+		if d, failure = tx.resetObject(d, op, now); failure != Succeeded {
+			return OpResult{}, failure
+		}
+	} else if e.grows(op) && (!op.Pages.follows(d, op.Kind) || d == nil && IsObject(op.Bucket)) {
 		return OpResult{}, VersionChanged
 	}
 	if d == nil {
@@ -98,12 +114,15 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		d.Removed = now
 	case OpDropDatabase: // sweep deletes the rows, a few at a time
 		tx.exec("UPDATE databases SET name = NULL WHERE id = ?", d.id)
+		d.erasing = true
 		d.schedule(now)
 	case OpEraseHistory:
 		d.Oldest, d.OldestTime, d.erasing = d.Version, now, true
 		d.schedule(now)
 	}
-	tx.saveDatabase(d)
+	if tx.saveDatabase(d); d.object != nil && op.Kind == OpCommitPages {
+		tx.commitObject(d, op, now)
+	}
 	return OpResult{}, Succeeded
 }
 
@@ -116,6 +135,15 @@ func (c *PageChange) follows(d *Database, kind OpKind) bool {
 }
 
 func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
+	if c.Reset { // the history starts here
+		for number, runs := range c.Diff.Pages() {
+			page := zeroPage
+			runs.Apply(page[:])
+			tx.writePage(d, number, page[:])
+		}
+		d.Version, d.Oldest, d.Pages = d.Version+1, d.Version+1, c.Pages
+		return
+	}
 	tx.changePages(d, c.Diff, false, now)
 	for _, id := range c.Receipts {
 		tx.exec("INSERT OR IGNORE INTO requests VALUES (?, ?)", id[:], []byte(emptyResult))
@@ -168,44 +196,61 @@ func (databaseExtension) salvage(from, to *DB) (lost int, err error) {
 	if err := from.View(func(tx *Tx) error { sources = tx.Databases(); return nil }); err != nil {
 		return 0, err
 	}
-	pages := make([]byte, MaxDiffPages*PageSize)
 	for _, source := range sources {
-		var target *Database
-		next, limit, lostBefore := uint32(0), uint32(MaxDiffPages), lost
+		s := pageSalvage{from: from, source: source}
 		if err := to.Load(func(tx *Tx) (size int, err error) {
-			if target == nil {
-				target = tx.CreateDatabase(*source)
+			if s.target == nil {
+				s.target = tx.CreateDatabase(*source)
 			}
-			count := min(limit, source.Pages-next)
-			if count == 0 {
-				return 0, io.EOF
-			}
-			switch err := from.View(func(tx *Tx) error {
-				for i := range count {
-					tx.ReadPage(source, next+i, pages[i*PageSize:][:PageSize])
-				}
-				return nil
-			}); {
-			case errors.Is(err, ErrDamaged) && count > 1:
-				limit = 1 // approach the damage one page at a time
-				return 0, nil
-			case errors.Is(err, ErrDamaged):
-				next, lost = next+1, lost+1
-				return 0, nil
-			case err != nil:
-				return 0, err
-			}
-			for i := range count {
-				tx.ImportPage(target, next+i, pages[i*PageSize:][:PageSize])
-			}
-			next, limit = next+count, min(2*limit, MaxDiffPages)
-			return int(count) * PageSize, nil
+			return s.step(tx)
 		}); err != nil {
 			return 0, err
 		}
-		if err := to.noteLoss(Loss{Databases, source.Name, lost - lostBefore}); err != nil {
+		if err := to.noteLoss(Loss{Databases, source.Name, s.lost}); err != nil {
 			return 0, err
 		}
+		lost += s.lost
 	}
 	return lost, nil
+}
+
+// pageSalvage copies the readable pages of one database.
+type pageSalvage struct {
+	from           *DB
+	source, target *Database
+	next           uint32
+	limit          uint32 // pages to read at once; 0 = the most
+	lost           int
+	buffer         []byte
+}
+
+// step is an argument of DB.Load.
+func (s *pageSalvage) step(tx *Tx) (size int, err error) {
+	count := min(cmp.Or(s.limit, MaxDiffPages), s.source.Pages-s.next)
+	if count == 0 {
+		return 0, io.EOF
+	}
+	if s.buffer == nil { // the first step is the largest
+		s.buffer = make([]byte, count*PageSize)
+	}
+	switch err := s.from.View(func(tx *Tx) error {
+		for i := range count {
+			tx.ReadPage(s.source, s.next+i, s.buffer[i*PageSize:][:PageSize])
+		}
+		return nil
+	}); {
+	case errors.Is(err, ErrDamaged) && count > 1:
+		s.limit = 1 // approach the damage one page at a time
+		return 0, nil
+	case errors.Is(err, ErrDamaged):
+		s.next, s.lost = s.next+1, s.lost+1
+		return 0, nil
+	case err != nil:
+		return 0, err
+	}
+	for i := range count {
+		tx.ImportPage(s.target, s.next+i, s.buffer[i*PageSize:][:PageSize])
+	}
+	s.next, s.limit = s.next+count, min(2*s.limit, MaxDiffPages)
+	return int(count) * PageSize, nil
 }

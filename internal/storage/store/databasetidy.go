@@ -8,14 +8,20 @@ const (
 	// historySlack lets one sweep delete many old changes.
 	historySlack = time.Hour
 	// minHistoryBytes is the size limit of the history, unless the database itself is larger.
-	minHistoryBytes = 256 << 20
+	minHistoryBytes       = 256 << 20
+	minObjectHistoryBytes = 16 << 20
 	// stagedLifetime is how long the parts of a large transaction wait for the next one.
 	stagedLifetime = time.Minute
 	// tidyBytes bounds the rows that one operation moves or deletes. A row counts as at least a page.
 	tidyBytes = MaxDiffPages * PageSize
 )
 
-func (d *Database) maxHistoryBytes() int64 { return max(d.Size(), minHistoryBytes) }
+func (d *Database) maxHistoryBytes() int64 {
+	if d.object != nil {
+		return max(d.Size(), minObjectHistoryBytes)
+	}
+	return max(d.Size(), minHistoryBytes)
+}
 
 // schedule makes sweep look at the database at a time, or earlier.
 func (d *Database) schedule(at time.Time) {
@@ -70,6 +76,7 @@ func (tx *Tx) tidy(d *Database, now time.Time, budget int) int {
 		d.erasing, tx.deletedData = false, true
 	}
 	tx.saveDatabase(d)
+	tx.deleteIfEmpty(d, now) // an object's first transaction may have been abandoned
 	return budget
 }
 
@@ -88,7 +95,10 @@ func (tx *Tx) deleteDatabase(d *Database, budget int) int {
 		first, ok := tx.endOfHistory(d, "ASC")
 		if !ok {
 			tx.exec("DELETE FROM databases WHERE id = ?", d.id)
-			tx.deletedData = true
+			if tx.uses(Objects) && d.id < tx.queryInt("SELECT max(id) FROM databases") {
+				tx.exec("INSERT INTO free_databases VALUES (?)", d.id)
+			}
+			tx.deletedData = tx.deletedData || d.erasing
 			break
 		}
 		budget -= tx.deleteChange(d, first)

@@ -1,4 +1,4 @@
-// Package store keeps one function's buckets, queues, SQL databases and Raft log in one SQLite database.
+// Package store keeps one function's buckets, queues, SQL databases, objects and Raft log in one SQLite database.
 //
 // All changes to the data are Commands. Applying a Command is deterministic: it uses no clock, randomness or local
 // limit, so replicas that apply the same Commands in the same order have the same contents. The log is in the same file,

@@ -13,6 +13,7 @@ type Extension uint8
 const (
 	Databases Extension = 1 // SQL databases
 	Blobs     Extension = 2
+	Objects   Extension = 4 // Durable Objects, whose pages are in the tables of Databases
 )
 
 // extension implements an Extension. Except for apply, its methods with a Tx run only if the tables exist.
@@ -41,7 +42,7 @@ type layout struct {
 	tables          []table
 }
 
-var extensions = []extension{databaseExtension{}, blobExtension{}}
+var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}}
 
 // extensionOf returns the extension that defines a kind of operation, or nil.
 func extensionOf(kind OpKind) extension {
@@ -57,7 +58,9 @@ func extensionOf(kind OpKind) extension {
 func (c *Command) Extensions() (set Extension) {
 	for i := range c.Ops {
 		if e := extensionOf(c.Ops[i].Kind); e != nil {
-			set |= e.layout().bit
+			if set |= e.layout().bit; IsObject(c.Ops[i].Bucket) {
+				set |= Objects
+			}
 		}
 	}
 	return set

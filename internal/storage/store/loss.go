@@ -1,6 +1,6 @@
 package store
 
-// Loss says how much of a bucket, a database or a blob store Salvage could not read.
+// Loss says how much of a bucket, a database, a blob store or a namespace Salvage could not read.
 type Loss struct {
 	Extension Extension `json:"extension,omitempty"` // 0 for a bucket
 	Name      string    `json:"name"`
