@@ -47,6 +47,12 @@ var answeredPragmas = map[string]string{
 }
 
 func (c *conn) authorize(action sqlite3.AuthorizerActionCode, name, argument, schema, _ string) sqlite3.AuthorizerReturnCode {
+	if c.trusted {
+		return sqlite3.AUTH_OK
+	}
+	if c.run != nil && c.run.call.Object && !allowedInObject(action, name, argument, schema) {
+		return sqlite3.AUTH_DENY
+	}
 	switch action {
 	case sqlite3.AUTH_ATTACH:
 		// SQLite reports no name if it is an expression, so no ATTACH can be allowed for its name. VACUUM attaches a
@@ -63,6 +69,27 @@ func (c *conn) authorize(action sqlite3.AuthorizerActionCode, name, argument, sc
 		c.hasTemporary = c.hasTemporary || schema == "temp"
 	}
 	return sqlite3.AUTH_OK
+}
+
+// ReservedPrefix starts the names of the tables that hold an object's keys and values. It is the one that Cloudflare uses.
+const ReservedPrefix = "_cf_"
+
+func allowedInObject(action sqlite3.AuthorizerActionCode, name, argument, schema string) bool {
+	reserved := func(name string) bool {
+		return strings.EqualFold(name[:min(len(name), len(ReservedPrefix))], ReservedPrefix)
+	}
+	switch action {
+	case sqlite3.AUTH_TRANSACTION, sqlite3.AUTH_SAVEPOINT,
+		sqlite3.AUTH_CREATE_TEMP_TABLE, sqlite3.AUTH_CREATE_TEMP_VIEW, sqlite3.AUTH_CREATE_TEMP_TRIGGER, sqlite3.AUTH_CREATE_TEMP_INDEX:
+		return false
+	case sqlite3.AUTH_INSERT:
+		return schema != "temp" && !reserved(name)
+	case sqlite3.AUTH_READ, sqlite3.AUTH_UPDATE, sqlite3.AUTH_DELETE, sqlite3.AUTH_CREATE_TABLE, sqlite3.AUTH_CREATE_VIEW, sqlite3.AUTH_CREATE_VTABLE, sqlite3.AUTH_DROP_TABLE:
+		return !reserved(name)
+	case sqlite3.AUTH_CREATE_INDEX, sqlite3.AUTH_CREATE_TRIGGER, sqlite3.AUTH_ALTER_TABLE:
+		return !reserved(name) && !reserved(argument)
+	}
+	return true
 }
 
 func (c *conn) authorizePragma(name string, hasArgument bool) sqlite3.AuthorizerReturnCode {

@@ -41,6 +41,11 @@ type conn struct {
 	cache   map[string]*prepared
 	run     *run // the current call
 
+	own      map[string]*sqlite3.Stmt // the statements of Direct, which clients must not find in cache
+	trusted  bool                     // such a statement is being prepared or run
+	stale    bool                     // the caches are from another database
+	maxPages int64
+
 	// These are set by the file system.
 	page         [pagedb.PageSize]byte
 	committed    bool // SQLite has finished a commit
@@ -78,7 +83,7 @@ func (c *conn) open() (err error) {
 	if c.memory, err = memoryOf(db); err != nil {
 		return errors.Join(err, db.Close())
 	}
-	c.sqlite, c.cache = db, map[string]*prepared{}
+	c.sqlite, c.cache, c.own = db, map[string]*prepared{}, map[string]*sqlite3.Stmt{}
 	db.Limit(sqlite3.LIMIT_LENGTH, maxRowBytes)
 	db.Limit(sqlite3.LIMIT_SQL_LENGTH, maxStatementBytes)
 	db.Limit(sqlite3.LIMIT_LIKE_PATTERN_LENGTH, maxPatternBytes)

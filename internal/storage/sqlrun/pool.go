@@ -23,6 +23,10 @@ type Config struct {
 	Memory      int64  // limit for all connections, in bytes; default 512 MiB
 	TempDir     string // directory for scratch files; default os.TempDir()
 
+	// ReuseFrom is the number of a function's connections from which another of its databases takes over an idle one, which
+	// costs less than opening one. 0 = never.
+	ReuseFrom int
+
 	Full func() error // returns an error while the disk is too full for scratch files; optional
 	// ShareCPU returns the functions that a long statement calls to take its turn, and to give the CPU up. It is optional.
 	ShareCPU func() (yield func(context.Context), pause func())
@@ -88,6 +92,13 @@ func (p *Pool) tryTake(key Key) (*conn, <-chan struct{}) {
 	for i, c := range slices.Backward(p.idle) {
 		if c.key == key {
 			p.idle = slices.Delete(p.idle, i, i+1)
+			return c, nil
+		}
+	}
+	if p.cfg.ReuseFrom > 0 && p.byFunction[key.Function] >= p.cfg.ReuseFrom {
+		if i := slices.IndexFunc(p.idle, func(c *conn) bool { return c.key.Function == key.Function }); i >= 0 {
+			c := p.idle[i]
+			p.idle, c.key, c.stale = slices.Delete(p.idle, i, i+1), key, true
 			return c, nil
 		}
 	}

@@ -63,8 +63,13 @@ func (r *run) guarded() (inTransaction bool) {
 	disarm = c.memory.armHardStop(r.ctx)
 	r.totalAtStart = c.sqlite.TotalChanges()
 	c.sqlite.SetLastInsertRowID(r.call.State.LastRowID)
-	r.applySettings(r.call.State.Pragmas)
-	r.statements()
+	r.adopt()
+	if r.applySettings(r.call.State.Pragmas); r.call.Direct == nil {
+		r.statements()
+	} else if r.ok() {
+		r.call.Direct(Direct{r})
+		r.settle()
+	}
 	if r.out.Discarded {
 		return false
 	}

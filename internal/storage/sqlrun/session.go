@@ -61,6 +61,14 @@ type Call struct {
 	Write bool  // the call may take the write lock
 	Admin bool  // VACUUM is allowed, and scratch files may be as large as a database
 	Fuel  int64 // 0 = no limit
+
+	// Object applies the rules of Durable Objects to the statements: no transactions, no temporary tables, and no tables
+	// whose names start with ReservedPrefix.
+	Object bool
+	// MaxPages, unless it is 0, makes a statement fail that would grow the database further. The transaction survives that.
+	MaxPages int64
+	// Direct, unless it is nil, runs instead of the statements.
+	Direct func(Direct)
 }
 
 // Outcome is the result of a Call. None of it may leave the node before the file's Wait has succeeded.
