@@ -60,6 +60,9 @@ var groups = map[string][]string{
 	// A call to a Durable Object is checked against its ID.
 	"internal/cluster/objectaccess": {"internal/storage/objectid"},
 
+	// The storage of a Durable Object is a set of host operations.
+	"internal/storage/objectdb": {"internal/storage", "internal/host/hostcall"},
+
 	// DNS challenges are subject to residency rules.
 	"internal/cluster/ingress": {"internal/cluster/feature", "placement"},
 

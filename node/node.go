@@ -48,6 +48,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
@@ -105,6 +106,7 @@ type Node struct {
 	state           *state.Service
 	sql             *sqldb.Service
 	sqlAdmin        *sqladmin.Service
+	objectStore     *objectdb.Service
 	blobs           *blob.Service
 	files           *pagefile.Service
 	removal         removalLock
@@ -496,6 +498,9 @@ func (n *Node) Close() {
 		}
 		if n.replicator != nil {
 			n.replicator.CloseOutlets()
+		}
+		if n.objectStore != nil {
+			n.objectStore.Close()
 		}
 		if n.sql != nil {
 			n.sql.Close()

@@ -21,6 +21,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
 	n.initSQL()
+	n.initObjectStore()
 	n.initBlobs()
 	n.state.Handle(mux)
 	n.initRestore(mux)

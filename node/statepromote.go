@@ -77,6 +77,8 @@ func describeLosses(function string, losses []store.Loss) (list []string) {
 		switch l.Extension {
 		case store.Databases:
 			list = append(list, fmt.Sprintf("database %s has lost %d of its pages and may be corrupt: replace it with `perigee sql import %s %[1]s FILE`, from an earlier export or from what sqlite3's .recover finds in a new one", l.Name, l.Count, function))
+		case store.Objects:
+			list = append(list, fmt.Sprintf("namespace %s has lost all or part of %d of its Durable Objects", l.Name, l.Count))
 		case store.Blobs:
 			list = append(list, fmt.Sprintf("blob store %s has lost %d of its objects", l.Name, l.Count))
 		default:

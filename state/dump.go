@@ -110,7 +110,7 @@ func (s *Service) dump(function string, part func([]byte) error, read func(next 
 		if header.Snapshot && len(next) == 0 {
 			return errNeedsSnapshot
 		} else if header.Snapshot {
-			return fmt.Errorf("%s got its first SQL database or blob store during the backup: try again", function)
+			return fmt.Errorf("%s got its first SQL database, blob store or object during the backup: try again", function)
 		}
 		if number != 0 && header.Number != number { // the state was converted or promoted, so log positions may have changed
 			return fmt.Errorf("the state of %s was converted or promoted during the backup: try again", function)
@@ -165,7 +165,7 @@ func (s *Service) dumpPart(ctx context.Context, function string, next map[string
 		return nil, err
 	}
 	if header.Snapshot && !acceptsSnapshot {
-		return nil, newHTTPError(http.StatusConflict, "the state of %s has SQL databases or blobs, which this release cannot back up: upgrade this node", function)
+		return nil, newHTTPError(http.StatusConflict, "the state of %s has SQL databases, blobs or objects, which this release cannot back up: upgrade this node", function)
 	}
 	return encodeDumpPart(header, &entries)
 }

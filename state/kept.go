@@ -30,7 +30,7 @@ type Kept struct {
 	Limits   engine.Limits  `json:"limits,omitzero"` // the bucket's settings
 	Copy     string         `json:"copy,omitempty"`  // with KeptAside: selects the whole copy for Reinstate and Discard on that node
 
-	Kind         string    `json:"kind,omitempty"`          // "" for a bucket, KindSQL or KindBlob
+	Kind         string    `json:"kind,omitempty"`          // "" for a bucket, KindSQL, KindBlob or KindObjects
 	Bookmark     string    `json:"bookmark,omitempty"`      // a database's position
 	HistoryBytes int64     `json:"history_bytes,omitempty"` // size of its earlier versions
 	HistorySince time.Time `json:"history_since,omitzero"`  // the earliest time to which it can be restored

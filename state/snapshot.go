@@ -24,7 +24,7 @@ import (
 const snapshotPartBytes = 1 << 20
 
 // errNeedsSnapshot means that a dump of the buckets would omit data.
-var errNeedsSnapshot = errors.New("the state has SQL databases or blobs")
+var errNeedsSnapshot = errors.New("the state has SQL databases, blobs or objects")
 
 // splitSnapshot passes a snapshot to part in pieces, and closes it.
 func splitSnapshot(snapshot io.ReadCloser, part func([]byte) error) error {

@@ -12,19 +12,21 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-// Other packages serve SQL databases and blob stores. They are listed and exported here, because that is the same for
+// Other packages serve SQL databases, blob stores and objects. They are listed and exported here, because that is the same for
 // every kind of data on every copy.
 
 // The values of Kept.Kind. The ID of such an entry is its kind, a colon and its name.
 const (
-	KindSQL  = "sql"
-	KindBlob = "blob"
+	KindSQL     = "sql"
+	KindBlob    = "blob"
+	KindObjects = "objects" // a namespace of Durable Objects
 )
 
 // fullPercent is the share of its limit from which a store is reported. A large write fails well before the limit is reached.
@@ -56,11 +58,17 @@ func (s *Service) describe(function string, c *replica.Summary, settings store.S
 			Limits: engine.Limits{Size: blobLimit(s.cfg.View(), function, b)},
 		}, b.Removed)
 	}
+	for _, n := range c.Namespaces {
+		add(Kept{
+			Kind: KindObjects, Bucket: n.Name, Keys: int(n.Objects), Bytes: n.Bytes, Since: n.Created, HistoryBytes: n.HistoryBytes,
+			Bookmark: pagedb.Bookmark{Number: settings.Number, Version: n.Changes}.String(),
+		}, n.Removed)
+	}
 	return list
 }
 
 func (s *Service) describeTx(function string, tx *store.Tx) []Kept {
-	return s.describe(function, &replica.Summary{Buckets: tx.Buckets(), Databases: tx.Databases(), BlobStores: tx.BlobStores()}, tx.Settings())
+	return s.describe(function, &replica.Summary{Buckets: tx.Buckets(), Databases: tx.Databases(), BlobStores: tx.BlobStores(), Namespaces: tx.Namespaces()}, tx.Settings())
 }
 
 func databaseLimit(d *store.Database) int64 { return cmp.Or(d.MaxSize, pagedb.DefaultMaxSize) }
@@ -109,13 +117,18 @@ func freeBytes(g *replica.Group, name string) int64 {
 	return int64(binary.BigEndian.Uint32(header[freePagesOffset:])) * store.PageSize
 }
 
-// exportFrom writes the bucket, database or blob store with an ID, and reports whether the copy has it.
+// exportFrom writes the bucket, database, blob store or namespace with an ID, and reports whether the copy has it.
 func exportFrom(c group.Copy, id string, w io.Writer) (found bool, err error) {
 	kind, name, _ := strings.Cut(id, ":")
 	err = c.View(func(tx *store.Tx) error {
 		switch kind {
 		case KindSQL:
 			found = tx.Database(name) != nil
+		case KindObjects:
+			if n := tx.Namespace(name); n != nil {
+				found = true
+				return objectdb.WriteArchive(w, tx, n)
+			}
 		case KindBlob:
 			if b := tx.BlobStore(name); b != nil {
 				found = true

@@ -1,0 +1,229 @@
+package objectdb
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"net/url"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+)
+
+// The methods of this file work on any node that may hold the function's state, after Register. Their errors are
+// group.StatusError.
+
+// Namespace describes the stored objects of a class.
+type Namespace struct {
+	Name         string    `json:"name"`
+	Objects      int64     `json:"objects"`
+	Alarms       int64     `json:"alarms"`
+	Bytes        int64     `json:"bytes"`
+	HistoryBytes int64     `json:"history_bytes"`
+	Created      time.Time `json:"created"`
+	Removed      time.Time `json:"removed,omitzero"` // when the class was deleted
+}
+
+// Object describes a stored object.
+type Object struct {
+	ID           string    `json:"id"`
+	Name         string    `json:"name,omitempty"`
+	Size         int64     `json:"size"`
+	Created      time.Time `json:"created"`
+	Modified     time.Time `json:"modified"`
+	Alarm        time.Time `json:"alarm,omitzero"`
+	AlarmRetries int       `json:"alarm_retries,omitempty"`
+}
+
+// Page is a part of a namespace.
+type Page struct {
+	Objects []Object `json:"objects"`
+	Next    string   `json:"next,omitempty"` // the argument after for the next page; "" at the end
+}
+
+// Details describes an object with its contents.
+type Details struct {
+	Object
+	Keys     int64    `json:"keys"`
+	Tables   []string `json:"tables"`
+	Bookmark string   `json:"bookmark"`
+}
+
+// KeyPage is a part of an object's keys.
+type KeyPage struct {
+	Entries []Entry `json:"entries"`
+	Next    string  `json:"next,omitempty"` // as in Page
+}
+
+// Entry is a key with the start of its value.
+type Entry struct {
+	Key   string `json:"key"`
+	Size  int    `json:"size"`
+	Value string `json:"value"` // JSON, unless it is cut
+}
+
+// command is the body of a call to the primary.
+type command struct {
+	Namespace string  `json:"namespace,omitempty"`
+	ID        ID      `json:"id,omitzero"`
+	After     *string `json:"after,omitempty"`
+	Prefix    string  `json:"prefix,omitempty"`
+	Limit     int     `json:"limit,omitempty"`
+	SQL       string  `json:"sql,omitempty"`
+}
+
+const (
+	maxCommandBytes = 2 << 20
+	// operationImport has an archive as its body, and the namespace in its URL.
+	operationImport = "import"
+)
+
+// Register connects the Service to the groups, which enables the commands of operators, starts the alarms of the groups that
+// this node leads, and retires deleted classes. It must be called before any other method.
+func (s *Service) Register(groups *group.Service, view func() *perigee.View) {
+	receive := func(serve func(*group.Call) (*http.Response, error)) func(string, string, *http.Request) (*http.Response, error) {
+		return func(function, operation string, r *http.Request) (*http.Response, error) {
+			if operation == operationImport {
+				return serve(&group.Call{Kind: s.kind, Function: function, Name: operation, Request: r})
+			}
+			body, err := io.ReadAll(io.LimitReader(r.Body, maxCommandBytes))
+			if err != nil {
+				return nil, err
+			}
+			return serve(s.newCall(r.Context(), function, operation, body))
+		}
+	}
+	s.groups, s.view = groups, view
+	s.kind = &group.Kind{
+		PeerPath: "/objectdb", ProcessPath: "/objectdb",
+		Forward:  func(_, _ *http.Request) {},
+		FromPeer: receive(groups.ServeForwarded), FromProcess: receive(groups.Route),
+		NewFeatures: func(*http.Request) string { return "Durable Objects" },
+		Serve:       s.serve, Upkeep: s.startUpkeep, Expire: s.expire,
+	}
+	groups.Register(s.kind)
+}
+
+func (s *Service) newCall(ctx context.Context, function, operation string, body []byte) *group.Call {
+	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/", bytes.NewReader(body)) // the URL is valid
+	return &group.Call{Kind: s.kind, Function: function, Name: operation, Request: r, Repeatable: true}
+}
+
+func (s *Service) send(ctx context.Context, function, operation string, c command) (io.ReadCloser, error) {
+	body, _ := json.Marshal(c) // strings and numbers can be encoded
+	if len(body) > maxCommandBytes {
+		return nil, group.Errorf(http.StatusRequestEntityTooLarge, "the command is larger than %d MiB", maxCommandBytes>>20)
+	}
+	return successfulBody(s.groups.Route(s.newCall(ctx, function, operation, body)))
+}
+
+func successfulBody(resp *http.Response, err error) (io.ReadCloser, error) {
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
+	return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+}
+
+func decode[T any](body io.ReadCloser, err error) (result T, _ error) {
+	if err != nil {
+		return result, err
+	}
+	defer body.Close()
+	err = json.NewDecoder(body).Decode(&result)
+	return result, err
+}
+
+func nonEmpty(text string) *string {
+	if text == "" {
+		return nil
+	}
+	return &text
+}
+
+// Namespaces lists the namespaces in which a function has ever stored an object, unless they were dropped.
+func (s *Service) Namespaces(ctx context.Context, function string) ([]Namespace, error) {
+	return decode[[]Namespace](s.send(ctx, function, "namespaces", command{}))
+}
+
+// List returns the objects that follow an ID, which may be "". The limit is 100 by default, and at most 1,000.
+func (s *Service) List(ctx context.Context, function, namespace, after string, limit int) (Page, error) {
+	return decode[Page](s.send(ctx, function, "list", command{Namespace: namespace, After: nonEmpty(after), Limit: limit}))
+}
+
+// Inspect describes an object.
+func (s *Service) Inspect(ctx context.Context, ref Ref) (Details, error) {
+	return decode[Details](s.send(ctx, ref.Function, "inspect", command{Namespace: ref.Namespace, ID: ref.ID}))
+}
+
+// Keys lists an object's keys, like List.
+func (s *Service) Keys(ctx context.Context, ref Ref, prefix, after string, limit int) (KeyPage, error) {
+	return decode[KeyPage](s.send(ctx, ref.Function, "keys", command{Namespace: ref.Namespace, ID: ref.ID, Prefix: prefix, After: nonEmpty(after), Limit: limit}))
+}
+
+// Query runs statements that only read, and returns a result for each.
+func (s *Service) Query(ctx context.Context, ref Ref, sql string) ([]sqlapi.Result, error) {
+	return decode[[]sqlapi.Result](s.send(ctx, ref.Function, "query", command{Namespace: ref.Namespace, ID: ref.ID, SQL: sql}))
+}
+
+// Export returns an object's database as a SQLite file, which the caller must close.
+func (s *Service) Export(ctx context.Context, ref Ref) (io.ReadCloser, error) {
+	return s.send(ctx, ref.Function, "export", command{Namespace: ref.Namespace, ID: ref.ID})
+}
+
+// Delete deletes an object's database and alarm. The Storage of its instance fails with ErrDeleted.
+func (s *Service) Delete(ctx context.Context, ref Ref) error {
+	_, err := decode[any](s.send(ctx, ref.Function, "delete", command{Namespace: ref.Namespace, ID: ref.ID}))
+	return err
+}
+
+// DropNamespace deletes the objects of a class that the function no longer has.
+func (s *Service) DropNamespace(ctx context.Context, function, namespace string) error {
+	_, err := decode[any](s.send(ctx, function, "drop", command{Namespace: namespace}))
+	return err
+}
+
+// importResult ends the response to an import, which starts before the outcome is known.
+type importResult struct {
+	Objects int    `json:"objects"`
+	Error   string `json:"error,omitempty"`
+}
+
+// ImportNamespace stores the objects of an archive that WriteArchive has written, and returns their number. It replaces those
+// with the same IDs, and leaves the others alone.
+func (s *Service) ImportNamespace(ctx context.Context, function, namespace string, archive io.Reader) (objects int, err error) {
+	if _, err := s.Namespaces(ctx, function); err != nil { // waits for a failover, which a stream cannot do
+		return 0, err
+	}
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?namespace="+url.QueryEscape(namespace), io.NopCloser(archive))
+	if err != nil {
+		return 0, err
+	}
+	r.ContentLength = -1
+	result, err := decode[importResult](successfulBody(s.groups.Route(&group.Call{Kind: s.kind, Function: function, Name: operationImport, Request: r})))
+	if err == nil && result.Error != "" {
+		err = group.Errorf(http.StatusBadRequest, "%s", result.Error)
+	}
+	return result.Objects, err
+}
+
+// Seed is SeedGroup on the function's primary, which must be this node.
+func (s *Service) Seed(ctx context.Context, function, namespace string, count int) error {
+	if _, err := s.Namespaces(ctx, function); err != nil { // waits for the election
+		return err
+	}
+	g := s.groups.ReplicaOf(s.view(), function)
+	if g == nil {
+		return errors.New("this node is not the primary")
+	}
+	return SeedGroup(ctx, g, namespace, count)
+}

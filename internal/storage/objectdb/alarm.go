@@ -1,0 +1,237 @@
+package objectdb
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// An alarm stays stored while its handler runs, so the next primary repeats it. The instance deletes it in the transaction in
+// which the handler ends. If it is still there after the run, the scheduler counts a failed attempt. Both depend on the
+// alarm's token, so neither affects an alarm that the object has set meanwhile.
+
+const (
+	maxRunningAlarms = 64  // per function
+	alarmsPerScan    = 128 // per namespace
+	alarmTimeout     = 15 * time.Minute
+	// alarmPause follows an attempt that could not be made or counted.
+	alarmPause = time.Second
+	// clockCheckInterval bounds a wait for an alarm, because the clock may be set or corrected meanwhile.
+	clockCheckInterval = 10 * time.Second
+)
+
+// ErrNotRun marks the error of an alarm whose handler could not be started, through no fault of the object.
+var ErrNotRun = errors.New("the alarm could not be started")
+
+// Alarm is an attempt at an alarm.
+type Alarm struct {
+	Ref
+	Name    string // see Options.Name
+	Time    time.Time
+	Retries int
+	Token   int64
+}
+
+// Event returns the JSON that the guest needs to run the alarm.
+func (a Alarm) Event() []byte {
+	text, _ := json.Marshal(map[string]int64{"scheduledTime": a.Time.UnixMilli(), "retryCount": int64(a.Retries), "token": a.Token}) // numbers can be encoded
+	return text
+}
+
+// HandleAlarms sets the function that runs an alarm. It must be called before any other method except Register. run returns
+// once the handler has ended and its ticket is done. An error counts as a failed attempt, unless it wraps ErrNotRun.
+func (s *Service) HandleAlarms(run func(ctx context.Context, a Alarm) error) { s.runAlarm = run }
+
+func (st *Storage) storedAlarm() (store.Alarm, error) {
+	if err := st.begin(); err != nil {
+		return store.Alarm{}, err
+	}
+	if st.alarm != nil {
+		return *st.alarm, nil
+	}
+	a, err := st.file.Alarm()
+	if err != nil {
+		return a, st.broken(err)
+	}
+	return a, nil
+}
+
+// Alarm returns the time of the alarm in Unix milliseconds. It is 0 if there is none, or if its handler is running.
+func (st *Storage) Alarm() (int64, error) {
+	a, err := st.storedAlarm()
+	if a.Token == st.runningAlarm {
+		return 0, err
+	}
+	return a.Time, err
+}
+
+// SetAlarm replaces the alarm. The time 0 deletes it.
+func (st *Storage) SetAlarm(unixMilli int64) error {
+	a, err := st.storedAlarm()
+	if err != nil || a.Time == 0 && unixMilli == 0 {
+		return err
+	}
+	a = newAlarm(unixMilli)
+	st.alarm = &a
+	st.noteWrite()
+	return nil
+}
+
+func newAlarm(unixMilli int64) store.Alarm {
+	if unixMilli == 0 {
+		return store.Alarm{}
+	}
+	return store.Alarm{Time: unixMilli, Token: 1 + rand.Int64N(1<<53-1)} // a guest's numbers have 53 bits
+}
+
+// BeginAlarm reports whether the handler should run, which it should not if the object has changed its alarm.
+func (st *Storage) BeginAlarm(token int64) (bool, error) {
+	a, err := st.storedAlarm()
+	if err != nil || a.Time == 0 || a.Token != token {
+		return false, err
+	}
+	st.runningAlarm = token
+	return true, nil
+}
+
+// EndAlarm deletes the alarm if its handler has succeeded, unless that has set another one.
+func (st *Storage) EndAlarm(token int64, succeeded bool) error {
+	if st.runningAlarm == token {
+		st.runningAlarm = 0
+	}
+	if a, err := st.storedAlarm(); err != nil || !succeeded || a.Token != token {
+		return err
+	}
+	return st.SetAlarm(0)
+}
+
+// longAgo makes the scheduler look at once.
+var longAgo = time.UnixMilli(1)
+
+// alarmTimer holds the time at which the scheduler has to look for alarms.
+type alarmTimer struct {
+	changed chan struct{}
+
+	mu   sync.Mutex // guards next
+	next time.Time  // zero if never
+}
+
+// expect makes the scheduler look at a time, or earlier. It ignores the zero time.
+func (a *alarmTimer) expect(at time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if at.IsZero() || !a.next.IsZero() && !at.Before(a.next) {
+		return
+	}
+	a.next = at
+	select {
+	case a.changed <- struct{}{}:
+	default:
+	}
+}
+
+// take reports whether the time has come, and then forgets it. Otherwise it returns a channel for the next check.
+func (a *alarmTimer) take(now time.Time) (due bool, later <-chan time.Time) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	switch {
+	case a.next.IsZero():
+		return false, nil
+	case a.next.After(now):
+		return false, time.After(min(a.next.Sub(now), clockCheckInterval))
+	}
+	a.next = time.Time{}
+	return true, nil
+}
+
+// run starts alarms until the term ends. It does not read the database or wake the group before one is due.
+func (t *term) run() {
+	var handlers sync.WaitGroup
+	defer handlers.Wait()
+	var queue []Alarm
+	running, ended := map[Ref]bool{}, make(chan Ref, maxRunningAlarms)
+	t.alarms.expect(longAgo)
+	for {
+		leaderChanged := t.group.LeaderChanged()
+		if t.check() != nil {
+			return
+		}
+		for ; len(queue) > 0 && len(running) < maxRunningAlarms; queue = queue[1:] {
+			a := queue[0]
+			running[a.Ref] = true
+			handlers.Go(func() { t.attempt(a); ended <- a.Ref })
+		}
+		var later <-chan time.Time
+		if len(running) < maxRunningAlarms && t.service.runAlarm != nil {
+			now, due := t.service.cfg.Now(), false
+			if due, later = t.alarms.take(now); due {
+				queue = t.dueAlarms(now, running)
+				continue
+			}
+		}
+		select {
+		case ref := <-ended:
+			delete(running, ref)
+			t.alarms.expect(longAgo) // for a retry, or for an alarm that was set while this one ran
+		case <-later:
+		case <-t.alarms.changed:
+		case <-leaderChanged:
+		case <-t.group.Stopped():
+			t.end(errTermEnded)
+		case <-t.ctx.Done():
+		}
+	}
+}
+
+// dueAlarms returns the first alarms of each namespace that are due and not running, and sets the timer for the others.
+func (t *term) dueAlarms(now time.Time, running map[Ref]bool) (list []Alarm) {
+	if err := t.group.View(func(tx *store.Tx) error {
+		for _, n := range tx.Namespaces() {
+			if !t.service.runsAlarms(t.group.Name(), n) {
+				continue
+			}
+			limit := len(list) + alarmsPerScan
+			for o := range tx.Alarms(n) {
+				if o.Due.After(now) || len(list) == limit {
+					t.alarms.expect(o.Due)
+					break
+				}
+				if ref := (Ref{t.group.Name(), n.Name, o.ID}); !running[ref] {
+					list = append(list, Alarm{ref, o.Name, o.Alarm.At(), o.Retries, o.Alarm.Token})
+				}
+			}
+		}
+		return nil
+	}); err != nil { // the replica reports its own faults
+		t.alarms.expect(now.Add(alarmPause))
+		return nil
+	}
+	return list
+}
+
+// attempt runs an alarm, and counts a failure.
+func (t *term) attempt(a Alarm) {
+	ctx, cancel := context.WithTimeout(t.ctx, alarmTimeout)
+	defer cancel()
+	failure := t.service.runAlarm(ctx, a)
+	if errors.Is(failure, ErrNotRun) {
+		group.Sleep(t.ctx, alarmPause)
+		return
+	}
+	var stored store.Alarm
+	err := t.group.View(func(tx *store.Tx) error { stored = tx.ObjectDetails(tx.Database(a.database())).Alarm; return nil })
+	if err == nil && stored.Token != a.Token || t.check() != nil {
+		return
+	}
+	if err := t.propose(t.ctx, store.Op{Kind: store.OpRetryAlarm, Bucket: a.database(), Delta: a.Token}); err != nil {
+		group.Sleep(t.ctx, alarmPause)
+	} else if a.Retries == store.MaxAlarmRetries {
+		t.service.cfg.Logger.Warn("an alarm was dropped after its last retry", "function", a.Function, "namespace", a.Namespace, "object", formatID(a.ID), "err", failure)
+	}
+}

@@ -1,0 +1,180 @@
+package objectdb
+
+import (
+	"archive/tar"
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"path"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// An archive is a tar file with the entry ID.sqlite for each object. Its name and its alarm are in PAX records.
+const (
+	archiveSuffix = ".sqlite"
+	recordName    = "PERIGEE.name"  // escaped as in a query
+	recordAlarm   = "PERIGEE.alarm" // in Unix milliseconds
+
+	// maxImporting is how many commits of an import may be in flight. They share their round trips.
+	maxImporting = 128
+)
+
+// WriteArchive writes the objects of a namespace, from any copy.
+func WriteArchive(w io.Writer, tx *store.Tx, n *store.Namespace) error {
+	out, page := tar.NewWriter(w), make([]byte, pagedb.PageSize)
+	for d := range tx.Objects(n, nil) {
+		o := tx.ObjectDetails(d)
+		h := &tar.Header{Name: formatID(o.ID) + archiveSuffix, Size: d.Size(), Mode: 0o644, ModTime: d.Modified, Format: tar.FormatPAX, PAXRecords: map[string]string{}}
+		if o.Name != "" {
+			h.PAXRecords[recordName] = url.QueryEscape(o.Name)
+		}
+		if o.Alarm.Time != 0 {
+			h.PAXRecords[recordAlarm] = strconv.FormatInt(o.Alarm.Time, 10)
+		}
+		err := out.WriteHeader(h)
+		for number := uint32(0); number < d.Pages && err == nil; number++ {
+			if tx.ReadPage(d, number, page); tx.Err() != nil {
+				return tx.Err()
+			}
+			_, err = out.Write(page)
+		}
+		if err != nil {
+			return err
+		}
+	}
+	if err := tx.Err(); err != nil { // without the end of the archive
+		return err
+	}
+	return out.Close()
+}
+
+// archived is the contents of an object.
+type archived struct {
+	name  string
+	alarm int64
+	size  int64
+	pages io.Reader
+}
+
+// readArchive returns the number of objects that are durable.
+func (s *Service) readArchive(ctx context.Context, g *replica.Group, namespace string, archive io.Reader) (count int, err error) {
+	var inFlight []pagedb.Pending
+	settle := func(keep int) error {
+		for ; len(inFlight) > keep; inFlight, count = inFlight[1:], count+1 {
+			if err := inFlight[0].Wait(ctx); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	for in := tar.NewReader(archive); err == nil; {
+		var h *tar.Header
+		if h, err = in.Next(); err != nil || h.Typeflag == tar.TypeDir {
+			continue
+		}
+		id, contents, invalid := parseEntry(h)
+		if contents.pages = in; invalid != nil {
+			err = invalid
+		} else if pending, failure := s.replace(ctx, g, Ref{g.Name(), namespace, id}, contents); failure != nil {
+			err = fmt.Errorf("import %s: %w", h.Name, failure)
+		} else {
+			inFlight = append(inFlight, pending)
+			err = settle(maxImporting)
+		}
+	}
+	if last := settle(0); err == io.EOF {
+		err = last
+	}
+	if t, err := s.termOf(g); err == nil {
+		t.alarms.expect(longAgo)
+	}
+	return count, err
+}
+
+func parseEntry(h *tar.Header) (id ID, a archived, err error) {
+	id, errID := ParseID(strings.TrimSuffix(path.Base(h.Name), archiveSuffix))
+	a.size = h.Size
+	a.name, err = url.QueryUnescape(h.PAXRecords[recordName])
+	if text := h.PAXRecords[recordAlarm]; text != "" && err == nil {
+		a.alarm, err = strconv.ParseInt(text, 10, 64)
+	}
+	if errID != nil || err != nil || a.alarm < 0 || a.size%pagedb.PageSize != 0 {
+		return id, a, fmt.Errorf("the archive's entry %.100q is not an object: expected what `perigee state export` writes", h.Name)
+	}
+	return id, a, nil
+}
+
+// replace commits other contents for an object, and fails the Storage of its instance. It does not wait for the commit.
+func (s *Service) replace(ctx context.Context, g *replica.Group, ref Ref, a archived) (pagedb.Pending, error) {
+	t, err := s.termOf(g)
+	if err != nil {
+		return pagedb.Pending{}, err
+	}
+	const unlimited = store.MaxPages * pagedb.PageSize
+	f := s.cfg.Pages.Open(g, ref.database(), pagedb.Options{MaxSize: unlimited, MaxChange: unlimited, IdleTimeout: -1, Timeout: -1, Term: t.number, Name: a.name})
+	t.failOpen(ref, ErrDeleted) // its transaction may have the lock
+	if err := f.Begin(ctx, true); err != nil {
+		return pagedb.Pending{}, err
+	}
+	defer f.End()
+	t.failOpen(ref, ErrDeleted) // a later instance waits for the lock, and then sees the new contents
+	err = errors.Join(f.Truncate(0), f.SetAlarm(newAlarm(a.alarm)))
+	page := make([]byte, pagedb.PageSize)
+	for number := int64(0); number < a.size/pagedb.PageSize && err == nil; number++ {
+		if _, err = io.ReadFull(a.pages, page); err == nil {
+			err = f.WritePage(uint32(number), page)
+		}
+	}
+	if err == nil {
+		err = f.Commit()
+	}
+	return f.Pending(), err
+}
+
+// SeedGroup stores many small objects at once, for benchmarks. Their IDs are the SHA-256 hashes of the decimal numbers from
+// 1, and each has the key "count". The group must be led by this node.
+func SeedGroup(ctx context.Context, g *replica.Group, namespace string, count int) error {
+	const perCommand = 1000
+	database := func(number int) Ref { return Ref{g.Name(), namespace, sha256.Sum256([]byte(strconv.Itoa(number)))} }
+	s := New(Config{Pages: pagedb.NewSet(pagedb.Config{})})
+	defer s.Close()
+	first, err := s.Open(g, database(1), Options{})
+	if err != nil || count <= 0 {
+		return err
+	}
+	defer first.Close()
+	if err := first.Put(ctx, Pair{"count", "11"}); err != nil {
+		return err
+	}
+	first.Commit()
+	change := &store.PageChange{Reset: true, Base: uint64(time.Now().UnixMicro())}
+	if err := first.WriteTicket().Wait(ctx); err != nil {
+		return err
+	}
+	err = g.View(func(tx *store.Tx) error {
+		var page, zero [pagedb.PageSize]byte
+		d := tx.Database(database(1).database())
+		for ; d != nil && change.Pages < d.Pages; change.Pages++ {
+			tx.ReadPage(d, change.Pages, page[:])
+			change.Diff = change.Diff.Append(change.Pages, zero[:], page[:])
+		}
+		return nil
+	})
+	for next := 2; next <= count && err == nil; {
+		var ops []store.Op
+		for ; next <= count && len(ops) < perCommand; next++ {
+			ops = append(ops, store.Op{Kind: store.OpCommitPages, Bucket: database(next).database(), Pages: change})
+		}
+		err = first.term.propose(ctx, ops...)
+	}
+	return err
+}

@@ -1,0 +1,249 @@
+package objectdb
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+const (
+	defaultPageSize = 100
+	maxPageSize     = 1000
+	maxShownBytes   = 4 << 10 // of a value
+)
+
+// inspection is an operator's command on the primary.
+type inspection struct {
+	*Service
+	command
+	group *replica.Group
+	ref   Ref
+}
+
+// serve implements group.Kind.Serve.
+func (s *Service) serve(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
+	if err := g.Barrier(ctx); err != nil {
+		return nil, err
+	}
+	r := call.Request
+	if call.Name == operationImport {
+		return stream(r, func(w io.Writer) error {
+			var result importResult
+			var err error
+			if result.Objects, err = s.readArchive(r.Context(), g, r.URL.Query().Get("namespace"), r.Body); err != nil {
+				result.Error = err.Error()
+			}
+			return json.NewEncoder(w).Encode(result)
+		}), nil
+	}
+	in := inspection{Service: s, group: g}
+	body, _ := r.GetBody() // it is in memory
+	if err := json.NewDecoder(body).Decode(&in.command); err != nil {
+		return nil, group.Errorf(http.StatusBadRequest, "invalid command: %v", err)
+	}
+	in.ref, in.Limit = Ref{g.Name(), in.Namespace, in.ID}, min(cmp.Or(max(in.Limit, 0), defaultPageSize), maxPageSize)
+	if call.Name == "export" {
+		if _, err := in.object(); err != nil {
+			return nil, err
+		}
+		return stream(r, func(w io.Writer) error { _, err := in.copy().Export(r.Context(), w); return err }), nil
+	}
+	result, err := in.run(ctx, call.Name)
+	if err != nil {
+		return nil, err
+	}
+	return group.RespondJSON(r, result)
+}
+
+// stream returns a response whose body write produces. write fails once the body is closed.
+func stream(r *http.Request, write func(io.Writer) error) *http.Response {
+	body, w := io.Pipe()
+	go func() { w.CloseWithError(write(w)) }()
+	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: -1, Body: body, Request: r}
+}
+
+func (in inspection) run(ctx context.Context, operation string) (any, error) {
+	switch operation {
+	case "namespaces":
+		return in.namespaces()
+	case "list":
+		return in.list()
+	case "drop":
+		return nil, in.drop(ctx)
+	}
+	object, err := in.object()
+	if err != nil {
+		return nil, err
+	}
+	switch operation {
+	case "inspect":
+		return in.details(ctx, object)
+	case "keys":
+		return in.keys(ctx)
+	case "query":
+		return in.read(ctx, &sqlrun.Call{Request: &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: in.SQL}}, Each: true}})
+	case "delete":
+		pending, err := in.replace(ctx, in.group, in.ref, archived{})
+		if err == nil {
+			err = pending.Wait(ctx)
+		}
+		if errors.Is(err, pagedb.ErrUnknown) { // another attempt does no harm
+			err = replica.ErrNotLeader
+		}
+		return nil, err
+	}
+	return nil, group.Errorf(http.StatusBadRequest, "the primary does not know the operation %.40q: upgrade that node", operation)
+}
+
+func (in inspection) namespaces() ([]Namespace, error) {
+	summary, err := in.group.Summary()
+	if err != nil {
+		return nil, err
+	}
+	list := []Namespace{}
+	for _, n := range summary.Namespaces {
+		list = append(list, Namespace{n.Name, n.Objects, n.Alarms, n.Bytes, n.HistoryBytes, n.Created, n.Removed})
+	}
+	return list, nil
+}
+
+func (in inspection) errNoNamespace() error {
+	return group.Errorf(http.StatusNotFound, "%s has stored no objects in the namespace %.140q", in.ref.Function, in.Namespace)
+}
+
+func describe(tx *store.Tx, d *store.Database) Object {
+	details := tx.ObjectDetails(d)
+	return Object{formatID(details.ID), details.Name, d.Size(), d.Created, d.Modified, details.Alarm.At(), details.Retries}
+}
+
+func (in inspection) list() (Page, error) {
+	var after *ID
+	if in.After != nil {
+		id, err := ParseID(*in.After)
+		if after = &id; err != nil {
+			return Page{}, group.Errorf(http.StatusBadRequest, "%v", err)
+		}
+	}
+	page := Page{Objects: []Object{}}
+	err := in.group.View(func(tx *store.Tx) error {
+		n := tx.Namespace(in.Namespace)
+		if n == nil {
+			return in.errNoNamespace()
+		}
+		for d := range tx.Objects(n, after) {
+			if len(page.Objects) == in.Limit {
+				page.Next = page.Objects[in.Limit-1].ID
+				break
+			}
+			page.Objects = append(page.Objects, describe(tx, d))
+		}
+		return nil
+	})
+	return page, err
+}
+
+func (in inspection) drop(ctx context.Context) error {
+	if in.declarationsOf(in.view(), in.ref.Function).inUse(in.Namespace) {
+		return group.Errorf(http.StatusConflict, "the namespace %s is in use: deploy %s with its class deleted first, and wait for the rollout to finish", in.Namespace, in.ref.Function)
+	}
+	if _, err := in.list(); err != nil {
+		return err
+	}
+	t, err := in.termOf(in.group)
+	if err != nil {
+		return err
+	}
+	return t.propose(ctx, store.Op{Kind: store.OpDropNamespace, Bucket: in.Namespace})
+}
+
+func (in inspection) object() (o Object, err error) {
+	err = in.group.View(func(tx *store.Tx) error {
+		d := tx.Database(in.ref.database())
+		if d == nil {
+			return group.Errorf(http.StatusNotFound, "the object %s in the namespace %.140q of %s stores nothing", formatID(in.ID), in.Namespace, in.ref.Function)
+		}
+		o = describe(tx, d)
+		return nil
+	})
+	return o, err
+}
+
+// copy returns the committed pages of the object. Reading them never delays its instance.
+func (in inspection) copy() *pagedb.File {
+	return pagedb.OpenCopy(in.group, in.ref.database(), pagedb.Options{})
+}
+
+func (in inspection) read(ctx context.Context, c *sqlrun.Call) ([]sqlapi.Result, error) {
+	f := in.copy()
+	if err := f.Begin(ctx, false); err != nil {
+		return nil, err
+	}
+	defer f.End()
+	// The connections of objects must not cache statements that only an operator may run.
+	session := in.newSession(Ref{Function: in.ref.Function + "/operator"}, f)
+	defer session.Close()
+	switch out := session.Run(ctx, c); {
+	case out.NeedsWrite:
+		return nil, group.Errorf(http.StatusBadRequest, "only the object itself can change its database: use statements that read")
+	case out.Error != nil:
+		return nil, group.Errorf(http.StatusBadRequest, "%v", out.Error)
+	default:
+		return out.Results, nil
+	}
+}
+
+func (in inspection) readDirect(ctx context.Context, statements func(sqlrun.Direct)) error {
+	_, err := in.read(ctx, &sqlrun.Call{Request: &sqlapi.Request{}, Direct: statements})
+	return err
+}
+
+func (in inspection) details(ctx context.Context, o Object) (Details, error) {
+	bookmark, err := pagedb.Position(in.group, in.ref.database())
+	if err != nil {
+		return Details{}, err
+	}
+	result := Details{Object: o, Tables: []string{}, Bookmark: bookmark.String()}
+	err = in.readDirect(ctx, func(d sqlrun.Direct) {
+		d.Exec("SELECT name FROM sqlite_schema WHERE type = 'table' ORDER BY name", func(row sqlrun.Row) bool {
+			if name := string(row.Bytes(0)); !strings.HasPrefix(name, sqlrun.ReservedPrefix) && !strings.HasPrefix(name, "sqlite_") {
+				result.Tables = append(result.Tables, name)
+			}
+			return true
+		})
+		if hasTable(d, keyTable) {
+			d.Exec("SELECT count(*) FROM "+keyTable, func(row sqlrun.Row) bool { result.Keys = row.Int(0); return false })
+		}
+	})
+	return result, err
+}
+
+func (in inspection) keys(ctx context.Context) (KeyPage, error) {
+	page := KeyPage{Entries: []Entry{}}
+	err := in.readDirect(ctx, func(d sqlrun.Direct) {
+		if !hasTable(d, keyTable) {
+			return
+		}
+		Range{StartAfter: in.After, Prefix: in.Prefix}.scan(d, func(row sqlrun.Row) bool {
+			if n := len(page.Entries); n >= in.Limit && page.Entries[n-1].Key != "" { // the empty key cannot continue a listing
+				page.Next = page.Entries[n-1].Key
+				return false
+			}
+			value := row.Bytes(1)
+			value = value[min(1, len(value)):] // the version of the format
+			page.Entries = append(page.Entries, Entry{string(row.Bytes(0)), len(value), strings.ToValidUTF8(string(value[:min(len(value), maxShownBytes)]), "")})
+			return true
+		})
+	})
+	return page, err
+}
