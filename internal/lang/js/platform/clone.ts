@@ -1,38 +1,112 @@
-// Represents structured-cloneable values as JSON, for RPC and for queue messages of the type "v8". Strings, booleans,
-// null and finite numbers stand for themselves. Any other value is [type, contents], and ["ref", n] repeats the n-th object.
+// Represents structured-cloneable values as JSON, for RPC, for queue messages of the type "v8", and for the storage of
+// Durable Objects. Strings, booleans, null and finite numbers stand for themselves. Any other value is [type, contents], and
+// ["ref", n] repeats the n-th object. Other revisions read what serialize returns, so it uses only the types that they know.
+//
+// The text of encode is stored. Its first character is the version of its format, and the rest is JSON without line breaks:
+// after "1" the value itself, and after "2" its representation. A format may be added, but never changed.
 import { isBytes, viewOf } from '../host.ts';
-import { fromBase64, toBase64 } from './bytes.ts';
 
 const views = { Uint8Array, Int8Array, Uint8ClampedArray, Uint16Array, Int16Array, Uint32Array, Int32Array, Float32Array, Float64Array, BigInt64Array, BigUint64Array, DataView };
 const errors = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, EvalError];
+const { getPrototypeOf, prototype: objectPrototype } = Object;
+const { isArray, prototype: arrayPrototype } = Array;
 
-export function serialize(value: unknown, seen = new Map<unknown, number>()): unknown {
-  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value;
-  if (value === undefined || typeof value === 'number' || typeof value === 'bigint') return [typeof value, String(value)];
-  if (seen.has(value)) return ['ref', seen.get(value)];
-  seen.set(value, seen.size);
-  const all = (items: Iterable<unknown>) => Array.from(items, (item) => serialize(item, seen));
-  if (Array.isArray(value)) return ['Array', all(value)];
-  if (value instanceof Date) return ['Date', String(value.getTime())];
-  if (value instanceof RegExp) return ['RegExp', [value.source, value.flags]];
-  if (value instanceof Error) return ['Error', [value.name, value.message]];
-  if (value instanceof Map) return ['Map', Array.from(value, all)];
-  if (value instanceof Set) return ['Set', all(value)];
-  if (isBytes(value)) return [Reflect.get(value, Symbol.toStringTag), toBase64(viewOf(value))];
-  const prototype = Object.getPrototypeOf(value);
-  if (prototype === Object.prototype || prototype === null) return ['Object', Object.entries(value).map(all)];
-  throw new DOMException(`Could not serialize object of type "${prototype.constructor?.name}": only data can be sent, not functions, streams or RPC stubs`, 'DataCloneError');
+const enum Format { Plain = '1', Typed = '2' }
+
+export interface EncodeOptions {
+  /** Describes a function or an object that is not plain data as JSON, or returns undefined. */
+  replace?(this: void, object: object): unknown;
+  /** Copies the instances of the program's classes as plain objects. */
+  instances?: boolean;
 }
 
-export function deserialize(encoded: unknown, seen: unknown[] = []): unknown {
-  if (!Array.isArray(encoded)) return encoded;
+/** Returns a value as text. It throws a DataCloneError for what cannot be copied. */
+export function encode(value: unknown, options: EncodeOptions = {}): string {
+  return isPlain(value, undefined) ? Format.Plain + JSON.stringify(value) : Format.Typed + JSON.stringify(represent(value, new Map(), options));
+}
+
+/** Reverses encode. revive gets the descriptions that replace has returned. */
+export function decode<Description = unknown>(text: string, revive?: (description: Description) => unknown): unknown {
+  const format = text[0] as Format;
+  if (format === Format.Plain) return JSON.parse(text.slice(1));
+  if (format === Format.Typed) return restore(JSON.parse(text.slice(1)), [], revive as Revive);
+  throw cloneError('Could not deserialize a value that a newer release has written: deploy the function with that release');
+}
+
+export const serialize = (value: unknown): unknown => represent(value, new Map(), undefined);
+export const deserialize = (encoded: unknown): unknown => restore(encoded, [], undefined);
+
+const cloneError = (message: string) => new DOMException(message, 'DataCloneError');
+
+/** Reports whether JSON keeps all of a value. */
+function isPlain(value: unknown, seen: Set<object> | undefined): boolean {
+  if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean' || (Number.isFinite(value) && !Object.is(value, -0));
+  if (value === null) return true;
+  const list = isArray(value);
+  if (getPrototypeOf(value) !== (list ? arrayPrototype : objectPrototype) || typeof (value as { toJSON?: unknown }).toJSON === 'function' || seen?.has(value)) return false;
+  seen?.add(value);
+  const items: unknown[] = Object.values(value);
+  if (list && items.length !== value.length) return false;
+  for (let i = 0; i < items.length; i++) {
+    const item = items[i];
+    if (typeof item === 'string') continue;
+    if (typeof item === 'object') seen ??= new Set([value]);
+    if (!isPlain(item, seen)) return false;
+  }
+  return true;
+}
+
+/** options is undefined for serialize. */
+function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOptions | undefined): unknown {
+  if (Object.is(value, -0)) return ['number', '-0'];
+  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value;
+  if (value === undefined || typeof value === 'number' || typeof value === 'bigint') return [typeof value, String(value)];
+  if (typeof value === 'symbol') throw cloneError(`${String(value)} could not be cloned.`);
+  if (seen.has(value)) return ['ref', seen.get(value)];
+  seen.set(value, seen.size);
+  const all = (items: Iterable<unknown>) => Array.from(items, (item) => represent(item, seen, options));
+  const properties = () => Object.entries(value).map(all);
+  if (typeof value === 'object') {
+    const prototype = getPrototypeOf(value);
+    if (isArray(value)) return options && Object.keys(value).length !== value.length ? ['SparseArray', properties(), value.length] : ['Array', all(value)];
+    if (prototype === objectPrototype || prototype === null) return ['Object', properties()];
+    if (value instanceof Date) return ['Date', String(value.getTime())];
+    if (value instanceof RegExp) return ['RegExp', [value.source, value.flags]];
+    if (value instanceof Error) return options ? ['Error', [String(value.name), String(value.message)], errorProperties(value).map(all), value instanceof DOMException] : ['Error', [value.name, value.message]];
+    if (value instanceof Map) return ['Map', Array.from(value, all)];
+    if (value instanceof Set) return ['Set', all(value)];
+    if (isBytes(value)) return [Reflect.get(value, Symbol.toStringTag), viewOf(value).toBase64()];
+    if (options && (value instanceof String || value instanceof Number || value instanceof Boolean || value instanceof BigInt)) return ['Boxed', represent(value.valueOf(), seen, options)];
+  }
+  const description = options?.replace?.(value);
+  if (description !== undefined) return ['Host', description];
+  // Built-in classes, such as Promise and Response, have a tag.
+  if (options?.instances && Object.prototype.toString.call(value) === '[object Object]') return ['Object', properties()];
+  throw cloneError(`Could not serialize object of type "${getPrototypeOf(value)?.constructor?.name}": only data can be sent, not functions, streams or RPC stubs`);
+}
+
+function errorProperties(error: Error): [string, unknown][] {
+  const list: [string, unknown][] = Object.entries(error).filter(([key]) => key !== 'stack' && key !== 'cause');
+  if (typeof error.stack === 'string') list.push(['stack', error.stack]);
+  if (Object.hasOwn(error, 'cause')) list.push(['cause', error.cause]);
+  return list;
+}
+
+type Revive = ((description: unknown) => unknown) | undefined;
+
+function restore(encoded: unknown, seen: unknown[], revive: Revive): unknown {
+  if (!isArray(encoded)) return encoded;
   const [type, contents] = encoded;
-  const decode = (item: unknown) => deserialize(item, seen);
+  const inner = (item: unknown) => restore(item, seen, revive);
   // An object is registered before its contents are decoded, because they may refer to it.
-  const register = <T>(object: T, add?: (object: T, item: unknown[]) => void): T => {
+  const register = <T>(object: T, add?: (object: T, item: unknown[]) => void, items: unknown[][] = contents): T => {
     seen.push(object);
-    if (add) for (const item of contents) add(object, item);
+    if (add) for (const item of items) add(object, item);
     return object;
+  };
+  const define = (object: object, [key, value]: unknown[]) => {
+    const enumerable = type !== 'Error' || (key !== 'stack' && key !== 'cause');
+    Object.defineProperty(object, String(key), { value: inner(value), enumerable, writable: true, configurable: true });
   };
   switch (type) {
     case 'undefined': return undefined;
@@ -41,14 +115,26 @@ export function deserialize(encoded: unknown, seen: unknown[] = []): unknown {
     case 'ref': return seen[contents];
     case 'Date': return register(new Date(Number(contents)));
     case 'RegExp': return register(new RegExp(contents[0], contents[1]));
-    case 'Error': return register(Object.defineProperty(new (errors.find((e) => e.name === contents[0]) ?? Error)(contents[1]), 'name', { value: contents[0] }));
-    case 'Array': return register<unknown[]>([], (array, item) => array.push(decode(item)));
-    case 'Set': return register(new Set(), (set, item) => set.add(decode(item)));
-    case 'Map': return register(new Map(), (map, [key, value]) => map.set(decode(key), decode(value)));
-    case 'Object':
-      return register({}, (object, [key, value]) => Object.defineProperty(object, String(key), { value: decode(value), enumerable: true, writable: true, configurable: true }));
-    case 'ArrayBuffer': return register(fromBase64(contents).buffer);
+    case 'Error': return register(encoded[3] ? new DOMException(contents[1], contents[0]) : newError(contents[0], contents[1]), define, encoded[2] ?? []);
+    case 'Array': return register<unknown[]>([], (array, item) => array.push(inner(item)));
+    case 'SparseArray': return register(Object.assign([], { length: encoded[2] }), define);
+    case 'Set': return register(new Set(), (set, item) => set.add(inner(item)));
+    case 'Map': return register(new Map(), (map, [key, value]) => map.set(inner(key), inner(value)));
+    case 'Object': return register({}, define);
+    case 'Boxed': return register(Object(inner(contents)));
+    case 'ArrayBuffer': return register(bufferOf(contents));
   }
-  if (!Object.hasOwn(views, type)) throw new DOMException(`Could not deserialize a value of type "${type}"`, 'DataCloneError');
-  return register(Reflect.construct(views[type as keyof typeof views], [fromBase64(contents).buffer]));
+  if (type === 'Host' && revive) return register(revive(contents));
+  if (!Object.hasOwn(views, type)) throw cloneError(`Could not deserialize a value of type "${type}"`);
+  return register(Reflect.construct(views[type as keyof typeof views], [bufferOf(contents)]));
+}
+
+function newError(name: string, message: string): Error {
+  const error = new (errors.find((e) => e.name === name) ?? Error)(message);
+  return error.name === name ? error : Object.defineProperty(error, 'name', { value: name, writable: true, configurable: true });
+}
+
+function bufferOf(base64: string): ArrayBuffer {
+  const { buffer, length } = Uint8Array.fromBase64(base64);
+  return buffer.byteLength === length ? buffer : buffer.slice(0, length);
 }
