@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/wasm/component"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
@@ -241,13 +242,17 @@ func (q *invocation) componentConfig() wasip2.Config {
 	if q.rev.program != nil {
 		files, modified = sourceFS{files, q.rev.program.Files}, q.rev.program.Modified
 	}
+	var object *mailbox.Object
+	if s := q.resident; s != nil && s.object != nil {
+		object = s.object.Object
+	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve, Databases: q.rev.databases,
 		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
 
 		Lingers: q.canLinger(), SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
-		Mailbox: q.openMailbox, Single: q.rev.single,
+		Mailbox: q.openMailbox, Object: object, Single: q.rev.single,
 		Command:    q.rev.command.args(),
 		StartFiles: q.rev.startFiles, Modified: modified,
 	}

@@ -32,6 +32,7 @@ type invocation struct {
 	exchange         *abi.Exchange
 	wasiPreview1     *wasip1.System
 	outbound         *outbound.Call
+	dial             socket.Dialer
 	sockets          *socket.Set      // nil until the guest opens a socket
 	cgiCall          *cgi.Call        // set for CGI commands
 	component        *wasip2.Call     // set for components
@@ -59,7 +60,7 @@ type invocation struct {
 }
 
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
-	q := &invocation{runtime: r, rev: rev, instance: i, writer: w, httpWasmFeatures: rev.httpWasmFeatures, started: time.Now()}
+	q := &invocation{runtime: r, rev: rev, dial: rev.dial, instance: i, writer: w, httpWasmFeatures: rev.httpWasmFeatures, started: time.Now()}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
 		in.Body = countingBody{in.Body, &q.bytesIn}
@@ -292,7 +293,7 @@ func (q *invocation) connect(address string) *socket.Socket {
 // requestSockets returns the sockets that end with the request.
 func (q *invocation) requestSockets() *socket.Set {
 	if q.sockets == nil {
-		q.sockets = socket.NewSet(q.rev.dial, q.instance.Take)
+		q.sockets = socket.NewSet(q.dial, q.instance.Take)
 	}
 	return q.sockets
 }

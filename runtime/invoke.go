@@ -203,7 +203,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		}
 		r.unmapIdleRevisions()
 	}
-	if i, err = r.getInstance(rev); err != nil {
+	if i, err = r.getInstance(rev.module.Get); err != nil {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {

@@ -18,14 +18,17 @@ const (
 )
 
 // openMailbox returns the instance's mailbox, or nil during startup. In an ordinary request, it carries only the events
-// of the sockets that the guest opens.
+// of the sockets and channels that the guest opens.
 func (q *invocation) openMailbox() *mailbox.Mailbox {
 	if q.exchange.Phase == abi.Starting {
 		return nil
 	}
 	if q.mailbox == nil {
 		sockets := q.requestSockets()
-		q.mailbox = mailbox.New(mailbox.Config{Budget: residentBudget{q.runtime, q.rev}, Outbound: q.rev.outboundTransport})
+		q.mailbox = mailbox.New(mailbox.Config{
+			Budget: residentBudget{q.runtime, q.rev}, Outbound: q.rev.outboundTransport, Objects: q.rev.spec.Objects,
+			RequestID: q.exchange.Request.Header.Get(abi.RequestID),
+		})
 		q.mailbox.Attach(mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest})
 	}
 	return q.mailbox

@@ -93,7 +93,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}),
 		residents: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_runtime_resident_instances",
-			Help: "Instances that serve WebSockets or are the single instance of their function.",
+			Help: "Instances that serve WebSockets, are Durable Objects, or are the single instance of their function.",
 		}),
 		cpuLimit: prometheus.NewGauge(prometheus.GaugeOpts{
 			Name: "perigee_runtime_limit_requests",

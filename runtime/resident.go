@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -38,12 +39,15 @@ type resident struct {
 	key     string // see mailbox.Binding; "" = the instance ends with its only request
 	lease   mailbox.Lease
 	mailbox *mailbox.Mailbox
+	object  *residentObject // nil unless the instance is a Durable Object
 	q       *invocation
 	ctx     context.Context
 	kill    context.CancelCauseFunc
 	busy    chan struct{} // signaled when there is usage to record or a deadline to watch
 	idle    chan struct{} // signaled when no request or socket is left
 	ended   chan struct{} // closed when the guest has returned and its memory is free
+	result  error         // see RunObject; set before ended is closed
+	recency *list.Element // in residents.droppable, whose mutex guards it
 
 	runningSince atomic.Int64 // Unix nanoseconds at which the guest woke or took its event; 0 while it waits
 	lastEvent    atomic.Int64 // Unix nanoseconds
@@ -61,17 +65,21 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 	s := &resident{runtime: r, rev: rev, key: key, lease: lease, busy: make(chan struct{}, 1), idle: make(chan struct{}, 1), ended: make(chan struct{})}
 	s.ctx, s.kill = context.WithCancelCause(context.WithoutCancel(lease.Context))
 	s.mailbox = mailbox.New(mailbox.Config{
-		Budget: residentBudget{r, rev}, Outbound: rev.outboundTransport, Resident: true,
+		Budget: residentBudget{r, rev}, Outbound: rev.outboundTransport, Objects: rev.spec.Objects, Resident: true,
 		OnPost: func() { wake(s.busy) }, OnIdle: func() { wake(s.idle) },
 	})
 	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodOptions, Host: host, URL: &url.URL{Path: "/"}, Header: http.Header{}})
 	s.q, q.resident, q.mailbox = q, s, s.mailbox
 	q.exchange.Await, q.exchange.Linger, q.exchange.Outlive = s.await, nil, nil
-	sockets := q.requestSockets()
-	s.mailbox.Attach(mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest, BeginEvent: s.beginEvent, Exception: q.exchange.Log.TakeException})
+	s.mailbox.Attach(s.guest())
 	s.lastEvent.Store(time.Now().UnixNano())
 	s.countMemory(i.Reserved())
 	return s
+}
+
+func (s *resident) guest() mailbox.Guest {
+	sockets := s.q.requestSockets()
+	return mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest, BeginEvent: s.beginEvent, Exception: s.q.exchange.Log.TakeException}
 }
 
 func wake(c chan struct{}) {
@@ -96,8 +104,22 @@ var errResidentStopped = errors.New("the instance was stopped")
 
 func (s *resident) run() {
 	heap.GrowStack()
-	q := s.q
-	err := q.run(s.ctx, nil)
+	if err := s.q.run(s.ctx, nil); s.object != nil {
+		s.result = s.objectResult(err)
+	} else {
+		s.closeMailbox(err)
+	}
+	s.kill(nil)
+	s.publishUsage()
+	s.q.instanceReusable = false
+	s.q.finish()
+	s.countMemory(0)
+	s.runtime.residents.remove(s)
+	close(s.ended)
+}
+
+// closeMailbox fails the requests that are left when the guest has ended with err.
+func (s *resident) closeMailbox(err error) {
 	failure, failed := errors.AsType[*GuestError](context.Cause(s.ctx))
 	if !failed {
 		failure, failed = errors.AsType[*GuestError](err)
@@ -111,22 +133,18 @@ func (s *resident) run() {
 		}
 	}
 	if failed {
-		q.exchange.Log.Line(slog.LevelError, []byte("the instance failed: "+failure.Error()))
+		s.q.exchange.Log.Line(slog.LevelError, []byte("the instance failed: "+failure.Error()))
 	} else {
 		failure = &GuestError{Kind: GuestDeadline, Detail: "the instance was stopped before it had responded"}
 	}
 	s.mailbox.Close(failure)
-	s.kill(nil)
-	s.publishUsage()
-	q.instanceReusable = false
-	q.finish()
-	s.countMemory(0)
-	s.runtime.residents.remove(s)
-	close(s.ended)
 }
 
 // await replaces invocation.awaitIO.
 func (s *resident) await(f func()) {
+	if s.object != nil {
+		s.measureObject()
+	}
 	s.publishUsage()
 	s.runningSince.Store(0)
 	s.q.awaitIO(f)
@@ -142,6 +160,10 @@ func (s *resident) beginEvent(requestID string) {
 	now := time.Now()
 	s.runningSince.Store(now.UnixNano())
 	s.lastEvent.Store(now.UnixNano())
+	if s.object != nil {
+		s.object.EndTurn()
+	}
+	s.runtime.residents.touch(s)
 	s.publishUsage()
 	s.q.exchange.Log.TakeException() // it must not be blamed for a later response
 	s.q.exchange.Log.Tag(requestID, s.rev.onLogLine)
@@ -175,6 +197,9 @@ func (s *resident) publishUsage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.usage.Fuel, s.usage.Guest, s.usage.MemoryPages = i.Fuel(), time.Since(s.q.started)-i.Waited()+s.q.scope.Computed(), int(i.MemorySize()/pageBytes)
+	if s.usage.MemoryBytes = i.Reserved(); s.object != nil {
+		s.usage.MemoryPages = min(s.usage.MemoryPages, int(s.usage.MemoryBytes/pageBytes))
+	}
 }
 
 func (s *resident) countMemory(bytes int64) {
@@ -185,7 +210,13 @@ func (s *resident) countMemory(bytes int64) {
 }
 
 // stop closes the instance's sockets with a code, and lets it finish its requests and background work.
-func (s *resident) stop(code int, reason string) { s.mailbox.Stop(code, reason) }
+func (s *resident) stop(code int, reason string) {
+	if o := s.object; o != nil {
+		o.stopOnce.Do(func() { o.stopping <- &mailbox.Reset{Code: code, Reason: reason} })
+	} else {
+		s.mailbox.Stop(code, reason)
+	}
+}
 
 const restartReason = "the function is restarting"
 
@@ -239,6 +270,7 @@ func (s *resident) supervise() {
 // reports whether either is going on.
 func (s *resident) enforceTimeout() (working bool) {
 	since, working := s.mailbox.Waiting()
+	working = working && s.object == nil // the events of an object's sockets may queue for long
 	if nanos := s.runningSince.Load(); nanos != 0 && (!working || nanos < since.UnixNano()) {
 		since, working = time.Unix(0, nanos), true
 	}
@@ -262,6 +294,7 @@ func (m *residentMeter) record() error {
 	total.Wall = time.Since(s.q.started)
 	u := mailbox.Usage{Wall: total.Wall - m.recorded.Wall, Guest: max(0, total.Guest-m.recorded.Guest), Fuel: total.Fuel - m.recorded.Fuel, MemoryPages: total.MemoryPages}
 	u.BytesIn, u.BytesOut = s.mailbox.TakeTraffic()
+	u.Calls, u.MemoryBytes = s.mailbox.TakeCalls(), total.MemoryBytes
 	m.recorded = total
 	s.rev.lastRequestNanos.Store(time.Now().UnixNano())
 	s.runtime.config.Metrics.droppedLogBytes.Add(float64(s.q.droppedLogBytes.Swap(0)))

@@ -84,6 +84,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 			}
 		})
 		usage = q.usage()
+		q.resident, q.posted = nil, nil // the writer keeps q for as long as a socket is open
 		r.config.Metrics.inFlight.Dec()
 		r.config.Metrics.invokeSeconds.Observe(usage.Wall.Seconds())
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()

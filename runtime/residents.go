@@ -1,6 +1,7 @@
 package runtime
 
 import (
+	"container/list"
 	"context"
 	"errors"
 	"fmt"
@@ -17,11 +18,13 @@ import (
 
 // residents holds a Runtime's resident instances. The zero value is ready to use.
 type residents struct {
-	bytes atomic.Int64 // memory of all instances and their sockets
+	bytes    atomic.Int64 // memory of all instances and their sockets
+	trimming atomic.Bool  // a goroutine is dropping idle instances
 
-	mu    sync.Mutex // guards the maps
-	all   map[*resident]struct{}
-	byKey map[string]*resident
+	mu        sync.Mutex // guards the fields below
+	droppable list.List  // instances that outlast their requests, least recently used first
+	all       map[*resident]struct{}
+	byKey     map[string]*resident
 }
 
 // residentBudget accounts for the memory of a revision's resident instances and sockets. They can stay for days, so
@@ -44,11 +47,19 @@ func (b residentBudget) exceeded() bool {
 	return b.runtime.residents.bytes.Load() > b.nodeLimit() || b.rev.residentBytes.Load() > b.revisionLimit()
 }
 
+// crowded reports whether the last eighth of a limit is in use. Idle objects leave it free for sockets and their messages.
+func (b residentBudget) crowded() bool {
+	return b.runtime.residents.bytes.Load() > b.nodeLimit()/8*7 || b.ownShareCrowded()
+}
+
+func (b residentBudget) ownShareCrowded() bool {
+	return b.rev.residentBytes.Load() > b.revisionLimit()/8*7
+}
+
 // makeRoom drops an idle instance other than keep, and reports whether it has freed memory. It spares other revisions if this
-// one has used up its own share, apart from a margin for one socket.
+// one has nearly used up its own share.
 func (b residentBudget) makeRoom(keep *resident) bool {
-	const margin = 64 << 10
-	ownShare := b.rev.residentBytes.Load()+margin > b.revisionLimit()
+	ownShare := b.ownShareCrowded()
 	return b.runtime.dropIdleResident(func(s *resident) bool { return s != keep && (s.rev == b.rev || !ownShare) })
 }
 
@@ -101,13 +112,18 @@ func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w
 	if replaced := r.residents.add(s); replaced != nil {
 		replaced.stop(websocket.CloseRestart, restartReason)
 	}
+	r.startResident(s)
+	return s, posted, true, nil
+}
+
+// startResident runs an instance that has been registered.
+func (r *Runtime) startResident(s *resident) {
 	s.start()
 	r.mu.RLock()
 	defer r.mu.RUnlock()
-	if r.revisions[rev.id] != rev { // it was unloaded before the instance was registered
+	if r.revisions[s.rev.id] != s.rev { // it was unloaded before the instance was registered
 		s.stop(websocket.CloseRestart, restartReason)
 	}
-	return s, posted, true, nil
 }
 
 func (s *resident) post(req *http.Request) (*mailbox.Request, error) {
@@ -135,37 +151,58 @@ func (r *Runtime) acquireResidentInstance(ctx context.Context, rev *revision, w 
 	if r.cpuLimiter != nil {
 		r.cpuLimiter.release(&rev.limiterFlow, 0, 0)
 	}
+	return i, r.admitResident(rev, i)
+}
+
+// admitResident makes room for an instance, or ends it.
+func (r *Runtime) admitResident(rev *revision, i *sandbox.Instance) error {
 	b, bytes := residentBudget{r, rev}, i.Reserved()
 	b.count(bytes)
 	defer b.count(-bytes) // newResident counts them from now on
 	for b.exceeded() {
 		if !b.makeRoom(nil) {
 			i.End(true)
-			return nil, r.asOverload(rev, mailbox.ErrNoMemory)
+			return r.asOverload(rev, mailbox.ErrNoMemory)
 		}
 	}
-	return i, nil
+	return nil
 }
 
-// getInstance returns an instance of a revision. It drops resident instances if their memory is needed.
-func (r *Runtime) getInstance(rev *revision) (*sandbox.Instance, error) {
+// getInstance returns the result of get. It drops resident instances if their memory is needed.
+func (r *Runtime) getInstance(get func() (*sandbox.Instance, error)) (*sandbox.Instance, error) {
 	for {
-		i, err := rev.module.Get()
+		i, err := get()
 		if !errors.Is(err, sandbox.ErrMemory) || !r.dropIdleResident(func(*resident) bool { return true }) && !r.dropOversizedResident() {
 			return i, err
 		}
 	}
 }
 
-// dropIdleResident ends the least recently used instance that has no requests or sockets, among the eligible ones. It
-// reports whether it has freed memory.
+// dropIdleResident ends the least recently used instance that is not working, among the eligible ones. It reports whether it
+// has freed memory. It examines only a few, and the next call continues behind them.
 func (r *Runtime) dropIdleResident(eligible func(*resident) bool) bool {
-	return r.residents.leastRecentlyUsed(func(s *resident) bool { return eligible(s) && s.mailbox.Connections() == 0 }).drop()
+	const maxExamined = 256
+	began := time.Now()
+	for n := 0; n < maxExamined && time.Since(began) < dropTimeout; n++ {
+		s, total := r.residents.rotate()
+		switch {
+		case n >= total:
+			return false
+		case !eligible(s):
+		case s.object != nil:
+			if s.dropIdleObject() {
+				return true
+			}
+		case s.mailbox.Connections() == 0:
+			return s.drop()
+		}
+	}
+	return false
 }
 
 // dropOversizedResident ends the least recently used instance if residents have grown beyond their half of the memory.
 func (r *Runtime) dropOversizedResident() bool {
-	return r.residents.bytes.Load() > residentBudget{runtime: r}.nodeLimit() && r.residents.leastRecentlyUsed(func(*resident) bool { return true }).drop()
+	return r.residents.bytes.Load() > residentBudget{runtime: r}.nodeLimit() && r.residents.leastRecentlyUsed().drop()
 }
 
 // dropTimeout limits how long a request waits for the memory of a dropped instance.
@@ -177,8 +214,13 @@ func (s *resident) drop() bool {
 		return false
 	}
 	s.stop(websocket.CloseOverloaded, "the node is short of memory")
-	s.kill(errResidentStopped)
+	s.kill(&mailbox.Reset{Code: websocket.CloseOverloaded, Reason: "the node is short of memory"})
 	s.rev.logger.Info("resident instance dropped to free memory")
+	return s.awaitEnd()
+}
+
+// awaitEnd waits briefly for the memory of an instance that is ending.
+func (s *resident) awaitEnd() bool {
 	select {
 	case <-s.ended:
 		return true
@@ -223,6 +265,9 @@ func (t *residents) add(s *resident) (replaced *resident) {
 	if t.all == nil {
 		t.all, t.byKey = map[*resident]struct{}{}, map[string]*resident{}
 	}
+	if s.key != "" || s.object != nil {
+		s.recency = t.droppable.PushBack(s)
+	}
 	if t.all[s] = struct{}{}; s.key != "" {
 		replaced, t.byKey[s.key] = t.byKey[s.key], s
 	}
@@ -235,6 +280,30 @@ func (t *residents) remove(s *resident) {
 	if delete(t.all, s); t.byKey[s.key] == s {
 		delete(t.byKey, s.key)
 	}
+	if s.recency != nil {
+		t.droppable.Remove(s.recency)
+	}
+}
+
+// touch marks an instance as used.
+func (t *residents) touch(s *resident) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if s.recency != nil {
+		t.droppable.MoveToBack(s.recency)
+	}
+}
+
+// rotate moves the first droppable instance to the end, and returns it with the number of them.
+func (t *residents) rotate() (_ *resident, total int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	first := t.droppable.Front()
+	if first == nil {
+		return nil, 0
+	}
+	t.droppable.MoveToBack(first)
+	return first.Value.(*resident), t.droppable.Len()
 }
 
 func (t *residents) lookup(key string) *resident {
@@ -243,19 +312,19 @@ func (t *residents) lookup(key string) *resident {
 	return t.byKey[key]
 }
 
-func (t *residents) list() (list []*resident) {
+func (t *residents) list() (all []*resident) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for s := range t.all {
-		list = append(list, s)
+		all = append(all, s)
 	}
-	return list
+	return all
 }
 
-// leastRecentlyUsed returns the eligible instance whose last event is the oldest, or nil.
-func (t *residents) leastRecentlyUsed(eligible func(*resident) bool) (oldest *resident) {
+// leastRecentlyUsed returns the instance whose last event is the oldest, or nil.
+func (t *residents) leastRecentlyUsed() (oldest *resident) {
 	for _, s := range t.list() {
-		if eligible(s) && (oldest == nil || s.lastEvent.Load() < oldest.lastEvent.Load()) {
+		if oldest == nil || s.lastEvent.Load() < oldest.lastEvent.Load() {
 			oldest = s
 		}
 	}

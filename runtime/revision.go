@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -39,6 +40,7 @@ type Spec struct {
 	Resolve  socket.Resolver   // answers the DNS queries of a Program; nil refuses them
 
 	Databases *sqlfile.Databases // the replicated databases that a Program opens as files; nil means none
+	Objects   mailbox.Objects    // the Durable Objects that a Program may call; nil means none
 
 	// Isolation controls which state requests share. With "request" or "", they share nothing. With "image", they share
 	// only random values generated during startup. With "fresh", the guest is restarted for each request. With
@@ -104,10 +106,11 @@ type revision struct {
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
-	takesEvents     bool         // the guest can run as a resident instance
-	single          bool         // isolation = "single"
-	residentBytes   atomic.Int64 // memory of its resident instances and sockets
-	residentStartMu sync.Mutex   // held while a resident instance with a key is looked up or started
+	takesEvents     bool          // the guest can run as a resident instance
+	single          bool          // isolation = "single"
+	residentBytes   atomic.Int64  // memory of its resident instances and sockets
+	objectStarts    chan struct{} // semaphore; see concurrentObjectStarts
+	residentStartMu sync.Mutex    // held while a resident instance with a key is looked up or started
 
 	limiterFlow      overload.Flow // guarded by the limiter
 	inFlight         atomic.Int32
@@ -186,6 +189,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
 		args: append([]string{spec.Function}, spec.Args...), command: spec.command, databases: spec.Databases,
+		objectStarts: make(chan struct{}, concurrentObjectStarts),
 	}
 	rev.spec = spec
 	rev.spec.Wasm = nil

@@ -24,7 +24,7 @@ func (q *invocation) resumeProgram(ctx context.Context) context.Context {
 	config.Temp = q.instance.Keep
 	s, _ := q.instance.Attached().(*sharedProgram)
 	if s == nil {
-		s = &sharedProgram{call: wasip2.NewCall(q.exchange, config), sockets: socket.NewSet(q.rev.dial, q.instance.Keep)}
+		s = &sharedProgram{call: wasip2.NewCall(q.exchange, config), sockets: socket.NewSet(q.dial, q.instance.Keep)}
 		q.instance.Attach(s)
 	}
 	s.pool.Serve(ctx)

@@ -98,6 +98,12 @@ func (t *dirtyPageTracker) restore(b []byte, img *memoryImage) (dirty int64, err
 	return dirty, err
 }
 
+// privateBytes returns the size of the dirty pages of b.
+func (t *dirtyPageTracker) privateBytes(b []byte) (dirty int64, err error) {
+	err = t.forEachDirtyRange(uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))), int64(len(b)), func(from, to int64) { dirty += to - from })
+	return dirty, err
+}
+
 // release drops all pages of b. Later accesses see the mapped image again, or zeroes beyond its end.
 func (*dirtyPageTracker) release(b []byte) error { return unix.Madvise(b, unix.MADV_DONTNEED) }
 

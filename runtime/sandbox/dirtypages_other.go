@@ -15,4 +15,6 @@ func (*dirtyPageTracker) close() {}
 
 func (*dirtyPageTracker) restore([]byte, *memoryImage) (int64, error) { return 0, nil }
 
+func (*dirtyPageTracker) privateBytes([]byte) (int64, error) { return 0, nil }
+
 func (*dirtyPageTracker) release([]byte) error { return nil }

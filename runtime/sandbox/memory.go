@@ -85,7 +85,7 @@ type linearMemory struct {
 	limit             int64
 	size              int64         // current size in bytes
 	reservedBytes     int64         // bytes reserved from the budget; at least the peak size, unless suspended
-	suspendedBytes    int64         // bytes that suspend has returned to the budget
+	suspendedBytes    int64         // bytes that suspend or Instance.ReservePrivatePages has returned to the budget
 	peakSize          int64         // peak size in bytes
 	hostReservedBytes int64         // bytes reserved by TakeBeside, which count against limit
 	budget            *memoryBudget // the module's budget
@@ -108,12 +108,12 @@ func (m *linearMemory) Reallocate(size uint64) []byte {
 		m.denialReason = fmt.Sprintf("requested %d KiB of memory, but limits.memory is %d KiB", n>>10, m.limit>>10)
 		return nil
 	}
-	if more := n - m.reservedBytes; more > 0 {
+	if more := n - m.reservedBytes - m.suspendedBytes; more > 0 {
 		if !m.budget.reserve(more) {
 			m.denialReason = fmt.Sprintf("requested %d KiB of memory, but %v", n>>10, ErrMemory)
 			return nil
 		}
-		m.reservedBytes = n
+		m.reservedBytes += more
 	}
 	b, err := m.space.grow(n)
 	if err != nil {

@@ -163,6 +163,11 @@ func (m *Module) Get() (*Instance, error) {
 		i.reused = true
 		return i, nil
 	}
+	return m.New()
+}
+
+// New is like Get, but never returns a pooled instance.
+func (m *Module) New() (*Instance, error) {
 	reserved := m.peakMemoryBytes.Load()
 	if !m.memoryBudget.reserve(reserved) {
 		return nil, ErrMemory

@@ -20,3 +20,28 @@ func (m *Module) Reserve(bytes int64) bool { return m.memoryBudget.reserve(bytes
 
 // Release returns bytes that Reserve has taken.
 func (m *Module) Release(bytes int64) { m.memoryBudget.release(bytes) }
+
+// ReservePrivatePages sets the instance's reservation to the pages that it does not share with its image. The guest can write
+// to further pages unnoticed, so the caller repeats it. If the budget has no room for those, the reservation stays.
+func (i *Instance) ReservePrivatePages() {
+	m, t := i.memory, i.module.engine.dirtyPages
+	if t == nil || !i.image.takenAfterInit {
+		return
+	}
+	b, err := m.space.grow(m.size)
+	if err != nil {
+		return
+	}
+	private, err := t.privateBytes(b)
+	if err != nil {
+		return
+	}
+	total := m.reservedBytes + m.suspendedBytes
+	held := min(private+idleInstanceOverheadBytes, total)
+	if more := held - m.reservedBytes; more > 0 && !m.budget.reserve(more) {
+		return
+	} else if more < 0 {
+		m.budget.release(-more)
+	}
+	m.reservedBytes, m.suspendedBytes = held, total-held
+}

@@ -4,12 +4,16 @@
 // Every request and every socket has a handle and at most a few waiting events, because the guest asks for each chunk
 // and each message. The number of requests and sockets therefore bounds the queue.
 //
+// A channel (channel.go) connects a guest to a Durable Object. Its sender does not wait to be asked, and a window limits
+// its waiting events instead.
+//
 // A Mailbox holds no state of the guest. It owns the sockets, and Attach connects it to an instance. Each request is
 // written to its client by the goroutine that posted it. The package's own goroutines read one chunk of a request body,
 // or run a socket that the guest has opened.
 package mailbox
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"net/http"
@@ -32,6 +36,11 @@ const (
 	kindWritable                 // there is room for more output
 	kindError                    // a body cannot be read, or a socket cannot connect; the data is the cause
 	kindStop                     // no request or accepted socket is left, so the guest finishes its work and returns
+	kindCall                     // an object gets an RPC call; this kind and the next two are in the order of FrameKind
+	kindFetch                    // an object gets a request
+	kindAlarm                    // an object gets an alarm
+	kindLast                     // the last message of a channel
+	kindIdle                     // an object must answer with object.idle
 
 	kindBits = 4
 )
@@ -42,12 +51,21 @@ type event struct {
 	data      any // a string or a []byte
 	requestID string
 	postedAt  time.Time
+
+	// Only the frames of channels have these.
+	stream *stream
+	cost   int // also the memory that is reserved for the event
+	final  bool
 }
 
 // Config configures a Mailbox.
 type Config struct {
 	Budget   socket.Budget     // for sockets and their buffers
 	Outbound http.RoundTripper // for the sockets that the guest opens; nil denies them
+	Objects  Objects           // nil if the guest cannot call Durable Objects
+	Messages socket.Budget     // for the frames of channels; default Objects
+
+	RequestID string // of the ordinary request, if Resident is false
 
 	// Resident says that requests arrive through the mailbox. Otherwise it has only the sockets that the guest opens during
 	// an ordinary request.
@@ -65,6 +83,12 @@ type Guest struct {
 	// The remaining functions are called from the guest's goroutine, and may be nil.
 	BeginEvent func(requestID string) // the guest has taken an event
 	Exception  func() string          // returns the exception that the guest has just logged
+
+	// These are set for the instance of a Durable Object. Outbound and Objects replace those of the Config.
+	Object   *Object
+	End      func(cause error)
+	Outbound http.RoundTripper
+	Objects  Objects
 }
 
 // Errors of Post.
@@ -77,6 +101,8 @@ var (
 type Mailbox struct {
 	config            Config
 	bytesIn, bytesOut atomic.Int64 // payload of accepted sockets
+	calls             atomic.Int64 // see TakeCalls
+	object            *objectState // nil unless the mailbox belongs to a Durable Object
 	current           event        // the event that the guest took last; used only by the guest's goroutine
 
 	mu          sync.Mutex // guards the rest, and the marked fields of streams
@@ -84,6 +110,8 @@ type Mailbox struct {
 	queue       []event
 	streams     map[int]*stream
 	incoming    int // requests and accepted sockets
+	channels    int
+	outgoing    int // channels that the guest has opened
 	dialed      int // sockets that the guest has opened since the last event that renewed its limits
 	closeCode   int // set by Stop
 	closeReason string
@@ -94,6 +122,9 @@ type Mailbox struct {
 
 // New returns an empty mailbox.
 func New(c Config) *Mailbox {
+	if c.Messages == nil {
+		c.Messages = c.Objects
+	}
 	return &Mailbox{config: c, streams: map[int]*stream{}, stopping: make(chan struct{}), closed: make(chan struct{})}
 }
 
@@ -101,7 +132,9 @@ func New(c Config) *Mailbox {
 func (m *Mailbox) Attach(g Guest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.guest = g
+	if m.guest = g; g.Object != nil {
+		m.config.Outbound, m.config.Objects = g.Outbound, g.Objects
+	}
 }
 
 // lastHandle makes handles unique across mailboxes, because a shared instance may keep one from an earlier request.
@@ -109,7 +142,9 @@ var lastHandle atomic.Int64
 
 func (m *Mailbox) addLocked(s *stream) {
 	s.mailbox, s.handle = m, int(lastHandle.Add(1))
-	m.streams[s.handle] = s
+	if m.streams[s.handle] = s; s.channel != nil {
+		m.channels++
+	}
 }
 
 // removeLocked forgets a stream and frees its memory. It does nothing the second time.
@@ -117,7 +152,10 @@ func (m *Mailbox) removeLocked(s *stream) {
 	if m.streams[s.handle] == nil {
 		return
 	}
-	delete(m.streams, s.handle)
+	if delete(m.streams, s.handle); s.channel != nil {
+		s.releaseChannelLocked()
+		return
+	}
 	m.config.Budget.Release(s.reservedBytes)
 	if s.reservedBytes = 0; s.request == nil {
 		return
@@ -133,11 +171,18 @@ func (m *Mailbox) removeLocked(s *stream) {
 }
 
 func (m *Mailbox) postLocked(e event) {
-	if m.failure != nil {
-		return
+	switch o := m.object; {
+	case m.failure != nil:
+	case o != nil && o.blockedUpTo != 0 && e.handle <= o.blockedUpTo:
+		o.held = append(o.held, e)
+	default:
+		m.enqueueLocked(&m.queue, e)
 	}
+}
+
+func (m *Mailbox) enqueueLocked(queue *[]event, e event) {
 	e.postedAt = time.Now()
-	if m.queue = append(m.queue, e); len(m.queue) > 1 {
+	if *queue = append(*queue, e); len(*queue) > 1 {
 		return
 	}
 	if m.guest.Notify != nil {
@@ -148,16 +193,35 @@ func (m *Mailbox) postLocked(e event) {
 	}
 }
 
+// nextQueueLocked returns the queue with the oldest event that the guest may take, or nil.
+func (m *Mailbox) nextQueueLocked() *[]event {
+	o := m.object
+	if o.admitsCall() && (len(m.queue) == 0 || o.queue[0].postedAt.Before(m.queue[0].postedAt)) {
+		return &o.queue
+	}
+	if len(m.queue) == 0 || o != nil && o.asleep {
+		return nil
+	}
+	return &m.queue
+}
+
 // take removes the oldest event.
 func (m *Mailbox) take() (e event, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.queue) == 0 {
+	queue := m.nextQueueLocked()
+	if queue == nil {
 		return e, false
 	}
-	e, m.queue[0], m.queue, m.dialed = m.queue[0], event{}, m.queue[1:], 0
+	e, (*queue)[0], *queue, m.dialed = (*queue)[0], event{}, (*queue)[1:], 0
+	if e.stream != nil {
+		e.stream.consumeLocked(e)
+	}
 	return e, true
 }
+
+// currentRequestID returns the ID of the request that the guest is working for.
+func (m *Mailbox) currentRequestID() string { return cmp.Or(m.current.requestID, m.config.RequestID) }
 
 // Waiting returns when the oldest event that the guest has not taken was posted, or false if there is none.
 func (m *Mailbox) Waiting() (since time.Time, ok bool) {
@@ -208,10 +272,18 @@ func (m *Mailbox) Close(cause error) {
 	m.Stop(socket.CloseInternalError, "the function has failed")
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.failure, m.queue = cause, nil
+	for _, e := range m.queue {
+		if e.cost > 0 {
+			m.config.Messages.Release(int64(e.cost))
+		}
+	}
+	// A joined socket still refers to the mailbox, which must not keep the instance in memory.
+	m.failure, m.queue, m.current, m.guest, m.config.OnPost, m.config.OnIdle = cause, nil, event{}, Guest{}, nil, nil
 	close(m.closed)
 	for _, s := range m.streams {
-		if s.request == nil {
+		if s.channel != nil {
+			s.endChannelLocked(CloseFrame(socket.CloseAbnormal, ""))
+		} else if s.request == nil {
 			s.conn.Close(socket.CloseGoingAway, "")
 		}
 	}
@@ -245,6 +317,8 @@ type Usage struct {
 	Fuel              uint64
 	MemoryPages       int
 	BytesIn, BytesOut int64 // messages of accepted sockets
+	Calls             int64 // calls and alarms of a Durable Object
+	MemoryBytes       int64 // what the instance holds of the node's budget
 }
 
 type bindingKey struct{}

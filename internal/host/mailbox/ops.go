@@ -24,7 +24,7 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 			if m := from(c.Context()); m != nil {
 				return op(m, c)
 			}
-			return nil, errors.New("a function cannot use WebSockets while it starts: open them in a request handler")
+			return nil, errors.New("a function cannot use WebSockets or Durable Objects while it starts: use them in a request handler")
 		}
 	}
 	add("mailbox.resident", func(m *Mailbox, _ *hostcall.Call) (any, error) { return m.config.Resident, nil })
@@ -32,6 +32,18 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 	add("mailbox.next", (*Mailbox).nextOp)
 	add("mailbox.data", (*Mailbox).dataOp)
 	add("websocket.connect", (*Mailbox).connectOp)
+	add("websocket.join", (*Mailbox).joinOp)
+	add("channel.namespace", (*Mailbox).namespaceOp)
+	add("channel.open", (*Mailbox).openOp)
+	add("object.identity", (*Mailbox).identityOp)
+	for name, op := range objectOps {
+		add(name, func(m *Mailbox, c *hostcall.Call) (any, error) {
+			if m.guest.Object == nil {
+				return nil, errors.New("the instance is not a Durable Object")
+			}
+			return op(m, c)
+		})
+	}
 	for name, op := range streamOps {
 		add(name, func(m *Mailbox, c *hostcall.Call) (any, error) {
 			handle := c.Int(0)
@@ -55,6 +67,8 @@ var streamOps = map[string]func(*stream, *hostcall.Call) (socket.SendResult, err
 	"request.respond": (*stream).respondOp,
 	"request.hijack":  (*stream).hijackOp,
 	"websocket.send":  (*stream).sendOp,
+	"channel.send":    (*stream).channelSendOp,
+	"channel.pause":   (*stream).pauseOp,
 }
 
 // waitOp implements the event mailbox.wait(), which occurs when mailbox.next has a result.
@@ -62,7 +76,7 @@ func (m *Mailbox) waitOp(*hostcall.Call) (any, error) {
 	return hostcall.Event(func() <-chan struct{} {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if len(m.queue) > 0 || m.failure != nil {
+		if m.nextQueueLocked() != nil || m.failure != nil {
 			return nil
 		}
 		return m.guest.Wake
@@ -75,7 +89,7 @@ func (m *Mailbox) nextOp(*hostcall.Call) (any, error) {
 	if !ok {
 		return 0, nil
 	}
-	if m.current = e; m.guest.BeginEvent != nil {
+	if m.current = e; m.guest.BeginEvent != nil && e.kind != kindIdle {
 		m.guest.BeginEvent(e.requestID)
 	}
 	return e.handle<<kindBits | int(e.kind), nil
@@ -111,7 +125,9 @@ func (s *stream) readOp(*hostcall.Call) (socket.SendResult, error) {
 	}
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
-	if s.hijacked == nil {
+	if s.channel != nil {
+		s.unparkLocked()
+	} else if s.hijacked == nil {
 		s.request.readLocked()
 	}
 	return socket.Sent, nil
@@ -171,22 +187,32 @@ func (s *stream) writeOp(c *hostcall.Call) (socket.SendResult, error) {
 func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
 	m := socket.Message{Data: c.Bytes(1), Text: c.Bool(2)}
 	switch {
-	case s.conn == nil:
+	case s.conn == nil && s.channel == nil:
 		return socket.Closed, errors.New("the WebSocket has not been accepted")
 	case m.Text && !utf8.Valid(m.Data):
 		return socket.Closed, errors.New("a text message must be valid UTF-8")
 	}
-	m.Data = bytes.Clone(m.Data)
+	if m.Data = bytes.Clone(m.Data); s.channel != nil {
+		return s.sendFrame(Frame{Kind: FrameMessage, Data: m.Data, Text: m.Text}), nil
+	}
+	if s.mailbox.object != nil {
+		s.mailbox.output(false, len(m.Data), func() { s.send(m) })
+		return socket.Sent, nil
+	}
 	return s.send(m), nil
 }
 
-// closeOp implements stream.close(handle, code, reason). It closes a socket, ends the response on a hijacked stream, and
+// closeOp implements stream.close(handle, code, reason). It closes a socket or a channel, ends the response on a hijacked stream, and
 // abandons any other response for the given reason.
 func (s *stream) closeOp(c *hostcall.Call) (socket.SendResult, error) {
 	const maxReasonBytes = 300
 	code, reason := c.Int(1), c.String(2)
+	if s.channel != nil {
+		s.sendFrame(CloseFrame(code, shorten(reason, maxErrorBytes)))
+		return socket.Closed, nil
+	}
 	if s.conn != nil {
-		s.conn.Close(code, reason)
+		s.mailbox.output(false, 0, func() { s.conn.Close(code, reason) })
 		return socket.Closed, nil
 	}
 	s.mailbox.mu.Lock()

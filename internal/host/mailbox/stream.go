@@ -8,24 +8,34 @@ import (
 	"net/http"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
 )
 
-// stream is what a handle refers to: a request, which may become a socket, or a socket that the guest has opened.
+// stream is what a handle refers to: a request, which may become a socket, a socket that the guest has opened, or a
+// channel.
 type stream struct {
 	mailbox   *Mailbox
 	handle    int
 	requestID string
 	request   *Request // nil if the guest has opened the socket
+	channel   *channel // nil unless the stream is one
+
+	forwardMu sync.Mutex // held while a frame is delivered; acquired before the mailbox's mutex
+	forward   Peer       // gets the frames of a joined channel
 
 	// These are guarded by the mailbox's mutex. Only the guest's goroutine sets the first two, so it may read them freely.
 	conn          *socket.Conn
 	hijacked      *hijacked
+	joint         *joint // gets the events of a joined connection; set before its first message is requested
 	reservedBytes int64
 }
 
 func (s *stream) postLocked(k kind, data any) {
+	if s.mailbox.object != nil && s.mailbox.streams[s.handle] == nil { // it belonged to an earlier instance
+		return
+	}
 	s.mailbox.postLocked(event{kind: k, handle: s.handle, data: data, requestID: s.requestID})
 }
 
@@ -37,6 +47,10 @@ func (s *stream) post(k kind, data any) {
 
 // Message implements socket.Receiver.
 func (s *stream) Message(m socket.Message) {
+	if s.joint != nil {
+		s.joint.message(m)
+		return
+	}
 	if s.request != nil {
 		s.mailbox.bytesIn.Add(int64(len(m.Data)))
 	}
@@ -59,6 +73,10 @@ func (s *stream) Writable() { s.post(kindWritable, "") }
 func (s *stream) Closed(code int, reason string) {
 	s.mailbox.mu.Lock()
 	defer s.mailbox.mu.Unlock()
+	if s.joint != nil {
+		s.joint.closed(code, reason)
+		return
+	}
 	if frame := socket.CloseFrame(code, reason); s.hijacked != nil && frame != nil {
 		s.postLocked(kindBytes, frame)
 	}
@@ -90,7 +108,7 @@ func (m *Mailbox) dial(ctx context.Context, url string, protocols []string, head
 	switch {
 	case m.config.Outbound == nil:
 		return nil, errors.New("outbound is not allowed: list the origin under outbound in perigee.toml")
-	case len(m.streams)-m.incoming >= maxOpenDialed:
+	case len(m.streams)-m.incoming-m.channels >= maxOpenDialed:
 		return nil, fmt.Errorf("%d outbound WebSockets are open: close some", maxOpenDialed)
 	case m.dialed >= maxDialedPerEvent:
 		return nil, fmt.Errorf("at most %d outbound WebSockets are allowed per request", maxDialedPerEvent)

@@ -50,6 +50,7 @@ type Config struct {
 	Databases *sqlfile.Databases // the replicated databases that a program opens as files; nil means none
 
 	Mailbox func() *mailbox.Mailbox // returns the mailbox of a program, or nil while it starts
+	Object  *mailbox.Object         // set for the instance of a Durable Object
 	Single  bool                    // one resident instance of the program serves all requests
 
 	StartFiles *StartFiles // the files that a program created or opened while it started; nil means none

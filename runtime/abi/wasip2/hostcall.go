@@ -144,6 +144,9 @@ func reportFailure(c *Call, _ *hostcall.Call) (any, error) {
 }
 
 func (c *Call) newSession() *hostcall.Session {
+	if o := c.config.Object; o != nil {
+		return hostcall.NewSession(c.sessionHost(), append([]hostcall.Ops{objectOps(o)}, hostOpTables...)...)
+	}
 	return hostcall.NewSession(c.sessionHost(), hostOpTables...)
 }
 

@@ -50,6 +50,9 @@ func poll(c *Call, p []uint64) {
 	if n == 0 || n > maxHandles {
 		c.Trap("invalid number of pollables: %d", n)
 	}
+	if o := c.config.Object; o != nil { // Only the engine's event loop polls.
+		o.EndTurn()
+	}
 	list := make([]pollable, n)
 	for i := range list {
 		list[i] = getResource[pollable](c, c.getUint32(p[0]+4*uint64(i)))

@@ -1,0 +1,95 @@
+package mailbox
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+// maxOpenCalls limits the channels that one instance has opened. It also ends a recursion between objects.
+const maxOpenCalls = 10_000
+
+var (
+	errNotChannel = errors.New("the handle is not a channel to a Durable Object")
+	errNoClasses  = errors.New("the function has no Durable Object classes: declare them with [objects.CLASS] in perigee.toml")
+)
+
+// namespaceOp implements channel.namespace(class).
+func (m *Mailbox) namespaceOp(c *hostcall.Call) (any, error) {
+	if m.config.Objects == nil {
+		return nil, errNoClasses
+	}
+	return m.config.Objects.Namespace(c.String(0))
+}
+
+// openOp implements channel.open(class, id, name, message, text, fetch) and returns a handle.
+func (m *Mailbox) openOp(c *hostcall.Call) (any, error) {
+	const fuel, maxNameBytes = 2 << 10, 1 << 10
+	c.Charge(fuel)
+	if m.config.Objects == nil {
+		return nil, errNoClasses
+	}
+	first, name := Frame{Kind: FrameCall, Data: bytes.Clone(c.Bytes(3)), Text: c.Bool(4)}, c.String(2)
+	if len(first.Data) > socket.MaxMessage {
+		return nil, hostcall.Errorf(hostcall.CodeRange, "the arguments of a call to a Durable Object are larger than 32 MiB: send a stream instead")
+	}
+	if c.Bool(5) {
+		first.Kind = FrameFetch
+	}
+	if len(name) > maxNameBytes { // as on Cloudflare, the object then does not learn its name
+		name = ""
+	}
+	open, err := m.config.Objects.Find(c.Context(), c.String(0), c.String(1), name)
+	if err != nil {
+		return nil, err
+	}
+	s := &stream{channel: &channel{opening: first.Kind, answered: true}}
+	m.mu.Lock()
+	if m.outgoing >= maxOpenCalls {
+		m.mu.Unlock()
+		return nil, fmt.Errorf("%d calls to Durable Objects are open: await some before making more", maxOpenCalls)
+	}
+	s.requestID = m.currentRequestID()
+	m.addLocked(s)
+	m.outgoing++
+	m.mu.Unlock()
+	m.output(true, first.cost(), func() {
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		s.channel.peer = open(first, s.requestID, s)
+	})
+	return s.handle, nil
+}
+
+// channelSendOp implements channel.send(handle, message, text, last, upgrade). With upgrade, an object turns the channel
+// into a WebSocket.
+func (s *stream) channelSendOp(c *hostcall.Call) (socket.SendResult, error) {
+	if s.channel == nil {
+		return socket.Closed, errNotChannel
+	}
+	f := Frame{Kind: FrameMessage, Data: bytes.Clone(c.Bytes(1)), Text: c.Bool(2)}
+	if c.Bool(3) {
+		f.Kind = FrameLast
+	} else if c.Bool(4) {
+		if f.Kind = FrameUpgrade; !s.channel.incoming || s.channel.opening != FrameFetch {
+			return socket.Closed, errNoUpgrade
+		}
+	}
+	return s.sendFrame(f), nil
+}
+
+// pauseOp implements channel.pause(handle, paused). A paused channel acknowledges nothing, so its sender soon waits.
+func (s *stream) pauseOp(c *hostcall.Call) (socket.SendResult, error) {
+	if s.channel == nil {
+		return socket.Closed, errNotChannel
+	}
+	paused := c.Bool(1)
+	s.mailbox.mu.Lock()
+	defer s.mailbox.mu.Unlock()
+	s.channel.paused = paused
+	s.acknowledgeLocked(0)
+	return socket.Sent, nil
+}

@@ -1,0 +1,240 @@
+package mailbox
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"sync"
+
+	"github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+// Ticket stands for the writes that precede an output.
+type Ticket interface {
+	Done() <-chan struct{}
+	// Err is valid after Done. If it is not nil, the output must never leave.
+	Err() error
+}
+
+// Gate is the output gate of one instance of a Durable Object. It holds each output until the writes before it are durable,
+// and keeps the order of all outputs on channels and sockets. A goroutine exists while it holds any.
+type Gate struct {
+	// ticket is called on the guest's goroutine. With confirm, the ticket also proves that this node still leads. It returns
+	// nil if there is nothing to wait for.
+	ticket    func(confirm bool) Ticket
+	budget    socket.Budget
+	releasing sync.WaitGroup
+	abandoned chan struct{}
+
+	mu            sync.Mutex // guards the fields below
+	held          []heldOutput
+	running       bool
+	failed        bool
+	request, body Ticket // the latest for outbound calls
+}
+
+type heldOutput struct {
+	ticket  Ticket
+	cost    int64
+	release func()
+}
+
+// NewGate returns an open gate. See Gate.ticket.
+func NewGate(ticket func(confirm bool) Ticket, budget socket.Budget) *Gate {
+	return &Gate{ticket: ticket, budget: budget, abandoned: make(chan struct{})}
+}
+
+// pass calls release now or later, or never if the writes are lost. It returns false if there is no memory to hold the output.
+func (g *Gate) pass(confirm bool, cost int, release func()) bool {
+	out := heldOutput{g.ticket(confirm), int64(cost), release}
+	g.mu.Lock()
+	if out.ticket == nil && !g.running && !g.failed {
+		g.mu.Unlock()
+		release()
+		return true
+	}
+	defer g.mu.Unlock()
+	if !g.budget.Reserve(out.cost) {
+		g.failed = true // a later output must not overtake this one
+		return false
+	}
+	if g.held = append(g.held, out); !g.running {
+		g.running = true
+		g.releasing.Go(g.releaseHeld)
+	}
+	return true
+}
+
+func (g *Gate) releaseHeld() {
+	for {
+		g.mu.Lock()
+		held, failed := g.held, g.failed
+		g.held, g.running = nil, len(held) > 0
+		g.mu.Unlock()
+		if len(held) == 0 {
+			return
+		}
+		for _, out := range held {
+			if failed = failed || !g.await(out.ticket); !failed {
+				out.release()
+			}
+			g.budget.Release(out.cost)
+		}
+		g.mu.Lock()
+		g.failed = g.failed || failed
+		g.mu.Unlock()
+	}
+}
+
+func (g *Gate) await(t Ticket) bool {
+	if t == nil {
+		return true
+	}
+	select {
+	case <-t.Done():
+		return t.Err() == nil
+	case <-g.abandoned:
+		return false
+	}
+}
+
+// Drain waits until the held outputs have left, or drops them when ctx is done. It reports whether none was dropped. Call it
+// once, after the guest has ended.
+func (g *Gate) Drain(ctx context.Context) bool {
+	defer context.AfterFunc(ctx, func() { close(g.abandoned) })()
+	g.releasing.Wait()
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return !g.failed
+}
+
+// BeforeOutbound must be called on the guest's goroutine before it gives data to Transport or Dialer. The later parts of a
+// request body need no confirmation.
+func (g *Gate) BeforeOutbound(confirm bool) {
+	t := g.ticket(confirm)
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if confirm {
+		g.request = t
+	} else {
+		g.body = t
+	}
+}
+
+// awaitOutbound waits for the latest tickets of BeforeOutbound, which include the earlier ones.
+func (g *Gate) awaitOutbound(ctx context.Context) error {
+	g.mu.Lock()
+	tickets := [...]Ticket{g.request, g.body}
+	g.mu.Unlock()
+	for _, t := range tickets {
+		if t == nil {
+			continue
+		}
+		select {
+		case <-t.Done():
+			if err := t.Err(); err != nil {
+				return err
+			}
+		case <-ctx.Done():
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// Transport returns a transport whose requests wait for the gate, or nil if next is nil.
+func (g *Gate) Transport(next http.RoundTripper) http.RoundTripper {
+	if next == nil {
+		return nil
+	}
+	return gatedTransport{g, next}
+}
+
+type gatedTransport struct {
+	gate *Gate
+	next http.RoundTripper
+}
+
+// RoundTrip implements http.RoundTripper.
+func (t gatedTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if err := t.gate.awaitOutbound(r.Context()); err != nil {
+		if r.Body != nil {
+			r.Body.Close()
+		}
+		return nil, err
+	}
+	if r.Body != nil && r.Body != http.NoBody && r.GetBody == nil {
+		r = r.WithContext(r.Context())
+		r.Body = gatedBody{r.Body, t.gate, r.Context()}
+	}
+	return t.next.RoundTrip(r)
+}
+
+type gatedBody struct {
+	io.ReadCloser
+	gate *Gate
+	ctx  context.Context
+}
+
+func (b gatedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err := b.gate.awaitOutbound(b.ctx); err != nil {
+		return 0, err
+	}
+	return n, err
+}
+
+// DialFunc opens a TCP connection.
+type DialFunc = func(ctx context.Context, address string) (net.Conn, error)
+
+// Dialer returns a function whose connections wait for the gate before they are opened and before each write, or nil if next is
+// nil. Those waits end with instance.
+func (g *Gate) Dialer(instance context.Context, next DialFunc) DialFunc {
+	if next == nil {
+		return nil
+	}
+	return func(ctx context.Context, address string) (net.Conn, error) {
+		if err := g.awaitOutbound(ctx); err != nil {
+			return nil, err
+		}
+		conn, err := next(ctx, address)
+		if err != nil {
+			return nil, err
+		}
+		return gatedConn{conn, g, instance}, nil
+	}
+}
+
+type gatedConn struct {
+	net.Conn
+	gate *Gate
+	ctx  context.Context
+}
+
+func (c gatedConn) Write(p []byte) (int, error) {
+	if err := c.gate.awaitOutbound(c.ctx); err != nil {
+		return 0, err
+	}
+	return c.Conn.Write(p)
+}
+
+// CloseWrite half-closes the connection, if it supports that.
+func (c gatedConn) CloseWrite() error {
+	if err := c.gate.awaitOutbound(c.ctx); err != nil {
+		return err
+	}
+	if conn, ok := c.Conn.(interface{ CloseWrite() error }); ok {
+		return conn.CloseWrite()
+	}
+	return nil
+}
+
+// output calls release once the output gate allows it. Only the guest's goroutine calls it, without the mutex.
+func (m *Mailbox) output(confirm bool, cost int, release func()) {
+	if g := m.guest.Object; g == nil {
+		release()
+	} else if !g.Gate.pass(confirm, cost, release) {
+		m.guest.End(&Reset{Code: socket.CloseOverloaded, Reason: "the node has no memory for the output that waits for its writes"})
+	}
+}

@@ -1,0 +1,218 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/runtime/abi/outbound"
+	"github.com/perigee-edge/perigee/runtime/sandbox"
+)
+
+const (
+	// An object's instance ends after this long without an event: hibernateAfter if it has no work, and the others if it
+	// has that work but no sockets.
+	hibernateAfter     = 10 * time.Second
+	abandonTimersAfter = 2 * time.Minute
+	abandonWorkAfter   = 15 * time.Minute
+
+	// objectStopTime is how long a stopped instance may finish its calls, while further ones wait for its successor.
+	objectStopTime = 2 * time.Second
+	// concurrentObjectStarts limits the instances of a revision that hold their whole linear memory, until they first wait.
+	concurrentObjectStarts = 4
+
+	// An instance's private pages are counted again after this much fuel, but not more often than measureInterval.
+	measureFuel     = 1 << 20
+	measureInterval = 50 * time.Millisecond
+)
+
+// residentObject is the part of a resident that only the instance of a Durable Object has.
+type residentObject struct {
+	*mailbox.Object
+	started  func() // idempotent; lets another instance start
+	stopOnce sync.Once
+	stopping chan *mailbox.Reset
+
+	// These belong to the guest's goroutine.
+	measuredAt   time.Time
+	measuredFuel uint64
+}
+
+// RunObject runs one instance of a Durable Object, and returns when it has ended. ctx ends it at once. The result is
+// mailbox.ErrAsleep, a *mailbox.Reset, a *GuestError or the cause of ctx. If the instance cannot start, it is ErrNotLoaded or
+// ErrOverloaded. The instance holds no concurrency slot.
+func (r *Runtime) RunObject(ctx context.Context, id perigee.RevisionID, o *mailbox.Object) error {
+	s, err := r.startObject(ctx, id, o)
+	if err != nil {
+		o.Lease.Release()
+		return err
+	}
+	defer s.object.started()
+	defer context.AfterFunc(ctx, func() { s.kill(context.Cause(ctx)) })()
+	idle := time.NewTimer(hibernateAfter)
+	defer idle.Stop()
+	for {
+		select {
+		case <-s.ended:
+			return s.result
+		case <-idle.C:
+			idle.Reset(s.offerHibernation())
+		case cause := <-s.object.stopping:
+			s.finishCalls()
+			s.kill(cause)
+			if <-s.ended; errors.Is(s.result, mailbox.ErrAsleep) {
+				return cause
+			}
+			return s.result
+		}
+	}
+}
+
+func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mailbox.Object) (*resident, error) {
+	r.mu.RLock()
+	rev, ok := r.revisions[id]
+	if ok {
+		rev.refs.Add(1)
+		r.inFlightRequests.Add(1)
+	}
+	r.mu.RUnlock()
+	if !ok {
+		return nil, fmt.Errorf("start an object of %s: %w", id, ErrNotLoaded)
+	}
+	defer r.inFlightRequests.Done()
+	defer rev.unref()
+	if !rev.takesEvents || rev.program == nil {
+		return nil, &GuestError{Kind: GuestNoResponse, Detail: "Durable Objects need a JavaScript program that was built by this release"}
+	}
+	done, err := acquireSemaphore(ctx, rev.objectStarts)
+	if err != nil {
+		return nil, err
+	}
+	i, err := r.newObjectInstance(ctx, rev)
+	if err != nil {
+		done()
+		return nil, err
+	}
+	s := newResident(r, rev, i, "", "localhost", o.Lease)
+	s.becomeObject(o, done)
+	r.residents.add(s)
+	r.startResident(s)
+	return s, nil
+}
+
+// newObjectInstance never takes a pooled instance, which might have connections that bypass the output gate.
+func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbox.Instance, error) {
+	if rev.codeUnmapped.Load() {
+		if err := r.wakeRevision(ctx, rev); err != nil {
+			return nil, err
+		}
+		r.unmapIdleRevisions()
+	}
+	i, err := r.getInstance(rev.module.New)
+	if err != nil {
+		return nil, r.asOverload(rev, err)
+	}
+	return i, r.admitResident(rev, i)
+}
+
+// becomeObject connects a resident that has not started to an object's mailbox, storage and output gate.
+func (s *resident) becomeObject(o *mailbox.Object, started func()) {
+	q := s.q
+	s.object = &residentObject{Object: o, started: sync.OnceFunc(started), stopping: make(chan *mailbox.Reset, 1)}
+	s.mailbox, q.mailbox = o.Mailbox, o.Mailbox
+	transport, notify := o.Gate.Transport(s.rev.outboundTransport), q.outbound.Wake
+	q.outbound = outbound.NewCall(q.exchange, transport)
+	q.outbound.Wake, q.dial, q.sockets = notify, o.Gate.Dialer(s.ctx, s.rev.dial), nil
+	guest := s.guest()
+	guest.Object, guest.End, guest.Outbound, guest.Objects = o, s.kill, transport, s.rev.spec.Objects
+	s.mailbox.Attach(guest)
+	requestID, _ := s.mailbox.Pending()
+	q.exchange.Log.Tag(requestID, s.rev.onLogLine) // for the constructor
+}
+
+// offerHibernation ends an instance that has been idle for long enough, and returns when to check again.
+func (s *resident) offerHibernation() time.Duration {
+	idle, tolerated := time.Since(time.Unix(0, s.lastEvent.Load())), mailbox.NoWork
+	if idle < hibernateAfter {
+		return hibernateAfter - idle
+	}
+	if _, sockets := s.mailbox.Channels(); sockets == 0 && idle >= abandonWorkAfter {
+		tolerated = mailbox.PendingWork
+	} else if sockets == 0 && idle >= abandonTimersAfter {
+		tolerated = mailbox.Timers
+	}
+	s.mailbox.OfferSleep(tolerated)
+	return hibernateAfter
+}
+
+// finishCalls admits no more calls, and waits briefly for the running ones.
+func (s *resident) finishCalls() {
+	const pollInterval = 5 * time.Millisecond
+	s.mailbox.Drain()
+	deadline := time.After(objectStopTime)
+	for {
+		s.mailbox.OfferSleep(mailbox.Timers)
+		select {
+		case <-s.ended:
+			return
+		case <-deadline:
+			return
+		case <-time.After(pollInterval):
+		}
+	}
+}
+
+// dropIdleObject ends an object's instance unless it is working, and reports whether its memory is free. Its hibernatable
+// sockets stay open.
+func (s *resident) dropIdleObject() bool {
+	const answerTimeout = 100 * time.Millisecond
+	if s.runningSince.Load() != 0 {
+		return false
+	}
+	select {
+	case asleep := <-s.mailbox.OfferSleep(mailbox.Timers):
+		return asleep && s.awaitEnd()
+	case <-time.After(answerTimeout):
+		return false
+	}
+}
+
+// measureObject lowers an instance's share of the memory budget to its private pages, or raises it as they grow. Most of
+// its linear memory is the image that all instances share.
+func (s *resident) measureObject() {
+	o, i := s.object, s.q.instance
+	if !o.measuredAt.IsZero() && (i.Fuel()-o.measuredFuel < measureFuel || time.Since(o.measuredAt) < measureInterval) {
+		return
+	}
+	o.measuredAt, o.measuredFuel = time.Now(), i.Fuel()
+	i.ReservePrivatePages()
+	s.countMemory(i.Reserved())
+	o.started()
+	if b := (residentBudget{s.runtime, s.rev}); b.crowded() && s.runtime.residents.trimming.CompareAndSwap(false, true) {
+		s.runtime.inFlightRequests.Go(func() {
+			defer s.runtime.residents.trimming.Store(false)
+			for b.crowded() && b.makeRoom(s) {
+			}
+		})
+	}
+}
+
+// objectResult returns why an object's guest has ended with err.
+func (s *resident) objectResult(err error) error {
+	cause := context.Cause(s.ctx)
+	if errors.Is(cause, errResidentStopped) {
+		return &mailbox.Reset{Code: websocket.CloseRestart, Reason: "the Durable Object was stopped"}
+	}
+	if cause != nil {
+		return cause
+	}
+	if _, failed := errors.AsType[*GuestError](err); failed {
+		return err
+	}
+	return &GuestError{Kind: GuestNoResponse, Detail: "the program stopped taking events"}
+}
