@@ -24,7 +24,8 @@ type runtimeConfig struct {
 	Lambda             lambdaConfig   `json:"lambda"`
 	Vercel             map[string]any `json:"vercel,omitzero"`
 
-	Namespaces map[string]string `json:"namespaces,omitempty"`
+	Namespaces          map[string]string `json:"namespaces,omitempty"`
+	DeleteAllKeepsAlarm bool              `json:"deleteAllKeepsAlarm,omitempty"`
 }
 
 type binding struct {

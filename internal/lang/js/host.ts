@@ -99,7 +99,8 @@ export function prepare<T = void>(op: string, hasResult = true): (text: string) 
 /** Calls back once when the event that an operation returns has occurred. The returned function cancels the wait. */
 export function whenReady(callback: () => void, op: string, ...args: HostValue[]): () => void {
   host(op, ...args);
-  const { pending } = waits;
+  const { pending, intercept } = waits;
+  if (intercept && op !== 'mailbox.wait') return intercept(callback);
   if (!pending) {
     const timer = setTimer(callback, 0); // The host substitutes the event for this timer.
     return () => clearTimer(timer);
@@ -110,8 +111,12 @@ export function whenReady(callback: () => void, op: string, ...args: HostValue[]
   return () => (pending.delete(wait), clearTimer(timer));
 }
 
-/** A one-off command sets pending, and then finds the operation and arguments of each wait of whenReady there. */
-export const waits: { pending?: Set<HostValue[]> } = {};
+export const waits: {
+  /** A one-off command sets this, and then finds the operation and arguments of each wait of whenReady there. */
+  pending?: Set<HostValue[]>;
+  /** The input gate of a Durable Object sets the timers of whenReady itself. */
+  intercept?: (callback: () => void) => () => void;
+} = {};
 
 export function isBytes(value: unknown): value is ArrayBufferView | ArrayBuffer {
   return ArrayBuffer.isView(value) || value instanceof ArrayBuffer;

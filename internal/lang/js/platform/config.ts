@@ -27,6 +27,8 @@ export interface Config {
   vercel?: unknown;
   /** The namespace of each class of Durable Objects that the program implements. */
   namespaces?: Record<string, string>;
+  /** Set by an early compatibility date. */
+  deleteAllKeepsAlarm?: boolean;
 }
 
 export interface Binding {

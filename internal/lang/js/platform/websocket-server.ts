@@ -2,8 +2,9 @@
 // pair in a response with status 101. The host's socket then takes the place of that end.
 //perigee:provides WebSocketPair upgradeWebSocket
 import '../runtime/resident.ts';
+import { host } from '../host.ts';
 import { residency } from '../runtime/dispatch.ts';
-import { abnormalClose, Kind, readNext } from '../runtime/mailbox.ts';
+import { abnormalClose, forget, Kind, readNext } from '../runtime/mailbox.ts';
 import { defineInterfaces, state } from '../web/define.ts';
 import { Response } from '../web/response.ts';
 import { attach, closed, readyStates, receive, transmit, unconnected, WebSocket, type SocketState } from '../web/websocket.ts';
@@ -34,7 +35,15 @@ Object.defineProperty(Response.prototype, 'webSocket', {
 });
 
 residency.connectorFor = (end) => {
-  const { peer: socket, inbox } = end instanceof WebSocket ? end[state] : ({} as Partial<SocketState>);
+  const { peer: socket, inbox, handle: remote } = end instanceof WebSocket ? end[state] : ({} as Partial<SocketState>);
+  if (inbox && remote !== undefined) { // It comes from a Durable Object, so the host passes the messages on.
+    return (handle) => {
+      Object.assign((end as WebSocket)[state], { inbox: undefined, handle: undefined, readyState: readyStates.CLOSED });
+      forget(handle);
+      forget(remote);
+      host('websocket.join', handle, remote);
+    };
+  }
   if (!socket || !inbox) throw new TypeError('the webSocket of a response must be an end of a WebSocketPair that has not been accepted or returned before');
   return (handle, open) => {
     const s = socket[state];

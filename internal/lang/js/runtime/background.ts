@@ -7,6 +7,7 @@ let hasWork = false;
 let sent = false;
 
 export function waitUntil(promise: unknown): void {
+  if (instance.keepRunning) return instance.keepRunning(promise);
   const settled = Promise.resolve(promise).catch(logException);
   if (!instance.event) return;
   instance.event.waitUntil(settled);

@@ -11,6 +11,7 @@ import { logException } from './console.ts';
 import { instance, nodeSettings } from './engine.ts';
 import { env, type Env } from './env.ts';
 import { placeholder } from './host-transport.ts';
+import type { Listener } from './mailbox.ts';
 import { renewSeeds } from './seeds.ts';
 import { catchUp, resume } from './shared.ts';
 import { transport, type Transport } from './transport.ts';
@@ -51,12 +52,15 @@ export interface Responder extends Pick<Transport, 'requestBody' | 'respond'> {
 export const residency: {
   /** Takes the event with which the host starts a resident instance, and returns false for any other. */
   serve?(event: FetchEvent): boolean;
+  /** Starts the Durable Object that the instance is, and returns its listener. Returns undefined in any other instance. */
+  serveObject?(): Listener | undefined;
   /** Returns the function that connects the webSocket of a response to the client. */
   connectorFor?(webSocket: unknown): (handle: number, open: boolean) => void;
   upgradeForDeno?(request: Request, options?: { protocol?: string }): object;
 } = {};
 
 const started = Promise.withResolvers<Handler>();
+export const whenStarted: Promise<unknown> = started.promise;
 
 let handler: Handler = async (...args) => {
   if (!instance.deferred) throw new Error('the program has not finished starting: a top-level await never completed');

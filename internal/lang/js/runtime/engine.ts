@@ -30,6 +30,10 @@ export const instance: {
   seeded?: boolean;
   /** Set while the instance takes concurrent requests (resident.ts). The result of onDisconnect cancels the callback. */
   resident?: { onDisconnect(ctx: object, callback: () => void): (() => void) | undefined };
+  /** Set in a Durable Object, which stays awake until the promise has settled. */
+  keepRunning?: (promise: unknown) => void;
+  /** The exports of the entry module. */
+  program?: Record<string, unknown>;
   /** Set once the program has a handler. */
   started: boolean;
 } = { event: undefined, method: '', requests: 0, started: false };

@@ -1,11 +1,11 @@
-// Takes the events of WebSockets, and of the requests to a resident instance. The host's side is internal/host/mailbox.
+// Takes the events of WebSockets and channels, and of the requests to a resident instance. The host's side is internal/host/mailbox.
 import { host, prepare, whenReady } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
 import { bindFrame } from './async-context.ts';
 import { uncaught } from './console.ts';
 import { instance } from './engine.ts';
 
-export const Kind = { Request: 1, Text: 2, Bytes: 3, Close: 4, Open: 5, Writable: 6, Error: 7, Stop: 8 } as const;
+export const Kind = { Request: 1, Text: 2, Bytes: 3, Close: 4, Open: 5, Writable: 6, Error: 7, Stop: 8, Call: 9, Fetch: 10, Alarm: 11, Last: 12, Idle: 13 } as const;
 const kinds = 16;
 
 /** The results of the operations that write. */

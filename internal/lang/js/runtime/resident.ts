@@ -24,13 +24,13 @@ residency.serve = (event) => {
   const stopped = Promise.withResolvers<void>();
   event.waitUntil(stopped.promise);
   instance.resident = { onDisconnect: (ctx, callback) => requestOf(ctx)?.onDisconnect(callback) };
-  listenToRest((kind, data, handle) => {
+  listenToRest(residency.serveObject?.() ?? ((kind, data, handle) => {
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
     if (kind !== Kind.Stop) return;
     instance.resident = undefined;
     keepAliveUntilIdle(); // for the work that close listeners have begun
     stopped.resolve();
-  });
+  }));
   return true;
 };
 

@@ -51,7 +51,7 @@ export function schedule(timer: Timer): void {
   queue.splice(at, 0, timer);
   active.set(timer.id, timer);
   if (!instance.event) startup ??= runDuringStartup();
-  else if (at === 0) arm();
+  else if (at === 0 || lastHeldId) arm();
 }
 
 export function clearTimer(id: unknown): void {
@@ -60,8 +60,18 @@ export function clearTimer(id: unknown): void {
   active.delete(timer.id);
   const at = queue.indexOf(timer);
   queue.splice(at, 1);
-  if (at === 0) arm();
+  if (at === 0 || lastHeldId) arm();
 }
+
+/** The last timer that the input gate of a Durable Object holds, or 0. */
+let lastHeldId = 0;
+
+export function holdTimers(upTo: number): void {
+  lastHeldId = upTo;
+  arm();
+}
+
+const nextTimer = (): Timer | undefined => (lastHeldId ? queue.find((timer) => timer.id > lastHeldId) : queue[0]);
 
 /** The last timer of the earlier requests of a shared instance. The current request does not wait for those. */
 let lastEarlierId = 0;
@@ -86,13 +96,14 @@ export function hasOverdueTimer(): boolean {
 function arm(): void {
   if (!instance.event) return;
   if (engineTimer !== undefined) engineClearTimeout(engineTimer);
-  engineTimer = queue.length > 0 ? engineSetTimeout(fire, Math.ceil(queue[0].due - now())) : undefined;
+  const next = nextTimer();
+  engineTimer = next && engineSetTimeout(fire, Math.ceil(next.due - now()));
 }
 
 /** Runs one timer. The engine runs the microtasks before the next. */
 function fire(): void {
   engineTimer = undefined;
-  const timer = queue[0];
+  const timer = nextTimer()!;
   clearTimer(timer.id);
   if (timer.repeats) schedule(timer);
   runCallback(timer.frame, timer.callback, timer.self, timer.args);

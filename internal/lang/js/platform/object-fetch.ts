@@ -1,0 +1,209 @@
+// Both sides of stub.fetch(). The first message in each direction is a head as JSON, which contains the body if that is a
+// short string. Any other body follows in byte messages, and ends with an empty one, or with a text that describes its failure.
+import './websocket-server.ts';
+import { host } from '../host.ts';
+import { openChannel, type Channel, type Message, type Receiver, type Target } from '../runtime/channel.ts';
+import { residency } from '../runtime/dispatch.ts';
+import { chunkSize } from '../runtime/exchange.ts';
+import { Written } from '../runtime/mailbox.ts';
+import { Content } from '../web/content.ts';
+import { state } from '../web/define.ts';
+import { HeaderList, Headers, type Entry } from '../web/headers.ts';
+import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
+import { immutableResponse, Response as WebResponse } from '../web/response.ts';
+import { toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { attach, readyStates, unconnected, WebSocket } from '../web/websocket.ts';
+
+/** The text of a body, the length of one that follows, which is -1 if it is unknown, or null if there is none. */
+type BodyField = string | number | null;
+type RequestHead = [method: string, url: string, headers: Entry[], body: BodyField, cf: unknown];
+type ResponseHead = [status: number, statusText: string, headers: Entry[], body: BodyField] | [status: 0, name: string, message: string];
+
+const endOfBody = new Uint8Array(0);
+const switchingProtocols = 101;
+const maxBuffered = 256 << 10;
+
+/** A body that arrives through a channel. */
+class IncomingBody implements Source {
+  readonly length: number | undefined;
+  private readonly chunks: Bytes[] = [];
+  private buffered = 0;
+  private paused = false;
+  private complete = false;
+  private failure: { reason: unknown } | undefined;
+  private wake: (() => void) | undefined;
+
+  constructor(private readonly channel: Channel, length: number, private readonly canceled?: () => void) {
+    this.length = length < 0 ? undefined : length;
+  }
+
+  push(data: Message): void {
+    if (this.complete) return;
+    if (typeof data === 'string') return this.fail(new Error(data));
+    if (data.length === 0) this.complete = true;
+    else this.chunks.push(data);
+    this.resize(data.length);
+    this.wake?.();
+  }
+
+  fail(reason: unknown): void {
+    if (!this.complete) this.failure = { reason };
+    this.complete = true;
+    this.wake?.();
+  }
+
+  async read(): Promise<Bytes | null> {
+    while (this.chunks.length === 0 && !this.complete) await new Promise<void>((resolve) => (this.wake = resolve));
+    const chunk = this.chunks.shift();
+    if (!chunk && this.failure) throw this.failure.reason;
+    if (chunk) this.resize(-chunk.length);
+    return chunk ?? null;
+  }
+
+  cancel(): void {
+    this.complete = true;
+    this.chunks.length = 0;
+    this.resize(-this.buffered);
+    this.wake?.();
+    this.canceled?.();
+  }
+
+  private resize(bytes: number): void {
+    const full = (this.buffered += bytes) > maxBuffered;
+    if (full !== this.paused) this.channel.pause((this.paused = full));
+  }
+}
+
+/** Returns the field for a head, and the source to send after it. */
+function splitBody(payload: Payload | null): [BodyField, Source?] {
+  if (payload === null || (typeof payload === 'string' && payload.length <= chunkSize)) return [payload];
+  const source = toSource(payload);
+  return [source.length ?? -1, source];
+}
+
+async function sendBody(channel: Channel, source: Source, last: boolean): Promise<void> {
+  try {
+    for (let chunk = await source.read(); chunk && channel.open; chunk = await source.read()) {
+      for (let at = 0; at < chunk.length; at += chunkSize) {
+        if (!channel.send(chunk.subarray(at, at + chunkSize))) await channel.writable();
+      }
+    }
+    channel.send(endOfBody, last);
+  } catch (error) {
+    channel.send(`the body could not be read: ${error}`, last);
+  }
+}
+
+function headersFrom(entries: Entry[]): Headers {
+  return { __proto__: Headers.prototype, [state]: new HeaderList(entries) } as unknown as Headers;
+}
+
+const entriesOf = (headers: Headers): Entry[] => [...headers[state].values];
+
+/** Sends a request to an object. It follows no redirects. */
+export function fetchObject(target: Target, given: Request): Promise<Response> {
+  return new Promise((resolve, reject) => {
+    const request = given as unknown as WebRequest;
+    const { method, url, content, signal } = request[state];
+    if (signal?.aborted) throw signal.reason;
+    const [field, upload] = splitBody(content && content.take());
+    let body: IncomingBody | undefined;
+    const finish = (): void => {
+      signal?.removeEventListener('abort', abort);
+      upload?.cancel();
+    };
+    const fail = (reason: unknown): void => {
+      channel.close();
+      finish();
+      body?.fail(reason);
+      reject(reason);
+    };
+    const abort = (): void => fail(signal?.reason);
+    const receiver: Receiver = {
+      close: (error) => fail(error ?? new Error('the Durable Object sent no complete response')),
+      message(data, last) {
+        if (last) finish();
+        if (body) return body.push(data);
+        const head = JSON.parse(data as string) as ResponseHead;
+        if (head.length === 3) return reject(remoteError(head[1], head[2]));
+        const [status, statusText, entries, size] = head;
+        if (typeof size === 'number') body = new IncomingBody(channel, size, () => fail(undefined));
+        const payload = body ?? (size as string | null);
+        const webSocket = status === switchingProtocols ? (finish(), socketOf(channel)) : undefined;
+        const fields = { status, statusText, headers: headersFrom(entries), content: payload === null ? null : new Content(payload), url, webSocket };
+        resolve(immutableResponse(fields) as unknown as Response);
+      },
+    };
+    const channel = openChannel(target, JSON.stringify([method, url, entriesOf(request.headers), field, request.cf] satisfies RequestHead), receiver, true);
+    signal?.addEventListener('abort', abort);
+    if (upload) void sendBody(channel, upload, false);
+  });
+}
+
+const errorClasses: Record<string, ErrorConstructor | undefined> = { Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError };
+
+function remoteError(name: string, message: string): Error {
+  const known = Object.hasOwn(errorClasses, name) ? errorClasses[name] : undefined;
+  return Object.assign(known ? new known(message) : new Error(`${name}: ${message}`), { remote: true });
+}
+
+/** Returns the caller's end of a socket. The host keeps its messages until it is accepted or returned in a response. */
+function socketOf(channel: Channel): WebSocket {
+  channel.release();
+  const socket = new WebSocket(unconnected);
+  Object.assign(socket[state], { role: 'pair', readyState: readyStates.OPEN, binaryType: 'arraybuffer', inbox: [] });
+  attach(socket, channel.handle);
+  return socket;
+}
+
+/** What serveFetch needs from the object. */
+export interface FetchServer {
+  fetch(request: Request): unknown;
+  failed(error: unknown): void;
+  /** Wraps the connection of the object's end of a WebSocketPair to the host. */
+  connect(socket: WebSocket | undefined, handle: number, connect: () => void): void;
+}
+
+/** Answers a request on the object's side. It resolves when the response has been sent, and never rejects. */
+export async function serveFetch(server: FetchServer, first: string, channel: Channel): Promise<void> {
+  const [method, url, entries, field, cf] = JSON.parse(first) as RequestHead;
+  const body = typeof field === 'number' ? new IncomingBody(channel, field) : undefined;
+  const request = incomingRequest(url, method, () => headersFrom(entries), null);
+  if (field !== null) request[state].content = new Content(body ?? (field as string));
+  request[state].cf = cf ?? undefined;
+  let download: Source | undefined;
+  channel.receiver = {
+    message: (data) => body?.push(data),
+    close(error) {
+      body?.fail(error ?? new Error('the caller has canceled the request'));
+      download?.cancel(new DOMException('The client has disconnected', 'AbortError'));
+    },
+  };
+  try {
+    const response = await server.fetch(request as unknown as Request);
+    if (!(response instanceof WebResponse) || !response.status) throw new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'.");
+    const { status, statusText, content, webSocket } = response[state];
+    let responseField: BodyField;
+    [responseField, download] = splitBody(content && content.take());
+    const head = JSON.stringify([status, statusText, entriesOf(response.headers), responseField] satisfies ResponseHead);
+    if (webSocket) return upgrade(server, channel, request, head, webSocket);
+    channel.send(head, !download);
+    if (download) await (channel.open ? sendBody(channel, download, true) : download.cancel());
+  } catch (error) {
+    server.failed(error);
+    const [name, message] = error instanceof Error ? [error.name, error.message] : ['Error', `${error}`];
+    channel.send(JSON.stringify([0, `${name}`, `${message}`] satisfies ResponseHead), true);
+  } finally {
+    body?.fail(new TypeError("Can't read from request stream after response has been sent."));
+  }
+}
+
+function upgrade(server: FetchServer, channel: Channel, request: WebRequest, head: string, end: unknown): void {
+  if (request.headers.get('upgrade')?.toLowerCase() !== 'websocket') {
+    throw new TypeError('the response has a WebSocket, but the request did not ask for one: check its Upgrade header first');
+  }
+  const connect = residency.connectorFor!(end);
+  const open = channel.open && host<number>('channel.send', channel.handle, head, true, false, true) !== Written.Closed;
+  channel.release();
+  server.connect((end as WebSocket)[state].peer, open ? channel.handle : 0, () => connect(channel.handle, open));
+}

@@ -1,0 +1,176 @@
+// An instance that is a Durable Object: constructs the class, and passes the events of its mailbox to it. The host's side is
+// runtime/object.go.
+import '../runtime/resident.ts';
+import { host } from '../host.ts';
+import { createStorage, runAlarm } from '../objects/storage.ts';
+import { Channel, type Message, type Target } from '../runtime/channel.ts';
+import { logException } from '../runtime/console.ts';
+import { residency, whenStarted } from '../runtime/dispatch.ts';
+import { instance } from '../runtime/engine.ts';
+import { env, type Env } from '../runtime/env.ts';
+import { blockConcurrency, existingHandles, hasPendingWaits, installInputGate } from '../runtime/input-gate.ts';
+import { abnormalClose, Kind } from '../runtime/mailbox.ts';
+import { hasReferencedTimer } from '../web/timers.ts';
+import { config } from './config.ts';
+import { serveFetch, type FetchServer } from './object-fetch.ts';
+import * as sockets from './object-sockets.ts';
+
+/** The parts of an object that namespaces.ts provides. */
+export const objectHooks: {
+  createId?(target: Target): unknown;
+  exports?: unknown;
+  /** Takes the first message of an RPC call. It must not throw. */
+  serveCall?(object: object, first: Message, channel: Channel): void;
+} = {};
+
+type Members = Record<string, ((...args: unknown[]) => unknown) | undefined>;
+
+let object: Members;
+let className = '';
+/** The handlers and promises of waitUntil that have not settled. */
+let running = 0;
+
+/** Logs and counts the exception of a handler. */
+export function reportFailure(error: unknown): void {
+  logException(error);
+  if (className) host('object.failed');
+}
+
+function track(result: unknown): void {
+  running++;
+  void Promise.resolve(result).catch(reportFailure).then(() => running--);
+}
+
+const messageOf = (error: unknown): string => (error instanceof Error ? error.message : `${error}`);
+
+/** Ends the instance, and does not return. */
+function reset(error: unknown): never {
+  logException(error);
+  return host<never>('object.abort', messageOf(error));
+}
+
+class DurableObjectState {
+  readonly id: unknown;
+  readonly storage: unknown;
+  readonly props = {};
+  readonly exports = objectHooks.exports;
+  #eventTimeout: number | null = null;
+
+  constructor(target: Target) {
+    this.id = objectHooks.createId?.(target);
+    this.storage = createStorage({
+      blockConcurrencyWhile: blockConcurrency,
+      deleteAllKeepsAlarm: config.deleteAllKeepsAlarm,
+      hasAlarmHandler: () => !object || typeof object.alarm === 'function',
+    });
+  }
+
+  waitUntil(promise: unknown): void {
+    track(promise);
+  }
+
+  blockConcurrencyWhile<T>(callback: () => T | Promise<T>): Promise<T> {
+    if (typeof callback !== 'function') throw new TypeError('blockConcurrencyWhile() needs a function');
+    return blockConcurrency(async () => {
+      try {
+        return await callback();
+      } catch (error) {
+        return reset(error);
+      }
+    });
+  }
+
+  abort(reason?: unknown): never {
+    return host<never>('object.abort', reason === undefined ? 'Application called abort() to reset Durable Object.' : `${reason}`, true);
+  }
+
+  /** The value is only kept, because limits.timeout applies to each event. */
+  setHibernatableWebSocketEventTimeout(milliseconds?: number): void {
+    this.#eventTimeout = milliseconds || null;
+  }
+
+  getHibernatableWebSocketEventTimeout(): number | null {
+    return this.#eventTimeout;
+  }
+}
+
+const { acceptWebSocket, getWebSockets, getTags, setWebSocketAutoResponse, getWebSocketAutoResponse, getWebSocketAutoResponseTimestamp } = sockets;
+Object.assign(DurableObjectState.prototype, { acceptWebSocket, getWebSockets, getTags, setWebSocketAutoResponse, getWebSocketAutoResponse, getWebSocketAutoResponseTimestamp });
+
+residency.serveObject = () => {
+  const identity = host<[string, string, string] | null>('object.identity');
+  if (!identity) return undefined;
+  className = identity[0];
+  const target = { className, id: identity[1], name: identity[2] || undefined };
+  installInputGate();
+  instance.keepRunning = track;
+  if (instance.started) {
+    construct(target);
+  } else { // Top-level code is waiting for a connection.
+    host('object.block', existingHandles);
+    void whenStarted.then(() => (host('object.block', 0), construct(target)));
+  }
+  return receive;
+};
+
+function construct(target: Target): void {
+  try {
+    const Class = instance.program![className] as new (ctx: DurableObjectState, env: Env) => Members;
+    object = new Class(new DurableObjectState(target), env);
+  } catch (error) {
+    reset(error);
+  }
+}
+
+/** The levels of mailbox.Work. */
+const enum Work { None, Timers, Pending }
+
+function receive(kind: number, data: Message, handle: number): void {
+  if (kind === Kind.Call) objectHooks.serveCall!(object, data, new Channel(handle));
+  else if (kind === Kind.Fetch) track(serveFetch(fetchServer, data as string, new Channel(handle)));
+  else if (kind === Kind.Alarm) track(serveAlarm(data as string, new Channel(handle)));
+  else if (kind === Kind.Idle) host('object.idle', running > 0 || hasPendingWaits() ? Work.Pending : hasReferencedTimer() ? Work.Timers : Work.None);
+  else if (kind === Kind.Text || kind === Kind.Bytes || kind === Kind.Close) serveSocket(kind, data, handle);
+}
+
+function invoke(method: string, ...args: unknown[]): unknown {
+  if (typeof object[method] !== 'function') throw new TypeError(`the Durable Object class ${className} has no ${method}() method`);
+  return object[method](...args);
+}
+
+const fetchServer: FetchServer = { fetch: (request) => invoke('fetch', request), failed: reportFailure, connect: sockets.connectSocket };
+
+/** The answer is empty, or describes the handler's exception. */
+async function serveAlarm(event: string, channel: Channel): Promise<void> {
+  try {
+    await runAlarm(JSON.parse(event), (info) => invoke('alarm', info));
+    channel.send('', true);
+  } catch (error) {
+    reportFailure(error);
+    channel.send(`alarm() failed: ${messageOf(error)}`, true);
+  }
+}
+
+/** The codes with which the host ends a connection whose client has violated the protocol. */
+const protocolErrors = [1002, 1007, 1009];
+
+function serveSocket(kind: number, data: Message, handle: number): void {
+  const socket = sockets.socketFor(handle);
+  if (!socket) return;
+  try {
+    let result: unknown;
+    if (kind === Kind.Close) {
+      const at = (data as string).indexOf(' ');
+      const code = Number(data.slice(0, at));
+      const reason = data.slice(at + 1);
+      sockets.markClosed(socket);
+      if (protocolErrors.includes(code) && object.webSocketError) result = object.webSocketError(socket, new Error(`WebSocket protocol error ${code}: ${reason}`));
+      else result = object.webSocketClose?.(socket, code, reason, code !== abnormalClose);
+    } else {
+      result = invoke('webSocketMessage', socket, typeof data === 'string' ? data : data.buffer);
+    }
+    if (result !== undefined) track(result);
+  } catch (error) {
+    reportFailure(error);
+  }
+}

@@ -1,0 +1,98 @@
+// A channel carries ordered messages between a caller and one instance of a Durable Object. The host's side is
+// internal/host/mailbox/channel.go.
+import { host } from '../host.ts';
+import type { Bytes } from '../web/source.ts';
+import { abnormalClose, forget, Kind, listen, Written } from './mailbox.ts';
+
+export interface Target {
+  /** The class's key in the caller's manifest. */
+  className: string;
+  id: string;
+  name?: string;
+}
+
+export type Message = string | Bytes;
+
+export interface Receiver {
+  /** After the last message, close is not called. */
+  message(data: Message, last: boolean): void;
+  /** The error is undefined if the other side has called close(). */
+  close(error: Error | undefined): void;
+}
+
+const normalClose = 1000;
+
+/** The properties that Workers give an error, by close code. */
+const errorProperties: Record<number, object | undefined> = {
+  1011: { remote: true, durableObjectReset: true },
+  1012: { retryable: true },
+  1013: { overloaded: true },
+};
+
+export class Channel {
+  receiver: Receiver | undefined;
+  open = true;
+  private room: PromiseWithResolvers<void> | undefined;
+
+  constructor(readonly handle: number, receiver?: Receiver) {
+    this.receiver = receiver;
+    listen(handle, (kind, data) => this.receive(kind, data));
+  }
+
+  /** Returns false if the channel has ended, or if the sender should await writable(). */
+  send(data: Message, last = false): boolean {
+    if (!this.open) return false;
+    const written = host<number>('channel.send', this.handle, data, typeof data === 'string', last);
+    if (last && written !== Written.Closed) this.release();
+    else if (written !== Written.Sent) this.room ??= Promise.withResolvers(); // after Closed, an event follows
+    return written === Written.Sent;
+  }
+
+  async writable(): Promise<void> {
+    await this.room?.promise;
+  }
+
+  /** Messages that are on their way still arrive, but then the sender has to wait. */
+  pause(paused: boolean): void {
+    if (this.open) host('channel.pause', this.handle, paused);
+  }
+
+  close(): void {
+    if (!this.open) return;
+    host('stream.close', this.handle, normalClose, '');
+    this.release();
+  }
+
+  /** Stops listening, without telling the other side. */
+  release(): void {
+    this.open = false;
+    forget(this.handle);
+    this.room?.resolve();
+  }
+
+  private receive(kind: number, data: Message): void {
+    if (kind === Kind.Writable) {
+      this.room?.resolve();
+      this.room = undefined;
+    } else if (kind === Kind.Close) {
+      this.release();
+      this.receiver?.close(closeError(data as string));
+    } else {
+      if (kind === Kind.Last) this.release();
+      this.receiver?.message(data, kind === Kind.Last);
+    }
+  }
+}
+
+function closeError(data: string): Error | undefined {
+  const at = data.indexOf(' ');
+  const code = Number(data.slice(0, at));
+  if (code === normalClose) return undefined;
+  if (code === abnormalClose) return new Error('the request or Durable Object at the other end of the call has ended');
+  return Object.assign(new Error(data.slice(at + 1)), errorProperties[code]);
+}
+
+/** Begins an RPC call, or with isFetch a request. */
+export function openChannel({ className, id, name = '' }: Target, first: Message, receiver: Receiver, isFetch = false): Channel {
+  return new Channel(host<number>('channel.open', className, id, name, first, typeof first === 'string', isFetch), receiver);
+}
