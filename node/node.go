@@ -62,6 +62,7 @@ import (
 	"github.com/perigee-edge/perigee/node/events"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/logs"
+	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/webcert"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -134,6 +135,8 @@ type Node struct {
 	corruptFiles  atomic.Int32 // number of corrupt files found since startup
 
 	observeRequest func(edgeproxy.RequestSummary) // records a request in traffic
+	observeEvent   func(edgeproxy.RequestSummary) // for the events of Durable Objects
+	objects        *object.Service
 
 	adminSocket    *admin.Socket
 	healthListener net.Listener // serves /livez, /readyz and /metrics; nil if disabled
@@ -252,7 +255,7 @@ func (n *Node) initComponents() error {
 	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
 	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
-		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, Blobs: n.blobs, RevisionMessages: n.queue.RevisionTransport,
+		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, Blobs: n.blobs, Objects: n.objects.For, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Usage: n.usage, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
 	})
@@ -352,6 +355,7 @@ func (n *Node) initGateway() error {
 		spans = n.traceExporter
 	}
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
+	n.objects.SetRunner(local)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
 		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, RouteCost: n.routeProfiles.RouteCost,
@@ -492,6 +496,9 @@ func (n *Node) Close() {
 		}
 		if n.canaries != nil {
 			n.canaries.Rest()
+		}
+		if n.objects != nil {
+			n.objects.Close()
 		}
 		if n.runtime != nil {
 			n.closeRuntime()

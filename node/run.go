@@ -147,11 +147,13 @@ func (n *Node) drain(ctx context.Context) {
 	control.Pause(ctx, drainPropagationDelay)
 	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)
+	n.objects.CloseSockets()
 	n.replicator.StopResidents(ctx)
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
 	n.commands.Drain(ctx)
+	n.objects.Close()
 	n.replicateUsageOnExit(ctx)
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()

@@ -22,6 +22,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 	})
 	n.initSQL()
 	n.initObjectStore()
+	n.initObjects()
 	n.initBlobs()
 	n.state.Handle(mux)
 	n.initRestore(mux)

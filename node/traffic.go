@@ -14,7 +14,7 @@ import (
 // initTraffic sets up the recording of requests, with its metrics and control routes.
 func (n *Node) initTraffic(mux *http.ServeMux) {
 	recorder := traffic.NewRecorder()
-	n.observeRequest = recorder.Observe
+	n.observeRequest, n.observeEvent = recorder.Observe, recorder.ObserveEvent
 	n.metricsRegistry.MustRegister(recorder.Collector(n.Claims().Region))
 	n.traffic = traffic.New(traffic.Config{
 		Self: n.Claims(), Recorder: recorder, Dir: n.cfg.Dir.Path("traffic"), View: n.View, Members: n.gossip.Members,

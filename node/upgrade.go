@@ -346,10 +346,12 @@ func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent)
 	began := time.Now()
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.cfg.DrainTimeout)
 	defer cancel()
+	n.objects.CloseSockets()
 	n.replicator.StopResidents(ctx)
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
+	n.objects.Close()
 	n.log.Info("drained", "dur", time.Since(began))
 }
 

@@ -291,6 +291,9 @@ func (r *Replicator) connectGuest(ctx context.Context, rev *perigee.Revision, b 
 	}
 	if spec.Outbound, spec.Dial = t.guestRoundTripper, t.dialer(); b.Source != nil {
 		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), r.databaseFiles(&rev.Manifest)
+		if r.objectsFor != nil {
+			spec.Objects = r.objectsFor(&rev.Manifest)
+		}
 		if spec.Dial != nil {
 			spec.Resolve = t.outbound.Resolve
 		}

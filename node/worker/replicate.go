@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/guestcache"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
@@ -50,6 +51,7 @@ type Replicator struct {
 	state            *state.Service
 	sql              *sqldb.Service
 	blobs            *blob.Service
+	objectsFor       func(*perigee.Manifest) mailbox.Objects
 	files            *pagefile.Service
 	queueTransport   func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	store            *bundle.Store
@@ -195,6 +197,8 @@ type Config struct {
 	Files    *pagefile.Service                                                   // SQL databases, for guests with their own SQLite
 	Messages func(m *perigee.Manifest, next http.RoundTripper) http.RoundTripper // intercepts queue requests, unless RevisionMessages is set
 
+	Objects func(*perigee.Manifest) mailbox.Objects // the Durable Objects that a revision may call; may be nil
+
 	RevisionMessages func(rev *perigee.Revision, next http.RoundTripper) http.RoundTripper // like Messages, but can take the revision's author into account
 
 	Store   *bundle.Store
@@ -218,7 +222,7 @@ type Config struct {
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
-		state: cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
+		state: cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, objectsFor: cfg.Objects, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
 		unloadDelay:     cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoads: newLoadQueue(minForegroundLoads), backgroundLoads: newLoadQueue(minBackgroundLoads), usage: cfg.Usage,

@@ -31,7 +31,8 @@ const (
 type residentLeases struct {
 	mu         sync.Mutex // guards the fields below
 	byRevision map[perigee.RevisionID]*revisionLease
-	sockets    int // accepted sockets that are being served
+	objects    map[perigee.RevisionID]int // instances of Durable Objects, which package object stops
+	sockets    int                        // accepted sockets that are being served
 }
 
 // revisionLease is shared by the resident instances of a revision. One goroutine watches it.
@@ -92,7 +93,7 @@ func (l *Local) newBinding(ctx context.Context, h *localRevision, key usage.Key,
 // recordResident adds the usage of a resident instance. It fails once the function's budget is spent.
 func (l *Local) recordResident(key usage.Key, u mailbox.Usage) error {
 	c := usage.Counts{
-		Fuel: u.Fuel, Guest: uint64(u.Guest), BytesIn: uint64(u.BytesIn), BytesOut: uint64(u.BytesOut),
+		Requests: uint64(u.Calls), Fuel: u.Fuel, Guest: uint64(u.Guest), BytesIn: uint64(u.BytesIn), BytesOut: uint64(u.BytesOut),
 		PageMicros: uint64(u.MemoryPages) * uint64(u.Wall/time.Microsecond), PeakPages: uint64(u.MemoryPages),
 	}
 	l.usage.Add(key, &c, time.Now())
@@ -166,7 +167,7 @@ func (r *Replicator) leaseRevision(rev *perigee.Revision) (_ context.Context, re
 func (t *residentLeases) isLeased(id perigee.RevisionID) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.byRevision[id] != nil && t.byRevision[id].ctx.Err() == nil
+	return t.objects[id] > 0 || t.byRevision[id] != nil && t.byRevision[id].ctx.Err() == nil
 }
 
 // watchLease ends a lease when its conditions no longer hold.

@@ -68,6 +68,19 @@ func (r *Recorder) Observe(s edgeproxy.RequestSummary) {
 	b.mu.Unlock()
 }
 
+// ObserveEvent shows an event of a Durable Object to the clients that follow requests, and keeps it if it has failed. It is
+// no request, so the statistics do not count it.
+func (r *Recorder) ObserveEvent(s edgeproxy.RequestSummary) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if s.Failure != nil {
+		r.recent.add(&s)
+	}
+	for _, f := range r.followers {
+		f.offer(&s)
+	}
+}
+
 // lockBatch locks a batch, and waits only if all of them are in use.
 func (r *Recorder) lockBatch() *batch {
 	first := rand.IntN(len(r.batches))

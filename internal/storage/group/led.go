@@ -18,6 +18,9 @@ func (s *Service) Led() map[string]uint64 {
 	return led
 }
 
+// Primary returns the node that most likely leads a function's group.
+func (s *Service) Primary(function string) perigee.NodeID { return s.primaryOf(s.cfg.View(), function) }
+
 // Leads reports whether Led includes a function.
 func (s *Service) Leads(function string) bool {
 	_, ok := s.ledGroup(s.cfg.View(), function)

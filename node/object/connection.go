@@ -1,0 +1,174 @@
+package object
+
+import (
+	"bytes"
+	"context"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// Both ends of a link between nodes send heartbeats. After this much silence:
+const (
+	// suspectAfter keeps new calls back, so that they survive a failover. It also ends the link if there is another primary.
+	suspectAfter = 3 * heartbeatInterval
+	// lostAfter ends the link.
+	lostAfter = 5 * time.Second
+)
+
+// linkIdleTime is how long a link between nodes stays open without calls. Opening it again takes a round trip.
+const linkIdleTime = time.Minute
+
+// connection is a link's connection to one session. It implements receiver.
+type connection struct {
+	link   *link
+	out    *pipe
+	ctx    context.Context
+	cancel context.CancelFunc
+
+	fromSession *pipe // set if the session is in this process
+
+	// These are set unless the session is in this process.
+	in      *inbound
+	body    io.Closer
+	primary perigee.NodeID
+}
+
+// localDial is in the context of a request from this process. serveLink fills it if this node is the primary.
+type localDial struct {
+	request *http.Request
+	conn    *connection
+	done    bool
+}
+
+type localDialKey struct{}
+
+// connect opens a session at the primary, and waits out a failover.
+func (l *link) connect() (*connection, error) {
+	s, conn := l.service, &connection{link: l}
+	conn.ctx, conn.cancel = context.WithCancel(s.ctx)
+	local := &localDial{conn: conn}
+	r, _ := http.NewRequestWithContext(context.WithValue(conn.ctx, localDialKey{}, local), http.MethodPost, "http://perigee/", nil) // the URL is valid
+	local.request = r
+	call := s.newCall(l.function, r)
+	call.Stream = func() io.ReadCloser {
+		if conn.out != nil {
+			conn.out.Close()
+		}
+		conn.out = newPipe(nil)
+		return conn.out
+	}
+	resp, err := s.cfg.Groups.Route(call)
+	if err == nil && resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
+		resp.Body.Close()
+		err = group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+	}
+	if err != nil {
+		if conn.cancel(); conn.out != nil {
+			conn.out.Close()
+		}
+		return nil, err
+	}
+	if !local.done {
+		conn.in, conn.body, conn.primary = newInbound(resp.Body), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
+	}
+	return conn, nil
+}
+
+// headerNode in the response that opens a session names its node.
+const headerNode = "Perigee-Node"
+
+// newCall returns the call that opens a session. That changes nothing, so it can be repeated.
+func (s *Service) newCall(function string, r *http.Request) *group.Call {
+	return &group.Call{Kind: s.kind, Function: function, Name: "calls", Request: r, Repeatable: true, ReadOnly: true}
+}
+
+// receiveLink serves a link from another node or process. If this node is not the primary, the sender opens another one.
+func (s *Service) receiveLink(function, _ string, r *http.Request) (*http.Response, error) {
+	return s.cfg.Groups.ServeForwarded(s.newCall(function, r))
+}
+
+// serveLink opens a session. It implements group.Kind.Serve.
+func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
+	r := c.Request
+	t, err := s.termOf(c.Function, g)
+	if err != nil {
+		return nil, err
+	}
+	local, _ := r.Context().Value(localDialKey{}).(*localDial)
+	isLocal := local != nil && local.request == r
+	session := &session{term: t, calls: map[uint64]*servedCall{}, out: newPipe(nil)}
+	if isLocal {
+		session.out.to, session.out.running = local.conn, true // until connection.start
+	}
+	if !t.addSession(session) {
+		return nil, replica.ErrNotLeader
+	}
+	resp := group.Respond(r, http.StatusOK, http.Header{headerNode: {string(s.cfg.Self.ID)}}, nil)
+	if isLocal {
+		if local.done = true; local.conn.out != nil {
+			local.conn.out.Close()
+		}
+		local.conn.out, local.conn.fromSession = newPipe(session), session.out
+		return resp, nil
+	}
+	in := newInbound(r.Body)
+	go in.deliver(session)
+	go session.watch(r.Context(), in)
+	resp.Header.Del("Content-Length")
+	resp.ContentLength, resp.Body = -1, session.out
+	session.out.push(heartbeat) // the response begins with its first bytes
+	return resp, nil
+}
+
+// start receives frames, once the link knows the connection.
+func (c *connection) start() {
+	if p := c.fromSession; p != nil {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		p.running = false
+		p.wakeLocked()
+		return
+	}
+	go c.in.deliver(c)
+	go c.watch()
+}
+
+func (c *connection) receive(f frame) { c.link.receive(c, f) }
+
+func (c *connection) end() {
+	c.link.disconnect(c)
+	c.out.Close()
+	c.cancel()
+}
+
+// isSuspect reports whether a call that is sent now would probably be lost.
+func (c *connection) isSuspect() bool { return c.in != nil && c.in.silence() > suspectAfter }
+
+// watch ends a connection to another node when that is gone, or when the link is idle.
+func (c *connection) watch() {
+	defer c.body.Close()
+	defer c.end()
+	l := c.link
+	for group.Sleep(c.ctx, heartbeatInterval/2) {
+		silence := c.in.silence()
+		if silence > lostAfter || silence > suspectAfter && l.service.cfg.Groups.Primary(l.function) != c.primary {
+			return
+		}
+		l.mu.Lock()
+		idle := len(l.calls) == 0 && time.Since(l.activeAt) > linkIdleTime
+		if idle && l.conn == c {
+			l.conn = nil
+		}
+		l.flushLocked()
+		l.mu.Unlock()
+		if idle {
+			return
+		}
+	}
+}

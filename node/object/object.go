@@ -1,0 +1,228 @@
+package object
+
+import (
+	"context"
+	"encoding/hex"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+const (
+	// startPatience is how long calls wait if their object cannot start, for example because a deploy has not arrived yet.
+	startPatience = 3 * time.Second
+	startRetry    = 50 * time.Millisecond
+	// commitWait limits how long the output of an instance that has ended waits for its writes.
+	commitWait = 5 * time.Second
+)
+
+// object is a Durable Object that is awake, or has calls or sockets. Its goroutine runs one instance after another.
+type object struct {
+	term      *term
+	ref       objectdb.Ref
+	mailbox   *mailbox.Mailbox
+	posted    chan struct{}
+	memory    atomic.Int64 // bytes of its instance
+	lastEvent atomic.Int64 // Unix nanoseconds
+
+	// life lasts across hibernation. When it is done, the instance finishes and the sockets close. It is nil until the first
+	// instance starts. Only the object's goroutine writes it.
+	life context.Context
+
+	mu      sync.Mutex // guards the fields below
+	name    string
+	code    *code // of life
+	path    string
+	endLife context.CancelFunc
+	awake   bool
+	since   time.Time
+}
+
+func newObject(t *term, ref objectdb.Ref, name string) *object {
+	o := &object{term: t, ref: ref, name: name, posted: make(chan struct{}, 1), since: time.Now()}
+	o.mailbox = mailbox.NewForObject(&t.service.messages, func() { signal(o.posted) })
+	return o
+}
+
+// learnName gives later instances the name, if the first callers knew only the ID.
+func (o *object) learnName(name string) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.name == "" && name != "" {
+		o.name, o.path = name, ""
+	}
+}
+
+func (o *object) describe() Active {
+	a := Active{Namespace: o.ref.Namespace, ID: o.ref.ID, LastEvent: time.Unix(0, o.lastEvent.Load())}
+	a.Calls, a.Sockets = o.mailbox.Channels()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if a.Name, a.Awake, a.Since = o.name, o.awake, o.since; a.Awake {
+		a.MemoryBytes = o.memory.Load()
+	}
+	return a
+}
+
+func (o *object) restart() {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if o.endLife != nil {
+		o.endLife()
+	}
+}
+
+var restarting = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object was restarted"}
+
+func (o *object) run() {
+	defer o.restart()
+	t := o.term
+	var failingSince time.Time
+	for {
+		var lifeEnded <-chan struct{}
+		if o.life != nil && o.life.Err() != nil {
+			o.mailbox.Detach(restarting)
+			o.life = nil
+		} else if o.life != nil {
+			lifeEnded = o.life.Done()
+		}
+		stopping := t.admitting.Err() != nil
+		if stopping {
+			o.mailbox.Detach(restarting)
+			o.mailbox.Reject(mailbox.Frame{Kind: mailbox.FrameRefused})
+		}
+		if _, pending := o.mailbox.Pending(); !pending || stopping {
+			if t.retire(o) {
+				return
+			}
+			select {
+			case <-o.posted:
+			case <-lifeEnded:
+			case <-t.admitting.Done():
+			}
+			continue
+		}
+		cause := o.runInstance()
+		if progressed := o.mailbox.Detach(cause); progressed || cause == nil || !t.check() {
+			failingSince = time.Time{}
+			continue
+		}
+		if failingSince.IsZero() {
+			failingSince = time.Now()
+		}
+		if cause.Code == socket.CloseRestart && time.Since(failingSince) < startPatience {
+			group.Sleep(t.admitting, startRetry)
+			continue
+		}
+		if cause.Code == socket.CloseRestart {
+			o.recordFailure(failureStart, cause.Reason)
+		}
+		o.mailbox.Reject(mailbox.CloseFrame(cause.Code, cause.Reason))
+		failingSince = time.Time{}
+	}
+}
+
+// runInstance wakes the object, and returns when the instance has ended and its output has left. The result is nil if the
+// object has gone to sleep.
+func (o *object) runInstance() *mailbox.Reset {
+	t, s := o.term, o.term.service
+	c, err := t.codeFor(o.ref.Namespace)
+	if err != nil {
+		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
+	}
+	if o.life != nil && o.life.Err() != nil {
+		o.mailbox.Detach(restarting)
+		o.life = nil
+	}
+	o.mu.Lock()
+	if o.life == nil {
+		o.life, o.endLife = context.WithCancel(c.ctx)
+		o.code, o.path = c, ""
+	}
+	name := o.name
+	o.mu.Unlock()
+	m := &c.revision.Manifest
+	storage, err := s.cfg.Store.Open(t.group, o.ref, objectdb.Options{Name: name, MaxSize: int64(m.Objects[c.class].Size), Fuel: int64(min(m.Limits.Fuel, 1<<62))})
+	if err != nil {
+		return o.resetFor(err)
+	}
+	o.setAwake(true)
+	defer o.setAwake(false)
+	ctx, cancel := context.WithCancelCause(storage.Context())
+	defer cancel(nil)
+	defer context.AfterFunc(t.leading, func() { cancel(errTermEnded) })()
+	gate := mailbox.NewGate(func(confirm bool) mailbox.Ticket { return ticketOf(storage, confirm) }, &s.messages)
+	err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
+		Mailbox: o.mailbox, Gate: gate, Class: c.class, ID: hex.EncodeToString(o.ref.ID[:]), Name: name,
+		Ops: storage.Ops(), EndTurn: storage.Commit, Failed: o.observeException,
+		Lease: mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
+	})
+
+	writes := storage.WriteTicket() // also those that no output has followed
+	storage.Close()
+	wait, stopWaiting := context.WithTimeout(context.Background(), commitWait)
+	defer stopWaiting()
+	delivered := gate.Drain(wait)
+	if durable := writes.Wait(wait) == nil; errors.Is(err, mailbox.ErrAsleep) && !(delivered && durable) {
+		return restarting
+	}
+	return o.resetFor(err)
+}
+
+// ticketOf returns nil if an output may leave at once.
+func ticketOf(storage *objectdb.Storage, confirm bool) mailbox.Ticket {
+	take := storage.WriteTicket
+	if confirm {
+		take = storage.Ticket
+	}
+	if t := take(); !t.Ready() {
+		return t
+	}
+	return nil
+}
+
+func (o *object) setAwake(awake bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	o.awake, o.since = awake, time.Now()
+	if gauge := o.term.service.cfg.Metrics.awake; awake {
+		gauge.Inc()
+	} else {
+		gauge.Dec()
+	}
+}
+
+// resetFor returns what the callers learn when an instance has ended with err, and records a failure.
+func (o *object) resetFor(err error) *mailbox.Reset {
+	reset, ok := errors.AsType[*mailbox.Reset](err)
+	cause := failureCrash
+	switch {
+	case errors.Is(err, mailbox.ErrAsleep):
+		return nil
+	case ok:
+	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, objectdb.ErrDeleted), errors.Is(err, objectdb.ErrReplaced):
+		reset = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object was reset: " + err.Error()}
+	case errors.Is(err, runtime.ErrOverloaded):
+		reset = &mailbox.Reset{Code: socket.CloseOverloaded, Reason: "the Durable Object cannot start: " + err.Error()}
+	default:
+		if !errors.As(err, new(*runtime.GuestError)) {
+			cause = failureStorage
+		}
+		reset = &mailbox.Reset{Code: socket.CloseInternalError, Reason: "the Durable Object was reset: " + err.Error()}
+	}
+	if reset.Code == socket.CloseOverloaded {
+		cause = failureOverload
+	}
+	if reset.Code != socket.CloseRestart && !reset.Requested {
+		o.recordFailure(cause, reset.Reason)
+	}
+	return reset
+}

@@ -1,0 +1,264 @@
+package object
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"io"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+)
+
+// Between nodes, a frame is one byte for its kind, whose high bit marks text, then the number of its channel and its code as
+// varints, and then its data. The first frame of a channel goes on with the fields of callHead. The data and those fields
+// each start with their length as a varint.
+
+// frame is a frame of one of a link's channels, which the caller numbers in ascending order.
+type frame struct {
+	mailbox.Frame
+	channel uint64
+	head    *callHead // set if the frame opens its channel
+}
+
+// callHead says which object a call is for.
+type callHead struct {
+	namespace string
+	id        objectdb.ID
+	name      string
+	requestID string
+	origin    perigee.Region // where the call counts as traffic from; "" = nowhere
+}
+
+// These kinds concern the link itself.
+const (
+	frameHeartbeat mailbox.FrameKind = 0x40
+	// frameGoodbye is the last frame of a session. It has seen no channel after the frame's.
+	frameGoodbye mailbox.FrameKind = 0x41
+
+	textBit = 0x80
+)
+
+const (
+	heartbeatInterval = 250 * time.Millisecond
+	// maxPipeBytes ends a link that cannot keep up with its senders.
+	maxPipeBytes  = 256 << 20
+	frameOverhead = 128
+	maxHeadField  = 4 << 10
+)
+
+var heartbeat = frame{Frame: mailbox.Frame{Kind: frameHeartbeat}}
+
+func appendField[T string | []byte](b []byte, field T) []byte {
+	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
+}
+
+func appendFrame(b []byte, f frame) []byte {
+	kind := byte(f.Kind)
+	if f.Text {
+		kind |= textBit
+	}
+	b = appendField(binary.AppendVarint(binary.AppendUvarint(append(b, kind), f.channel), int64(f.Code)), f.Data)
+	if h := f.head; f.Opens() {
+		for _, field := range []string{h.namespace, string(h.id[:]), h.name, h.requestID, string(h.origin)} {
+			b = appendField(b, field[:min(len(field), maxHeadField)])
+		}
+	}
+	return b
+}
+
+var errMalformedFrame = errors.New("malformed frame")
+
+func readField(r *bufio.Reader, limit uint64) ([]byte, error) {
+	size, err := binary.ReadUvarint(r)
+	if err != nil {
+		return nil, err
+	}
+	if size > limit {
+		return nil, errMalformedFrame
+	}
+	b := make([]byte, size)
+	_, err = io.ReadFull(r, b)
+	return b, err
+}
+
+func readFrame(r *bufio.Reader) (f frame, err error) {
+	kind, err := r.ReadByte()
+	if err != nil {
+		return f, err
+	}
+	f.Kind, f.Text = mailbox.FrameKind(kind&^textBit), kind&textBit != 0
+	if f.channel, err = binary.ReadUvarint(r); err != nil {
+		return f, err
+	}
+	code, err := binary.ReadVarint(r)
+	if err != nil {
+		return f, err
+	}
+	f.Code = int(code)
+	if f.Data, err = readField(r, socket.MaxMessage); err != nil || !f.Opens() {
+		return f, err
+	}
+	var fields [5][]byte
+	for i := range fields {
+		if fields[i], err = readField(r, maxHeadField); err != nil {
+			return f, err
+		}
+	}
+	if len(fields[1]) != len(objectdb.ID{}) {
+		return f, errMalformedFrame
+	}
+	f.head = &callHead{string(fields[0]), objectdb.ID(fields[1]), string(fields[2]), string(fields[3]), perigee.Region(fields[4])}
+	return f, nil
+}
+
+// pipe is one direction of a link. Its senders never block. Within a process, a goroutine passes the frames to a receiver while
+// there are any. Otherwise the pipe is the body of a request or a response.
+type pipe struct {
+	to      receiver      // nil for a body
+	changed chan struct{} // wakes Read
+	encoded []byte        // what Read has yet to return
+
+	mu      sync.Mutex // guards the fields below
+	frames  []frame
+	bytes   int
+	closed  bool
+	running bool // the goroutine exists, or has finished for good
+}
+
+// receiver is one end of a link.
+type receiver interface {
+	receive(frame)
+	// end is called after the last frame. It may be called again.
+	end()
+}
+
+func newPipe(to receiver) *pipe { return &pipe{to: to, changed: make(chan struct{}, 1)} }
+
+func (p *pipe) push(f frame) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.closed = p.closed || p.bytes > maxPipeBytes; !p.closed {
+		p.frames, p.bytes = append(p.frames, f), p.bytes+len(f.Data)+frameOverhead
+	}
+	p.wakeLocked()
+}
+
+// Close ends the pipe after the frames that it has.
+func (p *pipe) Close() error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.closed = true
+	p.wakeLocked()
+	return nil
+}
+
+func (p *pipe) wakeLocked() {
+	if p.to == nil {
+		signal(p.changed)
+	} else if !p.running {
+		p.running = true
+		go p.deliver()
+	}
+}
+
+func signal(c chan struct{}) {
+	select {
+	case c <- struct{}{}:
+	default:
+	}
+}
+
+func (p *pipe) deliver() {
+	for {
+		p.mu.Lock()
+		frames, closed := p.frames, p.closed
+		p.frames, p.bytes, p.running = nil, 0, len(frames) > 0 || closed
+		p.mu.Unlock()
+		for _, f := range frames {
+			p.to.receive(f)
+		}
+		if closed {
+			p.to.end()
+		}
+		if closed || len(frames) == 0 {
+			return
+		}
+	}
+}
+
+// Read implements io.Reader. It returns a heartbeat if there is no frame for a while.
+func (p *pipe) Read(b []byte) (int, error) {
+	for len(p.encoded) == 0 {
+		if closed := p.encode(len(b)); len(p.encoded) > 0 {
+			break
+		} else if closed {
+			return 0, io.EOF
+		}
+		select {
+		case <-p.changed:
+		case <-time.After(heartbeatInterval):
+			p.encoded = appendFrame(nil, heartbeat)
+		}
+	}
+	n := copy(b, p.encoded)
+	if p.encoded = p.encoded[n:]; len(p.encoded) == 0 {
+		p.encoded = nil
+	}
+	return n, nil
+}
+
+// encode takes frames until it has enough bytes.
+func (p *pipe) encode(enough int) (closed bool) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for len(p.frames) > 0 && len(p.encoded) < enough {
+		f := p.frames[0]
+		p.frames[0] = frame{}
+		p.encoded, p.frames, p.bytes = appendFrame(p.encoded, f), p.frames[1:], p.bytes-len(f.Data)-frameOverhead
+	}
+	return p.closed
+}
+
+// inbound reads the frames from another node, and notes when it last heard from it.
+type inbound struct {
+	body io.Reader
+
+	mu      sync.Mutex // guards heardAt
+	heardAt time.Time
+}
+
+func newInbound(body io.Reader) *inbound { return &inbound{body: body, heardAt: time.Now()} }
+
+// Read implements io.Reader.
+func (in *inbound) Read(p []byte) (int, error) {
+	n, err := in.body.Read(p)
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	in.heardAt = time.Now()
+	return n, err
+}
+
+func (in *inbound) silence() time.Duration {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return time.Since(in.heardAt)
+}
+
+// deliver passes the frames to a receiver until the stream ends. The receiver learns no more from an error than from its end.
+func (in *inbound) deliver(to receiver) {
+	defer to.end()
+	for r := bufio.NewReaderSize(in, 32<<10); ; {
+		f, err := readFrame(r)
+		if err != nil {
+			return
+		}
+		if f.Kind != frameHeartbeat {
+			to.receive(f)
+		}
+	}
+}

@@ -1,0 +1,179 @@
+// Package object runs Durable Objects at their function's primary, and carries the calls to them from any node.
+//
+// A call is a channel of frames (internal/host/mailbox). All channels from one node to a function share a link, which keeps
+// their order. At the primary, a session receives them and passes them to the objects of the present term. Between nodes,
+// a link is one full-duplex request that package group routes, and pipe.go has its format.
+//
+// An object that is awake or has sockets has one goroutine, and a term with such objects has one that watches it. Each end
+// of a link between nodes has two, until the link has been idle for a minute. Nothing else runs.
+package object
+
+import (
+	"cmp"
+	"context"
+	"log/slog"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+)
+
+// Config holds the dependencies of a Service. They are required unless stated otherwise.
+type Config struct {
+	Self   perigee.NodeClaims
+	View   func() *perigee.View
+	Watch  func(context.Context) <-chan struct{} // signals changes of the View
+	Groups *group.Service
+	Store  *objectdb.Service
+
+	Memory  int64                          // bytes for the messages that wait in mailboxes and output gates; default 128 MiB
+	Observe func(edgeproxy.RequestSummary) // receives each event of an object; optional
+	Metrics *Metrics                       // optional
+	Logger  *slog.Logger                   // default slog.Default()
+}
+
+// Runner runs the code of objects.
+type Runner interface {
+	// ObjectRevision returns the revision and the class with which this node runs the objects of a namespace.
+	ObjectRevision(function, namespace string) (_ *perigee.Revision, class string, _ error)
+	// RunObject is like runtime.Runtime.RunObject. It loads the revision, and completes the lease.
+	RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox.Object) error
+}
+
+// Service is one node's part in running and calling objects. Its methods are safe for concurrent use, except for SetRunner.
+type Service struct {
+	cfg      Config
+	runner   Runner
+	kind     *group.Kind
+	messages messageBudget
+	failures failureLog
+	ctx      context.Context // ends the links
+	cancel   context.CancelFunc
+
+	socketsClosed atomic.Bool // see CloseSockets
+
+	mu     sync.Mutex // guards the fields below
+	links  map[string]*link
+	terms  map[string]*term
+	closed bool
+}
+
+// New returns a Service, and registers it with the groups and the store.
+func New(c Config) *Service {
+	c.Logger = cmp.Or(c.Logger, slog.Default())
+	if c.Metrics == nil {
+		c.Metrics = NewMetrics(nil)
+	}
+	if c.Observe == nil {
+		c.Observe = func(edgeproxy.RequestSummary) {}
+	}
+	s := &Service{cfg: c, links: map[string]*link{}, terms: map[string]*term{}}
+	s.messages.limit = max(c.Memory, 128<<20)
+	s.ctx, s.cancel = context.WithCancel(context.Background())
+	s.kind = &group.Kind{
+		PeerPath: "/objectlink", ProcessPath: "/objectlink",
+		Forward: func(_, _ *http.Request) {}, FromPeer: s.receiveLink, FromProcess: s.receiveLink,
+		NewFeatures: func(*http.Request) string { return "Durable Objects" },
+		Serve:       s.serveLink, Expire: s.endStaleTerms,
+	}
+	c.Groups.Register(s.kind)
+	c.Store.HandleAlarms(s.runAlarm)
+	return s
+}
+
+// SetRunner must be called before the node serves anything.
+func (s *Service) SetRunner(r Runner) { s.runner = r }
+
+// Active describes an object that is awake or has sockets.
+type Active struct {
+	Namespace        string
+	ID               [32]byte
+	Name             string
+	Awake            bool
+	Sockets, Calls   int
+	MemoryBytes      int64
+	Since, LastEvent time.Time // Since is when it last woke or went to sleep
+}
+
+// Active returns the objects of a function that are awake or have sockets. Only the primary has any.
+func (s *Service) Active(function string) (list []Active) {
+	s.mu.Lock()
+	t := s.terms[function]
+	s.mu.Unlock()
+	if t == nil {
+		return nil
+	}
+	t.mu.Lock()
+	objects := slices.Collect(maps.Values(t.objects))
+	t.mu.Unlock()
+	for _, o := range objects {
+		list = append(list, o.describe())
+	}
+	return list
+}
+
+// Reset ends the instance of an object once it has finished its calls, and closes its sockets with the code 1012.
+func (s *Service) Reset(function, namespace string, id [32]byte) {
+	s.mu.Lock()
+	t := s.terms[function]
+	s.mu.Unlock()
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	o := t.objects[objectdb.Ref{Function: function, Namespace: namespace, ID: id}]
+	t.mu.Unlock()
+	if o != nil {
+		o.restart()
+	}
+}
+
+// CloseSockets closes the sockets to objects that pass through this node with the code 1012, now and in future. Calls go on.
+func (s *Service) CloseSockets() {
+	s.socketsClosed.Store(true)
+	s.mu.Lock()
+	links := slices.Collect(maps.Values(s.links))
+	s.mu.Unlock()
+	for _, l := range links {
+		l.closeSockets()
+	}
+}
+
+// Close lets the objects on this node finish their calls, waits for their writes, and ends all links.
+func (s *Service) Close() {
+	s.mu.Lock()
+	s.closed = true
+	terms := slices.Collect(maps.Values(s.terms))
+	s.mu.Unlock()
+	for _, t := range terms {
+		t.drain()
+	}
+	for _, t := range terms {
+		<-t.finished
+	}
+	s.cancel()
+}
+
+// messageBudget implements socket.Budget.
+type messageBudget struct {
+	limit int64
+	used  atomic.Int64
+}
+
+func (b *messageBudget) Reserve(bytes int64) bool {
+	if b.used.Add(bytes) > b.limit {
+		b.used.Add(-bytes)
+		return false
+	}
+	return true
+}
+
+func (b *messageBudget) Release(bytes int64) { b.used.Add(-bytes) }

@@ -1,0 +1,202 @@
+package object
+
+import (
+	"context"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+)
+
+// admissionRetry is how often a session tries again to admit calls during a handover, which may be abandoned.
+const admissionRetry = 10 * time.Millisecond
+
+// session is the primary's end of a link. It belongs to one term, and implements receiver.
+type session struct {
+	term *term
+	out  *pipe
+
+	receiveMu sync.Mutex // guards the fields below, and is held while a frame is passed on
+	last      uint64     // the latest channel that was admitted
+	parked    []frame    // of the channels that could not be admitted yet
+	ended     bool
+
+	mu    sync.Mutex // guards calls
+	calls map[uint64]*servedCall
+}
+
+func (s *session) receive(f frame) {
+	s.receiveMu.Lock()
+	defer s.receiveMu.Unlock()
+	s.receiveLocked(f)
+}
+
+func (s *session) receiveLocked(f frame) {
+	switch {
+	case s.ended:
+	case len(s.parked) > 0 && f.channel > s.last:
+		s.parked = append(s.parked, f)
+	case !f.Opens():
+		s.mu.Lock()
+		c := s.calls[f.channel]
+		s.mu.Unlock()
+		if c != nil {
+			c.receive(f.Frame)
+		}
+	case s.admit(f):
+		s.last = f.channel
+	default:
+		s.parked = []frame{f}
+		time.AfterFunc(admissionRetry, s.retryParked)
+	}
+}
+
+func (s *session) retryParked() {
+	s.receiveMu.Lock()
+	defer s.receiveMu.Unlock()
+	parked := s.parked
+	s.parked = nil
+	for _, f := range parked {
+		s.receiveLocked(f)
+	}
+}
+
+// admit passes a call to its object, and reports whether the term takes calls.
+func (s *session) admit(f frame) bool {
+	c := &servedCall{head: f.head, opening: f.Kind, reply: func(reply mailbox.Frame) {
+		if s.out.push(frame{Frame: reply, channel: f.channel}); reply.Ends() {
+			s.forget(f.channel)
+		}
+	}, abandoned: func() { s.forget(f.channel) }}
+	s.mu.Lock()
+	s.calls[f.channel] = c
+	s.mu.Unlock()
+	if !s.term.admit(c, f.Frame) {
+		s.forget(f.channel)
+		return false
+	}
+	return true
+}
+
+func (s *session) forget(channel uint64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	delete(s.calls, channel)
+}
+
+// sayGoodbye ends the session of a term whose objects have closed or refused all calls.
+func (s *session) sayGoodbye() {
+	s.receiveMu.Lock()
+	defer s.receiveMu.Unlock()
+	s.ended = true
+	s.out.push(frame{Frame: mailbox.Frame{Kind: frameGoodbye}, channel: s.last})
+	s.out.Close()
+}
+
+// end tells the objects that their callers are gone.
+func (s *session) end() {
+	s.receiveMu.Lock()
+	defer s.receiveMu.Unlock()
+	s.ended = true
+	s.out.Close()
+	s.term.removeSession(s)
+	s.mu.Lock()
+	calls := slices.Collect(maps.Values(s.calls))
+	s.mu.Unlock()
+	for _, c := range calls {
+		c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
+	}
+}
+
+// watch ends a session with another node when its request ends, or that node has become silent.
+func (s *session) watch(ctx context.Context, in *inbound) {
+	for group.Sleep(ctx, lostAfter/5) && in.silence() < lostAfter {
+	}
+	s.end()
+}
+
+// servedCall is the primary's record of a channel. It implements mailbox.Peer for the object's mailbox.
+type servedCall struct {
+	head      *callHead
+	opening   mailbox.FrameKind
+	reply     func(mailbox.Frame) // has the constraints of Deliver
+	abandoned func()              // called when the caller has ended the channel
+
+	// term.admit sets these.
+	object  *object
+	port    mailbox.Peer
+	started time.Time
+
+	messages atomic.Int64
+
+	mu      sync.Mutex // guards the fields below
+	release func()     // ends the hold of a call or the tracking of a socket; nil after the end
+	socket  bool
+}
+
+// Deliver takes a frame from the object.
+func (c *servedCall) Deliver(f mailbox.Frame) {
+	switch {
+	case f.Kind == mailbox.FrameMessage:
+		c.messages.Add(1)
+	case f.Kind == mailbox.FrameUpgrade:
+		c.upgrade()
+	case f.Ends():
+		c.finish(f)
+	}
+	c.reply(f)
+}
+
+// receive takes a frame from the caller.
+func (c *servedCall) receive(f mailbox.Frame) {
+	if f.Kind == mailbox.FrameMessage {
+		c.messages.Add(1)
+		c.mu.Lock()
+		isSocket := c.socket
+		c.mu.Unlock()
+		if isSocket {
+			c.observe(eventMessage, time.Now(), f)
+		}
+	}
+	if c.port.Deliver(f); f.Ends() {
+		c.finish(mailbox.CloseFrame(socket.CloseNormal, ""))
+		c.abandoned()
+	}
+}
+
+// upgrade turns the call into a socket, for which a handover does not wait.
+func (c *servedCall) upgrade() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.release == nil {
+		return
+	}
+	c.release()
+	c.observe(eventFetch, c.started, mailbox.Frame{Kind: mailbox.FrameUpgrade})
+	cfg := &c.object.term.service.cfg
+	untrack := cfg.Groups.TrackSocket(c.object.ref.Function, c.head.origin, c.messages.Load)
+	cfg.Metrics.sockets.Inc()
+	c.socket, c.release = true, func() {
+		untrack()
+		cfg.Metrics.sockets.Dec()
+	}
+}
+
+func (c *servedCall) finish(last mailbox.Frame) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.release == nil {
+		return
+	}
+	c.release()
+	if c.release = nil; c.socket {
+		c.observe(eventClose, time.Now(), mailbox.Frame{})
+	} else if last.Kind != mailbox.FrameRefused {
+		c.observe(eventCall+eventKind(c.opening-mailbox.FrameCall), c.started, last)
+	}
+}

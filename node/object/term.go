@@ -1,0 +1,236 @@
+package object
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+const (
+	// An idle group has no heartbeats, so a primary with objects asks a majority every confirmInterval. Otherwise it would keep
+	// its sockets open while it is cut off.
+	confirmInterval = time.Second
+	confirmTimeout  = 3 * time.Second
+)
+
+// term is the time during which this node leads a function's group without interruption. Its objects end with it.
+type term struct {
+	service  *Service
+	function string
+	group    *replica.Group
+	number   uint64
+
+	admitting context.Context // done once the term takes no more calls, and its objects should finish
+	drain     context.CancelFunc
+	leading   context.Context // done once they must end at once
+	abort     context.CancelCauseFunc
+	running   sync.WaitGroup // the objects
+	finished  chan struct{}  // closed when the objects and the sessions have ended
+
+	mu        sync.Mutex // guards the fields below; acquired before the mutex of a mailbox
+	objects   map[objectdb.Ref]*object
+	sessions  map[*session]struct{}
+	codes     map[string]*code   // by namespace
+	stopWatch context.CancelFunc // nil while there are no objects
+}
+
+// code is the revision that runs a namespace's objects.
+type code struct {
+	revision *perigee.Revision
+	class    string
+	ctx      context.Context // done when another revision takes over
+	replace  context.CancelFunc
+}
+
+var errTermEnded = fmt.Errorf("the primary of the Durable Object has changed: %w", replica.ErrNotLeader)
+
+// termOf returns the present term of a function's group. It fails with replica.ErrNotLeader, also until the previous term has
+// finished.
+func (s *Service) termOf(function string, g *replica.Group) (*term, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.terms[function]; t != nil {
+		if !t.check() {
+			return nil, replica.ErrNotLeader
+		}
+		return t, nil
+	}
+	t := &term{
+		service: s, function: function, group: g, number: g.Status().Term, finished: make(chan struct{}),
+		objects: map[objectdb.Ref]*object{}, sessions: map[*session]struct{}{}, codes: map[string]*code{},
+	}
+	t.leading, t.abort = context.WithCancelCause(context.Background())
+	t.admitting, t.drain = context.WithCancel(t.leading)
+	if s.closed || !t.check() {
+		return nil, replica.ErrNotLeader
+	}
+	s.terms[function] = t
+	context.AfterFunc(t.admitting, t.finish)
+	return t, nil
+}
+
+// endStaleTerms notices the end of the terms that nothing watches. It implements group.Kind.Expire.
+func (s *Service) endStaleTerms(time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, t := range s.terms {
+		t.check()
+	}
+}
+
+// check ends the term if this node no longer leads in it, and reports whether it takes calls.
+func (t *term) check() bool {
+	cfg, status := &t.service.cfg, t.group.Status()
+	if !status.IsLeader || status.Term != t.number || cfg.Groups.ReplicaOf(cfg.View(), t.function) != t.group || !cfg.Groups.Leads(t.function) {
+		t.abort(errTermEnded)
+	}
+	return t.admitting.Err() == nil
+}
+
+// finish waits for the objects, and then lets the callers look for the next primary.
+func (t *term) finish() {
+	t.mu.Lock() // no object or session is added after this
+	sessions := slices.Collect(maps.Keys(t.sessions))
+	t.mu.Unlock()
+	t.running.Wait()
+	t.abort(errTermEnded)
+	t.service.mu.Lock()
+	delete(t.service.terms, t.function)
+	t.service.mu.Unlock()
+	for _, s := range sessions {
+		s.sayGoodbye()
+	}
+	close(t.finished)
+}
+
+func (t *term) addSession(s *session) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.admitting.Err() != nil {
+		return false
+	}
+	t.sessions[s] = struct{}{}
+	return true
+}
+
+func (t *term) removeSession(s *session) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	delete(t.sessions, s)
+}
+
+// admit posts a call to its object. It returns false if the term has ended, or a handover has begun. A handover waits briefly
+// for the calls that were admitted.
+func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
+	if !t.check() {
+		return false
+	}
+	release, err := t.group.Hold()
+	if err != nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.admitting.Err() != nil {
+		release()
+		return false
+	}
+	ref := objectdb.Ref{Function: t.function, Namespace: c.head.namespace, ID: c.head.id}
+	o := t.objects[ref]
+	if o == nil {
+		o = newObject(t, ref, c.head.name)
+		t.objects[ref] = o
+		t.running.Go(o.run)
+	}
+	if t.stopWatch == nil {
+		var ctx context.Context
+		ctx, t.stopWatch = context.WithCancel(t.leading)
+		go t.watch(ctx)
+	}
+	o.learnName(c.head.name)
+	t.service.cfg.Groups.CountRequest(t.function, c.head.origin)
+	c.object, c.started, c.release = o, time.Now(), release
+	c.port = o.mailbox.Accept(first, c.head.requestID, c)
+	return true
+}
+
+// retire forgets an object that has no instance, and reports whether it did. It keeps one with calls or sockets.
+func (t *term) retire(o *object) bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if !o.mailbox.Empty() {
+		return false
+	}
+	if delete(t.objects, o.ref); len(t.objects) == 0 {
+		t.stopWatch()
+		t.stopWatch = nil
+	}
+	return true
+}
+
+// codeFor returns the code that should run a namespace's objects now, and stops the instances of any other.
+func (t *term) codeFor(namespace string) (*code, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	rev, class, err := t.service.runner.ObjectRevision(t.function, namespace)
+	if c := t.codes[namespace]; c != nil {
+		if err == nil && c.revision.ID == rev.ID {
+			return c, nil
+		}
+		c.replace()
+		delete(t.codes, namespace)
+	}
+	if err != nil {
+		return nil, err
+	}
+	c := &code{revision: rev, class: class}
+	c.ctx, c.replace = context.WithCancel(t.admitting)
+	t.codes[namespace] = c
+	return c, nil
+}
+
+// watch follows the leadership and the revisions while the term has objects.
+func (t *term) watch(ctx context.Context) {
+	viewChanged, tick := t.service.cfg.Watch(ctx), time.NewTicker(confirmInterval)
+	defer tick.Stop()
+	for ctx.Err() == nil {
+		leaderChanged := t.group.LeaderChanged()
+		t.check()
+		t.mu.Lock()
+		namespaces := slices.Collect(maps.Keys(t.codes))
+		t.mu.Unlock()
+		for _, namespace := range namespaces {
+			_, _ = t.codeFor(namespace) // the next call reports a failure
+		}
+		select {
+		case <-ctx.Done():
+		case <-leaderChanged:
+		case _, open := <-viewChanged:
+			if !open {
+				viewChanged = nil
+			}
+		case <-tick.C:
+			t.confirm(ctx)
+		}
+	}
+}
+
+func (t *term) confirm(watching context.Context) {
+	ctx, cancel := context.WithTimeout(watching, confirmTimeout)
+	defer cancel()
+	if err := t.group.Barrier(ctx); err != nil && watching.Err() == nil {
+		if !errors.Is(err, replica.ErrNotLeader) {
+			t.service.cfg.Logger.Warn("stopping Durable Objects, because the primary reaches no majority", "function", t.function, "err", err)
+		}
+		t.abort(errTermEnded)
+	}
+}

@@ -1,0 +1,29 @@
+package node
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/object"
+)
+
+// initObjects sets up the service that runs and calls Durable Objects.
+func (n *Node) initObjects() {
+	n.objects = object.New(object.Config{
+		Self: n.Claims(), View: n.View, Watch: n.gossip.Watch, Groups: n.state.Groups(), Store: n.objectStore,
+		Memory: int64(n.cfg.MemoryBudget / 8), Metrics: object.NewMetrics(n.metricsRegistry), Logger: n.log,
+		Observe: func(s edgeproxy.RequestSummary) { n.observeEvent(s) },
+	})
+}
+
+// failingObjectWarnings explains why callers of the objects on this node have recently seen errors.
+func (n *Node) failingObjectWarnings() (out []admin.Problem) {
+	for _, f := range n.objects.Failures() {
+		out = append(out, functionProblem(admin.ProblemObjectsFailing, admin.SeverityWarning, f.Function, "perigee logs", fmt.Sprintf(
+			"Durable Objects of %s were reset or turned calls away (%d so far, the last at %s, in %s): %q",
+			f.Function, f.Count, f.Last.UTC().Format(time.RFC3339), f.Object, f.Reason)))
+	}
+	return out
+}
