@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -32,7 +33,8 @@ var ErrNotRun = errors.New("the alarm could not be started")
 // Alarm is an attempt at an alarm.
 type Alarm struct {
 	Ref
-	Name    string // see Options.Name
+	Group   *replica.Group // which this node leads
+	Name    string         // see Options.Name
 	Time    time.Time
 	Retries int
 	Token   int64
@@ -45,7 +47,8 @@ func (a Alarm) Event() []byte {
 }
 
 // HandleAlarms sets the function that runs an alarm. It must be called before any other method except Register. run returns
-// once the handler has ended and its ticket is done. An error counts as a failed attempt, unless it wraps ErrNotRun.
+// once the handler has ended and its ticket is done. An error counts as a failed attempt, unless it wraps ErrNotRun or
+// replica.ErrNotLeader.
 func (s *Service) HandleAlarms(run func(ctx context.Context, a Alarm) error) { s.runAlarm = run }
 
 func (st *Storage) storedAlarm() (store.Alarm, error) {
@@ -203,7 +206,7 @@ func (t *term) dueAlarms(now time.Time, running map[Ref]bool) (list []Alarm) {
 					break
 				}
 				if ref := (Ref{t.group.Name(), n.Name, o.ID}); !running[ref] {
-					list = append(list, Alarm{ref, o.Name, o.Alarm.At(), o.Retries, o.Alarm.Token})
+					list = append(list, Alarm{ref, t.group, o.Name, o.Alarm.At(), o.Retries, o.Alarm.Token})
 				}
 			}
 		}
@@ -220,7 +223,7 @@ func (t *term) attempt(a Alarm) {
 	ctx, cancel := context.WithTimeout(t.ctx, alarmTimeout)
 	defer cancel()
 	failure := t.service.runAlarm(ctx, a)
-	if errors.Is(failure, ErrNotRun) {
+	if errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
 		group.Sleep(t.ctx, alarmPause)
 		return
 	}
