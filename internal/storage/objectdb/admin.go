@@ -182,13 +182,20 @@ func (s *Service) Export(ctx context.Context, ref Ref) (io.ReadCloser, error) {
 
 // Delete deletes an object's database and alarm. The Storage of its instance fails with ErrDeleted.
 func (s *Service) Delete(ctx context.Context, ref Ref) error {
-	_, err := decode[any](s.send(ctx, ref.Function, "delete", command{Namespace: ref.Namespace, ID: ref.ID}))
+	c := command{Namespace: ref.Namespace, ID: ref.ID}
+	_, err := decode[any](s.send(ctx, ref.Function, "find", c)) // separately, because a repeated deletion finds nothing
+	if err == nil {
+		_, err = decode[any](s.send(ctx, ref.Function, "delete", c))
+	}
 	return err
 }
 
 // DropNamespace deletes the objects of a class that the function no longer has.
 func (s *Service) DropNamespace(ctx context.Context, function, namespace string) error {
-	_, err := decode[any](s.send(ctx, function, "drop", command{Namespace: namespace}))
+	_, err := s.List(ctx, function, namespace, "", 1) // as in Delete
+	if err == nil {
+		_, err = decode[any](s.send(ctx, function, "drop", command{Namespace: namespace}))
+	}
 	return err
 }
 

@@ -44,6 +44,7 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, call *group.Call)
 			if result.Objects, err = s.readArchive(r.Context(), g, r.URL.Query().Get("namespace"), r.Body); err != nil {
 				result.Error = err.Error()
 			}
+			_, _ = io.Copy(io.Discard, r.Body) // an HTTP/1 server cannot end a full-duplex call with an unread body
 			return json.NewEncoder(w).Encode(result)
 		}), nil
 	}
@@ -81,6 +82,8 @@ func (in inspection) run(ctx context.Context, operation string) (any, error) {
 		return in.list()
 	case "drop":
 		return nil, in.drop(ctx)
+	case "delete":
+		return nil, in.delete(ctx)
 	}
 	object, err := in.object()
 	if err != nil {
@@ -93,15 +96,8 @@ func (in inspection) run(ctx context.Context, operation string) (any, error) {
 		return in.keys(ctx)
 	case "query":
 		return in.read(ctx, &sqlrun.Call{Request: &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: in.SQL}}, Each: true}})
-	case "delete":
-		pending, err := in.replace(ctx, in.group, in.ref, archived{})
-		if err == nil {
-			err = pending.Wait(ctx)
-		}
-		if errors.Is(err, pagedb.ErrUnknown) { // another attempt does no harm
-			err = replica.ErrNotLeader
-		}
-		return nil, err
+	case "find":
+		return object, nil
 	}
 	return nil, group.Errorf(http.StatusBadRequest, "the primary does not know the operation %.40q: upgrade that node", operation)
 }
@@ -153,12 +149,20 @@ func (in inspection) list() (Page, error) {
 	return page, err
 }
 
+func (in inspection) delete(ctx context.Context) error {
+	pending, err := in.replace(ctx, in.group, in.ref, archived{})
+	if err == nil {
+		err = pending.Wait(ctx)
+	}
+	if errors.Is(err, pagedb.ErrUnknown) { // another attempt does no harm
+		return replica.ErrNotLeader
+	}
+	return err
+}
+
 func (in inspection) drop(ctx context.Context) error {
 	if in.declarationsOf(in.view(), in.ref.Function).inUse(in.Namespace) {
 		return group.Errorf(http.StatusConflict, "the namespace %s is in use: deploy %s with its class deleted first, and wait for the rollout to finish", in.Namespace, in.ref.Function)
-	}
-	if _, err := in.list(); err != nil {
-		return err
 	}
 	t, err := in.termOf(in.group)
 	if err != nil {

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -294,5 +296,26 @@ func BenchmarkTurn(b *testing.B) {
 				}
 			})
 		}
+	}
+}
+
+// Upkeep and status read the Summary after every write, so its cost must not depend on the number of objects.
+func BenchmarkSummaryAfterAWrite(b *testing.B) {
+	for _, count := range []int{1, 200_000} {
+		b.Run(fmt.Sprint(count), func(b *testing.B) {
+			w := newWorld(b, tempDir(b))
+			w.must(SeedGroup(ctx, w.group, "Cart", count))
+			o := w.object(1)
+			for b.Loop() {
+				o.alarmIn(time.Hour)
+				o.save()
+				w.must(o.term.propose(ctx, store.Op{Kind: store.OpSweep}))
+				w.namespace()
+			}
+			files, _ := filepath.Glob(filepath.Join(w.dir, "groups", "*", "state.db"))
+			info, err := os.Stat(files[0])
+			w.must(err)
+			b.ReportMetric(float64(info.Size())/float64(count), "bytes/object")
+		})
 	}
 }
