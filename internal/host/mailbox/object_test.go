@@ -1,0 +1,162 @@
+package mailbox
+
+import (
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+
+	"github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+type countingBudget struct{ atomic.Int64 }
+
+func (b *countingBudget) Reserve(bytes int64) bool { b.Add(bytes); return true }
+func (b *countingBudget) Release(bytes int64)      { b.Add(-bytes) }
+
+type testTicket struct {
+	done chan struct{}
+	err  error
+}
+
+func (t *testTicket) Done() <-chan struct{} { return t.done }
+func (t *testTicket) Err() error            { return t.err }
+
+// testObject plays the guest, the storage and the callers of one object.
+type testObject struct {
+	*Mailbox
+	budget  countingBudget
+	gate    *Gate
+	pending Ticket
+	replies []string
+}
+
+func newTestObject() *testObject {
+	o := &testObject{}
+	o.Mailbox = NewForObject(&o.budget, nil)
+	o.wake()
+	return o
+}
+
+func (o *testObject) wake() {
+	o.gate = NewGate(func(bool) Ticket { return o.pending }, &o.budget)
+	o.Attach(Guest{Object: &Object{Gate: o.gate}})
+}
+
+func (o *testObject) write() *testTicket {
+	t := &testTicket{done: make(chan struct{})}
+	o.pending = t
+	return t
+}
+
+func (o *testObject) Deliver(f Frame) {
+	if f.Kind != FrameAck {
+		o.replies = append(o.replies, strings.TrimPrefix(fmt.Sprintf("%d %s", f.Code, f.Data), "0 "))
+	}
+}
+
+// call posts a call, and lets the guest take it.
+func (o *testObject) call(kind FrameKind) *stream {
+	o.Accept(Frame{Kind: kind}, "", o)
+	e, _ := o.take()
+	return e.stream
+}
+
+func (o *testObject) expect(t *testing.T, want ...string) {
+	t.Helper()
+	synctest.Wait()
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if !slices.Equal(o.replies, want) {
+		t.Errorf("the callers got %q, want %q", o.replies, want)
+	}
+	o.replies = nil
+}
+
+func TestOutputLeavesInOrderAndOnlyAfterItsWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newTestObject()
+		reply := func(text string) { o.call(FrameCall).sendFrame(Frame{Kind: FrameLast, Data: []byte(text)}) }
+		first := o.write()
+		reply("a")
+		o.pending = nil
+		reply("b")
+		second := o.write()
+		reply("lost")
+		o.pending = nil
+		reply("behind the lost one")
+		o.Accept(Frame{Kind: FrameCall, Text: true, Data: []byte("waiting")}, "", o)
+		o.expect(t)
+		close(first.done)
+		o.expect(t, "a", "b")
+		second.err = errors.New("lost")
+		if close(second.done); o.gate.Drain(t.Context()) {
+			t.Error("Drain did not report the loss")
+		}
+		o.Detach(&Reset{Code: socket.CloseRestart, Reason: "reset"})
+		o.expect(t, "1012 reset", "1012 reset")
+		if e, _ := o.take(); e.data != "waiting" || o.budget.Load() != 0 {
+			t.Errorf("the next instance got %v, and %d bytes are reserved", e.data, o.budget.Load())
+		}
+	})
+}
+
+type bodyReader chan string
+
+func (r bodyReader) RoundTrip(req *http.Request) (*http.Response, error) {
+	body, err := io.ReadAll(req.Body)
+	r <- string(body)
+	return nil, err
+}
+
+func TestPartOfUploadWaitsForItsWrites(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o, received := newTestObject(), make(bodyReader)
+		body, upload := io.Pipe()
+		go o.gate.Transport(received).RoundTrip(&http.Request{Body: body})
+		io.WriteString(upload, "sent")
+		synctest.Wait()
+		lost := o.write()
+		o.gate.BeforeOutbound(false)
+		io.WriteString(upload, "held")
+		lost.err = errors.New("lost")
+		if close(lost.done); <-received != "sent" {
+			t.Error("the server received a part whose writes were lost")
+		}
+	})
+}
+
+func TestOnlyHibernatableSocketsOutliveTheirInstance(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newTestObject()
+		o.object.autoResponse = &[2]string{"ping", "pong"}
+		kept, plain := o.call(FrameFetch), o.call(FrameFetch)
+		for _, s := range []*stream{kept, plain} {
+			s.sendFrame(Frame{Kind: FrameUpgrade, Data: []byte("101")})
+			s.unparkLocked()
+		}
+		kept.channel.hibernatable = &hibernatable{}
+		if <-o.OfferSleep(PendingWork) {
+			t.Error("the object sleeps with an ordinary socket")
+		}
+		o.Detach(nil)
+		kept.Deliver(Frame{Kind: FrameMessage, Text: true, Data: []byte("ping")})
+		o.expect(t, "101", "101", "1012 the function is restarting", "pong")
+		if _, pending := o.Pending(); pending {
+			t.Error("an automatic response wakes the object")
+		}
+		kept.Deliver(Frame{Kind: FrameMessage, Text: true, Data: []byte("hello")})
+		kept.Deliver(CloseFrame(4000, "bye"))
+		o.wake()
+		message, _ := o.take()
+		closed, _ := o.take()
+		if message.data != "hello" || closed.data != "4000 bye" || !o.Empty() || o.budget.Load() != 0 {
+			t.Errorf("the next instance got %v and %v, and %d bytes are reserved", message.data, closed.data, o.budget.Load())
+		}
+	})
+}
