@@ -48,6 +48,7 @@ func (c *Conn) Dial(ctx context.Context, outbound http.RoundTripper, url string,
 type clientTransport struct {
 	outbound http.RoundTripper
 	conn     io.ReadWriteCloser
+	check    closeCheck
 	err      error
 }
 
@@ -64,10 +65,7 @@ func (t *clientTransport) RoundTrip(r *http.Request) (resp *http.Response, err e
 	return resp, nil
 }
 
-func (t *clientTransport) Read(p []byte) (int, error) {
-	n, err := t.conn.Read(p)
-	return n, disconnected(err)
-}
+func (t *clientTransport) Read(p []byte) (int, error) { return t.check.read(t.conn, p) }
 
 func (t *clientTransport) Write(p []byte) (int, error) {
 	n, err := t.conn.Write(p)

@@ -68,6 +68,7 @@ func (h completedHandshake) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 type serverTransport struct {
 	net.Conn // nil; the library uses only the methods below
 	in       *io.PipeReader
+	check    closeCheck
 	out      http.ResponseWriter
 	writeMu  sync.Mutex // held during a write
 	closed   atomic.Bool
@@ -75,10 +76,7 @@ type serverTransport struct {
 	closeMu sync.Mutex // held during Close
 }
 
-func (t *serverTransport) Read(p []byte) (int, error) {
-	n, err := t.in.Read(p)
-	return n, disconnected(err)
-}
+func (t *serverTransport) Read(p []byte) (int, error) { return t.check.read(t.in, p) }
 
 func (t *serverTransport) Write(p []byte) (int, error) {
 	t.writeMu.Lock()

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/iotest"
 	"testing/synctest"
 	"time"
 )
@@ -136,6 +137,7 @@ func TestFramingFollowsRFC6455(t *testing.T) {
 		"5.5.1 close with one byte":        {frames{hello, masked(0x88, "a")}, violation},
 		"5.5.1 longest reason":             {frames{closeWith(1000, strings.Repeat("r", 123))}, []string{bye}},
 		"5.5.1 oversized reason":           {frames{hello, closeWith(1000, strings.Repeat("r", 124))}, violation},
+		"5.5.1 invalid reason":             {frames{hello, closeWith(1000, "\xed\xa0\x80")}, []string{"text hello", "close 1007"}},
 		"5.5.1 data after close":           {frames{closeWith(1001, ""), hello, masked(0x89, "")}, []string{"close 1001"}},
 		"5.5.1 close inside a message":     {frames{masked(0x01, "a"), closeWith(1000, ""), masked(0x80, "b")}, []string{bye}},
 	}
@@ -178,6 +180,16 @@ func TestFramingFollowsRFC6455(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestInvalidCloseFrameEndsTheConnectionWithoutWaiting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, began := serveEcho(t, 1<<30), time.Now()
+		go func() { _, _ = s.client.Write(closeWith(999, "")) }()
+		if got := s.transcript(t, false); !slices.Equal(got, []string{"close 1002"}) || time.Since(began) > 0 {
+			t.Errorf("got %q after %v", got, time.Since(began))
+		}
+	})
 }
 
 func TestMessageSizeIsLimited(t *testing.T) {
@@ -288,6 +300,26 @@ func FuzzDecoderIgnoresHowTheStreamIsSplit(f *testing.F) {
 			return out.String()
 		}
 		if whole, bytewise := decode(len(stream)+1), decode(1); whole != bytewise {
+			t.Errorf("whole: %s\nbytewise: %s", whole, bytewise)
+		}
+	})
+}
+
+func FuzzCloseCheckIgnoresHowTheStreamIsSplit(f *testing.F) {
+	f.Add(slices.Concat(masked(0x82, strings.Repeat("\x88", 200)), closeWith(1000, "é"), masked(0x81, "late")))
+	f.Add([]byte("\x82\x7f\x00\x00\x00\x00\x00\x00\x00\x01\x88\x88\x03\x03\xe8\xff"))
+	f.Fuzz(func(t *testing.T, stream []byte) {
+		pass := func(r io.Reader) string {
+			var c closeCheck
+			var out []byte
+			for buf := make([]byte, 4<<10); ; {
+				n, err := c.read(r, buf)
+				if out = append(out, buf[:n]...); err != nil {
+					return fmt.Sprintf("%q, %v", out, err)
+				}
+			}
+		}
+		if whole, bytewise := pass(bytes.NewReader(stream)), pass(iotest.OneByteReader(bytes.NewReader(stream))); whole != bytewise {
 			t.Errorf("whole: %s\nbytewise: %s", whole, bytewise)
 		}
 	})
