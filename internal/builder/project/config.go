@@ -217,5 +217,8 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 		"config":    config,
 		"locations": map[string]any{"regions": cmp.Or(p.options.Regions, perigee.BuiltinRegions()).All(), "countries": geo.CountryGroups()},
 	}
+	if p.webSocketBinaryType != "" {
+		platform.Data["websocket"] = map[string]string{"binaryType": p.webSocketBinaryType}
+	}
 	return platform
 }

@@ -51,6 +51,7 @@ type Project struct {
 	staticIgnoreRules   string   // rules in addition to .assetsignore
 	platform            source.Platform
 	jsRuntimeConfig     runtimeConfig
+	webSocketBinaryType string // the default in a Worker; "" for other programs
 	warnings            []string
 	migrationDirs       map[string]string // by database: Wrangler's directory, relative to Dir, which the manifest cannot always name
 	workersKVBuckets    []string          // the buckets that stand for Wrangler's KV namespaces

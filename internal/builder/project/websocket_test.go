@@ -47,7 +47,9 @@ func webSocketServers(t *testing.T, origin string) files {
 func TestWebSocketServersRunOnCluster(t *testing.T) {
 	need.Long(t)
 	origin := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if c, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{"chat"}}); err == nil {
+		if r.URL.Path == "/origin/deny" {
+			w.WriteHeader(http.StatusUnauthorized)
+		} else if c, err := websocket.Accept(w, r, &websocket.AcceptOptions{Subprotocols: []string{"chat"}}); err == nil {
 			defer c.CloseNow()
 			for kind, data, err := c.Read(r.Context()); err == nil; kind, data, err = c.Read(r.Context()) {
 				_ = c.Write(r.Context(), kind, data) // the next read fails too
@@ -134,6 +136,15 @@ func TestWebSocketServersRunOnCluster(t *testing.T) {
 		for _, c := range open {
 			c.expect("closed 1012")
 		}
+	})
+	run("a Worker passes a socket on with fetch", "pair", func(s *session) {
+		s.expect([]string{"GET", "/"}, "200 blob")
+		if _, resp, _ := s.dial(members[0], "/origin/deny"); resp == nil || resp.StatusCode != http.StatusUnauthorized {
+			s.t.Errorf("a refused handshake got %v", resp)
+		}
+		c := s.connectTo(members[0], "/origin")
+		s.check(c.conn.Write(s.t.Context(), websocket.MessageBinary, []byte{0xff}))
+		c.send("text").expect("binary ff").expect("text")
 	})
 	run("failover", "node", func(s *session) {
 		primary := func() *devcluster.Member {
@@ -222,12 +233,17 @@ func (s *session) dial(m *devcluster.Member, path string) (*websocket.Conn, *htt
 	return websocket.Dial(s.t.Context(), "wss://"+s.function+".localhost"+path, &websocket.DialOptions{HTTPClient: s.cluster.Client(m), Subprotocols: []string{"other", "chat"}})
 }
 
-// connect opens a socket. Like a real client, it tries again while there is no primary.
 func (s *session) connect(m *devcluster.Member) *chatClient {
+	s.t.Helper()
+	return s.connectTo(m, "/")
+}
+
+// connectTo opens a socket. Like a real client, it tries again while there is no primary.
+func (s *session) connectTo(m *devcluster.Member, path string) *chatClient {
 	s.t.Helper()
 	c := &chatClient{session: s}
 	poll.NoError(s.t, 2*time.Minute, "a WebSocket through "+string(m.ID()), func() (err error) {
-		c.conn, _, err = s.dial(m, "/")
+		c.conn, _, err = s.dial(m, path)
 		return err
 	})
 	s.t.Cleanup(func() { c.conn.CloseNow() })

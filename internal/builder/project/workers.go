@@ -24,6 +24,7 @@ const (
 	defaultWorkersRetries   = 3
 	jsonMessagesCompatDate  = "2024-03-18" // from this compatibility date, queue messages are JSON by default
 	navigationCompatDate    = "2025-04-01" // from this compatibility date, not_found_handling applies to browser navigations
+	blobMessagesCompatDate  = "2026-03-17" // from this compatibility date, binary WebSocket messages are Blobs by default
 )
 
 // applyWrangler completes the project from a Wrangler configuration. file is the entry point if nothing else names one.
@@ -78,6 +79,10 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		}
 	}
 	o.Modules, o.HasWranglerConfig = append(o.Modules, "callee", "status-text"), true
+	if p.webSocketBinaryType = "arraybuffer"; slices.Contains(c.CompatibilityFlags, "websocket_standard_binary_type") ||
+		c.CompatibilityDate >= blobMessagesCompatDate && !slices.Contains(c.CompatibilityFlags, "no_websocket_standard_binary_type") {
+		p.webSocketBinaryType = "blob"
+	}
 	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relativeToProject(c.File, c.TSConfig)
 	for _, rule := range c.Rules {
 		for _, glob := range rule.Globs {

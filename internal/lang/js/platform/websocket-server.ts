@@ -7,11 +7,11 @@ import { residency } from '../runtime/dispatch.ts';
 import { abnormalClose, forget, Kind, readNext } from '../runtime/mailbox.ts';
 import { defineInterfaces, state } from '../web/define.ts';
 import { Response } from '../web/response.ts';
-import { attach, closed, readyStates, receive, transmit, unconnected, WebSocket, type SocketState } from '../web/websocket.ts';
+import { attach, closed, readyStates, receive, transmit, unconnected, WebSocket, workerBinaryType, type SocketState } from '../web/websocket.ts';
 
 function newPair(role: SocketState['role'], readyState: number): [WebSocket, WebSocket] {
   const ends: [WebSocket, WebSocket] = [new WebSocket(unconnected), new WebSocket(unconnected)];
-  ends.forEach((end, i) => Object.assign(end[state], { role, readyState, binaryType: 'arraybuffer', peer: ends[1 - i], inbox: [] }));
+  ends.forEach((end, i) => Object.assign(end[state], { role, readyState, binaryType: workerBinaryType ?? 'arraybuffer', peer: ends[1 - i], inbox: [] }));
   return ends;
 }
 
@@ -21,6 +21,11 @@ export class WebSocketPair {
 
   constructor() {
     [this[0], this[1]] = newPair('pair', readyStates.OPEN);
+  }
+
+  *[Symbol.iterator](): Generator<WebSocket> {
+    yield this[0];
+    yield this[1];
   }
 }
 

@@ -1,6 +1,7 @@
 // WebSocket (https://websockets.spec.whatwg.org/). The same class is a client, one end of a WebSocketPair, or the result of
 // Deno.upgradeWebSocket (platform/websocket-server.ts). The host speaks the protocol.
 //perigee:provides WebSocket
+import settings from 'perigee:data/websocket';
 import './messaging.ts';
 import { host, isBytes, viewOf } from '../host.ts';
 import { uncaught } from '../runtime/console.ts';
@@ -13,6 +14,9 @@ import { createTimer } from './timers.ts';
 
 export const readyStates = { CONNECTING: 0, OPEN: 1, CLOSING: 2, CLOSED: 3 };
 const { CONNECTING, OPEN, CLOSING, CLOSED } = readyStates;
+
+/** Set only for a Worker, whose compatibility date decides it. */
+export const workerBinaryType = (settings as { binaryType?: BinaryType }).binaryType;
 
 const noStatus = 1005;
 const maxReasonBytes = 123;
@@ -35,6 +39,8 @@ export interface SocketState {
   /** Set while a Blob is being read. Later output waits for it. */
   sending?: Promise<void>;
   closedLocally?: boolean;
+  /** Set between the error event and the close event. */
+  failed?: boolean;
   handlers: Record<string, EventListener | null>;
 }
 
@@ -51,7 +57,7 @@ export class WebSocket extends EventTarget {
 
   constructor(url: unknown, protocols: string | string[] | ClientOptions = []) {
     super();
-    this[state] = { role: 'client', readyState: CONNECTING, url: '', protocol: '', binaryType: 'blob', handlers: {} };
+    this[state] = { role: 'client', readyState: CONNECTING, url: '', protocol: '', binaryType: workerBinaryType ?? 'blob', handlers: {} };
     if (url !== unconnected) connect(this, url, typeof protocols === 'string' || Array.isArray(protocols) ? { protocols } : protocols);
   }
 
@@ -59,8 +65,8 @@ export class WebSocket extends EventTarget {
     return this[state].readyState;
   }
 
-  get url(): string {
-    return this[state].url;
+  get url(): string | null {
+    return this[state].role === 'pair' ? null : this[state].url;
   }
 
   get protocol(): string {
@@ -163,10 +169,10 @@ function guarded(listener: EventListenerOrEventListenerObject): EventListener {
   return guard;
 }
 
-/** A client may only use the codes of applications. */
+/** Outside Workers, a client may only use the codes of applications. */
 function isValidCode(code: number, role: SocketState['role']): boolean {
   if (code === 1000 || (code >= 3000 && code <= 4999)) return Number.isInteger(code);
-  return role !== 'client' && [1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014].includes(code);
+  return (role !== 'client' || workerBinaryType !== undefined) && [1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014].includes(code);
 }
 
 function connect(socket: WebSocket, address: unknown, { protocols = [], headers }: ClientOptions): void {
@@ -202,15 +208,14 @@ export function receive(socket: WebSocket, kind: number, data: string | Bytes): 
     const at = (data as string).indexOf(' ');
     closed(socket, Number(data.slice(0, at)), (data as string).slice(at + 1));
   } else if (kind === Kind.Error) {
-    const error = new TypeError(`WebSocket failed: ${data}`);
-    socket.dispatchEvent(new ErrorEvent('error', { message: error.message, error }));
+    fail(socket, data as string);
   } else if (kind !== Kind.Writable) {
     if (kind !== Kind.Open) dispatchMessage(socket, data);
     else if (s.readyState === CONNECTING) {
       s.readyState = OPEN;
       s.protocol = data as string;
       socket.dispatchEvent(new Event('open'));
-    }
+    } else if (s.role === 'client') fail(socket, 'it was closed before it had connected');
     if (s.handle !== undefined) readNext(s.handle);
   }
 }
@@ -221,9 +226,22 @@ function dispatchMessage(socket: WebSocket, content: string | Bytes): void {
   if (readyState === OPEN) socket.dispatchEvent(new MessageEvent('message', { data }));
 }
 
+/** Reports an error. The close event must follow. */
+function fail(socket: WebSocket, cause: string): void {
+  const s = socket[state];
+  if (s.readyState === CLOSED) return;
+  s.readyState = CLOSED;
+  s.failed = true;
+  const error = new TypeError(`WebSocket failed: ${cause}`);
+  socket.dispatchEvent(new ErrorEvent('error', { message: error.message, error }));
+}
+
 export function closed(socket: WebSocket, code: number, reason: string): void {
-  if (socket[state].readyState === CLOSED) return;
-  socket[state].readyState = CLOSED;
+  const s = socket[state];
+  if (s.role === 'server' && code === abnormalClose) fail(socket, 'the connection was lost'); // as in Deno
+  if (s.failed) [code, reason, s.failed] = [abnormalClose, '', false];
+  else if (s.readyState === CLOSED) return;
+  s.readyState = CLOSED;
   socket.dispatchEvent(new CloseEvent('close', { code, reason, wasClean: code !== abnormalClose }));
 }
 
