@@ -175,3 +175,14 @@ func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 		w.awaitPrimary("fra-1")
 	})
 }
+
+func TestReleasedProcessKnowsTheNewPrimaryOfASingleInstance(t *testing.T) {
+	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
+		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })
+		w.settled(GuaranteeMajority)
+		old := w.service("fra-1")
+		if old.Release(); w.home().Node == "fra-1" || old.groups.Leads(function) {
+			w.t.Errorf("the View names %s", w.home().Node)
+		}
+	})
+}

@@ -146,7 +146,7 @@ func (r *Replicator) leaseRevision(rev *perigee.Revision) (_ context.Context, re
 			t.byRevision = map[perigee.RevisionID]*revisionLease{}
 		}
 		lease = &revisionLease{}
-		lease.ctx, lease.end = context.WithCancel(r.lifetimeCtx)
+		lease.ctx, lease.end = context.WithCancel(context.Background()) // an upgrade stops the Replicator long before the gateway
 		t.byRevision[rev.ID] = lease
 		go r.watchLease(rev, lease)
 	}

@@ -21,10 +21,11 @@ func (s *Service) Led() map[string]uint64 {
 // Primary returns the node that most likely leads a function's group.
 func (s *Service) Primary(function string) perigee.NodeID { return s.primaryOf(s.cfg.View(), function) }
 
-// Leads reports whether Led includes a function.
+// Leads reports whether Led includes a function, unless this process has resigned and its View is out of date.
 func (s *Service) Leads(function string) bool {
 	_, ok := s.ledGroup(s.cfg.View(), function)
-	return ok
+	_, resigned := s.resigned.Load(function)
+	return ok && !resigned
 }
 
 func (s *Service) ledGroup(v *perigee.View, function string) (id uint64, ok bool) {

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 // During an upgrade two processes serve requests, but only one owns the state directory. The other one forwards to it
@@ -34,12 +35,28 @@ func (s *Service) Release() {
 		defer cancel()
 		var all sync.WaitGroup
 		for _, g := range st.Replicas.Groups() {
-			all.Go(func() { g.Resign(ctx) })
+			all.Go(func() {
+				g.Resign(ctx)
+				s.awaitSuccessor(ctx, g)
+			})
 		}
 		all.Wait()
 	}
 	s.dirReleased.Store(true)
 	s.Close()
+}
+
+// awaitSuccessor waits until the View names the new primary of a function with a single instance. The View is about to be
+// frozen, and this process's gateway needs it to route requests until the next process takes over.
+func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
+	fn := s.cfg.View().Desired.Functions[g.Name()]
+	if status := g.Status(); fn == nil || fn.Live.Manifest.Isolation != "single" || status.IsLeader || status.Voters() < 2 {
+		return
+	}
+	s.resigned.Store(g.Name(), true)
+	isSelf := func(h *perigee.Home) bool { return h != nil && h.Node == s.cfg.Self.ID }
+	for isSelf(LatestHome(s.cfg.View(), g.Name())) && Sleep(ctx, leaderPollInterval) {
+	}
 }
 
 // Released reports whether Release has finished transferring leaderships.
