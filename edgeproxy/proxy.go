@@ -48,6 +48,7 @@ type Proxy struct {
 	passthroughGate   drainGate // tracks TLS connections that this node passes through to other gateways
 	cacheFillGate     drainGate // tracks requests that the cache sends to functions
 	tunnels           tunnelRegistry
+	primaries         primaryWatches
 	draining          atomic.Bool
 }
 

@@ -1,0 +1,50 @@
+package edgeproxy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+func (w *world) setPrimary(id perigee.NodeID) {
+	v := w.view.Load()
+	d := *v.Desired
+	d.Homes = map[string][]*perigee.Home{"hello": {{Node: id}}}
+	w.view.Store(&perigee.View{Desired: &d, Observed: v.Observed})
+}
+
+func TestRequestLeavesAReplacedPrimaryOnlyIfThatHasFailed(t *testing.T) {
+	for _, c := range []struct {
+		method string
+		state  perigee.NodeState
+		want   string
+	}{
+		{"GET", perigee.NodeAlive, "200 [syd-1]"},
+		{"GET", perigee.NodeSuspect, "200 [syd-1 fra-1]"},
+		{"POST", perigee.NodeSuspect, "502 [syd-1]"},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			w := near()
+			w.change(func(m *perigee.Manifest) { m.Isolation = "single" })
+			w.setPrimary("syd-1")
+			h := newHops().on("fra-1", answers("new")).on("syd-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
+				w.setPrimary("fra-1")
+				w.changeNode("syd-1", func(p *perigee.Peer) { p.State = c.state })
+				select {
+				case <-r.Context().Done():
+					return nil, perigee.Load{}, context.Canceled
+				case <-time.After(5 * time.Second):
+					return answers("old")(r)
+				}
+			})
+			rec, _ := send(newProxy(t, w, "wdc-1", failing(errors.New("never here")), h), request(c.method, "/", nil))
+			equal(t, fmt.Sprint(c.method, " on a node that is ", c.state), fmt.Sprint(rec.Code, h.tried()), c.want)
+		})
+	}
+}
