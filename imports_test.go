@@ -61,7 +61,7 @@ var groups = map[string][]string{
 	"internal/cluster/objectaccess": {"internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/storage", "internal/host/hostcall"},
+	"internal/storage/objectdb": {"internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
 
 	// DNS challenges are subject to residency rules.
 	"internal/cluster/ingress": {"internal/cluster/feature", "placement"},

@@ -190,6 +190,10 @@ func TestOperatorInspectsAndReplacesObjectsThroughAnotherNode(t *testing.T) {
 	t.Parallel()
 	c, ctx := newCluster(t, foundEmpty, "fra", "ams"), t.Context()
 	primary, other := c.nodes["fra"], c.nodes["ams"]
+	poll.Until(t, "the other node has a replica", func() bool { // a stream is not repeated when the primary announces that
+		homes := c.view.Load().Desired.Homes["shop"]
+		return len(homes) > 0 && homes[0].Standby == "ams"
+	})
 	st := c.fillCart(primary)
 	c.must(primary.Seed(ctx, "shop", "Cart", 4))
 	var ids []string

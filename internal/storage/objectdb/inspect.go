@@ -39,8 +39,11 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, call *group.Call)
 	r := call.Request
 	if call.Name == operationImport {
 		return stream(r, func(w io.Writer) error {
+			_, err := io.WriteString(w, "\n") // sends the head, for which the caller waits only briefly
+			if err != nil {
+				return err
+			}
 			var result importResult
-			var err error
 			if result.Objects, err = s.readArchive(r.Context(), g, r.URL.Query().Get("namespace"), r.Body); err != nil {
 				result.Error = err.Error()
 			}

@@ -60,21 +60,6 @@ type Ref struct {
 
 func (r Ref) database() string { return store.ObjectDatabase(r.Namespace, r.ID) }
 
-// NamespaceOf returns the name under which the objects of a class are stored.
-func NamespaceOf(m *perigee.Manifest, class string) string {
-	return cmp.Or(m.Objects[class].Namespace, class)
-}
-
-// ClassOf returns the class that a manifest implements for a namespace.
-func ClassOf(m *perigee.Manifest, namespace string) (class string, ok bool) {
-	for class, c := range m.Objects {
-		if c.Function == "" && !c.Deleted && NamespaceOf(m, class) == namespace {
-			return class, true
-		}
-	}
-	return "", false
-}
-
 // Config holds the dependencies of a Service. Only Pages is required.
 type Config struct {
 	Pages *pagedb.Set

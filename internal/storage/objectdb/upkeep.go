@@ -3,9 +3,11 @@ package objectdb
 import (
 	"context"
 	"errors"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -62,7 +64,7 @@ func (s *Service) runsAlarms(function string, n *store.Namespace) bool {
 // implements accepts a nil manifest.
 func implements(m *perigee.Manifest, namespace string) (ok bool) {
 	if m != nil {
-		_, ok = ClassOf(m, namespace)
+		_, ok = objectaccess.Class(m, namespace)
 	}
 	return ok
 }
@@ -88,15 +90,7 @@ func (d declarations) inUse(namespace string) bool {
 // deleted reports whether the function is gone, or says that a class is. A class that is only absent keeps its objects,
 // because a rollback must not delete them.
 func (d declarations) deleted(namespace string) bool {
-	if d.live == nil {
-		return true
-	}
-	for class, c := range d.live.Objects {
-		if c.Deleted && NamespaceOf(d.live, class) == namespace {
-			return true
-		}
-	}
-	return false
+	return d.live == nil || slices.Contains(objectaccess.DeletedNamespaces(d.live), namespace)
 }
 
 // changes returns the operations that make the stored namespaces match the declarations.
