@@ -65,16 +65,7 @@ func bundleOnWorkerd(script string) server {
 
 // startWorkerd serves the file bundle.js in dir.
 func startWorkerd(ctx context.Context, dir, addr, compatibility string) (*exec.Cmd, error) {
-	found, _ := filepath.Glob(filepath.Join(packagesDir, "node_modules/@cloudflare/workerd-*/bin/workerd")) // bypass npm's wrapper process
-	if len(found) == 0 {
-		return nil, errors.New("workerd is not installed in " + packagesDir)
-	}
-	config := filepath.Join(dir, "workerd.capnp")
-	if err := os.WriteFile(config, fmt.Appendf(nil, workerdConfig, compatibility, addr), 0o600); err != nil {
-		return nil, err
-	}
-	c := exec.CommandContext(ctx, found[0], "serve", config)
-	return c, c.Start()
+	return serve.StartWorkerd(ctx, packagesDir, dir, fmt.Sprintf(workerdConfig, compatibility, addr))
 }
 
 // startListening starts a command that takes its address from the variables HOST and PORT.

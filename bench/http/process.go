@@ -2,61 +2,10 @@ package main
 
 import (
 	"context"
-	"fmt"
-	"os"
-	"path/filepath"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee/bench/serve"
 )
-
-// processTree returns a process and its descendants. On systems without /proc, the figures of this file are 0.
-func processTree(pid int) []int {
-	tree := []int{pid}
-	statFiles, _ := filepath.Glob("/proc/[0-9]*/stat")
-	for _, name := range statFiles {
-		stat, _ := os.ReadFile(name)
-		afterCommand := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')')+1:])) // the state, then the parent
-		if len(afterCommand) > 1 && afterCommand[1] == strconv.Itoa(pid) {
-			child, _ := strconv.Atoi(filepath.Base(filepath.Dir(name)))
-			tree = append(tree, processTree(child)...)
-		}
-	}
-	return tree
-}
-
-// memoryMiB returns the proportional set size of processes. Unlike the resident size, it counts pages that instances or
-// workers share only once.
-func memoryMiB(pids []int) (total float64) {
-	for _, pid := range pids {
-		rollup, _ := os.ReadFile(fmt.Sprintf("/proc/%d/smaps_rollup", pid))
-		for line := range strings.Lines(string(rollup)) {
-			if f := strings.Fields(line); len(f) > 1 && f[0] == "Pss:" {
-				kib, _ := strconv.ParseFloat(f[1], 64)
-				total += kib / 1024
-			}
-		}
-	}
-	return total
-}
-
-// threadTimes returns the CPU time of each thread of the processes.
-func threadTimes(pids []int) map[string]time.Duration {
-	times := map[string]time.Duration{}
-	for _, pid := range pids {
-		threads, _ := filepath.Glob(fmt.Sprintf("/proc/%d/task/*/schedstat", pid))
-		for _, name := range threads {
-			stat, _ := os.ReadFile(name)
-			running, _, _ := strings.Cut(string(stat), " ")
-			if nanoseconds, err := strconv.ParseInt(running, 10, 64); err == nil {
-				times[name] = time.Duration(nanoseconds)
-			}
-		}
-	}
-	return times
-}
 
 // The least time and the least number of requests in one measurement of CPU time.
 const (
@@ -66,15 +15,11 @@ const (
 
 // cpuMillisPerRequest sends requests one at a time, so that none is counted in part.
 func (s *runningServer) cpuMillisPerRequest(ctx context.Context) (float64, error) {
-	before, requests := threadTimes(s.pids), 0
+	before, requests := serve.ThreadTimes(s.pids), 0
 	for start := time.Now(); requests < cpuSampleRequests || time.Since(start) < cpuSampleTime; requests++ {
 		if err := serve.Await(ctx, s.addr, host, path); err != nil {
 			return 0, err
 		}
 	}
-	var used time.Duration
-	for thread, after := range threadTimes(s.pids) {
-		used += after - before[thread]
-	}
-	return used.Seconds() * 1e3 / float64(requests), nil
+	return serve.CPUSince(before, s.pids).Seconds() * 1e3 / float64(requests), nil
 }

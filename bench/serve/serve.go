@@ -124,6 +124,20 @@ func StartWasmtime(ctx context.Context, component, addr string) (*exec.Cmd, erro
 	return c, c.Start()
 }
 
+// StartWorkerd writes a configuration to dir, and runs it with the workerd that npm has installed in packagesDir.
+func StartWorkerd(ctx context.Context, packagesDir, dir, config string) (*exec.Cmd, error) {
+	found, _ := filepath.Glob(filepath.Join(packagesDir, "node_modules/@cloudflare/workerd-*/bin/workerd")) // bypass npm's wrapper process
+	if len(found) == 0 {
+		return nil, errors.New("workerd is not installed in " + packagesDir)
+	}
+	file := filepath.Join(dir, "workerd.capnp")
+	if err := os.WriteFile(file, []byte(config), 0o600); err != nil {
+		return nil, err
+	}
+	c := exec.CommandContext(ctx, found[0], "serve", file)
+	return c, c.Start()
+}
+
 // Run runs a command and includes its output in any error.
 func Run(c *exec.Cmd) error {
 	if out, err := c.CombinedOutput(); err != nil {
