@@ -117,6 +117,15 @@ var adminRoutes = []struct {
 	{route: "POST /v1/sql/{function}/{database}/restore", request: "POST /v1/sql/shop/main/restore?at=2001-01-01T00:00:00Z", needs: deployKey, status: 409, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/erase-history", needs: deployKey, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/delete", needs: deployKey, status: 409, resident: true},
+	{route: "GET /v1/objects/{function}", needs: deployKey, resident: true},
+	{route: "GET /v1/objects/{function}/{class}", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/objects/{function}/{class}/info", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/objects/{function}/{class}/keys", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/objects/{function}/{class}/query", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/objects/{function}/{class}/export", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/objects/{function}/{class}/delete", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/objects/{function}/{class}/import", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/objects/{function}/{class}/drop", needs: deployKey, status: 404, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "POST /v1/queue/shop/mail?delay=1h", body: literalBody(private), needs: deployKey, status: 202, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "GET /v1/queue/shop/mail?do=retry", needs: deployKey, reads: true, resident: true},
@@ -270,7 +279,7 @@ store = "s3:unused" # a development cluster keeps it on the nodes
 	period := "from=" + now.AddDate(0, 0, -1).Format(time.RFC3339) + "&to=" + now.AddDate(0, 0, 1).Format(time.RFC3339)
 	digest, err := perigee.Digest{1}.MarshalText()
 	noError(t, err)
-	return strings.NewReplacer("{name}", "shop", "{function}", "shop", "{database}", "main", "{node}", "fra-1", "{id}", bucket, "{period}", period, "{digest}", string(digest))
+	return strings.NewReplacer("{name}", "shop", "{function}", "shop", "{database}", "main", "{class}", "Cart", "{node}", "fra-1", "{id}", bucket, "{period}", period, "{digest}", string(digest))
 }
 
 // adminCaller is a key with a connection to one node's mesh port.

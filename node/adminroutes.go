@@ -89,6 +89,17 @@ func (n *Node) adminRoutes() []adminRoute {
 		{"POST /v1/sql/{function}/{database}/erase-history", n.functionInScope, n.sqlCommand(sqladmin.EraseHistory, admin.ActionSQLEraseHistory)},
 		{"POST /v1/sql/{function}/{database}/delete", n.functionInScope, n.sqlCommand(sqladmin.Delete, admin.ActionSQLDelete)},
 
+		// Durable Objects
+		{"GET /v1/objects/{function}", n.functionInScope, n.objectRoute(n.listObjectClasses)},
+		{"GET /v1/objects/{function}/{class}", n.functionInScope, n.objectRoute(n.listObjects)},
+		{"GET /v1/objects/{function}/{class}/info", n.functionInScope, n.oneObjectRoute(n.showObject)},
+		{"GET /v1/objects/{function}/{class}/keys", n.functionInScope, n.oneObjectRoute(n.listObjectKeys)},
+		{"POST /v1/objects/{function}/{class}/query", n.functionInScope, n.oneObjectRoute(n.queryObject)},
+		{"GET /v1/objects/{function}/{class}/export", n.functionInScope, n.oneObjectRoute(n.exportObject)},
+		{"POST /v1/objects/{function}/{class}/delete", n.functionInScope, n.oneObjectRoute(n.deleteObject)},
+		{"POST /v1/objects/{function}/{class}/import", n.functionInScope, n.objectRoute(n.importObjects)},
+		{"POST /v1/objects/{function}/{class}/drop", n.functionInScope, n.objectRoute(n.dropObjects)},
+
 		// Certificates
 		{"GET /v1/certs", anyKey, jsonHandler(func(r *http.Request) (any, error) { return n.certIssuer.Status(r.Context(), n.webCerts), nil })},
 		{"GET /v1/certs/ca", anyKey, jsonHandler(n.serveWebCA)},

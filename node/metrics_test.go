@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/usage"
@@ -93,6 +94,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	newCAExpiryMetrics(&reg, time.Now())
 	join.NewMetrics(&reg)
 	worker.NewMetrics(&reg)
+	object.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
 	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), newProblemMetrics(nil))
@@ -133,7 +135,8 @@ func metricTables(t *testing.T, metrics []metric) string {
 	slices.SortFunc(metrics, func(a, b metric) int { return cmp.Compare(a.name, b.name) })
 	var doc strings.Builder
 	for _, group := range []struct{ pkg, title string }{
-		{"function", "Functions"}, {"bucket", "Buckets"}, {"sql", "SQL databases"}, {"blob", "Blob stores"}, {"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"},
+		{"function", "Functions"}, {"bucket", "Buckets"}, {"sql", "SQL databases"}, {"blob", "Blob stores"}, {"object", "Durable Objects"},
+		{"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"},
 		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
 		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
 	} {
@@ -157,7 +160,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 // checkName checks that a metric is named perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
-	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
+	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|object|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
 		t.Errorf("%s: want perigee_<package>_<noun>_<unit>", m.name)
 	}
 	if total := strings.HasSuffix(m.name, "_total"); total != (m.kind == "counter") {

@@ -48,6 +48,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
@@ -108,6 +109,7 @@ type Node struct {
 	sql             *sqldb.Service
 	sqlAdmin        *sqladmin.Service
 	objectStore     *objectdb.Service
+	objectActivity  *group.Kind
 	blobs           *blob.Service
 	files           *pagefile.Service
 	removal         removalLock

@@ -23,6 +23,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 	n.initSQL()
 	n.initObjectStore()
 	n.initObjects()
+	n.registerObjectActivity()
 	n.initBlobs()
 	n.state.Handle(mux)
 	n.initRestore(mux)

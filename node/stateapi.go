@@ -45,6 +45,8 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 				out.Databases = append(out.Databases, k)
 			case k.Kind == state.KindBlob:
 				out.Blobs = append(out.Blobs, k)
+			case k.Kind == state.KindObjects:
+				out.Objects = append(out.Objects, k)
 			}
 		}
 		return err
@@ -77,7 +79,7 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 			}
 		}
 	}
-	for _, list := range [][]state.Kept{out.Buckets, out.Databases, out.Blobs} {
+	for _, list := range [][]state.Kept{out.Buckets, out.Databases, out.Blobs, out.Objects} {
 		slices.SortFunc(list, func(a, b state.Kept) int {
 			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
 		})

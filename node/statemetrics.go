@@ -17,8 +17,8 @@ import (
 // stateMetricsTimeout limits how long a scrape waits for the storage. Values that take longer are omitted.
 const stateMetricsTimeout = 3 * time.Second
 
-// stateMetrics exports buckets, databases, blob stores, queues, schedules and budgets. Only the node that is responsible for one of them
-// exports it, so a sum over the cluster counts it once.
+// stateMetrics exports buckets, databases, blob stores, objects, queues, schedules and budgets. Only the node that is
+// responsible for one of them exports it, so a sum over the cluster counts it once.
 type stateMetrics struct {
 	node  *Node
 	descs []*prometheus.Desc
@@ -26,6 +26,7 @@ type stateMetrics struct {
 	bucketKeys, bucketBytes, bucketLimit     *prometheus.Desc
 	sqlBytes, sqlLimit, sqlHistory           *prometheus.Desc
 	blobObjects, blobBytes, blobLimit        *prometheus.Desc
+	objectsStored, objectBytes               *prometheus.Desc
 	queueWaiting, queueDead, queueDeliveries *prometheus.Desc
 	cronRuns, cronLastRun, cronLastFailed    *prometheus.Desc
 	budgetSpent, budgetAmount                *prometheus.Desc
@@ -35,7 +36,7 @@ func newStateMetrics(n *Node) *stateMetrics {
 	m := &stateMetrics{node: n}
 	labelHelp := map[string]string{
 		"function": "its name", "bucket": "its name", "database": "its name", "store": "its name", "queue": "its name", "schedule": "the cron expression and the path",
-		"budget": "function NAME or account NAME", "then": "stop, throttle or warn",
+		"namespace": "the name under which a class's objects are stored", "budget": "function NAME or account NAME", "then": "stop, throttle or warn",
 	}
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		for _, label := range labels {
@@ -56,6 +57,8 @@ func newStateMetrics(n *Node) *stateMetrics {
 	m.blobObjects = desc("blob_store_objects", "Objects in an embedded blob store whose primary is this node.", "function", "store")
 	m.blobBytes = desc("blob_store_bytes", "Size of those objects.", "function", "store")
 	m.blobLimit = desc("blob_store_limit_bytes", "Size at which the store rejects uploads.", "function", "store")
+	m.objectsStored = desc("object_namespace_objects", "Durable Objects with stored data or an alarm whose primary is this node.", "function", "namespace")
+	m.objectBytes = desc("object_namespace_bytes", "Size of the stored Durable Objects whose primary is this node.", "function", "namespace")
 	m.queueWaiting = desc("queue_waiting_messages", "Messages that have not been delivered yet, including delayed ones.", "function", "queue")
 	m.queueDead = desc("queue_dead_messages", "Dead-lettered messages.", "function", "queue")
 	m.queueDeliveries = desc("queue_deliveries_total", "Attempts to deliver a message. Label outcome: ok, retry, dead.", "function", "queue", "outcome")
@@ -102,7 +105,7 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 	exported := map[[3]string]bool{} // a bucket is listed twice while it is converted from an earlier format
 	for _, b := range buckets {
 		id := [3]string{b.Function, b.Bucket, b.Kind}
-		if b.Role != state.KeptHome || strings.HasPrefix(b.Bucket, "_") || b.Location != "" || exported[id] {
+		if b.Role != state.KeptHome || b.Kind == "" && strings.HasPrefix(b.Bucket, "_") || b.Location != "" || exported[id] {
 			continue
 		}
 		exported[id] = true
@@ -114,6 +117,9 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 		case state.KindBlob:
 			size, limit = m.blobBytes, m.blobLimit
 			gauge(m.blobObjects, float64(b.Keys), id[:2]...)
+		case state.KindObjects:
+			size, b.Limits.Size = m.objectBytes, 0 // a limit applies to each object
+			gauge(m.objectsStored, float64(b.Keys), id[:2]...)
 		default:
 			gauge(m.bucketKeys, float64(b.Keys), id[:2]...)
 		}

@@ -67,6 +67,9 @@ func (c Change) Description() string {
 		ActionSQLMigrate:      "migrated database " + target + " of " + c.Function,
 		ActionSQLEraseHistory: "erased the history of database " + target + " of " + c.Function,
 		ActionSQLDelete:       "deleted database " + target + " of " + c.Function,
+		ActionObjectDelete:    "deleted a " + target + " object of " + c.Function,
+		ActionObjectsImport:   "imported " + target + " objects of " + c.Function,
+		ActionObjectsDrop:     "deleted all " + target + " objects of " + c.Function,
 		ActionTokenCreate:     "created token " + target,
 		ActionTokenRevoke:     "revoked token " + target,
 		ActionKeyAdd:          "added key " + target,
@@ -119,6 +122,11 @@ const (
 	ActionSQLMigrate      Action = "sql_migrate"
 	ActionSQLEraseHistory Action = "sql_erase_history"
 	ActionSQLDelete       Action = "sql_delete"
+
+	// Target is the class or the namespace. The name and the ID of an object are not recorded.
+	ActionObjectDelete  Action = "object_delete"
+	ActionObjectsImport Action = "objects_import"
+	ActionObjectsDrop   Action = "objects_drop"
 )
 
 // The actions that concern the cluster.

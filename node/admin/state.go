@@ -18,7 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// State lists the buckets, SQL databases and blob stores on all nodes.
+// State lists the buckets, SQL databases, blob stores and Durable Object namespaces on all nodes.
 type State struct {
 	Buckets []state.Kept              `json:"buckets"`
 	Homes   map[string]StateHome      `json:"homes"`          // by function
@@ -26,11 +26,12 @@ type State struct {
 	NATS    string                    `json:"nats,omitempty"` // why the sizes of external NATS buckets are unavailable
 
 	Databases []state.Kept `json:"databases,omitempty"`
-	Blobs     []state.Kept `json:"blobs,omitempty"` // blob stores
+	Blobs     []state.Kept `json:"blobs,omitempty"`   // blob stores
+	Objects   []state.Kept `json:"objects,omitempty"` // namespaces of Durable Objects
 }
 
-// All returns the buckets, then the databases, then the blob stores.
-func (s State) All() []state.Kept { return slices.Concat(s.Buckets, s.Databases, s.Blobs) }
+// All returns the buckets, then the databases, then the blob stores, then the namespaces.
+func (s State) All() []state.Kept { return slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) }
 
 // StateHome describes the primary and the other replicas of a function's state.
 type StateHome struct {

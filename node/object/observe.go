@@ -54,7 +54,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Name: "perigee_object_events_total", Help: "Events of the Durable Objects on this node. Label kind: rpc, fetch, alarm, message, close.",
 	}, []string{"kind"})
 	m := &Metrics{
-		awake:   prometheus.NewGauge(prometheus.GaugeOpts{Name: "perigee_objects_awake", Help: "Durable Objects that have an instance on this node."}),
+		awake:   prometheus.NewGauge(prometheus.GaugeOpts{Name: "perigee_object_instances", Help: "Durable Objects that have an instance on this node."}),
 		sockets: prometheus.NewGauge(prometheus.GaugeOpts{Name: "perigee_object_sockets", Help: "Open WebSockets of the Durable Objects on this node, including hibernating ones."}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_object_failures_total",

@@ -1,0 +1,86 @@
+// Package objectapi defines the responses of the admin routes below /v1/objects, which docs/admin-api.md lists.
+package objectapi
+
+import (
+	"slices"
+	"strings"
+	"time"
+)
+
+// MaxPage is the largest number of objects or keys in one response.
+const MaxPage = 1000
+
+// Class summarizes the Durable Objects of one namespace.
+type Class struct {
+	Class     string    `json:"class"` // "" if the live revision has no class for the namespace
+	Namespace string    `json:"namespace"`
+	Objects   int64     `json:"objects"` // those that have stored data or an alarm
+	Bytes     int64     `json:"bytes"`
+	Alarms    int64     `json:"alarms"`
+	Awake     int       `json:"awake"`
+	Sockets   int       `json:"sockets"`
+	Removed   time.Time `json:"removed,omitzero"` // when its class was deleted
+}
+
+// Object describes an object that has stored data, an alarm, an instance or sockets.
+type Object struct {
+	ID           string    `json:"id"`
+	Name         string    `json:"name,omitempty"`
+	Bytes        int64     `json:"bytes"`
+	Created      time.Time `json:"created,omitzero"`
+	Modified     time.Time `json:"modified,omitzero"`
+	Alarm        time.Time `json:"alarm,omitzero"`
+	AlarmRetries int       `json:"alarm_retries,omitempty"`
+	Activity
+}
+
+// Activity is the part of an object that exists only in the primary's memory.
+type Activity struct {
+	Awake       bool  `json:"awake"`
+	Sockets     int   `json:"sockets"`
+	Calls       int   `json:"calls"` // in progress
+	MemoryBytes int64 `json:"memory_bytes"`
+}
+
+// Page is a part of a class's objects, ordered by ID.
+type Page struct {
+	Objects []Object `json:"objects"`
+	Next    string   `json:"next,omitempty"` // the parameter after for the next page; "" on the last one
+}
+
+// Details describes one object.
+type Details struct {
+	Object
+	Keys   int64    `json:"keys"`
+	Tables []string `json:"tables"`
+}
+
+// KeyPage is a part of an object's key-value storage, ordered by key.
+type KeyPage struct {
+	Keys []Key  `json:"keys"`
+	Next string `json:"next,omitempty"`
+}
+
+// Key is an entry of an object's key-value storage.
+type Key struct {
+	Key   string `json:"key"`
+	Bytes int    `json:"bytes"`
+	Value string `json:"value"` // as text, which is cut off if it is long
+}
+
+// Merge adds the active objects to a page of stored ones that begins after an ID. An active object may have stored
+// nothing, so the page can grow, and is then cut at limit.
+func (p *Page) Merge(active []Object, after string, limit int) {
+	compare := func(a, b Object) int { return strings.Compare(a.ID, b.ID) }
+	stored := len(p.Objects)
+	for _, o := range active {
+		if i, found := slices.BinarySearchFunc(p.Objects[:stored], o, compare); found {
+			p.Objects[i].Activity = o.Activity
+		} else if o.ID > after && (p.Next == "" || o.ID <= p.Next) {
+			p.Objects = append(p.Objects, o)
+		}
+	}
+	if slices.SortFunc(p.Objects, compare); len(p.Objects) > limit {
+		p.Objects, p.Next = p.Objects[:limit], p.Objects[limit-1].ID
+	}
+}

@@ -1,0 +1,35 @@
+package objectapi
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+)
+
+func TestPagesListEachStoredOrActiveObjectOnce(t *testing.T) {
+	stored := []Object{{ID: "b", Bytes: 1}, {ID: "d", Bytes: 1}, {ID: "e", Bytes: 1}, {ID: "g", Bytes: 1}}
+	var active []Object
+	for _, id := range []string{"h", "d", "a", "c", "i", "j"} {
+		active = append(active, Object{ID: id, Activity: Activity{Sockets: 2}})
+	}
+	want := []string{"a02", "b10", "c02", "d12", "e10", "g10", "h02", "i02", "j02"}
+	for limit := 1; limit <= len(want)+1; limit++ {
+		var got []string
+		for after, more := "", true; more; more = after != "" {
+			page := Page{Objects: slices.DeleteFunc(slices.Clone(stored), func(o Object) bool { return o.ID <= after })}
+			if len(page.Objects) > limit {
+				page = Page{Objects: page.Objects[:limit], Next: page.Objects[limit-1].ID}
+			}
+			if page.Merge(active, after, limit); len(page.Objects) > limit {
+				t.Fatalf("a page has %d objects, but the limit is %d", len(page.Objects), limit)
+			}
+			for _, o := range page.Objects {
+				got = append(got, fmt.Sprintf("%s%d%d", o.ID, o.Bytes, o.Sockets))
+			}
+			after = page.Next
+		}
+		if !slices.Equal(got, want) {
+			t.Errorf("limit %d: got %v, want %v", limit, got, want)
+		}
+	}
+}

@@ -1,0 +1,35 @@
+package admin
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+)
+
+// Objects sends a request to the route below /v1/objects that has the given path segments, and returns the body of a
+// successful response. docs/admin-api.md lists the routes.
+func (c *Client) Objects(ctx context.Context, method string, segments []string, query url.Values, body io.Reader) (io.ReadCloser, error) {
+	path := "/v1/objects"
+	for _, segment := range segments {
+		if segment == "" {
+			return nil, errors.New("the names of the function and the class must not be empty")
+		}
+		path += "/" + url.PathEscape(segment)
+	}
+	resp, err := c.do(ctx, method, path+"?"+query.Encode(), body)
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound && !strings.Contains(resp.Header.Get("Content-Type"), "json") { // the route is missing
+		return nil, fmt.Errorf("%s runs a release without Durable Objects: upgrade all nodes first", c.name)
+	}
+	return nil, c.responseError(resp)
+}

@@ -1,0 +1,97 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/ops/objectapi"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// The calls of Node.objectActivity.
+const (
+	listActiveObjects = "list"
+	resetActiveObject = "reset" // takes the parameters namespace and id
+)
+
+// registerObjectActivity lets any allowed node reach the instances and sockets of objects, which only the primary knows.
+func (n *Node) registerObjectActivity() {
+	groups := n.state.Groups()
+	n.objectActivity = &group.Kind{
+		PeerPath: "/object-activity", ProcessPath: "/object-activity",
+		Forward:     func(_, _ *http.Request) {},
+		NewFeatures: func(*http.Request) string { return "Durable Objects" },
+		FromPeer: func(function, name string, r *http.Request) (*http.Response, error) {
+			return groups.ServeForwarded(n.objectActivityCall(function, name, r))
+		},
+		FromProcess: func(function, name string, r *http.Request) (*http.Response, error) {
+			return groups.Route(n.objectActivityCall(function, name, r))
+		},
+		Serve: n.serveObjectActivity,
+	}
+	groups.Register(n.objectActivity)
+}
+
+func (n *Node) objectActivityCall(function, name string, r *http.Request) *group.Call {
+	return &group.Call{Kind: n.objectActivity, Function: function, Name: name, Request: r, Repeatable: true, ReadOnly: true}
+}
+
+func (n *Node) serveObjectActivity(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
+	if err := g.Barrier(ctx); err != nil {
+		return nil, err
+	}
+	query, byNamespace := call.Request.URL.Query(), map[string][]objectapi.Object{}
+	for _, a := range n.objects.Active(call.Function) {
+		id := objectid.ID(a.ID).String()
+		if call.Name == resetActiveObject {
+			if a.Namespace != query.Get("namespace") || id != query.Get("id") {
+				continue
+			}
+			n.objects.Reset(call.Function, a.Namespace, a.ID)
+		}
+		byNamespace[a.Namespace] = append(byNamespace[a.Namespace], objectapi.Object{
+			ID: id, Name: a.Name, Activity: objectapi.Activity{Awake: a.Awake, Sockets: a.Sockets, Calls: a.Calls, MemoryBytes: a.MemoryBytes},
+		})
+	}
+	return group.RespondJSON(call.Request, byNamespace)
+}
+
+// activeObjects returns the objects of a function that are awake or have sockets, by namespace.
+func (n *Node) activeObjects(ctx context.Context, function string) (map[string][]objectapi.Object, error) {
+	return n.callObjectActivity(ctx, function, listActiveObjects, nil)
+}
+
+// resetObject ends an object's instance and closes its sockets. It reports whether the object had any.
+func (n *Node) resetObject(ctx context.Context, ref objectdb.Ref) (bool, error) {
+	reset, err := n.callObjectActivity(ctx, ref.Function, resetActiveObject, url.Values{"namespace": {ref.Namespace}, "id": {objectid.ID(ref.ID).String()}})
+	return len(reset) > 0, err
+}
+
+// callObjectActivity returns the objects that a call concerns, by namespace.
+func (n *Node) callObjectActivity(ctx context.Context, function, name string, query url.Values) (byNamespace map[string][]objectapi.Object, err error) {
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?"+query.Encode(), nil)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := n.state.Groups().Route(n.objectActivityCall(function, name, r))
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
+		return nil, group.Errorf(resp.StatusCode, "%s", strings.TrimSpace(string(text)))
+	}
+	if err := json.NewDecoder(resp.Body).Decode(&byNamespace); err != nil {
+		return nil, fmt.Errorf("list the active objects of %s: %w", function, err)
+	}
+	return byNamespace, nil
+}
