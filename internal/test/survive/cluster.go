@@ -24,6 +24,7 @@ type ClusterConfig struct {
 	Host    string    // loopback address of all listeners; default 127.0.0.1
 	Nodes   int       // 1 to 3
 	Log     io.Writer // receives the node logs
+	CodeDir string    // compiled code that the nodes share, which saves compiling an engine on each; optional
 
 	Writes []WriteKind // what the tests of faults write; default BucketWrites
 }
@@ -50,6 +51,11 @@ func (cfg ClusterConfig) Start(ctx context.Context) (_ *Cluster, err error) {
 		m := &nodeProcess{program: cfg.Program, dir: filepath.Join(cfg.Dir, string(region)), region: region, host: cfg.Host, httpAddr: "any", log: cfg.Log}
 		if err := os.MkdirAll(m.dir, 0o700); err != nil {
 			return nil, err
+		}
+		if cfg.CodeDir != "" {
+			if err := errors.Join(os.Mkdir(string(m.dataDir()), 0o700), os.Symlink(cfg.CodeDir, m.dataDir().Path("code"))); err != nil {
+				return nil, err
+			}
 		}
 		if c.machines = append(c.machines, m); len(c.machines) > 1 {
 			err = m.join(ctx, c.machines[0])
@@ -147,6 +153,12 @@ func (c *Cluster) StateDir(i int) string { return c.machines[i].stateDir() }
 
 // PID returns the ID of a node's process.
 func (c *Cluster) PID(i int) int { return c.machines[i].pid }
+
+// KillNode sends SIGKILL to a node and waits until it has exited.
+func (c *Cluster) KillNode(i int) { c.machines[i].kill() }
+
+// StartNode starts a node after KillNode, and waits until it is ready.
+func (c *Cluster) StartNode(ctx context.Context, i int) error { return c.machines[i].start(ctx) }
 
 // Kill sends SIGKILL to all nodes and waits until they have exited.
 func (c *Cluster) Kill() {

@@ -4,6 +4,18 @@ import { chromium } from "playwright-core";
 /** @typedef {import("playwright-core").Page} Page */
 
 /**
+ * Starts a browser, which the caller must close.
+ * @param {string[]} flags
+ */
+export function launch(...flags) {
+  return chromium.launch({
+    executablePath: process.env.CHROMIUM,
+    chromiumSandbox: process.getuid?.() !== 0, // Chromium does not start as root with its sandbox
+    args: ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync", ...flags],
+  });
+}
+
+/**
  * Signs in to a dashboard and calls a function with the page. Fails if any page has a script error, violates the
  * Content-Security-Policy or sends a request to another origin.
  * @param {string} link
@@ -11,11 +23,7 @@ import { chromium } from "playwright-core";
  * @param {import("playwright-core").BrowserContextOptions} options
  */
 export async function withDashboard(link, use, options = {}) {
-  const browser = await chromium.launch({
-    executablePath: process.env.CHROMIUM,
-    chromiumSandbox: process.getuid?.() !== 0, // Chromium does not start as root with its sandbox
-    args: ["--disable-gpu", "--disable-quic", "--no-first-run", "--disable-background-networking", "--disable-component-update", "--disable-sync"],
-  });
+  const browser = await launch();
   try {
     const baseURL = new URL(link).origin;
     const context = await browser.newContext({ baseURL, viewport: { width: 1280, height: 800 }, reducedMotion: "reduce", ...options });
