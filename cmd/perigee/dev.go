@@ -31,8 +31,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"It defaults to the current directory. FILE is a JavaScript, TypeScript or Python file. A file, or a project\n" +
 			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
 			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
-			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster. The project's SQL databases and\n" +
-			"blobs are kept for the next run. Use --keep to preserve buckets and queues too.",
+			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster. The project's SQL databases,\n" +
+			"blobs and Durable Objects are kept for the next run. Use --keep to preserve buckets and queues too.",
 		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
 		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -71,7 +71,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	f.StringVar(&listen, "listen", "", "`ADDRESS` for clients, as IP, IP:PORT or :PORT; the port is for plain HTTP (default: localhost:8080, or a free port)")
 	f.StringSliceVar(&d.OutboundAllow, "outbound-allow", nil, "comma-separated private `ADDRESSES` that functions may connect to, each as CIDR, IP or IP:PORT")
 	f.StringVar(&d.StateFile, "keep", "", "load buckets and queues from `FILE` at startup and save them there on exit")
-	f.StringVar(&d.DataDir, "data", "", "keep SQL databases and blobs in this `DIR` (default: one for the project, beside the saved contexts)")
+	f.StringVar(&d.DataDir, "data", "", "keep SQL databases, blobs and Durable Objects in this `DIR` (default: one for the project, beside the saved contexts)")
 	f.BoolVarP(&d.Verbose, "verbose", "v", false, "print the nodes' logs")
 	f.BoolVar(&d.Tour, "tour", false, "demonstrate placement and failover: call the function from each region, pin it to one and stop that region, kill the primary of a counter, and let a route move to its data")
 	f.BoolVar(&d.ExitAfterTour, "once", false, "with --tour, exit after the tour, with status 1 if a step had an unexpected result")

@@ -4,10 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"fmt"
-	"maps"
 	"os"
-	"slices"
 	"strings"
 	"time"
 
@@ -69,11 +66,7 @@ func newSQLLs(t *clusterTarget) *cobra.Command {
 				out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), display.Size(perigee.Bytes(k.Bytes)), perigee.Bytes(k.Limits.Size).String(),
 					display.Size(perigee.Bytes(k.HistoryBytes)), since, k.Bookmark)
 			}
-			for _, name := range slices.Sorted(maps.Keys(s.Homes)) {
-				for _, problem := range stateProblems(s.Homes[name]) {
-					fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", problem)
-				}
-			}
+			printStateProblems(cmd.ErrOrStderr(), s)
 			return t.printTable(cmd, list, out)
 		},
 	}

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -32,14 +33,14 @@ func newState(t *clusterTarget) *cobra.Command {
 
 func newStateLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, databases and blob stores, or the keys in a bucket", Args: maxArgs(3),
+		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, databases, blob stores and object namespaces, or the keys in a bucket", Args: maxArgs(3),
 		Long: "Without a bucket, ls lists the buckets on every node with their role: \"primary\", \"replica\", \"set aside\" for\n" +
 			"data that a promotion or a restore has superseded, or \"removed\" for a bucket that is no longer in the\n" +
 			"manifest. Removed buckets are deleted after 30 days, unless you declare them again. In JSON, the first two\n" +
 			"roles are \"home\" and \"copy\". A \"read replica\" only serves local reads, and does not protect the data.\n\n" +
-			"SQL databases and blob stores have their own tables. The last table shows when each function's writes are\n" +
-			"acknowledged: once two of three nodes have them (\"majority\"), once both nodes have them (\"standby\"),\n" +
-			"or once the primary has them (\"async\" and \"single\").\n" +
+			"SQL databases, blob stores and the namespaces of Durable Objects have their own tables.\n\n" +
+			"The last table shows when each function's writes are acknowledged: once two of three nodes have them\n" +
+			"(\"majority\"), once both nodes have them (\"standby\"), or once the primary has them (\"async\" and \"single\").\n" +
 			"The write latency is a disk sync plus the round trip from the primary to the replica that it waits for.\n\n" +
 			"With a bucket, ls lists its keys, ordered by their last write.",
 		Example: "  perigee state ls\n  perigee state ls shop carts users/",
@@ -86,7 +87,10 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 	if len(s.Buckets) == 0 && len(s.All()) > 0 {
 		out = nil
 	}
-	tables := []*display.Table{out, storeTable(s.Databases, "DATABASE", "HISTORY"), storeTable(s.Blobs, "BLOB STORE", "OBJECTS"), replicationTable(s.Homes)}
+	tables := []*display.Table{
+		out, storeTable(s.Databases, "DATABASE", "HISTORY"), storeTable(s.Blobs, "BLOB STORE", "OBJECTS"),
+		storeTable(s.Objects, "NAMESPACE", "OBJECTS"), replicationTable(s.Homes),
+	}
 	for i, table := range slices.DeleteFunc(tables, func(t *display.Table) bool { return t == nil }) {
 		if i > 0 {
 			fmt.Fprintln(stdout)
@@ -95,11 +99,7 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 			return err
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(s.Homes)) {
-		for _, problem := range stateProblems(s.Homes[name]) {
-			fmt.Fprintf(stderr, "warning: %s\n", problem)
-		}
-	}
+	printStateProblems(stderr, s)
 	if s.NATS != "" {
 		fmt.Fprintf(stderr, "sizes of NATS buckets are unavailable: %s\n", s.NATS)
 	}
@@ -109,7 +109,15 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 	return nil
 }
 
-// storeTable lists databases or blob stores. It returns nil if there are none.
+func printStateProblems(stderr io.Writer, s admin.State) {
+	for _, name := range slices.Sorted(maps.Keys(s.Homes)) {
+		for _, problem := range stateProblems(s.Homes[name]) {
+			fmt.Fprintf(stderr, "warning: %s\n", problem)
+		}
+	}
+}
+
+// storeTable lists databases, blob stores or namespaces. It returns nil if there are none.
 func storeTable(list []state.Kept, name, detail string) *display.Table {
 	if len(list) == 0 {
 		return nil
@@ -138,15 +146,21 @@ func formatStoreSize(k state.Kept) string {
 	}
 }
 
-// printStoreSizes prints a line for each database and blob store of a function. It prints nothing if the key may not see them.
+// printStoreSizes prints a line for each database, blob store and class of a function. It prints nothing if the key may not
+// see them.
 func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perigee.Manifest) {
-	if len(m.SQL)+len(m.Blobs) == 0 {
+	if len(m.SQL)+len(m.Blobs)+len(m.Objects) == 0 {
 		return
 	}
 	s, _ := p.State(ctx, m.Name) // `perigee state ls` explains a failure
 	for _, k := range slices.Concat(s.Databases, s.Blobs) {
 		if k.Role == state.KeptHome {
 			fmt.Fprintf(w, "[%s.%s]: %s, primary %s\n", k.Kind, k.Bucket, formatStoreSize(k), k.Node)
+		}
+	}
+	for _, k := range s.Objects {
+		if class, ok := objectaccess.Class(m, k.Bucket); ok && k.Role == state.KeptHome {
+			fmt.Fprintf(w, "[objects.%s]: %s, %s, primary %s\n", class, display.Plural(k.Keys, "object"), formatStoreSize(k), k.Node)
 		}
 	}
 }
@@ -306,8 +320,8 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 		Long: "Export reads the bucket on the primary. Use --id to export another entry of `perigee state ls`, such as a\n" +
 			"replica while there is no primary, or a bucket that was set aside by a promotion. If several nodes have\n" +
 			"an entry with that ID, choose one with --id NODE/ID.\n\n" +
-			"BUCKET may also name a SQL database, which is written as a SQLite file, or a blob store, which is written as a\n" +
-			"tar archive.",
+			"BUCKET may also name a SQL database, which is written as a SQLite file, or a blob store or a namespace of\n" +
+			"Durable Objects, which are written as tar archives.",
 		Example: "  perigee state export shop carts > carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -342,7 +356,7 @@ func findBucket(ctx context.Context, p *admin.Person, function, bucket, id strin
 			return state.Kept{}, err
 		}
 		h := s.Homes[function]
-		all := slices.Concat(s.Blobs, s.Databases, s.Buckets) // selectBucket takes the last one if names are equal
+		all := slices.Concat(s.Objects, s.Blobs, s.Databases, s.Buckets) // selectBucket takes the last one if names are equal
 		candidates, plainID, err := narrowToNode(all, bucket, id)
 		if err != nil {
 			return state.Kept{}, err

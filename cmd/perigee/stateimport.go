@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -33,7 +34,8 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have\n" +
 			"already expired according to their \"modified\" field and the bucket's TTL are skipped.\n\n" +
 			"If BUCKET names a blob store, the input is a tar archive, and each file becomes an object with a new upload\n" +
-			"time. For a SQL database, use `perigee sql import`.",
+			"time. If it names a class of Durable Objects, the input is an export of the same namespace, and replaces\n" +
+			"the objects that it contains. For a SQL database, use `perigee sql import`.",
 		Example: "  perigee state import shop carts < carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil && !internal {
@@ -44,11 +46,15 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil { // the bucket request explains any error
-				switch storeKind(&fn.Live.Manifest, args[1]) {
+				switch kind := storeKind(&fn.Live.Manifest, args[1]); kind {
 				case state.KindSQL:
 					return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", args[1], args[0])
-				case state.KindBlob:
-					n, err := remote.ImportBlobs(cmd.Context(), p.Client, args[0], args[1], cmd.InOrStdin())
+				case state.KindBlob, state.KindObjects:
+					importArchive := remote.ImportBlobs
+					if kind == state.KindObjects {
+						importArchive = remote.ImportObjects
+					}
+					n, err := importArchive(cmd.Context(), p.Client, args[0], args[1], cmd.InOrStdin())
 					if err != nil {
 						return fmt.Errorf("after %s: %w", display.Plural(n, "object"), err)
 					}
@@ -109,6 +115,10 @@ func storeKind(m *perigee.Manifest, name string) string {
 	}
 	if _, ok := m.Blobs[name]; ok {
 		return state.KindBlob
+	}
+	_, isClass := objectaccess.Namespace(m, name)
+	if _, isNamespace := objectaccess.Class(m, name); isClass || isNamespace {
+		return state.KindObjects
 	}
 	return ""
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 	"go.uber.org/goleak"
 
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
@@ -73,16 +74,20 @@ func (w withoutLeaks) Run() int {
 //	unset NAME…                      removes variables from the environment of perigee
 //
 // Each script has its own home directory, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, which are free on 127.0.0.1
-// to 127.0.0.4.
+// to 127.0.0.4. $ENGINE_CODE is the directory in which tests share compiled engines.
 func TestStory(t *testing.T) {
 	if testing.Short() {
 		t.Skip("stories start real clusters; not in -short")
 	}
+	engineCode := enginetest.CodeDir(t)
 	testscript.Run(t, testscript.Params{
 		Files:               selectStories(t),
 		RequireExplicitExec: true,
 		RequireUniqueNames:  true,
-		Setup:               setupStory,
+		Setup: func(env *testscript.Env) error {
+			env.Setenv("ENGINE_CODE", engineCode)
+			return setupStory(env)
+		},
 		Cmds: map[string]func(*testscript.TestScript, bool, []string){
 			"until":   until,
 			"within":  within,

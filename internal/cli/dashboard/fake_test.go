@@ -311,6 +311,7 @@ func (c *fakeCluster) Certs(context.Context) ([]admin.CertStatus, error) {
 func (c *fakeCluster) State(_ context.Context, function string) (admin.State, error) {
 	return admin.State{
 		Buckets: []state.Kept{{Bucket: "carts", Node: "fra-1", Role: state.KeptHome, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: state.KeptCopy, Keys: 18204, Bytes: 41e6}},
+		Objects: []state.Kept{{Kind: state.KindObjects, Bucket: "Basket", Node: "fra-1", Role: state.KeptHome, Keys: 5120, Bytes: 63e6}},
 		Homes: map[string]admin.StateHome{function: {Home: perigee.Home{Node: "fra-1"}, Replication: &state.Replication{
 			Guarantee: state.GuaranteeMajority, WriteLatency: 91e6, Replicas: []state.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
 		}}},

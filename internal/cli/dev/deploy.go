@@ -39,7 +39,7 @@ func (d *session) deploy(ctx context.Context) {
 		servePrivateLocally(d.Stderr, m, !d.examplePrinted)
 		skipRelease(d.Stderr, m, !d.examplePrinted)
 		if d.stores.awaitsLoad(m) { // a request must not see or change the empty stores
-			d.proxy.setDeployResult(errors.New("the saved databases and blobs are not loaded yet: try again in a moment"))
+			d.proxy.setDeployResult(errors.New("the saved databases, blobs and objects are not loaded yet: try again in a moment"))
 		}
 		var s *admin.FunctionStatus
 		if _, s, err = remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr)); err == nil {

@@ -8,6 +8,7 @@ import (
 	"io/fs"
 	"iter"
 	"maps"
+	"net/url"
 	"os"
 	"path/filepath"
 	"slices"
@@ -18,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -27,7 +29,7 @@ import (
 // saveInterval bounds what a session loses if it is killed. Large stores are saved less often.
 const saveInterval = 2 * time.Second
 
-// keptStores keeps the databases and blob stores of the project between sessions, as SQLite files and tar archives.
+// keptStores keeps the databases, blob stores and Durable Objects of the project between sessions, as SQLite files and tar archives.
 type keptStores struct {
 	dir    string
 	client *admin.Client
@@ -42,7 +44,21 @@ func (k *keptStores) file(function, kind, name string) string {
 	if kind == state.KindSQL {
 		return filepath.Join(k.dir, function, name+".sqlite3")
 	}
+	if kind == state.KindObjects {
+		return filepath.Join(k.dir, function, "objects", url.PathEscape(name)+".tar")
+	}
 	return filepath.Join(k.dir, function, name+".tar")
+}
+
+// namespaces returns the namespaces of the Durable Object classes that a function implements, each with its class.
+func namespaces(m *perigee.Manifest) map[string]string {
+	classes := map[string]string{}
+	for class := range m.Objects {
+		if namespace, ok := objectaccess.Namespace(m, class); ok {
+			classes[namespace] = class
+		}
+	}
+	return classes
 }
 
 // awaitsLoad reports whether load has a file to load for a function.
@@ -56,7 +72,7 @@ func (k *keptStores) awaitsLoad(m *perigee.Manifest) bool {
 			return !done && err == nil
 		})
 	}
-	return awaits(state.KindSQL, maps.Keys(m.SQL)) || awaits(state.KindBlob, maps.Keys(m.Blobs))
+	return awaits(state.KindSQL, maps.Keys(m.SQL)) || awaits(state.KindBlob, maps.Keys(m.Blobs)) || awaits(state.KindObjects, maps.Keys(namespaces(m)))
 }
 
 // load fills the stores that a deployed project declares for the first time in this session.
@@ -75,8 +91,11 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 	for name := range m.Blobs {
 		k.loadFile(k.file(m.Name, state.KindBlob, name), func(f *os.File) error { _, err := remote.ImportBlobs(ctx, k.client, m.Name, name, f); return err })
 	}
+	for namespace, class := range namespaces(m) {
+		k.loadFile(k.file(m.Name, state.KindObjects, namespace), func(f *os.File) error { _, err := remote.ImportObjects(ctx, k.client, m.Name, class, f); return err })
+	}
 	if before == 0 && len(k.saved) > 0 {
-		fmt.Fprintf(k.stderr, "databases and blobs are kept in %s; delete it between runs to start empty\n", filepath.Join(k.dir, m.Name))
+		fmt.Fprintf(k.stderr, "databases, blobs and objects are kept in %s; delete it between runs to start empty\n", filepath.Join(k.dir, m.Name))
 	}
 }
 
@@ -159,7 +178,7 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 		return nil
 	}
 	s, err := k.client.State(ctx, "")
-	for _, store := range append(s.Databases, s.Blobs...) {
+	for _, store := range slices.Concat(s.Databases, s.Blobs, s.Objects) {
 		path, version := k.file(store.Function, store.Kind, store.Bucket), fmt.Sprint(store.Bookmark, store.Keys, store.Bytes)
 		saved, loaded := k.saved[path]
 		if !loaded || store.Location != "" || store.Role != state.KeptHome && store.Role != state.KeptRemoved || saved == version && !(last && store.Kind == state.KindBlob) {
