@@ -90,6 +90,21 @@ sql-part-django:
 sql-part-forbidden:
 	$(call state_test,TestDatabasesAndBlobsNeverReachNodeOutsideResidency,./internal/test/lab/cluster)
 
+REALTIME_PROGRAM := calls latency broadcast memory kills idle
+REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) simulated)
+
+.PHONY: bench-realtime
+bench-realtime: bin/perigee ## Durable Objects and their WebSockets compared with workerd (Linux; needs npm and wrk); ONLY=part,part selects parts
+	@$(MAKE) -s -k -j1 $(addprefix realtime-part-,$(REALTIME_PARTS))
+
+$(addprefix realtime-part-,$(REALTIME_PROGRAM)): realtime-part-%: bin/realtime/node_modules/workerd
+	$(call benchmark,realtime) $*
+bin/realtime/node_modules/workerd:
+	mkdir -p bin/realtime && echo '{}' >bin/realtime/package.json
+	npm install --prefix bin/realtime --no-audit --no-fund $(WORKERD) >&2
+realtime-part-simulated:
+	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakObjects,./internal/storage/replica)
+
 .PHONY: bench-cache
 bench-cache: bin/perigee ## HTTP cache conformance and speed (needs npm)
 	npm install --prefix bench --no-save --no-audit --no-fund $(CACHETESTS)
