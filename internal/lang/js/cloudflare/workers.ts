@@ -5,7 +5,7 @@ import { waitUntil } from '../runtime/background.ts';
 import type { Context } from '../runtime/dispatch.ts';
 import { env, type Env } from '../runtime/env.ts';
 
-export { DurableObject, RpcStub, RpcTarget } from '../rpc/classes.ts';
+export { DurableObject, loopback as exports, RpcStub, RpcTarget } from '../rpc/classes.ts';
 export { env, waitUntil };
 
 export class WorkerEntrypoint {

@@ -1,14 +1,19 @@
 // Bindings to classes of Durable Objects: namespaces and stubs. Also connects RPC to the objects that the program runs.
 import { host, prepare } from '../host.ts';
 import { DurableObjectId } from '../objects/id.ts';
-import { DurableObject, rpc } from '../rpc/classes.ts';
+import { DurableObject, loopback, rpc } from '../rpc/classes.ts';
 import { callMain, localStub, Session } from '../rpc/session.ts';
 import { dispose, follow, Member, type Callee } from '../rpc/stub.ts';
 import { openChannel, type Target } from '../runtime/channel.ts';
+import { Content } from '../web/content.ts';
+import { state } from '../web/define.ts';
+import type { Request as WebRequest } from '../web/request.ts';
+import { isSource } from '../web/source.ts';
 import { bind, config } from './config.ts';
 import { adapters, isEntrypoint } from './entry.ts';
 import { fetchObject } from './object-fetch.ts';
 import { objectHooks, reportFailure } from './object.ts';
+import { redirectOf } from './redirect.ts';
 
 const idFromName = prepare<string>('objectid.fromName');
 
@@ -87,7 +92,18 @@ class DurableObjectStub {
   }
 
   async fetch(input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
-    return fetchObject(this.#target, new Request(input, init));
+    let request = new Request(input, init);
+    for (let redirects = 0; ; redirects++) {
+      const fields = (request as unknown as WebRequest)[state];
+      const payload = fields.content?.take();
+      if (payload !== undefined) fields.content = new Content(payload);
+      const response = await fetchObject(this.#target, request);
+      if (payload !== undefined && !isSource(payload)) fields.content = new Content(payload); // a stream is not kept for a redirect
+      const next = redirectOf(request, response, redirects);
+      if (!next) return response;
+      await response.arrayBuffer();
+      request = next;
+    }
   }
 
   connect(): never {
@@ -117,16 +133,14 @@ function invoke(object: object, path: string[], args: unknown[] | undefined): un
   return follow(object, path, args);
 }
 
-/** The value of ctx.exports. */
-const exports: Record<string, unknown> = {};
-for (const name in config.namespaces) exports[name] = new DurableObjectNamespace(name);
+for (const name in config.namespaces) loopback[name] = new DurableObjectNamespace(name);
 
 adapters.objects = (next, program) => {
   for (const [name, value] of Object.entries(program)) {
-    if (Object.hasOwn(exports, name)) {
+    if (Object.hasOwn(loopback, name)) {
       if (typeof value !== 'function') throw new TypeError(`the export ${name} must be a class, because the configuration declares it as a Durable Object`);
     } else if (name === 'default' || isEntrypoint(value)) {
-      Object.defineProperty(exports, name, {
+      Object.defineProperty(loopback, name, {
         get() {
           throw new TypeError(`Perigee supports only Durable Objects in ctx.exports: use a service binding to call ${name}`);
         },
@@ -134,12 +148,12 @@ adapters.objects = (next, program) => {
     }
   }
   return (request, env, ctx) => {
-    ctx.exports = exports;
+    ctx.exports = loopback;
     return next(request, env, ctx);
   };
 };
 
-objectHooks.exports = exports;
+objectHooks.exports = loopback;
 objectHooks.createId = ({ className, id, name }) => new DurableObjectId(config.namespaces![className], id, name);
 objectHooks.serveCall = (object, first, channel) => {
   const session = new Session(channel, { invoke: (path, args) => invoke(object, path, args), failed: reportFailure });

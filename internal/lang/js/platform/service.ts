@@ -3,27 +3,22 @@ import { runtimeFetch } from '../web/fetch.ts';
 import { serviceHeader, type ServiceCall } from './callee.ts';
 import { deserialize, serialize } from './clone.ts';
 import { bind, type Binding } from './config.ts';
+import { redirectOf } from './redirect.ts';
 
 function describe({ entrypoint, props }: Binding, call: ServiceCall): string {
   return encodeURIComponent(JSON.stringify({ entrypoint, props, ...call }));
 }
 
-const maxRedirects = 20;
-
-/** Redirects are followed through the same binding, whichever host they name. */
 async function fetchService(binding: Binding, request: Request, redirects = 0): Promise<Response> {
   const { origin, pathname, search } = new URL(request.url);
   const follow = request.redirect === 'follow';
   const internal = new Request(`http://${binding.resource}.internal${pathname}${search}`, follow ? request.clone() : request);
   internal.headers.set(serviceHeader, describe(binding, { origin }));
   const response = await runtimeFetch(internal, follow ? { redirect: 'manual' } : {});
-  const location = follow && [301, 302, 303, 307, 308].includes(response.status) && response.headers.get('location');
-  if (!location) return response;
-  if (redirects === maxRedirects) throw new TypeError('Too many redirects.');
+  const next = redirectOf(request, response, redirects);
+  if (!next) return response;
   await response.arrayBuffer();
-  const becomesGet = response.status === 303 ? request.method !== 'HEAD' : response.status < 303 && request.method === 'POST';
-  const init = becomesGet ? { headers: [...request.headers].filter(([name]) => !name.startsWith('content-')), signal: request.signal } : request;
-  return fetchService(binding, new Request(new URL(location, request.url), init), redirects + 1);
+  return fetchService(binding, next, redirects + 1);
 }
 
 /** Calls a method, or reads a property if there are no arguments. */

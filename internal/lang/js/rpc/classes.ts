@@ -8,6 +8,9 @@ export class DurableObject {
   constructor(readonly ctx: unknown, readonly env: Env) {}
 }
 
+/** The value of ctx.exports: a namespace for each class of Durable Objects. */
+export const loopback: Record<string, unknown> = {};
+
 /** platform/namespaces.ts registers here, so that programs without Durable Objects do not contain the protocol. */
 export const rpc: { createStub?(target: unknown): RpcStub } = {};
 

@@ -243,13 +243,13 @@ export class Session implements Receiver {
   }
 }
 
-/** An exception arrives as an Error, even if it is another value or has properties that cannot be sent. */
+/** An exception always arrives as an object, even if it has properties that cannot be sent. */
 function encodeError(error: unknown): string {
-  if (!(error instanceof Error)) return encode(new Error(typeof error === 'object' ? Object.prototype.toString.call(error) : String(error)));
   try {
-    return encode(error, { instances: true });
+    return encode(typeof error === 'object' && error !== null ? error : new Error(String(error)), { instances: true });
   } catch {
-    return encode(Object.assign(new Error(error.message), { name: error.name }));
+    const { name = 'Error', message = 'the exception cannot be serialized' } = error as Error;
+    return encode(Object.assign(new Error(message), { name: `${name}` }));
   }
 }
 
