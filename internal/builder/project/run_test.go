@@ -40,6 +40,8 @@ func TestMain(m *testing.M) {
 //
 //	deploy DIR [=> START ERROR]
 //	deploy DIR => release: TEXT [| TEXT…]
+//	deploy DIR => rejected: TEXT
+//	rollback => TEXT
 //	run WORD… => TEXT [| TEXT…]
 //	append FILE LINE
 //	startup => warning: TEXT [| TEXT…]
@@ -86,6 +88,8 @@ func TestSampleProjectsRunOnCluster(t *testing.T) {
 					s.run(strings.Fields(words), want)
 				} else if words, ok := strings.CutPrefix(step, "append "); ok {
 					s.appendLine(words)
+				} else if step == "rollback" {
+					s.rollBack(want)
 				} else if step == "startup" {
 					startup, err := cluster.Operator().Startup(t.Context(), s.function, false)
 					s.check(err)
@@ -121,7 +125,12 @@ func (s *session) check(err error) {
 func (s *session) deploy(dir, wantOutput string) {
 	p, err := Load(filepath.Join(s.dir, dir), Options{})
 	s.check(err)
+	rejection, rejected := strings.CutPrefix(wantOutput, "rejected: ")
 	archive, err := p.Pack(nil)
+	if rejected && err != nil {
+		s.contains("pack "+dir, err.Error(), rejection)
+		return
+	}
 	s.check(err)
 	s.function = p.Manifest.Name
 	ctx, operator := s.t.Context(), s.cluster.Operator()
@@ -129,7 +138,10 @@ func (s *session) deploy(dir, wantOutput string) {
 	_, err = operator.DeployWith(ctx, node.DeployOptions{Rollout: placement.RolloutAll}, p.Manifest, archive.Digest, perigee.Bytes(archive.Size), archive.Open(), func(e node.DeployEvent) {
 		output = append(output, e.Data...)
 	})
-	if want, ok := strings.CutPrefix(wantOutput, "release: "); ok {
+	if rejected {
+		s.contains("deploy "+dir, fmt.Sprint(err), rejection)
+		return
+	} else if want, ok := strings.CutPrefix(wantOutput, "release: "); ok {
 		s.contains("deploy "+dir, string(output), want)
 	} else if wantOutput != "" {
 		if start, ok := errors.AsType[*node.StartError](err); !ok || !strings.Contains(start.Output, wantOutput) {
@@ -144,6 +156,11 @@ func (s *session) deploy(dir, wantOutput string) {
 		}
 	}
 	s.t.Fatalf("%s did not become ready", s.function)
+}
+
+func (s *session) rollBack(want string) {
+	_, err := s.cluster.Operator().Rollback(s.t.Context(), s.function, node.DeployOptions{Rollout: placement.RolloutAll})
+	s.contains("rollback", fmt.Sprint(err), want)
 }
 
 func (s *session) contains(step, got, want string) {

@@ -122,6 +122,9 @@ func (a *app) writeProbeEntry(t *testing.T) {
 		text += fmt.Sprintf("import * as group%d from %q;\n", i, "./"+name)
 		groups += fmt.Sprintf("%q: group%d, ", strings.TrimSuffix(name, ".probes.js"), i)
 	}
+	if exists(filepath.Join(a.projectDir(), "exports.js")) {
+		text += "export * from './exports.js';\n"
+	}
 	writeFile(t, filepath.Join(a.projectDir(), a.Entry), text+"export default probeWorker({ "+groups+"});\n")
 }
 

@@ -11,7 +11,7 @@
 //
 //   - Each [[request]] in app.toml is sent in order, with a cookie jar.
 //   - If the app has no entry, its *.probes.js files are the program. Each exports an object of named functions, whose
-//     results are compared as JSON. See tools/probes.mjs.
+//     results are compared as JSON. See tools/probes.mjs. The program also has the exports of exports.js, such as classes.
 //
 // The reference for Python is PERIGEE_APPS_PYTHON, python3.14 or python3. Apps outside the quick subset need 3.13 or later.
 //
