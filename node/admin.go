@@ -122,7 +122,7 @@ func (n *Node) serveSubmitRecords(r *http.Request) (any, error) {
 	if err := n.deployer.CheckSplitScope(frames...); err != nil {
 		return nil, err
 	}
-	if err := n.deployer.CheckPromotions(frames...); err != nil {
+	if err := n.deployer.CheckPromotions(r.Context(), frames...); err != nil {
 		return nil, err
 	}
 	ack, err := n.gossip.Submit(context.WithoutCancel(r.Context()), frames...)

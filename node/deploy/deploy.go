@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -46,6 +47,7 @@ type Deployer struct {
 	state            *state.Service
 	sql              *sqldb.Service
 	blobs            *blob.Service
+	objects          *objectdb.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	metrics          *Metrics
 	log              *slog.Logger
@@ -77,6 +79,7 @@ type Config struct {
 	State   *state.Service
 	SQL     *sqldb.Service
 	Blobs   *blob.Service // may be nil
+	Objects *objectdb.Service
 	Control func(perigee.NodeID) http.RoundTripper
 	Metrics *Metrics
 	Logger  *slog.Logger
@@ -90,7 +93,7 @@ type Config struct {
 // New returns a Deployer. It starts no goroutines.
 func New(cfg Config) *Deployer {
 	return &Deployer{
-		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs,
+		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs, objects: cfg.Objects,
 		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
 		commands: cfg.Commands, recordCommand: cfg.RecordCommand,
 	}
@@ -175,7 +178,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.checkDatabases(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
-	if err := d.checkObjects(view, fn); err != nil {
+	if err := d.checkObjects(ctx, view, fn); err != nil {
 		return fn, plan, err
 	}
 	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {

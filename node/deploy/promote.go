@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"context"
 	"fmt"
 	"strings"
 
@@ -68,7 +69,7 @@ func errUnsatisfied(plan placement.Plan) error {
 }
 
 // CheckPromotions rejects a batch of records that sends clients to an existing revision which could not serve them.
-func (d *Deployer) CheckPromotions(records ...[]byte) error {
+func (d *Deployer) CheckPromotions(ctx context.Context, records ...[]byte) error {
 	v := d.gossip.View()
 	for _, raw := range records {
 		_, ptr, err := decodeRecord[*record.Pointer](raw)
@@ -93,7 +94,7 @@ func (d *Deployer) CheckPromotions(records ...[]byte) error {
 		if err := checkCanServe(v, next, placement.NewPlanner(v).Plan(next)); err != nil {
 			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
 		}
-		if err := d.checkObjects(v, next); err != nil {
+		if err := d.checkObjects(ctx, v, next); err != nil {
 			return fmt.Errorf("nothing was changed: revision %s cannot become live: %w", id, err)
 		}
 	}
