@@ -92,6 +92,10 @@ func (s *stream) postFrameLocked(f Frame) {
 func (s *stream) unparkLocked() {
 	ch := s.channel
 	for _, f := range ch.parked {
+		if ch.hibernatable != nil && s.respondAutomaticallyLocked(f) {
+			s.mailbox.config.Messages.Release(int64(f.cost()))
+			continue
+		}
 		s.postFrameLocked(f)
 	}
 	ch.parking, ch.parked = false, nil
