@@ -3,6 +3,7 @@ package objectdb
 import (
 	"encoding/json"
 	"errors"
+	"strconv"
 	"strings"
 	"time"
 
@@ -55,6 +56,12 @@ func (st *Storage) Ops() hostcall.Ops {
 // sqlError has the wording of Cloudflare's runtime, on which programs match.
 func sqlError(e *sqlapi.Error) error {
 	text := e.Message
+	if strings.HasPrefix(text, "Wrong number of parameter bindings") {
+		return errors.New(text)
+	}
+	if e.Offset >= 0 {
+		text += " at offset " + strconv.Itoa(e.Offset)
+	}
 	if e.Code == sqlapi.CodeFull && e.Reason == "" {
 		text += " (delete data, or raise size in the class's [objects] section)"
 	}
@@ -117,6 +124,9 @@ func opExec(st *Storage, c *hostcall.Call) (any, error) {
 	script := sqlapi.Statement{SQL: sql}
 	if err := json.Unmarshal([]byte(params), &script.Params); err != nil {
 		return nil, hostcall.Errorf(hostcall.CodeType, "storage.exec: malformed parameters")
+	}
+	if token, _ := sqlapi.FirstToken(sql); token == "" {
+		return nil, errors.New("SQL code did not contain a statement")
 	}
 	r, err := st.Exec(c.Context(), script)
 	if err != nil {
