@@ -1,5 +1,6 @@
 // Corrections and additions to the Web APIs that the engine implements.
 import { logException } from '../runtime/console.ts';
+import { instance } from '../runtime/engine.ts';
 import { define, defineInterfaces, setTag } from './define.ts';
 
 function parse(url: string | URL, base?: string | URL): URL | null {
@@ -11,6 +12,16 @@ function parse(url: string | URL, base?: string | URL): URL | null {
 }
 
 define(URL, { parse, canParse: (url: string | URL, base?: string | URL) => parse(url, base) !== null });
+
+// Libraries that find a location take it for a browser's and read it while they load, when the engine's throws.
+const requestLocation = location;
+Object.defineProperty(globalThis, 'location', {
+  get: () => instance.event && requestLocation,
+  set(value) {
+    define(globalThis, { location: value });
+  },
+  configurable: true,
+});
 
 // The engine ignores an invalid href.
 const setHref = Object.getOwnPropertyDescriptor(URL.prototype, 'href')!.set!;

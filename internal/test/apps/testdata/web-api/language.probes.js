@@ -2,7 +2,10 @@ import { outcomes } from './helpers.js';
 
 const matches = (text, ...patterns) => outcomes(...patterns.map(([source, flags]) => () => text.match(new RegExp(source, flags + 'g'))));
 
+const locationAtStartup = typeof location;
+
 export default {
+  'no location during startup': () => locationAtStartup,
   'Unicode properties': () => matches('aÉ1©✓●コーヒー😀[ǅ', ...['\\p{Emoji}', '\\p{Emoji_Presentation}', '\\p{ExtPict}', '\\p{sc=Kana}', '\\p{scx=Kana}', '\\P{L}', '[^\\P{Lu}]', '[[]\\p{gc=Lt}', '\\p{Nonsense}'].map((source) => [source, 'u'])),
   'set notation': () => matches('aÉ👍🏽🇩🇪', ['[\\p{L}--\\p{ASCII}]', 'v'], ['[\\p{L}&&[a-z]]', 'v'], ['\\p{RGI_Emoji}', 'v']),
   'case folding': () => matches('ÉéЖжKkΣς^', ...['é', '[а-я]', '[a-z]', 'k', '[^é]', 'σ', '\\p{Ll}', '(.)\\1', '[^^a-z]+', '(?<=[^k]).', '\\W', '\\u00e9'].flatMap((source) => [[source, 'i'], [source, 'iu']])),
