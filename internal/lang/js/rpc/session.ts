@@ -105,7 +105,7 @@ export class Session implements Receiver {
       const { result, base, path } = this.questions[id]!;
       delete this.questions[id];
       // The callee does not wait for calls on a result that has no stubs. They fail in the same way here.
-      if (base) base.invoke(path, undefined).promise.then((value) => follow(value, [], [])).then(() => result.reject(this.endError()), (error) => result.reject(error));
+      if (base) base.promise.then((value) => follow(value, path, [])).catch((error) => result.reject(error));
       else result.reject(this.endError());
     }
     this.exports?.forEach((_value, id) => this.unexport(id));

@@ -88,7 +88,11 @@ function serveSource(source: Source): object {
     return piece;
   };
   return {
-    read: () => (previous = previous.then(next)),
+    read() {
+      const piece = previous.then(next);
+      previous = piece.catch(() => (rest = null));
+      return piece;
+    },
     [dispose]: () => rest && source.cancel(new Error('ReadableStream sent over RPC was canceled or disconnected.')),
   };
 }
