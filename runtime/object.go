@@ -28,7 +28,7 @@ const (
 
 	// An instance's private pages are counted again after this much fuel, but not more often than measureInterval.
 	measureFuel     = 1 << 20
-	measureInterval = 50 * time.Millisecond
+	measureInterval = 200 * time.Millisecond
 )
 
 // residentObject is the part of a resident that only the instance of a Durable Object has.
@@ -105,7 +105,7 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	return s, nil
 }
 
-// newObjectInstance never takes a pooled instance, which might have connections that bypass the output gate.
+// newObjectInstance never takes a shared instance, which might have connections that bypass the output gate.
 func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbox.Instance, error) {
 	if rev.codeUnmapped.Load() {
 		if err := r.wakeRevision(ctx, rev); err != nil {
@@ -113,7 +113,11 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbo
 		}
 		r.unmapIdleRevisions()
 	}
-	i, err := r.getInstance(rev.module.New)
+	get := rev.module.Get
+	if rev.spec.Isolation == "shared" {
+		get = rev.module.New
+	}
+	i, err := r.getInstance(get)
 	if err != nil {
 		return nil, r.asOverload(rev, err)
 	}

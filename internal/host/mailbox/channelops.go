@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
+	"strconv"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
@@ -13,8 +14,9 @@ import (
 const maxOpenCalls = 10_000
 
 var (
-	errNotChannel = errors.New("the handle is not a channel to a Durable Object")
-	errNoClasses  = errors.New("the function has no Durable Object classes: declare them with [objects.CLASS] in perigee.toml")
+	errNotChannel    = errors.New("the handle is not a channel to a Durable Object")
+	errMalformedText = errors.New("malformed arguments of a channel operation")
+	errNoClasses     = errors.New("the function has no Durable Object classes: declare them with [objects.CLASS] in perigee.toml")
 )
 
 // namespaceOp implements channel.namespace(class).
@@ -27,22 +29,35 @@ func (m *Mailbox) namespaceOp(c *hostcall.Call) (any, error) {
 
 // openOp implements channel.open(class, id, name, message, text, fetch) and returns a handle.
 func (m *Mailbox) openOp(c *hostcall.Call) (any, error) {
+	return m.open(c, c.String(0), c.String(1), c.String(2), Frame{Data: c.Bytes(3), Text: c.Bool(4)}, c.Bool(5))
+}
+
+// openTextOp implements channel.openText(lines), which is channel.open for a text. Four lines precede that: "fetch" or
+// nothing, the class, the ID and the name.
+func (m *Mailbox) openTextOp(c *hostcall.Call) (any, error) {
+	parts := bytes.SplitN(c.Bytes(0), []byte{'\n'}, 5)
+	if len(parts) < 5 {
+		return nil, errMalformedText
+	}
+	return m.open(c, string(parts[1]), string(parts[2]), string(parts[3]), Frame{Data: parts[4], Text: true}, len(parts[0]) > 0)
+}
+
+func (m *Mailbox) open(c *hostcall.Call, class, id, name string, first Frame, isFetch bool) (any, error) {
 	const fuel, maxNameBytes = 2 << 10, 1 << 10
 	c.Charge(fuel)
 	if m.config.Objects == nil {
 		return nil, errNoClasses
 	}
-	first, name := Frame{Kind: FrameCall, Data: bytes.Clone(c.Bytes(3)), Text: c.Bool(4)}, c.String(2)
 	if len(first.Data) > socket.MaxMessage {
 		return nil, hostcall.Errorf(hostcall.CodeRange, "the arguments of a call to a Durable Object are larger than 32 MiB: send a stream instead")
 	}
-	if c.Bool(5) {
+	if first.Kind, first.Data = FrameCall, bytes.Clone(first.Data); isFetch {
 		first.Kind = FrameFetch
 	}
 	if len(name) > maxNameBytes { // as on Cloudflare, the object then does not learn its name
 		name = ""
 	}
-	open, err := m.config.Objects.Find(c.Context(), c.String(0), c.String(1), name)
+	open, err := m.config.Objects.Find(c.Context(), class, id, name)
 	if err != nil {
 		return nil, err
 	}
@@ -79,6 +94,30 @@ func (s *stream) channelSendOp(c *hostcall.Call) (socket.SendResult, error) {
 		}
 	}
 	return s.sendFrame(f), nil
+}
+
+// sendTextOp implements channel.sendText(text), which is channel.send for a text. The handle precedes that, followed by a
+// period if the message is the last, and otherwise by a space.
+func (m *Mailbox) sendTextOp(c *hostcall.Call) (any, error) {
+	text := c.Bytes(0)
+	at := bytes.IndexAny(text, ". ")
+	handle, err := strconv.Atoi(string(text[:max(at, 0)]))
+	if err != nil {
+		return nil, errMalformedText
+	}
+	m.mu.Lock()
+	s := m.streams[handle]
+	m.mu.Unlock()
+	if s == nil {
+		return int(socket.Closed), nil
+	} else if s.channel == nil {
+		return nil, errNotChannel
+	}
+	f := Frame{Kind: FrameMessage, Data: bytes.Clone(text[at+1:]), Text: true}
+	if text[at] == '.' {
+		f.Kind = FrameLast
+	}
+	return int(s.sendFrame(f)), nil
 }
 
 // pauseOp implements channel.pause(handle, paused). A paused channel acknowledges nothing, so its sender soon waits.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"strings"
 	"unicode/utf8"
@@ -34,6 +35,8 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 	add("websocket.connect", (*Mailbox).connectOp)
 	add("websocket.join", (*Mailbox).joinOp)
 	add("channel.namespace", (*Mailbox).namespaceOp)
+	add("channel.openText", (*Mailbox).openTextOp)
+	add("channel.sendText", (*Mailbox).sendTextOp)
 	add("channel.open", (*Mailbox).openOp)
 	add("object.identity", (*Mailbox).identityOp)
 	for name, op := range objectOps {
@@ -84,7 +87,10 @@ func (m *Mailbox) waitOp(*hostcall.Call) (any, error) {
 }
 
 // nextOp implements mailbox.next(). It takes an event and returns its handle times 16 plus its kind, or 0 if there is none.
-func (m *Mailbox) nextOp(*hostcall.Call) (any, error) {
+// After mailbox.next("inline"), an event with a short text is returned as that number in 16 digits, followed by the text.
+func (m *Mailbox) nextOp(c *hostcall.Call) (any, error) {
+	const maxInlineBytes = 4 << 10
+	inline := c.Has(0) && c.String(0) == "inline"
 	e, ok := m.take()
 	if !ok {
 		return 0, nil
@@ -92,7 +98,11 @@ func (m *Mailbox) nextOp(*hostcall.Call) (any, error) {
 	if m.current = e; m.guest.BeginEvent != nil && e.kind != kindIdle {
 		m.guest.BeginEvent(e.requestID)
 	}
-	return e.handle<<kindBits | int(e.kind), nil
+	number := e.handle<<kindBits | int(e.kind)
+	if text, ok := e.data.(string); ok && inline && len(text) <= maxInlineBytes {
+		return fmt.Sprintf("%016d%s", number, text), nil
+	}
+	return number, nil
 }
 
 // dataOp implements mailbox.data(). It returns the data of the event that was taken last, once.

@@ -100,7 +100,7 @@ export function prepare<T = void>(op: string, hasResult = true): (text: string) 
 export function whenReady(callback: () => void, op: string, ...args: HostValue[]): () => void {
   host(op, ...args);
   const { pending, intercept } = waits;
-  if (intercept && op !== 'mailbox.wait') return intercept(callback);
+  if (intercept) return intercept(callback);
   if (!pending) {
     const timer = setTimer(callback, 0); // The host substitutes the event for this timer.
     return () => clearTimer(timer);

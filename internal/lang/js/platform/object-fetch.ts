@@ -12,7 +12,7 @@ import { HeaderList, Headers, type Entry } from '../web/headers.ts';
 import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
 import { immutableResponse, Response as WebResponse } from '../web/response.ts';
 import { toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
-import { attach, readyStates, unconnected, WebSocket } from '../web/websocket.ts';
+import { attach, readyStates, unconnected, WebSocket, workerBinaryType } from '../web/websocket.ts';
 
 /** The text of a body, the length of one that follows, which is -1 if it is unknown, or null if there is none. */
 type BodyField = string | number | null;
@@ -151,7 +151,7 @@ function remoteError(name: string, message: string): Error {
 function socketOf(channel: Channel): WebSocket {
   channel.release();
   const socket = new WebSocket(unconnected);
-  Object.assign(socket[state], { role: 'pair', readyState: readyStates.OPEN, binaryType: 'arraybuffer', inbox: [] });
+  Object.assign(socket[state], { role: 'pair', readyState: readyStates.OPEN, binaryType: workerBinaryType ?? 'arraybuffer', inbox: [] });
   attach(socket, channel.handle);
   return socket;
 }

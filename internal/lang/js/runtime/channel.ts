@@ -1,6 +1,6 @@
 // A channel carries ordered messages between a caller and one instance of a Durable Object. The host's side is
 // internal/host/mailbox/channel.go.
-import { host } from '../host.ts';
+import { host, prepare } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
 import { abnormalClose, forget, Kind, listen, Written } from './mailbox.ts';
 
@@ -29,6 +29,10 @@ const errorProperties: Record<number, object | undefined> = {
   1013: { overloaded: true },
 };
 
+// A prepared operation costs a sixth of one with several arguments, so those of a short call have theirs in one text.
+const openWithText = prepare<number>('channel.openText');
+const sendText = prepare<number>('channel.sendText');
+
 export class Channel {
   receiver: Receiver | undefined;
   open = true;
@@ -36,13 +40,13 @@ export class Channel {
 
   constructor(readonly handle: number, receiver?: Receiver) {
     this.receiver = receiver;
-    listen(handle, (kind, data) => this.receive(kind, data));
+    listen(handle, this.receive.bind(this));
   }
 
   /** Returns false if the channel has ended, or if the sender should await writable(). */
   send(data: Message, last = false): boolean {
     if (!this.open) return false;
-    const written = host<number>('channel.send', this.handle, data, typeof data === 'string', last);
+    const written = typeof data === 'string' ? sendText(`${this.handle}${last ? '.' : ' '}${data}`) : host<number>('channel.send', this.handle, data, false, last);
     if (last && written !== Written.Closed) this.release();
     else if (written !== Written.Sent) this.room ??= Promise.withResolvers(); // after Closed, an event follows
     return written === Written.Sent;
@@ -94,5 +98,7 @@ function closeError(data: string): Error | undefined {
 
 /** Begins an RPC call, or with isFetch a request. */
 export function openChannel({ className, id, name = '' }: Target, first: Message, receiver: Receiver, isFetch = false): Channel {
-  return new Channel(host<number>('channel.open', className, id, name, first, typeof first === 'string', isFetch), receiver);
+  const isSimple = typeof first === 'string' && !name.includes('\n');
+  const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, typeof first === 'string', isFetch);
+  return new Channel(handle, receiver);
 }

@@ -1,12 +1,14 @@
 // Takes the events of WebSockets and channels, and of the requests to a resident instance. The host's side is internal/host/mailbox.
-import { host, prepare, whenReady } from '../host.ts';
+import { host, prepare, waits, whenReady } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
-import { bindFrame } from './async-context.ts';
+import { asyncContext, bindFrame, runInFrame, type Frame } from './async-context.ts';
 import { uncaught } from './console.ts';
-import { instance } from './engine.ts';
+import { engineSetTimeout, instance } from './engine.ts';
 
 export const Kind = { Request: 1, Text: 2, Bytes: 3, Close: 4, Open: 5, Writable: 6, Error: 7, Stop: 8, Call: 9, Fetch: 10, Alarm: 11, Last: 12, Idle: 13 } as const;
 const kinds = 16;
+/** The digits before the text of an event that mailbox.next returns in one piece. */
+const numberWidth = 16;
 
 /** The results of the operations that write. */
 export const Written = { Closed: 0, Sent: 1, Full: 2 } as const;
@@ -15,11 +17,12 @@ export const abnormalClose = 1006;
 
 export type Listener = (kind: number, data: string | Bytes, handle: number) => void;
 
-const nextEvent = prepare<number>('mailbox.next');
+const nextEvent = prepare<number | string>('mailbox.next');
+const awaitEvent = prepare('mailbox.wait', false);
 const eventData = prepare<string | Bytes>('mailbox.data');
 
 /** The listener of each handle, with the request of a shared instance to which it belongs. */
-const listeners = new Map<number, { listener: Listener; request: number }>();
+const listeners = new Map<number, { listener: Listener; frame: Frame; request: number }>();
 /** Receives the events that have no listener. Only a resident instance has it. */
 let fallback: Listener | undefined;
 let waiting = false;
@@ -27,7 +30,7 @@ let lastRequest = 0;
 
 /** Passes the events of a handle to a listener, until the close event or forget. */
 export function listen(handle: number, listener: Listener): void {
-  listeners.set(handle, { listener: bindFrame(listener), request: instance.requests });
+  listeners.set(handle, { listener, frame: asyncContext.frame, request: instance.requests });
   wait();
 }
 
@@ -48,7 +51,9 @@ export function readNext(handle: number): void {
 function wait(): void {
   if (waiting) return;
   waiting = true;
-  whenReady(takeEvent, 'mailbox.wait');
+  if (waits.pending) return void whenReady(takeEvent, 'mailbox.wait');
+  awaitEvent('');
+  engineSetTimeout(takeEvent, 0); // as in whenReady, but cheaper, and never held by an input gate
 }
 
 /** Handles one event. The engine runs the microtasks before the next. */
@@ -58,16 +63,22 @@ function takeEvent(): void {
     lastRequest = instance.requests;
     for (const [handle, { request }] of listeners) if (request !== lastRequest) deliver(Kind.Close, `${abnormalClose} `, handle);
   }
-  const event = nextEvent('');
-  if (event) deliver(event % kinds, eventData(''), Math.floor(event / kinds));
+  const event = nextEvent('inline');
+  if (typeof event === 'string') {
+    const number = +event.slice(0, numberWidth);
+    deliver(number % kinds, event.slice(numberWidth), (number - (number % kinds)) / kinds);
+  } else if (event) {
+    deliver(event % kinds, eventData(''), Math.floor(event / kinds));
+  }
   if (fallback || listeners.size > 0) wait();
 }
 
 function deliver(kind: number, data: string | Bytes, handle: number): void {
-  const listener = listeners.get(handle)?.listener ?? fallback;
+  const entry = listeners.get(handle);
   if (kind === Kind.Close) forget(handle);
   try {
-    listener?.(kind, data, handle);
+    if (entry) runInFrame(entry.frame, entry.listener, undefined, [kind, data, handle]);
+    else fallback?.(kind, data, handle);
   } catch (error) {
     uncaught.handle(error);
   }
