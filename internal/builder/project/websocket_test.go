@@ -186,10 +186,10 @@ func TestWebSocketServersRunOnCluster(t *testing.T) {
 // checkBroadcasts checks the behaviour that all servers in servers.txtar share, through different gateways.
 func (s *session) checkBroadcasts() {
 	members := s.cluster.Members()
-	if _, resp, _ := s.dial(members[1], "/deny"); resp == nil || resp.StatusCode != http.StatusForbidden {
-		s.t.Errorf("a refused handshake got %v", resp)
+	a, b, c := s.connect(members[0]), s.connect(members[1]), s.connect(members[2]) // This waits until each gateway knows the function.
+	if _, resp, err := s.dial(members[1], "/deny"); resp == nil || resp.StatusCode != http.StatusForbidden {
+		s.t.Errorf("a refused handshake got %v: %v", resp, err)
 	}
-	a, b, c := s.connect(members[0]), s.connect(members[1]), s.connect(members[2])
 	body := strings.Repeat("0123456789", 20_000)
 	client := s.cluster.Client(members[1])
 	defer client.CloseIdleConnections()
