@@ -1,10 +1,11 @@
 // Bindings to classes of Durable Objects: namespaces and stubs. Also connects RPC to the objects that the program runs.
 import { host, prepare } from '../host.ts';
 import { DurableObjectId } from '../objects/id.ts';
-import { DurableObject, loopback, rpc } from '../rpc/classes.ts';
-import { callMain, localStub, Session } from '../rpc/session.ts';
-import { dispose, follow, Member, type Callee } from '../rpc/stub.ts';
-import { openChannel, type Target } from '../runtime/channel.ts';
+import { objectMember, serveCall } from '../rpc/call.ts';
+import { DurableObject, isExposed, loopback, rpc } from '../rpc/classes.ts';
+import { localStub, type Main } from '../rpc/session.ts';
+import { dispose, follow } from '../rpc/stub.ts';
+import type { Target } from '../runtime/channel.ts';
 import { Content } from '../web/content.ts';
 import { state } from '../web/define.ts';
 import type { Request as WebRequest } from '../web/request.ts';
@@ -111,12 +112,11 @@ class DurableObjectStub {
   }
 
   static {
-    const callee = (target: Target): Callee => ({ invoke: (path, args) => callMain((first, receiver) => openChannel(target, first, receiver), path, args) });
     // Every name that a stub lacks is a remote member.
     Object.setPrototypeOf(this.prototype, new Proxy({}, {
       get(object, key, stub: object) {
         const isLocal = typeof key === 'symbol' || key in object || key === 'then' || key === 'toJSON' || !(#target in stub);
-        return isLocal ? Reflect.get(object, key, stub) : new Member(callee(stub.#target), key).proxy();
+        return isLocal ? Reflect.get(object, key, stub) : objectMember(stub.#target, key);
       },
     }));
   }
@@ -130,7 +130,10 @@ function invoke(object: object, path: string[], args: unknown[] | undefined): un
       'In order to enable RPC, make sure your class extends the special class `DurableObject`, which can be imported from the module "cloudflare:workers".');
   }
   if (reserved.has(path[0])) throw new TypeError(`'${path[0]}' is a reserved method and cannot be called over RPC.`);
-  return follow(object, path, args);
+  if (!args || path.length > 1 || !isExposed(object, path[0])) return follow(object, path, args);
+  const member: unknown = Reflect.get(object, path[0]);
+  if (typeof member !== 'function') throw new TypeError(`"${path[0]}" is not a function.`);
+  return Reflect.apply(member, object, args);
 }
 
 for (const name in config.namespaces) loopback[name] = new DurableObjectNamespace(name);
@@ -155,11 +158,8 @@ adapters.objects = (next, program) => {
 
 objectHooks.exports = loopback;
 objectHooks.createId = ({ className, id, name }) => new DurableObjectId(config.namespaces![className], id, name);
-objectHooks.serveCall = (object, first, channel) => {
-  const session = new Session(channel, { invoke: (path, args) => invoke(object, path, args), failed: reportFailure });
-  channel.receiver = session;
-  session.message(first, false);
-};
+let main: Main | undefined; // an instance has one object
+objectHooks.serveCall = (object, first, channel) => serveCall((main ??= { invoke: invoke.bind(undefined, object), failed: reportFailure }), first, channel);
 rpc.createStub = localStub;
 if (!('dispose' in Symbol)) Object.defineProperty(Symbol, 'dispose', { value: dispose });
 

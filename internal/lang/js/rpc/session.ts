@@ -1,4 +1,4 @@
-// The RPC protocol. Each call to a Durable Object opens a session on a channel of its own, and most end with its answer.
+// The RPC protocol. Each call to a Durable Object has a channel of its own, and most end with its answer (call.ts).
 // A session that passes stubs or streams stays open for their calls, in both directions, until all are disposed.
 //
 // A text message is a Head as JSON, then a line break and a value from platform/clone.ts. A binary message answers a
@@ -29,6 +29,7 @@ type Head = [op: Op, id: number, target?: number, path?: string[]];
 
 /** The target that stands for the object with which a session begins. */
 const mainObject = 0;
+const firstCall = 1;
 const idSize = 4;
 
 interface Link {
@@ -73,15 +74,32 @@ export class Session implements Receiver {
       this.use(0);
       return result.reject(error);
     }
-    this.uses++;
-    this.questions[id] = { result, base, path };
-    result.pipeline = (morePath, moreArgs) => this.call(-id, morePath, moreArgs, result);
+    this.expect(id, { result, base, path });
     return result;
+  }
+
+  private expect(id: number, question: Question): void {
+    this.uses++;
+    this.questions[id] = question;
+    question.result.pipeline = (path, args) => this.call(-id, path, args, question.result);
+  }
+
+  /** Takes over the first call, which has been sent in the short form. */
+  adoptCall(result: Result): void {
+    this.expect((this.lastId = firstCall), { result, path: [] });
+  }
+
+  /** Takes over the answer to that call. */
+  adoptAnswer(outcome: Promise<unknown>): void {
+    this.uses++;
+    this.replyWhenSettled(firstCall, outcome, []);
   }
 
   message(data: Message, last: boolean): void {
     if (last) this.ended = true;
-    if (typeof data === 'string') {
+    if (data[0] === '=') {
+      this.settle(firstCall, Op.Return, data.slice(1));
+    } else if (typeof data === 'string') {
       const at = data.indexOf('\n');
       const head = JSON.parse(data.slice(0, at)) as Head;
       const id = head[1];
@@ -156,6 +174,11 @@ export class Session implements Receiver {
     } catch (error) {
       outcome = Promise.reject(error);
     }
+    this.replyWhenSettled(id, outcome, stubs);
+  }
+
+  /** Afterwards it disposes the stubs among the call's arguments. */
+  private replyWhenSettled(id: number, outcome: Promise<unknown>, stubs: Stub[]): void {
     const finish = (reply: (id: number, value: unknown, last: boolean) => void, value: unknown): void => {
       const last = this.uses === 1 && this.main !== undefined && !this.hasImported;
       try {

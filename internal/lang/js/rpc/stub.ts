@@ -18,7 +18,7 @@ export interface Remote extends Callee {
 }
 
 const handlerKey = Symbol('handler');
-const callable = (): void => {};
+export const callable = (): void => {};
 
 type Key = string | symbol;
 
@@ -91,7 +91,7 @@ const isPromiseMethod = (key: Key): key is 'then' | 'catch' | 'finally' => key =
 
 /** A member of a remote object. Calling it calls the method, and awaiting it reads the property. */
 export class Member extends Handler {
-  constructor(private readonly owner: Callee, private readonly name: string) {
+  constructor(private readonly owner: Callee, protected readonly name: string) {
     super();
   }
 
@@ -109,7 +109,7 @@ export class Member extends Handler {
 export class Result extends Handler {
   /** Sends calls on the result before it has arrived. */
   declare pipeline: ((path: string[], args: unknown[]) => Result) | undefined;
-  declare private state: 'resolved' | 'rejected' | undefined;
+  declare protected state: 'resolved' | 'rejected' | undefined;
   declare private value: unknown;
   declare private waiting: PromiseWithResolvers<unknown> | undefined;
 

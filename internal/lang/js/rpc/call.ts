@@ -1,0 +1,105 @@
+// Both sides of a call to a Durable Object. Most calls pass only data, and need no Session, which would double their cost.
+// Such a call is ".METHOD\nARGUMENTS", and its answer "=RESULT". Either side continues with a Session when it needs one,
+// in which the call has the ID 1.
+import { decode, encode } from '../platform/clone.ts';
+import { openChannel, type Channel, type Message, type Target } from '../runtime/channel.ts';
+import { ignore } from '../web/source.ts';
+import { callMain, Session, type Main } from './session.ts';
+import { callable, dispose, Member, Result } from './stub.ts';
+
+const byReference = Symbol('by reference');
+const onlyData = {
+  replace(): never {
+    throw byReference;
+  },
+};
+
+/** Returns "" if the value needs a Session, which also reports the values that cannot be sent at all. */
+function encodeData(value: unknown): string {
+  try {
+    return encode(value, onlyData);
+  } catch {
+    return '';
+  }
+}
+
+const nothingToDispose = { value: ignore, configurable: true, writable: true };
+
+/** Returns a method or property of an object. Here and below, a literal costs a fraction of a derived class's constructor. */
+export function objectMember(target: Target, name: string): object {
+  return new Proxy(callable, { __proto__: ObjectMember.prototype, target, name } as ProxyHandler<object>);
+}
+
+class ObjectMember extends Member {
+  declare private readonly target: Target;
+
+  apply(_target: object, _this: unknown, args: unknown[]): unknown {
+    const { name } = this;
+    const text = name.includes('\n') ? '' : encodeData(args);
+    if (!text) return this.invoke([], args).proxy();
+    const call = { __proto__: DataCall.prototype } as unknown as DataCall;
+    try {
+      call.channel = openChannel(this.target, `.${name}\n${text}`, call);
+    } catch (error) {
+      call.reject(error);
+    }
+    return new Proxy(callable, call);
+  }
+
+  invoke(path: string[], args: unknown[] | undefined): Result {
+    return callMain((first, receiver) => openChannel(this.target, first, receiver), [this.name, ...path], args);
+  }
+}
+
+class DataCall extends Result {
+  declare channel: Channel;
+
+  message(data: Message, last: boolean): void {
+    if (data[0] !== '=') return this.startSession().message(data, last);
+    const value = decode((data as string).slice(1));
+    this.resolve(typeof value === 'object' && value !== null ? Object.defineProperty(value, dispose, nothingToDispose) : value);
+  }
+
+  close(error: Error | undefined): void {
+    this.startSession().close(error);
+  }
+
+  invoke(path: string[], args: unknown[] | undefined): Result {
+    if (args && !this.state && !this.pipeline) this.startSession();
+    return super.invoke(path, args);
+  }
+
+  private startSession(): Session {
+    const session = new Session(this.channel);
+    session.adoptCall(this);
+    return (this.channel.receiver = session);
+  }
+}
+
+/** Answers the first message of a channel. */
+export function serveCall(main: Main, first: Message, channel: Channel): void {
+  if (first[0] !== '.') return (channel.receiver = new Session(channel, main)).message(first, false);
+  const at = (first as string).indexOf('\n');
+  let outcome: unknown;
+  try {
+    outcome = main.invoke([first.slice(1, at) as string], decode(first.slice(at + 1) as string) as unknown[]);
+    if (typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && sendData(channel, outcome)) return;
+  } catch (error) {
+    outcome = Promise.reject(error);
+  }
+  const promise = Promise.resolve(outcome);
+  let session: Session | undefined;
+  const startSession = (): Session => {
+    if (!session) (channel.receiver = session = new Session(channel, main)).adoptAnswer(promise);
+    return session;
+  };
+  channel.receiver = { message: (data, last) => startSession().message(data, last), close: (error) => startSession().close(error) };
+  promise.then((value) => void (session || sendData(channel, value) || startSession()), () => void startSession());
+}
+
+/** Sends a result and returns true, unless it needs a Session. That sends a Uint8Array as it is. */
+function sendData(channel: Channel, value: unknown): boolean {
+  const text = typeof value === 'object' && value !== null && (value instanceof Uint8Array || dispose in value) ? '' : encodeData(value);
+  if (text) channel.send(`=${text}`, true);
+  return text !== '';
+}
