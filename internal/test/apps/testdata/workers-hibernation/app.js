@@ -25,6 +25,7 @@ export class Room extends DurableObject {
 
 export default {
   async fetch(request, env) {
+    if (!request.url.endsWith('/visit')) return new Response(); // such as the deploy's check
     const { webSocket } = await env.ROOM.getByName('hall').fetch(request.url, { headers: { upgrade: 'websocket' } });
     webSocket.accept();
     const ask = (message) => new Promise((resolve) => {
