@@ -120,18 +120,23 @@ func (b *bench) measureLatency(ctx context.Context, dir string) error {
 		printFigure("round_trip_ms", roundTrip.Seconds()*1000)
 		for i, s := range servers {
 			wakes, echoes := make([]time.Duration, len(sockets[i])), make([]time.Duration, b.scaled(5000))
+			pids := []int{s.pid}
+			before := serve.ThreadTimes(pids)
 			for n, c := range sockets[i] {
 				if wakes[n], err = c.exchange(ctx, "state", "woken", c); err != nil {
 					return fmt.Errorf("%swake: %w", s.prefix, err)
 				}
 			}
+			printFigure(s.prefix+"wake_cpu_ms", serve.CPUSince(before, pids).Seconds()*1000/float64(len(wakes)))
 			c := sockets[i][len(sockets[i])-1]
+			before = serve.ThreadTimes(pids)
 			for n := range echoes {
 				if echoes[n], err = c.exchange(ctx, message, message, c); err != nil {
 					return fmt.Errorf("%secho: %w", s.prefix, err)
 				}
 				echoes[n] -= roundTrip
 			}
+			printFigure(s.prefix+"echo_cpu_ms", serve.CPUSince(before, pids).Seconds()*1000/float64(len(echoes)))
 			printQuantiles(s.prefix+"wake", wakes)
 			printQuantiles(s.prefix+"echo_beyond_round_trip", echoes)
 		}
