@@ -34,6 +34,7 @@ func TestOptionalModulesAreBundledOnlyIfUsed(t *testing.T) {
 func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 	want := []string{
 		"js/html/install.ts",                      // contains a large parser
+		"js/node/http/upgrade.ts",                 // needs a resident instance
 		"js/node/internal/domparser.ts",           // packages take it for a sign of a browser
 		"js/node/internal/shared-array-buffer.ts", // packages would try to use it
 		"js/node/module.ts",                       // contains every built-in module
@@ -41,12 +42,15 @@ func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 		"js/platform/deno.ts",                     // likewise
 		"js/platform/lambda-stream.ts",            // packages take it for a sign of Lambda
 		"js/platform/lambda.ts",                   // its words are the names of exports
+		"js/platform/websocket-fetch.ts",          // needs the mailbox
+		"js/platform/websocket-server.ts",         // needs a resident instance
 		"js/runtime/linger.ts",                    // makes short requests more expensive
 		"js/web/async-promises.ts",                // slows down every await
 		"js/web/date-formats.ts",                  // slows down new Date; without it, a few unusual strings are invalid dates
 		"js/web/scheduler.ts",                     // packages take it for the browsers' scheduler
 		"js/web/timeout.ts",                       // changes the result of setTimeout
 		"js/web/webassembly.ts",                   // the bundler generates its word
+		"js/web/websocket.ts",                     // needs the mailbox
 	}
 	if got := slices.Sorted(maps.Keys(optionalModules())); !slices.Equal(got, want) {
 		t.Errorf("optional modules: %q, want %q", got, want)
