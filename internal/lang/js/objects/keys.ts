@@ -1,5 +1,5 @@
 // The keys and values of a Durable Object, as ctx.storage.kv offers them. The host operations are in internal/storage/objectdb.
-import { host, prepare } from '../host.ts';
+import { prepare } from '../host.ts';
 import { decode, encode } from '../platform/clone.ts';
 
 export interface ListOptions {
@@ -14,6 +14,7 @@ export interface ListOptions {
 const hostGet = prepare<string | null>('storage.get');
 const hostPut = prepare('storage.put', false);
 const hostDelete = prepare<boolean>('storage.delete');
+const hostList = prepare<string>('storage.list');
 const asStored = { instances: true };
 
 function line(key: string, value: unknown): string {
@@ -65,7 +66,7 @@ export class SyncKvStorage {
       reverse: !!reverse,
       limit: Math.min(Math.trunc(limit ?? 0), Number.MAX_SAFE_INTEGER),
     };
-    const texts: string[] = JSON.parse(host<string>('storage.list', range));
+    const texts: string[] = JSON.parse(hostList(JSON.stringify(range)));
     const entries: [string, unknown][] = [];
     for (let i = 0; i < texts.length; i += 2) entries.push([texts[i], decode(texts[i + 1])]);
     return entries.values();

@@ -14,6 +14,7 @@ export interface StorageOptions {
 }
 
 const kv = new SyncKvStorage();
+const latestAlarm = Date.UTC(2190, 0, 1);
 
 function milliseconds(time: Date | number, operation: string): number {
   const value = Math.trunc(typeof time === 'number' ? time : time instanceof Date ? time.getTime() : NaN);
@@ -21,7 +22,7 @@ function milliseconds(time: Date | number, operation: string): number {
   return value;
 }
 
-/** The operations that the storage and its transactions share. Invalid arguments throw at once, as in workerd. */
+/** The operations that the storage and its transactions share. */
 class Operations {
   readonly #options: StorageOptions;
   readonly #check: ((operation: string) => void) | undefined;
@@ -33,25 +34,25 @@ class Operations {
 
   async get(keys: string | string[]): Promise<unknown> {
     this.#check?.('get');
+    if (keys === undefined) throw new TypeError('get() needs a key or an array of keys.');
     return Array.isArray(keys) ? getMany(keys) : kv.get(keys);
   }
 
-  put(key: string | Record<string, unknown>, value?: unknown): Promise<void> {
+  async put(key: string | Record<string, unknown>, value?: unknown): Promise<void> {
     this.#check?.('put');
     if (typeof key === 'object' && key !== null) putMany(key);
     else if (value === undefined) throw new TypeError('put() called with undefined value.');
     else kv.put(key, value);
-    return Promise.resolve();
   }
 
-  delete(keys: string | string[]): Promise<boolean | number> {
+  async delete(keys: string | string[]): Promise<boolean | number> {
     this.#check?.('delete');
-    return Promise.resolve(Array.isArray(keys) ? keys.filter((key) => kv.delete(key)).length : kv.delete(keys));
+    return Array.isArray(keys) ? keys.filter((key) => kv.delete(key)).length : kv.delete(keys);
   }
 
-  list(options?: ListOptions): Promise<Map<string, unknown>> {
+  async list(options?: ListOptions): Promise<Map<string, unknown>> {
     this.#check?.('list');
-    return Promise.resolve(new Map(kv.list(options)));
+    return new Map(kv.list(options));
   }
 
   async getAlarm(): Promise<number | null> {
@@ -59,19 +60,18 @@ class Operations {
     return host<number>('storage.getAlarm') || null;
   }
 
-  setAlarm(time: Date | number): Promise<void> {
+  async setAlarm(time: Date | number): Promise<void> {
     this.#check?.('setAlarm');
     const at = milliseconds(time, 'setAlarm');
     if (at <= 0) throw new TypeError('setAlarm() cannot be called with an alarm time <= 0');
+    if (at > latestAlarm) throw new TypeError("This API doesn't support dates after 2189.");
     if (this.#options.hasAlarmHandler?.() === false) throw new TypeError('Your Durable Object class must have an alarm() handler in order to call setAlarm()');
     host('storage.setAlarm', Math.max(at, Date.now()));
-    return Promise.resolve();
   }
 
-  deleteAlarm(): Promise<void> {
+  async deleteAlarm(): Promise<void> {
     this.#check?.('deleteAlarm');
     host('storage.setAlarm', 0);
-    return Promise.resolve();
   }
 }
 
@@ -135,9 +135,8 @@ export class DurableObjectStorage extends Operations {
     return kv;
   }
 
-  deleteAll(): Promise<void> {
+  async deleteAll(): Promise<void> {
     host('storage.deleteAll', this.#options.deleteAllKeepsAlarm === true);
-    return Promise.resolve();
   }
 
   sync(): Promise<void> {
