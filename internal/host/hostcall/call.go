@@ -73,6 +73,9 @@ func (c *Call) Context() context.Context { return c.session.host.Context }
 // Charge deducts fuel, about one unit per nanosecond of work. It does not return if the request is out of fuel or time.
 func (c *Call) Charge(fuel int) { c.session.host.Charge(fuel) }
 
+// Await runs a function that blocks, and lets other guests compute meanwhile.
+func (c *Call) Await(wait func()) { c.session.host.Await(wait) }
+
 // Reserve counts memory against the guest's limit until the call returns.
 func (c *Call) Reserve(bytes int) error {
 	if err := c.session.Reserve(int64(bytes)); err != nil {

@@ -18,9 +18,9 @@ var extensionFeatures = []struct {
 	feature   feature.Feature
 	name      string
 }{
+	{store.Objects, feature.Objects, "Durable Objects"}, // first, because they use Databases too
 	{store.Databases, feature.Databases, "SQL databases"},
 	{store.Blobs, feature.Blobs, "blob stores"},
-	{store.Objects, feature.Objects, "Durable Objects"},
 }
 
 // unsupportedExtension names an extension that a node's release lacks, or returns "". p may be nil.

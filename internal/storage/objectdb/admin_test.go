@@ -154,6 +154,11 @@ func (c *cluster) deploy(cart perigee.ObjectClass) {
 	})
 }
 
+func (c *cluster) hasStandby() bool {
+	homes := c.view.Load().Desired.Homes["shop"]
+	return len(homes) > 0 && homes[0].Standby != ""
+}
+
 func (c *cluster) must(err error) {
 	c.t.Helper()
 	if err != nil {
@@ -190,10 +195,7 @@ func TestOperatorInspectsAndReplacesObjectsThroughAnotherNode(t *testing.T) {
 	t.Parallel()
 	c, ctx := newCluster(t, foundEmpty, "fra", "ams"), t.Context()
 	primary, other := c.nodes["fra"], c.nodes["ams"]
-	poll.Until(t, "the other node has a replica", func() bool { // a stream is not repeated when the primary announces that
-		homes := c.view.Load().Desired.Homes["shop"]
-		return len(homes) > 0 && homes[0].Standby == "ams"
-	})
+	poll.Until(t, "the other node has a replica", c.hasStandby) // a stream is not repeated when the primary announces that
 	st := c.fillCart(primary)
 	c.must(primary.Seed(ctx, "shop", "Cart", 4))
 	var ids []string
@@ -253,6 +255,24 @@ func TestOperatorInspectsAndReplacesObjectsThroughAnotherNode(t *testing.T) {
 	c.must(other.DropNamespace(ctx, "shop", "Cart"))
 	_, err = other.List(ctx, "shop", "Cart", "", 0)
 	c.expectError(err, "no objects")
+}
+
+func TestFirstObjectWaitsUntilAllReplicasAreUpgraded(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, foundEmpty, "fra", "ams")
+	poll.Until(t, "the other node has a replica", c.hasStandby)
+	c.mu.Lock()
+	v := c.view.Load()
+	old := *v.Observed.Nodes["ams"]
+	old.Version, old.Manifests = "0.3.0", uint32(feature.Objects)-1
+	c.view.Store(&perigee.View{Desired: v.Desired, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"fra": v.Observed.Nodes["fra"], "ams": &old}}})
+	c.mu.Unlock()
+	g := c.nodes["fra"].state.Groups().ReplicaOf(v, "shop")
+	st, err := c.nodes["fra"].Open(g, cart, objectdb.Options{})
+	c.must(err)
+	c.must(st.SetAlarm(1))
+	st.Commit()
+	c.expectError(st.Ticket().Wait(t.Context()), "Durable Objects need a newer release on ams")
 }
 
 func TestRestoredBackupRunsItsAlarmsWithoutACall(t *testing.T) {

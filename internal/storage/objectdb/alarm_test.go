@@ -236,3 +236,28 @@ func TestDroppedNamespaceIsGoneAtOnceAndSweptLater(t *testing.T) {
 		synctest.Wait()
 	})
 }
+
+// Run it with -benchtime 100000x.
+func BenchmarkAlarmsThatAreAllDue(b *testing.B) {
+	w := newWorld(b, tempDir(b))
+	w.ahead.Store(int64(time.Hour))
+	for i := range b.N {
+		o := w.open(ID{byte(i >> 16), byte(i >> 8), byte(i)}, Options{})
+		o.alarmIn(0)
+		if o.Commit(); i%100 == 0 || i == b.N-1 {
+			o.save()
+		}
+	}
+	var ran sync.WaitGroup
+	ran.Add(b.N)
+	w.onAlarm(func(*object, Alarm) error { ran.Done(); return nil })
+	w.ahead.Store(0)
+	t, err := w.termOf(w.group)
+	w.must(err)
+	b.ResetTimer()
+	t.alarms.expect(longAgo)
+	ran.Wait()
+	for w.namespace().Alarms > 0 {
+		time.Sleep(time.Millisecond)
+	}
+}

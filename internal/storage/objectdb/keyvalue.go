@@ -75,7 +75,7 @@ func (st *Storage) Get(ctx context.Context, key string) (value string, err error
 		return "", err
 	}
 	st.values.set(key, value)
-	st.fuel += int64(len(value)) * fuelPerByte
+	st.guest.owed += int64(len(value)) * fuelPerByte
 	return value, nil
 }
 
@@ -105,7 +105,7 @@ func (st *Storage) put(ctx context.Context, pairs []Pair) error {
 		st.values.hasTable = st.values.hasTable || d.Exec(createKeyTable, nil)
 		for _, p := range pairs {
 			d.Exec("INSERT INTO "+keyTable+" VALUES (?, ?) ON CONFLICT DO UPDATE SET value = excluded.value", nil, p.Key, p.Value)
-			st.fuel += int64(len(p.Key)+len(p.Value)) * fuelPerByte
+			st.guest.owed += int64(len(p.Key)+len(p.Value)) * fuelPerByte
 		}
 	}); err != nil {
 		st.values.forget() // the table may have been created by a transaction that is not committed
@@ -182,7 +182,7 @@ func (st *Storage) List(ctx context.Context, r Range, each func(key, value []byt
 			return size <= maxListBytes
 		})
 	})
-	if st.fuel += int64(size) * fuelPerByte; err == nil && size > maxListBytes {
+	if st.guest.owed += int64(size) * fuelPerByte; err == nil && size > maxListBytes {
 		return fmt.Errorf("the result of list() is larger than %d MiB: read it in parts, with limit and startAfter", maxListBytes>>20)
 	}
 	return err

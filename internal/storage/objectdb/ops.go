@@ -40,10 +40,10 @@ func (st *Storage) Ops() hostcall.Ops {
 	ops := make(hostcall.Ops, len(operations))
 	for name, op := range operations {
 		ops[name] = func(c *hostcall.Call) (any, error) {
+			st.guest.call = c
+			defer func() { st.guest.call = nil }()
 			result, err := op(st, c)
-			fuel := st.fuel
-			st.fuel = 0
-			c.Charge(int(fuel)) // may not return
+			st.guest.settle()
 			if e, ok := err.(*sqlapi.Error); ok {
 				return nil, sqlError(e)
 			}
@@ -103,10 +103,12 @@ func opPut(st *Storage, c *hostcall.Call) (any, error) {
 	return nil, st.Put(c.Context(), pairs...)
 }
 
-// opList implements storage.list(Range). It returns a JSON array in which keys and values alternate.
+// opList implements storage.list(text), where text is the JSON of a Range. It returns a JSON array in which keys and values alternate.
 func opList(st *Storage, c *hostcall.Call) (any, error) {
 	var r Range
-	c.JSON(0, &r)
+	if err := json.Unmarshal(c.Bytes(0), &r); err != nil {
+		return nil, hostcall.Errorf(hostcall.CodeType, "storage.list: malformed range")
+	}
 	list := []byte{'['}
 	err := st.List(c.Context(), r, func(key, value []byte) {
 		if len(list) > 1 {

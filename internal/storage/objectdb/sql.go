@@ -73,7 +73,7 @@ func (st *Storage) Bookmark(ctx context.Context, at *pagedb.Point) (b pagedb.Boo
 	}
 	empty := st.isEmpty()
 	st.Commit()
-	if err := st.WriteTicket().Wait(ctx); err != nil {
+	if err := st.awaitWrites(ctx); err != nil {
 		return b, err
 	}
 	b, err = pagedb.Position(st.term.group, st.ref.database())
@@ -111,7 +111,12 @@ func (st *Storage) RestoreAtNextStart(ctx context.Context, target pagedb.Bookmar
 		return undo, st.broken(err)
 	}
 	st.Commit() // the usual next step is to abort the instance
-	return undo, st.WriteTicket().Wait(ctx)
+	return undo, st.awaitWrites(ctx)
+}
+
+func (st *Storage) awaitWrites(ctx context.Context) (err error) {
+	st.guest.Await(func() { err = st.WriteTicket().Wait(ctx) })
+	return err
 }
 
 // start runs in the instance's first transaction, and performs the restore that the previous instance has asked for.
@@ -137,7 +142,8 @@ func (st *Storage) start() error {
 	}
 	if failure == nil {
 		st.endTransaction()
-		if _, _, failure = st.file.Restore(st.ctx, pagedb.Point{Bookmark: target}); failure != nil && !errors.Is(failure, pagedb.ErrNoHistory) {
+		st.guest.Await(func() { _, _, failure = st.file.Restore(st.ctx, pagedb.Point{Bookmark: target}) })
+		if failure != nil && !errors.Is(failure, pagedb.ErrNoHistory) {
 			return st.broken(failure)
 		}
 		st.renewSession()

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"strconv"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -13,6 +14,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
+
+// lockTimeout bounds the wait for a large commit, which must be durable before the object's next transaction.
+const lockTimeout = time.Minute
 
 // Options holds the settings of a Storage.
 type Options struct {
@@ -37,8 +41,8 @@ type Storage struct {
 	file    *pagedb.File
 	session *sqlrun.Session
 	state   sqlrun.State
-	fuel    int64 // used by SQLite, and not yet charged
-	started bool  // the tables were looked up, and a pending restore is done
+	guest   guest
+	started bool // the tables were looked up, and a pending restore is done
 	values  valueCache
 
 	runningAlarm int64 // the token of the alarm whose handler is running, or 0
@@ -61,7 +65,7 @@ func (s *Service) Open(g *replica.Group, ref Ref, o Options) (*Storage, error) {
 	o.MaxSize = min(max(cmp.Or(o.MaxSize, pagedb.DefaultMaxSize), 2*pagedb.PageSize), store.MaxPages*pagedb.PageSize)
 	st := &Storage{term: t, ref: ref, options: o}
 	st.ctx, st.fail = context.WithCancelCause(t.ctx)
-	st.file = s.cfg.Pages.Open(g, ref.database(), pagedb.Options{MaxSize: o.MaxSize, Term: t.number, Name: o.Name})
+	st.file = s.cfg.Pages.Open(g, ref.database(), pagedb.Options{MaxSize: o.MaxSize, LockTimeout: lockTimeout, Term: t.number, Name: o.Name})
 	st.session = s.newSession(ref, st.file)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -106,7 +110,13 @@ func (st *Storage) begin() error {
 	if err := context.Cause(st.ctx); err != nil || st.active {
 		return err
 	}
-	if err := st.file.Begin(st.ctx, true); err != nil {
+	var err error
+	if st.file.WouldWait() {
+		st.guest.Await(func() { err = st.file.Begin(st.ctx, true) })
+	} else {
+		err = st.file.Begin(st.ctx, true)
+	}
+	if err != nil {
 		return st.broken(err)
 	}
 	st.active = true
@@ -126,8 +136,9 @@ func (st *Storage) call(ctx context.Context, c *sqlrun.Call) (*sqlrun.Outcome, e
 	c.State, c.Fuel, c.Object, c.MaxPages = st.state, st.options.Fuel, true, st.options.MaxSize/pagedb.PageSize
 	wasOpen := st.session.InTransaction()
 	c.Write = c.Write || wasOpen
+	c.Guest, st.guest.paid = &st.guest, 0
 	out := st.session.Run(ctx, c)
-	st.state, st.fuel = out.State, st.fuel+out.Fuel
+	st.state, st.guest.owed = out.State, st.guest.owed+out.Fuel-st.guest.paid
 	switch lost := wasOpen && !st.session.InTransaction(); {
 	case out.Cause != nil:
 		return nil, st.broken(out.Cause)
@@ -281,7 +292,7 @@ func (st *Storage) End(ctx context.Context, keep bool) error {
 // DeleteAll deletes all keys and tables with their history. Unless it keeps an alarm, nothing remains of the object.
 func (st *Storage) DeleteAll(ctx context.Context, keepAlarm bool) error {
 	if len(st.savepoints) > 0 {
-		return errors.New("deleteAll() cannot be called within a transaction")
+		return errors.New("cannot call deleteAll() within a transaction")
 	}
 	if err := st.begin(); err != nil {
 		return err

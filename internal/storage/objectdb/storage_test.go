@@ -2,6 +2,7 @@ package objectdb
 
 import (
 	"context"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -272,6 +274,29 @@ func TestBookmarkIsRestoredForTheNextInstance(t *testing.T) {
 			t.Errorf("a bookmark from before the object was deleted: %v", err)
 		}
 	})
+}
+
+func TestEndlessStatementIsChargedWhileItRuns(t *testing.T) {
+	o := newWorld(t, tempDir(t)).object(1) // on real time, which the time slices need
+	defer o.Close()
+	charged := 0
+	session := hostcall.NewSession(hostcall.Host{Context: ctx, Charge: func(fuel int) {
+		if charged += fuel; charged > 50_000_000 {
+			charged = 0
+			panic("out of fuel")
+		}
+	}}, o.Ops())
+	var request []byte
+	for _, text := range []string{"storage.exec", "[]\nWITH RECURSIVE c(n) AS (SELECT 1 UNION ALL SELECT n + 1 FROM c) SELECT count(*) FROM c"} {
+		const tagString = 3
+		request = append(binary.LittleEndian.AppendUint32(request, uint32(len(text))<<3|tagString), text...)
+	}
+	defer func() {
+		if _, connections, _ := o.w.Stats(); recover() != "out of fuel" || connections != 0 {
+			t.Errorf("the guest was not stopped, or has left %d connections", connections)
+		}
+	}()
+	session.Call(request)
 }
 
 func BenchmarkTurn(b *testing.B) {

@@ -37,6 +37,14 @@ func (f *File) SetAlarm(a store.Alarm) error {
 	return nil
 }
 
+// WouldWait reports whether a writer's Begin is likely to block.
+func (f *File) WouldWait() bool {
+	f.set.mu.Lock()
+	d := f.set.databases[f.key]
+	f.set.mu.Unlock()
+	return d != nil && (len(d.lock) > 0 || d.congestion() != nil)
+}
+
 // Modified reports whether the transaction has something to commit.
 func (f *File) Modified() bool {
 	f.mu.Lock()

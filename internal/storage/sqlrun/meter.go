@@ -73,7 +73,14 @@ func (r *run) check() error {
 	if took := time.Since(r.since); took >= timeSlice {
 		r.chargeTime(took)
 		r.file.Touch()
-		if r.yield == nil && r.pool.cfg.ShareCPU != nil {
+		if r.call.Guest != nil {
+			r.pool.settleMemory(r.conn) // many guests may be waiting for their turn
+			err := r.call.Guest.Yield(r.out.Fuel)
+			if r.pool.grantMemory(r.conn); err != nil {
+				r.since = time.Now()
+				return err
+			}
+		} else if r.yield == nil && r.pool.cfg.ShareCPU != nil {
 			r.yield, r.pause = r.pool.cfg.ShareCPU()
 		}
 		if r.yield != nil {

@@ -66,7 +66,7 @@ func (p *Pool) Expire(now time.Time, keep func(function string) bool) {
 }
 
 // take returns a connection to a database, which may not be open yet.
-func (p *Pool) take(ctx context.Context, key Key) (*conn, *sqlapi.Error) {
+func (p *Pool) take(ctx context.Context, key Key, guest Guest) (*conn, *sqlapi.Error) {
 	var timeout <-chan time.Time
 	for {
 		c, changed := p.tryTake(key)
@@ -76,11 +76,22 @@ func (p *Pool) take(ctx context.Context, key Key) (*conn, *sqlapi.Error) {
 		if timeout == nil {
 			timeout = time.After(connectionWait)
 		}
-		select {
-		case <-changed:
+		again := false
+		wait := func() {
+			select {
+			case <-changed:
+				again = true
+			case <-timeout:
+			case <-ctx.Done():
+			}
+		}
+		if guest != nil {
+			guest.Await(wait)
+		} else {
+			wait()
+		}
+		if again {
 			continue
-		case <-timeout:
-		case <-ctx.Done():
 		}
 		return nil, sqlapi.Errorf(sqlapi.CodeBusy, sqlapi.Unavailable, "too many statements are running on the node with the database %s", key.Database)
 	}

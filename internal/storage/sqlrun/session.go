@@ -69,6 +69,16 @@ type Call struct {
 	MaxPages int64
 	// Direct, unless it is nil, runs instead of the statements.
 	Direct func(Direct)
+	// Guest is set if the call runs on a guest's goroutine, with its share of the CPU.
+	Guest Guest
+}
+
+// Guest lets other guests compute during a Call.
+type Guest interface {
+	// Yield is called after each time slice, with the fuel that the call has used so far. An error interrupts the statement.
+	Yield(fuel int64) error
+	// Await runs a function that blocks.
+	Await(wait func())
 }
 
 // Outcome is the result of a Call. None of it may leave the node before the file's Wait has succeeded.
@@ -109,7 +119,7 @@ func (s *Session) Run(ctx context.Context, c *Call) *Outcome {
 		return r.out
 	}
 	if s.conn == nil {
-		if s.conn, r.out.Error = s.pool.take(ctx, s.key); r.out.Error != nil {
+		if s.conn, r.out.Error = s.pool.take(ctx, s.key, c.Guest); r.out.Error != nil {
 			s.end()
 			return r.out
 		}
