@@ -21,6 +21,25 @@ const cases = {
     (await storage.get('k')).n = 3;
     return storage.get('k');
   },
+  'shared and cyclic values'({ kv }) {
+    const copy = (value) => (kv.put('k', value), kv.get('k'));
+    const shared = { n: 1 };
+    const cyclic = { shared };
+    cyclic.self = cyclic;
+    const [pair, cycle, sparse] = [[shared, shared], cyclic, Object.assign([], { 2: 'c' })].map(copy);
+    return [pair[0] === pair[1], cycle.self === cycle, 0 in sparse, sparse.length, copy(new Error('e', { cause: 5 })).cause, show(copy(Object('a'))), show(copy(JSON.parse('{"__proto__":1}')))];
+  },
+  'invalid arguments reject': (storage) => Promise.all([storage.get(), storage.put('k'), storage.list({ limit: -1 }), storage.setAlarm(0), storage.setAlarm(1e15)].map((promise) => errorName(() => promise))),
+  async 'concurrent and nested transactions'(storage) {
+    const log = [];
+    await Promise.all([1, 2, 3].map((n) => storage.transaction(async (txn) => (log.push(n), await txn.put(`k${n}`, 1), await sleep(5), log.push(n), n === 2 && txn.rollback()))));
+    await storage.transaction(async (txn) => {
+      await txn.put('outer', 1);
+      await outcome(() => storage.transaction(async (inner) => (await inner.put('failed', 1), await inner.setAlarm(4e12), Promise.reject(new Error('no')))));
+      await storage.transaction((inner) => inner.put('inner', 1));
+    });
+    return [log, await keys(storage), await storage.getAlarm()];
+  },
   async list(storage) {
     await storage.put(Object.fromEntries(['', 'a', 'a/1', 'a/2', 'b', 'B', 'é', '\uffff', '😀'].map((key) => [key, 1])));
     const all = [{}, { prefix: 'a/' }, { start: 'a/1', end: 'b' }, { startAfter: 'a/1', limit: 2 }, { reverse: true, limit: 3 }, { reverse: true, prefix: 'a', end: 'a/2' }, { start: 'b', end: 'a' }];
