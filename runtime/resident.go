@@ -224,6 +224,7 @@ const restartReason = "the function is restarting"
 func (s *resident) supervise() {
 	r := s.runtime
 	defer r.inFlightRequests.Done()
+	defer func() { s.q = nil }() // Stopped timers refer to s for a while, and the engine's tables are large.
 	defer s.rev.unref()
 	defer r.config.Metrics.residents.Dec()
 	defer s.lease.Release()

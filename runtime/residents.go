@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"runtime/debug"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -24,6 +25,8 @@ type residents struct {
 	mu        sync.Mutex // guards the fields below
 	droppable list.List  // instances that outlast their requests, least recently used first
 	all       map[*resident]struct{}
+	ended     int         // instances since returnMemory
+	quiet     *time.Timer // calls returnMemory; nil unless a burst has ended instances
 	byKey     map[string]*resident
 }
 
@@ -283,6 +286,25 @@ func (t *residents) remove(s *resident) {
 	if s.recency != nil {
 		t.droppable.Remove(s.recency)
 	}
+	if t.ended++; t.ended >= burstInstances && t.quiet == nil {
+		t.quiet = time.AfterFunc(quietAfterBurst, t.returnMemory)
+	} else if t.quiet != nil {
+		t.quiet.Reset(quietAfterBurst)
+	}
+}
+
+// Each instance leaves half a megabyte of garbage. After a burst of connections, the process would keep as much of that as
+// its sockets need themselves.
+const (
+	burstInstances  = 200
+	quietAfterBurst = 5 * time.Second
+)
+
+func (t *residents) returnMemory() {
+	t.mu.Lock()
+	t.ended, t.quiet = 0, nil
+	t.mu.Unlock()
+	debug.FreeOSMemory()
 }
 
 // touch marks an instance as used.

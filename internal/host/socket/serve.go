@@ -25,7 +25,7 @@ func (c *Conn) Serve(ctx context.Context, in io.Reader, out http.ResponseWriter)
 	// The client's stream cannot be interrupted, but a pipe can.
 	r, w := io.Pipe()
 	go func() {
-		_, _ = io.CopyBuffer(w, struct{ io.Reader }{in}, make([]byte, 4<<10))
+		relay(w, in)
 		w.Close()
 	}()
 	t := &serverTransport{in: r, out: out}
@@ -37,6 +37,34 @@ func (c *Conn) Serve(ctx context.Context, in io.Reader, out http.ResponseWriter)
 		return
 	}
 	c.run(ctx, ws, t)
+}
+
+// A node may have many thousands of quiet sockets, so their fixed buffers are small. Larger reads and writes bypass them.
+const (
+	idleBufferBytes  = 256
+	writeBufferBytes = 1 << 10
+)
+
+// relay copies until either side fails. It has a larger buffer only while the reads fill the one it has.
+func relay(to io.Writer, from io.Reader) {
+	const maxBufferBytes = 16 << 10
+	small := make([]byte, idleBufferBytes)
+	for b := small; ; {
+		n, err := from.Read(b)
+		if n > 0 {
+			if _, err := to.Write(b[:n]); err != nil {
+				return
+			}
+		}
+		switch {
+		case err != nil:
+			return
+		case n < len(b):
+			b = small
+		case len(b) < maxBufferBytes:
+			b = make([]byte, 8*len(b))
+		}
+	}
 }
 
 // HandshakeHeader returns the headers with which a client would have asked for a WebSocket over HTTP/1. Gateways remove
@@ -61,7 +89,7 @@ func (completedHandshake) WriteHeader(int)             {}
 func (completedHandshake) Write(p []byte) (int, error) { return len(p), nil }
 
 func (h completedHandshake) Hijack() (net.Conn, *bufio.ReadWriter, error) {
-	return h.conn, bufio.NewReadWriter(bufio.NewReader(h.conn), bufio.NewWriter(h.conn)), nil
+	return h.conn, bufio.NewReadWriter(bufio.NewReaderSize(h.conn, idleBufferBytes), bufio.NewWriterSize(h.conn, writeBufferBytes)), nil
 }
 
 // serverTransport joins a request body and a response into a connection.
