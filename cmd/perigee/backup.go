@@ -23,7 +23,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and stored data to a file",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
-			"the buckets, queues, SQL databases, Durable Objects and embedded blobs of functions. Blobs in S3 are not included.\n" +
+			"the buckets, queues, SQL databases, Durable Objects and embedded blobs of functions, but no blobs in S3.\n" +
 			"It omits the code and data of functions whose placement excludes the node that takes it, and names\n" +
 			"those functions. Take another backup for them on an allowed node, or select one with --node. The file\n" +
 			"is verified while it is written, and an incomplete file is deleted.\n\n" +
