@@ -108,7 +108,7 @@ func (s *stream) consumeLocked(e event) {
 	if ch.socket && ch.incoming && e.kind != kindClose {
 		m.bytesIn.Add(int64(e.cost - Frame{}.cost()))
 	}
-	if m.object != nil {
+	if ch.incoming { // a constructor may receive answers to its own calls, and still fail every time
 		m.object.tookEvent = true
 	}
 	switch {

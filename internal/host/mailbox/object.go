@@ -98,7 +98,7 @@ func (m *Mailbox) Drain() {
 
 // Detach must be called when an instance has ended and its gate is drained. It closes the channels and sockets with the cause,
 // or keeps the hibernatable sockets if that is nil. Calls that the instance has not taken stay. Detach reports whether
-// the instance took any event.
+// the instance took any event from a caller.
 func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

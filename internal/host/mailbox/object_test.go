@@ -160,3 +160,18 @@ func TestOnlyHibernatableSocketsOutliveTheirInstance(t *testing.T) {
 		}
 	})
 }
+
+// If it counted, an object whose constructor calls another one and then fails would start again for ever.
+func TestAnswerToAnObjectsOwnCallIsNoProgress(t *testing.T) {
+	o, failed := newTestObject(), &Reset{Code: socket.CloseInternalError}
+	own := &stream{channel: &channel{peer: o, opening: FrameCall, answered: true}}
+	o.addLocked(own)
+	own.Deliver(Frame{Kind: FrameLast})
+	if e, _ := o.take(); e.stream != own || o.Detach(failed) {
+		t.Error("the answer was not delivered, or it counts as progress")
+	}
+	o.wake()
+	if o.call(FrameCall); !o.Detach(failed) {
+		t.Error("a call does not count as progress")
+	}
+}
