@@ -13,7 +13,7 @@ import (
 
 var errTransactionInSQL = errors.New("to execute a transaction, use storage.transaction() or storage.transactionSync() instead of BEGIN or SAVEPOINT")
 
-// Exec runs a script, and returns the result of its last statement. Values are converted as in D1.
+// Exec runs a script, and returns the result of its last statement. Values are converted as in D1, but blobs stay in base64.
 func (st *Storage) Exec(ctx context.Context, script sqlapi.Statement) (*sqlapi.Result, error) {
 	request := &sqlapi.Request{Statements: []sqlapi.Statement{script}, D1: true}
 	traits := request.Traits()

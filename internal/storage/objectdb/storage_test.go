@@ -165,6 +165,14 @@ func TestSQLCannotReachKeysOrEndTheTransaction(t *testing.T) {
 	})
 }
 
+func TestBlobIsReturnedInBase64(t *testing.T) {
+	simulate(t, func(w *world) {
+		o := w.object(1)
+		o.expectRows("SELECT x'c8ff', CAST(x'ff' AS TEXT)", `[[{"blob":"yP8="},"`+"\ufffd"+`"]]`)
+		o.Close()
+	})
+}
+
 func TestFullObjectRefusesAWriteAndKeepsTheOthers(t *testing.T) {
 	simulate(t, func(w *world) {
 		o := w.open(ID{1}, Options{MaxSize: 64 << 10})

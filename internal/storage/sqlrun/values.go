@@ -108,7 +108,7 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 			if keys != nil {
 				b = append(b, keys[i]...)
 			}
-			b = appendColumn(b, stmt, i, r.call.D1)
+			b = appendColumn(b, stmt, i, r.call)
 		}
 		b = append(b, closing)
 	}
@@ -120,19 +120,19 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 	return result, count
 }
 
-func appendColumn(b []byte, stmt *sqlite3.Stmt, i int, d1 bool) []byte {
+func appendColumn(b []byte, stmt *sqlite3.Stmt, i int, c *Call) []byte {
 	switch stmt.ColumnType(i) {
 	case sqlite3.INTEGER:
 		return strconv.AppendInt(b, stmt.ColumnInt64(i), 10)
 	case sqlite3.FLOAT:
 		return sqlapi.AppendReal(b, stmt.ColumnFloat(i))
 	case sqlite3.TEXT:
-		if d1 {
+		if c.D1 {
 			return sqlapi.AppendText(b, validUTF8(stmt.ColumnRawText(i)))
 		}
 		return sqlapi.AppendText(b, stmt.ColumnRawText(i))
 	case sqlite3.BLOB:
-		if d1 {
+		if c.D1 && !c.Object { // an array of bytes takes 16 times the blob's size in the guest
 			return sqlapi.AppendByteArray(b, stmt.ColumnRawBlob(i))
 		}
 		return sqlapi.AppendBlob(b, stmt.ColumnRawBlob(i))

@@ -1,10 +1,11 @@
 // ctx.storage.sql. The host runs a statement to its end, and returns all rows at once as JSON.
 import { host, isBytes, prepare, viewOf } from '../host.ts';
+import { bufferOf } from '../platform/clone.ts';
 
 type Value = string | number | null | ArrayBuffer;
 type Row = Record<string, Value>;
-/** A blob is an array of bytes. */
-type Cell = Value | number[];
+/** A blob is in base64. */
+type Cell = Value | { blob: string };
 
 const hostExec = prepare<string>('storage.exec');
 
@@ -65,7 +66,7 @@ class Cursor {
     const row = this.#rows[this.#position++];
     for (let i = 0; i < row.length; i++) {
       const cell = row[i];
-      if (typeof cell === 'object' && cell !== null) row[i] = new Uint8Array(cell as number[]).buffer;
+      if (typeof cell === 'object' && cell !== null) row[i] = bufferOf((cell as { blob: string }).blob);
     }
     return row as Value[];
   }

@@ -134,7 +134,7 @@ function newError(name: string, message: string): Error {
   return error.name === name ? error : Object.defineProperty(error, 'name', { value: name, writable: true, configurable: true });
 }
 
-function bufferOf(base64: string): ArrayBuffer {
+export function bufferOf(base64: string): ArrayBuffer {
   const { buffer, length } = Uint8Array.fromBase64(base64);
   return buffer.byteLength === length ? buffer : buffer.slice(0, length);
 }
