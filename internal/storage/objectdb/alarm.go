@@ -23,6 +23,8 @@ const (
 	alarmTimeout     = 15 * time.Minute
 	// alarmPause follows an attempt that could not be made or counted.
 	alarmPause = time.Second
+	// noSpacePause follows an attempt that failed while a disk was full.
+	noSpacePause = 30 * time.Second
 	// clockCheckInterval bounds a wait for an alarm, because the clock may be set or corrected meanwhile.
 	clockCheckInterval = 10 * time.Second
 )
@@ -222,7 +224,12 @@ func (t *term) dueAlarms(now time.Time, running map[Ref]bool) (list []Alarm) {
 func (t *term) attempt(a Alarm) {
 	ctx, cancel := context.WithTimeout(t.ctx, alarmTimeout)
 	defer cancel()
+	noSpace := t.noSpace.Load()
 	failure := t.service.runAlarm(ctx, a)
+	if failure != nil && t.noSpace.Load() != noSpace { // the retries would be used up long before an operator frees space
+		group.Sleep(t.ctx, noSpacePause)
+		return
+	}
 	if errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
 		group.Sleep(t.ctx, alarmPause)
 		return

@@ -85,6 +85,24 @@ func TestFailedAlarmIsRetriedSixTimesAcrossARestart(t *testing.T) {
 	})
 }
 
+func TestAlarmOutlastsAFullDisk(t *testing.T) {
+	simulate(t, func(w *world) {
+		runs := w.recordAlarms(func(o *object, _ Alarm) error { return o.Put(ctx, Pair{"rang", "1"}) })
+		o := w.object(1)
+		o.alarmIn(time.Second)
+		o.save()
+		w.diskFull.Store(true)
+		if time.Sleep(10 * time.Minute); w.namespace().Alarms != 1 || len(runs()) > 20 {
+			t.Fatalf("the alarm ran after %v s, and left %+v", runs(), w.namespace())
+		}
+		w.diskFull.Store(false)
+		time.Sleep(time.Minute)
+		o.restart()
+		o.expect("rang", "1")
+		o.Close()
+	})
+}
+
 func TestAlarmWaitsForTheCorrectedClockAndForItsCode(t *testing.T) {
 	simulate(t, func(w *world) {
 		o := w.object(1)

@@ -100,6 +100,8 @@ type term struct {
 	end     context.CancelCauseFunc
 	open    map[Ref]*Storage
 	alarms  alarmTimer
+
+	noSpace atomic.Uint64 // counts the commits that failed for lack of space, other than that of their object
 }
 
 var errTermEnded = fmt.Errorf("the primary of the object has changed: %w", replica.ErrNotLeader)

@@ -5,9 +5,11 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"net/http"
 	"strconv"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
@@ -96,6 +98,10 @@ func (st *Storage) Context() context.Context { return st.ctx }
 
 // broken fails the storage, and returns the first cause of that.
 func (st *Storage) broken(err error) error {
+	refusal, _ := errors.AsType[*group.StatusError](err)
+	if errors.Is(err, pagedb.ErrFull) || errors.Is(err, store.ErrDiskFull) || refusal != nil && refusal.Status == http.StatusInsufficientStorage {
+		st.term.noSpace.Add(1)
+	}
 	switch {
 	case errors.Is(err, pagedb.ErrUnknown), errors.Is(err, replica.ErrNotLeader), errors.Is(err, store.ErrClosed):
 		st.fail(errTermEnded)

@@ -28,6 +28,7 @@ type world struct {
 	intercept atomic.Pointer[func(*store.Command) error] // runs before each proposal, which an error replaces
 	handler   atomic.Pointer[func(Alarm) error]
 	ahead     atomic.Int64 // how far the clock is known to be ahead, in nanoseconds
+	diskFull  atomic.Bool
 }
 
 func tempDir(t testing.TB) string {
@@ -77,8 +78,14 @@ func (w *world) start(fill func(*store.DB) error) {
 		}
 		return g.Propose(ctx, c)
 	}
+	checkSpace := func(replica.Status) error {
+		if w.diskFull.Load() {
+			return errors.New("the disk is full")
+		}
+		return nil
+	}
 	w.Service = New(Config{
-		Pages: pagedb.NewSet(pagedb.Config{Write: write}), Write: write, Logger: slog.New(slog.DiscardHandler),
+		Pages: pagedb.NewSet(pagedb.Config{Write: write, CheckSpace: checkSpace}), Write: write, Logger: slog.New(slog.DiscardHandler),
 		Now: func() time.Time { return time.Now().Add(-time.Duration(w.ahead.Load())) },
 	})
 	w.HandleAlarms(func(_ context.Context, a Alarm) error {
