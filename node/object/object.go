@@ -168,13 +168,27 @@ func (o *object) runInstance() *mailbox.Reset {
 
 	writes := storage.WriteTicket() // also those that no output has followed
 	storage.Close()
-	wait, stopWaiting := context.WithTimeout(context.Background(), commitWait)
+	wait, stopWaiting := outputWait(o.life, err)
 	defer stopWaiting()
 	delivered := gate.Drain(wait)
 	if durable := writes.Wait(wait) == nil; errors.Is(err, mailbox.ErrAsleep) && !(delivered && durable) {
 		return restarting
 	}
 	return o.resetFor(err)
+}
+
+// outputWait limits the wait for the writes of an instance that has ended with err. Going to sleep must not fail a call whose
+// commit is merely slow, so the time then counts from the end of the object's life.
+func outputWait(life context.Context, err error) (context.Context, context.CancelFunc) {
+	if !errors.Is(err, mailbox.ErrAsleep) {
+		return context.WithTimeout(context.Background(), commitWait)
+	}
+	wait, cancel := context.WithCancel(context.Background())
+	stop := context.AfterFunc(life, func() {
+		group.Sleep(wait, commitWait)
+		cancel()
+	})
+	return wait, func() { stop(); cancel() }
 }
 
 // ticketOf returns nil if an output may leave at once.
