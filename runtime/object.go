@@ -25,6 +25,8 @@ const (
 	objectStopTime = 2 * time.Second
 	// concurrentObjectStarts limits the instances of a revision that hold their whole linear memory, until they first wait.
 	concurrentObjectStarts = 4
+	// objectStartTime is how long an instance counts as starting at most, so that a few busy ones cannot stall all others.
+	objectStartTime = time.Second
 
 	// An instance's private pages are counted again after this much fuel, but not more often than measureInterval.
 	measureFuel     = 1 << 20
@@ -89,7 +91,7 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	if !rev.takesEvents || rev.program == nil {
 		return nil, &GuestError{Kind: GuestNoResponse, Detail: "Durable Objects need a JavaScript program that was built by this release"}
 	}
-	done, err := acquireSemaphore(ctx, rev.objectStarts)
+	done, err := acquireObjectStart(ctx, rev.objectStarts)
 	if err != nil {
 		return nil, err
 	}
@@ -103,6 +105,17 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	r.residents.add(s)
 	r.startResident(s)
 	return s, nil
+}
+
+// acquireObjectStart waits until another instance may start. done is idempotent.
+func acquireObjectStart(ctx context.Context, starts chan struct{}) (done func(), _ error) {
+	release, err := acquireSemaphore(ctx, starts)
+	if err != nil {
+		return nil, err
+	}
+	release = sync.OnceFunc(release)
+	timer := time.AfterFunc(objectStartTime, release)
+	return func() { timer.Stop(); release() }, nil
 }
 
 // newObjectInstance never takes a shared instance, which might have connections that bypass the output gate.
@@ -127,7 +140,7 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbo
 // becomeObject connects a resident that has not started to an object's mailbox, storage and output gate.
 func (s *resident) becomeObject(o *mailbox.Object, started func()) {
 	q := s.q
-	s.object = &residentObject{Object: o, started: sync.OnceFunc(started), stopping: make(chan *mailbox.Reset, 1)}
+	s.object = &residentObject{Object: o, started: started, stopping: make(chan *mailbox.Reset, 1)}
 	s.mailbox, q.mailbox = o.Mailbox, o.Mailbox
 	transport, notify := o.Gate.Transport(s.rev.outboundTransport), q.outbound.Wake
 	q.outbound = outbound.NewCall(q.exchange, transport)
