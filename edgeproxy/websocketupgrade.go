@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"crypto/sha1"
@@ -113,7 +114,7 @@ func (u *webSocketUpgrade) completeHandshake(w http.ResponseWriter) (http.Respon
 	if err != nil {
 		return w, fmt.Errorf("hijack the connection for a WebSocket: %w", err)
 	}
-	u.conn, u.src = conn, buffered.Reader
+	u.conn, u.src = conn, releaseBuffers(conn, buffered)
 	_ = conn.SetDeadline(time.Time{}) // on failure, Write fails too
 	var head bytes.Buffer
 	sum := sha1.Sum([]byte(u.key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11")) // RFC 6455, section 1.3
@@ -126,6 +127,17 @@ func (u *webSocketUpgrade) completeHandshake(w http.ResponseWriter) (http.Respon
 	_, err = conn.Write(head.Bytes())
 	close(u.opened)
 	return &hijackedResponseWriter{conn, h}, err
+}
+
+// releaseBuffers frees the 8 KiB of buffers of a hijacked connection, which net/http keeps reachable until the handler
+// returns. It returns the client's stream.
+func releaseBuffers(c net.Conn, buffered *bufio.ReadWriter) io.Reader {
+	early, _ := buffered.Peek(buffered.Reader.Buffered()) // never fails
+	*buffered.Reader, *buffered.Writer = bufio.Reader{}, bufio.Writer{}
+	if len(early) == 0 {
+		return c
+	}
+	return io.MultiReader(bytes.NewReader(early), c)
 }
 
 // hijackedResponseWriter is a response writer for a hijacked connection.

@@ -297,7 +297,7 @@ func (t *residents) remove(s *resident) {
 // its sockets need themselves.
 const (
 	burstInstances  = 200
-	quietAfterBurst = 5 * time.Second
+	quietAfterBurst = 2 * time.Second
 )
 
 func (t *residents) returnMemory() {

@@ -7,10 +7,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net"
 	"net/http"
 	"strings"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/coder/websocket"
@@ -178,9 +180,12 @@ func (b *bench) tcpRoundTrip(message string) (time.Duration, error) {
 // file descriptors in this process.
 func (b *bench) measureMemory(ctx context.Context, dir string) error {
 	return b.withServers(ctx, dir, func(servers [2]server) error {
-		for _, s := range servers {
-			empty := serve.MemoryMiB([]int{s.pid})
-			sockets, err := s.join(ctx, "hall", b.scaled(100), b.scaled(10_000))
+		for i, s := range servers {
+			empty, count := serve.MemoryMiB([]int{s.pid}), b.scaled(10_000)
+			if i == 0 {
+				count = min(count, workerdSocketLimit())
+			}
+			sockets, err := s.join(ctx, "hall", b.scaled(100), count)
 			if err != nil {
 				return err
 			}
@@ -188,6 +193,7 @@ func (b *bench) measureMemory(ctx context.Context, dir string) error {
 				return err
 			}
 			printFigure(s.prefix+"hibernating_mib", serve.MemoryMiB([]int{s.pid}))
+			printFigure(s.prefix+"hibernating_sockets", float64(count))
 			printFigure(s.prefix+"without_sockets_mib", empty)
 			for _, c := range sockets { // all are still open
 				if _, err := c.exchange(ctx, "ping", "pong", c); err != nil {
@@ -204,6 +210,14 @@ func (b *bench) measureMemory(ctx context.Context, dir string) error {
 		}
 		return nil
 	})
+}
+
+// workerdSocketLimit returns how many sockets fit into the limit on open files. workerd uses two for each.
+func workerdSocketLimit() int {
+	const otherFiles = 1000
+	var limit syscall.Rlimit
+	_ = syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit) // fails only for an unknown resource
+	return max(1, (int(min(limit.Max, math.MaxInt32))-otherFiles)/2)
 }
 
 // measureBroadcast times a message from its sender to the last member of a room, alternating between two rooms.
