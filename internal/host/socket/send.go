@@ -14,6 +14,8 @@ const (
 	// maxQueueBytes is the length of the send queue at which a further message closes the connection. It leaves room for
 	// the bursts of senders that cannot wait.
 	maxQueueBytes = 16 << 20
+	// minQueueBytes is the least that this limit becomes when memory is short.
+	minQueueBytes = 64 << 10
 	// messageOverhead is the size of an empty message in the queue.
 	messageOverhead = 64
 
@@ -56,7 +58,7 @@ func (c *Conn) enqueue(m outgoing) (_ SendResult, closeCode int, reason string) 
 		return Closed, 0, ""
 	case len(m.Data) > MaxMessage:
 		return Closed, CloseTooLarge, "the function sent a message that is larger than 32 MiB"
-	case len(c.queue) > 0 && c.queuedBytes-c.queue[0].size() > maxQueueBytes:
+	case len(c.queue) > 0 && c.queuedBytes-c.queue[0].size() > c.queueLimit():
 		return Closed, CloseTooSlow, "messages are read too slowly"
 	case c.queuedBytes+m.size() > unreservedBytes:
 		if m.reserved = int64(m.size()); !c.budget.Reserve(m.reserved) {
@@ -71,6 +73,16 @@ func (c *Conn) enqueue(m outgoing) (_ SendResult, closeCode int, reason string) 
 		return Full, 0, ""
 	}
 	return Sent, 0, ""
+}
+
+// queueLimit returns how much may wait behind the message that is being sent. It shrinks with the free memory, so the longest
+// queues are closed first, and any number of slow readers leaves room for the other clients.
+func (c *Conn) queueLimit() int {
+	const shareOfFree = 8
+	if g, ok := c.budget.(Gauge); ok {
+		return int(min(max(g.Free()/shareOfFree, minQueueBytes), maxQueueBytes))
+	}
+	return maxQueueBytes
 }
 
 // Close sends the queued messages and then closes the connection. With CloseAbnormal, it sends no close frame. Only the

@@ -69,6 +69,11 @@ type Budget interface {
 	Release(bytes int64)
 }
 
+// Gauge is a Budget that knows how much of it is left. Slow readers are then closed before they use it up.
+type Gauge interface {
+	Free() int64
+}
+
 // Conn is one WebSocket. It is safe for concurrent use, and accepts messages before Serve or Dial has connected it.
 type Conn struct {
 	receiver Receiver

@@ -238,6 +238,33 @@ func TestSlowReaderIsClosedWithPolicyViolation(t *testing.T) {
 	})
 }
 
+// sharedBudget is a Gauge over the budget of an echoServer.
+type sharedBudget struct{ *echoServer }
+
+func (b sharedBudget) Free() int64 { return b.limit - b.reserved.Load() }
+
+func TestSlowReadersLeaveMemoryForOtherClients(t *testing.T) {
+	budget, data := sharedBudget{&echoServer{limit: 100 << 20}}, make([]byte, 100<<10)
+	var slow []*echoServer
+	for range 50 {
+		s := &echoServer{status: make(chan int, 1)}
+		s.Conn = New(s, budget)
+		slow = append(slow, s)
+	}
+	for round := range 200 {
+		for _, s := range slow {
+			if s.Send(Message{Data: data}); budget.Free() < 10<<20 {
+				t.Fatalf("%d bytes are free in round %d", budget.Free(), round)
+			}
+		}
+	}
+	for _, s := range slow {
+		if code := <-s.status; code != CloseTooSlow {
+			t.Errorf("code %d", code)
+		}
+	}
+}
+
 func TestSenderIsToldWhenTheQueueHasRoom(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		s := serveEcho(t, 1<<30)
