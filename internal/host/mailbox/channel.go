@@ -132,7 +132,10 @@ func (s *stream) acknowledgeLocked(cost int) {
 }
 
 // sendFrame sends a frame of the guest, once the output gate lets it pass.
-func (s *stream) sendFrame(f Frame) socket.SendResult {
+func (s *stream) sendFrame(f Frame) socket.SendResult { return s.sendSharedFrame(f, false) }
+
+// sendSharedFrame is sendFrame for data that may be shared with the previous output, which has paid for it in the gate.
+func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	m, ch := s.mailbox, s.channel
 	m.mu.Lock()
 	if ch.ended {
@@ -160,7 +163,11 @@ func (s *stream) sendFrame(f Frame) socket.SendResult {
 	}
 	ch.answered, ch.ended = true, f.Ends()
 	m.mu.Unlock()
-	m.output(confirm, f.cost(), func() {
+	cost := f.cost()
+	if shared {
+		cost -= len(f.Data)
+	}
+	m.output(confirm, cost, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if ch.peer.Deliver(f); f.Kind == FrameClose && tellGuest {

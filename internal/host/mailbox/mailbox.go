@@ -104,6 +104,7 @@ type Mailbox struct {
 	calls             atomic.Int64 // see TakeCalls
 	object            *objectState // nil unless the mailbox belongs to a Durable Object
 	current           event        // the event that the guest took last; used only by the guest's goroutine
+	lastSent          []byte       // see keep; used only by the guest's goroutine
 
 	mu          sync.Mutex // guards the rest, and the marked fields of streams
 	guest       Guest
@@ -210,12 +211,14 @@ func (m *Mailbox) take() (e event, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	queue := m.nextQueueLocked()
-	if queue == nil {
+	if m.lastSent = nil; queue == nil {
 		return e, false
 	}
 	e, (*queue)[0], *queue, m.dialed = (*queue)[0], event{}, (*queue)[1:], 0
 	if e.stream != nil {
 		e.stream.consumeLocked(e)
+	} else if e.kind == kindRequest {
+		m.streams[e.handle].request.taken = true // End removes the event together with the stream
 	}
 	return e, true
 }
@@ -279,6 +282,7 @@ func (m *Mailbox) Close(cause error) {
 	}
 	// A joined socket still refers to the mailbox, which must not keep the instance in memory.
 	m.failure, m.queue, m.current, m.guest, m.config.OnPost, m.config.OnIdle = cause, nil, event{}, Guest{}, nil, nil
+	m.lastSent = nil
 	close(m.closed)
 	for _, s := range m.streams {
 		if s.channel != nil {
@@ -307,6 +311,8 @@ type Lease struct {
 	Context context.Context
 	// Record receives the usage since its previous call. An error stops the instance with close code 1013.
 	Record func(Usage) error
+	// Failed, which may be nil, is called if the instance crashes or exceeds a limit. It is not called for objects.
+	Failed func(error)
 	// Release is called when the instance has ended.
 	Release func()
 }

@@ -127,7 +127,7 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	if o.offer != nil {
 		o.offer.result <- false
 	}
-	tookEvent = o.tookEvent
+	tookEvent, m.lastSent = o.tookEvent, nil
 	*o = objectState{queue: o.queue, autoResponse: o.autoResponse}
 	m.guest, m.current, m.config.Outbound, m.config.Objects = Guest{}, event{}, nil, nil
 	return tookEvent

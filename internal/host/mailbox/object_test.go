@@ -175,3 +175,49 @@ func TestAnswerToAnObjectsOwnCallIsNoProgress(t *testing.T) {
 		t.Error("a call does not count as progress")
 	}
 }
+
+func TestHeldBroadcastCountsItsMessageOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newTestObject()
+		write, large := o.write(), strings.Repeat("x", 10_000)
+		texts := append(slices.Repeat([]string{large}, 10), "other", large)
+		guestMemory := make([]byte, len(large))
+		var sockets []*stream
+		for range texts {
+			sockets = append(sockets, o.call(FrameFetch))
+		}
+		for i, text := range texts {
+			s := sockets[i]
+			data, shared := o.keep(guestMemory[:copy(guestMemory, text)])
+			s.sendSharedFrame(Frame{Kind: FrameMessage, Data: data}, shared)
+		}
+		if held := o.budget.Load(); held < 20_000 || held > 25_000 {
+			t.Errorf("%d bytes are reserved", held)
+		}
+		close(write.done)
+		o.expect(t, texts...)
+	})
+}
+
+func TestGuestNeverSeesRequestThatEndedWhileItWaited(t *testing.T) {
+	m := New(Config{Budget: &countingBudget{}, Resident: true})
+	post := func(id string) *Request {
+		q, err := m.Post(&http.Request{}, "/", id)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return q
+	}
+	taken, waiting := post("taken"), post("waiting")
+	post("next")
+	m.take()
+	taken.End(nil)
+	waiting.End(nil)
+	var got []string
+	for e, ok := m.take(); ok; e, ok = m.take() {
+		got = append(got, fmt.Sprint(e.kind, " ", e.requestID))
+	}
+	if want := []string{"1 next", "4 taken"}; !slices.Equal(got, want) {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}

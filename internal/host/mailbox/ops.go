@@ -202,14 +202,24 @@ func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
 	case m.Text && !utf8.Valid(m.Data):
 		return socket.Closed, errors.New("a text message must be valid UTF-8")
 	}
-	if m.Data = bytes.Clone(m.Data); s.channel != nil {
-		return s.sendFrame(Frame{Kind: FrameMessage, Data: m.Data, Text: m.Text}), nil
+	var shared bool
+	if m.Data, shared = s.mailbox.keep(m.Data); s.channel != nil {
+		return s.sendSharedFrame(Frame{Kind: FrameMessage, Data: m.Data, Text: m.Text}, shared), nil
 	}
 	if s.mailbox.object != nil {
 		s.mailbox.output(false, len(m.Data), func() { s.send(m) })
 		return socket.Sent, nil
 	}
 	return s.send(m), nil
+}
+
+// keep copies a message out of the guest's memory. The messages of a broadcast share one copy, and shared is true for all
+// but the first.
+func (m *Mailbox) keep(data []byte) (_ []byte, shared bool) {
+	if shared = len(data) > 0 && bytes.Equal(data, m.lastSent); !shared {
+		m.lastSent = bytes.Clone(data)
+	}
+	return m.lastSent, shared
 }
 
 // closeOp implements stream.close(handle, code, reason). It closes a socket or a channel, ends the response on a hijacked stream, and

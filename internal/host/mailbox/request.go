@@ -31,6 +31,7 @@ type Request struct {
 	// These are guarded by the mailbox's mutex.
 	output    Output
 	hasOutput bool
+	taken     bool // by the guest
 	responded bool
 	complete  bool
 	wantsRoom bool
@@ -141,14 +142,16 @@ func (q *Request) Next(ctx context.Context, stop <-chan struct{}) (Output, error
 	}
 }
 
-// End removes the request, and tells the guest unless it has completed the response. If a read of the body is in
-// progress, End calls interrupt and waits for it. A socket that Next has returned stays open.
+// End removes the request, and tells a guest that has taken it but not completed the response. If a read of the body is
+// in progress, End calls interrupt and waits for it. A socket that Next has returned stays open.
 func (q *Request) End(interrupt func()) {
 	s := q.stream
 	s.mailbox.mu.Lock()
 	readDone, unclaimed := q.readDone, q.output.Socket
 	if q.body = nil; s.conn == nil {
-		if !q.complete || s.hijacked != nil {
+		if !q.taken { // A guest that is behind must not work for clients that have left.
+			s.mailbox.queue = slices.DeleteFunc(s.mailbox.queue, func(e event) bool { return e.handle == s.handle })
+		} else if !q.complete || s.hijacked != nil {
 			s.postLocked(kindClose, closeData(socket.CloseAbnormal, ""))
 		}
 		s.mailbox.removeLocked(s)
