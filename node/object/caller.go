@@ -23,7 +23,7 @@ func (s *Service) For(m *perigee.Manifest) mailbox.Objects {
 	if len(m.Objects) == 0 {
 		return nil
 	}
-	return caller{&s.messages, s, m}
+	return caller{s.budgetOf(m.Name), s, m}
 }
 
 // Namespace implements mailbox.Objects.

@@ -48,7 +48,7 @@ type object struct {
 
 func newObject(t *term, ref objectdb.Ref, name string) *object {
 	o := &object{term: t, ref: ref, name: name, posted: make(chan struct{}, 1), since: time.Now()}
-	o.mailbox = mailbox.NewForObject(&t.service.messages, func() { signal(o.posted) })
+	o.mailbox = mailbox.NewForObject(t.service.budgetOf(t.function), func() { signal(o.posted) })
 	return o
 }
 
@@ -159,12 +159,18 @@ func (o *object) runInstance() *mailbox.Reset {
 	ctx, cancel := context.WithCancelCause(storage.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(t.leading, func() { cancel(errTermEnded) })()
-	gate := mailbox.NewGate(func(confirm bool) mailbox.Ticket { return ticketOf(storage, confirm) }, &s.messages)
-	err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
-		Mailbox: o.mailbox, Gate: gate, Class: c.class, ID: hex.EncodeToString(o.ref.ID[:]), Name: name,
-		Ops: storage.Ops(), EndTurn: storage.Commit, Failed: o.observeException,
-		Lease: mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
-	})
+	gate := mailbox.NewGate(func(confirm bool) mailbox.Ticket { return ticketOf(storage, confirm) }, s.budgetOf(t.function))
+	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
+	for began := time.Now(); ; {
+		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
+			Mailbox: o.mailbox, Gate: gate, Class: c.class, ID: hex.EncodeToString(o.ref.ID[:]), Name: name,
+			Ops: storage.Ops(), EndTurn: storage.Commit, Failed: o.observeException,
+			Lease: mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
+		})
+		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !group.Sleep(o.life, startRetry) {
+			break
+		}
+	}
 
 	writes := storage.WriteTicket() // also those that no output has followed
 	storage.Close()

@@ -40,6 +40,10 @@ const (
 	// frameGoodbye is the last frame of a session. It has seen no channel after the frame's.
 	frameGoodbye mailbox.FrameKind = 0x41
 
+	// frameRepeat stands for a message with the data of the previous one, so a broadcast crosses the network once. No
+	// heartbeat is between the two.
+	frameRepeat mailbox.FrameKind = 0x42
+
 	textBit = 0x80
 )
 
@@ -126,6 +130,7 @@ type pipe struct {
 	mu      sync.Mutex // guards the fields below
 	frames  []frame
 	bytes   int
+	last    []byte // the data of the latest message, until the pipe is idle
 	closed  bool
 	running bool // the goroutine exists, or has finished for good
 }
@@ -142,8 +147,20 @@ func newPipe(to receiver) *pipe { return &pipe{to: to, changed: make(chan struct
 func (p *pipe) push(f frame) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
+	size := len(f.Data)
+	switch {
+	case f.Kind == frameHeartbeat:
+		p.last = nil
+	case f.Kind != mailbox.FrameMessage:
+	case size == 0 || size != len(p.last) || &f.Data[0] != &p.last[0]:
+		p.last = f.Data
+	case p.to == nil:
+		f.Kind, f.Data, size = frameRepeat, nil, 0
+	default:
+		size = 0
+	}
 	if p.closed = p.closed || p.bytes > maxPipeBytes; !p.closed {
-		p.frames, p.bytes = append(p.frames, f), p.bytes+len(f.Data)+frameOverhead
+		p.frames, p.bytes = append(p.frames, f), p.bytes+size+frameOverhead
 	}
 	p.wakeLocked()
 }
@@ -177,7 +194,7 @@ func (p *pipe) deliver() {
 	for {
 		p.mu.Lock()
 		frames, closed := p.frames, p.closed
-		p.frames, p.bytes, p.running = nil, 0, len(frames) > 0 || closed
+		p.frames, p.bytes, p.last, p.running = nil, 0, nil, len(frames) > 0 || closed
 		p.mu.Unlock()
 		for _, f := range frames {
 			p.to.receive(f)
@@ -202,7 +219,7 @@ func (p *pipe) Read(b []byte) (int, error) {
 		select {
 		case <-p.changed:
 		case <-time.After(heartbeatInterval):
-			p.encoded = appendFrame(nil, heartbeat)
+			p.push(heartbeat)
 		}
 	}
 	n := copy(b, p.encoded)
@@ -252,13 +269,21 @@ func (in *inbound) silence() time.Duration {
 // deliver passes the frames to a receiver until the stream ends. The receiver learns no more from an error than from its end.
 func (in *inbound) deliver(to receiver) {
 	defer to.end()
+	var last []byte
 	for r := bufio.NewReaderSize(in, 32<<10); ; {
 		f, err := readFrame(r)
 		if err != nil {
 			return
 		}
-		if f.Kind != frameHeartbeat {
-			to.receive(f)
+		switch f.Kind {
+		case frameHeartbeat:
+			last = nil
+			continue
+		case frameRepeat:
+			f.Kind, f.Data = mailbox.FrameMessage, last
+		case mailbox.FrameMessage:
+			last = f.Data
 		}
+		to.receive(f)
 	}
 }

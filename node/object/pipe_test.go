@@ -3,6 +3,7 @@ package object
 import (
 	"bufio"
 	"bytes"
+	"io"
 	"reflect"
 	"testing"
 
@@ -22,4 +23,43 @@ func FuzzFramesSurviveEncoding(f *testing.F) {
 			t.Errorf("%+v became %+v, %v", first, second, err)
 		}
 	})
+}
+
+type frameList []frame
+
+func (l *frameList) receive(f frame) { *l = append(*l, f) }
+func (l *frameList) end()            {}
+
+func TestBroadcastCrossesTheNetworkOnce(t *testing.T) {
+	p, large := newPipe(nil), bytes.Repeat([]byte("x"), 1<<20)
+	var sent, received frameList
+	send := func(data []byte) {
+		sent.receive(frame{Frame: mailbox.Frame{Kind: mailbox.FrameMessage, Text: len(sent)%2 == 0, Data: data}, channel: uint64(len(sent))})
+		p.push(sent[len(sent)-1])
+	}
+	for range maxPipeBytes/len(large) + 10 {
+		send(large)
+	}
+	p.push(heartbeat)
+	for _, data := range [][]byte{large, large, large[:5], {}, {}, []byte("other"), large[:5]} {
+		send(data)
+	}
+	p.Close()
+	wire, _ := io.ReadAll(p) // a pipe does not fail
+	newInbound(bytes.NewReader(wire)).deliver(&received)
+	if len(wire) > 3*len(large) || !reflect.DeepEqual(sent, received) {
+		t.Errorf("%d of %d frames arrived in %d bytes", len(received), len(sent), len(wire))
+	}
+}
+
+func TestOneFunctionCannotUseUpTheMemoryForMessages(t *testing.T) {
+	s := &Service{messages: messageBudget{limit: 100}, budgets: map[string]*messageBudget{}}
+	for s.budgetOf("greedy").Reserve(1) {
+	}
+	if other := s.budgetOf("other"); other.Reserve(26) || !other.Reserve(25) || other.used.Load() != 25 {
+		t.Errorf("the other function has %d bytes, and all have %d", other.used.Load(), s.messages.used.Load())
+	}
+	if s.budgetOf("greedy").Release(75); s.messages.used.Load() != 25 {
+		t.Errorf("%d bytes are reserved", s.messages.used.Load())
+	}
 }

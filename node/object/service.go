@@ -64,6 +64,9 @@ type Service struct {
 	links  map[string]*link
 	terms  map[string]*term
 	closed bool
+
+	budgetsMu sync.Mutex                // guards budgets; no other mutex is acquired under it
+	budgets   map[string]*messageBudget // by function
 }
 
 // New returns a Service, and registers it with the groups and the store.
@@ -75,7 +78,7 @@ func New(c Config) *Service {
 	if c.Observe == nil {
 		c.Observe = func(edgeproxy.RequestSummary) {}
 	}
-	s := &Service{cfg: c, links: map[string]*link{}, terms: map[string]*term{}}
+	s := &Service{cfg: c, links: map[string]*link{}, terms: map[string]*term{}, budgets: map[string]*messageBudget{}}
 	s.messages.limit = max(c.Memory, 128<<20)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.kind = &group.Kind{
@@ -166,14 +169,29 @@ func (s *Service) Close() {
 type messageBudget struct {
 	limit int64
 	used  atomic.Int64
+	node  *messageBudget // nil unless this is a function's share
+}
+
+// budgetOf returns a function's share of the memory for messages. It leaves a quarter to the other functions.
+func (s *Service) budgetOf(function string) *messageBudget {
+	s.budgetsMu.Lock()
+	defer s.budgetsMu.Unlock()
+	if s.budgets[function] == nil {
+		s.budgets[function] = &messageBudget{limit: s.messages.limit / 4 * 3, node: &s.messages}
+	}
+	return s.budgets[function]
 }
 
 func (b *messageBudget) Reserve(bytes int64) bool {
-	if b.used.Add(bytes) > b.limit {
+	if b.used.Add(bytes) > b.limit || b.node != nil && !b.node.Reserve(bytes) {
 		b.used.Add(-bytes)
 		return false
 	}
 	return true
 }
 
-func (b *messageBudget) Release(bytes int64) { b.used.Add(-bytes) }
+func (b *messageBudget) Release(bytes int64) {
+	if b.used.Add(-bytes); b.node != nil {
+		b.node.Release(bytes)
+	}
+}
