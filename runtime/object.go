@@ -134,7 +134,7 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbo
 	if err != nil {
 		return nil, r.asOverload(rev, err)
 	}
-	return i, r.admitResident(rev, i)
+	return i, r.residentRejection(rev, r.admitResident(rev, i, residentBudget.exceeded))
 }
 
 // becomeObject connects a resident that has not started to an object's mailbox, storage and output gate.

@@ -104,6 +104,10 @@ var errResidentStopped = errors.New("the instance was stopped")
 
 func (s *resident) run() {
 	heap.GrowStack()
+	if s.key == "" && s.object == nil {
+		s.rev.connectionInstances.Add(1)
+		defer s.rev.connectionInstances.Add(-1)
+	}
 	if err := s.q.run(s.ctx, nil); s.object != nil {
 		s.result = s.objectResult(err)
 	} else {
@@ -134,6 +138,9 @@ func (s *resident) closeMailbox(err error) {
 	}
 	if failed {
 		s.q.exchange.Log.Line(slog.LevelError, []byte("the instance failed: "+failure.Error()))
+		if s.lease.Failed != nil {
+			s.lease.Failed(failure)
+		}
 	} else {
 		failure = &GuestError{Kind: GuestDeadline, Detail: "the instance was stopped before it had responded"}
 	}
@@ -267,11 +274,14 @@ func (s *resident) supervise() {
 	}
 }
 
-// enforceTimeout ends a guest that has computed without a pause, or has left an event waiting, for limits.timeout. It
-// reports whether either is going on.
+// enforceTimeout ends a guest that has computed without a pause, or has taken none of the waiting events, for
+// limits.timeout. It reports whether either is going on. A guest that works through a long queue is slow, but not stuck.
 func (s *resident) enforceTimeout() (working bool) {
 	since, working := s.mailbox.Waiting()
-	working = working && s.object == nil // the events of an object's sockets may queue for long
+	working = working && s.object == nil // its input gate may hold the events back
+	if last := time.Unix(0, s.lastEvent.Load()); last.After(since) {
+		since = last
+	}
 	if nanos := s.runningSince.Load(); nanos != 0 && (!working || nanos < since.UnixNano()) {
 		since, working = time.Unix(0, nanos), true
 	}

@@ -30,6 +30,7 @@ const commands = {
   work() { let n = 0; for (let i = 0; i < 20000; i++) n += i; return 'done' },
   spin() { for (;;); },
   async calls() { for (let i = 0; i < 400; i++) await (await fetch('http://origin/')).text(); return 'done' },
+  block() { for (const end = Date.now() + 50; Date.now() < end;); return 'done' },
   log() { console.log('a line'); return 'done' },
   count: () => ++requests,
   wait: () => open.promise,
@@ -51,6 +52,8 @@ type residentFixture struct {
 	instances   atomic.Int32
 	fuel, bytes atomic.Int64
 	budgetSpent atomic.Bool
+	failures    atomic.Int32
+	objects     mailbox.Objects
 	lines       chan runtime.Line
 }
 
@@ -67,7 +70,7 @@ func newResidentFixture(t *testing.T, memory perigee.Bytes) *residentFixture {
 
 func (f *residentFixture) load(id perigee.RevisionID, isolation string, limits perigee.Limits) {
 	spec := programSpec(f, "index.js", residentScript, source.Options{Single: isolation == "single"}, nil)
-	spec.Isolation, spec.Limits = isolation, limits
+	spec.Isolation, spec.Limits, spec.Objects = isolation, limits, f.objects
 	spec.Outbound = roundTripperFunc(func(*http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
 	})
@@ -79,7 +82,7 @@ func (f *residentFixture) load(id perigee.RevisionID, isolation string, limits p
 func (f *residentFixture) invoke(ctx context.Context, id perigee.RevisionID, key string, req *http.Request) (*httptest.ResponseRecorder, *mailbox.Binding, error) {
 	b := &mailbox.Binding{Key: key, Lease: func() (mailbox.Lease, error) {
 		f.instances.Add(1)
-		return mailbox.Lease{Context: context.Background(), Release: func() { f.instances.Add(-1) }, Record: func(u mailbox.Usage) error {
+		return mailbox.Lease{Context: context.Background(), Release: func() { f.instances.Add(-1) }, Failed: func(error) { f.failures.Add(1) }, Record: func(u mailbox.Usage) error {
 			f.fuel.Add(int64(u.Fuel))
 			if f.bytes.Add(u.BytesIn + u.BytesOut); f.budgetSpent.Load() {
 				return errors.New("spent")
@@ -242,6 +245,22 @@ func TestTimeoutEndsOnlyAnInstanceThatIsStuck(t *testing.T) {
 	stuck.expect("spin", "closed 1011")
 	idle.expect("count", "1")
 	f.expect("a", "stuck", "/count", "1")
+
+	var sockets []*testSocket
+	for range 60 { // The last message waits for longer than the timeout.
+		sockets = append(sockets, f.mustDial("a", "idle"))
+	}
+	var waiting sync.WaitGroup
+	for _, s := range sockets {
+		waiting.Go(func() { _, _ = s.conn.Write(socket.Frame(socket.OpText, []byte("block"))) }) // the reply shows a failure
+	}
+	waiting.Wait()
+	for _, s := range sockets {
+		s.expect("", "done")
+	}
+	if n := f.failures.Load(); n != 1 {
+		t.Errorf("%d failures were reported", n)
+	}
 }
 
 func TestResidentInstancesLeaveMemoryForOrdinaryRequests(t *testing.T) {
@@ -276,4 +295,43 @@ func TestResidentInstancesLeaveMemoryForOrdinaryRequests(t *testing.T) {
 	}
 	poll.Until(t, "only the connected instance to be left", func() bool { return f.instances.Load() == 1 })
 	f.expect("single", "idle", "/count", "1") // It was dropped to make room.
+}
+
+func TestHandshakeOfFunctionWithObjectsWaitsForMemory(t *testing.T) {
+	f := newResidentFixture(t, 512*perigee.MiB)
+	f.objects = struct{ mailbox.Objects }{}
+	f.load("a", "single", perigee.Limits{})
+	var sockets []*testSocket
+	for {
+		var s *testSocket
+		var err error
+		dialed := make(chan struct{})
+		go func() {
+			defer close(dialed)
+			s, err = f.dial("a", "")
+		}()
+		full := false
+		poll.Until(t, "the handshake to succeed or to wait", func() bool {
+			select {
+			case <-dialed:
+				return true
+			default:
+				full = f.runtime.HandshakeWaits("a")
+				return full
+			}
+		})
+		if full {
+			f.expect("a", "key", "/count", "1") // The handshakes have left room for an instance that serves many clients.
+			for _, s := range sockets {
+				s.conn.Close()
+			}
+		}
+		if <-dialed; err != nil {
+			t.Fatalf("after %d sockets: %v", len(sockets), err)
+		}
+		if sockets = append(sockets, s); full {
+			s.expect("count", "1")
+			return
+		}
+	}
 }

@@ -75,6 +75,11 @@ func (b residentBudget) Reserve(bytes int64) bool {
 	return true
 }
 
+// Free implements socket.Gauge.
+func (b residentBudget) Free() int64 {
+	return min(b.nodeLimit()-b.runtime.residents.bytes.Load(), b.revisionLimit()-b.rev.residentBytes.Load())
+}
+
 // Release implements socket.Budget.
 func (b residentBudget) Release(bytes int64) {
 	if bytes > 0 {
@@ -94,7 +99,11 @@ func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w
 			}
 		}
 	}
-	i, err := r.acquireResidentInstance(ctx, rev, w, req)
+	acquire := r.acquireHandshakeInstance
+	if b.Key != "" {
+		acquire = r.acquireSingleInstance
+	}
+	i, err := acquire(ctx, rev, w, req)
 	if err != nil {
 		return nil, nil, false, err
 	}
@@ -143,32 +152,6 @@ func (r *Runtime) asOverload(rev *revision, err error) error {
 		return nil
 	}
 	return r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
-}
-
-// acquireResidentInstance returns an instance that fits into the budget of residents.
-func (r *Runtime) acquireResidentInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (*sandbox.Instance, error) {
-	i, err := r.acquireInstance(ctx, rev, w, req)
-	if err != nil {
-		return nil, err
-	}
-	if r.cpuLimiter != nil {
-		r.cpuLimiter.release(&rev.limiterFlow, 0, 0)
-	}
-	return i, r.admitResident(rev, i)
-}
-
-// admitResident makes room for an instance, or ends it.
-func (r *Runtime) admitResident(rev *revision, i *sandbox.Instance) error {
-	b, bytes := residentBudget{r, rev}, i.Reserved()
-	b.count(bytes)
-	defer b.count(-bytes) // newResident counts them from now on
-	for b.exceeded() {
-		if !b.makeRoom(nil) {
-			i.End(true)
-			return r.asOverload(rev, mailbox.ErrNoMemory)
-		}
-	}
-	return nil
 }
 
 // getInstance returns the result of get. It drops resident instances if their memory is needed.

@@ -106,11 +106,15 @@ type revision struct {
 
 	startFiles *wasip2.StartFiles // the files that a program created or opened during startup
 
-	takesEvents     bool          // the guest can run as a resident instance
-	single          bool          // isolation = "single"
-	residentBytes   atomic.Int64  // memory of its resident instances and sockets
-	objectStarts    chan struct{} // semaphore; see concurrentObjectStarts
-	residentStartMu sync.Mutex    // held while a resident instance with a key is looked up or started
+	takesEvents   bool          // the guest can run as a resident instance
+	single        bool          // isolation = "single"
+	residentBytes atomic.Int64  // memory of its resident instances and sockets
+	objectStarts  chan struct{} // semaphore; see concurrentObjectStarts
+
+	connectionInstances atomic.Int32  // resident instances that end with their only request or socket
+	handshakeQueue      chan struct{} // semaphore; held by the first of the handshakes that wait for memory
+
+	residentStartMu sync.Mutex // held while a resident instance with a key is looked up or started
 
 	limiterFlow      overload.Flow // guarded by the limiter
 	inFlight         atomic.Int32
@@ -189,7 +193,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 		maxConcurrent: int32(spec.Limits.Concurrency), reportedCapacity: int32(spec.Limits.Concurrency),
 		logger: r.config.Logger.With("function", spec.Function, "revision", id), logRate: abi.NewLogRate(),
 		args: append([]string{spec.Function}, spec.Args...), command: spec.command, databases: spec.Databases,
-		objectStarts: make(chan struct{}, concurrentObjectStarts),
+		objectStarts: make(chan struct{}, concurrentObjectStarts), handshakeQueue: make(chan struct{}, 1),
 	}
 	rev.spec = spec
 	rev.spec.Wasm = nil
