@@ -27,3 +27,12 @@ func (n *Node) failingObjectWarnings() (out []admin.Problem) {
 	}
 	return out
 }
+
+// failingInstanceWarnings explains why the clients of a single instance on this node have recently lost their sockets.
+func (n *Node) failingInstanceWarnings() (out []admin.Problem) {
+	for _, f := range n.replicator.InstanceFailures() {
+		out = append(out, functionProblem(admin.ProblemInstanceFailing, admin.SeverityWarning, f.Function, "perigee logs", fmt.Sprintf(
+			"the single instance of %s failed at %s, and lost its variables and WebSockets: %.300q", f.Function, f.At.UTC().Format(time.RFC3339), f.Reason)))
+	}
+	return out
+}

@@ -25,3 +25,22 @@ func TestStatusWarnsThatOutdatedNodeMayServePrivateFunctionPublicly(t *testing.T
 		t.Errorf("with an old node: got %+v, want one problem for job and ams-1", got)
 	}
 }
+
+func TestStatusNamesOutdatedNodeThatJoinedAfterDeploy(t *testing.T) {
+	peer := &perigee.Peer{State: perigee.NodeAlive, Row: perigee.Row{Manifests: 7}}
+	peer.ID = "ams-1"
+	v := &perigee.View{
+		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"ams-1": peer}},
+		Desired: &perigee.Desired{Functions: map[string]*perigee.Function{
+			"shop": {Name: "shop", Live: &perigee.Revision{}},
+			"chat": {Name: "chat", Live: &perigee.Revision{Manifest: perigee.Manifest{Isolation: "single"}}},
+		}},
+	}
+	if got := unsupportedManifestProblems(v); got != nil {
+		t.Errorf("with a current node: got %+v", got)
+	}
+	peer.Manifests--
+	if got := unsupportedManifestProblems(v); len(got) != 1 || !slices.Equal(got[0].Functions, []string{"chat"}) || got[0].Subject.Node != "ams-1" {
+		t.Errorf("with an old node: got %+v, want one problem for chat and ams-1", got)
+	}
+}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -196,7 +197,31 @@ func (n *Node) functionProblems(v *perigee.View) (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return slices.Concat(out, privateFunctionProblems(v), n.queueExemptionProblems(v))
+	return slices.Concat(out, privateFunctionProblems(v), unsupportedManifestProblems(v), n.queueExemptionProblems(v))
+}
+
+// unsupportedManifestProblems reports the running nodes that have joined, or were downgraded, after the deploy of a function that
+// they cannot serve.
+func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
+	for _, p := range v.Observed.ByID() {
+		var names []string
+		var key string
+		if p.State != perigee.NodeAlive || p.Manifests == 0 { // its level may not have arrived yet
+			continue
+		}
+		for _, fn := range v.Desired.ByName() {
+			if k := bundle.UnsupportedManifestKey(&fn.Live.Manifest, p.Manifests); k != "" && k != "private" { // see privateFunctionProblems
+				names, key = append(names, fn.Name), k
+			}
+		}
+		if len(names) > 0 {
+			out = append(out, admin.Problem{
+				Kind: admin.ProblemManifestUnsupported, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Functions: names, Command: "perigee node ls",
+				Message: fmt.Sprintf("the earlier release on %s does not know all manifest keys of %s, such as %s, so requests through it may fail: upgrade or stop it", p.ID, abbreviate(names), key),
+			})
+		}
+	}
+	return out
 }
 
 // functionProblem returns a problem of one function. The function's name is appended to command.

@@ -43,7 +43,7 @@ func (n *Node) localWarnings() (out []admin.Problem) {
 			out = append(out, functionProblem(admin.ProblemQueue, admin.SeverityWarning, w.Function, "perigee queue ls", w.Text))
 		}
 	}
-	return slices.Concat(out, n.lockedDatabaseWarnings(), n.failingObjectWarnings(),
+	return slices.Concat(out, n.lockedDatabaseWarnings(), n.failingObjectWarnings(), n.failingInstanceWarnings(),
 		n.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", n.quarantineWarnings()),
 		n.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", n.replicator.RowWorry()),
 	)

@@ -114,6 +114,8 @@ const (
 	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed
 	ProblemSplitPaused         ProblemKind = "split_paused"         // the candidate of a traffic split cannot get traffic
 	ProblemPrivateUnsupported  ProblemKind = "private_unsupported"  // a node's release does not support private functions
+	ProblemManifestUnsupported ProblemKind = "manifest_unsupported" // a node's release does not know a key in a function's manifest
+	ProblemInstanceFailing     ProblemKind = "instance_failing"     // a function's single instance has crashed
 	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
 	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine
 	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages

@@ -60,6 +60,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 			spending.End()
 		}
 	}()
+	if err := l.replicator.confirmOverduePrimary(ctx, h.rev); err != nil {
+		return res, l.notLoadedError(err)
+	}
 	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r)
 	l.countSingleRequest(ctx, &h.rev.Manifest)
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{

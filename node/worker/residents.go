@@ -32,14 +32,16 @@ type residentLeases struct {
 	mu         sync.Mutex // guards the fields below
 	byRevision map[perigee.RevisionID]*revisionLease
 	objects    map[perigee.RevisionID]int // instances of Durable Objects, which package object stops
+	failures   map[string]InstanceFailure // by function
 	sockets    int                        // accepted sockets that are being served
 }
 
 // revisionLease is shared by the resident instances of a revision. One goroutine watches it.
 type revisionLease struct {
-	ctx       context.Context
-	end       context.CancelFunc
-	instances int // guarded by residentLeases.mu
+	ctx         context.Context
+	end         context.CancelFunc
+	instances   int       // guarded by residentLeases.mu
+	confirmedAt time.Time // guarded by residentLeases.mu; when the last successful confirmPrimary began
 }
 
 func isSingle(m *perigee.Manifest) bool { return m.Isolation == "single" }
@@ -85,6 +87,11 @@ func (l *Local) newBinding(ctx context.Context, h *localRevision, key usage.Key,
 			Context: ctx,
 			Record:  func(u mailbox.Usage) error { return l.recordResident(key, u) },
 			Release: func() { stop(); cancel(); release() },
+			Failed: func(err error) {
+				if instance != "" {
+					l.replicator.leases.recordFailure(h.rev, err)
+				}
+			},
 		}, nil
 	}
 	return b
@@ -145,7 +152,7 @@ func (r *Replicator) leaseRevision(rev *perigee.Revision) (_ context.Context, re
 		if t.byRevision == nil {
 			t.byRevision = map[perigee.RevisionID]*revisionLease{}
 		}
-		lease = &revisionLease{}
+		lease = &revisionLease{confirmedAt: time.Now()}
 		lease.ctx, lease.end = context.WithCancel(context.Background()) // an upgrade stops the Replicator long before the gateway
 		t.byRevision[rev.ID] = lease
 		go r.watchLease(rev, lease)
@@ -180,7 +187,12 @@ func (r *Replicator) watchLease(rev *perigee.Revision, lease *revisionLease) {
 		select {
 		case <-changed: // closed with the context
 		case <-tick.C:
-			err = r.confirmPrimary(lease.ctx, rev)
+			began := time.Now()
+			if err = r.confirmPrimary(lease.ctx, rev); err == nil {
+				r.leases.mu.Lock()
+				lease.confirmedAt = began
+				r.leases.mu.Unlock()
+			}
 		}
 		if err == nil {
 			err = r.checkLease(rev)
@@ -221,6 +233,22 @@ func (r *Replicator) confirmPrimary(ctx context.Context, rev *perigee.Revision) 
 	ctx, cancel := context.WithTimeout(ctx, primaryCheckTimeout)
 	defer cancel()
 	return r.state.Groups().ConfirmLead(ctx, rev.Manifest.Name)
+}
+
+// confirmOverduePrimary holds a request back if the lease of its single instance is overdue. The process was then paused, and
+// another node may have taken over.
+func (r *Replicator) confirmOverduePrimary(ctx context.Context, rev *perigee.Revision) error {
+	if !isSingle(&rev.Manifest) {
+		return nil
+	}
+	r.leases.mu.Lock()
+	lease := r.leases.byRevision[rev.ID]
+	overdue := lease != nil && time.Since(lease.confirmedAt) > leaseCheckInterval+primaryCheckTimeout
+	r.leases.mu.Unlock()
+	if !overdue {
+		return nil
+	}
+	return r.confirmPrimary(ctx, rev)
 }
 
 // StopResidents stops the resident instances of a node that is about to drain its gateway, which would close their sockets
