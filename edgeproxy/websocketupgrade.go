@@ -231,6 +231,15 @@ func (v *webSocketAttemptReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+// SetReadDeadline lets the function's side interrupt a Read without a goroutine of its own. Only HTTP/1 supports it, once
+// the WebSocket is open.
+func (v *webSocketAttemptReader) SetReadDeadline(t time.Time) error {
+	if v.u.conn == nil {
+		return http.ErrNotSupported
+	}
+	return v.u.conn.SetReadDeadline(t)
+}
+
 // Close unblocks a Read that is waiting for the upgrade, but not one that is reading from the client.
 func (v *webSocketAttemptReader) Close() error {
 	v.once.Do(func() { close(v.closed) })

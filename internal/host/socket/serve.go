@@ -22,12 +22,7 @@ var errDisconnected = errors.New("the connection has ended")
 // Serve runs the server's side of a connection until it is closed or ctx is done. The gateway has already completed the
 // handshake: in is the client's stream, and out is the response, which must send each write at once.
 func (c *Conn) Serve(ctx context.Context, in io.Reader, out http.ResponseWriter) {
-	// The client's stream cannot be interrupted, but a pipe can.
-	r, w := io.Pipe()
-	go func() {
-		relay(w, in)
-		w.Close()
-	}()
+	r := interruptible(in)
 	t := &serverTransport{in: r, out: out}
 	defer t.awaitWrite()
 	ws, err := websocket.Accept(completedHandshake{t, http.Header{}}, &http.Request{Method: http.MethodGet, ProtoMajor: 1, ProtoMinor: 1, Header: HandshakeHeader()}, nil)
@@ -38,6 +33,28 @@ func (c *Conn) Serve(ctx context.Context, in io.Reader, out http.ResponseWriter)
 	}
 	c.run(ctx, ws, t)
 }
+
+// interruptible returns a stream whose Close ends a Read. Without deadlines, that takes a pipe and a goroutine.
+func interruptible(in io.Reader) io.ReadCloser {
+	if d, ok := in.(deadlineReader); ok && d.SetReadDeadline(time.Time{}) == nil {
+		return expiringReader{d}
+	}
+	r, w := io.Pipe()
+	go func() {
+		relay(w, in)
+		w.Close()
+	}()
+	return r
+}
+
+type deadlineReader interface {
+	io.Reader
+	SetReadDeadline(time.Time) error
+}
+
+type expiringReader struct{ deadlineReader }
+
+func (r expiringReader) Close() error { return r.SetReadDeadline(time.Unix(1, 0)) }
 
 // A node may have many thousands of quiet sockets, so their fixed buffers are small. Larger reads and writes bypass them.
 const (
@@ -95,7 +112,7 @@ func (h completedHandshake) Hijack() (net.Conn, *bufio.ReadWriter, error) {
 // serverTransport joins a request body and a response into a connection.
 type serverTransport struct {
 	net.Conn // nil; the library uses only the methods below
-	in       *io.PipeReader
+	in       io.ReadCloser
 	check    closeCheck
 	out      http.ResponseWriter
 	writeMu  sync.Mutex // held during a write

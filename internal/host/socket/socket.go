@@ -2,7 +2,7 @@
 //
 // A Conn belongs to the host and knows only a Receiver, so it can outlive the instance that accepted it. None of the
 // methods that a guest uses blocks. Serve and Dial read the connection in the caller's goroutine. A second goroutine
-// exists while messages are being sent, and Serve has a third that ends when the client's stream is closed.
+// exists while messages are being sent, and Serve has a third if the client's stream has no deadlines.
 package socket
 
 import (
