@@ -68,7 +68,7 @@ type GetOptions struct {
 
 // PutOptions are the options of [Store.Put].
 type PutOptions struct {
-	Size int64 // of the data, if it is positive; it lets a full store refuse the upload at once
+	Size int64 // optional size of the data, which lets a full store refuse the upload at once
 	Metadata
 	Conditions
 }

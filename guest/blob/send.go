@@ -79,8 +79,9 @@ func (s Store) send(ctx context.Context, c call) (*http.Response, error) {
 	case http.StatusNotModified, http.StatusPreconditionFailed:
 		return nil, ErrCondition
 	}
-	text, _ := io.ReadAll(resp.Body)                                          // only used in the message
-	ofHead, _ := url.PathUnescape(resp.Header.Get("Perigee-Blob-Error-Text")) // likewise
+	// These texts only improve the message, so their errors do not matter.
+	text, _ := io.ReadAll(resp.Body)
+	ofHead, _ := url.PathUnescape(resp.Header.Get("Perigee-Blob-Error-Text"))
 	return nil, &Error{s, resp.StatusCode, cmp.Or(strings.TrimSpace(string(text)), ofHead)}
 }
 
