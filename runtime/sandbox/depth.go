@@ -26,11 +26,7 @@ func (i *Instance) growCallDepth(left int64) int64 {
 	if i.grantedCallDepth += more; i.grantedCallDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
 		panic(ErrTooDeep)
 	}
-	need := int64(0)
-	for _, f := range i.exportedFuncs {
-		need += 2 * stackBytes(f)
-	}
-	need += (more - wasmbin.DepthIncrement) << 10 // allow for a single frame larger than DepthIncrement
+	need := i.doubledStackBytes() + (more-wasmbin.DepthIncrement)<<10 // allow for a single frame larger than DepthIncrement
 	if more := need - i.stackReservedBytes; more > 0 && need > unmeteredStackBytes {
 		if !i.module.memoryBudget.reserve(more) {
 			panic(ErrStack)
@@ -38,6 +34,13 @@ func (i *Instance) growCallDepth(left int64) int64 {
 		i.stackReservedBytes = need
 	}
 	return left + more
+}
+
+func (i *Instance) doubledStackBytes() (bytes int64) {
+	for _, f := range i.exportedFuncs {
+		bytes += 2 * stackBytes(f)
+	}
+	return bytes
 }
 
 // stackBytes returns the size of a function's stack. wazero does not expose it, so it is read by reflection. If wazero
@@ -74,7 +77,13 @@ func (i *Instance) TakeBeside(bytes int64) bool {
 // releaseHeapReservations releases grown stacks and the memory reserved by Take.
 func (i *Instance) releaseHeapReservations() {
 	if i.stackReservedBytes > 0 {
-		clear(i.exportedFuncs)
+		// The allowance for a large frame is often unused. Stacks that stayed small are kept for the next request.
+		if size := i.doubledStackBytes(); size > 0 && size <= unmeteredStackBytes {
+			i.module.memoryBudget.release(i.stackReservedBytes)
+			i.stackReservedBytes = 0
+		} else {
+			clear(i.exportedFuncs)
+		}
 	}
 	if heap := i.stackReservedBytes + i.heapReservedBytes; heap > 0 {
 		i.module.memoryBudget.releaseAfterGC(heap)

@@ -138,3 +138,39 @@ func TestStackOfEachRequestToSharedInstanceCountsTowardMemoryBudget(t *testing.T
 		i.End(true)
 	}
 }
+
+// An interpreter's main function has a large accounted frame. Allocating its stack again would slow every request.
+func TestStackThatStaysSmallIsKeptForTheNextRequest(t *testing.T) {
+	var m wt.Module
+	m.Memory(1, 0)
+	m.Export("run", 0, m.Func(":i", 0, wt.Const(1)))
+	var taken atomic.Int64
+	e, err := New(t.Context(), Config{Memory: 1 << 30, Taken: func(n int64) { taken.Add(n) }})
+	if err != nil {
+		t.Fatal(err)
+	}
+	w, err := wasmbin.Rewrite(m.Bytes())
+	if err != nil {
+		t.Fatal(err)
+	}
+	mod, err := e.Load(t.Context(), w, Options{Isolation: Shared})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer mod.Close()
+	i, err := mod.Get()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer i.End(false)
+	if err := i.Start(i.Begin(t.Context(), 0)); err != nil {
+		t.Fatal(err)
+	}
+	f, before := i.Function("run"), taken.Load()
+	if i.growCallDepth(-2 * wasmbin.DepthIncrement); taken.Load() == before {
+		t.Fatal("nothing was reserved for a large frame")
+	}
+	if i.releaseHeapReservations(); i.Function("run") != f || taken.Load() != before {
+		t.Errorf("the stack was kept: %t; %d bytes are still reserved", i.Function("run") == f, taken.Load()-before)
+	}
+}
