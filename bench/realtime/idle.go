@@ -88,10 +88,10 @@ func seed(ctx context.Context, c *survive.Cluster, count int) error {
 	defer cancel()
 	running.Go(func() { _ = s.Run(ctx) }) // it only ends when it is canceled
 	if err := await(ctx, func() error {
-		if g := s.Groups().ReplicaOf(view, function); g != nil {
+		if g := s.Groups().ReplicaOf(view, function); g != nil && g.Status().IsLeader {
 			return g.Barrier(ctx)
 		}
-		return errors.New("the state is not open")
+		return errors.New("the state has no leader")
 	}); err != nil {
 		return err
 	}
