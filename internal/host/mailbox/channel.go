@@ -50,7 +50,7 @@ func (s *stream) Deliver(f Frame) {
 			s.postLocked(kindWritable, "")
 		}
 		return
-	case ch.hibernatable != nil && s.respondAutomaticallyLocked(f):
+	case ch.hibernatable != nil && !ch.parking && s.respondAutomaticallyLocked(f):
 		return
 	}
 	if f.Kind != FrameClose && !m.config.Messages.Reserve(int64(f.cost())) {

@@ -97,7 +97,8 @@ func (m *Mailbox) resizeLocked(h *hibernatable, attachment string) error {
 	return nil
 }
 
-// acceptSocketOp implements object.acceptSocket(handle, tags, attachment), which lets a socket hibernate.
+// acceptSocketOp implements object.acceptSocket(handle, tags, attachment), which lets a socket hibernate. Its
+// messages wait until stream.read, so that no automatic response overtakes what the object has sent before the handshake.
 func (m *Mailbox) acceptSocketOp(c *hostcall.Call) (any, error) {
 	handle, h, attachment := c.Int(0), &hibernatable{}, c.String(2)
 	c.JSON(1, &h.Tags)
@@ -114,7 +115,6 @@ func (m *Mailbox) acceptSocketOp(c *hostcall.Call) (any, error) {
 		return nil, err
 	}
 	s.channel.hibernatable = h
-	s.unparkLocked()
 	return nil, nil
 }
 

@@ -1,7 +1,7 @@
 // The WebSockets of ctx.acceptWebSocket. The host keeps them with their tags and attachments while the object hibernates
 // (internal/host/mailbox/hibernation.go). An instance creates a WebSocket for each when it first needs one.
 import { host } from '../host.ts';
-import { forget } from '../runtime/mailbox.ts';
+import { forget, readNext } from '../runtime/mailbox.ts';
 import { defineInterfaces, state } from '../web/define.ts';
 import { encoder } from '../web/source.ts';
 import { readyStates, unconnected, WebSocket } from '../web/websocket.ts';
@@ -97,6 +97,7 @@ export function acceptWebSocket(socket: WebSocket, tags: Iterable<unknown> = [])
     unconnectedSockets.add(socket);
   } else {
     keep(socket, s.handle);
+    readNext(s.handle);
     forget(s.handle);
   }
   s.inbox = undefined;

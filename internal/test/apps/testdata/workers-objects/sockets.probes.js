@@ -78,7 +78,8 @@ export default {
     client.send('ping');
     await client.received(2);
     client.send('who');
-    return [pair, await client.received(3)];
+    // An automatic response does not wait at the output gate, so it may pass a message.
+    return [pair, (await client.received(3)).toSorted()];
   },
   async 'the client closes'() {
     const room = fresh(env.ROOM);
