@@ -75,7 +75,7 @@ type killRun struct {
 
 	// results.mu guards these.
 	issued  map[int]bool
-	highest int // of all answers so far
+	highest int // the highest answer so far
 }
 
 func (k *killRun) run(ctx context.Context, kills int) error {

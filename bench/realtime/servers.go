@@ -27,7 +27,7 @@ const (
 
 // server runs the program in appDir.
 type server struct {
-	prefix     string // of its figures
+	prefix     string // prefix of the names of its figures
 	addr, host string
 	pid        int
 }

@@ -39,7 +39,7 @@ type object struct {
 
 	mu      sync.Mutex // guards the fields below
 	name    string
-	code    *code // of life
+	code    *code // the revision and class that run until life ends
 	path    string
 	endLife context.CancelFunc
 	awake   bool

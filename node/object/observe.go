@@ -126,7 +126,7 @@ const failureMemory = 5 * time.Minute
 type Failure struct {
 	Function string
 	Object   string // the latest, as /CLASS/NAME
-	Reason   string // of the latest
+	Reason   string // reason for the latest failure
 	Count    int
 	Last     time.Time
 }

@@ -23,7 +23,7 @@ type session struct {
 
 	receiveMu sync.Mutex // guards the fields below, and is held while a frame is passed on
 	last      uint64     // the latest channel that was admitted
-	parked    []frame    // of the channels that could not be admitted yet
+	parked    []frame    // frames of the channels that could not be admitted yet
 	ended     bool
 
 	mu    sync.Mutex // guards calls

@@ -65,7 +65,7 @@ type Config struct {
 	Objects  Objects           // nil if the guest cannot call Durable Objects
 	Messages socket.Budget     // for the frames of channels; default Objects
 
-	RequestID string // of the ordinary request, if Resident is false
+	RequestID string // ID of the ordinary request, if Resident is false
 
 	// Resident says that requests arrive through the mailbox. Otherwise it has only the sockets that the guest opens during
 	// an ordinary request.

@@ -11,7 +11,7 @@ import (
 // closeCheck follows the frames that a peer sends, to make up for two gaps in the library. The library echoes a close reason
 // that is not UTF-8, and after an invalid close frame it waits five seconds for another. The zero value is ready to use.
 type closeCheck struct {
-	header    []byte // of the current frame
+	header    []byte // header of the current frame
 	remaining uint64 // bytes of its payload
 	payload   []byte // only of a close frame
 	err       error  // set once a close frame has arrived

@@ -71,7 +71,7 @@ var (
 
 // Decoder assembles messages from the frames that a server writes. The zero value is ready to use.
 type Decoder struct {
-	header    []byte // of the current frame
+	header    []byte // header of the current frame
 	inPayload bool
 	remaining int // bytes of the payload
 	control   []byte

@@ -20,7 +20,7 @@ import (
 const (
 	defaultPageSize = 100
 	maxPageSize     = 1000
-	maxShownBytes   = 4 << 10 // of a value
+	maxShownBytes   = 4 << 10 // bytes of a value that an operator sees
 )
 
 // inspection is an operator's command on the primary.

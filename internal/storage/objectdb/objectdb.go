@@ -32,7 +32,7 @@ import (
 
 // The SQLite connections of all objects on a node. An object has one only during a call, or while its transaction is open.
 const (
-	maxConnections      = 1024 // of which a function may have a quarter
+	maxConnections      = 1024 // one function may use a quarter of them
 	maxConnectionMemory = 256 << 20
 	// warmConnections is how many connections a function keeps before its objects take over each other's.
 	warmConnections = 32

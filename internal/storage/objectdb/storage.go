@@ -22,7 +22,7 @@ const lockTimeout = time.Minute
 
 // Options holds the settings of a Storage.
 type Options struct {
-	Name    string // from which the object's ID was derived; "" if it is unknown
+	Name    string // name from which the object's ID was derived; "" if it is unknown
 	MaxSize int64  // bytes of the database; 0 = pagedb.DefaultMaxSize
 	Fuel    int64  // the most that one call of SQLite may use; 0 = no limit
 }

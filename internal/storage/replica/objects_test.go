@@ -236,7 +236,7 @@ type objectCall struct {
 	id     string
 	object byte
 	choice int
-	delay  time.Duration // of a job
+	delay  time.Duration // delay of a job
 }
 
 var errCrash = errors.New("the instance has crashed")

@@ -134,10 +134,10 @@ func (a Alarm) At() time.Time { return timeAt(a.Time) }
 // ObjectDetails is what an object has besides its database.
 type ObjectDetails struct {
 	ID      ObjectID
-	Name    string // from which the ID was derived; "" if there is none
+	Name    string // name from which the ID was derived; "" if there is none
 	Alarm   Alarm
 	Retries int       // failed attempts at the alarm
-	Due     time.Time // of the next attempt; zero without an alarm
+	Due     time.Time // time of the next attempt; zero without an alarm
 }
 
 const selectObjects = "SELECT key, name, alarm, token, retries, due FROM objects "
