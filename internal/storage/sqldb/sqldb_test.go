@@ -143,13 +143,9 @@ func TestStatementsUseTheCallersFuelAndTime(t *testing.T) {
 	const endless = "WITH RECURSIVE n(i) AS (SELECT 1 UNION ALL SELECT i + 1 FROM n) SELECT max(i) FROM n"
 	for _, node := range []perigee.NodeID{"fra", "ams"} {
 		r := w.request(node)
-		fuel := r.Settle(0, 0)
-		for attempt := 0; attempt == 0 || attempt < 10 && fuel > 6e6; attempt++ { // a pause of the process is charged as slow work
-			r.Settle(9e6, 4e6)
-			r.expect(endless, "limit: interrupted: the statement has used up")
-			fuel = r.Settle(0, 0)
-		}
-		if fuel < 5e6 || fuel > 6e6 || r.Computed() == 0 {
+		r.Settle(9e6, 4e6)
+		r.expect(endless, "limit: interrupted: the statement has used up")
+		if fuel := r.Settle(0, 0); fuel < 5e6 || fuel > 6e6 || r.Computed() == 0 {
 			t.Errorf("on %s, the guest pays %d fuel and %v", node, fuel, r.Computed())
 		}
 		ctx, cancel := context.WithTimeout(r.ctx, 50*time.Millisecond)

@@ -20,7 +20,7 @@ const (
 
 	// FuelPerSecond is the rate for work that cannot be counted, such as one slow SQL function.
 	FuelPerSecond = 1_000_000_000
-	// longestCountedTick is far above the time of an ordinary tick, even on a busy machine. A longer one costs FuelPerSecond.
+	// longestCountedTick is far above the CPU time of an ordinary tick. A longer one costs FuelPerSecond.
 	longestCountedTick = 100 * time.Millisecond
 
 	timeSlice = 500 * time.Microsecond
@@ -31,13 +31,16 @@ var errFuel = errors.New("fuel limit exceeded")
 // meter measures a call's computation, and shares the CPU.
 type meter struct {
 	running  bool
-	stepping bool      // the next check is that of Step, not a tick
-	since    time.Time // the start of the time slice
+	stepping bool // the next check is that of Step, not a tick
+	slice    sliceClock
 	yield    func(context.Context)
 	pause    func()
 }
 
-func (r *run) startMeter() { r.running, r.since = true, time.Now() }
+func (r *run) startMeter() {
+	r.running = true
+	r.slice.start()
+}
 
 // stopMeter returns the CPU and the unused memory, before the call blocks or ends.
 func (r *run) stopMeter() {
@@ -45,14 +48,16 @@ func (r *run) stopMeter() {
 		return
 	}
 	r.running = false
-	r.chargeTime(time.Since(r.since))
+	r.chargeSlice()
 	if r.pause != nil {
 		r.pause()
 	}
 	r.pool.settleMemory(r.conn)
 }
 
-func (r *run) chargeTime(took time.Duration) {
+// chargeSlice ends the time slice.
+func (r *run) chargeSlice() {
+	took := r.slice.stop()
 	if r.out.Computed += took; took > longestCountedTick {
 		r.out.Fuel += int64(took.Seconds() * FuelPerSecond)
 	}
@@ -70,14 +75,14 @@ func (r *run) check() error {
 	} else {
 		r.out.Fuel += fuelPerTick
 	}
-	if took := time.Since(r.since); took >= timeSlice {
-		r.chargeTime(took)
+	if time.Since(r.slice.began) >= timeSlice {
+		r.chargeSlice()
 		r.file.Touch()
 		if r.call.Guest != nil {
 			r.pool.settleMemory(r.conn) // many guests may be waiting for their turn
 			err := r.call.Guest.Yield(r.out.Fuel)
 			if r.pool.grantMemory(r.conn); err != nil {
-				r.since = time.Now()
+				r.slice.start()
 				return err
 			}
 		} else if r.yield == nil && r.pool.cfg.ShareCPU != nil {
@@ -86,7 +91,7 @@ func (r *run) check() error {
 		if r.yield != nil {
 			r.yield(r.ctx)
 		}
-		r.since = time.Now()
+		r.slice.start()
 	}
 	if r.call.Fuel > 0 && r.out.Fuel > r.call.Fuel {
 		return errFuel

@@ -22,6 +22,7 @@ type memoryFile struct {
 	committed, pages [][]byte
 	locked           bool
 	maxPages         int
+	onNextWrite      func()
 }
 
 func (f *memoryFile) Begin(_ context.Context, write bool) error {
@@ -37,6 +38,10 @@ func (f *memoryFile) End()                                 { f.pages, f.locked =
 func (f *memoryFile) Touch()                               {}
 
 func (f *memoryFile) WritePage(n uint32, page []byte) error {
+	if hook := f.onNextWrite; hook != nil {
+		f.onNextWrite = nil
+		hook()
+	}
 	switch {
 	case !f.locked:
 		return pagedb.ErrInvalid
@@ -248,6 +253,20 @@ func TestLimitsRollBackAndLeaveTheDatabaseUsable(t *testing.T) {
 	c.file.maxPages = 10
 	c.expect("INSERT INTO t VALUES (zeroblob(100000))", "SQLITE_FULL")
 	c.expect("INSERT INTO t VALUES (1); SELECT count(*) FROM t", "[[1]]")
+}
+
+func TestLongStepCostsFuelOnlyIfItComputes(t *testing.T) {
+	const long = longestCountedTick + 10*time.Millisecond
+	c := newClient(t, Config{})
+	c.expect("CREATE TABLE t(n)", "[]")
+	call := Call{Request: script("INSERT INTO t VALUES (1); SELECT 2"), Fuel: 5e6}
+	c.file.onNextWrite = func() { time.Sleep(long) }
+	c.expectCall(call, "[[2]]")
+	c.file.onNextWrite = func() {
+		for began := threadCPUTime(); threadCPUTime()-began < long; {
+		}
+	}
+	c.expectCall(call, "SQLITE_INTERRUPT: interrupted: the statement has used up")
 }
 
 func TestHardStop(t *testing.T) {

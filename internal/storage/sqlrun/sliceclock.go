@@ -1,0 +1,44 @@
+package sqlrun
+
+import (
+	"runtime"
+	"time"
+
+	"golang.org/x/sys/unix"
+)
+
+// sliceClock measures a time slice. A long slice may be one slow SQL function, or a pause of the process, a busy machine or
+// a slow disk. Only the thread's CPU time tells these apart, so the goroutine stays on its thread while the clock runs.
+type sliceClock struct {
+	running    bool
+	began      time.Time
+	cpuAtStart time.Duration
+}
+
+func (c *sliceClock) start() {
+	if !c.running {
+		runtime.LockOSThread()
+	}
+	c.running, c.cpuAtStart, c.began = true, threadCPUTime(), time.Now()
+}
+
+// stop returns the duration of the slice, or 0 if the clock is not running. Above longestCountedTick, that is the CPU time.
+// Shorter slices save the system call.
+func (c *sliceClock) stop() time.Duration {
+	if !c.running {
+		return 0
+	}
+	took := time.Since(c.began)
+	if took > longestCountedTick {
+		took = threadCPUTime() - c.cpuAtStart
+	}
+	c.running = false
+	runtime.UnlockOSThread()
+	return took
+}
+
+func threadCPUTime() time.Duration {
+	var t unix.Timespec
+	_ = unix.ClockGettime(unix.CLOCK_THREAD_CPUTIME_ID, &t) // every supported system has this clock
+	return time.Duration(t.Nano())
+}
