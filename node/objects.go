@@ -18,12 +18,16 @@ func (n *Node) initObjects() {
 	})
 }
 
-// failingObjectWarnings explains why callers of the objects on this node have recently seen errors.
+// failingObjectWarnings explains why callers of the objects on this node have recently seen errors, and which alarms were lost.
 func (n *Node) failingObjectWarnings() (out []admin.Problem) {
 	for _, f := range n.objects.Failures() {
+		what := "were reset or turned calls away"
+		if f.DroppedAlarm {
+			what = "lost alarms that failed on every retry, and have to set them again"
+		}
 		out = append(out, functionProblem(admin.ProblemObjectsFailing, admin.SeverityWarning, f.Function, "perigee logs", fmt.Sprintf(
-			"Durable Objects of %s were reset or turned calls away (%d so far, the last at %s, in %s): %q",
-			f.Function, f.Count, f.Last.UTC().Format(time.RFC3339), f.Object, f.Reason)))
+			"Durable Objects of %s %s (%d so far, the last at %s, in %s): %q",
+			f.Function, what, f.Count, f.Last.UTC().Format(time.RFC3339), f.Object, f.Reason)))
 	}
 	return out
 }

@@ -128,7 +128,7 @@ const (
 	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
 	ProblemStateFull         ProblemKind = "state_full"          // a SQL database or a blob store is at or near its size limit
 	ProblemDatabaseLocked    ProblemKind = "database_locked"     // writers have waited in vain for the write lock of a SQL database
-	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded or cannot start
+	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded, cannot start or have lost an alarm
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
 	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic
 	ProblemReadReplica       ProblemKind = "read_replica"        // a read replica is not current, so reads on its node go to the primary

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
 type eventKind int
@@ -39,6 +40,7 @@ const (
 	failureStorage   = "storage"
 	failureOverload  = "overloaded"
 	failureStart     = "start"
+	failureAlarm     = "alarm"
 )
 
 // Metrics holds a Service's Prometheus metrics, which docs/metrics.md lists.
@@ -58,7 +60,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		sockets: prometheus.NewGauge(prometheus.GaugeOpts{Name: "perigee_object_sockets", Help: "Open WebSockets of the Durable Objects on this node, including hibernating ones."}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_object_failures_total",
-			Help: "Failures of the Durable Objects on this node. Label cause: exception (of a handler), crash, storage, overloaded, start.",
+			Help: "Failures of the Durable Objects on this node. Label cause: exception (of a handler), crash, storage, overloaded, start, alarm (dropped after its last retry).",
 		}, []string{"cause"}),
 	}
 	for kind, method := range eventMethods {
@@ -103,7 +105,6 @@ func (o *object) observeException(requestID, exception string) {
 
 // summary describes an event as a request for /CLASS/NAME, or for /CLASS/ID if the object has no name.
 func (o *object) summary(requestID, method string, started time.Time) edgeproxy.RequestSummary {
-	const maxNameBytes = 80
 	self := &o.term.service.cfg.Self
 	s := edgeproxy.RequestSummary{ID: requestID, Started: started, Function: o.ref.Function, Method: method, Status: http.StatusOK, Region: self.Region, Node: self.ID}
 	o.mu.Lock()
@@ -113,51 +114,91 @@ func (o *object) summary(requestID, method string, started time.Time) edgeproxy.
 		class, s.Revision = o.code.class, o.code.revision.ID
 	}
 	if o.path == "" {
-		o.path = "/" + url.PathEscape(class) + "/" + cmp.Or(url.PathEscape(o.name[:min(len(o.name), maxNameBytes)]), hex.EncodeToString(o.ref.ID[:]))
+		o.path = objectPath(class, o.name, o.ref.ID)
 	}
 	s.Path = o.path
 	return s
 }
 
-// failureMemory is how long Failures reports a failure.
-const failureMemory = 5 * time.Minute
+func objectPath(class, name string, id objectdb.ID) string {
+	const maxNameBytes = 80
+	return "/" + url.PathEscape(class) + "/" + cmp.Or(url.PathEscape(name[:min(len(name), maxNameBytes)]), hex.EncodeToString(id[:]))
+}
 
-// Failure describes why objects of a function have recently been reset or could not be called.
+const (
+	// failureMemory is how long Failures reports a failure.
+	failureMemory = 5 * time.Minute
+	// droppedAlarmMemory is longer, because no caller sees that failure and the alarm does not come back.
+	droppedAlarmMemory = time.Hour
+)
+
+// Failure describes why objects of a function have recently been reset, could not be called, or have lost an alarm.
 type Failure struct {
-	Function string
-	Object   string // the latest, as /CLASS/NAME
-	Reason   string // reason for the latest failure
-	Count    int
-	Last     time.Time
+	Function     string
+	DroppedAlarm bool   // dropped alarms are counted separately, so that other failures do not hide them
+	Object       string // the latest, as /CLASS/NAME
+	Reason       string // reason for the latest failure
+	Count        int
+	Last         time.Time
+}
+
+func (f Failure) expired() bool {
+	if f.DroppedAlarm {
+		return time.Since(f.Last) >= droppedAlarmMemory
+	}
+	return time.Since(f.Last) >= failureMemory
+}
+
+type failureKey struct {
+	function     string
+	droppedAlarm bool
 }
 
 type failureLog struct {
-	mu         sync.Mutex // guards byFunction
-	byFunction map[string]Failure
+	mu     sync.Mutex // guards latest
+	latest map[failureKey]Failure
 }
 
 func (o *object) recordFailure(cause, reason string) {
-	const maxReasonBytes = 300
-	s, path := o.term.service, o.summary("", "", time.Time{}).Path
-	s.cfg.Metrics.failures.WithLabelValues(cause).Inc()
-	log := &s.failures
-	log.mu.Lock()
-	defer log.mu.Unlock()
-	if log.byFunction == nil {
-		log.byFunction = map[string]Failure{}
-	}
-	count := 1
-	if f := log.byFunction[o.ref.Function]; time.Since(f.Last) < failureMemory {
-		count += f.Count
-	}
-	log.byFunction[o.ref.Function] = Failure{o.ref.Function, path, reason[:min(len(reason), maxReasonBytes)], count, time.Now()}
+	o.term.service.recordFailure(o.ref.Function, o.summary("", "", time.Time{}).Path, cause, reason)
 }
 
-// Failures returns the recent failures on this node, ordered by function. It omits the exceptions of handlers.
+// recordDroppedAlarm is the argument of objectdb.Service.ObserveDroppedAlarms.
+func (s *Service) recordDroppedAlarm(a objectdb.Alarm, cause error) {
+	_, class, err := s.runner.ObjectRevision(a.Function, a.Namespace)
+	if err != nil {
+		class = a.Namespace
+	}
+	reason := "the handler did not complete"
+	if cause != nil {
+		reason = cause.Error()
+	}
+	s.recordFailure(a.Function, objectPath(class, a.Name, a.ID), failureAlarm, reason)
+}
+
+func (s *Service) recordFailure(function, path, cause, reason string) {
+	const maxReasonBytes = 300
+	s.cfg.Metrics.failures.WithLabelValues(cause).Inc()
+	log, key := &s.failures, failureKey{function, cause == failureAlarm}
+	log.mu.Lock()
+	defer log.mu.Unlock()
+	if log.latest == nil {
+		log.latest = map[failureKey]Failure{}
+	}
+	count := 1
+	if f := log.latest[key]; !f.expired() {
+		count += f.Count
+	}
+	log.latest[key] = Failure{function, key.droppedAlarm, path, reason[:min(len(reason), maxReasonBytes)], count, time.Now()}
+}
+
+// Failures returns the recent failures on this node, ordered by function and time. It omits the exceptions of handlers.
 func (s *Service) Failures() []Failure {
 	log := &s.failures
 	log.mu.Lock()
 	defer log.mu.Unlock()
-	maps.DeleteFunc(log.byFunction, func(_ string, f Failure) bool { return time.Since(f.Last) >= failureMemory })
-	return slices.SortedFunc(maps.Values(log.byFunction), func(a, b Failure) int { return strings.Compare(a.Function, b.Function) })
+	maps.DeleteFunc(log.latest, func(_ failureKey, f Failure) bool { return f.expired() })
+	return slices.SortedFunc(maps.Values(log.latest), func(a, b Failure) int {
+		return cmp.Or(strings.Compare(a.Function, b.Function), a.Last.Compare(b.Last))
+	})
 }

@@ -89,6 +89,7 @@ func New(c Config) *Service {
 	}
 	c.Groups.Register(s.kind)
 	c.Store.HandleAlarms(s.runAlarm)
+	c.Store.ObserveDroppedAlarms(s.recordDroppedAlarm)
 	return s
 }
 

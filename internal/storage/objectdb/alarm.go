@@ -53,6 +53,10 @@ func (a Alarm) Event() []byte {
 // replica.ErrNotLeader.
 func (s *Service) HandleAlarms(run func(ctx context.Context, a Alarm) error) { s.runAlarm = run }
 
+// ObserveDroppedAlarms sets the function that learns of an alarm whose last retry has failed. It must be called together with
+// HandleAlarms. cause is the result of that attempt, and may be nil.
+func (s *Service) ObserveDroppedAlarms(dropped func(a Alarm, cause error)) { s.alarmDropped = dropped }
+
 func (st *Storage) storedAlarm() (store.Alarm, error) {
 	if err := st.begin(); err != nil {
 		return store.Alarm{}, err
@@ -243,5 +247,8 @@ func (t *term) attempt(a Alarm) {
 		group.Sleep(t.ctx, alarmPause)
 	} else if a.Retries == store.MaxAlarmRetries {
 		t.service.cfg.Logger.Warn("an alarm was dropped after its last retry", "function", a.Function, "namespace", a.Namespace, "object", formatID(a.ID), "err", failure)
+		if dropped := t.service.alarmDropped; dropped != nil {
+			dropped(a, failure)
+		}
 	}
 }

@@ -76,11 +76,16 @@ func TestFailedAlarmIsRetriedSixTimesAcrossARestart(t *testing.T) {
 		o := w.object(1)
 		o.alarmIn(time.Second)
 		o.save()
-		time.Sleep(10 * time.Second)
+		if time.Sleep(10 * time.Second); w.dropped.Load() != nil {
+			t.Error("an alarm with retries left is reported as dropped")
+		}
 		w.stop()
 		w.start(nil)
 		if time.Sleep(10 * time.Minute); !slices.Equal(runs(), []int{1, 3, 7, 15, 31, 63, 127}) || w.namespace().Objects != 0 {
 			t.Errorf("the alarm ran after %v s, and left %+v", runs(), w.namespace())
+		}
+		if dropped := w.dropped.Load(); dropped == nil || *dropped != "6 failed" {
+			t.Error("the dropped alarm is not reported with its error")
 		}
 	})
 }

@@ -72,14 +72,16 @@ type Config struct {
 	Logger  *slog.Logger // default slog.Default()
 }
 
-// Service is one node's part in the storage of all objects. Its methods are safe for concurrent use, except for Register and
-// HandleAlarms.
+// Service is one node's part in the storage of all objects. Its methods are safe for concurrent use, except for Register,
+// HandleAlarms and ObserveDroppedAlarms.
 type Service struct {
 	cfg      Config
 	pool     *sqlrun.Pool
-	sessions atomic.Uint64 // numbers the keys of the pool
-	runAlarm func(context.Context, Alarm) error
+	sessions atomic.Uint64  // numbers the keys of the pool
 	work     sync.WaitGroup // the goroutines of the terms
+
+	runAlarm     func(context.Context, Alarm) error
+	alarmDropped func(Alarm, error) // may be nil
 
 	// These are set by Register.
 	groups *group.Service

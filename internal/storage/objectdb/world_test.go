@@ -3,6 +3,7 @@ package objectdb
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"os"
 	"strings"
@@ -27,7 +28,8 @@ type world struct {
 
 	intercept atomic.Pointer[func(*store.Command) error] // runs before each proposal, which an error replaces
 	handler   atomic.Pointer[func(Alarm) error]
-	ahead     atomic.Int64 // how far the clock is known to be ahead, in nanoseconds
+	dropped   atomic.Pointer[string] // the retries and the error of the last dropped alarm
+	ahead     atomic.Int64           // how far the clock is known to be ahead, in nanoseconds
 	diskFull  atomic.Bool
 }
 
@@ -94,6 +96,7 @@ func (w *world) start(fill func(*store.DB) error) {
 		}
 		return ErrNotRun
 	})
+	w.ObserveDroppedAlarms(func(a Alarm, cause error) { w.dropped.Store(new(fmt.Sprint(a.Retries, " ", cause))) })
 	w.must(w.Lead(w.group))
 }
 
