@@ -87,6 +87,9 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 		pr.remedy = "Try again in a moment. The node has no memory left for functions: lower limits.memory, or add memory or a node."
 	case LimitNodeProcessor:
 		pr.remedy = "Try again in a moment. The node's CPUs are overloaded: reduce the function's CPU use, or add a node that may run it."
+		if fn.Live.Manifest.Isolation == "single" { // more nodes would not help
+			pr.remedy = "Try again in a moment. The instance uses one CPU: reduce its work per request, or divide the work among Durable Objects."
+		}
 	}
 }
 

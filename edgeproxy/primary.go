@@ -62,7 +62,11 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			}
 			err = v.rootCause(ctx, err)
 			hop, refused := errors.AsType[*perigee.HopError](err)
-			if refused && hop.Code == perigee.RefusedOverloaded || !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
+			if refused && hop.Code == perigee.RefusedOverloaded {
+				v.lastOverload = hop
+				return err
+			}
+			if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
 				return err
 			}
 			if errors.Is(err, errNodeLost) {

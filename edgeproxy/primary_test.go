@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/http/httptest"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,4 +49,20 @@ func TestRequestLeavesAReplacedPrimaryOnlyIfThatHasFailed(t *testing.T) {
 			equal(t, fmt.Sprint(c.method, " on a node that is ", c.state), fmt.Sprint(rec.Code, h.tried()), c.want)
 		})
 	}
+}
+
+func TestOverloadedSingleInstanceGives503AndCostsATriggerNoAttempt(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := near()
+		w.change(func(m *perigee.Manifest) { m.Isolation = "single" })
+		w.setPrimary("fra-1")
+		h := newHops().on("fra-1", func(*http.Request) (*http.Response, perigee.Load, error) {
+			return nil, perigee.Load{}, &perigee.HopError{Node: "fra-1", Code: perigee.RefusedOverloaded, Limit: LimitNodeProcessor}
+		})
+		rec := httptest.NewRecorder()
+		overloaded := newProxy(t, w, "wdc-1", failing(errors.New("never here")), h).ServeFunction(rec, request("POST", "/", nil), Target{Function: "hello"})
+		if !overloaded || rec.Code != http.StatusServiceUnavailable || rec.Header().Get("Retry-After") == "" || !strings.Contains(rec.Body.String(), "single instance") {
+			t.Errorf("overloaded = %v with %d %v %s", overloaded, rec.Code, rec.Header(), rec.Body)
+		}
+	})
 }

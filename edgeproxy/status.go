@@ -224,6 +224,9 @@ func errorResponseForHop(e *perigee.HopError, fn *perigee.Function) errorRespons
 	switch e.Code {
 	case perigee.RefusedOverloaded:
 		pr.message = fmt.Sprintf("All nodes that may run %q are busy.", fn.Name)
+		if fn.Live.Manifest.Isolation == "single" {
+			pr.message = fmt.Sprintf("The single instance of %q is overloaded.", fn.Name)
+		}
 	case perigee.RefusedDeadline:
 		pr.status, pr.retryAfter = http.StatusGatewayTimeout, 0
 		pr.message = fmt.Sprintf("Too little of the request's timeout was left to start the function %q.", fn.Name)

@@ -43,7 +43,7 @@ type Overload struct {
 
 // Metered is implemented by response writers that track a request's resource usage while it runs.
 type Metered interface {
-	// Meter is called once before the guest runs, with a function that returns the usage so far. That function may be
+	// Meter is called once before the response begins, with a function that returns the usage so far. That function may be
 	// called from the writer's methods and after Invoke returns, but not from other goroutines.
 	Meter(func() Usage)
 }
@@ -260,6 +260,8 @@ func outcomeLabel(u Usage, err error) string {
 		return "ok"
 	case errors.As(err, &guest):
 		return string(guest.Kind)
+	case errors.Is(err, ErrOverloaded):
+		return "overloaded"
 	case errors.Is(err, context.Canceled):
 		return "canceled"
 	}

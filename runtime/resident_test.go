@@ -55,6 +55,7 @@ type residentFixture struct {
 	failures    atomic.Int32
 	objects     mailbox.Objects
 	lines       chan runtime.Line
+	logStall    chan struct{} // unless it is nil, a guest that logs waits until it is closed
 }
 
 func newResidentFixture(t *testing.T, memory perigee.Bytes) *residentFixture {
@@ -63,6 +64,9 @@ func newResidentFixture(t *testing.T, memory perigee.Bytes) *residentFixture {
 		select {
 		case f.lines <- l:
 		default:
+		}
+		if f.logStall != nil {
+			<-f.logStall
 		}
 	}})
 	return f
@@ -221,10 +225,13 @@ func TestSingleInstanceServesRequestsConcurrently(t *testing.T) {
 	if w, _, err := invoke(t, f.runtime, "a", get("/count")); err != nil || w.Body.String() != "1" {
 		t.Errorf("a health check must have its own instance: %q, %v", w.Body, err)
 	}
-	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
-	defer cancel()
-	var guest *runtime.GuestError
-	if _, _, err := f.invoke(ctx, "a", "key", get("/never")); !errors.As(err, &guest) || guest.Kind != runtime.GuestDeadline {
+	err := runtime.ErrOverloaded
+	for errors.Is(err, runtime.ErrOverloaded) { // a busy machine may not start the request in time
+		ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+		_, _, err = f.invoke(ctx, "a", "key", get("/never"))
+		cancel()
+	}
+	if guest, ok := errors.AsType[*runtime.GuestError](err); !ok || guest.Kind != runtime.GuestDeadline {
 		t.Errorf("a request without a response: %v", err)
 	}
 	s.expect("count", "3")
@@ -235,6 +242,24 @@ func TestSingleInstanceServesRequestsConcurrently(t *testing.T) {
 	f.budgetSpent.Store(true)
 	s.expect("count", "1")
 	s.expect("", "closed 1013")
+}
+
+func TestBusySingleInstanceRejectsRequestsThatItHasNotStarted(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	f.load("a", "single", perigee.Limits{})
+	f.expect("a", "key", "/count", "1")
+	f.logStall = make(chan struct{})
+	var blocked sync.WaitGroup
+	blocked.Go(func() { f.expect("a", "key", "/log", "done") })
+	<-f.lines
+	ctx, cancel := context.WithTimeout(t.Context(), 50*time.Millisecond)
+	defer cancel()
+	if _, _, err := f.invoke(ctx, "a", "key", get("/count")); !errors.Is(err, runtime.ErrOverloaded) {
+		t.Errorf("a request behind a busy guest: %v", err)
+	}
+	close(f.logStall)
+	blocked.Wait()
+	f.expect("a", "key", "/count", "2")
 }
 
 func TestTimeoutEndsOnlyAnInstanceThatIsStuck(t *testing.T) {

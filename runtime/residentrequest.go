@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"strings"
@@ -12,6 +13,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
+
+// maxQueuedShare is the part of its time after which a request that a single instance has not taken is rejected as overload.
+// The rejection has to reach the gateway before the deadline, at which that would respond with 504.
+const maxQueuedShare = 0.75
 
 // residentBinding returns the binding of a request that a resident instance has to serve, and otherwise nil.
 func (rev *revision) residentBinding(ctx context.Context, req *http.Request) *mailbox.Binding {
@@ -36,6 +41,7 @@ type residentRequest struct {
 	writer   *upgradeWriter
 	answer   *abi.Answer
 	bytesIn  atomic.Int64
+	metered  Metered // nil once it has been told about the request
 	started  time.Time
 	result   Usage // the fields that do not change with time
 }
@@ -71,8 +77,11 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if started {
 		q.result.Start = StartImage
 	}
-	if m, ok := w.(Metered); ok {
-		m.Meter(q.usage)
+	q.metered, _ = w.(Metered)
+	deadline, queued := ctx.Deadline()
+	if queued = queued && !started; queued { // the request that has started the instance waits for no other
+		posted := q.posted
+		defer time.AfterFunc(time.Duration(maxQueuedShare*float64(time.Until(deadline))), func() { posted.Withdraw() }).Stop()
 	}
 	r.config.Metrics.inFlight.Inc()
 	end := interruptIOOnCancel(ctx, w, q.answer)
@@ -92,10 +101,26 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if err = q.copyResponse(ctx); err == nil {
 		return usage, nil
 	}
+	waited := time.Since(q.started).Round(time.Millisecond)
 	if isDeadline(context.Cause(ctx)) {
-		err = &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", time.Since(q.started).Round(time.Millisecond))}
+		err = &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", waited)}
+	}
+	guest, _ := errors.AsType[*GuestError](err) // the instance may also have been ended for an earlier event's timeout
+	if queued && (errors.Is(err, mailbox.ErrWithdrawn) || guest != nil && guest.Kind == GuestDeadline) && q.posted.Withdraw() {
+		r.config.Metrics.overloadRejections.WithLabelValues(LimitNodeProcessor).Inc()
+		err = &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("the single instance was busy for %v", waited)}
+	} else {
+		q.meter()
 	}
 	return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
+}
+
+// meter makes the request count as usage, which a rejected one does not.
+func (q *residentRequest) meter() {
+	if q.metered != nil {
+		q.metered.Meter(q.usage)
+		q.metered = nil
+	}
 }
 
 func (q *residentRequest) rejectVersion(w http.ResponseWriter) (Usage, error) {
@@ -122,7 +147,7 @@ func (q *residentRequest) copyResponse(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if out.Failure != "" {
+		if q.meter(); out.Failure != "" {
 			return &GuestError{Kind: GuestTrap, Detail: "the response failed: " + out.Failure}
 		}
 		if q.result.Final = out.Last; out.Socket != nil {

@@ -32,6 +32,7 @@ type Request struct {
 	output    Output
 	hasOutput bool
 	taken     bool // by the guest
+	withdrawn bool
 	responded bool
 	complete  bool
 	wantsRoom bool
@@ -113,14 +114,17 @@ func encodeHead(r *http.Request, target string, q *Request) []byte {
 	return b
 }
 
-// Next waits for the next part of the response. It fails with the cause of ctx, or with the one given to Mailbox.Close.
-// If stop, which may be nil, is closed first, the result is an empty last part.
+// Next waits for the next part of the response. It fails with the cause of ctx, with the one given to Mailbox.Close, or with
+// ErrWithdrawn. If stop, which may be nil, is closed first, the result is an empty last part.
 func (q *Request) Next(ctx context.Context, stop <-chan struct{}) (Output, error) {
 	m := q.stream.mailbox
 	for {
 		m.mu.Lock()
 		out, ok, failure := q.output, q.hasOutput, m.failure
 		q.output, q.hasOutput = Output{}, false
+		if q.withdrawn {
+			failure = ErrWithdrawn
+		}
 		if ok && q.wantsRoom {
 			q.wantsRoom = false
 			q.stream.postLocked(kindWritable, "")
@@ -142,6 +146,31 @@ func (q *Request) Next(ctx context.Context, stop <-chan struct{}) (Output, error
 	}
 }
 
+// ErrWithdrawn is the result of a request after Withdraw has succeeded.
+var ErrWithdrawn = errors.New("the instance has not taken the request")
+
+// Withdraw reports whether the guest has not taken the request, and then makes sure that it never does. Any goroutine may
+// call it, also more than once. The caller of Post must still call End.
+func (q *Request) Withdraw() bool {
+	m := q.stream.mailbox
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if !q.taken && !q.withdrawn {
+		q.withdrawn = true
+		q.dequeueLocked()
+		select {
+		case q.changed <- struct{}{}:
+		default:
+		}
+	}
+	return q.withdrawn
+}
+
+func (q *Request) dequeueLocked() {
+	m := q.stream.mailbox
+	m.queue = slices.DeleteFunc(m.queue, func(e event) bool { return e.handle == q.stream.handle })
+}
+
 // End removes the request, and tells a guest that has taken it but not completed the response. If a read of the body is
 // in progress, End calls interrupt and waits for it. A socket that Next has returned stays open.
 func (q *Request) End(interrupt func()) {
@@ -150,7 +179,7 @@ func (q *Request) End(interrupt func()) {
 	readDone, unclaimed := q.readDone, q.output.Socket
 	if q.body = nil; s.conn == nil {
 		if !q.taken { // A guest that is behind must not work for clients that have left.
-			s.mailbox.queue = slices.DeleteFunc(s.mailbox.queue, func(e event) bool { return e.handle == s.handle })
+			q.dequeueLocked()
 		} else if !q.complete || s.hijacked != nil {
 			s.postLocked(kindClose, closeData(socket.CloseAbnormal, ""))
 		}
