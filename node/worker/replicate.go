@@ -49,6 +49,7 @@ type Replicator struct {
 	canaries         *Trials
 	secrets          *Secrets
 	state            *state.Service
+	confirmLead      func(ctx context.Context, function string) error // see group.Service.ConfirmLead
 	sql              *sqldb.Service
 	blobs            *blob.Service
 	objectsFor       func(*perigee.Manifest) mailbox.Objects
@@ -222,7 +223,8 @@ type Config struct {
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
 		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
-		state: cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, objectsFor: cfg.Objects, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
+		confirmLead: func(ctx context.Context, function string) error { return cfg.State.Groups().ConfirmLead(ctx, function) },
+		state:       cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, objectsFor: cfg.Objects, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
 		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
 		unloadDelay:     cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
 		foregroundLoads: newLoadQueue(minForegroundLoads), backgroundLoads: newLoadQueue(minBackgroundLoads), usage: cfg.Usage,

@@ -232,7 +232,7 @@ func (r *Replicator) confirmPrimary(ctx context.Context, rev *perigee.Revision) 
 	}
 	ctx, cancel := context.WithTimeout(ctx, primaryCheckTimeout)
 	defer cancel()
-	return r.state.Groups().ConfirmLead(ctx, rev.Manifest.Name)
+	return r.confirmLead(ctx, rev.Manifest.Name)
 }
 
 // confirmOverduePrimary holds a request back if the lease of its single instance is overdue. The process was then paused, and

@@ -1,9 +1,13 @@
 package mailbox
 
 import (
+	"context"
+	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -11,6 +15,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 )
 
@@ -158,6 +163,44 @@ func TestOnlyHibernatableSocketsOutliveTheirInstance(t *testing.T) {
 		if message.data != "hello" || closed.data != "4000 bye" || !o.Empty() || o.budget.Load() != 0 {
 			t.Errorf("the next instance got %v and %v, and %d bytes are reserved", message.data, closed.data, o.budget.Load())
 		}
+	})
+}
+
+// hostCall runs an operation as the guest does. The arguments are handles, strings and JSON.
+func (o *testObject) hostCall(t *testing.T, args ...any) {
+	const tagNumber, tagString, tagJSON, tagError, tagBits = 2, 3, 5, 6, 3
+	var frame []byte
+	add := func(tag int, payload []byte) {
+		frame = append(binary.LittleEndian.AppendUint32(frame, uint32(len(payload)<<tagBits|tag)), payload...)
+	}
+	for _, arg := range args {
+		switch arg := arg.(type) {
+		case int:
+			add(tagNumber, binary.LittleEndian.AppendUint64(nil, math.Float64bits(float64(arg))))
+		case string:
+			add(tagString, []byte(arg))
+		case json.RawMessage:
+			add(tagJSON, arg)
+		}
+	}
+	session := hostcall.NewSession(hostcall.Host{Context: t.Context(), Charge: func(int) {}}, Ops(func(context.Context) *Mailbox { return o.Mailbox }))
+	if reply := session.Call(frame); len(reply) > 0 && reply[0]&(1<<tagBits-1) == tagError {
+		t.Fatalf("%v: %s", args, reply)
+	}
+}
+
+func TestAutomaticResponseDoesNotOvertakeTheGreeting(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := newTestObject()
+		o.hostCall(t, "object.setAutoResponse", "ping", "pong")
+		s, ping := o.call(FrameFetch), Frame{Kind: FrameMessage, Text: true, Data: []byte("ping")}
+		s.sendFrame(Frame{Kind: FrameUpgrade, Data: []byte("101")})
+		s.Deliver(ping)
+		o.hostCall(t, "object.acceptSocket", s.handle, json.RawMessage("[]"), "")
+		s.Deliver(ping)
+		s.sendFrame(Frame{Kind: FrameMessage, Text: true, Data: []byte("hello")})
+		o.hostCall(t, "stream.read", s.handle)
+		o.expect(t, "101", "hello", "pong", "pong")
 	})
 }
 

@@ -94,7 +94,7 @@ func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command,
 			return store.Result{}, err
 		}
 	}
-	if err := s.checkExtensions(g, c.Extensions()); err != nil {
+	if err := s.checkExtensions(g.Name(), g.Status(), c.Extensions()); err != nil {
 		return store.Result{}, err
 	}
 	for _, m := range g.Status().Members { // the group may not have seen a change of placement yet
