@@ -80,13 +80,29 @@ func newBackup(t *clusterTarget) *cobra.Command {
 
 // saveBackup writes a backup to a file, which gets its final name only after verification.
 func saveBackup(path string, r io.Reader) (b *join.Backup, err error) {
+	download := &backupDownload{Reader: r}
 	err = atomicfile.WriteFunc(path, func(f *os.File) (err error) {
-		if b, err = join.ReadBackup(io.TeeReader(r, f)); err != nil {
+		if b, err = join.ReadBackup(io.TeeReader(download, f)); err != nil && download.broken {
+			return fmt.Errorf("the transfer was interrupted (%w), for example by a failover or a restart, so no file was written: "+
+				"run the backup again, and see \"backup failed\" in the node's log if this repeats", err)
+		} else if err != nil {
 			return err
 		}
 		return f.Sync()
 	})
 	return b, err
+}
+
+// backupDownload tells a failure of the transfer from one of the local disk or of the verification.
+type backupDownload struct {
+	io.Reader
+	broken bool
+}
+
+func (d *backupDownload) Read(p []byte) (int, error) {
+	n, err := d.Reader.Read(p)
+	d.broken = d.broken || err != nil && err != io.EOF
+	return n, err
 }
 
 // reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
