@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -131,6 +132,9 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 		Use: "put FUNCTION STORE KEY [FILE]", Short: "Upload a file, or standard input, as an object", Args: cobra.RangeArgs(3, 4),
 		Example: "  perigee blob put shop photos products/tea.jpg tea.jpg\n  tar cz logs | perigee blob put shop archive logs.tgz --type application/gzip",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := blob.CheckContentType(mediaType); err != nil {
+				return fmt.Errorf("invalid --type: %w", err)
+			}
 			body, size := cmd.InOrStdin(), int64(-1)
 			if len(args) > 3 {
 				f, err := os.Open(args[3])

@@ -76,3 +76,12 @@ func TestStatusesBecomeErrors(t *testing.T) {
 		}
 	}
 }
+
+func TestMetadataThatDoesNotFitIntoARequestIsRefused(t *testing.T) {
+	s := serve(t, "200 {}")
+	put := &PutOptions{Metadata: Metadata{Custom: map[string]string{"a": strings.Repeat("x", 50_000)}}}
+	_, err := Store("files").Put(t.Context(), "a", strings.NewReader("x"), put)
+	if !strings.Contains(fmt.Sprint(err), "400 Bad Request: the metadata has") || len(s.requests) > 0 {
+		t.Errorf("got %v after %d requests", err, len(s.requests))
+	}
+}

@@ -18,6 +18,10 @@ import (
 // optionsHeader holds percent-encoded JSON: the options of a request, or the object of a response.
 const optionsHeader = "Perigee-Blob"
 
+// maxOptionsBytes leaves room for the key in the 48 KiB of a request's head. The store checks the limit of 8 KiB, but a longer
+// head would end the instance before the store sees it.
+const maxOptionsBytes = 44 << 10
+
 type call struct {
 	method     string
 	query      url.Values
@@ -59,7 +63,12 @@ func (s Store) send(ctx context.Context, c call) (*http.Response, error) {
 		r.ContentLength = c.size
 	}
 	options, _ := json.Marshal(c.metadata) // all fields can be encoded
-	r.Header.Set(optionsHeader, url.PathEscape(string(options)))
+	encoded := url.PathEscape(string(options))
+	if len(encoded) > maxOptionsBytes {
+		return nil, &Error{s, http.StatusBadRequest, fmt.Sprintf(
+			"the metadata has %d bytes when encoded, but the limit is 8192 bytes, and %d when encoded: store large values in an object", len(encoded), maxOptionsBytes)}
+	}
+	r.Header.Set(optionsHeader, encoded)
 	for name, value := range map[string]string{"Range": c.byteRange, "If-Match": c.conditions.IfMatch, "If-None-Match": c.conditions.IfNoneMatch} {
 		if value != "" {
 			r.Header.Set(name, value)

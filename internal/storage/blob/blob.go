@@ -196,9 +196,15 @@ func (m *Metadata) check() error {
 		size += len(name) + len(value)
 	}
 	if size > maxMetadataBytes {
-		return &Error{http.StatusBadRequest, codeMetadataTooLarge, fmt.Sprintf("the metadata has %d bytes, but the limit is %d", size, maxMetadataBytes)}
+		return &Error{http.StatusBadRequest, codeMetadataTooLarge, fmt.Sprintf("the metadata has %d bytes, but the limit is %d: store large values in an object", size, maxMetadataBytes)}
 	}
 	return nil
+}
+
+// CheckContentType returns the error that a write with this media type would get. A client calls it first, because a server
+// refuses a very long header without reading it.
+func CheckContentType(mediaType string) error {
+	return (&Metadata{HTTP: HTTPMetadata{ContentType: mediaType}}).check()
 }
 
 // headers returns the text fields by the names of their headers.

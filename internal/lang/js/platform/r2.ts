@@ -6,9 +6,12 @@ import { checksumNames, httpFields, R2Object, R2ObjectBody, type Description } f
 
 const optionsHeader = 'perigee-blob';
 const errorHeader = 'perigee-blob-error';
+// The store checks the limit of 8 KiB, but never sees a request whose headers exceed 48 KiB.
+const maxOptionsBytes = 44 << 10;
 const conditionHeaders = ['if-match', 'if-none-match', 'if-modified-since', 'if-unmodified-since'];
 
 type Query = Record<string, string | number | undefined>;
+type Init = RequestInit & { headers?: Record<string, string> };
 type Value = Perigee.R2Value | null | undefined;
 
 class R2Bucket implements Perigee.R2Bucket {
@@ -86,13 +89,17 @@ class R2MultipartUpload implements Perigee.R2MultipartUpload {
     await this.#send('abortMultipartUpload', { method: 'DELETE' });
   }
 
-  #send(action: string, init: RequestInit, partNumber?: number): Promise<Response> {
+  #send(action: string, init: Init, partNumber?: number): Promise<Response> {
     return send(this.#origin, action, { key: this.key, uploadId: this.uploadId, partNumber }, init);
   }
 }
 
 /** Throws unless the response is successful or has an expected status. The body of the latter is discarded. */
-async function send(origin: string, action: string, query: Query, init: RequestInit, expected: number[] = []): Promise<Response> {
+async function send(origin: string, action: string, query: Query, init: Init, expected: number[] = []): Promise<Response> {
+  const size = init.headers?.[optionsHeader]?.length ?? 0;
+  if (size > maxOptionsBytes) {
+    throw new Error(`${action}: the metadata has ${size} bytes when encoded, but the limit is 8192 bytes, and ${maxOptionsBytes} when encoded: store large values in an object (10012)`);
+  }
   const parameters = Object.entries(query).flatMap(([name, value]) => (value == null ? [] : `${name}=${encodeURIComponent(value)}`));
   const response = await runtimeFetch(origin + parameters.join('&'), init);
   if (response.ok) return response;

@@ -13,6 +13,8 @@ Data = str | bytes | bytearray | memoryview | IO[bytes] | Iterable[bytes]
 
 CHUNK = 64 << 10
 MAX_KEYS = 1000
+# The store checks the limit of 8 KiB, but never sees a request whose headers exceed 48 KiB.
+MAX_OPTIONS = 44 << 10
 HTTP_FIELDS = {
     'content-type': 'contentType', 'content-language': 'contentLanguage', 'content-disposition': 'contentDisposition',
     'content-encoding': 'contentEncoding', 'cache-control': 'cacheControl',
@@ -156,10 +158,14 @@ def options(content_type: str | None = None, headers: Mapping[str, str] | None =
     http = {name.lower(): value for name, value in (headers or {}).items()} | ({'content-type': content_type} if content_type else {})
     if unknown := http.keys() - HTTP_FIELDS.keys():
         raise ValueError(f'an object cannot have the header {min(unknown)}: use {", ".join(HTTP_FIELDS)}, or metadata')
-    return {'perigee-blob': quote(json.dumps({
+    encoded = quote(json.dumps({
         'httpMetadata': {HTTP_FIELDS[name]: value for name, value in http.items()}, 'customMetadata': dict(metadata or {}), 'checksums': dict(checksums or {}),
         'onlyIf': {'etagMatches': [] if if_match is None else [if_match.strip('"')], 'etagDoesNotMatch': ['*'] if if_absent else []},
-    }, ensure_ascii=False))}
+    }, ensure_ascii=False))
+    if len(encoded) > MAX_OPTIONS:
+        raise ServiceError(400, f'the metadata has {len(encoded)} bytes when encoded, but the limit is 8192 bytes, and {MAX_OPTIONS} when encoded: '
+                           'store large values in an object')
+    return {'perigee-blob': encoded}
 
 
 def header(call: outbound.Call, name: str) -> str:

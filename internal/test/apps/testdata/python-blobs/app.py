@@ -43,6 +43,8 @@ def handler(request):
         case '/failures':
             wrong_sizes = [failure(files.put, 'f', io.BytesIO(b'abc'), size=size) for size in (2, 4)]
             return [failure(files.put, 'f', broken()), *wrong_sizes, failure(files.put, 'f', bytes(9 << 20)), files.head('f')]
+        case '/metadata':
+            return [failure(files.put, 'm', '', metadata={'a': 'x' * size}) for size in (8191, 8192, 50_000)]
         case '/listing':
             keys = [files.put(key, b'').key for key in ('l/a', 'l/b/1', 'l/c')]
             page = files.page('l/', delimiter='/', limit=2)

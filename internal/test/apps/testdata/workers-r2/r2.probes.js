@@ -38,7 +38,7 @@ export default {
     const o = await files.get('m');
     const headers = new Headers();
     o.writeHttpMetadata(headers);
-    return [describe(o), await o.text(), [...headers], describe(await files.put('m2', '', { httpMetadata: headers })), await outcome(() => files.put('m', '', { customMetadata: { a: 'x'.repeat(9000) } }))];
+    return [describe(o), await o.text(), [...headers], describe(await files.put('m2', '', { httpMetadata: headers })), await each([9000, 50000], (size) => files.put('m', '', { customMetadata: { a: 'x'.repeat(size) } }))];
   },
   async 'checksums'() {
     const digest = await crypto.subtle.digest('SHA-256', new TextEncoder().encode('x'));
