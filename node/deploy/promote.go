@@ -94,7 +94,11 @@ func (d *Deployer) CheckPromotions(ctx context.Context, records ...[]byte) error
 		if err := checkCanServe(v, next, placement.NewPlanner(v).Plan(next)); err != nil {
 			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
 		}
-		if err := d.checkObjects(ctx, v, next); err != nil {
+		err = d.checkObjects(ctx, v, next)
+		if err == nil && d.blobs != nil {
+			err = d.blobs.CheckPromotion(ctx, next)
+		}
+		if err != nil {
 			return fmt.Errorf("nothing was changed: revision %s cannot become live: %w", id, err)
 		}
 	}

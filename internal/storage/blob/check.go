@@ -51,6 +51,16 @@ func (s *Service) checkService(ctx context.Context, location string, p *perigee.
 // CheckChange returns an error if a function must not become next, by a deploy or a change of placement. It refuses a
 // service that the hard rules forbid, and a manifest that expects a store's objects where they are not. Any node may call it.
 func (s *Service) CheckChange(ctx context.Context, next *perigee.Function) error {
+	return s.checkChange(ctx, next, false)
+}
+
+// CheckPromotion is CheckChange for a rollback or the promotion of another existing revision. It checks only the regions,
+// because such a revision follows a store that has moved, and an outage must not prevent a rollback.
+func (s *Service) CheckPromotion(ctx context.Context, next *perigee.Function) error {
+	return s.checkChange(ctx, next, true)
+}
+
+func (s *Service) checkChange(ctx context.Context, next *perigee.Function, regionsOnly bool) error {
 	v, stores := s.cfg.View(), s.storesOf(&next.Live.Manifest)
 	var live map[string]perigee.BlobStore
 	newRules := true
@@ -69,7 +79,7 @@ func (s *Service) CheckChange(ctx context.Context, next *perigee.Function) error
 	var places map[string]*place
 	if group.LatestHome(v, next.Name) != nil {
 		var err error
-		if places, err = s.fetchLocations(ctx, next.Name); err != nil && anyNew { // new rules may be the remedy for that error
+		if places, err = s.fetchLocations(ctx, next.Name); err != nil && anyNew && !regionsOnly { // new rules may be the remedy for that error
 			return fmt.Errorf("find out where its blob stores are: %w", err)
 		}
 	}
@@ -80,10 +90,10 @@ func (s *Service) CheckChange(ctx context.Context, next *perigee.Function) error
 		}
 		var err error
 		switch {
-		case isNew(name) && p.Location != wanted:
+		case !regionsOnly && isNew(name) && p.Location != wanted:
 			err = fmt.Errorf("its objects are in %s, and not in %s: first run `perigee blob move %s %s --to %[2]s`, or leave store as it was",
 				LocationName(p.Location), LocationName(wanted), next.Name, name)
-		case isNew(name) && wanted != "":
+		case !regionsOnly && isNew(name) && wanted != "":
 			err = s.checkService(ctx, wanted, next.Policy())
 		case p.Location != "":
 			err = s.checkRegion(p.Location, next.Policy())

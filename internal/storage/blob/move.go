@@ -71,6 +71,8 @@ func (s *Service) Move(ctx context.Context, function, name, to string, o MoveOpt
 		return nil
 	case copying && to != m.from.Other:
 		return fmt.Errorf("a move to %s is unfinished: repeat it, or cancel it by moving the store to %s", LocationName(m.from.Other), LocationName(m.from.Location))
+	case to != "" && s.isPreview(function):
+		return invalid("%s is a preview, whose objects would stay in %s after it has ended: use a named environment", function, to)
 	default:
 		err = m.moveTo(ctx, to)
 	}
@@ -78,6 +80,11 @@ func (s *Service) Move(ctx context.Context, function, name, to string, o MoveOpt
 		_, err = m.finishCleaning(ctx)
 	}
 	return err
+}
+
+func (s *Service) isPreview(function string) bool {
+	fn := s.cfg.View().Desired.Functions[function]
+	return fn != nil && fn.Live.Manifest.Environment.IsPreview()
 }
 
 // LocationName returns the word for a location in commands and messages.
