@@ -76,6 +76,9 @@ func (c *Call) Charge(fuel int) { c.session.host.Charge(fuel) }
 // Await runs a function that blocks, and lets other guests compute meanwhile.
 func (c *Call) Await(wait func()) { c.session.host.Await(wait) }
 
+// Announce has the effect of returning an Event, for an operation that also has a result.
+func (c *Call) Announce(e Event) { c.session.pendingEvent = e }
+
 // Reserve counts memory against the guest's limit until the call returns.
 func (c *Call) Reserve(bytes int) error {
 	if err := c.session.Reserve(int64(bytes)); err != nil {

@@ -99,6 +99,11 @@ export function prepare<T = void>(op: string, hasResult = true): (text: string) 
 /** Calls back once when the event that an operation returns has occurred. The returned function cancels the wait. */
 export function whenReady(callback: () => void, op: string, ...args: HostValue[]): () => void {
   host(op, ...args);
+  return whenAnnounced(callback, op, ...args);
+}
+
+/** Like whenReady, but the operation has just run, or another one that announces the same event. */
+export function whenAnnounced(callback: () => void, op: string, ...args: HostValue[]): () => void {
   const { pending, intercept } = waits;
   if (intercept) return intercept(callback);
   if (!pending) {

@@ -2,10 +2,12 @@ package wasip2
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
@@ -32,20 +34,11 @@ var errChunkSize = errors.New("the chunk does not fit into the upload buffer")
 // startFetch implements http.fetch(method, url, headers, body, raw) and returns a handle. The body is at most one
 // chunk. If it is null, http.write and http.end follow.
 func startFetch(c *Call, call *hostcall.Call) (any, error) {
-	method, target := call.String(0), call.String(1)
-	if !abi.Token(method) || len(method)+len(target) > c.Limits.HeaderBytes {
-		return nil, hostcall.Errorf(hostcall.CodeType, "the method is invalid or the URL is longer than %d bytes", c.Limits.HeaderBytes)
-	}
-	u, err := url.Parse(target)
+	f, r, err := c.newFetch(call.String(0), call.String(1), call.String(2))
 	if err != nil {
 		return nil, err
 	}
-	header := abi.NewFields(nil, c.Limits)
-	if err := addHeaders(&header, call.String(2)); err != nil {
-		return nil, err
-	}
-	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
-	f := &jsFetch{method: method, skipDecoding: call.Bool(4), upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}
+	f.skipDecoding = call.Bool(4)
 	if !f.skipDecoding {
 		hostcall.PreferGzip(r.Header)
 	}
@@ -54,8 +47,47 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 	} else if err := c.setBody(r, call.Bytes(3)); err != nil {
 		return nil, err
 	}
+	return c.sendFetch(f, r)
+}
+
+// postText implements http.postText(message), a cheaper form of http.fetch with raw, followed by http.answered. The
+// message consists of a line with the URL, and the body.
+func postText(c *Call, call *hostcall.Call) (any, error) {
+	target, body, _ := bytes.Cut(call.Bytes(0), []byte("\n"))
+	f, r, err := c.newFetch(http.MethodPost, string(target), "")
+	if err != nil {
+		return nil, err
+	}
+	f.skipDecoding = true
+	if err := c.setBody(r, body); err != nil {
+		return nil, err
+	}
+	handle, err := c.sendFetch(f, r)
+	if err == nil {
+		call.Announce(f.answered())
+	}
+	return handle, err
+}
+
+func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request, error) {
+	if !abi.Token(method) || len(method)+len(target) > c.Limits.HeaderBytes {
+		return nil, nil, hostcall.Errorf(hostcall.CodeType, "the method is invalid or the URL is longer than %d bytes", c.Limits.HeaderBytes)
+	}
+	u, err := url.Parse(target)
+	if err != nil {
+		return nil, nil, err
+	}
+	header := abi.NewFields(nil, c.Limits)
+	if err := addHeaders(&header, headers); err != nil {
+		return nil, nil, err
+	}
+	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
+	return &jsFetch{method: method, upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}, r, nil
+}
+
+func (c *Call) sendFetch(f *jsFetch, r *http.Request) (handle int, err error) {
 	if f.request, err = c.config.Outbound.Send(c.ctx, r); err != nil {
-		return nil, hostcall.NetworkError(c.logOutboundError(err))
+		return 0, hostcall.NetworkError(c.logOutboundError(err))
 	}
 	return int(c.addResource(f)), nil
 }
@@ -91,8 +123,48 @@ func (f *jsFetch) write(c *Call, b []byte) (more bool, err error) {
 
 // fetchResponseReady implements the event http.answered(handle).
 func fetchResponseReady(c *Call, call *hostcall.Call) (any, error) {
-	done := c.fetchByHandle(call).request.Done
-	return hostEventOf(func() pollEvent { return pollEvent{done: done} }), nil
+	return c.fetchByHandle(call).answered(), nil
+}
+
+func (f *jsFetch) answered() hostcall.Event {
+	return hostEventOf(func() pollEvent { return pollEvent{done: f.request.Done} })
+}
+
+// response returns a response that has arrived, and that the program has not begun to read.
+func (f *jsFetch) response(c *Call) (*http.Response, error) {
+	if f.body != nil || !(pollEvent{done: f.request.Done}).isReady() {
+		return nil, errors.New("the response to the fetch request has not arrived or was already retrieved")
+	}
+	resp, err := f.request.Result()
+	if err != nil {
+		return nil, hostcall.NetworkError(c.logOutboundError(err))
+	}
+	return resp, nil
+}
+
+// takeResponseText implements http.takeText(handle), whose argument is a string. It returns a body of at most one chunk
+// and closes the exchange. If the body is larger or of unknown length, it does nothing and returns null. It blocks the
+// program while it reads, so it suits services whose responses are already in memory.
+func takeResponseText(c *Call, call *hostcall.Call) (any, error) {
+	handle, err := strconv.ParseUint(call.String(0), 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	f := getResource[*jsFetch](c, handle)
+	resp, err := f.response(c)
+	if err != nil || resp.ContentLength <= 0 || resp.ContentLength > maxChunkBytes {
+		return nil, err
+	}
+	body := make([]byte, resp.ContentLength)
+	c.Await(func() {
+		_, err = io.ReadFull(resp.Body, body)
+		f.request.Close()
+	})
+	if err = cmp.Or(err, c.config.Outbound.Count(len(body))); err != nil {
+		return nil, hostcall.NetworkError(err) // the program closes the handle
+	}
+	takeResource[*jsFetch](c, handle)
+	return string(body), nil
 }
 
 // responseHead is the result of http.response.
@@ -106,12 +178,9 @@ type responseHead struct {
 // fetchResponse implements http.response(handle). A compressed body is decoded.
 func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 	f := c.fetchByHandle(call)
-	if f.body != nil || !(pollEvent{done: f.request.Done}).isReady() {
-		return nil, errors.New("the response to the fetch request has not arrived or was already retrieved")
-	}
-	resp, err := f.request.Result()
+	resp, err := f.response(c)
 	if err != nil {
-		return nil, hostcall.NetworkError(c.logOutboundError(err))
+		return nil, err
 	}
 	head := responseHead{Status: resp.StatusCode, StatusText: http.StatusText(resp.StatusCode), Length: -1}
 	if _, text, ok := strings.Cut(resp.Status, " "); ok {

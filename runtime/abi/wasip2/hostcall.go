@@ -37,6 +37,8 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.writable":     uploadWritable,
 	"http.answered":     fetchResponseReady,
 	"http.response":     fetchResponse,
+	"http.postText":     postText,
+	"http.takeText":     takeResponseText,
 	"http.close":        closeFetch,
 	"start.lingers":     declareBackgroundWork,
 	"start.phase":       endStartPhase,

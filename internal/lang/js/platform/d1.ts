@@ -2,8 +2,6 @@
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
 import { instance } from '../runtime/engine.ts';
 import { transport } from '../runtime/transport.ts';
-import { HeaderList } from '../web/headers.ts';
-import { decoder, readAll } from '../web/source.ts';
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';
 
@@ -79,8 +77,7 @@ class Connection {
       await Promise.allSettled(earlier);
       if (request !== instance.requests) throw d1Error('D1_ERROR', 'the request that made this query has ended; await it, or pass it to ctx.waitUntil');
     }
-    const response = await transport.send({ method: 'POST', url: this.#url, headers: new HeaderList(), payload: body(), signal: undefined, raw: true });
-    const answer: Answer = JSON.parse(decoder.decode(await readAll(response.body ?? '')));
+    const answer: Answer = JSON.parse(await transport.callService(this.#url, body()));
     done(answer);
     return answer;
   }

@@ -1,8 +1,8 @@
 // The transport of a component made by `perigee build`. It uses wasi:http through the engine, which cannot report a
 // failed response body or cancel a request. Request bodies are buffered.
 import { state } from '../web/define.ts';
-import { Headers, type HeaderList } from '../web/headers.ts';
-import { isSource, readAll, streamSource, toStream, type Source } from '../web/source.ts';
+import { HeaderList, Headers } from '../web/headers.ts';
+import { isSource, readAll, readText, streamSource, toStream, type Source } from '../web/source.ts';
 import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
 import type { Incoming, Outgoing, Transport } from './transport.ts';
 
@@ -23,6 +23,10 @@ export const engineTransport: Transport = {
 
   send(request) {
     return unlessAborted(send(request), request.signal);
+  },
+
+  async callService(url, body) {
+    return readText((await send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true })).body);
   },
 };
 

@@ -1,6 +1,7 @@
 // An outgoing request and its response. The host's side is runtime/abi/wasip2/enginefetch.go.
-import { host, whenReady } from '../host.ts';
-import { ignore, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
+import { HeaderList } from '../web/headers.ts';
+import { ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
 import type { Incoming, Outgoing } from './transport.ts';
 
 /** The most bytes in one host operation. It leaves room in the host call's window for the other arguments. */
@@ -17,6 +18,9 @@ const maxBuffered = 4 << 20;
 
 const open = new Set<Exchange>();
 const queue = new Map<Exchange, () => void>();
+
+const postText = prepare<number>('http.postText');
+const takeText = prepare<string | null>('http.takeText');
 
 export function fitsOneChunk(payload: Payload): payload is string | Bytes {
   // A UTF-16 code unit takes at most three bytes in UTF-8.
@@ -64,11 +68,33 @@ export class Exchange implements Source {
     payload ??= '';
     if (!fitsOneChunk(payload)) this.upload = toSource(payload);
     if (this.upload?.length !== undefined) headers.values.set('content-length', `${this.upload.length}`);
-    this.handle = this.call<number>('http.fetch', method, url, headers.serialize(), this.upload ? null : payload, raw);
+    this.handle = this.call(host<number>, 'http.fetch', method, url, headers.serialize(), this.upload ? null : payload, raw);
     if (this.upload) this.sendBody(this.upload).catch((error) => this.closed || this.fail(error));
 
     await this.wait('http.answered');
-    const head = this.call<Incoming & { length: number }>('http.response', this.handle);
+    return this.receiveHead();
+  }
+
+  /** Implements Transport.callService. Short messages take two prepared operations and one turn of the event loop. */
+  async callService(url: string, body: string): Promise<string> {
+    const message = url + '\n' + body;
+    if (!fitsOneChunk(message)) {
+      return readText((await this.send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true })).body);
+    }
+    if (open.size < maxOpen) open.add(this);
+    else await this.waitInQueue();
+
+    this.handle = this.call(postText, message);
+    await this.wait('http.answered', whenAnnounced);
+    const text = this.call(takeText, `${this.handle}`);
+    if (text === null) return readText(this.receiveHead().body);
+    this.handle = undefined; // The host has closed it.
+    this.cancel();
+    return text;
+  }
+
+  private receiveHead(): Incoming {
+    const head = this.call(host<Incoming & { length: number }>, 'http.response', this.handle);
     if (head.length >= 0) this.length = head.length;
     head.body = head.length === 0 ? null : this;
     this.phase = 'unread';
@@ -109,9 +135,9 @@ export class Exchange implements Source {
   }
 
   /** Runs a host operation. It throws if the exchange has failed, and an error of the operation fails the exchange. */
-  private call<T>(...args: Parameters<typeof host>): T {
+  private call<Args extends unknown[], T>(operation: (...args: Args) => T, ...args: Args): T {
     try {
-      if (!this.failure) return host<T>(...args);
+      if (!this.failure) return operation(...args);
     } catch (cause) {
       this.fail(networkError('fetch', cause));
     }
@@ -119,14 +145,14 @@ export class Exchange implements Source {
   }
 
   /** Waits for an event of the host, or until the exchange is closed. */
-  private wait(event: string): Promise<void> {
+  private wait(event: string, when = whenReady): Promise<void> {
     return new Promise((resolve) => {
       if (this.closed) return resolve();
       const end = (): void => {
         stop();
         resolve();
       };
-      const stop = whenReady(() => {
+      const stop = when(() => {
         this.waits.delete(end);
         resolve();
       }, event, this.handle);
@@ -138,16 +164,16 @@ export class Exchange implements Source {
     for (let chunk = await source.read(); chunk; chunk = await source.read()) {
       for (let at = 0; at < chunk.length; at += chunkSize) {
         await this.wait('http.writable');
-        if (this.closed || !this.call<boolean>('http.write', this.handle, chunk.subarray(at, at + chunkSize))) return;
+        if (this.closed || !this.call(host<boolean>, 'http.write', this.handle, chunk.subarray(at, at + chunkSize))) return;
       }
     }
     this.upload = undefined;
-    if (!this.closed) this.call('http.end', this.handle);
+    if (!this.closed) this.call(host, 'http.end', this.handle);
   }
 
   private async receive(relay: boolean): Promise<Bytes | null> {
     while (!this.closed) {
-      const chunk = this.call<Bytes | null | false>('http.read', this.handle, relay);
+      const chunk = this.call(host<Bytes | null | false>, 'http.read', this.handle, relay);
       if (chunk) return chunk;
       if (chunk === null) this.cancel();
       else await this.wait('http.readable');

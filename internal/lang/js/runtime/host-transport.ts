@@ -69,6 +69,7 @@ export const hostTransport: Transport = {
   },
 
   send: (request) => new Exchange(request.signal).send(request),
+  callService: (url, body) => new Exchange(undefined).callService(url, body),
 };
 
 async function respondInChunks(status: number, given: HeaderList | undefined, source: Source): Promise<Response> {

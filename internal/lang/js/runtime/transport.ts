@@ -31,6 +31,8 @@ export interface Transport {
   respond(status: number, headers: HeaderList | undefined, payload: Payload): Response | Promise<Response>;
   /** Sends one request without following redirects. */
   send(request: Outgoing): Promise<Incoming>;
+  /** Posts a text to a service of the node, and returns the text of its response, whatever the status is. */
+  callService(url: string, body: string): Promise<string>;
 }
 
 export const transport: Transport = hasHost ? hostTransport : engineTransport;

@@ -126,3 +126,7 @@ export async function readAll(payload: Payload): Promise<Bytes> {
   for (let chunk = chunks.pop(); chunk; chunk = chunks.pop()) all.set(chunk, (size -= chunk.length));
   return all;
 }
+
+export async function readText(payload: Payload | null): Promise<string> {
+  return decoder.decode(await readAll(payload ?? ''));
+}

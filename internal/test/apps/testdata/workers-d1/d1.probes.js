@@ -65,6 +65,14 @@ export default {
     const results = await Promise.all([q('CREATE TABLE log (n)').run(), ...[1, 2, 3].flatMap((n) => [q('INSERT INTO log VALUES (?)', n).run(), q('SELECT sum(n) FROM log').raw()])]);
     return results.filter(Array.isArray);
   },
+  async 'large and concurrent calls'() {
+    const echo = async (text) => (await q('SELECT ? AS text', text).first('text')) === text;
+    const sizes = [1, 21_000, 22_000, 65_000, 66_000, 300_000];
+    const echoed = await Promise.all(sizes.flatMap((size) => [echo('a'.repeat(size)), echo('☕'.repeat(size))]));
+    // More calls than the limit of open requests, with short and long results.
+    const rows = await Promise.all(Array.from({ length: 40 }, (_, i) => q('SELECT hex(zeroblob(?)) AS text', 1000 * i).first('text')));
+    return [echoed, rows.map((text) => text.length)];
+  },
   async sessions() {
     const session = db.withSession('first-primary');
     const before = session.getBookmark();
