@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
@@ -56,6 +57,7 @@ func WithCommand(ctx context.Context) context.Context {
 
 // RoundTrip implements http.RoundTripper. An invalid request gets an error response, not an error.
 func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
+	heap.GrowStack() // each call has a new goroutine, and SQLite's frames are large
 	if r.Body != nil {
 		defer r.Body.Close()
 	}

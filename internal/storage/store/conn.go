@@ -21,6 +21,9 @@ type conn struct {
 	log        *walChecksums // nil if damage to the write-ahead log is accepted
 	durable    bool
 	broken     bool // a statement failed, so the connection is not reused
+
+	settings       Settings // the last ones read
+	settingsRecord string   // their stored form; "" before the first read
 }
 
 func (db *DB) connect() (_ *conn, err error) {

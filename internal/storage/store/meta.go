@@ -56,10 +56,25 @@ const settingsName = "settings"
 // Settings returns the database's settings.
 func (tx *Tx) Settings() Settings {
 	if tx.settings == nil {
-		tx.settings = &Settings{}
-		tx.Meta(settingsName, tx.settings)
+		tx.settings = new(tx.readSettings())
 	}
 	return *tx.settings
+}
+
+// readSettings decodes the record only if its bytes have changed, because nearly every transaction reads it.
+func (tx *Tx) readSettings() Settings {
+	c := tx.conn
+	for row := range tx.query(selectMeta, settingsName) {
+		if record := row.ColumnRawBlob(0); c.settingsRecord == "" || c.settingsRecord != string(record) {
+			var s Settings
+			if !tx.decodeMeta(settingsName, record, &s) {
+				break
+			}
+			c.settings, c.settingsRecord = s, string(record)
+		}
+		return c.settings
+	}
+	return Settings{}
 }
 
 // SetSettings replaces the settings. Use it only before the database is replicated; afterwards, use OpSetPrimary.
@@ -71,15 +86,23 @@ func (tx *Tx) SetSettings(s Settings) {
 	tx.SetMeta(settingsName, s)
 }
 
+const selectMeta = "SELECT value FROM meta WHERE name = ?"
+
 // Meta decodes a named JSON record into v, and reports whether the record exists.
 func (tx *Tx) Meta(name string, v any) bool {
-	for row := range tx.query("SELECT value FROM meta WHERE name = ?", name) {
-		if err := json.Unmarshal(row.ColumnRawBlob(0), v); err != nil {
-			tx.fail(fmt.Errorf("%w: record %s: %w", ErrDamaged, name, err))
-		}
+	for row := range tx.query(selectMeta, name) {
+		tx.decodeMeta(name, row.ColumnRawBlob(0), v)
 		return true
 	}
 	return false
+}
+
+func (tx *Tx) decodeMeta(name string, record []byte, v any) (ok bool) {
+	err := json.Unmarshal(record, v)
+	if err != nil {
+		tx.fail(fmt.Errorf("%w: record %s: %w", ErrDamaged, name, err))
+	}
+	return err == nil
 }
 
 // SetMeta stores v as a named JSON record.
