@@ -66,11 +66,14 @@ const (
 	maxPayloadBytes = 32 << 20
 )
 
-func (e *envelope) appendTo(b []byte) []byte {
+func (e *envelope) appendTo(b []byte) []byte { return append(e.appendHead(b), e.payload...) }
+
+// appendHead appends all of the envelope but its payload.
+func (e *envelope) appendHead(b []byte) []byte {
 	for _, n := range []uint64{uint64(e.kind), e.group, e.from, e.to, e.flags, e.term, e.applied, e.appliedTerm, uint64(len(e.name)), uint64(len(e.payload))} {
 		b = binary.AppendUvarint(b, n)
 	}
-	return append(append(b, e.name...), e.payload...)
+	return append(b, e.name...)
 }
 
 // readEnvelope returns io.EOF at the clean end of a stream.

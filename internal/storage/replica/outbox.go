@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"io"
+	"net"
 	"sync"
 	"time"
 )
@@ -20,7 +21,7 @@ type outbox struct {
 	peer *peer
 
 	mu      sync.Mutex // guards the fields below
-	queued  []byte     // whole envelopes
+	queued  queue
 	signal  chan struct{}
 	running bool
 	delay   *time.Timer // set while an envelope waits for the next one
@@ -28,8 +29,8 @@ type outbox struct {
 
 func (o *outbox) add(e envelope) {
 	o.mu.Lock()
-	if len(o.queued) < maxQueuedBytes {
-		o.queued = e.appendTo(o.queued)
+	if o.queued.size < maxQueuedBytes {
+		o.queued.add(&e)
 	}
 	if e.mayWait && o.running {
 		if o.delay == nil {
@@ -49,7 +50,7 @@ func (o *outbox) flush() {
 		o.delay.Stop()
 		o.delay = nil
 	}
-	if len(o.queued) == 0 {
+	if o.queued.size == 0 {
 		o.mu.Unlock()
 		return
 	}
@@ -73,7 +74,7 @@ func (o *outbox) run() {
 	for host.ctx.Err() == nil {
 		if err := o.stream(); err != nil {
 			o.mu.Lock()
-			o.queued = nil
+			o.queued = queue{}
 			o.mu.Unlock()
 			if o == &o.peer.control {
 				o.peer.failures.Add(1)
@@ -84,7 +85,7 @@ func (o *outbox) run() {
 			}
 		}
 		o.mu.Lock()
-		o.running = len(o.queued) > 0
+		o.running = o.queued.size > 0
 		running := o.running
 		o.mu.Unlock()
 		if !running {
@@ -131,7 +132,7 @@ type outboxReader struct {
 	ctx     context.Context
 	signal  chan struct{}
 	expired chan struct{}
-	unread  []byte
+	unread  net.Buffers
 }
 
 // Read blocks until there are envelopes.
@@ -145,7 +146,7 @@ func (r *outboxReader) Read(p []byte) (int, error) {
 		default:
 		}
 		r.mu.Lock()
-		r.unread, r.queued = r.queued, nil
+		r.unread, r.queued = r.queued.parts, queue{}
 		r.mu.Unlock()
 		if len(r.unread) == 0 {
 			select {
@@ -155,7 +156,31 @@ func (r *outboxReader) Read(p []byte) (int, error) {
 			}
 		}
 	}
-	n := copy(p, r.unread)
-	r.unread = r.unread[n:]
+	n, _ := r.unread.Read(p) // its io.EOF is not the end of the stream
 	return n, nil
+}
+
+// queue holds whole envelopes. It joins small ones, and refers to the payloads of large ones instead of copying them.
+type queue struct {
+	parts net.Buffers // the last one belongs to the queue, and may be empty
+	size  int
+}
+
+// largePayloadBytes is the size from which copying a payload costs more than a part of its own.
+const largePayloadBytes = 16 << 10
+
+// add queues an envelope, whose payload must not change afterwards.
+func (q *queue) add(e *envelope) {
+	if q.parts == nil {
+		q.parts = net.Buffers{nil}
+	}
+	last := len(q.parts) - 1
+	q.size -= len(q.parts[last])
+	if len(e.payload) < largePayloadBytes {
+		q.parts[last] = e.appendTo(q.parts[last])
+	} else {
+		q.parts[last] = e.appendHead(q.parts[last])
+		q.parts, q.size = append(q.parts, e.payload, nil), q.size+len(e.payload)
+	}
+	q.size += len(q.parts[last])
 }
