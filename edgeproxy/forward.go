@@ -154,6 +154,9 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 			candidates[i+1].Reason = placement.ReasonNext
 			continue
 		}
+		if v.needsPrimary() || v.upgrade != nil && v.fn.Live.Manifest.HasObjects() {
+			return c.Node, v.runWatched(ctx, c, &tr)
+		}
 		return v.runRemote(ctx, c, &tr, candidates[i+1:])
 	}
 	return "", errors.New("no candidate node for the request") // unreachable: Route returns a candidate or a refusal

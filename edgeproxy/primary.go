@@ -49,7 +49,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 		c, why := v.primaryCandidate()
 		if why == "" && (c.Node != tried || time.Since(triedAt) >= primaryRetryInterval) {
 			v.attempts, v.candidateStorage[0] = min(v.attempts, 1), c // waiting, not counting, limits the attempts
-			err := v.attemptOnPrimary(ctx)
+			_, err := v.tryFirstCandidate(ctx, v.candidateStorage[:1], time.Now())
 			if err == nil && v.response.replaying.Load() {
 				v.response.discardHeaders()
 				return &replayError{errorResponse{
@@ -93,20 +93,6 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			return v.tryCandidates(ctx)
 		}
 	}
-}
-
-// attemptOnPrimary sends the request to the first node in candidateStorage.
-func (v *requestState) attemptOnPrimary(ctx context.Context) error {
-	if node := v.candidateStorage[0].Node; node != v.proxy.cfg.Self {
-		var done func()
-		ctx, done = v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, node})
-		defer done()
-	}
-	_, err := v.tryFirstCandidate(ctx, v.candidateStorage[:1], time.Now())
-	if err != nil && errors.Is(context.Cause(ctx), errNodeLost) {
-		return errNodeLost
-	}
-	return err
 }
 
 // primaryCandidate returns the primary, or why it cannot take the request.

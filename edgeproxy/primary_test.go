@@ -66,3 +66,45 @@ func TestOverloadedSingleInstanceGives503AndCostsATriggerNoAttempt(t *testing.T)
 		}
 	})
 }
+
+func TestSocketOnLostNodeIsClosedWithRestartCode(t *testing.T) {
+	single := func(m *perigee.Manifest) { m.Isolation = "single" }
+	objects := func(m *perigee.Manifest) { m.Objects = map[string]perigee.ObjectClass{"Room": {}} }
+	for name, c := range map[string]struct {
+		manifest func(*perigee.Manifest)
+		primary  perigee.NodeID
+		state    perigee.NodeState
+	}{
+		"single instance":          {single, workerID, perigee.NodeSuspect},
+		"Worker on the primary":    {objects, workerID, perigee.NodeSuspect},
+		"Worker on the other node": {objects, entryID, perigee.NodeDead},
+	} {
+		for version := 1; version <= 3; version++ {
+			t.Run(fmt.Sprintf("%s, h%d", name, version), func(t *testing.T) {
+				w, ca := newWorld(entryID+":absent", workerID), newCA(t)
+				w.change(c.manifest)
+				w.setPrimary(c.primary)
+				entry, _ := servingIn(t, w, ca, quicHop, wsLocal())
+				ws, _ := openWS(t, entry, ca, version)
+				if _, err := ws.Write(frame(opText, "hello", true)); err != nil {
+					t.Fatal(err)
+				}
+				if _, payload, err := readFrame(ws); payload != "hello" {
+					t.Fatalf("got %q, %v", payload, err)
+				}
+				w.setPrimary(entryID)
+				w.changeNode(workerID, func(p *perigee.Peer) { p.State = c.state })
+				if op, payload, err := readFrame(ws); op != opClose || payload != string(restartFrame[2:]) {
+					t.Errorf("got frame %d with %q, %v", op, payload, err)
+				}
+			})
+		}
+	}
+}
+
+func TestSuspicionAloneKeepsSocketsOfNodeThatWasNotPrimary(t *testing.T) {
+	w := near()
+	w.setPrimary("fra-1")
+	w.changeNode("syd-1", func(p *perigee.Peer) { p.State = perigee.NodeSuspect })
+	equal(t, "lost", primaryKey{function: "hello", node: "syd-1"}.isLost(w.view.Load()), false)
+}

@@ -2,28 +2,46 @@ package edgeproxy
 
 import (
 	"context"
+	"errors"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // primaryWatchInterval is how often a gateway checks the primaries on which it has requests or sockets.
 const primaryWatchInterval = 100 * time.Millisecond
 
-// primaryWatches ends the requests and sockets on a failed primary once another node has taken over. The mesh would take
-// about 15 seconds to notice the failure. The zero value is ready to use.
+// primaryWatches ends the requests and sockets on a failed primary once another node has taken over, and the sockets to Durable
+// Objects that pass through a dead node. The mesh would take about 15 seconds to notice the failure. The zero value is ready to use.
 type primaryWatches struct {
 	mu    sync.Mutex // guards the map and its values
 	byKey map[primaryKey]map[*context.CancelCauseFunc]struct{}
 }
 
 type primaryKey struct {
-	function string
-	node     perigee.NodeID
+	function   string
+	node       perigee.NodeID
+	wasPrimary bool // when the attempt began
 }
 
-// watch returns a context for an attempt on a primary, which may be canceled with errNodeLost. The caller must call done.
+// runWatched is like runRemote, but gives up as soon as the node is lost. It then closes an open WebSocket with the code 1012.
+func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, tr *peerRequest) error {
+	homes := v.view.Desired.Homes[v.fn.Name]
+	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(homes) > 0 && homes[0].Node == c.Node})
+	defer done()
+	_, err := v.runRemote(ctx, c, tr, nil)
+	if err != nil && errors.Is(context.Cause(ctx), errNodeLost) {
+		err = errNodeLost
+	}
+	if errors.Is(err, errNodeLost) && v.upgrade != nil && v.upgrade.tunnel.closeForRestart() {
+		return nil
+	}
+	return err
+}
+
+// watch returns a context for an attempt, which may be canceled with errNodeLost. The caller must call done.
 func (w *primaryWatches) watch(ctx context.Context, view func() *perigee.View, key primaryKey) (_ context.Context, done func()) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	w.mu.Lock()
@@ -46,7 +64,7 @@ func (w *primaryWatches) watch(ctx context.Context, view func() *perigee.View, k
 	}
 }
 
-// checkLater runs one timer for all attempts on a primary, until there are none.
+// checkLater runs one timer for all attempts with one key, until there are none.
 func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
 	time.AfterFunc(primaryWatchInterval, func() {
 		lost := key.isLost(view())
@@ -63,9 +81,9 @@ func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
 	})
 }
 
-// isLost reports whether the node has been replaced and does not respond. After a planned move, it finishes its requests
-// and closes its sockets itself.
+// isLost reports whether another node is the primary, and this one does not respond. After a planned move, a node finishes its
+// requests and closes its sockets itself. A suspicion is enough only if a failover confirms it.
 func (k primaryKey) isLost(v *perigee.View) bool {
 	homes, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
-	return len(homes) > 0 && homes[0].Node != k.node && (p == nil || p.State == perigee.NodeSuspect || p.State == perigee.NodeDead)
+	return len(homes) > 0 && homes[0].Node != k.node && (p == nil || p.State == perigee.NodeDead || k.wasPrimary && p.State == perigee.NodeSuspect)
 }

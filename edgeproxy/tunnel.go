@@ -10,8 +10,11 @@ import (
 // webSocketCloseTimeout is how long a WebSocket has to complete the closing handshake.
 const webSocketCloseTimeout = 5 * time.Second
 
-// goingAwayFrame is a server close frame with status 1001 (Going Away).
-var goingAwayFrame = []byte{0x88, 2, 1001 >> 8, 1001 & 0xff}
+// These are a server's close frames with the codes 1001 (Going Away) and 1012 (Service Restart).
+var (
+	goingAwayFrame = []byte{0x88, 2, 1001 >> 8, 1001 & 0xff}
+	restartFrame   = []byte{0x88, 2, 1012 >> 8, 1012 & 0xff}
+)
 
 var errCloseHandshakeTimeout = errors.New("the WebSocket closing handshake timed out")
 
@@ -66,6 +69,18 @@ func (t *webSocketTunnel) startGracefulClose() {
 func (t *webSocketTunnel) sendCloseLocked() {
 	t.closed = true
 	_, _ = t.send(goingAwayFrame) // the client may have disconnected
+}
+
+// closeForRestart sends a close frame for an origin that is gone, and reports whether it did. It cannot complete a partial frame.
+func (t *webSocketTunnel) closeForRestart() bool {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.send == nil || t.closed || !t.frames.atBoundary() {
+		return false
+	}
+	t.closed = true
+	_, err := t.send(restartFrame)
+	return err == nil
 }
 
 // markClosed prevents further writes.
