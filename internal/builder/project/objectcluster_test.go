@@ -149,7 +149,10 @@ func TestObjectsKeepTheirGuaranteesOnCluster(t *testing.T) {
 		stop()
 	})
 	run("a primary that is cut off releases nothing", func(s objectSession, primary *devcluster.Member, others []*devcluster.Member) {
-		isolated, remote := s.connect(primary), s.connect(others[0])
+		connect := func(gateway, worker *devcluster.Member) *chatClient {
+			return s.connectTo(gateway, "/?perigee-prefer="+string(worker.Region()))
+		}
+		isolated, remote, relayed := connect(primary, primary), connect(others[0], others[0]), connect(others[1], primary)
 		count, err := strconv.Atoi(s.get(primary, "/count"))
 		s.check(err)
 		isolated.send("count").expect(strconv.Itoa(count + 1))
@@ -157,6 +160,7 @@ func TestObjectsKeepTheirGuaranteesOnCluster(t *testing.T) {
 		defer cluster.SetPartitioned(primary.Region(), false)
 		isolated.send("lose").expect("closed 1012")
 		remote.expect("closed 1012")
+		relayed.expect("closed 1012")
 		s.connect(others[0]).send("count").expect(strconv.Itoa(count + 2))
 	})
 }
