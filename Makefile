@@ -81,16 +81,20 @@ test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, 
 lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHORT=1 runs a subset
 	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 -p 1 $(if $(SHORT),-short)' ./internal/test/lab/...
 
+# These packages are slow under the race detector, and have no concurrent code.
+sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
+racepackages = go list $(PACKAGES) | grep -Ev '/perigee/($(sequential))$$'
+
 .PHONY: race-build
 race-build: ## compile what the target race needs, without running it
-	CGO_ENABLED=1 go list -trimpath -race -export -test $(PACKAGES) >/dev/null
+	CGO_ENABLED=1 go list -trimpath -race -export -test $$($(racepackages)) >/dev/null
 
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler)
 	@# Package devcluster runs alone, because its cluster of ten nodes needs most of a core under the race detector.
 	go list $(PACKAGES) >/dev/null
 	for only in -v ''; do \
-		packages=$$(go list $(PACKAGES) | grep -v /internal/test/sim/ | grep $$only /internal/cli/devcluster) || continue; \
+		packages=$$($(racepackages) | grep $$only /internal/cli/devcluster) || continue; \
 		CGO_ENABLED=1 $(call gotest,-race -short) $$packages || exit 1; \
 	done
 

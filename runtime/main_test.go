@@ -15,6 +15,7 @@ import (
 	"go.uber.org/goleak"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -49,14 +50,14 @@ func TestMain(m *testing.M) {
 	os.Exit(code)
 }
 
-// shared is the directory in which guests are built, and the code cache of all tests that do not need their own.
+// shared is the temporary directory of all tests, in which guests are built.
 var shared string
 
 // open returns a runtime that is closed with the test.
 func open(t testing.TB, c runtime.Config) *runtime.Runtime {
 	t.Helper()
 	if c.Dir == "" {
-		c.Dir = filepath.Join(shared, "code")
+		c.Dir = enginetest.GuestCodeDir(shared)
 	}
 	if c.Logger == nil {
 		c.Logger = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -32,7 +33,7 @@ func Main(m *testing.M) {
 	if err != nil {
 		panic(err)
 	}
-	CodeDir = dir
+	CodeDir = enginetest.GuestCodeDir(dir)
 	heap.TuneGC() // as `perigee node run` does
 	code := m.Run()
 	if code == 0 {

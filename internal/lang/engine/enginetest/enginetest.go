@@ -2,6 +2,7 @@
 package enginetest
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"testing"
@@ -32,6 +33,13 @@ func CodeDir(t testing.TB) string {
 		t.Fatal(err)
 	}
 	return dir
+}
+
+// GuestCodeDir returns the compilation cache for the guests of one package's tests. It is below tempDir, unless
+// PERIGEE_TEST_CODE names a directory that keeps it for later runs. Packages do not share one, because a cache compiles
+// only one module at a time.
+func GuestCodeDir(tempDir string) string {
+	return filepath.Join(cmp.Or(os.Getenv("PERIGEE_TEST_CODE"), tempDir), filepath.Base(os.Args[0]))
 }
 
 // Python returns the Python engine. Compiling it takes minutes, so the test counts as long.
