@@ -166,6 +166,7 @@ func TestLeadershipReturnsAfterAFailoverOnlyWhenNoSocketIsOpen(t *testing.T) {
 		w.cutOff("fra-1", true)
 		w.want("fra-2", "PUT", key, "1", 204, "")
 		w.until("the failover", func() bool { return w.home().Node != "fra-1" })
+		time.Sleep(5 * time.Second) // the winner of the election may hand over to a member that ranks higher
 		closed := w.chatFrom("fra")
 		w.cutOff("fra-1", false)
 		if time.Sleep(40 * time.Second); w.home().Node == "fra-1" {
