@@ -303,8 +303,7 @@ type requestPoller invocation
 
 func (p *requestPoller) Poll(fd uint32, write bool) (ready, exists bool) {
 	if fd == mailboxFD && p.resident != nil {
-		_, ready = p.mailbox.Waiting()
-		return ready, true
+		return p.mailbox.Ready(), true
 	}
 	return p.outbound.Poll(fd, write)
 }

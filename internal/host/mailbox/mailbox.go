@@ -109,6 +109,8 @@ type Mailbox struct {
 	mu          sync.Mutex // guards the rest, and the marked fields of streams
 	guest       Guest
 	queue       []event
+	started     bool      // the guest has looked for an event
+	missedSince time.Time // the posting of the first request that has left the queue since the guest last looked
 	streams     map[int]*stream
 	incoming    int // requests and accepted sockets
 	channels    int
@@ -206,11 +208,24 @@ func (m *Mailbox) nextQueueLocked() *[]event {
 	return &m.queue
 }
 
+// lookLocked is nextQueueLocked on behalf of the guest, which thereby shows that it is not stuck.
+func (m *Mailbox) lookLocked() *[]event {
+	m.started, m.missedSince = true, time.Time{}
+	return m.nextQueueLocked()
+}
+
+// Ready reports whether the guest can take an event. Only the guest's goroutine may call it.
+func (m *Mailbox) Ready() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.lookLocked() != nil
+}
+
 // take removes the oldest event.
 func (m *Mailbox) take() (e event, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	queue := m.nextQueueLocked()
+	queue := m.lookLocked()
 	if m.lastSent = nil; queue == nil {
 		return e, false
 	}
@@ -226,14 +241,18 @@ func (m *Mailbox) take() (e event, ok bool) {
 // currentRequestID returns the ID of the request that the guest is working for.
 func (m *Mailbox) currentRequestID() string { return cmp.Or(m.current.requestID, m.config.RequestID) }
 
-// Waiting returns when the oldest event that the guest has not taken was posted, or false if there is none.
+// Waiting returns when the oldest event that the guest has not taken was posted, or false if the queue is empty. Requests that
+// gave up while the guest was not looking count too, because no single request waits long enough to reveal a stuck guest.
 func (m *Mailbox) Waiting() (since time.Time, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if len(m.queue) == 0 {
 		return since, false
 	}
-	return m.queue[0].postedAt, true
+	if since = m.queue[0].postedAt; !m.missedSince.IsZero() && m.missedSince.Before(since) {
+		since = m.missedSince
+	}
+	return since, true
 }
 
 // Connections returns the number of requests and accepted sockets.

@@ -79,7 +79,7 @@ func (m *Mailbox) waitOp(*hostcall.Call) (any, error) {
 	return hostcall.Event(func() <-chan struct{} {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if m.nextQueueLocked() != nil || m.failure != nil {
+		if m.lookLocked() != nil || m.failure != nil {
 			return nil
 		}
 		return m.guest.Wake

@@ -168,7 +168,13 @@ func (q *Request) Withdraw() bool {
 
 func (q *Request) dequeueLocked() {
 	m := q.stream.mailbox
-	m.queue = slices.DeleteFunc(m.queue, func(e event) bool { return e.handle == q.stream.handle })
+	m.queue = slices.DeleteFunc(m.queue, func(e event) bool {
+		own := e.handle == q.stream.handle
+		if own && m.started && m.missedSince.IsZero() { // a guest that is still starting is slow, but not stuck
+			m.missedSince = e.postedAt
+		}
+		return own
+	})
 }
 
 // End removes the request, and tells a guest that has taken it but not completed the response. If a read of the body is

@@ -6,6 +6,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/hostcall"
 )
 
 func TestOnlyARequestThatTheGuestHasNotTakenCanBeWithdrawn(t *testing.T) {
@@ -22,6 +24,33 @@ func TestOnlyARequestThatTheGuestHasNotTakenCanBeWithdrawn(t *testing.T) {
 		}
 		if e, ok := m.take(); ok {
 			t.Errorf("the guest got %+v", e)
+		}
+	})
+}
+
+func TestRequestsThatGiveUpDoNotHideAStuckGuest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		m := New(Config{Budget: &countingBudget{}, Resident: true})
+		expectWait := func(when string, want time.Duration) {
+			t.Helper()
+			q, _ := m.Post(&http.Request{}, "/", "")
+			time.Sleep(time.Second)
+			if since, ok := m.Waiting(); !ok || time.Since(since) != want {
+				t.Errorf("%s: events have waited for %v, want %v", when, time.Since(since), want)
+			}
+			q.Withdraw()
+			q.End(nil)
+			if _, ok := m.Waiting(); ok {
+				t.Errorf("%s: an empty queue counts as waiting", when)
+			}
+		}
+		expectWait("at first", time.Second)
+		expectWait("while the guest starts", time.Second)
+		wait, _ := m.waitOp(nil)
+		for name, look := range map[string]func(){"take": func() { m.take() }, "poll": func() { m.Ready() }, "wait": func() { wait.(hostcall.Event)() }} {
+			look()
+			expectWait("after "+name, time.Second)
+			expectWait("long after "+name, 2*time.Second)
 		}
 	})
 }
