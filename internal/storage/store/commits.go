@@ -75,8 +75,8 @@ type commits struct {
 	committed  atomic.Uint64 // the last commit that this process has seen succeed
 	acceptLoss atomic.Bool   // set for a salvage
 
-	mu       sync.Mutex // guards verified, and next until verified is set
-	verified bool
+	mu       sync.Mutex // guards next until verified is set
+	verified atomic.Bool
 
 	// Only the writer uses the remaining fields.
 	next   stamp
@@ -88,11 +88,13 @@ func (cs *commits) verify(c *conn, dir string) error {
 	if cs.acceptLoss.Load() {
 		return nil
 	}
-	cs.mu.Lock()
-	defer cs.mu.Unlock()
-	want := cs.committed.Load()
+	if !cs.verified.Load() { // later connections do not wait for each other, because SQLite sleeps if a read lock is contended
+		cs.mu.Lock()
+		defer cs.mu.Unlock()
+	}
+	first, want := !cs.verified.Load(), cs.committed.Load()
 	last, err := c.readStamp()
-	if err == nil && !cs.verified {
+	if err == nil && first {
 		if want, err = lastSynced(dir, last); err == nil {
 			last, err = c.readStamp() // another DB for this directory may have committed meanwhile
 		}
@@ -103,11 +105,12 @@ func (cs *commits) verify(c *conn, dir string) error {
 	if last.number < want {
 		return fmt.Errorf("%w: its write-ahead log ends at commit %d, but commit %d had been written", ErrDamaged, last.number, want)
 	}
-	if !cs.verified {
-		if cs.verified, cs.next = true, (stamp{last.key, last.number + 1, want}); last.number == 0 {
+	if first {
+		if cs.next = (stamp{last.key, last.number + 1, want}); last.number == 0 {
 			_, _ = rand.Read(cs.next.key[:]) // never fails
 		}
 		cs.committed.Store(last.number)
+		cs.verified.Store(true)
 	}
 	return nil
 }
