@@ -134,6 +134,7 @@ func (w *world) deploy(id perigee.RevisionID, policy perigee.Policy) {
 }
 
 func (w *world) changeNode(id perigee.NodeID, change func(*perigee.Peer)) {
+	synctest.Wait() // a service whose tick is due now has finished with the old View
 	w.locked(func() {
 		nodes, n := maps.Clone(w.view.Observed.Nodes), *w.view.Observed.Nodes[id]
 		change(&n)
