@@ -263,6 +263,12 @@ func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x
 	params.Replaces = replaces
 	ctx, retryAfter := withRetryAfterRecorder(ctx)
 	chains, err := obtain(ctx, params)
+	if replaces != nil && isOrderError(err) && retryAfter.retryAt.IsZero() {
+		// A CA rejects every order that replaces a certificate that it has no record of, or that it issued to another
+		// account (RFC 9773, section 5).
+		params.Replaces = nil
+		chains, err = obtain(ctx, params)
+	}
 	if err != nil {
 		err = fmt.Errorf("order a certificate for %s at %s: %w", name, c.cfg.Directory, err)
 		if isOrderError(err) && c.isAccountLost(ctx, account) {

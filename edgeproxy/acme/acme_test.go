@@ -90,6 +90,38 @@ func TestOrderErrorTellsLostCAAccountFromFailedChallenge(t *testing.T) {
 	}
 }
 
+func TestRenewalSucceedsWhenCARejectsReferenceToOldCertificate(t *testing.T) {
+	t.Parallel()
+	const name = "a.shop.example"
+	ca := acmetest.NewCA(t)
+	rejection, retryAfter, rateLimited := errors.New("the certificate belongs to another account"), "", 0
+	ca.Replace = func() error { return rejection }
+	ca.Limit = func(string) string {
+		if retryAfter != "" {
+			rateLimited++
+		}
+		return retryAfter
+	}
+	c, a := newClient(t, ca)
+	cert, err := c.Order(t.Context(), a, name, nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	old, err := cert.Parse(name)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := c.Order(t.Context(), a, name, old.Leaf); err != nil || ca.Orders(name) != 2 {
+		t.Errorf("renewal: %v after %d orders, want success after 2", err, ca.Orders(name))
+	}
+
+	rejection, retryAfter = nil, "7200"
+	var later *acme.Later
+	if _, err := c.Order(t.Context(), a, name, old.Leaf); !errors.As(err, &later) || rateLimited != 1 {
+		t.Errorf("renewal under a rate limit: %v after %d attempts, want a retry time after 1", err, rateLimited)
+	}
+}
+
 // The CA's Retry-After is honoured within limits: neither an immediate retry nor a delay of a year.
 func TestRetryAfterFromCAIsClampedToMinimumAndMaximum(t *testing.T) {
 	t.Parallel()

@@ -455,6 +455,10 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 func TestRenewalOrderRefersToOldCertificateOnlyAtCAThatIssuedIt(t *testing.T) {
 	t.Parallel()
 	first, second := acmetest.NewCA(t), acmetest.NewCA(t)
+	second.Replace = func() error {
+		t.Error("an order at the second CA refers to a certificate of the first")
+		return nil
+	}
 	s, _ := certified(t, first)
 	s.declare("a", perigee.Policy{})
 	const host = "a.shop.example"

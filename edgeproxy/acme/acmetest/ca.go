@@ -33,6 +33,9 @@ type CA struct {
 	Key   func(asked any) (certified any)       // optionally replaces the certified key
 	Limit func(name string) (retryAfter string) // optionally rejects an order by returning a Retry-After value
 
+	// Replace is called for each order that names a certificate to replace. An error rejects the order.
+	Replace func() error
+
 	// Renewal returns the renewal window (RFC 9773) and a Retry-After value. If it is nil, the CA offers no renewal
 	// information.
 	Renewal func() (from, to time.Time, retryAfter string)
@@ -327,6 +330,11 @@ func (ca *CA) newOrder(w http.ResponseWriter, account string, payload []byte) er
 	}
 	if err := json.Unmarshal(payload, &in); err != nil || len(in.Identifiers) != 1 {
 		return errors.New("an order must have exactly one identifier")
+	}
+	if in.Replaces != "" && ca.Replace != nil {
+		if err := ca.Replace(); err != nil {
+			return err
+		}
 	}
 	issuer, _, _ := strings.Cut(in.Replaces, ".")
 	if in.Replaces != "" && issuer != base64.RawURLEncoding.EncodeToString(ca.cert.SubjectKeyId) {
