@@ -18,6 +18,7 @@ import (
 	"github.com/rogpeppe/go-internal/testscript"
 
 	"github.com/perigee-edge/perigee/edgeproxy/acme/acmetest"
+	"github.com/perigee-edge/perigee/internal/test/clockoffset"
 )
 
 // TestClusterObtainsCertificatesFromPebbleACMEServer runs the scripts in testdata/acme against Pebble, an ACME test
@@ -34,7 +35,7 @@ import (
 //	note REGEXP             counts the matches in ca.log, Pebble's log
 //	since N REGEXP          checks that there are N more matches than at the last note
 //	missing PROGRAM         reports that a part is skipped because a program is not installed
-//	skewed FILE             builds the program with a clock that is off by $SKEW seconds
+//	skewed DIR SECONDS      copies the program to DIR/perigee, with a wall clock that is ahead by that many seconds
 func TestClusterObtainsCertificatesFromPebbleACMEServer(t *testing.T) {
 	runWithPebble(t, "testdata/acme")
 }
@@ -90,6 +91,18 @@ func storyOf(ts *testscript.TestScript) *acmeStory { return ts.Value("acme").(*a
 // addrs are the addresses of the nodes.
 var addrs = map[string]netip.Addr{
 	"fra": netip.AddrFrom4([4]byte{127, 0, 0, 2}), "wdc": netip.AddrFrom4([4]byte{127, 0, 0, 3}), "syd": netip.AddrFrom4([4]byte{127, 0, 0, 4}), "nobody": {},
+}
+
+func skewed(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: skewed DIR SECONDS")
+	}
+	seconds, err := strconv.Atoi(args[1])
+	ts.Check(err)
+	program, err := os.Executable()
+	ts.Check(err)
+	ts.Check(os.Mkdir(ts.MkAbs(args[0]), 0o700))
+	ts.Check(clockoffset.Copy(program, ts.MkAbs(args[0]+"/perigee"), seconds))
 }
 
 func startRelay(ts *testscript.TestScript, neg bool, args []string) {

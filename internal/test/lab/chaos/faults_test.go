@@ -16,6 +16,7 @@ import (
 	"syscall"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/clockoffset"
 	"github.com/perigee-edge/perigee/internal/test/lab"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -106,7 +107,7 @@ func (r *run) offsetClock(victim *cluster.Member, others []*cluster.Member) *clu
 		return nil
 	}
 	program := filepath.Join(victim.Dir, "perigee-skewed")
-	r.must(copyWithClockOffset(r.program, program, seconds))
+	r.must(clockoffset.Copy(r.program, program, seconds))
 	r.Logf("the clock of %s is off by %d s", victim.ID, seconds)
 	r.stop(victim)
 	r.must(victim.StartProgram(program, "node", "run"))

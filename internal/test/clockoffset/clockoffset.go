@@ -1,6 +1,5 @@
-//go:build linux
-
-package chaos
+// Package clockoffset gives a program a wrong wall clock, for tests.
+package clockoffset
 
 import (
 	"bytes"
@@ -11,10 +10,10 @@ import (
 	"os"
 )
 
-// copyWithClockOffset copies a Go program for linux/amd64, and shifts the wall clock that time.Now returns in the copy.
+// Copy copies a Go program for linux/amd64, and shifts the wall clock that time.Now returns in the copy.
 // Go reads the clock without libc, and time namespaces do not cover the wall clock. So this patches the constant with
 // which time.Now converts from Unix time, and the released binary needs no hook for tests.
-func copyWithClockOffset(from, to string, seconds int) error {
+func Copy(from, to string, seconds int) error {
 	const secondsFrom1885To1970 int64 = 2682288000
 	program, err := os.ReadFile(from)
 	if err != nil {
