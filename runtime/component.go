@@ -251,7 +251,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve, Databases: q.rev.databases,
 		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
 
-		Lingers: q.canLinger(), SkipWarmUp: q.rev.skipWarmUp, Shared: q.instance.Shared(), Primed: q.rev.primed,
+		Lingers: q.canLinger(), SkipWarmUp: q.rev.discardedWarmUp != nil, Shared: q.instance.Shared(), Primed: q.rev.primed,
 		Mailbox: q.openMailbox, Object: object, Single: q.rev.single,
 		Command:    q.rev.command.args(),
 		StartFiles: q.rev.startFiles, Modified: modified,

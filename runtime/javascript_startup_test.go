@@ -51,8 +51,11 @@ func TestPlatformAPIsWorkDuringWarmUp(t *testing.T) {
 		t.Fatal(err)
 	}
 	w, _, err := invoke(t, r, "f", get("/"))
-	if want := "false /a.txt refused a 1 a a b a 20 fired object,false"; err != nil || w.Body.String() != want || r.StartWarning("f") != "" {
-		t.Errorf("got %q, %v and the warning %q; want %q", w.Body, err, r.StartWarning("f"), want)
+	if want := "false /a.txt refused a 1 a a b a 20 fired object,false"; err != nil || w.Body.String() != want {
+		t.Errorf("got %q, %v; want %q", w.Body, err, want)
+	}
+	if got, want := r.StartWarning("f"), "the warm-up request GET / tried to use the network or storage"; !strings.HasPrefix(got, want) {
+		t.Errorf("got the warning %q, want %q", got, want)
 	}
 }
 

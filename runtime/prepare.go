@@ -59,6 +59,9 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		if !q.wasiPreview1.Pristine() || q.exchange.Err() != nil {
 			return errStartupFiles
 		}
+		if q.component != nil && q.component.Startup().PendingWarmUp != "" { // It would continue in every request.
+			return &warmUpFault{path: q.component.Startup().PendingWarmUp, unfinished: true}
+		}
 		if err := q.checkStartupRandomness(); err != nil {
 			return err
 		}
@@ -106,8 +109,23 @@ func (q *invocation) checkStartupRandomness() error {
 // errPreloadDiscarded means that a program has to be started again, without its optional startup work.
 var errPreloadDiscarded = errors.New("the program discarded its startup")
 
-// errWarmUpRandomness means that a program has to be started again, without its warm-up request.
-var errWarmUpRandomness = errors.New("the setting warm is ignored because the warm-up request generates random values, which all requests would share: choose a path that generates none")
+// warmUpFault means that a program has to be started again, without its warm-up requests.
+type warmUpFault struct {
+	path       string // of the request at fault; "" = unknown
+	unfinished bool   // otherwise it has drawn random values
+}
+
+func (f *warmUpFault) Error() string {
+	request := "the warm-up request"
+	if f.path != "" {
+		request += " GET " + f.path
+	}
+	cause := "generates random values, which all requests would share: choose a path that generates none"
+	if f.unfinished {
+		cause = "does not finish during startup, which waits at most 2 s for timers: choose a path that waits less"
+	}
+	return "the setting warm is ignored because " + request + " " + cause
+}
 
 const topLevelRandomnessWarning = "top-level code draws random values, which all requests share: generate ids and keys inside the handler"
 
@@ -117,11 +135,11 @@ const topLevelRandomnessWarning = "top-level code draws random values, which all
 func (q *invocation) checkProgramRandomness() error {
 	startup := q.component.Startup()
 	if startup.RandomWarmUp {
-		return errWarmUpRandomness
+		return &warmUpFault{path: startup.RandomWarmUpPath}
 	}
 	var warnings []string
-	if q.rev.skipWarmUp {
-		warnings = append(warnings, errWarmUpRandomness.Error())
+	if fault := q.rev.discardedWarmUp; fault != nil && !fault.unfinished {
+		warnings = append(warnings, fault.Error())
 	}
 	if startup.RandomTopLevel {
 		warnings = append(warnings, topLevelRandomnessWarning)
@@ -138,7 +156,11 @@ func (q *invocation) checkProgramRandomness() error {
 
 // reportStartupWarnings logs the warnings of a program, and adds them to the result of StartWarning.
 func (q *invocation) reportStartupWarnings() {
-	for _, warning := range q.component.Startup().Warnings {
+	warnings := q.component.Startup().Warnings
+	if fault := q.rev.discardedWarmUp; fault != nil && fault.unfinished {
+		warnings = append([]string{fault.Error()}, warnings...)
+	}
+	for _, warning := range warnings {
 		q.exchange.Log.Line(slog.LevelWarn, []byte(warning))
 		if !strings.Contains(q.rev.startupWarning, warning) { // A revision may be prepared more than once.
 			q.rev.startupWarning = strings.TrimPrefix(q.rev.startupWarning+"; "+warning, "; ")

@@ -94,7 +94,7 @@ type revision struct {
 	logRate                   *abi.LogRate
 	onLogLine                 func(abi.Line) // receives guest log lines; may be nil
 
-	skipWarmUp bool // the warm-up request is skipped because it reads random values
+	discardedWarmUp *warmUpFault // why the program skips its warm-up requests; nil = it does not
 
 	discardedPreload string // why the program skips its optional startup work; "" = it does not
 	primed           bool   // see wasip2.Call.Prime
@@ -262,8 +262,8 @@ func (r *Runtime) initRevision(ctx context.Context, rev *revision, wasm []byte, 
 	if errors.Is(err, errPreloadDiscarded) {
 		err = r.prepareImage(ctx, rev)
 	}
-	if errors.Is(err, errWarmUpRandomness) {
-		rev.skipWarmUp = true
+	if fault, ok := errors.AsType[*warmUpFault](err); ok {
+		rev.discardedWarmUp = fault
 		err = r.prepareImage(ctx, rev)
 	}
 	if err != nil && (rev.program != nil || ctx.Err() != nil || errors.Is(err, errStartupStarved)) {

@@ -106,7 +106,10 @@ func (r *Runtime) measureWarmGain(ctx context.Context, rev *revision, paths []st
 	if err != nil {
 		return "", err
 	}
-	if discarded {
+	if discarded != nil && discarded.unfinished {
+		return fmt.Sprintf("warm would be ignored for %s, which does not finish during startup", discarded.path), nil
+	}
+	if discarded != nil {
 		return fmt.Sprintf(`warm would be ignored for %s, because the warm-up draws random values: it needs isolation = "image", with which all requests share them`, strings.Join(usable, ", ")), nil
 	}
 	var worthwhile, gains []string
@@ -127,8 +130,8 @@ func (r *Runtime) measureWarmGain(ctx context.Context, rev *revision, paths []st
 }
 
 // measureFuel starts a private copy of a revision with the given warm-up paths. It returns the fuel for each path that
-// responds with status 200, and whether the warm-up was discarded.
-func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []string) (fuel map[string]uint64, discarded bool, err error) {
+// responds with status 200, and why the warm-up was discarded, if it was.
+func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []string) (fuel map[string]uint64, discarded *warmUpFault, err error) {
 	spec := of.spec
 	spec.Dial, spec.Resolve, spec.private, spec.warm = nil, nil, true, warm
 	spec.Outbound = offlineTransport{spec.Outbound}
@@ -138,14 +141,14 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 	}
 	rev, err := r.buildRevision(ctx, of.id, spec)
 	if err != nil {
-		return nil, false, err
+		return nil, nil, err
 	}
 	defer rev.unref()
 	fuel = map[string]uint64{}
 	for _, p := range paths {
 		i, err := rev.module.Get()
 		if err != nil {
-			return nil, false, err
+			return nil, nil, err
 		}
 		request := &http.Request{Method: http.MethodGet, Host: "localhost", URL: &url.URL{Path: p}, RequestURI: p, Header: http.Header{}, Body: http.NoBody}
 		q := newInvocation(r, rev, i, discardWriter{}, request)
@@ -156,7 +159,7 @@ func (r *Runtime) measureFuel(ctx context.Context, of *revision, paths, warm []s
 			fuel[p] = usage.Fuel
 		}
 	}
-	return fuel, rev.skipWarmUp, context.Cause(ctx)
+	return fuel, rev.discardedWarmUp, context.Cause(ctx)
 }
 
 // offlineTransport gives a request what a warm-up request has: the static files and an empty cache.

@@ -23,10 +23,15 @@ type edit struct {
 
 func replace(pattern, replacement string) edit { return edit{regexp.MustCompile(pattern), replacement} }
 
-const (
-	importNext     = "import * as perigeeNext from 'perigee:js/libraries/next.ts';\n"
-	importIsWarmUp = "import { isWarmUp as perigeeIsWarmUp } from 'perigee:js/libraries/request-values.ts';\n"
-)
+// mentions is an edit that changes nothing. Placed first, it spares other files the search for a slower pattern.
+func mentions(text string) edit { return replace(regexp.QuoteMeta(text), "$0") }
+
+const importNext = "import * as perigeeNext from 'perigee:js/libraries/next.ts';\n"
+
+// importTanStack imports a function for a hook. Several hooks may apply to one file, so each needs its own local name.
+func importTanStack(name, local string) string {
+	return "import { " + name + " as " + local + " } from 'perigee:js/libraries/tanstack.ts';\n"
+}
 
 var libraryHooks = []libraryHook{
 	{ // Compiles the routes of apps that use Hono's default router.
@@ -42,7 +47,45 @@ var libraryHooks = []libraryHook{
 	{ // SvelteKit draws a nonce for the Content Security Policy of every page that it renders.
 		"/.svelte-kit/",
 		[]edit{replace(`(function generate_nonce\(\) \{\s*)(crypto\.getRandomValues\(\w+\);)`, "${1}if (!perigeeIsWarmUp()) $2")},
-		importIsWarmUp,
+		"",
+	},
+	{ // Qwik draws an ID for every page that it renders.
+		"/server/",
+		[]edit{replace(`(q:instance["'\x60]\]\s*=\s*)([\w$]+\(\))`, `${1}perigeeIsWarmUp()?"warm-up":$2`)},
+		"",
+	},
+	{ // NestJS draws an ID for every request that uses a request-scoped provider.
+		"/node_modules/@nestjs/core/helpers/context-id-factory.js",
+		[]edit{replace(`(return \{ id: )(Math\.random\(\) \};)`, "${1}perigeeIsWarmUp() ? 0 : $2")},
+		"",
+	},
+	{ // Angular rejects every host that the app has not listed, including that of a warm-up request.
+		"/server/",
+		[]edit{mentions("disableAllowedHostsCheck"), replace(`(\.(?:ɵ|\\u0275)disableAllowedHostsCheck)\)`, "$1||perigeeIsWarmUp())")},
+		"",
+	},
+	{ // Nuxt caches responses in memory. That of a warm-up request would never be replaced, because requests keep no changes.
+		"/.output/server/",
+		[]edit{replace(
+			`(useStorage[\w$]*\(\)\.setItem\([^()]*\))(\.catch\(\(?[\w$]+\)?\s*=>\s*\{\s*console\.error\(.\[cache\] Cache write error)`,
+			"(perigeeIsWarmUp()?Promise.resolve():$1)$2",
+		)},
+		"",
+	},
+	{ // TanStack Start asks the app for a router in every request.
+		"/server/",
+		[]edit{mentions(".routerEntry.getRouter()"), replace(`([^\w$.])([\w$]+\.routerEntry\.getRouter\(\))`, "${1} perigeeGetRouter(() => $2)")},
+		importTanStack("getRouter", "perigeeGetRouter"),
+	},
+	{ // That router draws a key.
+		"/server/",
+		[]edit{replace(`(this\.tempLocationKey\s*=\s*\x60\$\{)(Math\.round\(Math\.random\(\))`, "${1}perigeeNeedsNoRouterKey()?0:$2")},
+		importTanStack("needsNoKey", "perigeeNeedsNoRouterKey"),
+	},
+	{ // So does its history, for the location of the request.
+		"/server/",
+		[]edit{mentions("__TSR_key"), replace(`(=\s*)([\w$]+\(\);[^;]{0,100}\b__TSR_key:\s*[\w$]+\s*\})`, `${1}perigeeNeedsNoLocationKey()?"warm-up":$2`)},
+		importTanStack("needsNoKey", "perigeeNeedsNoLocationKey"),
 	},
 	{ // Imports the server and the pages of Next.js.
 		"/.open-next/worker.js",
@@ -79,7 +122,9 @@ var libraryHooks = []libraryHook{
 
 // applyLibraryHooks returns the text of a module with the hooks for it.
 func applyLibraryHooks(file, text string) string {
-	file = filepath.ToSlash(file)
+	if file = filepath.ToSlash(file); strings.HasSuffix(file, ".cjs") {
+		return text // It could not contain the import statement of an appendix.
+	}
 	for _, hook := range libraryHooks {
 		if !strings.Contains(file, hook.file) || slices.ContainsFunc(hook.edits, func(e edit) bool { return !e.code.MatchString(text) }) {
 			continue

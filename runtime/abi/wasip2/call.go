@@ -81,6 +81,7 @@ type Call struct {
 	startup          Startup
 	usedRandom       bool // the guest read random bytes in the current startup phase
 	inTopLevel       bool // the current startup phase is the program's top-level code
+	afterWarmUp      bool // a warm-up request has begun, so the program's later startup work may be a part of it
 	clockReads       int  // reads of the monotonic clock
 	reuse            reuseState
 

@@ -20,6 +20,8 @@ type Startup struct {
 	TakesWarmPaths bool // the program has asked for Config.WarmPaths
 
 	DiscardedPreload string // why the program has to be started again without its optional startup work
+	RandomWarmUpPath string // the first warm-up path that generated random values, if it is known
+	PendingWarmUp    string // the path of a warm-up request that has not finished
 
 	Warnings []string // problems to show to the person who deploys
 }
@@ -29,6 +31,8 @@ func (c *Call) Startup() Startup {
 	s := c.startup
 	// Top-level code that waits for a connection is still running when the snapshot is taken.
 	s.RandomTopLevel = s.RandomTopLevel || c.inTopLevel && c.usedRandom
+	// So may be work that a warm-up request has left in the background.
+	s.RandomWarmUp = s.RandomWarmUp || c.afterWarmUp && c.usedRandom
 	return s
 }
 
@@ -46,6 +50,7 @@ func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
 	case "top-level":
 		c.startup.RandomTopLevel = c.usedRandom
 	case "warm-up":
+		c.endWarmUpRequest()
 		c.startup.RandomWarmUp = c.usedRandom
 	}
 	c.usedRandom, c.inTopLevel = false, call.String(0) == "runtime"
@@ -93,7 +98,7 @@ func requestPriming(c *Call, _ *hostcall.Call) (any, error) {
 // engine demands a response for its first request only. Real requests are therefore spared building one, and an instance
 // can serve any number of them.
 func (c *Call) Prime(ctx context.Context) error {
-	c.startup, c.inTopLevel = c.Startup(), false // Random values that the engine draws here are not the program's.
+	c.startup, c.inTopLevel, c.afterWarmUp = c.Startup(), false, false // Random values that the engine draws here are not the program's.
 	c.jsClientExchange.responded = true
 	err := c.callHandler(ctx)
 	for i, r := range c.handles {

@@ -6,6 +6,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strings"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -14,12 +15,32 @@ import (
 // StaticFilesHost is the host at which a program requests its revision's static files.
 const StaticFilesHost = "files.assets.internal"
 
-const maxWarmUpFileBytes = 16 << 20
+const (
+	maxWarmUpFileBytes = 16 << 20
+	maxWarmUpPathBytes = 200 // in a warning
+)
 
 // warmPaths implements start.warmPaths(), which a program calls if its manifest has no warm-up paths.
 func warmPaths(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.TakesWarmPaths = true
 	return append([]string{}, c.config.WarmPaths...), nil
+}
+
+// beginWarmUpRequest implements start.warmUp(path). The request lasts until the next one, or until the phase ends. The
+// JavaScript engine ends its startup when it has nothing to run, even if a promise is pending, so only the host can tell
+// that a request has not finished.
+func beginWarmUpRequest(c *Call, call *hostcall.Call) (any, error) {
+	c.endWarmUpRequest()
+	path := call.String(0)
+	c.startup.PendingWarmUp, c.afterWarmUp = strings.ToValidUTF8(path[:min(len(path), maxWarmUpPathBytes)], ""), true
+	return nil, nil
+}
+
+func (c *Call) endWarmUpRequest() {
+	if c.usedRandom && c.startup.RandomWarmUpPath == "" {
+		c.startup.RandomWarmUpPath = c.startup.PendingWarmUp
+	}
+	c.startup.PendingWarmUp = ""
 }
 
 // readStaticFile implements start.staticFile(method, url, headers), and returns a responseHead in JSON, a line feed and

@@ -47,6 +47,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"start.preload":     describePreload,
 	"start.discard":     discardPreload,
 	"start.warmPaths":   warmPaths,
+	"start.warmUp":      beginWarmUpRequest,
 	"start.staticFile":  readStaticFile,
 	"start.prime":       requestPriming,
 	"start.clockReads":  countClockReads,

@@ -58,7 +58,10 @@ class Connection {
 
   /** body is called when it is the call's turn. */
   async send(isRead: boolean, body: () => string, done: (answer: Answer) => void): Promise<Answer> {
-    if (!instance.event) throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
+    if (!instance.event) {
+      if (instance.warming) instance.missed = 'a database';
+      throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
+    }
     const earlier = isRead ? this.#lastWrite && [this.#lastWrite] : this.#pending.size > 0 && [...this.#pending];
     const call = this.#post(earlier || undefined, body, done);
     this.#pending.add(call);

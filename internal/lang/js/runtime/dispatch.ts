@@ -103,6 +103,7 @@ function serveShared(event: FetchEvent): void {
 function begin(event: FetchEvent, method: string): void {
   instance.event = event;
   instance.method = method;
+  instance.warming = false; // Other hosts and earlier releases keep a warm-up that has not finished.
   if (instance.seeded) renewSeeds();
   resumeTimers();
   instance.deferred?.resolve();

@@ -1,8 +1,9 @@
 // Startup: everything that runs before the snapshot from which each request begins.
 import { hasHost, host } from '../host.ts';
+import { define } from '../web/define.ts';
 import { Headers } from '../web/headers.ts';
 import { incomingRequest } from '../web/request.ts';
-import { discardTimersSince, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
+import { discardTimersSince, fireTimeoutsSince, lastTimerId, settleTimers, suspendTimers } from '../web/timers.ts';
 import { instance } from './engine.ts';
 import { newContext, type Handler } from './dispatch.ts';
 import { env } from './env.ts';
@@ -14,6 +15,11 @@ const endPhase = (name: string): boolean => !hasHost || host<boolean>('start.pha
 // The engine seeds its hash tables on first use. Those random values must not be attributed to the program.
 new Set([{}, Symbol()]).clear();
 endPhase('runtime');
+
+// A warm-up that draws random values is discarded, because any of them could remain in the snapshot. Some frameworks draw
+// one for every request, and use it only for that request. Others check the host of a request, or cache its response. The
+// bundler makes them ask here first (internal/builder/source/libraries.go).
+define(globalThis, { perigeeIsWarmUp: (): boolean => instance.warming === true });
 
 /** Reports a problem of the startup to the person who deploys. Other hosts and earlier releases only log it. */
 function warn(message: string): void {
@@ -36,8 +42,20 @@ function measuredPaths(): string[] {
   }
 }
 
+/** Lets the host discard a warm-up request that never finishes, and name the one that draws random values. */
+function announceWarmUp(path: string): void {
+  try {
+    host('start.warmUp', path);
+  } catch {
+    // Other hosts and earlier releases do neither.
+  }
+}
+
 async function warmUp(handler: Handler, path: string): Promise<void> {
   const url = new URL(path, 'http://localhost');
+  const firstTimer = lastTimerId();
+  announceWarmUp(path);
+  delete instance.missed;
   try {
     const request = incomingRequest(url.href, 'GET', () => new Headers({ host: url.host }), null);
     const response = await handler(request as unknown as Request, env, newContext());
@@ -47,6 +65,9 @@ async function warmUp(handler: Handler, path: string): Promise<void> {
     console.error(`the warm-up request GET ${path} failed: fix the error or remove the path from "warm"`);
     throw error;
   }
+  await fireTimeoutsSince(firstTimer);
+  await settleTimers();
+  if (instance.missed) warn(`the warm-up request GET ${path} tried to use ${instance.missed}, which fails during startup: if the program caches the failure, every request sees it, so choose another path for "warm"`);
 }
 
 /** Completes startup. The handler serves the paths in warm, so that the snapshot contains filled caches. */
@@ -60,10 +81,7 @@ export async function finishStartup(handler: Handler, warm: string[]): Promise<v
   if (instance.warming && optional.preload && !(await optional.preload(mayWarmUp ? undefined : warn))) return suspendTimers();
   if (instance.warming && mayWarmUp) {
     const firstTimer = lastTimerId();
-    for (const path of warm) {
-      await warmUp(handler, path);
-      await settleTimers();
-    }
+    for (const path of warm) await warmUp(handler, path);
     discardTimersSince(firstTimer); // they would fire again in every request
     endPhase('warm-up');
   }

@@ -167,6 +167,20 @@ export async function settleTimers(): Promise<void> {
 
 export const lastTimerId = (): number => lastId;
 
+/**
+ * Fires the short timeouts that a warm-up request has left, without waiting for them. Programs use those to expire a
+ * cached time or to finish background work, which would never happen if they were discarded.
+ */
+export async function fireTimeoutsSince(id: number): Promise<void> {
+  for (let task = 0; task < maxSettleTasks; task++) {
+    await yieldToMicrotasks();
+    const timer = queue.find((pending) => pending.id > id && !pending.repeats && pending.delay <= maxStartupDelay);
+    if (!timer) return;
+    clearTimer(timer.id);
+    runCallback(timer.frame, timer.callback, timer.self, timer.args);
+  }
+}
+
 export function discardTimersSince(id: number): void {
   for (const timer of active.values()) if (timer.id > id) clearTimer(timer.id);
 }
