@@ -28,6 +28,7 @@ type app struct {
 	Miniflare string            `toml:"miniflare"` // additional options for workerd, as JSON
 	Service   string            `toml:"service"`   // Node.js script that listens on $PORT; the app finds it at $SERVICE
 	Refused   string            `toml:"refused"`   // if set, the deploy must fail with a message that contains this text
+	Warm      []string          `toml:"warm"`      // paths; if set, the app is compared a second time with this warm-up, except in the quick subset
 	Requests  []request         `toml:"request"`
 
 	name   string
@@ -93,9 +94,14 @@ func (a *app) prepare(t *testing.T, s *suite) {
 		writeFile(t, manifest, expand(a.Manifest))
 	}
 	if a.withoutHooks {
-		text, _ := os.ReadFile(manifest) // a project with a Wrangler configuration may have none
-		writeFile(t, manifest, "startup_hooks = false\n"+string(text))
+		a.addManifestKey(t, "startup_hooks = false")
 	}
+}
+
+func (a *app) addManifestKey(t *testing.T, line string) {
+	manifest := filepath.Join(a.projectDir(), "perigee.toml")
+	text, _ := os.ReadFile(manifest) // a project with a Wrangler configuration may have none
+	writeFile(t, manifest, line+"\n"+string(text))
 }
 
 func (a *app) generatedManifest() string {

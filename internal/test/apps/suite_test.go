@@ -123,14 +123,31 @@ func (s *suite) compare(t *testing.T, a *app) {
 	}
 	a.prepare(t, s)
 	requests, want := s.record(t, a)
+	s.replay(t, a, requests, want)
+	if len(a.Warm) == 0 || quickOnly() || a.withoutHooks { // Several frameworks need their hooks to keep a warm-up.
+		return
+	}
+	t.Run("warm", func(t *testing.T) {
+		paths, err := json.Marshal(a.Warm) // a JSON list of strings is also TOML
+		check(t, err)
+		a.addManifestKey(t, "warm = "+string(paths))
+		if out := s.replay(t, a, requests, want); strings.Contains(out, "the warm-up request") {
+			t.Errorf("the deploy warns about the warm-up:\n%s", tail(out))
+		}
+	})
+}
 
-	s.startBackends(t, a)
+// replay deploys the app, compares its responses with those of the reference, and returns the output of the deploy.
+func (s *suite) replay(t *testing.T, a *app, requests []request, want []string) string {
+	for _, backend := range s.startBackends(t, a) {
+		defer backend.stop()
+	}
 	out, err := s.perigee(a.projectDir(), "deploy", "--name", a.name, "--rollout", "all", "--timeout", patience.String()).CombinedOutput()
 	if a.Refused != "" {
 		if err == nil || !strings.Contains(string(out), a.Refused) {
 			t.Errorf("the deploy should fail with %q, but ended with error %v:\n%s", a.Refused, err, tail(string(out)))
 		}
-		return
+		return string(out)
 	}
 	if err != nil {
 		t.Fatalf("deploy %s: %v\n%s", a.projectDir(), err, tail(string(out)))
@@ -154,6 +171,7 @@ func (s *suite) compare(t *testing.T, a *app) {
 	if out, err := s.perigee(s.nodeDir, "rm", a.name).CombinedOutput(); err != nil {
 		t.Errorf("remove the function: %v\n%s", err, out)
 	}
+	return string(out)
 }
 
 // record runs the app on its reference runtime, and returns its requests and probes with their responses.
