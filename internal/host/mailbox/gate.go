@@ -2,10 +2,12 @@ package mailbox
 
 import (
 	"context"
+	"errors"
 	"io"
 	"net"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
 )
@@ -202,7 +204,7 @@ func (g *Gate) Dialer(instance context.Context, next DialFunc) DialFunc {
 		if err != nil {
 			return nil, err
 		}
-		return gatedConn{conn, g, instance}, nil
+		return &gatedConn{Conn: conn, gate: g, ctx: instance}, nil
 	}
 }
 
@@ -210,17 +212,42 @@ type gatedConn struct {
 	net.Conn
 	gate *Gate
 	ctx  context.Context
+
+	mu       sync.Mutex // guards deadline
+	deadline time.Time  // for writes
 }
 
-func (c gatedConn) Write(p []byte) (int, error) {
+// Write postpones the deadline by its wait for the gate. A slow commit would otherwise lose the data of a socket that the guest
+// has closed.
+func (c *gatedConn) Write(p []byte) (int, error) {
+	began := time.Now()
 	if err := c.gate.awaitOutbound(c.ctx); err != nil {
 		return 0, err
 	}
+	c.mu.Lock()
+	if !c.deadline.IsZero() {
+		c.deadline = c.deadline.Add(time.Since(began))
+		_ = c.Conn.SetWriteDeadline(c.deadline) // if that fails, so does the write
+	}
+	c.mu.Unlock()
 	return c.Conn.Write(p)
 }
 
+// SetWriteDeadline implements net.Conn.
+func (c *gatedConn) SetWriteDeadline(t time.Time) error {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.deadline = t
+	return c.Conn.SetWriteDeadline(t)
+}
+
+// SetDeadline implements net.Conn.
+func (c *gatedConn) SetDeadline(t time.Time) error {
+	return errors.Join(c.SetReadDeadline(t), c.SetWriteDeadline(t))
+}
+
 // CloseWrite half-closes the connection, if it supports that.
-func (c gatedConn) CloseWrite() error {
+func (c *gatedConn) CloseWrite() error {
 	if err := c.gate.awaitOutbound(c.ctx); err != nil {
 		return err
 	}

@@ -8,12 +8,14 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"net"
 	"net/http"
 	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/socket"
@@ -134,6 +136,29 @@ func TestPartOfUploadWaitsForItsWrites(t *testing.T) {
 			t.Error("the server received a part whose writes were lost")
 		}
 	})
+}
+
+func TestTCPDataWaitsForItsWritesBeyondTheDeadlineOfAClose(t *testing.T) {
+	for want, outcome := range map[string]error{"bye": nil, "": errors.New("lost")} {
+		synctest.Test(t, func(t *testing.T) {
+			o := newTestObject()
+			client, server := net.Pipe()
+			conn, _ := o.gate.Dialer(t.Context(), func(context.Context, string) (net.Conn, error) { return client, nil })(t.Context(), "")
+			ticket, received := o.write(), make(chan string, 1)
+			o.gate.BeforeOutbound(true)
+			go func() { io.WriteString(conn, "bye"); conn.Close() }()
+			go func() { data, _ := io.ReadAll(server); received <- string(data) }()
+			conn.SetWriteDeadline(time.Now().Add(time.Second))
+			if time.Sleep(time.Minute); len(received) > 0 {
+				t.Error("the connection has ended before the commit")
+			}
+			ticket.err = outcome
+			close(ticket.done)
+			if got := <-received; got != want {
+				t.Errorf("after a commit with the error %v, the server received %q", outcome, got)
+			}
+		})
+	}
 }
 
 func TestOnlyHibernatableSocketsOutliveTheirInstance(t *testing.T) {

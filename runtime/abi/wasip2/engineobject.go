@@ -7,11 +7,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 )
 
-// outboundOps are the operations that hand data to a transport or a dialer. The value says whether they may begin a call,
-// for which the output gate needs a proof of leadership.
+// outboundOps are the operations that hand data to a transport or a dialer, or close a connection. The value says whether they
+// may begin a call, for which the output gate needs a proof of leadership.
 var outboundOps = map[string]bool{
 	"http.fetch": true, "http.write": false, "http.end": false,
-	"socket.connect": true, "socket.write": true, "socket.end": false, "socket.startTLS": false,
+	"socket.connect": true, "socket.write": true, "socket.end": false, "socket.startTLS": false, "close": false,
 	"websocket.connect": true,
 }
 
