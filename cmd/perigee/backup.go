@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"os"
@@ -49,12 +51,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			if allowStale {
 				download = p.BackupAllowingStale
 			}
-			r, err := download(cmd.Context())
-			if err != nil {
-				return err
-			}
-			defer r.Close()
-			b, err := saveBackup(args[0], r)
+			b, err := downloadBackup(cmd.Context(), args[0], download, cmd.ErrOrStderr())
 			if err != nil {
 				return err
 			}
@@ -78,13 +75,36 @@ func newBackup(t *clusterTarget) *cobra.Command {
 	return c
 }
 
+// backupAttempts limits how often an interrupted backup starts from the beginning.
+const backupAttempts = 3
+
+var errBackupInterrupted = errors.New("the transfer was interrupted")
+
+// downloadBackup saves a backup, and starts again if the transfer is interrupted. The snapshot of a function's state is one
+// transaction of its primary, so it cannot continue after a failover.
+func downloadBackup(ctx context.Context, path string, download func(context.Context) (io.ReadCloser, error), progress io.Writer) (*join.Backup, error) {
+	var interruption error
+	for attempt := 1; ; attempt++ {
+		r, err := download(ctx)
+		if err != nil {
+			return nil, errors.Join(interruption, err)
+		}
+		b, err := saveBackup(path, r)
+		if r.Close(); !errors.Is(err, errBackupInterrupted) || attempt == backupAttempts || ctx.Err() != nil {
+			return b, err
+		}
+		interruption = err
+		fmt.Fprintf(progress, "%v, for example by a failover; starting again (attempt %d of %d)\n", errBackupInterrupted, attempt+1, backupAttempts)
+	}
+}
+
 // saveBackup writes a backup to a file, which gets its final name only after verification.
 func saveBackup(path string, r io.Reader) (b *join.Backup, err error) {
 	download := &backupDownload{Reader: r}
 	err = atomicfile.WriteFunc(path, func(f *os.File) (err error) {
 		if b, err = join.ReadBackup(io.TeeReader(download, f)); err != nil && download.broken {
-			return fmt.Errorf("the transfer was interrupted (%w), for example by a failover or a restart, so no file was written: "+
-				"run the backup again, and see \"backup failed\" in the node's log if this repeats", err)
+			return fmt.Errorf("%w (%w), for example by a failover or a restart, so no file was written: "+
+				"run the backup again, and see \"backup failed\" in the node's log if this repeats", errBackupInterrupted, err)
 		} else if err != nil {
 			return err
 		}

@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"errors"
 	"fmt"
 	"io"
 	"path/filepath"
@@ -8,6 +10,22 @@ import (
 	"testing"
 	"testing/iotest"
 )
+
+func TestInterruptedBackupStartsAgainAFewTimes(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "a.backup")
+	for interruptions, want := range map[int]int{0: 1, 1: 2, 100: backupAttempts} {
+		attempts := 0
+		_, err := downloadBackup(t.Context(), path, func(context.Context) (io.ReadCloser, error) {
+			if attempts++; attempts <= interruptions {
+				return io.NopCloser(iotest.ErrReader(io.ErrUnexpectedEOF)), nil
+			}
+			return io.NopCloser(strings.NewReader(strings.Repeat("x", 100))), nil // another attempt would not help
+		}, io.Discard)
+		if attempts != want || errors.Is(err, errBackupInterrupted) != (interruptions >= want) {
+			t.Errorf("with %d interruptions: %d attempts, %v", interruptions, attempts, err)
+		}
+	}
+}
 
 func TestOnlyAnInterruptedBackupSaysToRunItAgain(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "a.backup")
