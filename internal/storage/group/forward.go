@@ -126,13 +126,16 @@ func (b *cancelingBody) Close() error {
 	return b.ReadCloser.Close()
 }
 
+// operationKey holds the Call.operation of a forwarded call in its context, because a Kind may decode it into another request.
+type operationKey struct{}
+
 // receive restores the original URL of a forwarded call, and passes the call to one of its Kind's decoders.
 func receive(r *http.Request, decode func(function, name string, r *http.Request) (*http.Response, error)) (*http.Response, error) {
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "invalid uri parameter: %v", err)
 	}
-	r = r.WithContext(r.Context())
+	r = r.WithContext(context.WithValue(r.Context(), operationKey{}, parseOperation(r.Header.Get(headerOperation))))
 	r.URL = u
 	return decode(r.PathValue("function"), r.PathValue("name"), r)
 }

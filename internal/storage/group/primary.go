@@ -11,13 +11,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // ServeForwarded makes one attempt at a call from another node. If this node is not the primary, the error redirects the
 // sender.
 func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 	v := s.cfg.View()
-	c.operation = parseOperation(c.Request.Header.Get(headerOperation))
+	c.operation, _ = c.Request.Context().Value(operationKey{}).(*placement.StateOperation)
 	if c.AllowStale {
 		if resp := s.serveStale(v, c); resp != nil {
 			return resp, nil

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // viewWithHome returns the View of a node that knows a function's primary, but has not heard from any peer.
@@ -27,6 +29,22 @@ func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *tes
 	defer s.Close()
 	if limit := s.retryTimeLimit(function, &retryError{unreachable: true}); limit != failoverWait {
 		t.Errorf("a request is retried for %v, want %v", limit, failoverWait)
+	}
+}
+
+func TestForwardedCallCountsAsTrafficEvenIfItsKindBuildsAnotherRequest(t *testing.T) {
+	view := viewWithHome(&perigee.Home{Node: "ams-1", Number: homeNumber(nil, newGroupID(1), 2)})
+	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }})
+	defer s.Close()
+	kind, want := &Kind{Forward: func(_, _ *http.Request) {}}, placement.StateOperation{Region: "syd", Trip: true}
+	sent := &Call{Kind: kind, Request: httptest.NewRequest(http.MethodGet, "/", nil), operation: &want}
+	received := &Call{Kind: kind, Function: function}
+	_, err := receive(forwardedRequest(t.Context(), "/sql", sent), func(_, _ string, r *http.Request) (*http.Response, error) {
+		received.Request = httptest.NewRequestWithContext(r.Context(), http.MethodPost, "/", nil)
+		return s.ServeForwarded(received)
+	})
+	if received.operation == nil || *received.operation != want {
+		t.Errorf("the call counts as %+v; %v", received.operation, err)
 	}
 }
 
