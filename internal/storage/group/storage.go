@@ -66,7 +66,7 @@ func (s *Service) Open() (*Storage, error) {
 	st := &Storage{lock: lock}
 	if err = s.legacy.Open(); err == nil {
 		st.Replicas, err = replica.Open(replica.Config{
-			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.planWithMove, Changed: s.changedFunctions.add, Logger: s.log,
+			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.planWithMove, Changed: s.changedFunctions.add, Full: s.cfg.Full, Logger: s.log,
 			Allows: func(function string, node perigee.NodeID) bool {
 				_, ok := mayStoreOn(s.cfg.View(), function, node)
 				return ok

@@ -32,7 +32,8 @@ type cluster struct {
 	t   *testing.T
 	dir string
 	network
-	up atomic.Bool // the result of Config.Up
+	up    atomic.Bool // the result of Config.Up
+	short atomic.Bool // Config.Full returns an error
 
 	mu      sync.Mutex // guards the fields below
 	hosts   map[perigee.NodeID]*Host
@@ -117,6 +118,12 @@ func (c *cluster) start(names string) {
 			Logger: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", node),
 			Plan:   func(_ string, s Status) Target { return c.plan(node, s) },
 			Up:     func(perigee.NodeID) bool { return c.up.Load() },
+			Full: func() error {
+				if c.short.Load() {
+					return errors.New("little space is left")
+				}
+				return nil
+			},
 			Leaving: func() bool {
 				c.mu.Lock()
 				defer c.mu.Unlock()

@@ -83,6 +83,39 @@ func TestSoleVoterWithFullDiskServesOnlyReads(t *testing.T) {
 	})
 }
 
+func TestBusyReplicasReturnUnusedSpaceToAFullDisk(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.put("k", "1")
+		const unused = 4 << 20
+		for _, name := range []string{"a", "b"} {
+			c.must(c.group(name).db.Load().Update(false, func(tx *store.Tx) error {
+				tx.AppendLog(store.LogEntry{Index: 1 << 40, Data: make([]byte, unused)})
+				tx.DeleteLog(1<<40, 1<<40)
+				return nil
+			}))
+		}
+		c.short.Store(true)
+		for range 6 {
+			c.put("k", "2")
+			time.Sleep(4 * tickInterval)
+		}
+		for _, name := range []string{"a", "b"} {
+			paths, _ := filepath.Glob(filepath.Join(c.group(name).db.Load().Dir(), "*"))
+			size := int64(0)
+			for _, path := range paths {
+				info, err := os.Stat(path)
+				c.must(err)
+				size += info.Size()
+			}
+			if size > unused/2 {
+				c.t.Errorf("the files of %s have %d bytes", name, size)
+			}
+		}
+		c.expectIdentical()
+	})
+}
+
 // backUp copies a node's directory, and returns a function that stops the node and restores the copy.
 func (c *cluster) backUp(name string) (restore func()) {
 	dir := filepath.Join(c.dir, name)

@@ -23,6 +23,7 @@ const (
 	// round trip on Earth, and short enough for a failover within five seconds.
 	electionTicks = 15
 	replanTicks   = 10
+	reclaimTicks  = 10
 	restartDelay  = time.Second // after a storage error
 	maxTermJump   = 1 << 16
 )
@@ -73,6 +74,7 @@ type Group struct {
 	leaderless    time.Time // since when; zero if a leader is known
 	appended      int       // cost of the entries since the last compaction
 	erasureDue    bool      // a call of erase is scheduled
+	reclaiming    bool      // a call of reclaim is scheduled
 	incoming      *stagedSnapshot
 	lineage       lineage
 	comparedAt    map[perigee.NodeID]time.Time
@@ -274,6 +276,9 @@ func (g *Group) restart() error {
 func (g *Group) tick() error {
 	g.ticks++
 	g.tickVerification()
+	if g.ticks%reclaimTicks == 0 && !g.reclaiming {
+		g.reclaim()
+	}
 	if g.node == nil {
 		if time.Now().Before(g.restartAt) {
 			return nil

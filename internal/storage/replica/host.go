@@ -54,6 +54,8 @@ type Config struct {
 	Resists func(name string, s Status, group uint64) bool
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
+	// Full returns an error while the disk is short of space. Optional.
+	Full func() error
 
 	Logger *slog.Logger // default slog.Default()
 }

@@ -99,6 +99,27 @@ func (g *Group) shrink() {
 		g.fail(err)
 	} else if err == nil && more {
 		g.enqueue(g.shrink)
+	} else if err != nil && !g.reclaiming {
+		g.reclaim()
+	}
+}
+
+// reclaim returns unused pages to the file system while the disk is short of space. Unlike shrink, it works in a group that
+// never sleeps, and needs little room.
+func (g *Group) reclaim() {
+	g.reclaiming = false
+	if full := g.host.cfg.Full; full == nil || full() == nil || errors.Is(g.fault, store.ErrDamaged) {
+		return
+	}
+	db := g.db.Load()
+	switch more, err := db.Reclaim(); {
+	case errors.Is(err, store.ErrDamaged):
+		g.reportDamage(db, err)
+	case err != nil:
+		g.log.Debug("cannot return unused pages to the file system yet", "err", err)
+	case more:
+		g.reclaiming = true
+		g.enqueue(g.reclaim)
 	}
 }
 

@@ -2,6 +2,7 @@ package store
 
 import (
 	"errors"
+	"fmt"
 
 	"github.com/ncruces/go-sqlite3"
 )
@@ -32,6 +33,25 @@ func (db *DB) erase(maxRewrite int64) (done bool, err error) {
 	}); err != nil || more {
 		return false, err
 	}
+	return db.checkpoint(rewrite)
+}
+
+// Reclaim returns some unused pages to the file system at once, and reports whether another call is worthwhile. The pages that
+// it moves pass through the write-ahead log, so it takes steps that fit on a disk that is almost full.
+func (db *DB) Reclaim() (more bool, err error) {
+	const step = 128 // pages
+	var unused int64
+	if err := db.View(func(tx *Tx) error { unused = tx.queryInt("PRAGMA freelist_count"); return nil }); err != nil || unused < 2*step {
+		return false, err
+	}
+	if err := db.Update(false, func(tx *Tx) error { tx.exec(fmt.Sprintf("PRAGMA incremental_vacuum(%d)", step)); return nil }); err != nil {
+		return false, err
+	}
+	return db.checkpoint(false)
+}
+
+// checkpoint empties the write-ahead log unless it has readers, and optionally rewrites the database.
+func (db *DB) checkpoint(rewrite bool) (done bool, err error) {
 	db.writing <- struct{}{}
 	defer func() { <-db.writing }()
 	if db.writer == nil { // it was closed just now
