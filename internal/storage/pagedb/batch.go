@@ -119,6 +119,7 @@ func (d *database) propose(b *batch) error {
 		if err != nil {
 			return aborted(err)
 		}
+		d.set.overwrites.add(d.group, len(diff))
 		op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff}}
 		if op.Pages.Reset = p.reset && staged == 0; p.reset || b.layers.alarm() != nil {
 			op.Key = b.layers[len(b.layers)-1].name
@@ -138,6 +139,8 @@ func (d *database) propose(b *batch) error {
 			return aborted(err)
 		}
 		switch err := d.send(op, large && b.pages > stored.Pages); {
+		case !large && errors.Is(err, errInLog) && errors.Is(err, replica.ErrDiskFull):
+			return unknownOutcome{replica.ErrDiskFull}
 		case !large && errors.Is(err, errInLog):
 			return ErrUnknown
 		case err != nil:

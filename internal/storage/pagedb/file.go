@@ -31,6 +31,8 @@ type Options struct {
 	// These are for a Durable Object.
 	Term uint64 // the only Raft term in which the file may be used; 0 = any
 	Name string // is stored with the object
+	// Unelected restricts the file to the term 0 of replica.Group.ServingTerm, in which its writes fail with ErrFull.
+	Unelected bool
 }
 
 // Copy is a function's database on this node, which may be stale.
@@ -145,6 +147,9 @@ func (f *File) useForWrite() error {
 	}
 	if f.set == nil {
 		return ErrReadOnly
+	}
+	if f.options.Unelected {
+		return errDiskFull
 	}
 	return fmt.Errorf("%w: a write without the write lock", ErrInvalid)
 }

@@ -179,6 +179,36 @@ func TestFullDatabaseRefusesGrowthButAllowsDeletes(t *testing.T) {
 	})
 }
 
+func TestUpdatesCannotUseUpTheReserveOfAFullDisk(t *testing.T) {
+	simulate(t, func(w *world) {
+		c := w.connect()
+		c.expect("CREATE TABLE t (n); INSERT INTO t VALUES (zeroblob(1500000))", "")
+		const update = "UPDATE t SET n = randomblob(1500000)"
+		w.full.Store(true)
+		c.expect(update, "")
+		c.expect(update, "")
+		c.expectError(update, pagedb.ErrFull)
+		c.expect("PRAGMA secure_delete = ON; DELETE FROM t", "1") // writes as many pages as the update
+		const insert = "INSERT INTO t VALUES (randomblob(1000000))"
+		c.expectError(insert, pagedb.ErrFull) // although the database has unused pages
+		w.full.Store(false)
+		c.expect(insert, "")
+		w.full.Store(true)
+		c.expect("UPDATE t SET n = randomblob(1000000)", "")
+	})
+}
+
+func TestCommitThatFillsTheDiskNamesTheCause(t *testing.T) {
+	simulate(t, func(w *world) {
+		w.beforeProposals(func(*store.Command) error { return replica.ErrDiskFull })
+		_, err := w.connect().try("CREATE TABLE t (n)")
+		w.expectError(err, pagedb.ErrUnknown)
+		if w.expectError(err, store.ErrDiskFull); errors.Is(err, replica.ErrNotLeader) {
+			t.Errorf("%v invites a repetition", err)
+		}
+	})
+}
+
 func TestHandoverWaitsForRunningTransactions(t *testing.T) {
 	simulate(t, func(w *world) {
 		c := w.connect()

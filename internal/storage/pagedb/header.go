@@ -18,6 +18,7 @@ const (
 	offsetReadVersion   = 19
 	offsetChangeCounter = 24
 	offsetPageCount     = 28
+	offsetFreePages     = 36
 	offsetSchemaCookie  = 40
 	offsetValidFor      = 92 // the page count is valid if this equals the change counter
 	headerBytes         = 100

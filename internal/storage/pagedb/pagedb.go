@@ -61,7 +61,8 @@ type Config struct {
 
 // Set holds the locks and batches of the databases whose primary is this node. Its methods are safe for concurrent use.
 type Set struct {
-	cfg Config
+	cfg        Config
+	overwrites overwrites
 
 	mu        sync.Mutex // guards databases
 	databases map[databaseKey]*database
@@ -145,6 +146,7 @@ const (
 
 // Expire forgets the databases that are idle, or whose primary has changed.
 func (s *Set) Expire(now time.Time) {
+	s.overwrites.expire()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, d := range s.databases {

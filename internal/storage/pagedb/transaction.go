@@ -37,7 +37,7 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 			return err
 		}
 		// A reader must see the file's own commits, and a batch of another term would hide their failure from Wait.
-		if term := f.options.Term; term != 0 && term != t.db.term {
+		if term := f.options.Term; (term != 0 || f.options.Unelected) && term != t.db.term {
 			err = replica.ErrNotLeader
 		} else if seen != nil && (!write || t.db != last) {
 			err = f.outcome(ctx)
@@ -136,7 +136,7 @@ func (d *database) holdLeadership() (hold func(), err error) {
 	if d.term != 0 {
 		hold, err = d.group.Hold()
 	} else if err = replica.ErrNotLeader; errors.Is(d.group.Status().Fault, store.ErrDiskFull) {
-		err = fmt.Errorf("%w: the disk of its primary is full", ErrFull)
+		err = errDiskFull
 	}
 	if err != nil {
 		<-d.lock
@@ -255,10 +255,8 @@ func (f *File) Commit() error {
 	if f.dirty == nil {
 		return nil
 	}
-	if f.pages > f.lockedPages { // deleting rows must remain possible
-		if err := f.set.cfg.CheckSpace(f.db.group.Status()); err != nil {
-			return fmt.Errorf("%w: %v", ErrFull, err)
-		}
+	if err := f.checkSpace(); err != nil {
+		return err
 	}
 	b, commits, err := f.db.join(f.dirty, f.bookmark.Version, f.pages, f.hold, f.receipt)
 	if err != nil {
@@ -375,20 +373,22 @@ func (f *File) outcome(ctx context.Context) error {
 	case written == nil:
 		return aborted(replica.ErrNotLeader)
 	}
-	if err := written.wait(ctx); errors.Is(err, ErrAborted) { // so are all later batches
+	if err := written.wait(ctx); errors.Is(err, ErrAborted) || errors.Is(err, ErrUnknown) { // all later batches are aborted
 		return err
 	}
 	return ErrUnknown
 }
 
-// unknownOutcome is ErrUnknown for a caller that has stopped waiting.
+// unknownOutcome is ErrUnknown for a caller that has stopped waiting, or for a primary whose disk is full.
 type unknownOutcome struct{ cause error }
 
 func (u unknownOutcome) Error() string {
 	return fmt.Sprintf("%v; the transaction may or may not have been applied", u.cause)
 }
 
-func (unknownOutcome) Is(target error) bool { return target == ErrUnknown }
+func (u unknownOutcome) Is(target error) bool {
+	return target == ErrUnknown || target == store.ErrDiskFull && errors.Is(u.cause, target)
+}
 
 // Confirm is Wait, and also makes sure that the file's last transaction saw every write that was acknowledged before it
 // began. That takes a round trip to a majority, unless the file's own commit has just proved that this node leads.

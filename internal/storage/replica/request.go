@@ -21,6 +21,14 @@ var ErrNotLeader = errors.New("this node is not the leader")
 // ErrNotProposed is ErrNotLeader for an attempt at a write that has not entered the log.
 var ErrNotProposed = fmt.Errorf("%w", ErrNotLeader)
 
+// ErrDiskFull is ErrNotLeader for a replica that has stopped leading because it cannot write.
+var ErrDiskFull error = diskFullError{}
+
+type diskFullError struct{}
+
+func (diskFullError) Error() string   { return "the disk of the primary is full" }
+func (diskFullError) Unwrap() []error { return []error{ErrNotLeader, store.ErrDiskFull} }
+
 // ErrInvalidCommand means that a command was not proposed, and that trying again does not help.
 var ErrInvalidCommand = errors.New("invalid command")
 
@@ -262,6 +270,9 @@ func (g *Group) releaseRequests() {
 
 func (g *Group) failRequests() {
 	failure := reply{err: ErrNotLeader}
+	if errors.Is(g.fault, store.ErrDiskFull) {
+		failure.err = ErrDiskFull
+	}
 	for _, writers := range g.writers {
 		answerAll(writers, failure)
 	}

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"errors"
 	"slices"
 	"time"
 
@@ -84,6 +85,31 @@ func (g *Group) Reads() bool { return g.soleVoter.Load() || g.status.Load().IsLe
 
 // LeadsAlone reports whether Barrier would succeed at once, because this replica is the only voter.
 func (g *Group) LeadsAlone() bool { return g.soleVoter.Load() && !g.isUnverified() }
+
+// ServingTerm returns the term in which this replica leads. That is 0 for a sole voter that can only read, because its disk is
+// too full for an election. The error is ErrNotLeader or ErrDiskFull.
+func (g *Group) ServingTerm() (uint64, error) {
+	switch s := g.status.Load(); {
+	case s.IsLeader:
+		return s.Term, nil
+	case !errors.Is(s.Fault, store.ErrDiskFull):
+		return 0, ErrNotLeader
+	case !g.LeadsAlone():
+		return 0, ErrDiskFull
+	}
+	return 0, nil
+}
+
+// CheckTerm returns ErrNotLeader or ErrDiskFull unless ServingTerm still has an earlier result.
+func (g *Group) CheckTerm(term uint64) error {
+	switch present, err := g.ServingTerm(); {
+	case err != nil || present == term:
+		return err
+	case present == 0:
+		return ErrDiskFull
+	}
+	return ErrNotLeader
+}
 
 // Stopped returns a channel that is closed when the replica has stopped for good.
 func (g *Group) Stopped() <-chan struct{} { return g.done }
