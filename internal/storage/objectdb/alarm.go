@@ -177,7 +177,7 @@ func (t *term) run() {
 			handlers.Go(func() { t.attempt(a); ended <- a.Ref })
 		}
 		var later <-chan time.Time
-		if len(running) < maxRunningAlarms && t.service.runAlarm != nil {
+		if len(running) < maxRunningAlarms && t.service.runAlarm != nil && !t.isReadOnly() {
 			now, due := t.service.cfg.Now(), false
 			if due, later = t.alarms.take(now); due {
 				queue = t.dueAlarms(now, running)

@@ -93,7 +93,8 @@ type Service struct {
 	closed bool
 }
 
-// term is the time during which this node leads a group without interruption.
+// term is the time during which this node leads a group without interruption. In the term 0, objects can only read: see
+// replica.Group.ServingTerm.
 type term struct {
 	service *Service
 	group   *replica.Group
@@ -107,6 +108,14 @@ type term struct {
 }
 
 var errTermEnded = fmt.Errorf("the primary of the object has changed: %w", replica.ErrNotLeader)
+
+// endCause explains why a term has ended with an error of its group or of a commit.
+func endCause(err error) error {
+	if errors.Is(err, store.ErrDiskFull) {
+		return replica.ErrDiskFull
+	}
+	return errTermEnded
+}
 
 // New returns a Service. It starts nothing.
 func New(c Config) *Service {
@@ -159,11 +168,11 @@ func (s *Service) termOf(g *replica.Group) (*term, error) {
 	if t := s.terms[g]; t != nil && t.check() == nil {
 		return t, nil
 	}
-	status := g.Status()
-	if !status.IsLeader || s.closed {
+	number, err := g.ServingTerm()
+	if err != nil || s.closed {
 		return nil, replica.ErrNotLeader
 	}
-	t := &term{service: s, group: g, number: status.Term, open: map[Ref]*Storage{}}
+	t := &term{service: s, group: g, number: number, open: map[Ref]*Storage{}}
 	t.ctx, t.end = context.WithCancelCause(context.Background())
 	t.alarms.changed = make(chan struct{}, 1)
 	s.terms[g] = t
@@ -180,14 +189,25 @@ func (s *Service) termOf(g *replica.Group) (*term, error) {
 
 // check ends the term if the group has moved on, and returns an error once it has ended.
 func (t *term) check() error {
-	if status := t.group.Status(); !status.IsLeader || status.Term != t.number {
-		t.end(errTermEnded)
+	if err := t.group.CheckTerm(t.number); err != nil {
+		t.end(endCause(err))
 	}
 	return context.Cause(t.ctx)
 }
 
+func (t *term) isReadOnly() bool { return t.number == 0 }
+
+// openFile returns an object's file, which works only in this term.
+func (t *term) openFile(ref Ref, o pagedb.Options) *pagedb.File {
+	o.Term, o.Unelected = t.number, t.isReadOnly()
+	return t.service.cfg.Pages.Open(t.group, ref.database(), o)
+}
+
 // propose commits operations in this term.
 func (t *term) propose(ctx context.Context, ops ...store.Op) error {
+	if t.isReadOnly() {
+		return replica.ErrDiskFull
+	}
 	c := &store.Command{ID: store.NewRequestID(time.Now()), Term: t.number, Ops: ops}
 	result, err := t.service.cfg.Write(ctx, t.group, c, c.Grows())
 	if err == nil && result.Failure != store.Succeeded {

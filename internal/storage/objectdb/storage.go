@@ -67,7 +67,7 @@ func (s *Service) Open(g *replica.Group, ref Ref, o Options) (*Storage, error) {
 	o.MaxSize = min(max(cmp.Or(o.MaxSize, pagedb.DefaultMaxSize), 2*pagedb.PageSize), store.MaxPages*pagedb.PageSize)
 	st := &Storage{term: t, ref: ref, options: o}
 	st.ctx, st.fail = context.WithCancelCause(t.ctx)
-	st.file = s.cfg.Pages.Open(g, ref.database(), pagedb.Options{MaxSize: o.MaxSize, LockTimeout: lockTimeout, Term: t.number, Name: o.Name})
+	st.file = t.openFile(ref, pagedb.Options{MaxSize: o.MaxSize, LockTimeout: lockTimeout, Name: o.Name})
 	st.session = s.newSession(ref, st.file)
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -104,7 +104,7 @@ func (st *Storage) broken(err error) error {
 	}
 	switch {
 	case errors.Is(err, pagedb.ErrUnknown), errors.Is(err, replica.ErrNotLeader), errors.Is(err, store.ErrClosed):
-		st.fail(errTermEnded)
+		st.fail(endCause(err))
 	default:
 		st.fail(fmt.Errorf("the storage of the object has failed, and its latest writes are lost: %w", err))
 	}
@@ -117,10 +117,11 @@ func (st *Storage) begin() error {
 		return err
 	}
 	var err error
+	write := !st.term.isReadOnly()
 	if st.file.WouldWait() {
-		st.guest.Await(func() { err = st.file.Begin(st.ctx, true) })
+		st.guest.Await(func() { err = st.file.Begin(st.ctx, write) })
 	} else {
-		err = st.file.Begin(st.ctx, true)
+		err = st.file.Begin(st.ctx, write)
 	}
 	if err != nil {
 		return st.broken(err)

@@ -30,7 +30,7 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 		return next // the replica reports its own faults
 	}
 	t, err := s.termOf(g)
-	if err != nil {
+	if err != nil || t.isReadOnly() {
 		return next
 	}
 	for _, n := range summary.Namespaces {
