@@ -86,9 +86,10 @@ func (t *StateTraffic) Add(now time.Time, op StateOperation) {
 	t.add(now, op.Region, load)
 }
 
-// AddTrips counts round trips to code that runs at the primary. They wait for no replica.
-func (t *StateTraffic) AddTrips(now time.Time, from perigee.Region, trips float64) {
-	t.add(now, from, stateLoad{trips: trips})
+// AddTrips counts round trips to code that runs at the primary. waits is how many of its answers and messages also wait
+// for a replica.
+func (t *StateTraffic) AddTrips(now time.Time, from perigee.Region, trips, waits float64) {
+	t.add(now, from, stateLoad{trips: trips, writes: waits})
 }
 
 func (t *StateTraffic) add(now time.Time, region perigee.Region, more stateLoad) {

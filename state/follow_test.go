@@ -130,10 +130,28 @@ func TestPrimaryStaysIfARuleRemovesTheGain(t *testing.T) {
 	}
 }
 
+func TestObjectsStayIfTheirVotersWouldBeAsFarAwayAsTheirClients(t *testing.T) {
+	simulate(t, []perigee.NodeID{"fra-1", "ams-1", "syd-1"}, func(w *world) {
+		w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
+		w.settled(GuaranteeMajority)
+		groups, began := w.service("fra-1").groups, time.Now()
+		defer groups.TrackSocket(function, "syd", func() (all, held int64) { // each message is stored and echoed
+			echoes := int64(time.Since(began) / (10 * time.Second))
+			return 2 * echoes, echoes
+		})()
+		for ; time.Since(began) < 4*time.Minute; time.Sleep(10 * time.Second) {
+			groups.CountObjectCall(function, "syd")
+		}
+		if r := w.replication(); w.home().Node != "fra-1" || r.Advice != "" {
+			w.t.Errorf("%#v", r)
+		}
+	})
+}
+
 // chatFrom keeps a socket open on the primary, for a client that sends a message every second.
 func (w *world) chatFrom(region perigee.Region) (closed func()) {
 	began := time.Now()
-	return w.service(w.home().Node).groups.TrackSocket(function, region, func() int64 { return int64(time.Since(began) / time.Second) })
+	return w.service(w.home().Node).groups.TrackSocket(function, region, func() (all, held int64) { return int64(time.Since(began) / time.Second), 0 })
 }
 
 func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) {

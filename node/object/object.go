@@ -32,6 +32,8 @@ type object struct {
 	posted    chan struct{}
 	memory    atomic.Int64 // bytes of its instance
 	lastEvent atomic.Int64 // Unix nanoseconds
+	// outputWaits says whether the instance's latest output had to wait for a replica. That is exact enough to place the primary.
+	outputWaits atomic.Bool
 
 	// life lasts across hibernation. When it is done, the instance finishes and the sockets close. It is nil until the first
 	// instance starts. Only the object's goroutine writes it.
@@ -158,8 +160,13 @@ func (o *object) runInstance() *mailbox.Reset {
 	defer o.setAwake(false)
 	ctx, cancel := context.WithCancelCause(storage.Context())
 	defer cancel(nil)
-	defer context.AfterFunc(t.leading, func() { cancel(errTermEnded) })()
-	gate := mailbox.NewGate(func(confirm bool) mailbox.Ticket { return ticketOf(storage, confirm) }, s.budgetOf(t.function))
+	defer context.AfterFunc(t.leading, func() { cancel(context.Cause(t.leading)) })()
+	gate := mailbox.NewGate(func(confirm bool) mailbox.Ticket {
+		ticket := ticketOf(storage, confirm)
+		o.outputWaits.Store(ticket != nil)
+		return ticket
+	}, s.budgetOf(t.function))
+	defer o.outputWaits.Store(false)
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{

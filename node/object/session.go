@@ -132,7 +132,7 @@ type servedCall struct {
 	port    mailbox.Peer
 	started time.Time
 
-	messages atomic.Int64
+	messages, heldMessages atomic.Int64
 
 	mu      sync.Mutex // guards the fields below
 	release func()     // ends the hold of a call or the tracking of a socket; nil after the end
@@ -143,7 +143,9 @@ type servedCall struct {
 func (c *servedCall) Deliver(f mailbox.Frame) {
 	switch {
 	case f.Kind == mailbox.FrameMessage:
-		c.messages.Add(1)
+		if c.messages.Add(1); c.object.outputWaits.Load() {
+			c.heldMessages.Add(1)
+		}
 	case f.Kind == mailbox.FrameUpgrade:
 		c.upgrade()
 	case f.Ends():
@@ -179,7 +181,9 @@ func (c *servedCall) upgrade() {
 	c.release()
 	c.observe(eventFetch, c.started, mailbox.Frame{Kind: mailbox.FrameUpgrade})
 	cfg := &c.object.term.service.cfg
-	untrack := cfg.Groups.TrackSocket(c.object.ref.Function, c.head.origin, c.messages.Load)
+	untrack := cfg.Groups.TrackSocket(c.object.ref.Function, c.head.origin, func() (all, held int64) {
+		return c.messages.Load(), c.heldMessages.Load()
+	})
 	cfg.Metrics.sockets.Inc()
 	c.socket, c.release = true, func() {
 		untrack()

@@ -27,7 +27,7 @@ type term struct {
 	service  *Service
 	function string
 	group    *replica.Group
-	number   uint64
+	number   uint64 // see replica.Group.ServingTerm
 
 	admitting context.Context // done once the term takes no more calls, and its objects should finish
 	drain     context.CancelFunc
@@ -64,8 +64,12 @@ func (s *Service) termOf(function string, g *replica.Group) (*term, error) {
 		}
 		return t, nil
 	}
+	number, err := g.ServingTerm()
+	if err != nil {
+		return nil, err
+	}
 	t := &term{
-		service: s, function: function, group: g, number: g.Status().Term, finished: make(chan struct{}),
+		service: s, function: function, group: g, number: number, finished: make(chan struct{}),
 		objects: map[objectdb.Ref]*object{}, sessions: map[*session]struct{}{}, codes: map[string]*code{},
 	}
 	t.leading, t.abort = context.WithCancelCause(context.Background())
@@ -89,8 +93,10 @@ func (s *Service) endStaleTerms(time.Time) {
 
 // check ends the term if this node no longer leads in it, and reports whether it takes calls.
 func (t *term) check() bool {
-	cfg, status := &t.service.cfg, t.group.Status()
-	if !status.IsLeader || status.Term != t.number || cfg.Groups.ReplicaOf(cfg.View(), t.function) != t.group || !cfg.Groups.Leads(t.function) {
+	cfg := &t.service.cfg
+	if err := t.group.CheckTerm(t.number); errors.Is(err, replica.ErrDiskFull) {
+		t.abort(err)
+	} else if err != nil || cfg.Groups.ReplicaOf(cfg.View(), t.function) != t.group || !cfg.Groups.Leads(t.function) {
 		t.abort(errTermEnded)
 	}
 	return t.admitting.Err() == nil
@@ -157,7 +163,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		go t.watch(ctx)
 	}
 	o.learnName(c.head.name)
-	t.service.cfg.Groups.CountRequest(t.function, c.head.origin)
+	t.service.cfg.Groups.CountObjectCall(t.function, c.head.origin)
 	c.object, c.started, c.release = o, time.Now(), release
 	c.port = o.mailbox.Accept(first, c.head.requestID, c)
 	return true

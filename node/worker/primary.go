@@ -30,5 +30,5 @@ func (l *Local) trackSingleSocket(ctx context.Context, m *perigee.Manifest, c *s
 	if !isSingle(m) {
 		return func() {}
 	}
-	return l.replicator.state.Groups().TrackSocket(m.Name, group.OriginOf(ctx, m.Name), c.Messages)
+	return l.replicator.state.Groups().TrackSocket(m.Name, group.OriginOf(ctx, m.Name), func() (all, held int64) { return c.Messages(), 0 })
 }

@@ -24,15 +24,16 @@ const (
 
 // openSockets holds the WebSockets that depend on this node being a primary. The zero value is ready to use.
 type openSockets struct {
-	mu         sync.Mutex // guards the fields below, and openSocket.counted
+	mu         sync.Mutex // guards the fields below, and the counts of each openSocket
 	byFunction map[string]map[*openSocket]struct{}
 	countedAt  time.Time
 }
 
 type openSocket struct {
 	from     perigee.Region
-	messages func() int64
-	counted  int64 // messages that are in the function's trafficMeter
+	messages func() (all, held int64)
+	// These are the messages that are in the function's trafficMeter.
+	counted, countedHeld int64
 }
 
 // OriginOf returns the region for which a request to a function counts as traffic, or "" if it does not count.
@@ -52,21 +53,29 @@ func (c *Call) Origin() perigee.Region {
 }
 
 // CountRequest records a request that this node has served because it is the function's primary, without a Call.
-func (s *Service) CountRequest(function string, from perigee.Region) { s.countTrips(function, from, 1) }
+func (s *Service) CountRequest(function string, from perigee.Region) {
+	s.countTrips(function, from, 1, 0)
+}
 
-func (s *Service) countTrips(function string, from perigee.Region, trips float64) {
+// CountObjectCall is CountRequest for a call to a Durable Object, whose answer waits for a replica.
+func (s *Service) CountObjectCall(function string, from perigee.Region) {
+	s.countTrips(function, from, 1, 1)
+}
+
+func (s *Service) countTrips(function string, from perigee.Region, trips, waits float64) {
 	if from == "" || trips == 0 {
 		return
 	}
 	m := s.meterOf(function)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.traffic.AddTrips(time.Now(), from, trips)
+	m.traffic.AddTrips(time.Now(), from, trips, waits)
 }
 
 // TrackSocket records a WebSocket that closes if the function's primary moves. messages returns how many it has received
-// and sent so far, and must not block. The caller calls closed when the socket has closed.
-func (s *Service) TrackSocket(function string, from perigee.Region, messages func() int64) (closed func()) {
+// and sent so far, and how many of those an output gate has held. It must not block. The caller calls closed when the socket
+// has closed.
+func (s *Service) TrackSocket(function string, from perigee.Region, messages func() (all, held int64)) (closed func()) {
 	t, socket := &s.sockets, &openSocket{from: from, messages: messages}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,9 +114,9 @@ func (s *Service) countSocketTraffic(now time.Time) {
 }
 
 func (s *Service) countMessages(function string, socket *openSocket) {
-	total := socket.messages()
-	s.countTrips(function, socket.from, tripsPerMessage*float64(total-socket.counted))
-	socket.counted = total
+	total, held := socket.messages()
+	s.countTrips(function, socket.from, tripsPerMessage*float64(total-socket.counted), float64(held-socket.countedHeld))
+	socket.counted, socket.countedHeld = total, held
 }
 
 func (t *openSockets) count(function string) int {
