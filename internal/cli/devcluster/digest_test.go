@@ -12,6 +12,7 @@ import (
 	"os/exec"
 	"path/filepath"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -113,15 +114,24 @@ func TestDigestExampleEmailsQueuedNotesOnSchedule(t *testing.T) {
 	}
 
 	t.Run("10000 notes", func(t *testing.T) {
-		const total = 10_000
-		for i := range total {
-			r := httptest.NewRequest(http.MethodPut, fmt.Sprint("/k", i), strings.NewReader(fmt.Sprint(i)))
-			r.RequestURI = ""
-			resp, err := f.Operator().Bucket(t.Context(), "digest", "notes", r)
-			if err != nil {
-				t.Fatal(err)
-			}
-			resp.Body.Close()
+		const total, writers = 10_000, 16 // concurrent writes share their commits
+		var writes sync.WaitGroup
+		for first := range writers {
+			writes.Go(func() {
+				for i := first; i < total; i += writers {
+					r := httptest.NewRequest(http.MethodPut, fmt.Sprint("/k", i), strings.NewReader(fmt.Sprint(i)))
+					r.RequestURI = ""
+					resp, err := f.Operator().Bucket(t.Context(), "digest", "notes", r)
+					if err != nil {
+						t.Error(err)
+						return
+					}
+					resp.Body.Close()
+				}
+			})
+		}
+		if writes.Wait(); t.Failed() {
+			return
 		}
 		if status, page := ask("GET", "/", ""); status != http.StatusOK {
 			t.Errorf("page: %d %s", status, page)
