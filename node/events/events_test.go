@@ -9,6 +9,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -24,7 +25,8 @@ import (
 type world struct {
 	t     testing.TB
 	state *state.Service
-	got   chan string // the events that the function received: kind, subject, id
+	queue *queue.Runner // of the running process
+	got   chan string   // the events that the function received: kind, subject, id
 
 	mu   sync.Mutex // guards view
 	view *perigee.View
@@ -79,14 +81,14 @@ func (w *world) died(id perigee.NodeID, state perigee.NodeState, start uint64) {
 func (w *world) start() (r *Runner, stop func()) {
 	logger := slog.New(slog.NewTextHandler(w.t.Output(), nil))
 	watch, resting := func(context.Context) <-chan struct{} { return nil }, func() bool { return false }
-	q := queue.New(queue.Config{
+	w.queue = queue.New(queue.Config{
 		Self: "a", View: w.View, Watch: watch, Resting: resting, State: w.state, Logger: logger,
 		Serve: func(_ http.ResponseWriter, r *http.Request, _, path string) {
 			w.got <- strings.Join([]string{perigee.TriggerFrom(r.Context()), path, r.Header.Get("Ce-Subject")}, " ")
 		},
 	})
 	r = New(Config{
-		Self: "a", View: w.View, Watch: watch, Resting: resting, Written: w.state.Written, Send: q.Send, Logger: logger,
+		Self: "a", View: w.View, Watch: watch, Resting: resting, Written: w.state.Written, Send: w.queue.Send, Logger: logger,
 		State: func(function, bucket string, r *http.Request) (*http.Response, error) {
 			if r.Method == http.MethodPut && w.forgetful.Load() {
 				return &http.Response{StatusCode: 503, Body: http.NoBody}, errors.New("no room")
@@ -96,7 +98,7 @@ func (w *world) start() (r *Runner, stop func()) {
 	})
 	ctx, cancel := context.WithCancel(context.Background())
 	var running sync.WaitGroup
-	running.Go(func() { _ = q.Run(ctx) })
+	running.Go(func() { _ = w.queue.Run(ctx) })
 	running.Go(func() { _ = r.Run(ctx) })
 	stop = func() { cancel(); running.Wait() }
 	w.t.Cleanup(stop)
@@ -122,6 +124,21 @@ func (w *world) want(what string) {
 		}
 	case <-time.After(time.Minute):
 		w.t.Fatalf("not told in a minute: %s", what)
+	}
+}
+
+// awaitEmptyQueues waits until every delivery is recorded. A stop before that would rightly repeat the delivery.
+func (w *world) awaitEmptyQueues() {
+	w.t.Helper()
+	busy := func(s queue.Status) bool { return s.Waiting > 0 || s.Trouble != "" }
+	for began := time.Now(); ; time.Sleep(10 * time.Millisecond) { // poll interval
+		queues := w.queue.List(w.t.Context(), w.View().Desired.Functions["digest"])
+		if !slices.ContainsFunc(queues, busy) {
+			return
+		}
+		if time.Since(began) > time.Minute {
+			w.t.Fatalf("messages are left after a minute: %+v", queues)
+		}
 	}
 }
 
@@ -155,6 +172,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	w.forgetful.Store(true)
 	w.died("b", perigee.NodeDead, 7)
 	w.want("event /died b")
+	w.awaitEmptyQueues()
 	stop()
 	w.forgetful.Store(false)
 	_, stop = w.start()
@@ -164,6 +182,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	time.Sleep(2 * pollInterval) // a poll may miss that the node was alive, but its new start time also shows it
 	w.died("b", perigee.NodeDead, 8)
 	w.want("event /died b")
+	w.awaitEmptyQueues()
 	stop()
 	if len(w.got) > 0 {
 		t.Errorf("told twice: %s", <-w.got)
