@@ -34,7 +34,7 @@ func TestGuestCanCallOnlyFunctionsThatItsManifestAllows(t *testing.T) {
 	out := filepath.Join(t.TempDir(), "caller.wasm")
 	c := exec.Command("go", "build", "-buildmode=c-shared", "-o", out, ".")
 	c.Dir = filepath.Join("..", "runtime", "testdata", "caller")
-	c.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "GOWORK=off", "GOFLAGS=")
+	c.Env = append(os.Environ(), "GOOS=wasip1", "GOARCH=wasm", "CGO_ENABLED=0", "GOWORK=off", "GOFLAGS=")
 	if b, err := c.CombinedOutput(); err != nil {
 		t.Fatalf("%v: %s", err, b)
 	}
