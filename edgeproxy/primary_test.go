@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http"
 	"net/http/httptest"
 	"strings"
@@ -67,6 +68,28 @@ func TestOverloadedSingleInstanceGives503AndCostsATriggerNoAttempt(t *testing.T)
 	})
 }
 
+// cleanlyEndingHops ends every response body without an error. So does a worker that is quicker to notice a cancellation than
+// the gateway's reader.
+type cleanlyEndingHops struct{ Hops }
+
+func (h cleanlyEndingHops) RoundTrip(ctx context.Context, node perigee.NodeID, r *http.Request) (*http.Response, perigee.Load, error) {
+	resp, load, err := h.Hops.RoundTrip(ctx, node, r)
+	if err == nil {
+		resp.Body = cleanlyEndingBody{resp.Body}
+	}
+	return resp, load, err
+}
+
+type cleanlyEndingBody struct{ io.ReadCloser }
+
+func (b cleanlyEndingBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err != nil {
+		err = io.EOF
+	}
+	return n, err
+}
+
 func TestSocketOnLostNodeIsClosedWithRestartCode(t *testing.T) {
 	single := func(m *perigee.Manifest) { m.Isolation = "single" }
 	objects := func(m *perigee.Manifest) { m.Objects = map[string]perigee.ObjectClass{"Room": {}} }
@@ -74,17 +97,23 @@ func TestSocketOnLostNodeIsClosedWithRestartCode(t *testing.T) {
 		manifest func(*perigee.Manifest)
 		primary  perigee.NodeID
 		state    perigee.NodeState
+		cleanEnd bool
 	}{
-		"single instance":          {single, workerID, perigee.NodeSuspect},
-		"Worker on the primary":    {objects, workerID, perigee.NodeSuspect},
-		"Worker on the other node": {objects, entryID, perigee.NodeDead},
+		"single instance":          {single, workerID, perigee.NodeSuspect, false},
+		"stream ends cleanly":      {single, workerID, perigee.NodeSuspect, true},
+		"Worker on the primary":    {objects, workerID, perigee.NodeSuspect, false},
+		"Worker on the other node": {objects, entryID, perigee.NodeDead, false},
 	} {
 		for version := 1; version <= 3; version++ {
 			t.Run(fmt.Sprintf("%s, h%d", name, version), func(t *testing.T) {
 				w, ca := newWorld(entryID+":absent", workerID), newCA(t)
 				w.change(c.manifest)
 				w.setPrimary(c.primary)
-				entry, _ := servingIn(t, w, ca, quicHop, wsLocal())
+				entry, _ := servingIn(t, w, ca, quicHop, wsLocal(), func(cfg *Config) {
+					if c.cleanEnd {
+						cfg.Hops = cleanlyEndingHops{cfg.Hops}
+					}
+				})
 				ws, _ := openWS(t, entry, ca, version)
 				if _, err := ws.Write(frame(opText, "hello", true)); err != nil {
 					t.Fatal(err)

@@ -32,10 +32,12 @@ func (v *requestState) runWatched(ctx context.Context, c *placement.Candidate, t
 	ctx, done := v.proxy.primaries.watch(ctx, v.proxy.cfg.View, primaryKey{v.fn.Name, c.Node, len(homes) > 0 && homes[0].Node == c.Node})
 	defer done()
 	_, err := v.runRemote(ctx, c, tr, nil)
-	if err != nil && errors.Is(context.Cause(ctx), errNodeLost) {
+	canceled := errors.Is(context.Cause(ctx), errNodeLost)
+	if err != nil && canceled {
 		err = errNodeLost
 	}
-	if errors.Is(err, errNodeLost) && v.upgrade != nil && v.upgrade.tunnel.closeForRestart() {
+	// A node that is only suspected may answer the cancellation by ending the stream without an error.
+	if (canceled || errors.Is(err, errNodeLost)) && v.upgrade != nil && v.upgrade.tunnel.closeForRestart() {
 		return nil
 	}
 	return err
