@@ -169,7 +169,7 @@ func (b *RemoteBucket) request(m *nats.Msg) (*nats.Msg, error) {
 	if err != nil {
 		return nil, err
 	}
-	reply, err := conn.RequestMsg(m, remoteTimeout)
+	reply, err := awaitResponder(func() (*nats.Msg, error) { return conn.RequestMsg(m, remoteTimeout) })
 	switch {
 	case errors.Is(err, nats.ErrMaxPayload):
 		err = fmt.Errorf("%w, %d bytes", ErrTooLarge, conn.MaxPayload())
@@ -179,6 +179,19 @@ func (b *RemoteBucket) request(m *nats.Msg) (*nats.Msg, error) {
 		b.remote.buckets.Delete(b.id) // the bucket may have been deleted
 	}
 	return reply, err
+}
+
+// awaitResponder repeats a request for up to a second while no server subscribes to its subject, as happens just after a bucket
+// was created or its leader changed. Such a request has reached nobody, so a write still applies only once.
+func awaitResponder(send func() (*nats.Msg, error)) (*nats.Msg, error) {
+	const repeats, pause = 10, 100 * time.Millisecond
+	for attempt := 0; ; attempt++ {
+		reply, err := send()
+		if !errors.Is(err, nats.ErrNoResponders) || attempt == repeats {
+			return reply, err
+		}
+		time.Sleep(pause)
+	}
 }
 
 // call sends a request about the stream to the cluster's API.
