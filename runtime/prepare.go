@@ -111,8 +111,8 @@ var errPreloadDiscarded = errors.New("the program discarded its startup")
 
 // warmUpFault means that a program has to be started again, without its warm-up requests.
 type warmUpFault struct {
-	path       string // of the request at fault; "" = unknown
-	unfinished bool   // otherwise it has drawn random values
+	path       string // the path of the request that caused the fault, or "" if it is unknown
+	unfinished bool   // true if the request did not finish, and false if it drew random values
 }
 
 func (f *warmUpFault) Error() string {

@@ -25,7 +25,7 @@ import (
 type world struct {
 	t     testing.TB
 	state *state.Service
-	queue *queue.Runner // of the running process
+	queue *queue.Runner // the queue runner that start last created
 	got   chan string   // the events that the function received: kind, subject, id
 
 	mu   sync.Mutex // guards view

@@ -70,7 +70,7 @@ func TestObjectsCanReadWhileTheDiskIsTooFullForAnElection(t *testing.T) {
 
 		full.Store(false)
 		if time.Sleep(5 * time.Second); !errors.Is(o.Put(ctx, Pair{"k", "stale"}), replica.ErrNotLeader) {
-			t.Error("an instance has outlived the election")
+			t.Error("an instance from the read-only period did not get ErrNotLeader after the election")
 		}
 		w.must(w.Lead(w.group))
 		time.Sleep(time.Second)

@@ -41,7 +41,7 @@ func (f *File) freesPages() bool {
 // overwrites counts the bytes that each group has changed since its shortage of space began.
 type overwrites struct {
 	mu    sync.Mutex             // guards bytes
-	bytes map[*replica.Group]int // only of the groups that are short of space
+	bytes map[*replica.Group]int // has entries only for the groups that are short of space
 }
 
 // spent returns a group's count. It also starts or ends the counting.
