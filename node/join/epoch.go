@@ -3,7 +3,6 @@ package join
 import (
 	"context"
 	"crypto/ed25519"
-	"crypto/x509"
 	"errors"
 	"fmt"
 	"slices"
@@ -19,11 +18,7 @@ import (
 // The epoch must follow the one with the known genesis record and must have been started by a trusted operator. The
 // node's certificate must belong to that epoch.
 func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted func(ed25519.PublicKey) bool) (e record.Epoch, err error) {
-	var shown *x509.Certificate
-	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(root *x509.Certificate) error {
-		shown = root
-		return nil
-	}))
+	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, nil))
 	if err != nil {
 		return e, err
 	}
@@ -39,12 +34,13 @@ func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, tru
 	}
 	now := epochs[len(epochs)-1]
 	before := slices.IndexFunc(epochs, func(e record.Epoch) bool { return e.ID == known })
+	shown, ok := identity.PeerRoot(c.TLS())
 	switch {
 	case before < 0 || before == len(epochs)-1:
 		return e, fmt.Errorf("the node belongs to cluster %s, and was not restored from a backup of the cluster that this machine knows", now.Genesis.Cluster)
 	case !trusted(now.Genesis.Operator):
 		return e, fmt.Errorf("the node's cluster was restored by key %s, which is not a known operator key", record.KeyIDOf(now.Genesis.Operator))
-	case shown == nil || !slices.Equal(shown.Raw, now.Genesis.Root):
+	case !ok || !slices.Equal(shown.Raw, now.Genesis.Root):
 		return e, errors.New("the node's certificate was not issued by the restored cluster that the node claims to belong to")
 	}
 	return now, nil

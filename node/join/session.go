@@ -85,11 +85,7 @@ func openRenewalSession(ctx context.Context, root *x509.Certificate, addr string
 func (s *joinSession) connect(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
-	var presented *x509.Certificate
-	c, err := s.dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, func(root *x509.Certificate) error {
-		presented = root
-		return nil
-	}))
+	c, err := s.dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, nil))
 	if err != nil {
 		return fmt.Errorf("no response on the node's mesh port: check the address and that a firewall lets UDP "+
 			"through, or TCP on the same port: %w", err)
@@ -97,7 +93,7 @@ func (s *joinSession) connect(ctx context.Context, addr string) error {
 	s.client, s.addr = c, addr
 	b, err := s.get(ctx, "/genesis")
 	if err == nil {
-		err = s.verifyGenesis(b, presented)
+		err = s.verifyGenesis(b)
 	}
 	if err != nil {
 		c.Close()
@@ -114,7 +110,7 @@ func (s *joinSession) reconnect(ctx context.Context) error {
 	return s.connect(ctx, s.addr)
 }
 
-func (s *joinSession) verifyGenesis(b []byte, presented *x509.Certificate) error {
+func (s *joinSession) verifyGenesis(b []byte) error {
 	epochs, err := record.OpenGenesis(b)
 	if err != nil {
 		return err
@@ -125,7 +121,8 @@ func (s *joinSession) verifyGenesis(b []byte, presented *x509.Certificate) error
 		return fmt.Errorf("this node belongs to a different cluster (%s) than the token: check the address, or create "+
 			"a token there", g.Cluster)
 	}
-	if presented == nil || !bytes.Equal(presented.Raw, g.Root) {
+	presented, ok := identity.PeerRoot(s.client.TLS())
+	if !ok || !bytes.Equal(presented.Raw, g.Root) {
 		return errors.New("this node's certificate does not belong to the token's cluster: the connection may be intercepted")
 	}
 	s.epoch, s.genesis, s.rootCert = now, g, presented

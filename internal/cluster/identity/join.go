@@ -30,6 +30,9 @@ func (n *Node) JoinServerTLS(alpn string) *tls.Config {
 // JoinClientTLS returns the client configuration for a cluster whose root is not known yet. The server must present a
 // valid node chain including a root, and check decides whether to trust that root. If check is nil, the caller must
 // verify PeerRoot before it sends sensitive data or trusts a response.
+//
+// One dial can make several concurrent handshakes, over UDP and TCP, and each calls check. Only PeerRoot identifies the
+// root of the connection that the dial returns.
 func JoinClientTLS(alpn string, check func(root *x509.Certificate) error) *tls.Config {
 	return clientTLS(alpn, func(cs tls.ConnectionState) error {
 		root, err := verifyWithRoot(cs.PeerCertificates)
