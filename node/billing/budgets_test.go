@@ -92,6 +92,24 @@ func (c *cluster) load(b *Budgets, function string, each time.Duration, n int) (
 	return fuel
 }
 
+// A guest's background work is charged from its own goroutine while the request ends. The race detector checks this.
+func TestSpendingCanBeChargedWhileRequestEnds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, time.Now(), "fra-1")
+		nodes := c.spenders(fuelBudget("f", "600"))
+		stop := c.run(nodes)
+		defer stop()
+		s, err := nodes["fra-1"].For("f").Begin(t.Context(), nil)
+		if err != nil || s == nil {
+			t.Fatalf("Begin returned %v, %v", s, err)
+		}
+		var background sync.WaitGroup
+		background.Go(func() { s.Add(&usage.Counts{Fuel: 1000}) })
+		s.End()
+		background.Wait()
+	})
+}
+
 // Each node, including the budget's coordinator, is restarted in turn under load. No node's spending may be forgotten.
 func TestBudgetSpendingIsRememberedAcrossNodeRestarts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {

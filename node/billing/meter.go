@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/budget"
@@ -38,7 +39,9 @@ func (e *SpentError) Error() string {
 type Spending struct {
 	meter             *Meter
 	reservedPerBudget []float64
-	spentPerBudget    []float64
+
+	mu             sync.Mutex // guards spentPerBudget; a guest may outlive its response, so Add may overlap End
+	spentPerBudget []float64
 }
 
 // Begin reserves budget for a request, or returns a SpentError if a budget is used up. If it has to wait for the
@@ -68,6 +71,8 @@ func (s *Spending) Add(c *usage.Counts) {
 	if s == nil {
 		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for i, p := range s.meter.enforcedBudgets {
 		cost := p.prices.cost(c)
 		s.spentPerBudget[i] += cost
@@ -83,6 +88,8 @@ func (s *Spending) End() {
 	if s == nil {
 		return
 	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
 	for i, r := range s.reservedPerBudget {
 		s.meter.enforcedBudgets[i].allowance.Give(r, s.spentPerBudget[i])
 	}
