@@ -68,6 +68,24 @@ func TestForwardedRequestReturnsResponseAndWorkerLoad(t *testing.T) {
 	}
 }
 
+// The first read of the body sends the buffered response head together with 100 Continue.
+func TestHandlerCanAskForBodyAfterWritingResponseHeader(t *testing.T) {
+	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
+		w.WriteHeader(http.StatusOK)
+		b, err := io.ReadAll(r.Body)
+		if err != nil {
+			t.Error(err)
+		}
+		_, _ = w.Write(b)
+	})
+	want := strings.Repeat("x", 100)
+	r := request(t, "POST", "http://f/", want)
+	r.Header.Set("Expect", "100-continue")
+	if _, got := hopOK(t, a, "b", r); got != want {
+		t.Errorf("got %q, want %q", got, want)
+	}
+}
+
 func TestForwardedResponsesFollowHTTPBodyAndStatusRules(t *testing.T) {
 	tests := []struct {
 		name    string

@@ -160,6 +160,7 @@ func (w *responder) acceptAndRequestBody() error {
 		w.continueSent = true
 		w.writeInterim(http.StatusContinue, nil)
 	}
+	w.sizeFieldOffset = 0 // the flush also sends a buffered head
 	return toStreamError(w.w.flush())
 }
 
