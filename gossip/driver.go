@@ -31,6 +31,7 @@ func (g *Gossip) stepCore(e Event) Effects {
 	defer g.mu.Unlock()
 	start := time.Now()
 	out := g.core.Step(start, e)
+	g.scheduleTick(out.Wake) // under the lock, so that an earlier step cannot overwrite the time
 	if out.Desired {
 		g.metrics.Held.Set(float64(g.core.records.len()))
 		g.metrics.State.Set(float64(g.core.records.bytes))
@@ -55,7 +56,6 @@ func (g *Gossip) performEffects(out Effects) {
 	if out.Outrun.Node != "" {
 		g.localStatus.raiseIncarnation(&out.Outrun, time.Now())
 	}
-	g.scheduleTick(out.Wake)
 	for _, r := range out.Replies {
 		deliverResult(&g.coreDriver, g.replyChans, r.Number, r)
 	}
