@@ -24,7 +24,7 @@ import (
 // requestState holds the state of one client request until its response is complete.
 type requestState struct {
 	proxy                  *Proxy
-	clientSession          *conn.Session // the client connection; nil if unknown
+	clientSession          *conn.Session // the client connection; nil if unknown, and for ServeFunction
 	startedAt              time.Time
 	clientRequest          *http.Request // the original request; never modified
 	outRequest             *http.Request // the request to forward; nil until it has been routed
@@ -90,13 +90,19 @@ func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *requestState {
 	r, up := parseWebSocketUpgrade(w, r)
-	v := &requestState{proxy: p, clientSession: conn.SessionOf(r.Context()), startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, targetFunction: target}
+	v := &requestState{proxy: p, startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, targetFunction: target}
+	session := conn.SessionOf(r.Context())
+	// A call from a function inherits the context of the client's request. It does not use that connection, and may
+	// run concurrently with the request and with other calls.
+	if target == nil {
+		v.clientSession = session
+	}
 	v.clientSession.GiveWay(r, v.startedAt)
 	v.meta = requestMeta{id: newRequestID(), entryRegion: p.cfg.Region, httpVersion: r.Proto, triggerKind: perigee.TriggerFrom(r.Context())}
 	client, proto := p.clientOf(r, v.clientSession)
 	v.meta.clientIP, v.meta.scheme = client.Text, proto
 	near := p.cfg.Region
-	by, passed := v.clientSession.PassedFrom()
+	by, passed := session.PassedFrom()
 	if passed {
 		near = by.Region
 	}

@@ -3,10 +3,12 @@ package edgeproxy
 import (
 	"net/http"
 	"net/http/httptest"
+	"sync"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/conn"
 )
 
 // A trigger reaches its own function, although a rate limit applies to clients and an EU-only function owns
@@ -39,4 +41,25 @@ func TestTriggerBypassesRoutesAndClientRateLimit(t *testing.T) {
 	equal(t, "no revision declares the trigger", serve("queue", Target{Function: "hello", Accepts: never}), http.StatusServiceUnavailable)
 	equal(t, "the function's own residency", serve("queue", Target{Function: "api"}), http.StatusServiceUnavailable)
 	equal(t, "not a trigger", serve("", Target{Function: "hello"}), http.StatusPermanentRedirect)
+}
+
+// recorderWithDeadline accepts write deadlines, as the writer of a call between functions does.
+type recorderWithDeadline struct{ *httptest.ResponseRecorder }
+
+func (recorderWithDeadline) SetWriteDeadline(time.Time) error { return nil }
+
+// Calls from a function inherit the context of its client, whose connection state belongs to one request at a time.
+func TestConcurrentFunctionCallsLeaveClientConnectionAlone(t *testing.T) {
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
+	ctx, session := conn.WithSession(t.Context(), func() {})
+	var calls sync.WaitGroup
+	for range 2 {
+		calls.Go(func() {
+			rec := recorderWithDeadline{httptest.NewRecorder()}
+			p.ServeFunction(rec, request("GET", "/", nil).WithContext(ctx), Target{Function: "hello"})
+			equal(t, "status", rec.Code, http.StatusOK)
+		})
+	}
+	calls.Wait()
+	equal(t, "the connection's write deadline counts as extended", !session.ArmedWrite.IsZero(), false)
 }
