@@ -202,11 +202,12 @@ func (c *Call) sendOutgoingRequest(r *outgoingRequest, o requestOptions) (*futur
 		r.pipe.attachToRequest(out)
 	}
 	if o.connectTimeout > 0 { // only matters for new connections
-		timer := (*time.Timer)(nil)
+		// The timer exists before the hooks run. HTTP/2 can call GotConn without GetConn, and the requests of a called
+		// function inherit the hooks and run them concurrently.
+		timer := time.AfterFunc(time.Hour, func() { stop(httpError(httpErrConnectTimeout)) })
+		timer.Stop()
 		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{
-			GetConn: func(string) {
-				timer = time.AfterFunc(o.connectTimeout, func() { stop(httpError(httpErrConnectTimeout)) })
-			},
+			GetConn: func(string) { timer.Reset(o.connectTimeout) },
 			GotConn: func(httptrace.GotConnInfo) { timer.Stop() },
 		})
 	}
