@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"sync"
 	"time"
 
@@ -315,6 +316,7 @@ type requestBodyPipe struct {
 	sending  bool
 	closeErr error         // returned once buf is drained; io.EOF for a complete body
 	changed  chan struct{} // closed and replaced on each change
+	trailer  http.Header   // the request's declared trailers, which Read fills at the end of the body
 }
 
 // attachToRequest sets the pipe as the body of r.
@@ -326,19 +328,35 @@ func (b *requestBodyPipe) attachToRequest(r *http.Request) {
 	if n, err := strconv.ParseInt(r.Header.Get("Content-Length"), 10, 64); err == nil && n >= 0 {
 		r.ContentLength = n
 	}
-	r.Trailer = b.body.trailer
 	if b.closeErr == io.EOF {
-		r.ContentLength = int64(len(b.buf))
-	} else if names := r.Header["Trailer"]; len(names) > 0 { // trailer values are set when the body finishes
-		r.Trailer = http.Header{}
-		for _, name := range names {
-			r.Trailer[http.CanonicalHeaderKey(name)] = nil
+		r.Trailer = b.body.trailer
+		if len(r.Trailer) == 0 || r.ContentLength >= 0 {
+			r.ContentLength = int64(len(b.buf))
 		}
-		b.body.trailer = r.Trailer
+	} else {
+		b.trailer = declaredTrailers(r.Header)
+		r.Trailer = b.trailer
+	}
+	if len(r.Trailer) > 0 && r.ContentLength < 0 {
+		// Otherwise net/http may probe the body in a goroutine, which would fill the trailers while it lists their names.
+		r.TransferEncoding = []string{"chunked"}
 	}
 	if r.ContentLength != 0 {
 		r.Body = b
 	}
+}
+
+// declaredTrailers returns the trailers that h declares, without values, or nil if there are none.
+func declaredTrailers(h http.Header) (trailer http.Header) {
+	for _, line := range h["Trailer"] {
+		for name := range strings.FieldsFuncSeq(line, func(r rune) bool { return r == ',' || r == ' ' || r == '\t' }) {
+			if trailer == nil {
+				trailer = http.Header{}
+			}
+			trailer[http.CanonicalHeaderKey(name)] = nil
+		}
+	}
+	return trailer
 }
 
 // notifyLocked wakes all waiters. The caller holds mu.
@@ -406,6 +424,12 @@ func (b *requestBodyPipe) Read(p []byte) (int, error) {
 			return n, nil
 		}
 		end, changed := b.closeErr, b.changed
+		if end == io.EOF { // the reader owns the map, so the guest's goroutine cannot fill it
+			for name := range b.trailer {
+				b.trailer[name] = b.body.trailer[name]
+			}
+			b.trailer = nil
+		}
 		b.mu.Unlock()
 		if end != nil {
 			return 0, end
