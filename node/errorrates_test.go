@@ -39,51 +39,67 @@ var (
 func TestVerdictFollowsWhatClientsOfAnotherGatewaySee(t *testing.T) {
 	f := cluster(t, "fra", "ams")
 	ctx, operator, gateway := t.Context(), f.Member("fra-1").Client(), f.Member("ams-1")
-	// expect sends requests to a function until the verdict and its summary are as wanted.
-	expect := func(function, want string) (h admin.Health) {
+	// expect sends requests to a function until the verdict and its summary are as wanted, and check accepts the problems.
+	// check may be nil. A single status can be incomplete, because it does not wait long for the other node.
+	expect := func(function, want string, check func([]admin.Problem) error) {
 		t.Helper()
-		eventually(t, time.Minute, want, func() (err error) {
+		eventually(t, time.Minute, want, func() error {
 			for i := 0; i < 4 && function != ""; i++ {
 				_, _ = get(ctx, f, gateway, function) // the verdict shows a failure
 			}
-			if h, err = operator.Health(ctx); err == nil && string(h.Verdict)+": "+h.Summary != want {
+			h, err := operator.Health(ctx)
+			if err == nil && string(h.Verdict)+": "+h.Summary != want {
 				return fmt.Errorf("%+v", h)
 			}
-			return err
+			if err != nil || check == nil {
+				return err
+			}
+			return check(h.Problems)
 		})
-		return h
 	}
 
 	preview := deployThrowing(t, f, "", shopPreview)
 	for range 10 {
 		_, _ = get(ctx, f, gateway, preview)
 	}
-	if h := expect(preview, "healthy: no problems"); len(h.Problems) != 1 || h.Problems[0].Subject.Function != preview {
-		t.Errorf("a failing preview is not listed: %+v", h)
-	}
+	expect(preview, "healthy: no problems", func(problems []admin.Problem) error {
+		if len(problems) != 1 || problems[0].Subject.Function != preview {
+			return fmt.Errorf("a failing preview is not listed: %+v", problems)
+		}
+		return nil
+	})
 	staging := deployThrowing(t, f, "", shopStaging)
-	expect(staging, "degraded: function shop-staging is failing")
+	expect(staging, "degraded: function shop-staging is failing", nil)
 
 	deployThrowing(t, f, "shop", perigee.Environment{})
-	p := expect("shop", "critical: 2 functions are failing").Problems[0]
-	if !strings.Contains(p.Message, "TypeError: no cart") || !strings.Contains(p.Message, "deployed shop ") || !strings.HasPrefix(p.Command, "perigee tail shop ") {
-		t.Errorf("the problem lacks its cause, change or command: %+v", p)
-	}
+	expect("shop", "critical: 2 functions are failing", func(problems []admin.Problem) error {
+		p := problems[0]
+		if !strings.Contains(p.Message, "TypeError: no cart") || !strings.Contains(p.Message, "deployed shop ") || !strings.HasPrefix(p.Command, "perigee tail shop ") {
+			return fmt.Errorf("the problem lacks its cause, change or command: %+v", p)
+		}
+		return nil
+	})
 	const metered = "name = \"metered\"\nwasm = \"f.wasm\"\nbudget = { amount = \"%d\", price = { requests = \"1\" } }"
 	noError(t, f.Deploy(ctx, fmt.Sprintf(metered, 3), string(wasmtest.Answer("hi"))))
 	for range 12 {
 		_, _ = get(ctx, f, gateway, "metered")
 	}
-	expect("metered", "critical: 2 functions are failing; the budget of metered is spent")
+	expect("metered", "critical: 2 functions are failing; the budget of metered is spent", nil)
 
 	for scope, want := range map[string]admin.Verdict{"blog": admin.VerdictHealthy, staging: admin.VerdictDegraded} {
 		team := loginWith(t, f, record.Scope{Functions: []string{scope}})
-		s, err := team.ClusterStatus(ctx)
-		noError(t, err)
-		text, _ := json.Marshal(s.Health)
-		if others := strings.ReplaceAll(string(text), scope, ""); s.Verdict != want || strings.Contains(others, "shop") || strings.Contains(others, "metered") {
-			t.Errorf("a key for %s sees %s", scope, text)
-		}
+		eventually(t, time.Minute, "a key for "+scope+" gets the verdict "+string(want), func() error {
+			s, err := team.ClusterStatus(ctx)
+			noError(t, err)
+			text, _ := json.Marshal(s.Health)
+			if others := strings.ReplaceAll(string(text), scope, ""); strings.Contains(others, "shop") || strings.Contains(others, "metered") {
+				t.Fatalf("a key for %s sees %s", scope, text)
+			}
+			if s.Verdict != want {
+				return fmt.Errorf("%s", text)
+			}
+			return nil
+		})
 		list, err := team.Functions(ctx)
 		if err != nil || slices.ContainsFunc(list, func(fn admin.FunctionStatus) bool { return fn.OutOfScope == (fn.Name == scope) }) {
 			t.Errorf("the functions outside the scope %s are not marked: %v", scope, err)
@@ -93,5 +109,5 @@ func TestVerdictFollowsWhatClientsOfAnotherGatewaySee(t *testing.T) {
 	// A fix ends each problem without further requests.
 	noError(t, f.Deploy(ctx, fmt.Sprintf(metered, 1000), string(wasmtest.Answer("hi"))))
 	noError(t, f.Deploy(ctx, "name = \"shop\"\nwasm = \"f.wasm\"", string(wasmtest.Answer("fixed"))))
-	expect("", "degraded: function shop-staging is failing")
+	expect("", "degraded: function shop-staging is failing", nil)
 }
