@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -142,6 +143,21 @@ func (w *world) awaitEmptyQueues() {
 	}
 }
 
+// awaitNodeDiedCursor waits until the trigger for dead nodes has stored its first cursor. A node that dies before that
+// counts as having died before the trigger was added.
+func (w *world) awaitNodeDiedCursor() {
+	w.t.Helper()
+	r := New(Config{Self: "a", View: w.View, Resting: func() bool { return false }, State: w.state.Do})
+	for j := range r.assignedSubscriptions() {
+		if j.trigger.Event == perigee.EventNodeDied {
+			poll.Until(w.t, "the trigger for dead nodes has a cursor", func() bool {
+				cursor, err := r.readCursor(w.t.Context(), j)
+				return err == nil && cursor.position != ""
+			})
+		}
+	}
+}
+
 // The node is restarted, and also dies between delivering an event and recording it.
 func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	w := newWorld(t, perigee.Trigger{State: "cart", Path: "/changed"}, perigee.Trigger{Event: perigee.EventDeploy, Path: "/deployed"},
@@ -169,6 +185,7 @@ func TestEventsAreDeliveredOnceAcrossRestarts(t *testing.T) {
 	})
 	w.want("event /deployed other")
 
+	w.awaitNodeDiedCursor()
 	w.forgetful.Store(true)
 	w.died("b", perigee.NodeDead, 7)
 	w.want("event /died b")
