@@ -1,6 +1,7 @@
 package webcert
 
 import (
+	"net/http"
 	"net/http/httptest"
 	"strings"
 	"testing"
@@ -16,9 +17,10 @@ func TestAnotherIssuerTakesOverWhenTheCAIsUnreachable(t *testing.T) {
 	t.Parallel()
 	ca := acmetest.NewCA(t)
 	s, _ := certified(t, ca)
-	closed := httptest.NewServer(nil)
-	closed.Close()
-	client, err := acme.New(acme.Config{Directory: closed.URL + "/dir", Logger: s.Log})
+	// The server drops every connection. It keeps its port, so that no server of another test can respond there.
+	broken := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) { panic(http.ErrAbortHandler) }))
+	t.Cleanup(broken.Close)
+	client, err := acme.New(acme.Config{Directory: broken.URL + "/dir", Logger: s.Log})
 	if err != nil {
 		t.Fatal(err)
 	}
