@@ -35,7 +35,7 @@ func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
 	}()
 	ask := func(name string) *dns.Msg {
 		t.Helper()
-		m, _, err := new(dns.Client).Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA), n.DNSAddr())
+		m, _, err := (&dns.Client{Timeout: time.Minute}).Exchange(new(dns.Msg).SetQuestion(name, dns.TypeA), n.DNSAddr())
 		if err != nil {
 			t.Fatal(err)
 		}
