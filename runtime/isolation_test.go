@@ -2,6 +2,7 @@ package runtime_test
 
 import (
 	"bytes"
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -90,7 +91,13 @@ func scribble(t *testing.T, r *runtime.Runtime, id perigee.RevisionID, n int, se
 		for _, v := range []int{96 + rng.IntN(scribblerPages<<16-40_000), kind, 1 + rng.Int()&0x7fffffff, rng.IntN(30_000)} {
 			body = binary.LittleEndian.AppendUint32(body, uint32(v))
 		}
-		w, _, err := invoke(t, r, id, httptest.NewRequest("POST", "/", &scribblerBody{body, n%200 == 0}))
+		timeout := time.Minute
+		if kind == 2 {
+			timeout = 2 * time.Second // the guest spins until its deadline
+		}
+		ctx, cancel := context.WithTimeout(t.Context(), timeout)
+		w, _, err := invoke(t, r, id, httptest.NewRequestWithContext(ctx, "POST", "/", &scribblerBody{body, n%200 == 0}))
+		cancel()
 		var guest *runtime.GuestError
 		if fails := kind == 1 || kind == 2 || kind == 4; fails != errors.As(err, &guest) || (!fails && err != nil) {
 			t.Errorf("kind %d: %v", kind, err)
@@ -128,7 +135,7 @@ func TestRequestsSeeNoStateOfEarlierRequests(t *testing.T) {
 	wasm := scribbler().Bytes()
 	answers := func(isolation string, reuse bool, n int) map[string]int {
 		r := open(t, runtime.Config{Logger: slog.New(slog.DiscardHandler), DisableReuse: !reuse})
-		err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: wasm, Files: scribbled, Isolation: isolation, Limits: perigee.Limits{Timeout: perigee.Duration(2 * time.Second)}})
+		err := r.Load(t.Context(), "f", runtime.Spec{Function: "f", Wasm: wasm, Files: scribbled, Isolation: isolation})
 		if err != nil {
 			t.Fatal(err)
 		}
