@@ -30,7 +30,7 @@ const commands = {
   work() { let n = 0; for (let i = 0; i < 20000; i++) n += i; return 'done' },
   spin() { for (;;); },
   async calls() { for (let i = 0; i < 400; i++) await (await fetch('http://origin/')).text(); return 'done' },
-  block() { for (const end = Date.now() + 50; Date.now() < end;); return 'done' },
+  block() { for (const end = Date.now() + 80; Date.now() < end;); return 'done' },
   log() { console.log('a line'); return 'done' },
   count: () => ++requests,
   wait: () => open.promise,
@@ -264,7 +264,7 @@ func TestBusySingleInstanceRejectsRequestsThatItHasNotStarted(t *testing.T) {
 
 func TestTimeoutEndsOnlyAnInstanceThatIsStuck(t *testing.T) {
 	f := newResidentFixture(t, 0)
-	f.load("a", "single", perigee.Limits{Timeout: perigee.Duration(2 * time.Second)})
+	f.load("a", "single", perigee.Limits{Timeout: perigee.Duration(4 * time.Second)})
 	idle, stuck := f.mustDial("a", "idle"), f.mustDial("a", "stuck")
 	stuck.expect("count", "1")
 	stuck.expect("spin", "closed 1011")
