@@ -239,8 +239,8 @@ func TestSingleInstanceServesRequestsConcurrently(t *testing.T) {
 	f.load("a", "single", perigee.Limits{}) // as when a secret changes
 	s.expect("", "closed 1012")
 	s = f.mustDial("a", "key")
-	f.budgetSpent.Store(true)
 	s.expect("count", "1")
+	f.budgetSpent.Store(true)
 	s.expect("", "closed 1013")
 }
 
