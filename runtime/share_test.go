@@ -51,7 +51,7 @@ func (b *pages) Read(p []byte) (int, error) {
 
 // After a request that used much memory, the function must still have room for as many small requests as before.
 func TestMemoryHungryRequestDoesNotReduceLaterConcurrency(t *testing.T) {
-	r := open(t, runtime.Config{MemoryBudget: 256 * perigee.MiB})
+	r := open(t, runtime.Config{MemoryBudget: 256 * perigee.MiB, DisableLimit: true}) // only memory may refuse a request
 	load(t, r, "f", swelling().Bytes(), perigee.Limits{Memory: 128 * perigee.MiB})
 	post := func(b *pages) (runtime.Usage, error) {
 		_, u, err := invoke(t, r, "f", httptest.NewRequest("POST", "/", b))
