@@ -157,6 +157,11 @@ func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 	}
 }
 
+// patientWriter lets a request wait in the CPU limiter for seconds, because no other node can take it.
+type patientWriter struct{ *httptest.ResponseRecorder }
+
+func (patientWriter) Alone() bool { return true }
+
 func TestSpinningGuestsTimeOutWhileOtherGuestsKeepResponding(t *testing.T) {
 	r := open(t, runtime.Config{Slots: 64})
 	load(t, r, "good", Answer("fine"), perigee.Limits{})
@@ -168,13 +173,14 @@ func TestSpinningGuestsTimeOutWhileOtherGuestsKeepResponding(t *testing.T) {
 	for range 8 {
 		wg.Go(func() {
 			var guest *runtime.GuestError
-			if _, _, err := invoke(t, r, "loop", get("/")); !errors.As(err, &guest) || guest.Kind != runtime.GuestDeadline {
+			if _, err := r.Invoke(t.Context(), "loop", patientWriter{httptest.NewRecorder()}, get("/"), nil); !errors.As(err, &guest) || guest.Kind != runtime.GuestDeadline {
 				t.Errorf("loop: %v", err)
 			}
 		})
 		wg.Go(func() {
 			for range 20 {
-				if w, _, err := invoke(t, r, "good", get("/")); err != nil || w.Body.String() != "fine" {
+				w := patientWriter{httptest.NewRecorder()}
+				if _, err := r.Invoke(t.Context(), "good", w, get("/"), nil); err != nil || w.Body.String() != "fine" {
 					t.Errorf("good: %q, %v", w.Body, err)
 				}
 			}
