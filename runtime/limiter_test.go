@@ -3,6 +3,7 @@ package runtime_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http/httptest"
 	"sync"
 	"testing"
@@ -11,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -79,14 +81,17 @@ func TestCPUOverloadRefusesRequestsOnlyForCPUBoundFunction(t *testing.T) {
 			t.Fatalf("%d requests that compute do not count", limit)
 		}
 	}
-	w, usage, err := invoke(t, r, "greedy", get("/"))
 	full := (*runtime.Overload)(nil)
-	if !errors.As(err, &full) || full.Limit != runtime.LimitNodeProcessor || usage.Start != "" || len(w.Header()) > 0 {
-		t.Errorf("one more than %d: %v", limit, err)
-	}
-	if load, _ := r.Stats("greedy"); load.InFlight < load.Slots || int(load.Slots) > limit {
-		t.Errorf("a full node says %+v", load)
-	}
+	poll.NoError(t, time.Minute, "the node to report that it is full", func() error { // it does so for a second after a refusal
+		w, usage, err := invoke(t, r, "greedy", get("/"))
+		if !errors.As(err, &full) || full.Limit != runtime.LimitNodeProcessor || usage.Start != "" || len(w.Header()) > 0 {
+			t.Errorf("one more than %d: %v", limit, err)
+		}
+		if load, _ := r.Stats("greedy"); load.InFlight < load.Slots || int(load.Slots) > limit {
+			return fmt.Errorf("it says %+v", load)
+		}
+		return nil
+	})
 	if w, _, err := invoke(t, r, "modest", get("/")); err != nil || w.Body.String() != "fine" {
 		t.Errorf("the neighbour: %v, %q", err, w.Body)
 	}
