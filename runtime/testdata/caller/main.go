@@ -170,10 +170,13 @@ func abandon(w http.ResponseWriter, r *http.Request) {
 		fmt.Fprint(w, <-abandoned)
 		return
 	}
+	started := make(chan struct{})
 	go func() {
+		close(started)
 		_, err := http.Get(r.FormValue("url"))
 		abandoned <- err
 	}()
+	<-started // after a stall, the sleep alone would end before the goroutine has run
 	time.Sleep(time.Millisecond)
 }
 
