@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // The program uses only the standard library.
@@ -133,27 +134,31 @@ func TestStandardLibraryGoCGIProgramServesRequests(t *testing.T) {
 		}
 	})
 	t.Run("events", func(t *testing.T) {
-		began := time.Now()
-		res, err := client.Get(srv.URL + "/events")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer res.Body.Close()
-		times := []time.Duration{time.Since(began)} // the arrival of the headers, which precede the first event
-		lines := bufio.NewScanner(res.Body)
-		for lines.Scan() {
-			if strings.HasPrefix(lines.Text(), "data: ") {
-				times = append(times, time.Since(began))
+		// A client that stalls reads two events at once, so one undisturbed attempt is enough.
+		poll.NoError(t, time.Minute, "the events to arrive one by one", func() error {
+			began := time.Now()
+			res, err := client.Get(srv.URL + "/events")
+			if err != nil {
+				t.Fatal(err)
 			}
-		}
-		if len(times) != 4 || lines.Err() != nil {
-			t.Fatalf("%v, %v", times, lines.Err())
-		}
-		for i := range 3 {
-			if d := times[i+1] - times[i]; d < 20*time.Millisecond {
-				t.Errorf("event %d came %v after what is before it: %v", i, d, times)
+			defer res.Body.Close()
+			times := []time.Duration{time.Since(began)} // the arrival of the headers, which precede the first event
+			lines := bufio.NewScanner(res.Body)
+			for lines.Scan() {
+				if strings.HasPrefix(lines.Text(), "data: ") {
+					times = append(times, time.Since(began))
+				}
 			}
-		}
+			if len(times) != 4 || lines.Err() != nil {
+				t.Fatalf("%v, %v", times, lines.Err())
+			}
+			for i := range 3 {
+				if d := times[i+1] - times[i]; d < 20*time.Millisecond {
+					return fmt.Errorf("event %d came %v after what is before it: %v", i, d, times)
+				}
+			}
+			return nil
+		})
 	})
 	t.Run("ends", func(t *testing.T) {
 		const ok = "Content-Type: text/plain\r\n\r\nhi"
