@@ -218,6 +218,8 @@ func TestSmuggledRequestIsNotServed(t *testing.T) {
 
 // The client sends single bytes, just often enough to avoid the stall timeout.
 func TestBodyBelowMinimumRateIsCutOff(t *testing.T) {
+	t.Parallel()     // the test mostly waits
+	const size = 100 // 5 s
 	for _, begun := range []bool{false, true} {
 		began := make(chan struct{})
 		p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(w http.ResponseWriter, r *http.Request) {
@@ -227,14 +229,14 @@ func TestBodyBelowMinimumRateIsCutOff(t *testing.T) {
 			close(began)
 			_, err := io.Copy(io.Discard, r.Body)
 			fmt.Fprint(w, err)
-		}), newHops(), withTLS(t, newCA(t)), func(c *Config) { c.StallTimeout, c.MinBodyRate = time.Second, 1000 })
+		}), newHops(), withTLS(t, newCA(t)), func(c *Config) { c.StallTimeout, c.MinBodyRate = longestPause, 1000 })
 		run(t, p)
 		_, addr := p.Addrs()
 		conn := dialFrom(t, "127.0.0.1", addr)
-		_, _ = fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: %s\r\nContent-Length: 30\r\n\r\n", testHost)
+		_, _ = fmt.Fprintf(conn, "POST / HTTP/1.1\r\nHost: %s\r\nContent-Length: %d\r\n\r\n", testHost, size)
 		<-began
 		go func() {
-			for range 30 {
+			for range size {
 				time.Sleep(50 * time.Millisecond)
 				if _, err := conn.Write([]byte{'x'}); err != nil {
 					return

@@ -42,7 +42,7 @@ func TestIdleTimeoutIsExtendedByActivity(t *testing.T) {
 // An upload or a response may take longer than limits.timeout while data flows. An idle guest is still stopped.
 func TestFunctionTimeoutDoesNotEndTransferWhileDataFlows(t *testing.T) {
 	t.Parallel() // the test mostly waits
-	const limit, lasts = time.Second, 1200 * time.Millisecond
+	const limit, lasts = longestPause, longestPause + 200*time.Millisecond
 	trickle := func(w io.Writer) (n int) {
 		for began := time.Now(); time.Since(began) < lasts; time.Sleep(10 * time.Millisecond) {
 			if _, err := w.Write([]byte("x")); err != nil {

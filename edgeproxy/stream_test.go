@@ -281,30 +281,37 @@ func TestStalledRequestBodyReturns408(t *testing.T) {
 	})
 }
 
-// The upload takes much longer than the stall timeout, but never pauses.
+// longestPause is the timeout in tests whose transfers must not time out. A busy machine can stall for 3 s.
+const longestPause = 4 * time.Second
+
+// The upload takes longer than the stall timeout, but never pauses.
 func TestSlowSteadyUploadIsNotAStall(t *testing.T) {
-	t.Parallel() // the test mostly waits
+	t.Parallel()      // the test mostly waits
+	const parts = 100 // 5 s
 	for version := 1; version <= 3; version++ {
-		ca := newCA(t)
-		local := newLocal(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
-		p := serving(t, ca, here, local, func(c *Config) { c.StallTimeout = time.Second })
-		pr, pw := io.Pipe()
-		go func() {
-			tick := time.NewTicker(50 * time.Millisecond)
-			defer tick.Stop()
-			for range 30 {
-				<-tick.C
-				if _, err := io.WriteString(pw, "x"); err != nil {
-					return
+		t.Run(fmt.Sprint("h", version), func(t *testing.T) {
+			t.Parallel()
+			ca := newCA(t)
+			local := newLocal(func(w http.ResponseWriter, r *http.Request) { _, _ = io.Copy(w, r.Body) })
+			p := serving(t, ca, here, local, func(c *Config) { c.StallTimeout = longestPause })
+			pr, pw := io.Pipe()
+			go func() {
+				tick := time.NewTicker(50 * time.Millisecond)
+				defer tick.Stop()
+				for range parts {
+					<-tick.C
+					if _, err := io.WriteString(pw, "x"); err != nil {
+						return
+					}
 				}
+				pw.Close()
+			}()
+			r, _ := http.NewRequest("POST", "https://"+testHost+"/", pr)
+			resp, body := do(t, clientSpeaking(t, p, ca, version), r)
+			if resp.StatusCode != 200 || body != strings.Repeat("x", parts) {
+				t.Errorf("%d %q", resp.StatusCode, body)
 			}
-			pw.Close()
-		}()
-		r, _ := http.NewRequest("POST", "https://"+testHost+"/", pr)
-		resp, body := do(t, clientSpeaking(t, p, ca, version), r)
-		if resp.StatusCode != 200 || body != strings.Repeat("x", 30) {
-			t.Errorf("h%d: %d %q", version, resp.StatusCode, body)
-		}
+		})
 	}
 }
 
