@@ -107,6 +107,7 @@ func TestConnectionsAbovePerClientOrTotalLimitAreRefused(t *testing.T) {
 		c.Close()
 	}
 	poll.Until(t, "there is room again", func() bool { return ask(dialFrom(t, "127.0.0.1", addr), "") != "" })
+	poll.Until(t, "there is room for another", func() bool { return p.connLimiter.Room(conn.ClientOf(netip.MustParseAddr("127.0.0.1"))) })
 	get(t, client3(t, p, ca), "https://"+testHost+"/")
 }
 
