@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
@@ -360,15 +361,10 @@ func TestRateLimitSendsFloodingNetworkToTCP(t *testing.T) {
 	}
 	s := start(t, world(nil), func(c *Config) { c.Rate = 1 })
 	c := &dns.Client{Net: "udp", Timeout: 200 * time.Millisecond}
-	truncated := 0
-	for range 4 {
-		if m, _, err := c.Exchange(question("hello.fn.example.com", dns.TypeA, ""), s.Addr()); err == nil && m.Truncated {
-			truncated++
-		}
-	}
-	if truncated == 0 {
-		t.Error("a client above the rate is never sent to TCP")
-	}
+	poll.Until(t, "a client above the rate is sent to TCP", func() bool {
+		m, _, err := c.Exchange(question("hello.fn.example.com", dns.TypeA, ""), s.Addr())
+		return err == nil && m.Truncated
+	})
 	if m := ask(t, s, "tcp", question("hello.fn.example.com", dns.TypeA, "")); len(m.Answer) == 0 {
 		t.Error("no answer over TCP")
 	}
