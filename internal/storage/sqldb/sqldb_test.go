@@ -148,10 +148,17 @@ func TestStatementsUseTheCallersFuelAndTime(t *testing.T) {
 		if fuel := r.Settle(0, 0); fuel < 5e6 || fuel > 6e6 || r.Computed() == 0 {
 			t.Errorf("on %s, the guest pays %d fuel and %v", node, fuel, r.Computed())
 		}
-		ctx, cancel := context.WithTimeout(r.ctx, 50*time.Millisecond)
-		r.ctx = ctx
-		got, _ := r.run(endless)
-		if cancel(); strings.HasPrefix(got, "[") || r.Settle(0, 0) == 0 {
+		base, got, fuel := r.ctx, "", int64(0)
+		for _, timeout := range []time.Duration{50 * time.Millisecond, 4 * time.Second} { // the first may pass before the statement starts
+			ctx, cancel := context.WithTimeout(base, timeout)
+			r.ctx = ctx
+			got, _ = r.run(endless)
+			cancel()
+			if fuel = r.Settle(0, 0); fuel != 0 {
+				break
+			}
+		}
+		if strings.HasPrefix(got, "[") || fuel == 0 {
 			t.Errorf("on %s, a statement that reached the deadline was free: %s", node, got)
 		}
 	}
