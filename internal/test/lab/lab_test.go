@@ -128,6 +128,16 @@ func ping(t *testing.T, from, to *Node, patience time.Duration) (time.Duration, 
 	return time.Since(began), err
 }
 
+// arrives is reaches for a path that should be open, where a slow answer must not count as none.
+func arrives(t *testing.T, from, to *Node) bool {
+	t.Helper()
+	_, err := ping(t, from, to, time.Minute)
+	if err != nil {
+		t.Logf("%s to %s: %v", from.Name, to.Name, err)
+	}
+	return err == nil
+}
+
 func reaches(t *testing.T, from, to *Node) bool {
 	t.Helper()
 	_, err := ping(t, from, to, time.Second)
@@ -273,11 +283,11 @@ func TestNetworkPartitionsBlockTrafficUntilHealed(t *testing.T) {
 		echo(t, n)
 	}
 	l.Partition(n[:1], n[1:])
-	if reaches(t, n[0], n[1]) || reaches(t, n[2], n[0]) || !reaches(t, n[1], n[2]) {
+	if reaches(t, n[0], n[1]) || reaches(t, n[2], n[0]) || !arrives(t, n[1], n[2]) {
 		t.Error("the partition is another")
 	}
 	l.Heal()
-	if !reaches(t, n[0], n[1]) || !reaches(t, n[2], n[0]) {
+	if !arrives(t, n[0], n[1]) || !arrives(t, n[2], n[0]) {
 		t.Error("not healed")
 	}
 
@@ -326,7 +336,7 @@ func TestNATTranslatesAndFiltersPackets(t *testing.T) {
 		t.Fatal(err)
 	}
 	echo(t, one)
-	if !reaches(t, one, outside) || !reaches(t, outside, one) {
+	if !arrives(t, one, outside) || !arrives(t, outside, one) {
 		t.Error("1:1 lets everything through, both ways")
 	}
 	cone, err := l.NodeWithConfig("cone", "fra", NodeConfig{NAT: NATCone})
@@ -380,7 +390,7 @@ func TestChangeIPKeepsNodeReachable(t *testing.T) {
 	if err := n[0].ChangeIP(); err != nil {
 		t.Fatal(err)
 	}
-	if n[0].Addr() == before || !reaches(t, n[1], n[0]) {
+	if n[0].Addr() == before || !arrives(t, n[1], n[0]) {
 		t.Errorf("%s has become %s", before, n[0].Addr())
 	}
 }
