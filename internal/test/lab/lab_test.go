@@ -211,27 +211,28 @@ func TestLossyLinkDropsConfiguredShare(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer out.Close()
-	const sent = 2000
-	go func() {
-		for i := range sent {
-			fmt.Fprint(out, i)
-			if i%10 == 0 {
-				time.Sleep(time.Millisecond) // do not overflow the receiver's socket buffer
+	const sent, batch = 2000, 50 // a batch fits into the receiver's socket buffer
+	got, last, buf := 0, -1, make([]byte, mtu)
+	for next := 0; next < sent; {
+		for range batch {
+			fmt.Fprint(out, next)
+			next++
+		}
+		for began := time.Now(); int64(got)+a.Traffic().Dropped < int64(next); {
+			if time.Since(began) > time.Minute {
+				t.Fatalf("of %d packets, %d arrived and %d were counted as dropped", next, got, a.Traffic().Dropped)
 			}
+			_ = in.SetReadDeadline(time.Now().Add(10 * time.Millisecond))
+			n, _, err := in.ReadFrom(buf)
+			if err != nil {
+				continue
+			}
+			i, _ := strconv.Atoi(string(buf[:n]))
+			if i <= last {
+				t.Errorf("packet %d after %d: jitter changes the order", i, last)
+			}
+			got, last = got+1, i
 		}
-	}()
-	got, last := 0, -1
-	for buf := make([]byte, mtu); ; {
-		_ = in.SetReadDeadline(time.Now().Add(500 * time.Millisecond))
-		n, _, err := in.ReadFrom(buf)
-		if err != nil {
-			break
-		}
-		i, _ := strconv.Atoi(string(buf[:n]))
-		if i <= last {
-			t.Errorf("packet %d after %d: jitter changes the order", i, last)
-		}
-		got, last = got+1, i
 	}
 	if got < sent*74/100 || got > sent*86/100 {
 		t.Errorf("%d of %d arrived, want about 80 %%", got, sent)
