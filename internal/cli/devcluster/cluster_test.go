@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"path/filepath"
@@ -314,6 +315,13 @@ func TestMemberCanBeKilledAndRestarted(t *testing.T) {
 	}
 	if err := wdc.Stop(); err != nil {
 		t.Errorf("stop again: %v", err)
+	}
+	taken := wdc.HTTPS()
+	if other, err := net.ListenPacket("udp", taken); err == nil { // otherwise another test has taken the port
+		defer other.Close()
+		if err := f.Restart(t.Context(), wdc); err != nil || wdc.HTTPS() == taken {
+			t.Fatalf("restart while %s is taken: %v, on %s", taken, err, wdc.HTTPS())
+		}
 	}
 	if op := f.Operator(); op.Key == nil {
 		t.Error("no operator")

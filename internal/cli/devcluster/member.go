@@ -2,9 +2,11 @@ package devcluster
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net"
 	"sync/atomic"
+	"syscall"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -121,12 +123,23 @@ func (m *Member) waitUntilResponding(ctx context.Context) error {
 	}
 }
 
-// Restart starts a stopped member again from its directory, on the same ports, or on another mesh
-// port if its own was taken meanwhile.
+// Restart starts a stopped member again from its directory, on the same ports. If another program has taken a port
+// that the operating system chose, the member gets a new one.
 func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 	if m.Running() {
 		return fmt.Errorf("restart %s: the node is still running", m.ID())
 	}
+	err := f.runAgain(m, m.HTTPS())
+	if errors.Is(err, syscall.EADDRINUSE) && f.cfg.Port == 0 {
+		err = f.runAgain(m, f.httpsAddr(0))
+	}
+	if err != nil {
+		return err
+	}
+	return m.waitUntilResponding(ctx)
+}
+
+func (f *Cluster) runAgain(m *Member, https string) error {
 	socket, err := f.listenMesh(m.region, m.currentRun.Load().socket.LocalAddr().String())
 	if err != nil {
 		socket, err = f.listenMesh(m.region, anyLoopbackPort())
@@ -134,8 +147,5 @@ func (f *Cluster) Restart(ctx context.Context, m *Member) error {
 	if err != nil {
 		return err
 	}
-	if err := f.runNode(m, socket, m.HTTPS()); err != nil {
-		return err
-	}
-	return m.waitUntilResponding(ctx)
+	return f.runNode(m, socket, https)
 }
