@@ -24,7 +24,7 @@ await withDashboard(link, async (page) => {
   ])) {
     await page.goto("/");
     await see(page, "#verdict.bad .problems li", problem);
-    await page.locator("#verdict").getByRole("link", { name, exact: true }).click();
+    await page.locator("#verdict").getByRole("link", { name, exact: true }).first().click();
     await see(page, "#problems", problem);
     await see(page, "#causes li", cause);
     const box = await page.locator("#causes li").first().boundingBox();
