@@ -163,7 +163,7 @@ budget = { amount = "1", price = { requests = "1" } }
 				await(strings.TrimSuffix(s, `{outcome="overloaded"}`)) // this series appears only under overload
 			}
 			if expected[rule.Name] {
-				for _, labels := range await(rule.Query) {
+				for _, labels := range await("(" + rule.Query + ") and on() up == 1") { // a missed scrape hides labels
 					name := cmp.Or(labels["function"], strings.TrimPrefix(labels["budget"], "function "))
 					brief := name == "tried" && rule.Name == "PerigeeFunctionErrors" // the rollback comes before the alert's delay ends
 					if !brief && alerted[name] != admin.SeverityCritical {
