@@ -109,7 +109,8 @@ func TestNodeThatReceivesNothingCannotGetPeersDeclaredDead(t *testing.T) {
 
 // The nodes are killed one after another, without leaving gracefully.
 func TestKilledNodesAreDetectedQuickly(t *testing.T) {
-	size, kills := 12, 3
+	// About one detection in 25 takes more than 8 s, so the median needs this many samples.
+	size, kills := 14, 7
 	if figures {
 		size, kills = 50, 5
 	}
