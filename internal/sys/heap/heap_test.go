@@ -2,7 +2,7 @@ package heap
 
 import (
 	"runtime"
-	"runtime/debug"
+	"runtime/metrics"
 	"sync"
 	"testing"
 	"time"
@@ -37,23 +37,24 @@ var begin = sync.OnceValue(func() uint32 {
 // A large heap must still be collected when it has doubled.
 func TestMinimumHeapSizeReducesGarbageCollections(t *testing.T) {
 	before := begin()
-	runtime.GC()
 	settle(t, 1000)
 	if after := collections(); after*3 > before {
 		t.Errorf("%d collections with a floor, %d without", after, before)
 	}
 	kept = make([]byte, 128<<20)
 	defer func() { kept = nil }()
-	runtime.GC()
 	settle(t, defaultGCPercent)
 }
 
-// settle waits until the GC percentage has the expected value, within the tolerance of follow.
+// settle runs collections until the GC percentage has the expected value, within the tolerance of gcPercentDiffers.
 func settle(t *testing.T, want int) {
 	t.Helper()
 	for deadline := time.Now().Add(time.Minute); ; time.Sleep(time.Millisecond) {
-		p := debug.SetGCPercent(-1)
-		debug.SetGCPercent(p)
+		runtime.GC()
+		// Reading the value with debug.SetGCPercent could undo a concurrent adjustment.
+		percent := []metrics.Sample{{Name: "/gc/gogc:percent"}}
+		metrics.Read(percent)
+		p := int(percent[0].Value.Uint64())
 		if !gcPercentDiffers(p, want) {
 			return
 		}
