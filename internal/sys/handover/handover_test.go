@@ -28,6 +28,9 @@ func TestMain(m *testing.M) {
 	}
 }
 
+// stallTimeout is long enough that a pause on a busy machine does not look like a lack of progress.
+const stallTimeout = 4 * time.Second
+
 // succeed plays the successor. It serves one connection on the listener, and exits after its predecessor.
 func succeed(p *Predecessor, how string) error {
 	if how == "unprepared" {
@@ -46,13 +49,18 @@ func succeed(p *Predecessor, how string) error {
 		return nil
 	case "gives up":
 		p.ReportFailure(errors.New("my disk is full"))
-	case "loads", "stuck", "silent":
+	case "loads": // keeps making progress for longer than the stall timeout
+		const steps = 45
+		for i := range steps {
+			if err := p.ReportProgress(i, steps); err != nil {
+				return err
+			}
+			time.Sleep(stallTimeout / 40)
+		}
+	case "stuck", "silent":
 		for i := range 4 {
 			if err := p.ReportProgress(i, 9); err != nil {
 				return err
-			}
-			if how == "loads" { // keeps making progress for longer than the stall timeout
-				time.Sleep(500 * time.Millisecond)
 			}
 		}
 		if how == "stuck" {
@@ -172,22 +180,25 @@ func TestAwaitReadyWaitsWhileSuccessorMakesProgress(t *testing.T) {
 		stall, silent time.Duration
 		want          string // "" = it becomes ready
 	}{
-		"loads":    {1500 * time.Millisecond, time.Nanosecond, ""},
-		"stuck":    {100 * time.Millisecond, time.Minute, "no progress within 100ms: 3 of 9"},
+		"loads":    {stallTimeout, time.Nanosecond, ""},
+		"stuck":    {stallTimeout, time.Minute, "no progress within 4s: 3 of 9"},
 		"silent":   {time.Nanosecond, time.Minute, ""},
 		"gives up": {time.Minute, time.Minute, "my disk is full"},
 	} {
-		s, _, _ := start(t, how)
-		err := s.AwaitPrepared(time.Minute)
-		if err == nil {
-			err = s.SignalRelease()
-		}
-		if err == nil {
-			err = s.AwaitReady(c.stall, c.silent)
-		}
-		if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
-			t.Errorf("%s: %v, want %q", how, err, c.want)
-		}
-		s.Terminate(time.Minute)
+		t.Run(how, func(t *testing.T) {
+			s, _, _ := start(t, how)
+			t.Parallel() // after the start, so that no process inherits the socket of another
+			err := s.AwaitPrepared(time.Minute)
+			if err == nil {
+				err = s.SignalRelease()
+			}
+			if err == nil {
+				err = s.AwaitReady(c.stall, c.silent)
+			}
+			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+				t.Errorf("%v, want %q", err, c.want)
+			}
+			s.Terminate(time.Minute)
+		})
 	}
 }
