@@ -358,28 +358,38 @@ func TestEarlyResponseToForwardedRequestStopsUpload(t *testing.T) {
 }
 
 func TestHopDeadlineReachesWorker(t *testing.T) {
-	got := make(chan time.Duration, 1)
 	a := pair(t, func(w http.ResponseWriter, r *http.Request) {
-		w.(Responder).Accept(perigee.Load{})
-		d, ok := r.Context().Deadline()
-		if !ok {
-			t.Error("no deadline")
+		timeout, err := time.ParseDuration(r.Header.Get("X-Timeout"))
+		if err != nil {
+			t.Error(err)
 		}
-		got <- time.Until(d)
+		if d, ok := r.Context().Deadline(); !ok {
+			t.Error("no deadline")
+		} else if left := time.Until(d); left > timeout {
+			t.Errorf("worker thinks it has %v of %v", left, timeout)
+		}
+		w.(Responder).Accept(perigee.Load{})
 		<-r.Context().Done()
 		if _, err := w.Write(make([]byte, 64<<10)); err == nil {
 			t.Error("write after the deadline")
 		}
 	})
-	ctx, cancel := context.WithTimeout(t.Context(), 200*time.Millisecond)
-	defer cancel()
-	_, err := a.RoundTripHop("b", request(t, "GET", "http://f/", "").WithContext(ctx))
+	// On a busy machine, a short timeout can expire before the worker has accepted the request.
+	var err error
+	accepted := false
+	for timeout := 200 * time.Millisecond; !accepted; timeout *= 2 {
+		if timeout > time.Minute {
+			t.Fatalf("the worker has accepted no request: %v", err)
+		}
+		r := request(t, "GET", "http://f/", "")
+		r.Header.Set("X-Timeout", timeout.String())
+		ctx, cancel := context.WithTimeout(WithAcceptCallback(t.Context(), func(perigee.Load) { accepted = true }), timeout)
+		_, err = a.RoundTripHop("b", r.WithContext(ctx))
+		cancel()
+	}
 	var se *StreamError // the worker's deadline may fire first
 	if !errors.Is(err, context.DeadlineExceeded) && (!errors.As(err, &se) || se.Code != ResetDeadline) {
 		t.Errorf("got %v", err)
-	}
-	if d := <-got; d > 200*time.Millisecond {
-		t.Errorf("worker thinks it has %v", d)
 	}
 }
 
