@@ -164,8 +164,8 @@ func TestTunnelLimitEvictsIdlestTunnel(t *testing.T) {
 	stays(t, "the quietest", quiet)
 	dial("a", true)
 	ends(t, "the quietest", quiet)
+	poll.Until(t, "the quietest is gone", func() bool { return len(b.openTunnels()) == maxTunnelsPerNode })
 	dial("c", true)
-	poll.Until(t, "the quietest is gone", func() bool { return len(b.openTunnels()) == maxTunnelsPerNode+1 })
 	ends(t, "one node too many", dial("d", false))
 	stays(t, "the others", first)
 }
@@ -182,6 +182,7 @@ func TestRevokedNodeLosesItsTunnels(t *testing.T) {
 	m.revoke("a")
 	b.CloseUnauthorized()
 	ends(t, "after", c)
+	poll.Until(t, "the tunnel is unregistered", func() bool { return len(b.openTunnels()) == 0 })
 	ends(t, "again", bareTunnel(t, b, conf, false))
 	other := newMesh(t)
 	ends(t, "another cluster", bareTunnel(t, b, other.identity("a").PeerClientTLS(ALPNControl, "", nil), false))
