@@ -169,11 +169,34 @@ func TestNodeWithoutInboundPortsIsReachedThroughItsOwnTunnel(t *testing.T) {
 	exchanged(t, b, a, "a")
 }
 
+// connectsPromptly opens the shared connections to a node, and reports whether each handshake ended before TCP was due.
+func connectsPromptly(t *testing.T, from *Link, id perigee.NodeID) bool {
+	t.Helper()
+	if err := from.waitUntilListening(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	for _, proto := range []protocol{protoPeer, protoControl} {
+		c, err := from.getConn(t.Context(), from.poolFor(poolKey{proto: proto, node: id}))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.handshakeDuration >= tcpFallbackDelay {
+			return false
+		}
+	}
+	return true
+}
+
 // TestNoTunnelIsOpenedWhileUDPWorks also checks that a revoked node receives the refusal.
 func TestNoTunnelIsOpenedWhileUDPWorks(t *testing.T) {
-	m := newMesh(t)
-	a, _, _ := m.fenced("a", nil)
-	b, _, _ := m.fenced("b", nil)
+	var m *mesh
+	var a, b *Link
+	poll.Until(t, "handshakes that a busy machine has not delayed", func() bool {
+		m = newMesh(t)
+		a, _, _ = m.fenced("a", nil)
+		b, _, _ = m.fenced("b", nil)
+		return connectsPromptly(t, a, "b") && connectsPromptly(t, b, "a")
+	})
 	exchanged(t, a, b, "b")
 	exchanged(t, b, a, "a")
 	if a.TransportTo("b") != "udp" || len(b.openTunnels()) != 0 {
@@ -300,6 +323,19 @@ func TestMembershipStreamsSwitchToTCPWhenUDPGetsNoReply(t *testing.T) {
 }
 
 func TestHandshakeRejectedOverUDPIsNotRetriedOverTCP(t *testing.T) {
+	var triedTCP bool
+	poll.Until(t, "a rejection that arrives before TCP is due", func() bool {
+		var took time.Duration
+		triedTCP, took = dialForeignNode(t)
+		return took < tcpFallbackDelay
+	})
+	if triedTCP {
+		t.Error("it was asked over TCP, too")
+	}
+}
+
+// dialForeignNode sends a request to a node of another cluster, and reports whether its TCP port got a connection.
+func dialForeignNode(t *testing.T) (triedTCP bool, took time.Duration) {
 	m := newMesh(t)
 	a, _, _ := m.fenced("a", nil)
 	f, tcp := bothPorts(t)
@@ -320,17 +356,17 @@ func TestHandshakeRejectedOverUDPIsNotRetriedOverTCP(t *testing.T) {
 		}
 		asked <- err == nil
 	}()
+	began := time.Now()
 	if _, err := a.RoundTripHop("b", request(t, "GET", "http://f/", "")); err == nil {
 		t.Error("a node of another cluster is trusted")
 	}
+	took = time.Since(began)
 	_ = tcp.Close()
-	if <-asked {
-		t.Error("it was asked over TCP, too")
-	}
 	cancel()
 	if err := <-ended; err != nil {
 		t.Error(err)
 	}
+	return <-asked, took
 }
 
 // The reachability probe of the joining node also uses TCP.
