@@ -290,6 +290,9 @@ func TestTCPIsDialledImmediatelyAfterRecentUDPFailure(t *testing.T) {
 	quickest := time.Hour
 	for range 20 { // a busy machine may be slow sometimes, but not every time
 		a.Disconnect("b")
+		a.poolsMu.Lock()
+		clear(a.pools) // a known round-trip time would limit the dial to about a second
+		a.poolsMu.Unlock()
 		began := time.Now()
 		hopOK(t, a, "b", request(t, "GET", "http://f/", ""))
 		quickest = min(quickest, time.Since(began))
