@@ -82,18 +82,21 @@ func dialBare(t *testing.T, m *mesh, alpn string) *quic.Conn {
 }
 
 func TestWorkerSkipsOptionalFramesAndResetsOnMalformedOnes(t *testing.T) {
-	m := newMesh(t)
-	m.node("b", func(c *Config) {
-		c.HeadTimeout = 100 * time.Millisecond
-		c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			b, err := io.ReadAll(r.Body)
-			if err != nil {
-				panic(http.ErrAbortHandler)
-			}
-			_, _ = w.Write(append([]byte(r.URL.Path+" "), b...))
+	connect := func(headTimeout time.Duration) *quic.Conn {
+		m := newMesh(t)
+		m.node("b", func(c *Config) {
+			c.HeadTimeout = headTimeout
+			c.Hops = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+				b, err := io.ReadAll(r.Body)
+				if err != nil {
+					panic(http.ErrAbortHandler)
+				}
+				_, _ = w.Write(append([]byte(r.URL.Path+" "), b...))
+			})
 		})
-	})
-	q := dialBare(t, m, ALPNPeer)
+		return dialBare(t, m, ALPNPeer)
+	}
+	patient, impatient := connect(time.Minute), connect(100*time.Millisecond)
 	const noBody = flagNoBody
 	good := frame(frameRequest, requestPayload(0, "/p"))
 	ok := func(s string) string {
@@ -136,6 +139,10 @@ func TestWorkerSkipsOptionalFramesAndResetsOnMalformedOnes(t *testing.T) {
 	}
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
+			q := patient
+			if tt.code == ResetTimeout {
+				q = impatient
+			}
 			st, err := q.OpenStreamSync(t.Context())
 			if err != nil {
 				t.Fatal(err)
