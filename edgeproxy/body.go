@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -23,7 +24,9 @@ type replayableBody struct {
 	stallGuard  *stallGuard
 	frameBudget *conn.FrameBudget // the connection's HTTP/2 frame budget, or nil
 	chunked     bool              // the body has no Content-Length
-	trailer     http.Header       // filled when src reaches EOF; shared with derived requests
+
+	// declaredTrailer is a copy of the request's trailers from before the first read. It is never modified.
+	declaredTrailer http.Header
 
 	bytesRead          atomic.Int64 // bytes read from src
 	bufferingForReplay atomic.Bool  // buffer for retries; cleared when the response begins
@@ -39,6 +42,7 @@ type replayableBody struct {
 	mu          sync.Mutex // held while src is read; guards the rest
 	timeInReads time.Duration
 	reachedEOF  bool
+	trailer     http.Header // the request's trailers, which src fills at EOF
 }
 
 // bodyState says how much of a request body was read, which determines whether the request can be retried.
@@ -67,6 +71,7 @@ var (
 func newReplayableBody(r *http.Request, s *stallGuard, rate int64) *replayableBody {
 	stripForbiddenRequestTrailers(r.Trailer)
 	b := &replayableBody{src: r.Body, stallGuard: s, chunked: r.ContentLength < 0, trailer: r.Trailer, minBytesPerSecond: rate}
+	b.declaredTrailer = r.Trailer.Clone()
 	b.bufferingForReplay.Store(true)
 	return b
 }
@@ -108,18 +113,22 @@ func (b *replayableBody) stopBuffering() {
 
 // newReader returns a reader that starts at the beginning of the body, or http.NoBody if b is nil. Closing the
 // reader does not close the body.
-func (b *replayableBody) newReader() io.ReadCloser {
+func (b *replayableBody) newReader() io.ReadCloser { return b.newReaderWithTrailer(nil) }
+
+// newReaderWithTrailer is like newReader, but the reader copies the trailers into trailer at EOF, unless that is nil.
+func (b *replayableBody) newReaderWithTrailer(trailer http.Header) io.ReadCloser {
 	if b == nil {
 		return http.NoBody
 	}
-	return &attemptBodyReader{body: b}
+	return &attemptBodyReader{body: b, trailer: trailer}
 }
 
 // attemptBodyReader reads the body for a single attempt.
 type attemptBodyReader struct {
-	body   *replayableBody
-	off    int64 // used only by Read
-	closed atomic.Bool
+	body    *replayableBody
+	off     int64 // used only by Read
+	closed  atomic.Bool
+	trailer http.Header // the attempt's trailers, or nil
 }
 
 // Read returns buffered data at once. The reader of a refused attempt may still be waiting for the client, which in turn
@@ -139,6 +148,14 @@ func (v *attemptBodyReader) Read(p []byte) (int, error) {
 	}
 	n, err := b.readLocked(p)
 	v.off += int64(n)
+	if err == io.EOF && v.trailer != nil {
+		for name, values := range b.trailer {
+			// Only the attempt's first reader to reach EOF may write, because its caller then reads the map.
+			if !slices.Equal(v.trailer[name], values) {
+				v.trailer[name] = values
+			}
+		}
+	}
 	return n, err
 }
 

@@ -186,6 +186,27 @@ func TestBodyTrailerDropsForbiddenHeaders(t *testing.T) {
 	}
 }
 
+// The reader of a refused attempt may reach EOF while the next attempt lists the trailers.
+func TestBodyFillsOnlyTrailersOfAttemptThatReachesEOF(t *testing.T) {
+	in := &http.Request{Trailer: http.Header{"X-Sum": nil}}
+	in.Body = io.NopCloser(&trailing{r: strings.NewReader("x"), h: in.Trailer})
+	v := &requestState{body: newReplayableBody(in, &stallGuard{}, -1)}
+	refused, next := in.WithContext(t.Context()), in.WithContext(t.Context())
+	v.setAttemptBody(refused)
+	v.setAttemptBody(next)
+	for _, r := range []*http.Request{refused, next} {
+		if len(r.Trailer) != 1 || r.Trailer.Get("X-Sum") != "" {
+			t.Errorf("before the body: %v", r.Trailer)
+		}
+		if _, err := io.ReadAll(r.Body); err != nil {
+			t.Fatal(err)
+		}
+		if len(r.Trailer) != 1 || r.Trailer.Get("X-Sum") != "1" {
+			t.Errorf("after the body: %v", r.Trailer)
+		}
+	}
+}
+
 // trailing sets trailers at the end of the body, as net/http does, whether or not they are allowed.
 type trailing struct {
 	r io.Reader

@@ -235,9 +235,8 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 		dropInternalHeaders(out.Header)
 	}
 	v.timing = serverTiming{attemptStart: time.Now()}
-	view := v.attemptBody()
-	defer view.Close()
-	out.Body = view
+	v.setAttemptBody(out)
+	defer out.Body.Close()
 	v.meta.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.clientRequest.Host)
 	span := v.startChildSpan("run", SpanInternal, out.Header)
 	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, v.revisionOn(c.Node), &v.response, out)
@@ -324,14 +323,15 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	f.request = v.outRequest.WithContext(v.earlyHints.contextFor(ctx, f))
 	f.request.Header = v.outRequest.Header.Clone()
 	dropInternalHeaders(f.request.Header) // an earlier local attempt may have added internal headers
-	f.request.Body, f.request.GetBody = v.attemptBody(), nil
+	v.setAttemptBody(f.request)
+	f.request.GetBody = nil
 	if f.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
 		original := f.request.Body
 		f.request.GetBody = func() (io.ReadCloser, error) {
 			if v.upgrade != nil {
 				f.bodyCopies = append(f.bodyCopies, v.upgrade.newEarlyReader(original))
 			} else {
-				f.bodyCopies = append(f.bodyCopies, v.attemptBody())
+				f.bodyCopies = append(f.bodyCopies, v.body.newReaderWithTrailer(f.request.Trailer))
 			}
 			return f.bodyCopies[len(f.bodyCopies)-1], nil
 		}
@@ -376,12 +376,17 @@ func (v *requestState) sendHedged(ctx context.Context, f *hopAttempt, others []p
 	return winner
 }
 
-// attemptBody returns the request body for one attempt.
-func (v *requestState) attemptBody() io.ReadCloser {
+// setAttemptBody gives the request of one attempt its own body reader and trailer map. The reader of a refused attempt
+// may reach EOF at any time, and must not write to a map that a later attempt reads.
+func (v *requestState) setAttemptBody(r *http.Request) {
 	if v.upgrade != nil {
-		return v.upgrade.newReader()
+		r.Body = v.upgrade.newReader()
+		return
 	}
-	return v.body.newReader()
+	if v.body != nil {
+		r.Trailer = v.body.declaredTrailer.Clone()
+	}
+	r.Body = v.body.newReaderWithTrailer(r.Trailer)
 }
 
 // responseHeaderDeadline returns the deadline for the response header, assuming no further activity.
