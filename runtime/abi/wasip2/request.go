@@ -329,7 +329,7 @@ func (b *requestBodyPipe) attachToRequest(r *http.Request) {
 		r.ContentLength = n
 	}
 	if b.closeErr == io.EOF {
-		r.Trailer = b.body.trailer
+		r.Trailer = b.body.trailer.Clone() // the guest may have views of this map, and a gateway deletes forbidden names
 		if len(r.Trailer) == 0 || r.ContentLength >= 0 {
 			r.ContentLength = int64(len(b.buf))
 		}

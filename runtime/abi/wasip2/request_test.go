@@ -51,3 +51,16 @@ func TestOutgoingRequestSendsItsTrailers(t *testing.T) {
 		}
 	}
 }
+
+// A guest can finish a body with a view of a request's headers, and keep reading another view.
+func TestOutgoingRequestDoesNotShareTrailersWithGuest(t *testing.T) {
+	fields := http.Header{"Cookie": {"a=b"}}
+	pipe := &requestBodyPipe{body: &outgoingBody{trailer: fields}, changed: make(chan struct{})}
+	pipe.finish(nil)
+	r := &http.Request{Header: http.Header{}}
+	pipe.attachToRequest(r)
+	r.Trailer.Del("Cookie") // as the gateway does for a call to another function
+	if len(fields) != 1 {
+		t.Error("changing the request's trailers changed the guest's fields")
+	}
+}
