@@ -180,7 +180,7 @@ func TestMessagesSurvivePrimaryMoves(t *testing.T) {
 	}
 	until(t, "all have come but one", left(1))
 
-	send("a", Message{ID: "later", Delay: time.Second})
+	send("a", Message{ID: "later", Delay: 4 * time.Second}) // must not be due before the promotion, even on a busy machine
 	old, written := c.home(), time.Now()
 	until(t, "a whole copy", func() bool {
 		standby := c.nodes[c.home().Standby]
