@@ -165,6 +165,10 @@ func askPlainly(t *testing.T, f *devcluster.Cluster, m *devcluster.Member, force
 // askOutside sends a plain HTTP request to a gateway outside the residency, and waits for its access log line.
 func askOutside(t *testing.T, m *devcluster.Member) {
 	t.Helper()
+	await(t, "the gateway knows the function", func() bool { // a deploy does not wait for every node
+		fn := m.View().Desired.Functions["hello"]
+		return fn != nil && fn.Live != nil
+	})
 	size := func() int64 {
 		info, err := os.Stat(filepath.Join(string(m.Dir), accessLog))
 		if err != nil {
