@@ -112,11 +112,8 @@ func (b *replayableBody) stopBuffering() {
 }
 
 // newReader returns a reader that starts at the beginning of the body, or http.NoBody if b is nil. Closing the
-// reader does not close the body.
-func (b *replayableBody) newReader() io.ReadCloser { return b.newReaderWithTrailer(nil) }
-
-// newReaderWithTrailer is like newReader, but the reader copies the trailers into trailer at EOF, unless that is nil.
-func (b *replayableBody) newReaderWithTrailer(trailer http.Header) io.ReadCloser {
+// reader does not close the body. At EOF it copies the request's trailers into trailer, unless that is nil.
+func (b *replayableBody) newReader(trailer http.Header) io.ReadCloser {
 	if b == nil {
 		return http.NoBody
 	}

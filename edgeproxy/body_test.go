@@ -22,7 +22,7 @@ func TestBodyCanBeReplayedAfterPartialRead(t *testing.T) {
 	text := strings.Repeat("0123456789", 4000) // 40 KB
 	b := bodyOf(iotest.OneByteReader(strings.NewReader(text)))
 	equal(t, "before", b.state(), bodyUnread)
-	first := b.newReader()
+	first := b.newReader(nil)
 	if _, err := io.CopyN(io.Discard, first, 15_000); err != nil {
 		t.Fatal(err)
 	}
@@ -32,7 +32,7 @@ func TestBodyCanBeReplayedAfterPartialRead(t *testing.T) {
 		t.Error("a closed view can be read")
 	}
 	for range 2 { // first partly buffered, then fully buffered
-		v := b.newReader()
+		v := b.newReader(nil)
 		got, err := io.ReadAll(v)
 		if err != nil || string(got) != text {
 			t.Fatalf("got %d bytes, %v", len(got), err)
@@ -45,13 +45,13 @@ func TestBodyCanBeReplayedAfterPartialRead(t *testing.T) {
 
 func TestLargeBodyIsNotBufferedForReplay(t *testing.T) {
 	b := bodyOf(bytes.NewReader(make([]byte, maxReplayBufferBytes+1)))
-	v := b.newReader()
+	v := b.newReader(nil)
 	n, err := io.Copy(io.Discard, v)
 	if n != maxReplayBufferBytes+1 || err != nil {
 		t.Fatalf("read %d, %v", n, err)
 	}
 	equal(t, "state", b.state(), bodyTooLargeToReplay)
-	if _, err := io.ReadAll(b.newReader()); !errors.Is(err, errBodyNotReplayable) {
+	if _, err := io.ReadAll(b.newReader(nil)); !errors.Is(err, errBodyNotReplayable) {
 		t.Errorf("a second view: %v", err)
 	}
 	if b.replayBuffer != nil {
@@ -61,7 +61,7 @@ func TestLargeBodyIsNotBufferedForReplay(t *testing.T) {
 
 func TestRequestBodyStaysReadableAfterItsCopyForRetriesIsFreed(t *testing.T) {
 	b := bodyOf(strings.NewReader("hello"))
-	v := b.newReader()
+	v := b.newReader(nil)
 	_, _ = io.CopyN(io.Discard, v, 2)
 	b.stopBuffering()
 	rest, err := io.ReadAll(v)
@@ -87,13 +87,13 @@ func TestPendingReadOfRefusedAttemptNeitherBlocksNorLosesData(t *testing.T) {
 	defer client.Close()
 	counted := &readCounter{Reader: src}
 	b := bodyOf(counted)
-	refused := b.newReader()
+	refused := b.newReader(nil)
 	go func() { _, _ = io.Copy(io.Discard, refused) }()
 	_, _ = io.WriteString(client, "one")
 	poll.Until(t, "the next read is pending", func() bool { return counted.calls.Load() == 2 })
 	refused.Close()
 
-	next, first := b.newReader(), make([]byte, 3)
+	next, first := b.newReader(nil), make([]byte, 3)
 	var replayed atomic.Bool
 	go func() {
 		_, _ = io.ReadFull(next, first)
@@ -117,7 +117,7 @@ func TestBodyReportsStallOrTruncationOnEveryLaterRead(t *testing.T) {
 	} {
 		b := bodyOf(io.MultiReader(strings.NewReader("hel"), iotest.ErrReader(c.src)))
 		for range 2 { // the error is sticky
-			if got, err := io.ReadAll(b.newReader()); !errors.Is(err, c.want) || string(got) != "hel" {
+			if got, err := io.ReadAll(b.newReader(nil)); !errors.Is(err, c.want) || string(got) != "hel" {
 				t.Errorf("%v: got %q, %v", c.src, got, err)
 			}
 		}
@@ -129,7 +129,7 @@ func TestBodyReportsStallOrTruncationOnEveryLaterRead(t *testing.T) {
 func TestRetryGetsRequestBodyBytesThatPreviousAttemptWasStillReading(t *testing.T) {
 	pr, pw := io.Pipe()
 	b := bodyOf(pr)
-	old := b.newReader()
+	old := b.newReader(nil)
 	reading, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
@@ -146,7 +146,7 @@ func TestRetryGetsRequestBodyBytesThatPreviousAttemptWasStillReading(t *testing.
 	})
 	equal(t, "not at the end while reading", b.atEOF(), false)
 	old.Close()
-	fresh := b.newReader()
+	fresh := b.newReader(nil)
 	go func() {
 		_, _ = pw.Write([]byte("abc"))
 		_, _ = pw.Write([]byte("def"))
@@ -163,7 +163,7 @@ func TestNilBodyBehavesAsEmpty(t *testing.T) {
 	var b *replayableBody
 	equal(t, "state", b.state(), bodyUnread)
 	equal(t, "at the end", b.atEOF(), true)
-	equal(t, "view", b.newReader() == http.NoBody, true)
+	equal(t, "view", b.newReader(nil) == http.NoBody, true)
 	b.stopBuffering()
 	if b.err() != nil {
 		t.Error(b.err())
@@ -178,7 +178,7 @@ func TestBodyTrailerDropsForbiddenHeaders(t *testing.T) {
 	if len(trailer) != 1 {
 		t.Errorf("announced: %v", trailer)
 	}
-	if _, err := io.ReadAll(b.newReader()); err != nil {
+	if _, err := io.ReadAll(b.newReader(nil)); err != nil {
 		t.Fatal(err)
 	}
 	if len(trailer) != 1 || trailer.Get("X-Sum") != "1" {

@@ -331,7 +331,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 			if v.upgrade != nil {
 				f.bodyCopies = append(f.bodyCopies, v.upgrade.newEarlyReader(original))
 			} else {
-				f.bodyCopies = append(f.bodyCopies, v.body.newReaderWithTrailer(f.request.Trailer))
+				f.bodyCopies = append(f.bodyCopies, v.body.newReader(f.request.Trailer))
 			}
 			return f.bodyCopies[len(f.bodyCopies)-1], nil
 		}
@@ -386,7 +386,7 @@ func (v *requestState) setAttemptBody(r *http.Request) {
 	if v.body != nil {
 		r.Trailer = v.body.declaredTrailer.Clone()
 	}
-	r.Body = v.body.newReaderWithTrailer(r.Trailer)
+	r.Body = v.body.newReader(r.Trailer)
 }
 
 // responseHeaderDeadline returns the deadline for the response header, assuming no further activity.
