@@ -43,12 +43,14 @@ func TestGuestCanCallOnlyFunctionsThatItsManifestAllows(t *testing.T) {
 		t.Fatal(err)
 	}
 	fn := pack(t, "caller", wasm, perigee.Policy{Pin: []string{"fra"}})
-	fn.Outbound = []string{"fn:end", "http://169.254.169.254"}
+	private := httptest.NewServer(http.NotFoundHandler())
+	defer private.Close()
+	fn.Outbound = []string{"fn:end", private.URL}
 	deploy(t, f, fn)
 	for url, want := range map[string]string{
-		"http://end.internal/x":       `200 OK [] "end" <nil> map[]`,
-		"http://other.internal/":      `list "fn:other" under outbound in perigee.toml`,
-		"http://169.254.169.254/meta": "cloud-metadata",
+		"http://end.internal/x":  `200 OK [] "end" <nil> map[]`,
+		"http://other.internal/": `list "fn:other" under outbound in perigee.toml`,
+		private.URL:              "is denied: loopback",
 	} {
 		for _, m := range f.Members() {
 			client := f.Client(m)

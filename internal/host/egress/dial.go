@@ -146,6 +146,9 @@ func (t *Transport) acquireConnSlot(ctx context.Context) error {
 	}
 }
 
+// dialContext is replaced in tests, so that a faulty Guard cannot let them connect to another machine.
+var dialContext = (*net.Dialer).DialContext
+
 // dialAddresses tries each address in turn, dividing the remaining time among them. It returns the connection and the
 // duration of its handshake. Otherwise it returns the last network error, or the Guard's if every address was denied.
 func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip.Addr, port string, isProbe bool) (net.Conn, time.Duration, error) {
@@ -159,7 +162,7 @@ func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip
 			d.Control = g.probeControl
 		}
 		began := time.Now()
-		conn, err := d.DialContext(ctx, network, net.JoinHostPort(a.String(), port))
+		conn, err := dialContext(&d, ctx, network, net.JoinHostPort(a.String(), port))
 		if err == nil {
 			return conn, time.Since(began), nil
 		}

@@ -14,7 +14,21 @@ import (
 	"go.uber.org/goleak"
 )
 
-func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
+func TestMain(m *testing.M) {
+	dialContext = dialLoopbackOnly
+	goleak.VerifyTestMain(m)
+}
+
+// dialLoopbackOnly connects to loopback addresses. For any other address, it asks the Guard but opens no socket.
+func dialLoopbackOnly(d *net.Dialer, ctx context.Context, network, address string) (net.Conn, error) {
+	if a, err := netip.ParseAddrPort(address); err == nil && a.Addr().Unmap().IsLoopback() {
+		return d.DialContext(ctx, network, address)
+	}
+	if err := d.Control(network, address, nil); err != nil {
+		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
+	}
+	return nil, fmt.Errorf("the Guard allowed %s, but tests connect only to loopback", address)
+}
 
 // names is a fake resolver. If a name has several sets of addresses, each lookup returns the next set, and the last one
 // repeats.
