@@ -2,44 +2,10 @@
 # cluster-kept.sh [CHECKOUT] fills three nodes of release 380a7d85 with the functions in testdata/fn/380a7d85/cluster. It
 # upgrades them to CHECKOUT/bin/perigee one at a time, during writes, and then restores the old release's backup.
 # It stops at the first fault. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
-. "$(dirname "$0")/lib.sh"
-SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW does not exist: run make build"
+. "$(dirname "$0")/cluster.sh"
 old=$(release_program "$THIRD" "$SRC") || exit 2
-FIXTURES=$HERE/testdata/fn/$THIRD/cluster RETRY_TIMEOUT=${RETRY_TIMEOUT:-300}
-NODES=(fra ams lon) BEGAN=$(date -u +%FT%TZ) STEP= JUDGING=
-declare -A IP=([fra]=$NET.21 [ams]=$NET.22 [lon]=$NET.23) PROGRAM=()
-TMPDIR=/tmp scratch # in a long path, a node puts its admin socket elsewhere
-trap end_all EXIT
-cd "$WORK"
+FIXTURES=$HERE/testdata/fn/$THIRD/cluster BEGAN=$(date -u +%FT%TZ)
 
-step() { [ -z "$STEP" ] || fine "$STEP ($SECONDS s)"; STEP=$1; }
-
-# fail ends the check. Until the first upgrade, a failure says nothing about the new binary.
-fail() {
-	local text; text=$(printf '%s\n  in the step: %s\n  files and logs: %s' "$*" "$STEP" "$WORK")
-	[ -n "$JUDGING" ] || die "$text"
-	fault "$text"; exit 1
-}
-
-# retry COMMAND… repeats a command until it succeeds, and sets OUT to its output.
-retry() {
-	local till=$((SECONDS + RETRY_TIMEOUT))
-	until OUT=$("$@" 2> err); do
-		[ $SECONDS -lt $till ] || fail "after $RETRY_TIMEOUT s: $*: $(tail -c 400 <<< "$OUT") $(tail -3 err)"
-		sleep 0.5
-	done
-}
-
-# expect WANT COMMAND… requires that the first successful run of a command prints WANT.
-expect() { retry "${@:2}"; [ "$OUT" = "$1" ] || fail "${*:2}: got '$OUT', expected '$1'"; }
-
-# becomes WANT COMMAND… waits until a command prints WANT.
-becomes() { retry prints "$@"; }
-prints() { local got; got=$("${@:2}") && echo "got '$got'" && [ "$got" = "$1" ]; }
-
-# cli NODE ARGUMENT… runs the node's own version of the command line. query NODE FILTER ARGUMENT… passes its JSON to jq.
-cli() { timeout 600 "${PROGRAM[$1]}" --config "$1/node.toml" --key operator.key "${@:2}"; }
-query() { cli "$1" --json "${@:3}" | jq -cr "$2"; }
 ci() { PERIGEE_CREDENTIAL=$CREDENTIAL timeout 600 "$@"; }
 
 # request NODE FUNCTION [CURL_FLAG…] prints the status and the body. It fails if the request is worth repeating.
@@ -51,13 +17,6 @@ request() {
 # relay NODE FUNCTION METHOD HOST/PATH [BODY] has the function send a request to HOST.internal.
 relay() { request "$1" "$2" -H "Relay: $3 http://${4%%/*}.internal/${4#*/}" --data-binary "${5:-}"; }
 status_of() { local got; got=$("$@") && echo "${got:0:3}"; }
-
-flags() { echo --http "${IP[$1]}:8080" --https "${IP[$1]}:8443" --admin-http "${IP[$1]}:9443" --listen "${IP[$1]}:7443" --advertise "${IP[$1]}:7443"; }
-run_node() { mkdir -p "$1"; PROGRAM[$1]=$2; start "$2" "$WORK/$1" "${@:3}" || fail "$1 does not start"; }
-join_others() { # BINARY: joins fra and lon to ams
-	local node
-	for node in fra lon; do retry query ams .token token create --region $node; run_node $node "$1" --join "$OUT" $(flags $node); done
-}
 
 # project FUNCTION [GREETING] writes the directory fn/FUNCTION.
 project() { mkdir -p "fn/$1"; cp relay.wasm "fn/$1/"; sed "s/REVISION/${2:-}/" "$FIXTURES/$1.toml" > "fn/$1/perigee.toml"; }
@@ -114,22 +73,11 @@ during_writes() {
 	touch stop; wait "$writer"
 }
 more_writes() { retry has_lines expected/shop.carts $(($(wc -l < expected/shop.carts) + 3)); }
-has_lines() { [ "$(wc -l < "$1")" -ge "$2" ]; }
-
-upgrade_in_place() {
-	local before pid; before=$(cat "$1/pid")
-	pid=$(query "$1" .pid node upgrade "$NEW") || fail "node upgrade failed"
-	PIDS+=("$pid"); echo "$pid" > "$1/pid"; PROGRAM[$1]=$NEW
-	retry has_exited "$before" # until then, it may still serve requests
-}
-has_exited() { ! kill -0 "$1"; }
-upgrade_after() { end "$WORK/$2" "$1" 2> /dev/null; run_node "$2" "$NEW"; } # SIGNAL NODE
 
 make_primary() { # NODE
 	local function
 	for function in shop mailer; do retry is_primary_or_moves $function "$1"; done
 }
-is_primary_or_moves() { prints "$2-1" query "$2" ".homes.$1.replication.primary" state ls "$1" || { cli "$2" state move "$1" "$2-1"; false; }; }
 
 # lost NODE FUNCTION BUCKET prints the expected keys that are missing or wrong. Each key is its own value.
 lost() {
@@ -283,6 +231,4 @@ check_data
 step "the restored cluster accepts writes, messages and the CI credential"
 change restored; retry_dead_letter
 check_scope; redeploy_sender "$NEW" restored
-step ""
-end_all; PIDS=(); cd /; rm -rf "$WORK"
-echo "0 faults"
+finish

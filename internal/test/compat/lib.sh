@@ -6,9 +6,12 @@ HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
 NET=${NET:-127.0.33} OLD=${OLD:-5b61081}
 SECOND=259d872 # the second release: the first with state, triggers and bills
 THIRD=380a7d85 # the third release: the first with Raft, environments, splits and private functions
+FOURTH=ddfab048 # the fourth release: the first with SQL, blobs, Durable Objects and commands
 CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
 unset PERIGEE_CONTEXT PERIGEE_CREDENTIAL
 export REAL_HOME=${REAL_HOME:-$HOME} # for Go's build cache; HOME becomes a scratch directory
+export REAL_CACHE=${REAL_CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}}
+export GOCACHE=${GOCACHE:-$(go env GOCACHE)} GOMODCACHE=${GOMODCACHE:-$(go env GOMODCACHE)}
 export CGO_ENABLED=0 CACHE NET OLD
 PIDS=()
 WORK=${WORK:-}
@@ -55,6 +58,18 @@ release_program() {
 		rm -rf "$src"
 	fi
 	echo "$to/perigee"
+}
+
+# cache_of BINARY prints the cache directory of a binary. Each release has its own, because they delete each other's code.
+cache_of() { if [[ $1 = "$CACHE"/* ]]; then echo "${1%/*}/cache"; else echo "$REAL_CACHE"; fi; }
+
+# run_program BINARY ARGUMENT… runs a command of that binary with its cache.
+run_program() { XDG_CACHE_HOME=$(cache_of "$1") timeout 600 "$@"; }
+
+# share_code BINARY DIR makes the node in DIR keep its compiled code in the binary's cache.
+share_code() {
+	local code; code=$(cache_of "$1")/perigee/code
+	mkdir -p -m 700 "$code" "$2/data"; ln -sfn "$code" "$2/data/code"
 }
 
 # start BINARY DIR [flag…] runs the node in DIR, waits until it is ready, and sets PID.

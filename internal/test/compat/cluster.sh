@@ -1,0 +1,67 @@
+# Shared helpers for the checks that upgrade the nodes fra, ams and lon step by step and stop at the first fault.
+# The script's first argument is the checkout. Sourcing this file changes to a scratch directory.
+. "$(dirname "${BASH_SOURCE[0]}")/lib.sh"
+SRC=$(cd "${1:-$PWD}" && pwd); NEW=${BIN:-$SRC/bin/perigee}; [ -x "$NEW" ] || die "$NEW does not exist: run make build"
+NODES=(fra ams lon) RETRY_TIMEOUT=${RETRY_TIMEOUT:-300} STEP= JUDGING= SHARE_CODE=
+declare -A IP=([fra]=$NET.21 [ams]=$NET.22 [lon]=$NET.23) PROGRAM=()
+TMPDIR=/tmp scratch # in a long path, a node puts its admin socket elsewhere
+trap end_all EXIT
+cd "$WORK"
+
+step() { [ -z "$STEP" ] || fine "$STEP ($SECONDS s)"; STEP=$1; }
+
+# fail ends the check. Until the first upgrade, a failure says nothing about the new binary.
+fail() {
+	local text; text=$(printf '%s\n  in the step: %s\n  files and logs: %s' "$*" "$STEP" "$WORK")
+	[ -n "$JUDGING" ] || die "$text"
+	fault "$text"; exit 1
+}
+
+# retry COMMAND… repeats a command until it succeeds, and sets OUT to its output.
+retry() {
+	local till=$((SECONDS + RETRY_TIMEOUT))
+	until OUT=$("$@" 2> err); do
+		[ $SECONDS -lt $till ] || fail "after $RETRY_TIMEOUT s: $*: $(tail -c 400 <<< "$OUT") $(tail -3 err)"
+		sleep 0.5
+	done
+}
+
+# expect WANT COMMAND… requires that the first successful run of a command prints WANT.
+expect() { retry "${@:2}"; [ "$OUT" = "$1" ] || fail "${*:2}: got '$OUT', expected '$1'"; }
+
+# becomes WANT COMMAND… waits until a command prints WANT.
+becomes() { retry prints "$@"; }
+prints() { local got; got=$("${@:2}") && echo "got '$got'" && [ "$got" = "$1" ]; }
+
+# cli NODE ARGUMENT… runs the node's own version of the command line. query NODE FILTER ARGUMENT… passes its JSON to jq.
+cli() { run_program "${PROGRAM[$1]}" --config "$1/node.toml" --key operator.key "${@:2}"; }
+query() { cli "$1" --json "${@:3}" | jq -cr "$2"; }
+
+flags() { echo --http "${IP[$1]}:8080" --https "${IP[$1]}:8443" --admin-http "${IP[$1]}:9443" --listen "${IP[$1]}:7443" --advertise "${IP[$1]}:7443"; }
+run_node() { mkdir -p "$1"; PROGRAM[$1]=$2; link_code "$1" "$2"; start "$2" "$WORK/$1" "${@:3}" || fail "$1 does not start"; }
+join_others() { # BINARY: joins fra and lon to ams
+	local node
+	for node in fra lon; do retry query ams .token token create --region $node; run_node $node "$1" --join "$OUT" $(flags $node); done
+}
+
+upgrade_in_place() {
+	local before pid; before=$(cat "$1/pid")
+	link_code "$1" "$NEW"
+	pid=$(query "$1" .pid node upgrade "$NEW") || fail "node upgrade failed"
+	PIDS+=("$pid"); echo "$pid" > "$1/pid"; PROGRAM[$1]=$NEW
+	retry has_exited "$before" # until then, it may still serve requests
+}
+has_exited() { ! kill -0 "$1"; }
+upgrade_after() { end "$WORK/$2" "$1" 2> /dev/null; run_node "$2" "$NEW"; } # SIGNAL NODE
+
+is_primary_or_moves() { prints "$2-1" query "$2" ".homes.$1.replication.primary" state ls "$1" || { cli "$2" state move "$1" "$2-1"; false; }; }
+has_lines() { [ "$(wc -l < "$1")" -ge "$2" ]; }
+
+# link_code NODE BINARY spares the node from compiling the language engines, if the check has set SHARE_CODE.
+link_code() { [ -z "$SHARE_CODE" ] || share_code "$2" "$WORK/$1"; }
+
+finish() {
+	step ""
+	end_all; PIDS=(); cd /; rm -rf "$WORK"
+	echo "0 faults"
+}
