@@ -4,6 +4,7 @@ import (
 	"encoding/json"
 	"errors"
 	"io"
+	"os"
 	"os/exec"
 	"slices"
 	"strings"
@@ -133,6 +134,7 @@ var libraryUsers = map[string][]string{
 
 type listed struct {
 	ImportPath string
+	Name       string
 	Standard   bool
 	Imports    []string
 }
@@ -153,6 +155,20 @@ func TestPackagesImportOnlyAllowedPackageGroups(t *testing.T) {
 			} else if host, _, _ := strings.Cut(imp, "/"); strings.Contains(host, ".") && imp != module {
 				checkLibraryUser(t, pkg, imp)
 			}
+		}
+	}
+}
+
+// Every public package is a compatibility promise. The Go SDK in guest is another module, and may gain packages.
+func TestNoPublicPackageIsAdded(t *testing.T) {
+	released, err := os.ReadFile("internal/test/compat/testdata/surface/ddfab048/uses.txt")
+	if err != nil {
+		t.Fatal(err)
+	}
+	for _, p := range list(t) {
+		public := p.Name != "main" && !strings.Contains(p.ImportPath+"/", "/internal/")
+		if public && !strings.Contains(string(released), `"`+p.ImportPath+`"`) {
+			t.Errorf("%s is a new public package: move it under internal/", p.ImportPath)
 		}
 	}
 }
@@ -186,7 +202,7 @@ func isUnder(pkg string, dirs ...string) bool {
 
 func list(t *testing.T) []listed {
 	t.Helper()
-	out, err := exec.Command("go", "list", "-json=ImportPath,Standard,Imports", "./...").Output()
+	out, err := exec.Command("go", "list", "-json=ImportPath,Name,Standard,Imports", "./...").Output()
 	if err != nil {
 		t.Fatalf("go list: %v", err)
 	}

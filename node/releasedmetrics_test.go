@@ -9,7 +9,7 @@ import (
 
 func TestReleasedMetricsAreStillRegistered(t *testing.T) {
 	registered, _ := described(t, newSingle(t).metricsRegistry)
-	for _, file := range []string{"metrics.txt", "259d872/metrics.txt", "380a7d85/metrics.txt"} {
+	for _, file := range []string{"metrics.txt", "259d872/metrics.txt", "380a7d85/metrics.txt", "ddfab048/metrics.txt"} {
 		recorded, err := os.ReadFile("../internal/test/compat/testdata/surface/" + file)
 		if err != nil {
 			t.Fatal(err)

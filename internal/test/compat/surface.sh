@@ -56,10 +56,31 @@ with_environments() { # features added in 380a7d85
 	j "key create --ci" key create --ci --name ci --functions 'w*' --hosts '*.example.org' --placements eu --accounts shop; j "key ls" key ls
 	j history history; j tail tail s --no-follow
 }
+with_stores() { # features added in ddfab048
+	cp -r "$HERE/testdata/fn/$FOURTH/shop" "$WORK/shop"
+	q deploy "$WORK/shop" --rollout all --timeout 2m >&2 || true
+	until_ok 60 curl -sf -m 20 -H 'Host: shop.perigee.internal' "http://$NET.5:8080/write?key=a" || true
+	until_ok 60 curl -sf -m 20 -H 'Host: shop.perigee.internal' "http://$NET.5:8080/remind?key=lobby&ms=86400000" || true
+	echo 'CREATE TABLE later (a);' > "$WORK/shop/migrations/0002_later.sql"
+	j "sql migrations ls" sql migrations ls shop main "$WORK/shop/migrations"; j "sql migrations apply" sql migrations apply shop main "$WORK/shop/migrations"
+	j "sql ls" sql ls; j "sql exec" sql exec shop main "INSERT INTO items VALUES ('b') RETURNING key"
+	echo 'SELECT key FROM items;' | j "sql shell" sql shell shop main
+	j "sql export" sql export shop main "$WORK/main.sqlite3"
+	q --json sql import shop main "$WORK/main.sqlite3" | tee "$WORK/imported" | keys "sql import" || true
+	j "sql restore" sql restore shop main "$(jq -r .before "$WORK/imported")"; j "sql erase-history" sql erase-history shop main
+	j "blob put" blob put shop files note.txt "$WORK/imported"; j "blob ls" blob ls shop files; j "blob rm" blob rm shop files note.txt
+	j "objects ls" objects ls shop; j "objects ls CLASS" objects ls shop Room; j "objects show" objects show shop Room lobby
+	j "objects keys" objects keys shop Room lobby; j "objects sql" objects sql shop Room lobby 'SELECT key FROM items'
+	j "objects export" objects export shop Room lobby "$WORK/lobby.sqlite3"; j "objects rm" objects rm shop Room lobby
+	# The command run has no JSON of its own. Programs see its output, its exit status and its entries in the history.
+	q run shop node task.js 3 | sed 's/^/run: prints /' || echo "run: exits with $?"
+	j history history; j "show with stores" show shop; j "state ls" state ls shop; j backup backup "$WORK/b3"
+}
 j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https $NET.5:8443 --admin-http $NET.5:9443 --listen $NET.5:7443 --advertise $NET.5:7443 > "$WORK/init"
 SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # the scratch directory's path may be too long for a socket
 trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
 { echo "admin_socket = \"$SOCKET\""; grep -v '^admin_socket' "$N/node.toml"; } > "$N/new.toml" && mv "$N/new.toml" "$N/node.toml"
+share_code "$P" "$N"
 start "$P" "$N" # not in the pipe below: its process id would be lost
 {
 	cat "$WORK/init"
@@ -72,6 +93,7 @@ start "$P" "$N" # not in the pipe below: its process id would be lost
 	j "placement set" placement set f --forbid wdc; j rollback rollback f; j backup backup "$WORK/b"; j "restore --check" restore --check "$WORK/b"; j rm rm f
 	with_state
 	with_environments
+	with_stores
 } | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g; s/\.k[0-9a-f]{16}(\.|$)/.KEY\1/g' | grep -vE ': (.*\.)?(calls|rates|trials?)(\.|$)' | sort -u > "$T/json.txt" # these keys appear only intermittently
 for r in /livez /readyz /metrics; do echo "$r $(curl -s -m 5 -o /dev/null -w '%{http_code} %{content_type}' "http://$NET.5:9443$r" | cut -d';' -f1)"; done > "$T/http.txt"
 curl -s "http://$NET.5:9443/metrics" | grep -oE '^# TYPE perigee_[a-z_]+ [a-z]+' | cut -c8- | sort -u > "$T/metrics.txt"
@@ -82,5 +104,5 @@ bucket=$(timeout 120 "$P" --config "$N/node.toml" --json state ls s | jq -r '.bu
 while read -r method path; do
 	says=$(admin "$method" "${path/BUCKET-ID/$bucket}")
 	[[ $says = *405 || $says = *000 || $says = "$(admin "$method" /v1/never-was)" ]] || echo "$method $path"
-done < "$HERE/testdata/surface/$THIRD/routes.txt" > "$T/routes.txt"
+done < "$HERE/testdata/surface/$FOURTH/routes.txt" > "$T/routes.txt"
 wc -l "$T"/*.txt >&2

@@ -1,0 +1,2 @@
+console.log('done');
+process.exit(Number(process.argv[2]));
