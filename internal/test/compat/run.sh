@@ -4,8 +4,7 @@
 . "$(dirname "$0")/lib.sh"
 cd "$HERE/../../.."
 old_program "$PWD" > /dev/null
-release_program "$SECOND" "$PWD" > /dev/null
-release_program "$THIRD" "$PWD" > /dev/null
+for release in $SECOND $THIRD $FOURTH; do release_program "$release" "$PWD" > /dev/null; done
 
 # check NETWORK NAME… runs the named checks one after another.
 check() {
@@ -19,7 +18,10 @@ check 127.0.33 state-kept &
 state=$!
 check 127.0.35 cluster-kept &
 cluster=$!
+check 127.0.36 stores-kept &
+stores=$!
+{ RELEASE=$THIRD check 127.0.37 behaviour-kept && RELEASE=$FOURTH check 127.0.37 behaviour-kept; } &
+behaviour=$!
 check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
-wait $state || FAILED=1
-wait $cluster || FAILED=1
+for pid in $state $cluster $stores $behaviour; do wait "$pid" || FAILED=1; done
 exit $FAILED

@@ -1,0 +1,72 @@
+#!/bin/bash
+# behaviour-kept.sh [CHECKOUT] deploys the projects in testdata/projects with a release, and records their answers. They must
+# answer the same after the node is upgraded to CHECKOUT/bin/perigee, and after each of two redeploys. RELEASE selects the
+# release, by default the last. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+. "$(dirname "$0")/cluster.sh"
+RELEASE=${RELEASE:-$FOURTH} ORIGIN=${IP[ams]}:9000 SHARE_CODE=1
+old=$(release_program "$RELEASE" "$SRC") || exit 2
+
+# These headers differ between requests, or only frame a body. Programs echo request headers in the same form.
+IGNORED='date|last-modified|perigee-receipt|perigee-request-id|cf-ray|traceparent|content-length|transfer-encoding'
+# Release 0.4 withheld the client's address in this header from most languages, which was a fault.
+[ "$RELEASE" != "$FOURTH" ] || IGNORED+='|cf-connecting-ip'
+
+# ask PROJECT PATH [CURL_FLAG…] prints the response that a client behind a trusted proxy gets. Only /error may fail.
+ask() {
+	local status
+	status=$(curl -sS -m 60 -D head -o body -w '%{http_code}' --interface "${IP[ams]}" -H "Host: $1.fn.example.com" \
+		-H 'X-Forwarded-For: 203.0.113.9' -H 'CF-Connecting-IP: 203.0.113.9' "${@:3}" "http://${IP[ams]}:8080$2") || return 1
+	echo "> $*"
+	if [ "$2" = /error ]; then echo "$status"; [ "$status" != 503 ]; return; fi
+	{ sort head; cat body; echo; } | tr -d '\r' | grep -aviE "^($IGNORED):|^$" | sed -E 's/\b[0-9a-f]{16}\b/REQUEST-ID/'
+	[[ $status != 5* ]]
+}
+
+answers() { # PROJECT
+	ask "$1" / &&
+		ask "$1" '/caf%C3%A9/a%2Fb?x=1&x=2&y=a+b' -H 'Cookie: a=1; b=2' -H 'X-Twice: 1' -H 'X-Twice: 2' &&
+		ask "$1" /echo -H 'Content-Type: application/json' -d '{"tea": "grün"}' &&
+		ask "$1" /outbound && ask "$1" /outbound -d tea=1 &&
+		ask "$1" /state && ask "$1" /state -d tea &&
+		ask "$1" /call && ask "$1" /queue -d tea &&
+		ask "$1" /error
+}
+
+# deploy_all LABEL deploys a new revision of each project, and notes whether that ran the release line of a Procfile.
+deploy_all() {
+	local project
+	: > origin.log
+	for project in $(ls projects); do
+		sed -i "s/^DEPLOY = .*/DEPLOY = \"$1\"/" "projects/$project/perigee.toml"
+		cli ams deploy "projects/$project" --rollout all --timeout 9m > out 2>&1 || fail "$project is refused: $(tail -3 out)"
+	done
+	RELEASE_RUNS=$(grep -c /seed origin.log || true)
+}
+
+record() { # DIRECTORY
+	local project
+	mkdir "$1"; echo "the release line ran $RELEASE_RUNS times" > "$1/deploy"
+	for project in $(ls projects); do retry answers "$project"; echo "$OUT" > "$1/$project"; done
+}
+compare() { record "$1"; diff -r -U 0 -F '^> ' released "$1" > differences || fail "the answers differ:"$'\n'"$(head -100 differences)"; }
+
+step "$RELEASE deploys the projects, and they answer"
+cp -r "$HERE/testdata/projects" .
+cp "$SRC/internal/cli/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
+sed -i "s/ORIGIN/$ORIGIN/" projects/*/perigee.toml
+HOME=$REAL_HOME python3 "$HERE/testdata/origin.py" "${IP[ams]}" 9000 2>> origin.log & PIDS+=($!)
+"$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
+cp ams/operator.key .
+printf 'outbound_allow = ["%s"]\ntrusted_proxies = ["%s"]\ntrial_time = "100ms"\n' "$ORIGIN" "${IP[ams]}" >> ams/node.toml
+run_node ams "$old"; retry curl -sf "http://$ORIGIN/"
+deploy_all released; record released
+for project in worker server lambda wsgi go; do grep -q 'the origin got GET' released/$project || fail "$project does not reach its origin"; done
+
+JUDGING=1
+step "the answers of $RELEASE are kept after the node's upgrade"
+upgrade_after TERM ams; compare upgraded
+for label in first second; do # the second shows that a revision of the new version passes its defaults on
+	step "the answers of $RELEASE are kept after the $label redeploy"
+	deploy_all $label; compare $label
+done
+finish
