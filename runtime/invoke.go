@@ -224,6 +224,9 @@ func (r *Runtime) recordRejection(rev *revision, err error) error {
 	if full := (*Overload)(nil); errors.As(err, &full) {
 		r.config.Metrics.invocations.WithLabelValues("overloaded").Inc()
 		r.config.Metrics.overloadRejections.WithLabelValues(full.Limit).Inc()
+		if full.Limit == LimitNodeMemory {
+			rev.countMemoryRefusal()
+		}
 	}
 	return fmt.Errorf("invoke %s: %w", rev.function, err)
 }

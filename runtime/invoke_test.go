@@ -84,6 +84,9 @@ func TestRequestsShareNodeMemoryBudget(t *testing.T) {
 	if _, _, err := invoke(t, r, "f", get("/")); !errors.Is(err, runtime.ErrOverloaded) {
 		t.Errorf("second request: %v", err)
 	}
+	if use := r.MemoryUse(); len(use) != 1 || use[0].Bytes < 2*perigee.MiB || use[0].Refusals != 1 || use[0].LastRefusal.IsZero() {
+		t.Errorf("memory use: %+v", use)
+	}
 	close(first.let)
 	wg.Wait()
 	if _, usage, err := invoke(t, r, "f", get("/")); err != nil || usage.MemoryPages != 40 {

@@ -121,6 +121,9 @@ type revision struct {
 	refs             atomic.Int32 // one reference while loaded plus one per request; releasing the last closes the module
 	lastRequestNanos atomic.Int64 // time of the last request in Unix nanoseconds
 
+	memoryRefusals    atomic.Int64 // see MemoryUse
+	lastMemoryRefusal atomic.Pointer[time.Time]
+
 	codeMappingMu sync.Mutex // serializes changes to codeUnmapped
 	codeUnmapped  atomic.Bool
 }

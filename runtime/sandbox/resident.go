@@ -14,6 +14,9 @@ func (i *Instance) Reserved() int64 {
 	return i.memory.reservedBytes + i.heapReservedBytes + i.stackReservedBytes + i.keptBytes
 }
 
+// Reserved returns the bytes of the memory budget that the module and its instances hold.
+func (m *Module) Reserved() int64 { return m.memoryBudget.totalBytes - m.memoryBudget.freeBytes() }
+
 // Reserve takes bytes from the module's share of the memory budget until Release, and reports whether they were
 // available. Both methods may be called after Close.
 func (m *Module) Reserve(bytes int64) bool { return m.memoryBudget.reserve(bytes) }
