@@ -22,6 +22,7 @@ type resolver struct {
 	preferNodePackageBuilds bool     // whether packages resolve to their builds for Node.js
 	includedFiles           []string // the files of Options.Include
 	startupHooks            bool     // whether known libraries get their startup code
+	hookMatches             hookMatches
 	entryFile               string
 	mainFile                string // the file for which require.main === module; "" if a platform loads the program as a library
 
@@ -62,7 +63,7 @@ func (p *resolver) loadScript(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err
 	content, _ := os.ReadFile(a.Path) // esbuild reports the error
 	text := useHostPasswordHashing(a.Path, string(content))
 	if p.startupHooks {
-		text = renewSeeds(a.Path, applyLibraryHooks(a.Path, text))
+		text = renewSeeds(a.Path, applyLibraryHooks(a.Path, text, &p.hookMatches))
 	}
 	if loader == esbuild.LoaderJS && p.allowsSloppyMode() {
 		text = maskSloppySyntax(text)

@@ -109,6 +109,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if !o.Single {
 		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
 	}
+	program.Notes = append(program.Notes, p.hookMatches.warnings()...)
 	return program, program.adaptToEngine(p)
 }
 

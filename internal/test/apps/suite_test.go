@@ -152,6 +152,9 @@ func (s *suite) replay(t *testing.T, a *app, requests []request, want []string) 
 	if err != nil {
 		t.Fatalf("deploy %s: %v\n%s", a.projectDir(), err, tail(string(out)))
 	}
+	if strings.Contains(string(out), "matches none of Perigee's startup hooks") {
+		t.Errorf("a library's hooks are outdated:\n%s", tail(string(out)))
+	}
 	c := newClient(t, a, s.gateway)
 	for i, r := range requests {
 		t.Run(cmp.Or(r.name, r.method()+strings.ReplaceAll(r.Path, "/", " ")), func(t *testing.T) {
