@@ -203,6 +203,9 @@ func TestStandbyCanDumpStateWhilePrimaryIsDown(t *testing.T) {
 func TestDataOfExpiredPreviewIsErased(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1")
 	w.want("fra-1", "PUT", key, "of the preview", 204, "")
+	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
+		w.until("the value to be on disk", func() bool { return w.filesWith(id, "of the preview") != nil })
+	}
 	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions, d.EndedPreviews = nil, map[string]time.Time{function: time.Now().Add(time.Second)}
 	})

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"net"
 	"testing"
+	"time"
 )
 
 func TestServerAcceptsNoConnectionFromAProbe(t *testing.T) {
@@ -14,9 +15,14 @@ func TestServerAcceptsNoConnectionFromAProbe(t *testing.T) {
 	defer l.Close()
 	e, _ := loopback(t, l.Addr().String(), Limits{})
 	const probes = 20
+	stalled := 0 // the kernel completes a handshake after 200 ms, if the test stalls between connect and close
 	for range probes {
+		began := time.Now()
 		if took, err := e.ConnectLatency(t.Context(), l.Addr().String()); err != nil || took <= 0 {
 			t.Fatal(took, err)
+		}
+		if time.Since(began) > 100*time.Millisecond {
+			stalled++
 		}
 	}
 	last, err := net.Dial("tcp", l.Addr().String())
@@ -31,7 +37,7 @@ func TestServerAcceptsNoConnectionFromAProbe(t *testing.T) {
 		}
 		c.Close()
 		if c.RemoteAddr().String() == last.LocalAddr().String() {
-			if accepted > probes/2 { // the kernel completes a handshake if the test stalls between connect and close
+			if accepted > stalled {
 				t.Errorf("the server accepted %d of %d probes", accepted, probes)
 			}
 			return
