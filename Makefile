@@ -59,6 +59,10 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 	PATH="$$PATH:$(CURDIR)/bin/python/bin:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LONG=1 PERIGEE_PEBBLE=$(CURDIR)/bin/pebble \
 		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 5b61081) $(MAKE) test
 
+.PHONY: test-rest
+test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
+	$(MAKE) -k test-apps lab fuzz mutants bombs test-releases release
+
 .PHONY: test-compat
 test-compat: bin/perigee ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl and python3)
 	internal/test/compat/run.sh
@@ -97,6 +101,11 @@ race: ## run the short tests under the race detector (needs a C compiler)
 		packages=$$($(racepackages) | grep $$only /internal/cli/devcluster) || continue; \
 		CGO_ENABLED=1 $(call gotest,-race -short) $$packages || exit 1; \
 	done
+
+# An engine compiles in minutes under the race detector, so run a test without it first, as CI does.
+.PHONY: race-guests
+race-guests: ## run Durable Objects in JavaScript on a cluster under the race detector (needs a C compiler)
+	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,-race -run ^TestObjectsKeepTheirGuaranteesOnCluster) ./internal/builder/project
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME

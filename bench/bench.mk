@@ -153,7 +153,7 @@ bench-passwords: ## a bcryptjs login at cost 10 compared with Node.js (needs Nod
 
 .PHONY: bench-shared
 bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
-	PATH="$(NODE24_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \
+	PATH="$(REFERENCE_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \
 		| sed -n -e 's/^FIGURE //p' -e '/FAIL\|_test.go/p'
 
 .PHONY: bench-components

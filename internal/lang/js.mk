@@ -10,18 +10,25 @@ lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and ty
 	$(JSTOOLS)/.bin/oxlint --deny-warnings
 	$(JSTOOLS)/.bin/tsc --project internal/lang
 
-# The differential suite compares with Node.js 24, because older versions lack APIs that it tests.
-NODE24_PATH := $(CURDIR)/bin/node24/bin:$(PATH)
+# The differential suite compares with Node.js 24, because older versions lack APIs that it tests, and with the
+# engine's version of Python.
+REFERENCE_PATH := $(CURDIR)/bin/node24/bin:$(PATH):$(CURDIR)/bin/python314/bin
 
 .PHONY: node24
 node24:
-	@PATH="$(NODE24_PATH)" node --version 2>/dev/null | grep -q '^v24\.' || \
+	@PATH="$(REFERENCE_PATH)" node --version 2>/dev/null | grep -q '^v24\.' || \
 		micromamba create -y -q -p $(CURDIR)/bin/node24 -c conda-forge nodejs=24.16.0 || \
 		{ echo "make test-apps needs Node.js 24 on PATH, or micromamba to install it"; exit 1; }
 
+.PHONY: python314
+python314:
+	@PATH="$(REFERENCE_PATH)" $${PERIGEE_APPS_PYTHON:-python3.14} --version >/dev/null 2>&1 || \
+		micromamba create -y -q -p $(CURDIR)/bin/python314 -c conda-forge python=3.14 || \
+		{ echo "make test-apps needs python3.14 on PATH, or micromamba to install it"; exit 1; }
+
 .PHONY: test-apps
-test-apps: bin/perigee node24 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and python3); QUICK=1 for a subset, APP=NAME for one, HOOKS=off or both for startup_hooks = false
-	PATH="$(NODE24_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) PERIGEE_APPS_HOOKS=$(HOOKS) go test -trimpath -count=1 -timeout 2h -run '^TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
+test-apps: bin/perigee node24 python314 ## compare apps with workerd, Node.js, Deno and CPython (needs Node.js 24 and Python 3.14, or micromamba); QUICK=1 for a subset, APP=NAME for one, HOOKS=off or both for startup_hooks = false
+	PATH="$(REFERENCE_PATH)" PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee PERIGEE_APPS_QUICK=$(QUICK) PERIGEE_APPS_HOOKS=$(HOOKS) go test -trimpath -count=1 -timeout 2h -run '^TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes$$$(if $(APP),/^$(APP))' $(if $(V),-v) ./internal/test/apps
 
 .PHONY: js-modules
 js-modules: ## regenerate internal/lang/modules/npm and the Unicode tables from the lock file (needs npm)

@@ -13,7 +13,7 @@
 //   - If the app has no entry, its *.probes.js files are the program. Each exports an object of named functions, whose
 //     results are compared as JSON. See tools/probes.mjs. The program also has the exports of exports.js, such as classes.
 //
-// The reference for Python is PERIGEE_APPS_PYTHON, python3.14 or python3. Apps outside the quick subset need 3.13 or later.
+// The reference for Python is PERIGEE_APPS_PYTHON or python3.14, which the Makefile installs if necessary.
 //
 // Every app can call the origin server in tools/mock.mjs, whose URL is in the environment variable MOCK.
 //

@@ -23,6 +23,19 @@ import (
 	"github.com/perigee-edge/perigee/node"
 )
 
+// shortStories are the tests that `make lab SHORT=1` runs.
+var shortStories = []string{
+	"TestSixNodeClusterKeepsServingThroughKillAndDrain",
+	"TestRemovedNodesCannotRejoin",
+	"TestNodesAgreeOnMetadataAfterPartitionHeals",
+	"TestStateNeverReachesNodeOutsideResidency",
+	"TestFullDiskRefusesStateWrites",
+	"TestDNSOmitsBlockedGateway",
+	"TestRequestsUseRelayWhenDirectPathIsBroken",
+	"TestNodesBehindNATJoinAndServe",
+	"TestDatabasesAndBlobsNeverReachNodeOutsideResidency",
+}
+
 func TestMain(m *testing.M) { goleak.VerifyTestMain(m) }
 
 // six lists the regions of the test nodes, which are named <region>-1.
@@ -43,7 +56,7 @@ func begin(t *testing.T, regions ...perigee.Region) *story {
 	if binary == "" {
 		t.Skip("lab test: run `make lab` as root")
 	}
-	if testing.Short() && !slices.Contains([]string{"TestSixNodeClusterKeepsServingThroughKillAndDrain", "TestRemovedNodesCannotRejoin", "TestNodesAgreeOnMetadataAfterPartitionHeals", "TestStateNeverReachesNodeOutsideResidency", "TestFullDiskRefusesStateWrites", "TestDNSOmitsBlockedGateway", "TestRequestsUseRelayWhenDirectPathIsBroken", "TestNodesBehindNATJoinAndServe"}, t.Name()) {
+	if testing.Short() && !slices.Contains(shortStories, t.Name()) {
 		t.Skip("this story is not in the short form")
 	}
 	if err := lab.Supported(); err != nil {
