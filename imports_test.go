@@ -53,6 +53,18 @@ var groups = map[string][]string{
 		"budget", "edgeproxy", "gossip", "placement", "queue", "runtime", "schedule", "state", "usage", "webhook",
 	},
 
+	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
+	"internal/ops/access": {"internal/cluster", "gossip", "placement", "node/control", "node/deploy"},
+	"internal/ops/diagnosis": {
+		"internal/cluster", "internal/lang/engine", "internal/ops/failures", "internal/storage", "gossip", "placement", "state",
+		"node/admin", "node/billing", "node/control", "node/object", "node/queue", "node/worker",
+	},
+	"internal/ops/monitor": {"internal/cluster", "internal/ops", "gossip", "node", "placement", "state"},
+	"internal/ops/adminapi": {
+		"internal/sys", "internal/cluster", "internal/ops", "internal/storage",
+		"edgeproxy", "gossip", "node", "placement", "queue", "runtime", "state", "usage",
+	},
+
 	// These run on the user's machine.
 	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "edgeproxy/geo", "schedule"},
 	"internal/cli":     commandImports,

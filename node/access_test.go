@@ -156,8 +156,9 @@ func TestEveryAdminRouteHasEntryInPermissionTable(t *testing.T) {
 	registration := regexp.MustCompile(`(?:\.Handle(?:Func)?\(\s*|\t\{)"((?:[A-Z]+ )?/v\d+/[^"]*)"`)
 	files, _ := filepath.Glob("*.go")
 	nested, _ := filepath.Glob("*/*.go")
+	ops, _ := filepath.Glob("../internal/ops/*/*.go")
 	listed := map[string]bool{admin.InvokePath: false}
-	for _, file := range slices.Concat(files, nested) {
+	for _, file := range slices.Concat(files, nested, ops) {
 		if strings.HasSuffix(file, "_test.go") {
 			continue
 		}

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -85,7 +86,7 @@ func TestFunctionSeesSameRequestViaAdminAPIAsFromClient(t *testing.T) {
 			t.Errorf("%s: receipt %+v", path, receipt)
 		}
 	}
-	h := s.adminHandler()
+	h := s.adminAPI.Handler()
 	for target, want := range map[string]int{
 		"/v1/invoke/": 400, "/v1/invoke/echo": 400, "/v1/invoke//": 404, "/v1/invoke/none/": 404, "/v1/invoke/%2e%2e/": 404, "/v1/invoke/echo/%zz": 400,
 	} {
@@ -112,7 +113,7 @@ func TestFunctionSeesSameRequestViaAdminAPIAsFromClient(t *testing.T) {
 func TestAdminAPIReturnsClusterStateAndRejectsMalformedRequests(t *testing.T) {
 	s := newSingle(t)
 	rev := s.deploy(s.pack("a", guest("1"), perigee.Policy{Pin: []string{"fra"}}))
-	h := s.adminHandler()
+	h := s.adminAPI.Handler()
 	read := func(path string, into any) {
 		t.Helper()
 		w := ask(h, "GET", path, nil)
@@ -181,13 +182,13 @@ func TestAdminAPIReturnsClusterStateAndRejectsMalformedRequests(t *testing.T) {
 		words        string
 	}{
 		{"POST", "/v1/plan", []byte("{"), 409, "read the manifest"},
-		{"POST", "/v1/plan", bytes.Repeat([]byte(" "), maxManifestBytes+1), 413, "too large"},
+		{"POST", "/v1/plan", bytes.Repeat([]byte(" "), adminapi.MaxManifestBytes+1), 413, "too large"},
 		{"POST", "/v1/plan", []byte(`{"name":"b"}`), 409, "wasm"},
 		{"POST", "/v1/records", nil, 409, "no record"},
 		{"POST", "/v1/records", []byte{0, 0}, 409, "unexpected EOF"},
 		{"POST", "/v1/records", []byte{0xff, 0xff, 0xff, 0xff}, 409, "the limit is"},
 		{"POST", "/v1/records", frame([]byte("x")), 400, "decode record"},
-		{"POST", "/v1/records", bytes.Repeat(frame(nil), maxRecordsPerRequest+1), 409, "more than 64"},
+		{"POST", "/v1/records", bytes.Repeat(frame(nil), adminapi.MaxRecordsPerRequest+1), 409, "more than 64"},
 		{"POST", "/v1/records", frame(stranger), 403, "not known"},
 		{"POST", "/v1/deploy", []byte{0, 0, 0, 9}, 400, "read the revision"},
 		{"POST", "/v1/deploy", frame(stranger), 400, "read the record that makes the revision live"},

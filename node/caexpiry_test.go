@@ -7,6 +7,7 @@ import (
 	"encoding/pem"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -140,11 +142,11 @@ func TestClusterFromFirstReleaseKeepsWorkingAfterItsCAsExpire(t *testing.T) {
 
 func TestStatusWarnsBeforeCAForHTTPSCertificatesExpires(t *testing.T) {
 	s := ofFirstRelease(t, time.Now().AddDate(-9, -6, 0))
-	if got := s.caExpiryWarnings(s.View(), time.Now()); len(got) > 0 {
+	if got := caWarnings(s.Node, s.View(), time.Now()); len(got) > 0 {
 		t.Errorf("nobody uses the web CA: %q", got)
 	}
 	s.declare(s.pack("site", guest("1"), perigee.Policy{}))
-	said := func(now time.Time, v *perigee.View) string { return strings.Join(s.caExpiryWarnings(v, now), "\n") }
+	said := func(now time.Time, v *perigee.View) string { return strings.Join(caWarnings(s.Node, v, now), "\n") }
 	v := s.View()
 	for _, c := range []struct {
 		months int
@@ -154,7 +156,7 @@ func TestStatusWarnsBeforeCAForHTTPSCertificatesExpires(t *testing.T) {
 			t.Errorf("in %d months: %q", c.months, got)
 		}
 	}
-	if w := strings.Join(s.status().Worries, "\n"); !strings.Contains(w, "perigee cert ca") {
+	if w := strings.Join(s.monitor.Status("").Worries, "\n"); !strings.Contains(w, "perigee cert ca") {
 		t.Errorf("status: %q", w)
 	}
 	old := *v
@@ -171,7 +173,14 @@ func TestStatusWarnsBeforeCAForHTTPSCertificatesExpires(t *testing.T) {
 
 	fresh := newSingle(t)
 	fresh.declare(fresh.pack("site", guest("1"), perigee.Policy{}))
-	if got := fresh.caExpiryWarnings(fresh.View(), time.Now().AddDate(30, 0, 0)); len(got) > 0 {
+	if got := caWarnings(fresh.Node, fresh.View(), time.Now().AddDate(30, 0, 0)); len(got) > 0 {
 		t.Errorf("a new cluster after 30 years: %q", got)
 	}
+}
+
+// caWarnings returns what a node's status would say about the cluster's CAs at another time.
+func caWarnings(n *Node, v *perigee.View, now time.Time) []string {
+	s := diagnosis.Snapshot{Now: now, Self: n.Claims(), View: v, State: &diagnosis.StateSurvey{View: v}, Local: n.localFacts(v, now)}
+	_, worries := s.Problems()
+	return slices.DeleteFunc(worries, func(w string) bool { return !strings.Contains(w, "the cluster's CA") })
 }

@@ -64,7 +64,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	rev := s.deploy(a)
 	answers(t, s, "a", "1")
 	member.Wait(t, time.Minute, "it passed its trial", func() bool { _, tried := s.View().Observed.Nodes[s.ID()].Trials[rev.ID]; return !tried })
-	if st := s.status(); st.Disk != "" {
+	if st := s.monitor.Status(""); st.Disk != "" {
 		t.Fatalf("there is room, and the status says %q", st.Disk)
 	}
 
@@ -105,7 +105,7 @@ func TestNodeServesAndRecoversWithFullDisk(t *testing.T) {
 	if w.Code != http.StatusOK || !strings.Contains(w.Body.String(), "disk full") {
 		t.Errorf("/readyz says %d %q", w.Code, w.Body)
 	}
-	if st := s.status(); !strings.Contains(st.Disk, "full: ") {
+	if st := s.monitor.Status(""); !strings.Contains(st.Disk, "full: ") {
 		t.Errorf("the status says %q", st.Disk)
 	}
 	if err := s.addRegion("xxa"); err != nil {

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -59,7 +60,7 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 		close(underway)
 		<-r.Context().Done()
 		ended <- control.OrRestarts(r.Context(), r.Context().Err())
-		writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
+		adminapi.WriteError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 	})).ServeHTTP(answer, httptest.NewRequest("POST", "/", nil))
 	<-underway
 	s.releaseDataDir(nil, nil)

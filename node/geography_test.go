@@ -45,7 +45,7 @@ func TestDNSResolvesOnlyDeployedFunctions(t *testing.T) {
 	if m := ask("there.localhost."); len(m.Answer) != 1 || m.Answer[0].(*dns.A).A.String() != "127.0.0.77" {
 		t.Errorf("a function's host: %s", m)
 	}
-	if got := n.clusterStatus(t.Context(), "").Problems; !slices.ContainsFunc(got, func(p admin.Problem) bool { return p.Kind == admin.ProblemGeoDatabase }) {
+	if got := n.monitor.ClusterStatus(t.Context(), "").Problems; !slices.ContainsFunc(got, func(p admin.Problem) bool { return p.Kind == admin.ProblemGeoDatabase }) {
 		t.Errorf("the missing database is not among the problems: %v", got)
 	}
 	n.setDraining()

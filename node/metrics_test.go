@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
 	"github.com/perigee-edge/perigee/node/deploy"
@@ -97,7 +98,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	object.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
-	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), newProblemMetrics(nil))
+	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), new(monitor.Monitor).Collector(nil))
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
 	newBlobRequestMetrics(&reg)

@@ -1,5 +1,5 @@
-// Package node runs one member of a cluster. It connects the components, starts and stops them in order, performs
-// in-place upgrades, and serves the admin and monitoring APIs.
+// Package node runs one member of a cluster. It connects the components, starts and stops them in order, and performs
+// in-place upgrades.
 //
 // The components are in subpackages: join manages membership, worker replicates and runs functions, deploy handles
 // deploys, webcert manages TLS certificates, logs buffers function logs, and billing tracks costs. Package admin
@@ -42,13 +42,15 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/history"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
@@ -109,11 +111,12 @@ type Node struct {
 	sql             *sqldb.Service
 	sqlAdmin        *sqladmin.Service
 	objectStore     *objectdb.Service
-	objectActivity  *group.Kind
+	objectActivity  *adminapi.ObjectActivity
 	blobs           *blob.Service
 	files           *pagefile.Service
-	removal         removalLock
+	restores        *monitor.Restores
 	history         *history.Journal
+	changes         *history.Recorder
 	cron            *cron.Runner
 	queue           *queue.Runner
 	events          *events.Runner
@@ -140,6 +143,10 @@ type Node struct {
 	observeEvent   func(edgeproxy.RequestSummary) // for the events of Durable Objects
 	objects        *object.Service
 
+	access         *access.Checker
+	monitor        *monitor.Monitor
+	adminAPI       *adminapi.API
+	meshAdmin      http.Handler // adminAPI for callers on the mesh port
 	adminSocket    *admin.Socket
 	healthListener net.Listener // serves /livez, /readyz and /metrics; nil if disabled
 	readiness      readiness
@@ -247,24 +254,32 @@ func (n *Node) initComponents() error {
 	n.disk.Notify(func(full bool) { n.gossip.SetRow(func(r *perigee.Row) { r.Full = full }) })
 	n.plans = &worker.Plans{}
 	n.rollouts = worker.NewRollouts(n.plans)
+	n.access = &access.Checker{Gossip: n.gossip, Claims: n.Claims}
+	n.changes = &history.Recorder{
+		Journal:        n.history,
+		Self:           n.ID(),
+		Plan:           func(v *perigee.View, fn *perigee.Function) placement.Plan { return n.plans.At(v).Plan(fn) },
+		SplitOf:        n.rollouts.SplitOf,
+		PreviewExpired: n.gossip.PreviewExpired,
+	}
 	n.secrets = worker.NewSecrets(n.membership.Identity, n.gossip, n.meshLink.Control, n.cfg.Dir.Path("secrets"), n.log)
 	n.initState(mux)
-	n.initCron(mux)
-	n.initQueue(mux)
+	n.initCron()
+	n.initQueue()
 	n.initEvents()
 	n.initBilling(mux)
 	n.initTraffic(mux)
-	n.metricsRegistry.MustRegister(newStateMetrics(n), newProblemMetrics(n))
+	n.metricsRegistry.MustRegister(newStateMetrics(n))
 	n.initRouteProfiles(mux)
 	n.replicator = worker.NewReplicator(worker.Config{
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, Blobs: n.blobs, Objects: n.objects.For, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Usage: n.usage, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
 	})
-	n.initCommands(mux)
+	n.initCommands()
 	n.deployer = deploy.New(deploy.Config{
 		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, Blobs: n.blobs, Objects: n.objectStore, Control: n.meshLink.Control,
-		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.recordCommand,
+		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.changes.RecordCommand,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)
 	web := webcert.Config{Identity: n.membership.Identity, Epoch: n.membership.Epoch, CA: n.membership.Web, Gossip: n.gossip, Control: n.meshLink.Control, Logger: n.log}
@@ -281,16 +296,17 @@ func (n *Node) initComponents() error {
 		return err
 	}
 	n.certIssuer.Handle(mux, n.trackPendingWrite)
-	mux.Handle("GET /explain", control.MembersOnly(n.serveNodeExplain))
-	mux.Handle("GET /problems", control.MembersOnly(n.serveProblems))
-	mux.Handle("GET /startup/{function}", control.MembersOnly(n.serveNodeStartup))
-	mux.Handle("GET /usage", control.MembersOnly(n.serveNodeUsage))
 	mux.Handle("GET /logs/{function}", control.MembersOnly(n.logs.ServeNodeLogs))
 	if err := n.initGeoRouting(); err != nil {
 		return err
 	}
 	mux.Handle("GET /distances", control.MembersOnly(n.clientLatencies.serve))
-	return n.initGateway()
+	if err := n.initGateway(); err != nil {
+		return err
+	}
+	n.initMonitor(mux)
+	n.initAdminAPI(mux)
+	return nil
 }
 
 // dialTimeout limits the handshake with a peer. A request that is forwarded to a crashed node waits this long before
@@ -307,7 +323,8 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.membership.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
 		NodeAt: n.peerAt, Level: n.peerLevel, Members: n.relayMembers,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
-		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), Admin: n.rejectAfterHandover(n.meshAdminHandler()), ConnIDPrefix: n.connIDPrefix,
+		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), ConnIDPrefix: n.connIDPrefix,
+		Admin:       n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),
 		DialTimeout: dialTimeout, StatelessResetKey: n.statelessResetKey(""), Logger: n.log, Metrics: peerlink.NewMetrics(n.metricsRegistry),
 	})
 	if err != nil {

@@ -2,11 +2,18 @@ package node
 
 import (
 	"context"
+	"crypto/ed25519"
 	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/deploy"
 )
 
 // peerAddrsFunc returns a function that lists the last known peer addresses, starting with the nodes that have the given role.
@@ -19,19 +26,6 @@ func (n *Node) peerAddrsFunc(first perigee.Role) func() []string {
 	}
 }
 
-// lookupPeer looks up a node in the View. The error distinguishes a member that is down from an unknown ID.
-func (n *Node) lookupPeer(v *perigee.View, id perigee.NodeID) (*perigee.Peer, error) {
-	if p := v.Observed.Nodes[id]; p != nil {
-		return p, nil
-	}
-	for _, m := range n.gossip.Members() {
-		if m.ID == id {
-			return nil, fmt.Errorf("%s is %s", id, m.State)
-		}
-	}
-	return nil, fmt.Errorf("there is no node %q: `perigee node ls` lists them", id)
-}
-
 // fetchFromPeer sends a GET request to a peer over the control connection and returns the response body.
 func (n *Node) fetchFromPeer(ctx context.Context, id perigee.NodeID, path string) ([]byte, error) {
 	return control.Fetch(ctx, n.meshLink.Control(id), path)
@@ -40,6 +34,57 @@ func (n *Node) fetchFromPeer(ctx context.Context, id perigee.NodeID, path string
 // trackPendingWrite tracks the requests to h as pending writes, which an upgrade cancels.
 func (n *Node) trackPendingWrite(h http.Handler) http.Handler {
 	return n.pendingWrites.Handler(h, func(w http.ResponseWriter, _ *http.Request) {
-		writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
+		adminapi.WriteError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 	})
+}
+
+// checkPeerKey rejects a node whose ID is bound to a different key. If id is "", the caller is a user, who is rejected if
+// the key was revoked.
+func (n *Node) checkPeerKey(id perigee.NodeID, key ed25519.PublicKey) error {
+	if id == "" {
+		if n.gossip.KeyEnded(key) {
+			return access.UnknownKeyError(record.KeyIDOf(key))
+		}
+		return nil
+	}
+	if bound := n.gossip.NameKey(id); bound != nil && !bound.Equal(key) {
+		return fmt.Errorf("the name of node %s belongs to another key: join again as another node", id)
+	}
+	return nil
+}
+
+// requireMember restricts h to nodes that have a signed membership record. A certificate is not enough, because a
+// removed signer can still issue certificates. Paths under exemptPrefix are exempt so that the membership record
+// itself can be delivered.
+func (n *Node) requireMember(exemptPrefix string, h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		c, _ := control.PeerOf(r)
+		member := func() bool { return n.gossip.Member(c.ID) }
+		if !member() && (exemptPrefix == "" || !strings.HasPrefix(r.URL.Path, exemptPrefix)) && !control.Await(r.Context(), n.gossip, deploy.AuthorWait, member) {
+			http.Error(w, fmt.Sprintf("node %s has no membership record in this cluster: join with a token", c.ID), http.StatusForbidden)
+			return
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// relayMembers returns the other members that can relay and accept relayed packets, and whether each is running.
+func (n *Node) relayMembers() map[perigee.NodeID]bool {
+	v, members := n.View(), map[perigee.NodeID]bool{}
+	for id, p := range v.Observed.Nodes {
+		if id != n.ID() && feature.Supports(p, feature.Relays) && !v.Desired.Revoked[id] && n.gossip.Member(id) {
+			members[id] = control.Askable(p) == nil
+		}
+	}
+	return members
+}
+
+// relayRegion returns the region of the node that relays a peer's response, or "".
+func (n *Node) relayRegion(resp *http.Response) perigee.Region {
+	if id := n.meshLink.RelayOf(resp); id != "" {
+		if p := n.View().Observed.Nodes[id]; p != nil {
+			return p.Region
+		}
+	}
+	return ""
 }

@@ -102,7 +102,7 @@ func TestNodeRejoinsAfterLongAbsence(t *testing.T) {
 			if err := <-ended; err != nil {
 				t.Error(err)
 			}
-			s := a.status()
+			s := a.monitor.Status("")
 			s.Worries = slices.DeleteFunc(s.Worries, func(w string) bool { return strings.Contains(w, "TCP fallback") }) // the random port may be taken
 			if s.Nodes != 2 || s.Alive != 1 || len(s.Worries) != 1 || !strings.Contains(s.Worries[0], "peers = ") {
 				t.Errorf("when it is off, %d of %d nodes are alive, and status says %q", s.Alive, s.Nodes, s.Worries)

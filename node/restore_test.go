@@ -35,7 +35,7 @@ func TestRestoringBackupNeedsOperatorKeyAndInvalidatesOldTokens(t *testing.T) {
 	}
 	var file bytes.Buffer
 	if err == nil {
-		err = s.writeBackup(t.Context(), &file, false)
+		err = s.adminAPI.Backups.Write(t.Context(), &file, false)
 	}
 	if err != nil {
 		t.Fatal(err)
@@ -85,7 +85,7 @@ func TestBackupIsIncompleteOnlyIfMissingCodeWasAllowedOnItsNode(t *testing.T) {
 	s.declare(s.pack("lost", guest("hi"), perigee.Policy{}))
 	s.declare(s.pack("away", guest("hi"), perigee.Policy{Pin: []string{"syd"}}))
 	var file bytes.Buffer
-	if err := s.writeBackup(t.Context(), &file, false); err != nil {
+	if err := s.adminAPI.Backups.Write(t.Context(), &file, false); err != nil {
 		t.Fatal(err)
 	}
 	if b, err := join.ReadBackup(&file); err != nil || len(b.Missing) != 2 || !slices.Equal(b.Unfetched, []string{"lost"}) {

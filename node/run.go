@@ -64,7 +64,7 @@ func (n *Node) Run(ctx context.Context) error {
 	renew := start("renew", n.certRenewer.Run)
 	replicate := start("replicate", n.replicator.Run)
 	admin := start("admin", func(ctx context.Context) error {
-		return serveUntilCanceled(ctx, n.adminSocket, n.rejectAfterHandover(n.adminHandler()))
+		return serveUntilCanceled(ctx, n.adminSocket, n.rejectAfterHandover(n.adminAPI.Handler()))
 	})
 	keep := start("usage", n.persistUsage)
 	bill := start("billing", n.runBilling)
@@ -211,8 +211,7 @@ func (n *Node) watchView(ctx context.Context) error {
 			n.meshLink.CloseUnauthorized()
 			continue
 		case <-changed:
-			n.recordExpiredPreviews(n.View())
-			n.recordFailedReleases(n.View())
+			n.changes.RecordAutomatic(n.View())
 		case <-tick.C:
 			load, now := n.totalLoad(), time.Now()
 			traffic, sudden := n.replicator.Traffic(n.proxy.Asked(), now)

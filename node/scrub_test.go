@@ -15,7 +15,7 @@ func TestScrubDetectsCorruptBundle(t *testing.T) {
 	p := s.pack("a", guest("1"), perigee.Policy{})
 	rev := s.deploy(p)
 	s.scrub(t.Context())
-	if st := s.status(); st.Rotten != 0 || st.Disk != "" {
+	if st := s.monitor.Status(""); st.Rotten != 0 || st.Disk != "" {
 		t.Errorf("nothing is wrong, and the status says %d, %q", st.Rotten, st.Disk)
 	}
 	path := filepath.Join(string(s.dir), "bundles", strings.TrimPrefix(p.Archive.Digest.String(), "b3:"))
@@ -28,8 +28,8 @@ func TestScrubDetectsCorruptBundle(t *testing.T) {
 		t.Fatal(err)
 	}
 	s.scrub(t.Context())
-	if s.bundleStore.Has(rev.Bundle) || s.status().Rotten != 1 {
-		t.Errorf("after the scrub: has it: %v, %d files rotten", s.bundleStore.Has(rev.Bundle), s.status().Rotten)
+	if s.bundleStore.Has(rev.Bundle) || s.monitor.Status("").Rotten != 1 {
+		t.Errorf("after the scrub: has it: %v, %d files rotten", s.bundleStore.Has(rev.Bundle), s.monitor.Status("").Rotten)
 	}
 	s.want("rotted on the disk", rev.ID, perigee.Warm)
 }

@@ -1,7 +1,6 @@
 package node
 
 import (
-	"fmt"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -11,7 +10,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
-	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // initSQL sets up the services that hold the pages of databases, and run the statements of guests and operators.
@@ -29,16 +27,6 @@ func (n *Node) initSQL() {
 		Pool:    sqlrun.Config{TempDir: string(n.cfg.Dir), Full: n.disk.Full, ShareCPU: n.runtime.ShareCPU},
 		Observe: newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
 	})
-}
-
-// lockedDatabaseWarnings explains the SQLITE_BUSY errors of the databases whose primary is this node.
-func (n *Node) lockedDatabaseWarnings() (out []admin.Problem) {
-	for _, c := range n.files.Set().Contended(time.Now()) {
-		out = append(out, functionProblem(admin.ProblemDatabaseLocked, admin.SeverityWarning, c.Function, "perigee logs", fmt.Sprintf(
-			"writers time out waiting for the database %s of %s (SQLITE_BUSY; %d so far, the last at %s): it runs one transaction at a time, so keep transactions short and do not wait for other services inside them",
-			c.Database, c.Function, c.Timeouts, c.Last.UTC().Format(time.RFC3339))))
-	}
-	return out
 }
 
 // newSQLMetrics registers the metrics of the SQL service, and returns the function that records a guest's call.

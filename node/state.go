@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -17,17 +18,16 @@ func (n *Node) initState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
-		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.recordStateMove,
+		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
 		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
 	n.initSQL()
 	n.initObjectStore()
 	n.initObjects()
-	n.registerObjectActivity()
+	n.objectActivity = adminapi.RegisterObjectActivity(n.state.Groups(), n.objects)
 	n.initBlobs()
 	n.state.Handle(mux)
-	n.initRestore(mux)
-	n.initRemovalLock(mux)
+	n.initRestore()
 }
 
 // replaceProcess restarts the node through an in-place upgrade to the same program.

@@ -210,3 +210,10 @@ func newStorageRequestMetrics(reg prometheus.Registerer, count prometheus.Counte
 		}
 	}
 }
+
+func maxTime(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
+}

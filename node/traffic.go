@@ -1,14 +1,12 @@
 package node
 
 import (
-	"context"
-	"errors"
 	"net/http"
 
-	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
-	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
+	"github.com/perigee-edge/perigee/node/control"
 )
 
 // initTraffic sets up the recording of requests, with its metrics and control routes.
@@ -18,32 +16,17 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 	n.metricsRegistry.MustRegister(recorder.Collector(n.Claims().Region))
 	n.traffic = traffic.New(traffic.Config{
 		Self: n.Claims(), Recorder: recorder, Dir: n.cfg.Dir.Path("traffic"), View: n.View, Members: n.gossip.Members,
-		Control: n.meshLink.Control, KeyOf: callerKeyID, Access: n.trafficAccessCheck, Upgrading: n.upgrade.overlapsPredecessor, Logger: n.log,
+		Control: n.meshLink.Control, KeyOf: access.CallerKey, Access: n.access.ForTraffic, Upgrading: n.upgrade.overlapsPredecessor, Logger: n.log,
 	})
 	n.traffic.Handle(mux)
 }
 
-// callerKeyID returns the key of the user who made an admin request, or "" for the admin socket.
-func callerKeyID(r *http.Request) perigee.KeyID {
-	if pub, remote := peerlink.AdminKeyFrom(r.Context()); remote {
-		return record.KeyIDOf(pub)
-	}
-	return ""
-}
-
-var errUnroutedNeedsOperator = errors.New("only operators may see requests that matched no function")
-
-// trafficAccessCheck returns a check of whether a key may see the requests of a function.
-func (n *Node) trafficAccessCheck(ctx context.Context, key perigee.KeyID) (func(function string) error, error) {
-	if !n.awaitUserKey(ctx, key) {
-		return nil, unknownKeyError(key)
-	}
-	p, _ := n.gossip.Person(key)
-	check := n.keyAccessCheck(key)
-	return func(function string) error {
-		if function == "" && p.Role != record.TokenOperator {
-			return errUnroutedNeedsOperator
-		}
-		return check(function)
-	}, nil
+// initRouteProfiles sets up the measurement of each route's round trips.
+func (n *Node) initRouteProfiles(mux *http.ServeMux) {
+	n.routeProfiles = affinity.New(affinity.Config{
+		Self: n.ID(), View: n.View, Control: n.meshLink.Control, PeerOf: control.PeerOf, RTT: n.meshLink.RTT,
+		Connect: n.egress.ConnectLatency, Logger: n.log,
+	})
+	n.routeProfiles.Handle(mux)
+	n.plans.Profile = n.routeProfiles.Profile
 }

@@ -14,6 +14,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -111,12 +112,6 @@ func (u *upgradeState) begin() error {
 	return nil
 }
 
-// serveUpgrade is restricted to the admin socket, because choosing the program to run gives full control of the
-// machine.
-func (n *Node) serveUpgrade(r *http.Request) (any, error) {
-	return struct{}{}, n.Upgrade(r.Context(), r.URL.Query().Get("program"))
-}
-
 // Upgrade replaces this process with the given program without downtime. It returns when the upgrade has started, and
 // Status reports the result. If program is "", the file currently at the node's own path is used.
 func (n *Node) Upgrade(ctx context.Context, program string) error {
@@ -180,7 +175,7 @@ func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 		case n.state.Groups().IsCall(r): // with this status, the sender repeats the call until it finds the next primary
 			http.Error(w, control.ErrRestarts.Error(), http.StatusMisdirectedRequest)
 		default:
-			writeJSONError(w, http.StatusServiceUnavailable, control.ErrRestarts)
+			adminapi.WriteError(w, http.StatusServiceUnavailable, control.ErrRestarts)
 		}
 	})
 }

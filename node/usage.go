@@ -1,22 +1,11 @@
 package node
 
 import (
-	"cmp"
 	"context"
-	"encoding/json"
-	"fmt"
-	"io"
-	"net/http"
-	"net/url"
-	"slices"
-	"sync"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
-	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/usage"
 )
 
@@ -84,109 +73,6 @@ func (u *upgradeState) isPredecessorRunning() bool {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	return u.predecessorRunning
-}
-
-// nodeUsage is one node's response to a usage query.
-type nodeUsage struct {
-	Since time.Time   `json:"since"`
-	At    time.Time   `json:"at"`
-	Rows  []usage.Row `json:"rows"`
-}
-
-func (n *Node) localUsage(function string) nodeUsage {
-	u := nodeUsage{Since: n.usage.Began(), At: time.Now().UTC(), Rows: n.usage.Rows()}
-	if function != "" {
-		u.Rows = slices.DeleteFunc(u.Rows, func(r usage.Row) bool { return r.Function != function })
-	}
-	return u
-}
-
-// serveNodeUsage handles GET /usage on the control connection. It returns a nodeUsage, optionally for a single
-// function.
-func (n *Node) serveNodeUsage(w http.ResponseWriter, r *http.Request) {
-	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(control.StallTime)) // mesh streams support deadlines
-	control.WriteJSON(w, http.StatusOK, n.localUsage(r.URL.Query().Get("function")))
-}
-
-func (n *Node) fetchUsage(ctx context.Context, p *perigee.Peer, function string) (u nodeUsage, err error) {
-	if p.ID == n.ID() {
-		return n.localUsage(function), nil
-	}
-	resp, err := control.Get(ctx, n.meshLink.Control(p.ID), "/usage?"+url.Values{"function": {function}}.Encode())
-	if err != nil {
-		return u, err
-	}
-	defer resp.Body.Close()
-	if err := json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&u); err != nil {
-		return u, fmt.Errorf("read response: %w", err)
-	}
-	return u, nil
-}
-
-// serveUsage handles GET /v1/usage, which sums the usage of all nodes.
-func (n *Node) serveUsage(r *http.Request) (any, error) {
-	function, may := r.URL.Query().Get("function"), n.functionAccessCheck(r)
-	if function != "" {
-		if err := may(function); err != nil {
-			return nil, err
-		}
-	}
-	report := admin.Usage{Nodes: []admin.UsageNode{}, Rows: []usage.Row{}}
-	var mu sync.Mutex // guards report and sums
-	sums := map[usage.Key]*usage.Row{}
-	err := control.AskAll(r.Context(), n.gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		u, err := n.fetchUsage(ctx, p, function)
-		if err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		report.Nodes = append(report.Nodes, admin.UsageNode{Node: p.ID, Region: p.Region, Since: u.Since, At: u.At})
-		for i := range u.Rows {
-			row := &u.Rows[i]
-			if may(row.Function) != nil || function != "" && row.Function != function {
-				continue
-			}
-			if s := sums[row.Key]; s != nil {
-				s.Plus(&row.Counts)
-				s.First, s.Last = minTime(s.First, row.First), maxTime(s.Last, row.Last)
-				continue
-			}
-			sums[row.Key] = row
-		}
-		return nil
-	}, func(p *perigee.Peer, err error) {
-		mu.Lock()
-		defer mu.Unlock()
-		report.Nodes = append(report.Nodes, admin.UsageNode{Node: p.ID, Region: p.Region, Missing: err.Error()})
-	})
-	if err != nil {
-		return nil, err
-	}
-	for _, s := range sums {
-		report.Rows = append(report.Rows, *s)
-		report.Total.Plus(&s.Counts)
-	}
-	slices.SortFunc(report.Nodes, func(a, b admin.UsageNode) int { return cmp.Compare(a.Node, b.Node) })
-	slices.SortFunc(report.Rows, func(a, b usage.Row) int {
-		return cmp.Or(cmp.Compare(a.Function, b.Function), a.First.Compare(b.First), cmp.Compare(a.Revision, b.Revision),
-			cmp.Compare(a.Region, b.Region), cmp.Compare(a.Caller, b.Caller))
-	})
-	return report, nil
-}
-
-func minTime(a, b time.Time) time.Time {
-	if b.Before(a) {
-		return b
-	}
-	return a
-}
-
-func maxTime(a, b time.Time) time.Time {
-	if b.After(a) {
-		return b
-	}
-	return a
 }
 
 // usageMetrics exports the totals of all functions together.

@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"encoding/json"
@@ -8,48 +8,31 @@ import (
 	"net/url"
 	"time"
 
-	"github.com/prometheus/client_golang/prometheus"
-
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// S3Service describes a bucket of an S3 service that blob stores may use.
-type S3Service = blob.S3Config
-
 // blobUploadTimeout limits the upload of one object through the admin API. A stalled one ends much earlier.
 const blobUploadTimeout = 24 * time.Hour
 
-func (n *Node) initBlobs() {
-	n.blobs = blob.New(blob.Config{
-		Groups: n.state.Groups(), Self: n.Claims(), View: n.View, Full: n.disk.Full, S3: n.cfg.S3, EmbedAll: n.cfg.EmbedBlobs,
-		Observe: newBlobRequestMetrics(n.metricsRegistry), Logger: n.log,
-	})
-}
+// Blobs serves the contents of blob stores, and moves them.
+type Blobs struct {
+	*Member
 
-func newBlobRequestMetrics(reg prometheus.Registerer) func(write bool, status int, elapsed time.Duration) {
-	return newStorageRequestMetrics(reg, prometheus.CounterOpts{
-		Name: "perigee_blob_requests_total",
-		Help: "Blob requests of the functions on this node. Label operation: read, write. " +
-			"Label outcome: ok (including a missing key or a failed condition), invalid, full, failed.",
-	}, prometheus.HistogramOpts{
-		Name:    "perigee_blob_request_seconds",
-		Help:    "Time until the response to a blob request begins, which includes an upload. Label operation: read, write.",
-		Buckets: []float64{.001, .0025, .005, .01, .025, .05, .1, .25, .5, 1, 2.5, 10, 60},
-	})
+	Stores *blob.Service
 }
 
 // serveBlob performs a blob request as if the function had made it. The request URI is in the query string.
-func (n *Node) serveBlob(w http.ResponseWriter, r *http.Request) {
+func (api *Blobs) serveBlob(w http.ResponseWriter, r *http.Request) {
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
-		writeJSONError(w, http.StatusBadRequest, err)
+		WriteError(w, http.StatusBadRequest, err)
 		return
 	}
 	in := r.WithContext(r.Context())
 	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(blobUploadTimeout)))
-	resp := n.blobs.Do(r.PathValue("function"), r.PathValue("store"), in)
+	resp := api.Stores.Do(r.PathValue("function"), r.PathValue("store"), in)
 	defer resp.Body.Close()
 	maps.Copy(w.Header(), resp.Header)
 	out := control.PacedWriter(w)
@@ -60,16 +43,16 @@ func (n *Node) serveBlob(w http.ResponseWriter, r *http.Request) {
 }
 
 // serveBlobMove moves a store's objects, and streams the progress.
-func (n *Node) serveBlobMove(w http.ResponseWriter, r *http.Request) {
+func (api *Blobs) serveBlobMove(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	to, err := blob.ParseLocation(q.Get("to"))
 	if err != nil {
-		writeJSONError(w, http.StatusBadRequest, err)
+		WriteError(w, http.StatusBadRequest, err)
 		return
 	}
 	progress, done := make(chan admin.BlobMove, 1), make(chan error, 1)
 	go func() {
-		done <- n.blobs.Move(r.Context(), r.PathValue("function"), r.PathValue("store"), to, blob.MoveOptions{
+		done <- api.Stores.Move(r.Context(), r.PathValue("function"), r.PathValue("store"), to, blob.MoveOptions{
 			AbortUploads: q.Get("abort-uploads") == "1",
 			Progress: func(objects, bytes int64) {
 				select { // replace the report that was not sent yet
@@ -95,7 +78,7 @@ func (n *Node) serveBlobMove(w http.ResponseWriter, r *http.Request) {
 		default:
 		}
 		if err != nil && !begun {
-			writeJSONError(w, blob.StatusOf(err), err)
+			WriteError(w, blob.StatusOf(err), err)
 			return
 		} else if err != nil {
 			last.Error = err.Error()

@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"context"
@@ -14,25 +14,37 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/edgeproxy/geo"
+	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/placement"
 )
 
+// Routing explains and simulates where requests run.
+type Routing struct {
+	*Member
+
+	RTT      func(perigee.NodeID) (time.Duration, bool)
+	Gateway  *edgeproxy.Proxy
+	Profiles *affinity.Service
+	Locator  *geo.Locator
+}
+
 // serveExplain handles GET /v1/explain/route, which explains how a request from a given location would be routed. It
 // queries the client's entry node, because only that node has the relevant latency and load measurements.
-func (n *Node) serveExplain(r *http.Request) (any, error) {
+func (api *Routing) serveExplain(r *http.Request) (any, error) {
 	q := r.URL.Query()
-	v := n.View()
-	from, err := n.parseClientLocation(v, q.Get("from"))
+	v := api.View()
+	from, err := api.parseClientLocation(v, q.Get("from"))
 	if err != nil {
 		return nil, err
 	}
 	entry, away := from.entryNode, perigee.Duration(0)
 	switch id := perigee.NodeID(q.Get("at")); {
 	case id != "":
-		at, err := n.lookupPeer(v, id)
+		at, err := api.lookupPeer(v, id)
 		if err != nil {
 			return nil, fmt.Errorf("invalid entry node (--at): %w", err)
 		}
@@ -42,8 +54,8 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 		if id == "" {
 			return nil, fmt.Errorf("no node is in service")
 		}
-		if self := v.Observed.Nodes[n.ID()]; self.Region == v.Observed.Nodes[id].Region && self.Routable() {
-			id = n.ID() // this node is equally near, and using it saves a request
+		if self := v.Observed.Nodes[api.ID()]; self.Region == v.Observed.Nodes[id].Region && self.Routable() {
+			id = api.ID() // this node is equally near, and using it saves a request
 		}
 		entry, away = id, perigee.Duration(d)
 	}
@@ -51,10 +63,10 @@ func (n *Node) serveExplain(r *http.Request) (any, error) {
 	q.Set("client", from.clientIP)
 	out := admin.RouteExplanation{From: q.Get("from"), Client: from.region, Away: away}
 	var at admin.RouteExplanation
-	if entry == n.ID() {
-		at, err = n.explainLocalRoute(r.Context(), q)
+	if entry == api.ID() {
+		at, err = api.explainLocalRoute(r.Context(), q)
 	} else {
-		at, err = n.explainRemoteRoute(r.Context(), entry, q)
+		at, err = api.explainRemoteRoute(r.Context(), entry, q)
 	}
 	out.Passed, out.Nearer, out.RouteReport = at.Passed, at.Nearer, at.RouteReport
 	return out, err
@@ -77,8 +89,8 @@ func respondingGateway(v *perigee.View, region perigee.Region) (id perigee.NodeI
 }
 
 // explainRemoteRoute requests a route explanation from the entry node.
-func (n *Node) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
-	resp, err := control.Get(ctx, n.meshLink.Control(id), "/explain?"+q.Encode())
+func (api *Routing) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.Values) (out admin.RouteExplanation, err error) {
+	resp, err := control.Get(ctx, api.Control(id), "/explain?"+q.Encode())
 	if err != nil {
 		return out, fmt.Errorf("query entry node %s: %w", id, err)
 	}
@@ -91,8 +103,8 @@ func (n *Node) explainRemoteRoute(ctx context.Context, id perigee.NodeID, q url.
 
 // serveNodeExplain handles GET /explain on the control connection. The response covers only this node's routing
 // decision and any TLS passthrough.
-func (n *Node) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
-	out, err := n.explainLocalRoute(r.Context(), r.URL.Query())
+func (api *Routing) serveNodeExplain(w http.ResponseWriter, r *http.Request) {
+	out, err := api.explainLocalRoute(r.Context(), r.URL.Query())
 	if err != nil {
 		http.Error(w, err.Error(), http.StatusConflict)
 		return
@@ -106,7 +118,7 @@ const alreadyForwardedQueryParam = "passed"
 
 // explainLocalRoute explains how this node would route a URL. If this node may not terminate TLS for the host, it queries
 // the gateway that it would pass the connection to.
-func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
+func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out admin.RouteExplanation, err error) {
 	method, text := http.MethodGet, q.Get("url")
 	if first, rest, ok := strings.Cut(text, " "); ok && !strings.ContainsAny(first, "./:") {
 		method, text = first, rest
@@ -122,30 +134,30 @@ func (n *Node) explainLocalRoute(ctx context.Context, q url.Values) (out admin.R
 	if path == "" {
 		path = "/"
 	}
-	fn := n.View().Desired.Lookup(strings.ToLower(u.Hostname()), path)
+	fn := api.View().Desired.Lookup(strings.ToLower(u.Hostname()), path)
 	if fn == nil {
 		return out, fmt.Errorf("no function serves %s%s: `perigee ls` shows the routes", u.Hostname(), path)
 	}
-	v, host := n.View(), strings.ToLower(u.Hostname())
-	if rule, ok := placement.Terminates(v.Desired, host, n.Claims()); !ok {
-		to := placement.Terminators(v, n.Claims(), host, n.meshLink.RTT)
+	v, host := api.View(), strings.ToLower(u.Hostname())
+	if rule, ok := placement.Terminates(v.Desired, host, api.Claims()); !ok {
+		to := placement.Terminators(v, api.Claims(), host, api.RTT)
 		if len(to) == 0 || q.Has(alreadyForwardedQueryParam) {
 			return out, fmt.Errorf("%s may not terminate TLS for %s (%s), and no permitted gateway is in service: "+
-				"start one in a permitted region", n.ID(), host, rule)
+				"start one in a permitted region", api.ID(), host, rule)
 		}
 		q.Set(alreadyForwardedQueryParam, "")
-		out, err = n.explainRemoteRoute(ctx, to[0], q)
-		out.Passed = &admin.Passing{Node: n.ID(), Region: n.Claims().Region, Rule: rule}
+		out, err = api.explainRemoteRoute(ctx, to[0], q)
+		out.Passed = &admin.Passing{Node: api.ID(), Region: api.Claims().Region, Rule: rule}
 		return out, err
 	}
 	if client, err := netip.ParseAddr(q.Get("client")); err == nil && !q.Has(alreadyForwardedQueryParam) {
-		nearer := n.proxy.ExplainNearer(fn, u, client)
+		nearer := api.Gateway.ExplainNearer(fn, u, client)
 		out.Nearer = &nearer
 	}
-	if n.routeProfiles.Profile(fn.Name) == nil { // this gateway has had no recent request
-		_, _ = n.routeProfiles.Fetch(ctx, fn.Name) // after a failure, a real request would be routed without it too
+	if api.Profiles.Profile(fn.Name) == nil { // this gateway has had no recent request
+		_, _ = api.Profiles.Fetch(ctx, fn.Name) // after a failure, a real request would be routed without it too
 	}
-	out.RouteReport, err = n.proxy.ExplainRequest(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, method, path)
+	out.RouteReport, err = api.Gateway.ExplainRequest(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, method, path)
 	return out, err
 }
 
@@ -158,23 +170,23 @@ type clientLocation struct {
 
 // parseClientLocation parses a client location: a region, an IP address, or node:<id> for a client connected to that
 // node.
-func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation, error) {
+func (api *Routing) parseClientLocation(v *perigee.View, text string) (clientLocation, error) {
 	if id, ok := strings.CutPrefix(text, "node:"); ok {
-		p, err := n.lookupPeer(v, perigee.NodeID(id))
+		p, err := api.lookupPeer(v, perigee.NodeID(id))
 		if err != nil {
 			return clientLocation{}, fmt.Errorf("invalid client location (--from): %w", err)
 		}
 		return clientLocation{region: p.Region, entryNode: p.ID}, nil
 	}
 	if addr, err := netip.ParseAddr(text); err == nil {
-		region, ok := n.geoLocator.Locate(addr).Region(v.Desired.Regions)
+		region, ok := api.Locator.Locate(addr).Region(v.Desired.Regions)
 		if !ok {
 			return clientLocation{}, fmt.Errorf("--from: the location of %s is unknown: specify a region", text)
 		}
 		return clientLocation{region: region, clientIP: addr.String()}, nil
 	}
 	if text == "" {
-		return clientLocation{region: n.Claims().Region}, nil
+		return clientLocation{region: api.Claims().Region}, nil
 	}
 	if _, ok := v.Desired.Regions.Lookup(perigee.Region(text)); ok {
 		return clientLocation{region: perigee.Region(text)}, nil
@@ -192,12 +204,12 @@ func (n *Node) parseClientLocation(v *perigee.View, text string) (clientLocation
 }
 
 // serveWhatIf handles POST /v1/what-if.
-func (n *Node) serveWhatIf(r *http.Request) (any, error) {
+func (api *Routing) serveWhatIf(r *http.Request) (any, error) {
 	var ask admin.WhatIf
-	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxManifestBytes)).Decode(&ask); err != nil {
+	if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, MaxManifestBytes)).Decode(&ask); err != nil {
 		return nil, fmt.Errorf("read request: %w", err)
 	}
-	v := n.View()
+	v := api.View()
 	c := placement.Change{Lose: ask.Lose, Add: ask.Add, Rate: ask.Rate}
 	if ask.Rate < 0 {
 		return nil, fmt.Errorf("invalid rate %v: use a factor above 0, like 2", ask.Rate)
@@ -218,6 +230,19 @@ func (n *Node) serveWhatIf(r *http.Request) (any, error) {
 			c.Spec = &perigee.Function{Name: m.Name, Live: &rev}
 		}
 	}
-	c.Profiles = n.visibleProfiles(r, v)
+	c.Profiles = api.visibleProfiles(r, v)
 	return placement.WhatIf(v, c)
+}
+
+// lookupPeer looks up a node in the View. The error distinguishes a member that is down from an unknown ID.
+func (api *Routing) lookupPeer(v *perigee.View, id perigee.NodeID) (*perigee.Peer, error) {
+	if p := v.Observed.Nodes[id]; p != nil {
+		return p, nil
+	}
+	for _, m := range api.Gossip.Members() {
+		if m.ID == id {
+			return nil, fmt.Errorf("%s is %s", id, m.State)
+		}
+	}
+	return nil, fmt.Errorf("there is no node %q: `perigee node ls` lists them", id)
 }

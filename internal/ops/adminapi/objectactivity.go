@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"context"
@@ -14,48 +14,57 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/node/object"
 )
 
-// The calls of Node.objectActivity.
+// The calls of ObjectActivity.
 const (
 	listActiveObjects = "list"
 	resetActiveObject = "reset" // takes the parameters namespace and id
 )
 
-// registerObjectActivity lets any allowed node reach the instances and sockets of objects, which only the primary knows.
-func (n *Node) registerObjectActivity() {
-	groups := n.state.Groups()
-	n.objectActivity = &group.Kind{
+// ObjectActivity lets any allowed node reach the instances and sockets of objects, which only the primary knows.
+type ObjectActivity struct {
+	groups  *group.Service
+	objects *object.Service
+	kind    *group.Kind
+}
+
+// RegisterObjectActivity must be called before groups registers its routes.
+func RegisterObjectActivity(groups *group.Service, objects *object.Service) *ObjectActivity {
+	oa := &ObjectActivity{groups: groups, objects: objects}
+	oa.kind = &group.Kind{
 		PeerPath: "/object-activity", ProcessPath: "/object-activity",
 		Forward:     func(_, _ *http.Request) {},
 		NewFeatures: func(*http.Request) string { return "Durable Objects" },
 		FromPeer: func(function, name string, r *http.Request) (*http.Response, error) {
-			return groups.ServeForwarded(n.objectActivityCall(function, name, r))
+			return groups.ServeForwarded(oa.newCall(function, name, r))
 		},
 		FromProcess: func(function, name string, r *http.Request) (*http.Response, error) {
-			return groups.Route(n.objectActivityCall(function, name, r))
+			return groups.Route(oa.newCall(function, name, r))
 		},
-		Serve: n.serveObjectActivity,
+		Serve: oa.serve,
 	}
-	groups.Register(n.objectActivity)
+	groups.Register(oa.kind)
+	return oa
 }
 
-func (n *Node) objectActivityCall(function, name string, r *http.Request) *group.Call {
-	return &group.Call{Kind: n.objectActivity, Function: function, Name: name, Request: r, Repeatable: true, ReadOnly: true}
+func (oa *ObjectActivity) newCall(function, name string, r *http.Request) *group.Call {
+	return &group.Call{Kind: oa.kind, Function: function, Name: name, Request: r, Repeatable: true, ReadOnly: true}
 }
 
-func (n *Node) serveObjectActivity(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
+func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
 	if err := g.Barrier(ctx); err != nil {
 		return nil, err
 	}
 	query, byNamespace := call.Request.URL.Query(), map[string][]objectapi.Object{}
-	for _, a := range n.objects.Active(call.Function) {
+	for _, a := range oa.objects.Active(call.Function) {
 		id := objectid.ID(a.ID).String()
 		if call.Name == resetActiveObject {
 			if a.Namespace != query.Get("namespace") || id != query.Get("id") {
 				continue
 			}
-			n.objects.Reset(call.Function, a.Namespace, a.ID)
+			oa.objects.Reset(call.Function, a.Namespace, a.ID)
 		}
 		byNamespace[a.Namespace] = append(byNamespace[a.Namespace], objectapi.Object{
 			ID: id, Name: a.Name, Activity: objectapi.Activity{Awake: a.Awake, Sockets: a.Sockets, Calls: a.Calls, MemoryBytes: a.MemoryBytes},
@@ -65,23 +74,23 @@ func (n *Node) serveObjectActivity(ctx context.Context, g *replica.Group, call *
 }
 
 // activeObjects returns the objects of a function that are awake or have sockets, by namespace.
-func (n *Node) activeObjects(ctx context.Context, function string) (map[string][]objectapi.Object, error) {
-	return n.callObjectActivity(ctx, function, listActiveObjects, nil)
+func (oa *ObjectActivity) activeObjects(ctx context.Context, function string) (map[string][]objectapi.Object, error) {
+	return oa.call(ctx, function, listActiveObjects, nil)
 }
 
 // resetObject ends an object's instance and closes its sockets. It reports whether the object had any.
-func (n *Node) resetObject(ctx context.Context, ref objectdb.Ref) (bool, error) {
-	reset, err := n.callObjectActivity(ctx, ref.Function, resetActiveObject, url.Values{"namespace": {ref.Namespace}, "id": {objectid.ID(ref.ID).String()}})
+func (oa *ObjectActivity) resetObject(ctx context.Context, ref objectdb.Ref) (bool, error) {
+	reset, err := oa.call(ctx, ref.Function, resetActiveObject, url.Values{"namespace": {ref.Namespace}, "id": {objectid.ID(ref.ID).String()}})
 	return len(reset) > 0, err
 }
 
-// callObjectActivity returns the objects that a call concerns, by namespace.
-func (n *Node) callObjectActivity(ctx context.Context, function, name string, query url.Values) (byNamespace map[string][]objectapi.Object, err error) {
+// call returns the objects that a call concerns, by namespace.
+func (oa *ObjectActivity) call(ctx context.Context, function, name string, query url.Values) (byNamespace map[string][]objectapi.Object, err error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}
-	resp, err := n.state.Groups().Route(n.objectActivityCall(function, name, r))
+	resp, err := oa.groups.Route(oa.newCall(function, name, r))
 	if err != nil {
 		return nil, err
 	}

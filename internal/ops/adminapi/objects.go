@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"cmp"
@@ -16,6 +16,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
@@ -30,6 +32,15 @@ const (
 	maxObjectQueryBytes = 1 << 20
 )
 
+// Objects inspects, exports and deletes Durable Objects.
+type Objects struct {
+	*Member
+
+	Changes  *history.Recorder
+	Store    *objectdb.Service
+	Activity *ObjectActivity
+}
+
 // objectRequest is a request below /v1/objects that this node may handle.
 type objectRequest struct {
 	*http.Request
@@ -40,18 +51,18 @@ type objectRequest struct {
 
 // objectRoute returns a handler that checks the residency and finds the class. Names of objects are data too, so even
 // lists obey the residency. A result that is a reader is a SQLite file.
-func (n *Node) objectRoute(serve func(objectRequest) (any, error)) http.HandlerFunc {
+func (api *Objects) objectRoute(serve func(objectRequest) (any, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
 		o := objectRequest{Request: r.WithContext(r.Context()), function: r.PathValue("function"), live: new(perigee.Manifest)}
 		o.Body = io.NopCloser(control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout)))
-		if fn := n.View().Desired.Functions[o.function]; fn != nil {
+		if fn := api.View().Desired.Functions[o.function]; fn != nil {
 			o.live = &fn.Live.Manifest
 		}
 		var result any
-		err := n.checkDatabaseAccess(r)
+		err := api.checkDatabaseAccess(r)
 		if class := r.PathValue("class"); err == nil && class != "" {
-			o.namespace, err = n.findNamespace(o, class)
+			o.namespace, err = api.findNamespace(o, class)
 		}
 		if err == nil {
 			result, err = serve(o)
@@ -66,7 +77,7 @@ func (n *Node) objectRoute(serve func(objectRequest) (any, error)) http.HandlerF
 			defer file.Close()
 			w.Header().Set("Content-Type", "application/vnd.sqlite3")
 			if _, err := io.Copy(control.PacedWriter(w), file); err != nil { // the client must not mistake a partial export for a complete one
-				n.log.Warn("failed to export an object", "function", o.function, "err", err)
+				api.Log.Warn("failed to export an object", "function", o.function, "err", err)
 				panic(http.ErrAbortHandler)
 			}
 		}
@@ -74,7 +85,7 @@ func (n *Node) objectRoute(serve func(objectRequest) (any, error)) http.HandlerF
 }
 
 // findNamespace accepts a class of the live revision, or else a namespace.
-func (n *Node) findNamespace(o objectRequest, class string) (string, error) {
+func (api *Objects) findNamespace(o objectRequest, class string) (string, error) {
 	if namespace, ok := objectaccess.Namespace(o.live, class); ok {
 		return namespace, nil
 	}
@@ -84,25 +95,25 @@ func (n *Node) findNamespace(o objectRequest, class string) (string, error) {
 	if owner := o.live.Objects[class].Function; owner != "" {
 		return "", group.Errorf(http.StatusConflict, "the class %s belongs to %s: name that function instead", class, owner)
 	}
-	stored, err := n.storedNamespaces(o)
+	stored, err := api.storedNamespaces(o)
 	if err == nil && !slices.ContainsFunc(stored, func(s objectdb.Namespace) bool { return s.Name == class }) {
 		err = group.Errorf(http.StatusNotFound, "%s has no Durable Object class %.80q: `perigee objects ls %[1]s` lists them", o.function, class)
 	}
 	return class, err
 }
 
-func (n *Node) storedNamespaces(o objectRequest) ([]objectdb.Namespace, error) {
-	if h, _ := state.Home(n.View(), o.function); h == nil && !o.live.HasObjects() {
+func (api *Objects) storedNamespaces(o objectRequest) ([]objectdb.Namespace, error) {
+	if h, _ := state.Home(api.View(), o.function); h == nil && !o.live.HasObjects() {
 		return nil, nil
 	}
-	return n.objectStore.Namespaces(o.Context(), o.function)
+	return api.Store.Namespaces(o.Context(), o.function)
 }
 
-func (n *Node) listObjectClasses(o objectRequest) (any, error) {
-	stored, err := n.storedNamespaces(o)
+func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
+	stored, err := api.storedNamespaces(o)
 	var active map[string][]objectapi.Object
 	if err == nil && o.live.HasObjects() {
-		active, err = n.activeObjects(o.Context(), o.function)
+		active, err = api.Activity.activeObjects(o.Context(), o.function)
 	}
 	classes := map[string]objectapi.Class{}
 	for _, s := range stored {
@@ -160,7 +171,7 @@ func describeObject(s objectdb.Object) objectapi.Object {
 	return objectapi.Object{ID: s.ID, Name: s.Name, Bytes: s.Size, Created: s.Created, Modified: s.Modified, Alarm: s.Alarm, AlarmRetries: s.AlarmRetries}
 }
 
-func (n *Node) listObjects(o objectRequest) (any, error) {
+func (api *Objects) listObjects(o objectRequest) (any, error) {
 	after := strings.ToLower(o.URL.Query().Get("after"))
 	limit, err := o.limit()
 	if err != nil {
@@ -173,16 +184,16 @@ func (n *Node) listObjects(o objectRequest) (any, error) {
 	if err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "invalid parameter active: expected true or false")
 	}
-	active, err := n.activeObjects(o.Context(), o.function)
+	active, err := api.Activity.activeObjects(o.Context(), o.function)
 	if err != nil {
 		return nil, err
 	}
 	page := objectapi.Page{Objects: []objectapi.Object{}}
 	if onlyActive {
 		page.Merge(active[o.namespace], after, limit)
-		return page, n.addStoredFields(o, page.Objects)
+		return page, api.addStoredFields(o, page.Objects)
 	}
-	stored, err := n.objectStore.List(o.Context(), o.function, o.namespace, after, limit)
+	stored, err := api.Store.List(o.Context(), o.function, o.namespace, after, limit)
 	if err != nil && !isNotFound(err) { // a class has no namespace before its first write
 		return nil, err
 	}
@@ -195,7 +206,7 @@ func (n *Node) listObjects(o objectRequest) (any, error) {
 }
 
 // addStoredFields completes the descriptions of active objects.
-func (n *Node) addStoredFields(o objectRequest, objects []objectapi.Object) error {
+func (api *Objects) addStoredFields(o objectRequest, objects []objectapi.Object) error {
 	lookups, ctx := errgroup.WithContext(o.Context())
 	lookups.SetLimit(8)
 	for i, active := range objects {
@@ -204,7 +215,7 @@ func (n *Node) addStoredFields(o objectRequest, objects []objectapi.Object) erro
 			if err != nil {
 				return err
 			}
-			d, err := n.describeActiveObject(ctx, objectdb.Ref{Function: o.function, Namespace: o.namespace, ID: id}, active)
+			d, err := api.describeActiveObject(ctx, objectdb.Ref{Function: o.function, Namespace: o.namespace, ID: id}, active)
 			objects[i] = d.Object
 			return err
 		})
@@ -213,8 +224,8 @@ func (n *Node) addStoredFields(o objectRequest, objects []objectapi.Object) erro
 }
 
 // describeActiveObject adds the stored data, if there is any. An active without an ID means that the object is not active.
-func (n *Node) describeActiveObject(ctx context.Context, ref objectdb.Ref, active objectapi.Object) (objectapi.Details, error) {
-	stored, err := n.objectStore.Inspect(ctx, ref)
+func (api *Objects) describeActiveObject(ctx context.Context, ref objectdb.Ref, active objectapi.Object) (objectapi.Details, error) {
+	stored, err := api.Store.Inspect(ctx, ref)
 	if isNotFound(err) && active.ID != "" {
 		return objectapi.Details{Object: active, Tables: []string{}}, nil
 	}
@@ -224,8 +235,8 @@ func (n *Node) describeActiveObject(ctx context.Context, ref objectdb.Ref, activ
 }
 
 // oneObjectRoute is objectRoute for the routes that take the parameter object.
-func (n *Node) oneObjectRoute(serve func(objectRequest, objectdb.Ref) (any, error)) http.HandlerFunc {
-	return n.objectRoute(func(o objectRequest) (any, error) {
+func (api *Objects) oneObjectRoute(serve func(objectRequest, objectdb.Ref) (any, error)) http.HandlerFunc {
+	return api.objectRoute(func(o objectRequest) (any, error) {
 		ref, err := o.ref()
 		if err != nil {
 			return nil, err
@@ -239,8 +250,8 @@ func (n *Node) oneObjectRoute(serve func(objectRequest, objectdb.Ref) (any, erro
 	})
 }
 
-func (n *Node) showObject(o objectRequest, ref objectdb.Ref) (any, error) {
-	all, err := n.activeObjects(o.Context(), o.function)
+func (api *Objects) showObject(o objectRequest, ref objectdb.Ref) (any, error) {
+	all, err := api.Activity.activeObjects(o.Context(), o.function)
 	if err != nil {
 		return nil, err
 	}
@@ -249,15 +260,15 @@ func (n *Node) showObject(o objectRequest, ref objectdb.Ref) (any, error) {
 	if i := slices.IndexFunc(all[o.namespace], func(a objectapi.Object) bool { return a.ID == id }); i >= 0 {
 		active = all[o.namespace][i]
 	}
-	return n.describeActiveObject(o.Context(), ref, active)
+	return api.describeActiveObject(o.Context(), ref, active)
 }
 
-func (n *Node) listObjectKeys(o objectRequest, ref objectdb.Ref) (any, error) {
+func (api *Objects) listObjectKeys(o objectRequest, ref objectdb.Ref) (any, error) {
 	limit, err := o.limit()
 	if err != nil {
 		return nil, err
 	}
-	stored, err := n.objectStore.Keys(o.Context(), ref, o.URL.Query().Get("prefix"), o.URL.Query().Get("after"), limit)
+	stored, err := api.Store.Keys(o.Context(), ref, o.URL.Query().Get("prefix"), o.URL.Query().Get("after"), limit)
 	page := objectapi.KeyPage{Keys: []objectapi.Key{}, Next: stored.Next}
 	for _, e := range stored.Entries {
 		page.Keys = append(page.Keys, objectapi.Key{Key: e.Key, Bytes: e.Size, Value: e.Value})
@@ -265,46 +276,46 @@ func (n *Node) listObjectKeys(o objectRequest, ref objectdb.Ref) (any, error) {
 	return page, err
 }
 
-func (n *Node) queryObject(o objectRequest, ref objectdb.Ref) (any, error) {
+func (api *Objects) queryObject(o objectRequest, ref objectdb.Ref) (any, error) {
 	sql, err := io.ReadAll(http.MaxBytesReader(nil, o.Body, maxObjectQueryBytes))
 	if err != nil {
 		return nil, err
 	}
-	return n.objectStore.Query(o.Context(), ref, string(sql))
+	return api.Store.Query(o.Context(), ref, string(sql))
 }
 
-func (n *Node) exportObject(o objectRequest, ref objectdb.Ref) (any, error) {
-	return n.objectStore.Export(o.Context(), ref)
+func (api *Objects) exportObject(o objectRequest, ref objectdb.Ref) (any, error) {
+	return api.Store.Export(o.Context(), ref)
 }
 
-func (n *Node) deleteObject(o objectRequest, ref objectdb.Ref) (any, error) {
-	err := n.objectStore.Delete(o.Context(), ref)
+func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error) {
+	err := api.Store.Delete(o.Context(), ref)
 	if err == nil || isNotFound(err) { // an object that hibernates has only its sockets
-		if reset, errReset := n.resetObject(o.Context(), ref); reset || errReset != nil {
+		if reset, errReset := api.Activity.resetObject(o.Context(), ref); reset || errReset != nil {
 			err = errReset
 		}
 	}
-	return n.recordObjectCommand(o, admin.ActionObjectDelete, err)
+	return api.recordObjectCommand(o, admin.ActionObjectDelete, err)
 }
 
-func (n *Node) dropObjects(o objectRequest) (any, error) {
+func (api *Objects) dropObjects(o objectRequest) (any, error) {
 	o.namespace = o.PathValue("class") // a new class may have the name of a deleted one's namespace
 	if class, inUse := objectaccess.Class(o.live, o.namespace); inUse {
 		return nil, group.Errorf(http.StatusConflict, "the namespace %s is in use: first deploy %s with a migration that deletes the class %s", o.namespace, o.function, class)
 	}
-	return n.recordObjectCommand(o, admin.ActionObjectsDrop, n.objectStore.DropNamespace(o.Context(), o.function, o.namespace))
+	return api.recordObjectCommand(o, admin.ActionObjectsDrop, api.Store.DropNamespace(o.Context(), o.function, o.namespace))
 }
 
-func (n *Node) importObjects(o objectRequest) (any, error) {
-	count, err := n.objectStore.ImportNamespace(o.Context(), o.function, o.namespace, o.Body)
-	_, err = n.recordObjectCommand(o, admin.ActionObjectsImport, err)
+func (api *Objects) importObjects(o objectRequest) (any, error) {
+	count, err := api.Store.ImportNamespace(o.Context(), o.function, o.namespace, o.Body)
+	_, err = api.recordObjectCommand(o, admin.ActionObjectsImport, err)
 	return map[string]int{"objects": count}, err
 }
 
 // recordObjectCommand adds a successful command to the history. That reaches all nodes, so it names no object.
-func (n *Node) recordObjectCommand(o objectRequest, action admin.Action, err error) (any, error) {
+func (api *Objects) recordObjectCommand(o objectRequest, action admin.Action, err error) (any, error) {
 	if err == nil {
-		n.recordStateCommand(o.Request, admin.Change{Action: action, Function: o.function, Target: o.PathValue("class")})
+		api.Changes.RecordStateCommand(access.CallerKey(o.Request), admin.Change{Action: action, Function: o.function, Target: o.PathValue("class")})
 	}
 	return struct{}{}, err
 }

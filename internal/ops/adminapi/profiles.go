@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"fmt"
@@ -9,25 +9,14 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// initRouteProfiles sets up the measurement of each route's round trips.
-func (n *Node) initRouteProfiles(mux *http.ServeMux) {
-	n.routeProfiles = affinity.New(affinity.Config{
-		Self: n.ID(), View: n.View, Control: n.meshLink.Control, PeerOf: control.PeerOf, RTT: n.meshLink.RTT,
-		Connect: n.egress.ConnectLatency, Logger: n.log,
-	})
-	n.routeProfiles.Handle(mux)
-	n.plans.Profile = n.routeProfiles.Profile
-}
-
 // serveRoutes handles GET /v1/functions/{function}/routes.
-func (n *Node) serveRoutes(r *http.Request) (any, error) {
+func (api *Routing) serveRoutes(r *http.Request) (any, error) {
 	name := r.PathValue("function")
-	profiles, err := n.routeProfiles.Fetch(r.Context(), name)
-	v := n.View()
+	profiles, err := api.Profiles.Fetch(r.Context(), name)
+	v := api.View()
 	fn := v.Desired.Functions[name]
 	switch {
 	case fn == nil:
@@ -36,7 +25,7 @@ func (n *Node) serveRoutes(r *http.Request) (any, error) {
 		return nil, err
 	}
 	out := admin.Routes{Measured: affinity.Measures(fn), Routes: profiles[name].Explain(fn, v)}
-	if err := n.checkResidency(name); err != nil && len(out.Routes) > 0 {
+	if err := api.Access.CheckResidency(name); err != nil && len(out.Routes) > 0 {
 		out.Hidden = err.Error()
 	}
 	return out, nil
@@ -44,12 +33,12 @@ func (n *Node) serveRoutes(r *http.Request) (any, error) {
 
 // visibleProfiles returns the profiles of the functions that have traffic. Those outside the scope of the caller's key
 // are anonymous.
-func (n *Node) visibleProfiles(r *http.Request, v *perigee.View) map[string]*placement.Profile {
-	profiles, err := n.routeProfiles.Fetch(r.Context(), slices.Collect(maps.Keys(placement.CallsOf(v, nil)))...)
+func (api *Routing) visibleProfiles(r *http.Request, v *perigee.View) map[string]*placement.Profile {
+	profiles, err := api.Profiles.Fetch(r.Context(), slices.Collect(maps.Keys(placement.CallsOf(v, nil)))...)
 	if err != nil { // a simulation is most needed during an outage
-		n.log.Warn("simulating without the latest round trips of some functions", "err", err)
+		api.Log.Warn("simulating without the latest round trips of some functions", "err", err)
 	}
-	check := n.functionAccessCheck(r)
+	check := api.Access.ForRequest(r)
 	for name, p := range profiles {
 		if check(name) != nil {
 			profiles[name] = p.Anonymous()

@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"cmp"
@@ -12,9 +12,17 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
+
+// Removals serves the lock that orders the removals of nodes.
+type Removals struct {
+	*Member
+
+	lock removalLock
+}
 
 // removalLock makes `perigee node rm` check and revoke one node at a time. A removal takes the lock on every node that it
 // reaches, and its check counts only on those nodes. Two removals that each count on a majority of a function's replicas
@@ -52,58 +60,58 @@ func (l *removalLock) release(token string) {
 	}
 }
 
-// initRemovalLock registers the control route through which other nodes use this node's lock.
-func (n *Node) initRemovalLock(mux *http.ServeMux) {
+// handlePeers registers the control route through which other nodes use this node's lock.
+func (api *Removals) handlePeers(mux *http.ServeMux) {
 	mux.Handle("POST /removal-lock", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
-		control.WriteJSON(w, http.StatusOK, n.setRemovalLock(perigee.NodeID(q.Get("node")), q.Get("token")))
+		control.WriteJSON(w, http.StatusOK, api.setRemovalLock(perigee.NodeID(q.Get("node")), q.Get("token")))
 	}))
 }
 
 // setRemovalLock takes this node's lock, or releases it if node is "".
-func (n *Node) setRemovalLock(node perigee.NodeID, token string) (busy perigee.NodeID) {
+func (api *Removals) setRemovalLock(node perigee.NodeID, token string) (busy perigee.NodeID) {
 	if node == "" {
-		n.removal.release(token)
+		api.lock.release(token)
 		return ""
 	}
-	return n.removal.take(n.View(), node, token)
+	return api.lock.take(api.View(), node, token)
 }
 
-func (n *Node) serveLockRemoval(r *http.Request) (any, error) {
+func (api *Removals) serveLockRemoval(r *http.Request) (any, error) {
 	node, token := perigee.NodeID(r.URL.Query().Get("node")), r.URL.Query().Get("token")
 	if node == "" || token == "" {
 		return nil, errors.New("the parameters node and token are required")
 	}
-	lock := n.setRemovalLocks(r.Context(), node, token)
+	lock := api.setRemovalLocks(r.Context(), node, token)
 	if lock.Busy != "" {
-		n.setRemovalLocks(context.WithoutCancel(r.Context()), "", token)
+		api.setRemovalLocks(context.WithoutCancel(r.Context()), "", token)
 	}
 	return lock, nil
 }
 
-func (n *Node) serveUnlockRemoval(r *http.Request) (any, error) {
-	if !n.removal.hasSucceeded(n.View()) { // otherwise each node keeps its lock until it knows that too
-		n.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"))
+func (api *Removals) serveUnlockRemoval(r *http.Request) (any, error) {
+	if !api.lock.hasSucceeded(api.View()) { // otherwise each node keeps its lock until it knows that too
+		api.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"))
 	}
 	return struct{}{}, nil
 }
 
 // setRemovalLocks calls setRemovalLock on all nodes that have a lock.
-func (n *Node) setRemovalLocks(ctx context.Context, node perigee.NodeID, token string) (lock admin.RemovalLock) {
-	if lock.Busy = n.setRemovalLock(node, token); lock.Busy != "" {
+func (api *Removals) setRemovalLocks(ctx context.Context, node perigee.NodeID, token string) (lock admin.RemovalLock) {
+	if lock.Busy = api.setRemovalLock(node, token); lock.Busy != "" {
 		return lock
 	}
-	v, path := n.View(), "/removal-lock?"+url.Values{"node": {string(node)}, "token": {token}}.Encode()
+	v, path := api.View(), "/removal-lock?"+url.Values{"node": {string(node)}, "token": {token}}.Encode()
 	var mu sync.Mutex // guards lock
 	// AskAll fails only for an unknown node name, and none is given.
-	_ = control.AskAll(ctx, n.gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == n.ID() || v.Desired.Revoked[p.ID] || p.Version != "" && !feature.Supports(p, feature.RemovalLock) {
+	_ = control.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+		if p.ID == api.ID() || v.Desired.Revoked[p.ID] || p.Version != "" && !feature.Supports(p, feature.RemovalLock) {
 			return nil
 		}
-		ctx, cancel := limitIfSuspect(ctx, p)
+		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
 		defer cancel()
 		var busy perigee.NodeID
-		b, err := control.Post(ctx, n.meshLink.Control(p.ID), path, nil)
+		b, err := control.Post(ctx, api.Control(p.ID), path, nil)
 		if err == nil {
 			err = json.Unmarshal(b, &busy)
 		}
@@ -114,7 +122,7 @@ func (n *Node) setRemovalLocks(ctx context.Context, node perigee.NodeID, token s
 	}, func(p *perigee.Peer, _ error) {
 		mu.Lock()
 		defer mu.Unlock()
-		if p.ID != n.ID() {
+		if p.ID != api.ID() {
 			lock.Silent = append(lock.Silent, p.ID)
 		}
 	})

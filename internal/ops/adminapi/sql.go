@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"context"
@@ -13,40 +13,43 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
-	"github.com/perigee-edge/perigee/state"
 )
 
 // maxSQLRequestBytes limits one request of a stream, and a list of migrations.
 const maxSQLRequestBytes = 32 << 20
 
-// checkDatabaseAccess returns an error unless the contents of a request's database may pass through this node.
-func (n *Node) checkDatabaseAccess(r *http.Request) error {
-	v, function := n.View(), r.PathValue("function")
-	if h, _ := state.Home(v, function); h == nil && v.Desired.Functions[function] == nil {
-		return group.Errorf(http.StatusNotFound, "no such function: %.80s: `perigee ls` lists all functions", function)
-	}
-	return state.Allows(v, function, n.Claims())
+// SQL runs statements, migrations and operations on whole databases.
+type SQL struct {
+	*Member
+
+	Changes    *history.Recorder
+	Statements *sqldb.Service
+	Databases  *sqladmin.Service
+	Fallback   func(*perigee.View, *perigee.Function) *perigee.Manifest
 }
 
 // declaredDatabase returns the declaration of a request's database, from the live revision or else from one that may still
 // serve.
-func (n *Node) declaredDatabase(r *http.Request) (perigee.Database, error) {
+func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 	function, name := r.PathValue("function"), r.PathValue("database")
-	if err := n.checkDatabaseAccess(r); err != nil {
+	if err := api.checkDatabaseAccess(r); err != nil {
 		return perigee.Database{}, err
 	}
-	fn := n.View().Desired.Functions[function]
+	fn := api.View().Desired.Functions[function]
 	if fn == nil {
 		return perigee.Database{}, group.Errorf(http.StatusNotFound, "%s was removed: deploy it again, or save its database with `perigee sql export`", function)
 	}
 	d, ok := fn.Live.Manifest.SQL[name]
-	if fallback := n.state.Groups().Fallback(n.View(), fn); !ok && fallback != nil {
+	if fallback := api.Fallback(api.View(), fn); !ok && fallback != nil {
 		d, ok = fallback.SQL[name]
 	}
 	switch names := slices.Sorted(maps.Keys(fn.Live.Manifest.SQL)); {
@@ -65,14 +68,14 @@ func writeDatabaseError(w http.ResponseWriter, err error) {
 	if e, ok := errors.AsType[*group.StatusError](err); ok {
 		status = e.Status
 	}
-	writeJSONError(w, status, err)
+	WriteError(w, status, err)
 }
 
 // serveSQLRun answers a stream of requests on one connection, which ends with the stream.
-func (n *Node) serveSQLRun(w http.ResponseWriter, r *http.Request) {
+func (api *SQL) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 	stream := http.NewResponseController(w)
 	_ = stream.EnableFullDuplex() // only needed for HTTP/1
-	if _, err := n.declaredDatabase(r); err != nil {
+	if _, err := api.declaredDatabase(r); err != nil {
 		writeDatabaseError(w, err)
 		return
 	}
@@ -97,15 +100,15 @@ func (n *Node) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 		for range requests { // the body must not be read after the handler has returned
 		}
 	}()
-	conn := n.sql.Connect(r.PathValue("function"), r.PathValue("database"))
+	conn := api.Statements.Connect(r.PathValue("function"), r.PathValue("database"))
 	defer conn.Close()
 	respond := func(response *sqlapi.Response) bool {
 		_, err := control.PacedWriter(w).Write(append(response.AppendJSON(nil), '\n'))
 		return errors.Join(err, stream.Flush(), stream.SetWriteDeadline(time.Time{})) == nil
 	}
 	for request := range requests {
-		_, err := n.declaredDatabase(r) // the key or the placement may have changed
-		if err = errors.Join(n.functionInScope(r), err); err != nil {
+		_, err := api.declaredDatabase(r) // the key or the placement may have changed
+		if err = errors.Join(api.functionInScope(r), err); err != nil {
 			respond(&sqlapi.Response{Error: sqlapi.Errorf(sqlapi.CodeAuth, sqlapi.Forbidden, "%v", err)})
 			return
 		}
@@ -146,20 +149,20 @@ func readSQLRequests(ctx context.Context, fail context.CancelCauseFunc, body io.
 }
 
 // sqlCommand returns the handler for an operation on a whole database. If action is not "", it is added to the history.
-func (n *Node) sqlCommand(operation string, action admin.Action) http.HandlerFunc {
+func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		c := sqladmin.Command{Function: r.PathValue("function"), Database: r.PathValue("database"), Operation: operation, At: r.URL.Query().Get("at")}
 		if operation == sqladmin.Import {
 			c.File = control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 		}
-		_, undeclared := n.declaredDatabase(r)
+		_, undeclared := api.declaredDatabase(r)
 		c.Declared = undeclared == nil
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
-		if err := n.checkDatabaseAccess(r); err != nil {
+		if err := api.checkDatabaseAccess(r); err != nil {
 			writeDatabaseError(w, err)
 			return
 		}
-		result, err := n.sqlAdmin.Do(r.Context(), c)
+		result, err := api.Databases.Do(r.Context(), c)
 		if e, ok := errors.AsType[*group.StatusError](err); ok && e.Status == http.StatusNotFound && undeclared != nil {
 			err = undeclared
 		}
@@ -169,21 +172,21 @@ func (n *Node) sqlCommand(operation string, action admin.Action) http.HandlerFun
 		}
 		defer result.Close()
 		if action != "" {
-			n.recordStateCommand(r, admin.Change{Action: action, Function: c.Function, Target: c.Database, Detail: history.Printable(c.At)})
+			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: action, Function: c.Function, Target: c.Database, Detail: history.Printable(c.At)})
 		}
 		if w.Header().Set("Content-Type", "application/json"); operation == sqladmin.Export {
 			w.Header().Set("Content-Type", "application/vnd.sqlite3")
 		}
 		if _, err := io.Copy(control.PacedWriter(w), result); err != nil { // the client must not mistake a partial export for a complete one
-			n.log.Warn("failed to export a database", "function", c.Function, "database", c.Database, "err", err)
+			api.Log.Warn("failed to export a database", "function", c.Function, "database", c.Database, "err", err)
 			panic(http.ErrAbortHandler)
 		}
 	}
 }
 
 // serveSQLMigrations lists the applied migrations, or for a POST applies the pending ones among those in the body.
-func (n *Node) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
-	declared, err := n.declaredDatabase(r)
+func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
+	declared, err := api.declaredDatabase(r)
 	if err != nil {
 		writeDatabaseError(w, err)
 		return
@@ -192,16 +195,16 @@ func (n *Node) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 	jsonHandler(func(r *http.Request) (any, error) {
 		function, database := r.PathValue("function"), r.PathValue("database")
 		if r.Method != http.MethodPost {
-			list, err := n.sql.AppliedMigrations(r.Context(), function, database, declared.MigrationsTable)
+			list, err := api.Statements.AppliedMigrations(r.Context(), function, database, declared.MigrationsTable)
 			return append([]sqlapi.AppliedMigration{}, list...), err
 		}
 		var all []sqlapi.Migration
 		if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxSQLRequestBytes)).Decode(&all); err != nil {
 			return nil, fmt.Errorf("read the migrations: %w", err)
 		}
-		report, err := n.sql.Migrate(r.Context(), function, database, declared.MigrationsTable, all)
+		report, err := api.Statements.Migrate(r.Context(), function, database, declared.MigrationsTable, all)
 		if err == nil && len(report.Applied) > 0 {
-			n.recordStateCommand(r, admin.Change{Action: admin.ActionSQLMigrate, Function: function, Target: database, Detail: history.Printable(abbreviate(report.Applied))})
+			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionSQLMigrate, Function: function, Target: database, Detail: history.Printable(diagnosis.Abbreviate(report.Applied))})
 		}
 		return report, err
 	})(w, r)

@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"cmp"
@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 const (
@@ -23,26 +24,33 @@ const (
 	warmMeasureTimeout = 2 * time.Minute // two startups and a few requests, on a busy node
 )
 
+// Startups reports why a function starts slowly.
+type Startups struct {
+	*Member
+
+	Runtime *runtime.Runtime
+}
+
 // serveStartup asks several replicas, because each knows only the requests that it has served.
-func (n *Node) serveStartup(r *http.Request) (any, error) {
-	v, name := n.View(), r.PathValue("function")
+func (api *Startups) serveStartup(r *http.Request) (any, error) {
+	v, name := api.View(), r.PathValue("function")
 	fn := v.Desired.Functions[name]
 	if fn == nil {
 		return nil, fmt.Errorf("unknown function %q: `perigee ls` lists the deployed functions", name)
 	}
 	replicas := slices.DeleteFunc(slices.Clone(v.Observed.ByID()), func(p *perigee.Peer) bool {
-		return p.ID != n.ID() && (p.Revisions[fn.Live.ID] != perigee.Warm || p.State != perigee.NodeAlive || !feature.Supports(p, feature.StartupReports))
+		return p.ID != api.ID() && (p.Revisions[fn.Live.ID] != perigee.Warm || p.State != perigee.NodeAlive || !feature.Supports(p, feature.StartupReports))
 	})
 	reports := make([]admin.Startup, min(len(replicas), maxStartupReplicas))
 	var asked sync.WaitGroup
 	for i := range reports {
-		asked.Go(func() { reports[i], _ = n.askAboutStartup(r.Context(), replicas[i].ID, fn, false) }) // the others may answer
+		asked.Go(func() { reports[i], _ = api.askAboutStartup(r.Context(), replicas[i].ID, fn, false) }) // the others may answer
 	}
 	asked.Wait()
 	var out admin.Startup
 	for i, report := range reports {
 		if out.Advice == "" && report.Advice != "" && r.URL.Query().Has("measure") {
-			measured, err := n.askAboutStartup(r.Context(), replicas[i].ID, fn, true)
+			measured, err := api.askAboutStartup(r.Context(), replicas[i].ID, fn, true)
 			if err != nil {
 				return nil, err
 			}
@@ -53,17 +61,17 @@ func (n *Node) serveStartup(r *http.Request) (any, error) {
 	return out, nil
 }
 
-func (n *Node) askAboutStartup(ctx context.Context, replica perigee.NodeID, fn *perigee.Function, measure bool) (s admin.Startup, err error) {
+func (api *Startups) askAboutStartup(ctx context.Context, replica perigee.NodeID, fn *perigee.Function, measure bool) (s admin.Startup, err error) {
 	path, timeout := "/startup/"+fn.Name, startupAskTimeout
 	if measure {
 		path, timeout = path+"?measure=1", warmMeasureTimeout
 	}
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
-	if replica == n.ID() {
-		return n.localStartup(ctx, fn, n.Claims(), measure)
+	if replica == api.ID() {
+		return api.localStartup(ctx, fn, api.Claims(), measure)
 	}
-	b, err := control.Fetch(ctx, n.meshLink.Control(replica), path)
+	b, err := control.Fetch(ctx, api.Control(replica), path)
 	if err != nil {
 		return s, fmt.Errorf("ask %s about the startup of %s: %w", replica, fn.Name, err)
 	}
@@ -71,12 +79,12 @@ func (n *Node) askAboutStartup(ctx context.Context, replica perigee.NodeID, fn *
 }
 
 // serveNodeStartup answers askAboutStartup.
-func (n *Node) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
+func (api *Startups) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
 	var s admin.Startup
-	if fn := n.View().Desired.Functions[r.PathValue("function")]; fn != nil {
+	if fn := api.View().Desired.Functions[r.PathValue("function")]; fn != nil {
 		asker, _ := control.PeerOf(r) // MembersOnly has checked it
 		var err error
-		if s, err = n.localStartup(r.Context(), fn, asker, r.URL.Query().Has("measure")); err != nil {
+		if s, err = api.localStartup(r.Context(), fn, asker, r.URL.Query().Has("measure")); err != nil {
 			http.Error(w, err.Error(), http.StatusServiceUnavailable)
 			return
 		}
@@ -85,10 +93,10 @@ func (n *Node) serveNodeStartup(w http.ResponseWriter, r *http.Request) {
 }
 
 // localStartup describes the startup on this node. The advice names the paths of requests, so it stays in the residency.
-func (n *Node) localStartup(ctx context.Context, fn *perigee.Function, asker perigee.NodeClaims, measure bool) (s admin.Startup, err error) {
-	s.Warning = n.runtime.StartWarning(fn.Live.ID)
-	if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, asker, n.View().Desired.Regions); ok {
-		s.Advice, err = n.runtime.WarmAdvice(ctx, fn.Live.ID, measure)
+func (api *Startups) localStartup(ctx context.Context, fn *perigee.Function, asker perigee.NodeClaims, measure bool) (s admin.Startup, err error) {
+	s.Warning = api.Runtime.StartWarning(fn.Live.ID)
+	if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, asker, api.View().Desired.Regions); ok {
+		s.Advice, err = api.Runtime.WarmAdvice(ctx, fn.Live.ID, measure)
 	}
 	return s, err
 }

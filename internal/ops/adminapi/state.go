@@ -1,4 +1,4 @@
-package node
+package adminapi
 
 import (
 	"cmp"
@@ -15,6 +15,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/access"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
+	"github.com/perigee-edge/perigee/internal/ops/history"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/state"
@@ -23,17 +27,26 @@ import (
 // valueUploadTimeout limits the upload of one value.
 const valueUploadTimeout = 5 * time.Minute
 
+// State serves buckets, and describes, moves and promotes the replicas of a function's storage.
+type State struct {
+	*Member
+
+	State   *state.Service
+	Changes *history.Recorder
+	Reports *monitor.States
+}
+
 // serveState lists the buckets on all nodes, and describes how each function's state is replicated.
-func (n *Node) serveState(r *http.Request) (any, error) {
-	function, checkAccess := r.URL.Query().Get("function"), n.functionAccessCheck(r)
+func (api *State) serveState(r *http.Request) (any, error) {
+	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
 	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Missing: map[perigee.NodeID]string{}}
-	surveyed := make(chan *stateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
-	go func() { surveyed <- n.surveyState(r.Context(), function) }()
+	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
+	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
 	var mu sync.Mutex // guards out
-	err := control.AskAll(r.Context(), n.gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		ctx, cancel := limitIfSuspect(ctx, p)
+	err := control.AskAll(r.Context(), api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
+		ctx, cancel := monitor.LimitIfSuspect(ctx, p)
 		defer cancel()
-		list, err := n.listNodeBuckets(ctx, p.ID, function)
+		list, err := api.listNodeBuckets(ctx, p.ID, function)
 		mu.Lock()
 		defer mu.Unlock()
 		for _, k := range list {
@@ -59,21 +72,21 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 		}
 	})
 	survey := <-surveyed
-	for name, claims := range survey.view.Desired.Homes {
-		if _, ended := survey.view.Desired.EndedPreviews[name]; ended && function == "" {
+	for name, claims := range survey.View.Desired.Homes {
+		if _, ended := survey.View.Desired.EndedPreviews[name]; ended && function == "" {
 			continue // its database is empty, and must not prevent the removal of a node
 		}
 		if len(claims) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
-			h := survey.home(name)
-			for _, p := range slices.Concat(survey.forkProblems(name), survey.fullProblems(name)) {
+			h := survey.Home(name)
+			for _, p := range slices.Concat(survey.ForkProblems(name), survey.FullProblems(name)) {
 				h.Warnings = append(h.Warnings, p.Message)
 			}
 			out.Homes[name] = h
 		}
 	}
-	for name, fn := range survey.view.Desired.Functions {
+	for name, fn := range survey.View.Desired.Functions {
 		if len(fn.Live.Manifest.State) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
-			list, err := n.state.KeptInNATS(&fn.Live.Manifest)
+			list, err := api.State.KeptInNATS(&fn.Live.Manifest)
 			if out.Buckets = append(out.Buckets, list...); err != nil {
 				out.NATS = err.Error()
 			}
@@ -87,11 +100,11 @@ func (n *Node) serveState(r *http.Request) (any, error) {
 	return out, err
 }
 
-func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
-	if id == n.ID() {
-		return n.state.KeptOfAllKinds(function)
+func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {
+	if id == api.ID() {
+		return api.State.KeptOfAllKinds(function)
 	}
-	b, err := control.Fetch(ctx, n.meshLink.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
+	b, err := control.Fetch(ctx, api.Control(id), "/state/kept?kinds=all&function="+url.QueryEscape(function))
 	if err != nil {
 		return nil, err
 	}
@@ -99,24 +112,24 @@ func (n *Node) listNodeBuckets(ctx context.Context, id perigee.NodeID, function 
 }
 
 // serveStateReplication asks only the primary, so that a deploy can poll it cheaply.
-func (n *Node) serveStateReplication(r *http.Request) (any, error) {
+func (api *State) serveStateReplication(r *http.Request) (any, error) {
 	function := r.PathValue("function")
 	ctx, cancel := context.WithTimeout(r.Context(), control.AskTime)
 	defer cancel()
-	return n.state.Replication(ctx, function)
+	return api.State.Replication(ctx, function)
 }
 
 // serveBucket performs a bucket request as if the function had made it. The request URI is in the query string.
-func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
+func (api *State) serveBucket(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
-		writeJSONError(w, http.StatusBadRequest, err)
+		WriteError(w, http.StatusBadRequest, err)
 		return
 	}
 	in := r.WithContext(r.Context())
 	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(valueUploadTimeout)))
-	resp, _ := n.state.Do(function, r.PathValue("bucket"), in) // the response describes any error
+	resp, _ := api.State.Do(function, r.PathValue("bucket"), in) // the response describes any error
 	defer resp.Body.Close()
 	for k, v := range resp.Header {
 		w.Header()[k] = v
@@ -125,46 +138,46 @@ func (n *Node) serveBucket(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(control.PacedWriter(w), resp.Body) // the client detects a truncated body
 }
 
-func (n *Node) serveStateExport(w http.ResponseWriter, r *http.Request) {
+func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
-	if err := state.Allows(n.View(), function, n.Claims()); err != nil && node != n.ID() {
-		writeJSONError(w, http.StatusForbidden, err)
+	if err := state.Allows(api.View(), function, api.Claims()); err != nil && node != api.ID() {
+		WriteError(w, http.StatusForbidden, err)
 		return
 	}
 	out := control.PacedWriter(w)
 	var err error
-	if node == n.ID() {
-		err = n.state.Export(function, id, out)
+	if node == api.ID() {
+		err = api.State.Export(function, id, out)
 	} else {
 		var resp *http.Response
-		if resp, err = control.Get(r.Context(), n.meshLink.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
+		if resp, err = control.Get(r.Context(), api.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
 			defer resp.Body.Close()
 			_, err = io.Copy(out, resp.Body)
 		}
 	}
 	if err != nil { // the client must not mistake a partial export for a complete one
-		n.log.Warn("failed to export a bucket", "function", function, "peer", node, "err", err)
+		api.Log.Warn("failed to export a bucket", "function", function, "peer", node, "err", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
 // serveStateMove asks the primary of a function's state to move it to another node.
-func (n *Node) serveStateMove(r *http.Request) (any, error) {
+func (api *State) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))
-	h, err := n.stateHome(function)
+	h, err := api.stateHome(function)
 	if h == nil {
 		return nil, err
 	}
-	if err := n.state.Move(r.Context(), function, to); err != nil {
+	if err := api.State.Move(r.Context(), function, to); err != nil {
 		return nil, err
 	}
-	n.recordStateCommand(r, admin.Change{Action: admin.ActionStateMove, Function: function, Target: string(to)})
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateMove, Function: function, Target: string(to)})
 	return struct{}{}, nil
 }
 
 // stateHome is like state.Home, but its error distinguishes an unknown function from a function without state.
-func (n *Node) stateHome(function string) (*perigee.Home, error) {
-	v := n.View()
+func (api *State) stateHome(function string) (*perigee.Home, error) {
+	v := api.View()
 	h, err := state.Home(v, function)
 	if h == nil && v.Desired.Functions[function] == nil && !state.AwaitsRestore(v, function) {
 		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
@@ -174,12 +187,12 @@ func (n *Node) stateHome(function string) (*perigee.Home, error) {
 
 // relayStateCommand runs a command such as a promotion on another node. If that node refuses, the error is its message alone.
 // role describes the node in the error if it is unreachable.
-func (n *Node) relayStateCommand(ctx context.Context, role string, id perigee.NodeID, path string) error {
+func (api *State) relayStateCommand(ctx context.Context, role string, id perigee.NodeID, path string) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
 	if err != nil {
 		return err
 	}
-	resp, err := n.meshLink.Control(id).RoundTrip(r)
+	resp, err := api.Control(id).RoundTrip(r)
 	if err != nil {
 		return fmt.Errorf("%s %s is unreachable: see `perigee status` for the next step: %w", role, id, err)
 	}
@@ -189,4 +202,17 @@ func (n *Node) relayStateCommand(ctx context.Context, role string, id perigee.No
 	}
 	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // the status is the fallback
 	return errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
+}
+
+// serveStateAuto lets the primary of a function's state follow its traffic.
+func (api *State) serveStateAuto(r *http.Request) (any, error) {
+	function := r.PathValue("function")
+	if h, err := api.stateHome(function); h == nil {
+		return nil, err
+	}
+	if err := api.State.MoveAutomatically(r.Context(), function); err != nil {
+		return nil, err
+	}
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateAuto, Function: function})
+	return struct{}{}, nil
 }

@@ -1,13 +1,9 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
 	"strings"
 	"time"
-
-	"github.com/prometheus/client_golang/prometheus"
-
-	"github.com/perigee-edge/perigee"
 )
 
 // This file warns about the expiry of the cluster's CAs. Current nodes ignore CA expiry dates (see package identity),
@@ -16,21 +12,12 @@ import (
 // caExpiryWarningPeriod is how long before a CA expires `perigee status` starts to warn.
 const caExpiryWarningPeriod = 365 * 24 * time.Hour
 
-// newCAExpiryMetrics registers the metric for the earliest CA expiry.
-func newCAExpiryMetrics(reg prometheus.Registerer, end time.Time) {
-	reg.MustRegister(prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "perigee_node_ca_left_seconds",
-		Help: "Time until the first of the cluster's CA certificates expires. Only clients and nodes of version 0.1.0 enforce " +
-			"this date.",
-	}, func() float64 { return time.Until(end).Seconds() }))
-}
-
 // caExpiryWarnings returns warnings about CA expiry dates that require action.
-func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
-	if end := n.membership.MeshEnd(); end.Sub(now) < caExpiryWarningPeriod {
+func (s *Snapshot) caExpiryWarnings() (out []string) {
+	if end := s.MeshCAExpires; end.Sub(s.Now) < caExpiryWarningPeriod {
 		var old []string
-		for _, p := range v.Observed.ByID() {
-			if p.ID != n.ID() && p.Collects == 0 { // version 0.1.0, which enforces the expiry date
+		for _, p := range s.View.Observed.ByID() {
+			if p.ID != s.Self.ID && p.Collects == 0 { // version 0.1.0, which enforces the expiry date
 				old = append(old, string(p.ID))
 			}
 		}
@@ -39,15 +26,14 @@ func (n *Node) caExpiryWarnings(v *perigee.View, now time.Time) (out []string) {
 				"their connections: upgrade %s", end.Format(time.DateOnly), strings.Join(old, ", ")))
 		}
 	}
-	web, err := n.membership.WebRoot()
-	if err != nil || web.NotAfter.Sub(now).Abs() > caExpiryWarningPeriod {
+	if s.WebCAExpires.IsZero() || s.WebCAExpires.Sub(s.Now).Abs() > caExpiryWarningPeriod {
 		return out // the warning also stops one year after expiry
 	}
-	for host := range v.Desired.Hosts() {
-		if v.Desired.CertificateFor(host) == nil {
+	for host := range s.View.Desired.Hosts() {
+		if s.View.Desired.CertificateFor(host) == nil {
 			return append(out, fmt.Sprintf("the cluster's CA certificate, which clients of %s and other hosts have "+
 				"installed, expires on %s: have them install its successor, which `perigee cert ca` prints; both "+
-				"are valid until then", host, web.NotAfter.Format(time.DateOnly)))
+				"are valid until then", host, s.WebCAExpires.Format(time.DateOnly)))
 		}
 	}
 	return out

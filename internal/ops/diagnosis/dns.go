@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
@@ -10,6 +10,14 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/node/admin"
 )
+
+// DNSSettings is the configuration of a name server.
+type DNSSettings struct {
+	Zones       []string
+	Servers     []string
+	ServerNodes map[string]perigee.NodeID // the servers that are assigned to a node
+	Wildcard    bool
+}
 
 // ingressProblems reports gateways that clients cannot reach, name servers that disagree, and a postponed wildcard
 // certificate.
@@ -71,25 +79,24 @@ func differingRecordWarnings(v *perigee.View) (out []string) {
 }
 
 // ownDNSProblems reports this node's geolocation and DNS settings that cannot take effect.
-func (n *Node) ownDNSProblems(v *perigee.View) []admin.Problem {
+func (s *Snapshot) ownDNSProblems() []admin.Problem {
 	var databases, settings []string
-	for _, p := range n.geoLocator.Problems() {
-		databases = append(databases, fmt.Sprintf("%s cannot use a geolocation database (%s): replace the file, or correct geo_databases in node.toml", n.ID(), p))
+	for _, p := range s.GeoDatabaseErrors {
+		databases = append(databases, fmt.Sprintf("%s cannot use a geolocation database (%s): replace the file, or correct geo_databases in node.toml", s.Self.ID, p))
 	}
-	if n.cfg.DNS != "" {
-		names, nodes := n.cfg.nameServers()
-		for _, name := range names {
-			if id, ok := nodes[name]; ok && (v.Observed.Nodes[id] == nil || v.Desired.Revoked[id]) {
-				settings = append(settings, fmt.Sprintf("%s has no address for name server %s, because it does not see a node %s: start that node, or correct dns_servers in node.toml", n.ID(), name, id))
+	if s.DNS != nil {
+		for _, name := range s.DNS.Servers {
+			if id, ok := s.DNS.ServerNodes[name]; ok && (s.View.Observed.Nodes[id] == nil || s.View.Desired.Revoked[id]) {
+				settings = append(settings, fmt.Sprintf("%s has no address for name server %s, because it does not see a node %s: start that node, or correct dns_servers in node.toml", s.Self.ID, name, id))
 			}
 		}
-		domain := v.Desired.Domain
-		if n.cfg.DNSWildcard && !slices.ContainsFunc(n.cfg.dnsZones(domain), func(zone string) bool { return ingress.InZone(domain, zone) }) {
-			settings = append(settings, fmt.Sprintf(`acme_dns = "builtin" has no effect on %s, which does not serve %s: add that domain to dns_zones in node.toml`, n.ID(), domain))
+		domain := s.View.Desired.Domain
+		if s.DNS.Wildcard && !slices.ContainsFunc(s.DNS.Zones, func(zone string) bool { return ingress.InZone(domain, zone) }) {
+			settings = append(settings, fmt.Sprintf(`acme_dns = "builtin" has no effect on %s, which does not serve %s: add that domain to dns_zones in node.toml`, s.Self.ID, domain))
 		}
 	}
 	return append(
-		n.ownProblems(admin.ProblemGeoDatabase, admin.SeverityWarning, "perigee node ls", databases),
-		n.ownProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", settings)...,
+		s.ownProblems(admin.ProblemGeoDatabase, admin.SeverityWarning, "perigee node ls", databases),
+		s.ownProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", settings)...,
 	)
 }

@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
@@ -8,11 +8,11 @@ import (
 )
 
 // ejectionProblems reports the replicas that this node's gateway has ejected.
-func (n *Node) ejectionProblems() (out []admin.Problem) {
-	for _, e := range n.proxy.Ejected() {
+func (s *Snapshot) ejectionProblems() (out []admin.Problem) {
+	for _, e := range s.Ejected {
 		p := functionProblem(admin.ProblemReplicaEjected, admin.SeverityWarning, e.Function, "perigee logs", fmt.Sprintf(
 			"the replica of %s on %s is ejected because %s, as measured by %s: check what the function needs on %[2]s, such as access to its database; the replica returns when its probes succeed",
-			e.Function, e.Node, e.Cause, n.ID()))
+			e.Function, e.Node, e.Cause, s.Self.ID))
 		p.Since, p.Command = e.Since, p.Command+" --node "+string(e.Node)
 		out = append(out, p)
 	}

@@ -1,35 +1,21 @@
-package node
+package diagnosis
 
 import (
 	"cmp"
-	"context"
 	"fmt"
 	"slices"
 	"strings"
 	"time"
 
-	"golang.org/x/sync/errgroup"
-
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
-	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// This file finds the functions whose clients get errors. It reads the statistics that gateways keep anyway, so it adds
-// nothing to the cost of a request.
-
-const (
-	// sampledRequests is the number of a failing function's latest requests in which its causes are looked for.
-	sampledRequests = 200
-	// maxSampledFunctions limits the cost of a status during a large outage. The others are judged by their counts alone.
-	maxSampledFunctions = 16
-)
-
-// errorRates holds the recent requests of a function. It omits revisions that no longer serve, so a rollback ends a
+// ErrorRates holds the recent requests of a function. It omits revisions that no longer serve, so a rollback ends a
 // problem immediately.
-type errorRates struct {
+type ErrorRates struct {
 	fn        *perigee.Function
 	serving   []perigee.RevisionID // includes "", which stands for the requests that did not run
 	candidate perigee.RevisionID   // the candidate of a running split, or ""
@@ -37,44 +23,16 @@ type errorRates struct {
 	all, ofCandidate failures.Minutes
 }
 
-// errorRateProblems reports the failing functions and split candidates among those that a key may see.
-func (n *Node) errorRateProblems(ctx context.Context, key perigee.KeyID) []admin.Problem {
-	now := time.Now()
-	surveyCtx, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
-	defer cancel()
-	survey, err := n.traffic.Survey(surveyCtx, key, now.Add(-failures.Window))
-	if err != nil {
-		return clusterProblems(admin.ProblemFunctionErrors, admin.SeverityInfo, "perigee tail --status 5xx --last 20 --no-follow",
-			[]string{"the verdict does not cover error rates, because they could not be computed: " + err.Error()})
-	}
-	failing := n.failingFunctions(n.View(), survey.Rows, now)
-
-	ctx, cancel = context.WithTimeout(ctx, peerProblemsTimeout)
-	defer cancel()
-	found := make([][]admin.Problem, len(failing))
-	var group errgroup.Group
-	group.SetLimit(4)
-	for i, rates := range failing {
-		if i < maxSampledFunctions {
-			group.Go(func() error { found[i] = n.examine(ctx, survey, rates, now); return nil })
-		} else {
-			found[i] = rates.problems(nil, false, nil)
-		}
-	}
-	_ = group.Wait() // the goroutines return no errors
-	return slices.Concat(found...)
-}
-
-// failingFunctions returns the functions whose counts show failures: production first, and then by the number of errors.
-func (n *Node) failingFunctions(v *perigee.View, rows []admin.TrafficRow, now time.Time) (failing []*errorRates) {
-	byName := map[string]*errorRates{}
+// FailingFunctions returns the functions whose counts show failures: production first, and then by the number of errors.
+func FailingFunctions(v *perigee.View, releases map[string]Release, rows []admin.TrafficRow, now time.Time) (failing []*ErrorRates) {
+	byName := map[string]*ErrorRates{}
 	for i := range rows {
 		row, fn := &rows[i], v.Desired.Functions[rows[i].Function]
 		if fn == nil {
 			continue
 		}
 		if byName[fn.Name] == nil {
-			byName[fn.Name] = newErrorRates(fn, n.rollouts.Of(v, fn), n.rollouts.SplitOf(v, fn))
+			byName[fn.Name] = newErrorRates(fn, releases[fn.Name].Rollout, releases[fn.Name].Split)
 		}
 		byName[fn.Name].add(row, now)
 	}
@@ -83,15 +41,15 @@ func (n *Node) failingFunctions(v *perigee.View, rows []admin.TrafficRow, now ti
 			failing = append(failing, rates)
 		}
 	}
-	slices.SortFunc(failing, func(a, b *errorRates) int {
+	slices.SortFunc(failing, func(a, b *ErrorRates) int {
 		return cmp.Or(cmp.Compare(severityRank(maxSeverity(b.fn)), severityRank(maxSeverity(a.fn))),
 			cmp.Compare(b.all.Total().Errors, a.all.Total().Errors), cmp.Compare(a.fn.Name, b.fn.Name))
 	})
 	return failing
 }
 
-func newErrorRates(fn *perigee.Function, rollout *placement.Rollout, split *placement.Split) *errorRates {
-	r := &errorRates{fn: fn, serving: []perigee.RevisionID{"", rollout.Function(fn).Live.ID}}
+func newErrorRates(fn *perigee.Function, rollout *placement.Rollout, split *placement.Split) *ErrorRates {
+	r := &ErrorRates{fn: fn, serving: []perigee.RevisionID{"", rollout.Function(fn).Live.ID}}
 	if rollout != nil {
 		r.serving = append(r.serving, rollout.Before)
 	}
@@ -101,7 +59,7 @@ func newErrorRates(fn *perigee.Function, rollout *placement.Rollout, split *plac
 	return r
 }
 
-func (r *errorRates) add(row *admin.TrafficRow, now time.Time) {
+func (r *ErrorRates) add(row *admin.TrafficRow, now time.Time) {
 	if slices.Contains(r.serving, row.Revision) {
 		r.all.Add(row, now)
 	}
@@ -110,24 +68,8 @@ func (r *errorRates) add(row *admin.TrafficRow, now time.Time) {
 	}
 }
 
-// examine reads a function's latest requests, which tell the cause of its failures and whether they have ended.
-func (n *Node) examine(ctx context.Context, survey *traffic.Survey, rates *errorRates, now time.Time) []admin.Problem {
-	latest, complete := survey.Latest(ctx, rates.fn.Name, sampledRequests)
-	latest = slices.DeleteFunc(latest, func(r *admin.Request) bool {
-		return !slices.Contains(rates.serving, r.Revision) || now.Sub(r.Time) > failures.Window+time.Minute
-	})
-	var lastChange *admin.Change
-	if h := n.history.Query(admin.HistoryQuery{Function: rates.fn.Name, Limit: 1}, func(c *admin.Change) bool {
-		return c.Key != "" && c.Action != admin.ActionCachePurge
-	}); len(h.Changes) > 0 {
-		lastChange = &h.Changes[0]
-		lastChange.KeyName = n.gossip.KeyName(lastChange.Key)
-	}
-	return rates.problems(latest, complete, lastChange)
-}
-
-// problems returns the function's problem, if any. The latest requests can end a problem only if they are complete.
-func (r *errorRates) problems(latest []*admin.Request, complete bool, lastChange *admin.Change) []admin.Problem {
+// Problems returns the function's problem, if any. The latest requests can end a problem only if they are complete.
+func (r *ErrorRates) Problems(latest []*admin.Request, complete bool, lastChange *admin.Change) []admin.Problem {
 	var changed time.Time
 	if lastChange != nil {
 		changed = lastChange.Time
@@ -185,3 +127,19 @@ func withoutExplainedErrors(problems []admin.Problem) []admin.Problem {
 		return p.Kind == admin.ProblemFunctionErrors && explained[p.Subject.Function]
 	})
 }
+
+// UnknownErrorRates reports that the request statistics could not be read.
+func UnknownErrorRates(err error) []admin.Problem {
+	return clusterProblems(admin.ProblemFunctionErrors, admin.SeverityInfo, "perigee tail --status 5xx --last 20 --no-follow",
+		[]string{"the verdict does not cover error rates, because they could not be computed: " + err.Error()})
+}
+
+// Relevant removes the requests that are too old, or ran in a revision that no longer serves.
+func (r *ErrorRates) Relevant(latest []*admin.Request, now time.Time) []*admin.Request {
+	return slices.DeleteFunc(latest, func(q *admin.Request) bool {
+		return !slices.Contains(r.serving, q.Revision) || now.Sub(q.Time) > failures.Window+time.Minute
+	})
+}
+
+// Function returns the name of the function.
+func (r *ErrorRates) Function() string { return r.fn.Name }

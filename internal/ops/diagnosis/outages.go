@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
@@ -13,22 +13,22 @@ import (
 )
 
 // outageWarnings names every function that cannot serve its live revision or awaits a restore.
-func (n *Node) outageWarnings(v *perigee.View) (out []admin.Problem) {
-	if err := n.backupLoader.Err(); err != nil {
-		out = n.ownProblems(admin.ProblemRestore, admin.SeverityCritical, "perigee ls", []string{
+func (s *Snapshot) outageWarnings() (out []admin.Problem) {
+	if err := s.RestoreErr; err != nil {
+		out = s.ownProblems(admin.ProblemRestore, admin.SeverityCritical, "perigee ls", []string{
 			fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err),
 		})
 	}
 	pending := map[string]admin.RestoreNeed{}
-	for _, need := range n.pendingRestores(v) {
+	for _, need := range s.PendingRestores {
 		pending[need.Function] = need
 	}
-	for _, fn := range v.Desired.ByName() {
+	for _, fn := range s.View.Desired.ByName() {
 		need := pending[fn.Name]
-		if state.AwaitsRestore(v, fn.Name) {
+		if state.AwaitsRestore(s.View, fn.Name) {
 			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, fn.Name, "perigee show", pendingRestoreWarning(need)))
 		} else {
-			out = append(out, n.functionUnavailableWarning(v, fn, slices.Contains(need.Pending, "code"))...)
+			out = append(out, s.functionUnavailableWarning(fn, slices.Contains(need.Pending, "code"))...)
 		}
 	}
 	return out
@@ -42,14 +42,14 @@ func pendingRestoreWarning(need admin.RestoreNeed) string {
 	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
 }
 
-func (n *Node) functionUnavailableWarning(v *perigee.View, fn *perigee.Function, bundleMissing bool) []admin.Problem {
+func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissing bool) []admin.Problem {
 	unavailable := func(command, message string) []admin.Problem {
 		return []admin.Problem{functionProblem(admin.ProblemFunctionUnavailable, admin.SeverityCritical, fn.Name, command, message)}
 	}
-	rollout := n.rollouts.Of(v, fn)
+	rollout := s.Releases[fn.Name].Rollout
 	stopped := rollout != nil && rollout.Stage == placement.StageStopped
 	switch {
-	case !anyAllowedNodeUp(v, fn):
+	case !anyAllowedNodeUp(s.View, fn):
 		return unavailable("perigee explain placement", fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name))
 	case stopped && rollout.Before == "":
 		return unavailable("perigee logs", fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name))
@@ -68,14 +68,15 @@ func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
 		allowed = placement.AllowedForAllCallers
 	}
 	for _, p := range v.Observed.Nodes {
-		if _, ok := allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && isNodeUp(v, p.ID) {
+		if _, ok := allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && IsNodeUp(v, p.ID) {
 			return true
 		}
 	}
 	return false
 }
 
-func isNodeUp(v *perigee.View, id perigee.NodeID) bool {
+// IsNodeUp reports whether a node is a member and is believed to be running.
+func IsNodeUp(v *perigee.View, id perigee.NodeID) bool {
 	p := v.Observed.Nodes[id]
 	return p != nil && control.Askable(p) == nil && !v.Desired.Revoked[id]
 }

@@ -1,20 +1,14 @@
-package node
+package diagnosis
 
 import (
-	"context"
-	"encoding/json"
 	"fmt"
 	"maps"
-	"net/http"
 	"slices"
 	"strings"
-	"sync"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -24,103 +18,23 @@ import (
 // This file finds the problems that appear in Status.Problems but not in Status.Worries. Existing monitors alert on any
 // entry of Worries, so that list does not grow by findings such as a node that was stopped on purpose.
 
-const (
-	// peerProblemsTimeout is shorter than control.AskTime, so that the command stays fast right after a crash.
-	peerProblemsTimeout = 2 * time.Second
-	// nodesForFailover is the number of replicas that a Raft group needs to elect a new primary.
-	nodesForFailover = 3
-)
-
-// clusterStatus returns the status with the problems of all running nodes, as far as a key may see them.
-func (n *Node) clusterStatus(ctx context.Context, key perigee.KeyID) admin.Status {
-	limited, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
-	defer cancel()
-	var errorRates, budgets, certificates, fromPeers []admin.Problem
-	var all sync.WaitGroup
-	all.Go(func() { errorRates = n.errorRateProblems(ctx, key) })
-	all.Go(func() { budgets = n.budgetProblems(limited, key) })
-	all.Go(func() { certificates = n.missingCertificateProblems(limited) })
-	all.Go(func() { fromPeers = n.peerProblems(ctx) })
-	survey := n.surveyState(ctx, "")
-	all.Wait()
-	s := n.statusWith(survey)
-	s.Problems = slices.Concat(s.Problems, errorRates, budgets, certificates, fromPeers)
-	return n.judge(s, key)
-}
-
-// peerProblems asks the other running nodes for the problems that only they can see.
-func (n *Node) peerProblems(ctx context.Context) []admin.Problem {
-	var mu sync.Mutex // guards byNode
-	byNode := map[perigee.NodeID][]admin.Problem{}
-	members := slices.DeleteFunc(slices.Clone(n.gossip.Members()), func(m gossip.Member) bool {
-		return m.ID == n.ID() || control.Askable(m.Peer) != nil || !feature.Supports(m.Peer, feature.PeerProblems)
-	})
-	// AskAll fails only if there are no members to ask.
-	_ = control.AskAll(ctx, members, "", func(ctx context.Context, p *perigee.Peer) error {
-		ctx, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
-		defer cancel()
-		ctx, cancel = limitIfSuspect(ctx, p)
-		defer cancel()
-		b, err := control.Fetch(ctx, n.meshLink.Control(p.ID), "/problems")
-		if err != nil {
-			return err
-		}
-		var problems []admin.Problem
-		if err := json.Unmarshal(b, &problems); err != nil {
-			return err
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		byNode[p.ID] = problems
-		return nil
-	}, func(p *perigee.Peer, _ error) {
-		if !isNodeUp(n.View(), p.ID) {
-			return // it was declared dead in the meantime
-		}
-		mu.Lock()
-		defer mu.Unlock()
-		byNode[p.ID] = []admin.Problem{{
-			Kind: admin.ProblemNodeUnresponsive, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Command: "perigee node ls",
-			Message: fmt.Sprintf("%s did not answer %s: it is overloaded, restarting or has just failed, or the network between them is broken", p.ID, n.ID()),
-		}}
-	})
-	var out []admin.Problem
-	for _, id := range slices.Sorted(maps.Keys(byNode)) {
-		out = append(out, byNode[id]...)
-	}
-	return out
-}
-
-// serveProblems handles GET /problems from another node.
-func (n *Node) serveProblems(w http.ResponseWriter, _ *http.Request) {
-	s := admin.Status{Node: n.ID(), Region: n.Claims().Region, Ready: true, Disk: n.disk.Trouble(), Rotten: int(n.corruptFiles.Load())}
-	if err := n.checkReady(); err != nil {
-		s.Ready, s.Why = false, err.Error()
-	}
-	problems := slices.Concat(s.OwnProblems(), n.localWarnings(), n.ownDNSProblems(n.View()), n.ejectionProblems(), n.issuerProblems(), n.detourProblems())
-	if off := n.gossip.Clocks().Off.Abs(); off > gossip.MaxClockOff {
-		problems = append(problems, n.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
-			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", n.ID(), off.Round(100*time.Millisecond)),
-		})...)
-	}
-	control.WriteJSON(w, http.StatusOK, problems)
-}
+// nodesForFailover is the number of replicas that a Raft group needs to elect a new primary.
+const nodesForFailover = 3
 
 // issuerProblems reports that this node cannot reach the public CA.
-func (n *Node) issuerProblems() []admin.Problem {
-	text, since := n.certIssuer.CAProblem(time.Now())
-	if text == "" {
+func (s *Snapshot) issuerProblems() []admin.Problem {
+	if s.IssuerFailure == "" {
 		return nil
 	}
-	problems := n.ownProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", []string{text})
-	problems[0].Since = since
+	problems := s.ownProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", []string{s.IssuerFailure})
+	problems[0].Since = s.IssuerFailingSince
 	return problems
 }
 
 func nodeSubject(p *perigee.Peer) admin.Subject { return admin.Subject{Node: p.ID, Region: p.Region} }
 
-// regionProblems reports each region in which no member is running.
-func regionProblems(v *perigee.View, members []gossip.Member) (out []admin.Problem) {
+// RegionProblems reports each region in which no member is running.
+func RegionProblems(v *perigee.View, members []gossip.Member) (out []admin.Problem) {
 	byRegion := map[perigee.Region][]gossip.Member{}
 	for _, m := range members {
 		byRegion[m.Region] = append(byRegion[m.Region], m)
@@ -178,14 +92,14 @@ func functionsOn(v *perigee.View, nodes ...gossip.Member) (names []string) {
 	return names
 }
 
-// functionProblems reports missing secrets, and traffic splits that no longer send traffic to their candidate.
-func (n *Node) functionProblems(v *perigee.View) (out []admin.Problem) {
-	for _, fn := range v.Desired.ByName() {
-		if unset := v.Desired.Unset(&fn.Live.Manifest); len(unset) > 0 {
+// deployProblems reports missing secrets, and traffic splits that no longer send traffic to their candidate.
+func (s *Snapshot) deployProblems() (out []admin.Problem) {
+	for _, fn := range s.View.Desired.ByName() {
+		if unset := s.View.Desired.Unset(&fn.Live.Manifest); len(unset) > 0 {
 			out = append(out, functionProblem(admin.ProblemSecretMissing, admin.SeverityCritical, fn.Name, "perigee secret ls",
 				fmt.Sprintf("function %s cannot start without the secrets %s: set them with `perigee secret set %[1]s NAME`", fn.Name, strings.Join(unset, ", "))))
 		}
-		switch split := n.rollouts.SplitOf(v, fn); {
+		switch split := s.Releases[fn.Name].Split; {
 		case split == nil:
 		case split.State == placement.SplitRolledBack:
 			p := functionProblem(admin.ProblemSplitRolledBack, admin.SeverityWarning, fn.Name, "perigee logs",
@@ -197,7 +111,7 @@ func (n *Node) functionProblems(v *perigee.View) (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return slices.Concat(out, privateFunctionProblems(v), unsupportedManifestProblems(v), n.queueExemptionProblems(v))
+	return slices.Concat(out, privateFunctionProblems(s.View), unsupportedManifestProblems(s.View), s.queueExemptionProblems())
 }
 
 // unsupportedManifestProblems reports the running nodes that have joined, or were downgraded, after the deploy of a function that
@@ -217,7 +131,7 @@ func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
 		if len(names) > 0 {
 			out = append(out, admin.Problem{
 				Kind: admin.ProblemManifestUnsupported, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Functions: names, Command: "perigee node ls",
-				Message: fmt.Sprintf("the earlier release on %s does not know all manifest keys of %s, such as %s, so requests through it may fail: upgrade or stop it", p.ID, abbreviate(names), key),
+				Message: fmt.Sprintf("the earlier release on %s does not know all manifest keys of %s, such as %s, so requests through it may fail: upgrade or stop it", p.ID, Abbreviate(names), key),
 			})
 		}
 	}
@@ -261,7 +175,15 @@ func fewStateNodesProblems(v *perigee.View) (out []admin.Problem) {
 			continue
 		}
 		out = append(out, stateProblem(admin.ProblemStateFewNodes, admin.SeverityInfo, names,
-			fmt.Sprintf("the state of %s may be stored on %s: automatic failover needs three nodes that the placement allows", abbreviate(names), consequence)))
+			fmt.Sprintf("the state of %s may be stored on %s: automatic failover needs three nodes that the placement allows", Abbreviate(names), consequence)))
 	}
 	return out
+}
+
+// Unresponsive returns the problem of a running node that did not answer another one.
+func Unresponsive(p *perigee.Peer, asker perigee.NodeID) admin.Problem {
+	return admin.Problem{
+		Kind: admin.ProblemNodeUnresponsive, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Command: "perigee node ls",
+		Message: fmt.Sprintf("%s did not answer %s: it is overloaded, restarting or has just failed, or the network between them is broken", p.ID, asker),
+	}
 }

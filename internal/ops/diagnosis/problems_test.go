@@ -1,9 +1,10 @@
-package node
+package diagnosis
 
 import (
 	"slices"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
@@ -11,25 +12,25 @@ import (
 )
 
 func TestRegionIsReportedDownWhenNoneOfItsNodesRuns(t *testing.T) {
-	v := threeReplicas("shop").view
+	v := threeReplicas("shop").View
 	v.Desired = perigee.NewDesired(*v.Desired)
 	var members []gossip.Member
 	for _, p := range v.Observed.Nodes {
 		members = append(members, gossip.Member{Peer: p})
 	}
 	v.Observed.Nodes["a"].State, v.Observed.Nodes["b"].State, v.Observed.Nodes["c"].State = perigee.NodeDead, perigee.NodeLeft, perigee.NodeSuspect
-	if got := regionProblems(v, members); got != nil {
+	if got := RegionProblems(v, members); got != nil {
 		t.Errorf("with a suspect node: %+v", got)
 	}
 	v.Observed.Nodes["c"].State = perigee.NodeDead
-	if got := regionProblems(v, members); len(got) != 1 || got[0].Subject.Region != "fra" || !slices.Equal(got[0].Functions, []string{"shop"}) {
+	if got := RegionProblems(v, members); len(got) != 1 || got[0].Subject.Region != "fra" || !slices.Equal(got[0].Functions, []string{"shop"}) {
 		t.Errorf("without a running node: %+v", got)
 	}
 }
 
 func TestStatusNotesWhenBucketsHaveFewerThanThreeEligibleNodes(t *testing.T) {
 	s := threeReplicas("shop", "stateless")
-	v := s.view
+	v := s.View
 	v.Desired.Functions["shop"].Live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
 	v.Desired = perigee.NewDesired(*v.Desired)
 	s.kill("c") // a node that is down still counts
@@ -56,7 +57,7 @@ func TestStateProblemIsCriticalOnlyWhenQuorumIsLost(t *testing.T) {
 		verdict admin.Verdict
 	}{{"a", admin.ProblemStateDegraded, admin.VerdictDegraded}, {"b", admin.ProblemStateUnavailable, admin.VerdictCritical}} {
 		s.kill(c.kill)
-		if h := admin.NewHealth(s.warnings()); len(h.Problems) != 1 || h.Problems[0].Kind != c.kind || h.Verdict != c.verdict || len(h.Problems[0].Functions) != 4 {
+		if h := admin.NewHealth(s.warnings(time.Now())); len(h.Problems) != 1 || h.Problems[0].Kind != c.kind || h.Verdict != c.verdict || len(h.Problems[0].Functions) != 4 {
 			t.Errorf("after losing %s: %+v", c.kill, h)
 		}
 	}

@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"cmp"
@@ -22,12 +22,12 @@ const (
 )
 
 // warnings returns the state problems of all functions. A problem that many functions share becomes one warning.
-func (s *stateSurvey) warnings() (out []admin.Problem) {
-	for id, report := range s.reports {
+func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
+	for id, report := range s.Reports {
 		for _, text := range report.Warnings {
 			p := stateProblem(admin.ProblemStateDegraded, admin.SeverityWarning, nil, text)
-			if p.Subject.Node = id; s.view.Observed.Nodes[id] != nil {
-				p.Subject = nodeSubject(s.view.Observed.Nodes[id])
+			if p.Subject.Node = id; s.View.Observed.Nodes[id] != nil {
+				p.Subject = nodeSubject(s.View.Observed.Nodes[id])
 			}
 			out = append(out, p)
 		}
@@ -38,12 +38,12 @@ func (s *stateSurvey) warnings() (out []admin.Problem) {
 		outage bool
 	}
 	functions := map[finding][]string{}
-	for _, name := range slices.Sorted(maps.Keys(s.view.Desired.Homes)) {
-		if _, ended := s.view.Desired.EndedPreviews[name]; ended || len(s.view.Desired.Homes[name]) == 0 {
+	for _, name := range slices.Sorted(maps.Keys(s.View.Desired.Homes)) {
+		if _, ended := s.View.Desired.EndedPreviews[name]; ended || len(s.View.Desired.Homes[name]) == 0 {
 			continue
 		}
-		h := s.home(name)
-		if s.view.Desired.Functions[name] == nil { // nothing uses the state of a removed function
+		h := s.Home(name)
+		if s.View.Desired.Functions[name] == nil { // nothing uses the state of a removed function
 			h.Trouble = ""
 		}
 		generalize := strings.NewReplacer("state of "+name, "state of "+subject,
@@ -61,25 +61,25 @@ func (s *stateSurvey) warnings() (out []admin.Problem) {
 			kind, severity = admin.ProblemStateUnavailable, admin.SeverityCritical
 		}
 		if len(names) > maxRepeatedWarnings && strings.Contains(f.text, subject) || !strings.ContainsAny(f.text, subject+argument) {
-			out = append(out, stateProblem(kind, severity, names, strings.NewReplacer(subject, abbreviate(names), argument, "FUNCTION").Replace(f.text)))
+			out = append(out, stateProblem(kind, severity, names, strings.NewReplacer(subject, Abbreviate(names), argument, "FUNCTION").Replace(f.text)))
 			continue
 		}
 		for _, name := range names {
 			text := strings.NewReplacer(subject, name, argument, name).Replace(f.text)
 			if f.outage && strings.Contains(f.text, "state promote") {
-				text += s.survivorAge(name)
+				text += s.survivorAge(name, now)
 			}
 			out = append(out, stateProblem(kind, severity, []string{name}, text))
 		}
 	}
-	out = slices.Concat(out, s.forkProblems(""), s.repairProblems(), s.fullProblems(""))
+	out = slices.Concat(out, s.ForkProblems(""), s.repairProblems(), s.FullProblems(""))
 	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
 	return out
 }
 
 // repairProblems reports the replicas that nodes have recently discarded, even if they have been copied again.
-func (s *stateSurvey) repairProblems() (out []admin.Problem) {
-	for id, report := range s.reports {
+func (s *StateSurvey) repairProblems() (out []admin.Problem) {
+	for id, report := range s.Reports {
 		for _, r := range report.Repairs {
 			cause, next := "it was older than the writes that it had acknowledged", "find out whether its data directory was restored, or its disk loses synced writes"
 			if r.Damage != "" {
@@ -95,9 +95,9 @@ func (s *stateSurvey) repairProblems() (out []admin.Problem) {
 	return out
 }
 
-// fullProblems reports the databases and blob stores of a function, or of all if function is "", that are nearly full.
-func (s *stateSurvey) fullProblems(function string) (out []admin.Problem) {
-	for _, report := range s.reports {
+// FullProblems reports the databases and blob stores of a function, or of all if function is "", that are nearly full.
+func (s *StateSurvey) FullProblems(function string) (out []admin.Problem) {
+	for _, report := range s.Reports {
 		for name, r := range report.Functions {
 			for _, text := range r.Full {
 				if function == "" || function == name {
@@ -110,10 +110,10 @@ func (s *stateSurvey) fullProblems(function string) (out []admin.Problem) {
 }
 
 // survivorAge says how old the copy is that a promotion would choose, or returns "" if that is unknown.
-func (s *stateSurvey) survivorAge(function string) string {
-	id := s.intactCopy(function)
-	if confirmed := s.replicaOn(id, function).Confirmed; !confirmed.IsZero() {
-		return fmt.Sprintf("; the copy on %s was last known to be up to date %v ago", id, max(0, time.Since(confirmed)).Round(time.Second))
+func (s *StateSurvey) survivorAge(function string, now time.Time) string {
+	id := s.IntactCopy(function)
+	if confirmed := s.ReplicaOn(id, function).Confirmed; !confirmed.IsZero() {
+		return fmt.Sprintf("; the copy on %s was last known to be up to date %v ago", id, max(0, now.Sub(confirmed)).Round(time.Second))
 	}
 	return ""
 }
@@ -126,8 +126,8 @@ func stateProblem(kind admin.ProblemKind, severity admin.Severity, functions []s
 	return admin.Problem{Kind: kind, Severity: severity, Functions: functions, Message: message, Command: "perigee state ls"}
 }
 
-// abbreviate lists the first few names and counts the rest.
-func abbreviate(names []string) string {
+// Abbreviate lists the first few names and counts the rest.
+func Abbreviate(names []string) string {
 	if more := len(names) - maxRepeatedWarnings; more > 0 {
 		return fmt.Sprintf("%s and %d more", strings.Join(names[:maxRepeatedWarnings], ", "), more)
 	}
@@ -135,12 +135,12 @@ func abbreviate(names []string) string {
 }
 
 // lostVoters says what has happened to each replica that cannot vote, such as "a is down and b was removed".
-func (s *stateSurvey) lostVoters(r *state.Replication, function string) string {
+func (s *StateSurvey) lostVoters(r *state.Replication, function string) string {
 	var causes []string
 	for _, c := range r.Replicas {
-		switch local := s.replicaOn(c.Node, function); {
+		switch local := s.ReplicaOn(c.Node, function); {
 		case !c.Voter || s.canVote(c.Node, function):
-		case s.view.Desired.Revoked[c.Node]:
+		case s.View.Desired.Revoked[c.Node]:
 			causes = append(causes, fmt.Sprintf("%s was removed", c.Node))
 		case !s.isUp(c.Node):
 			causes = append(causes, fmt.Sprintf("%s is down", c.Node))

@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"cmp"
@@ -6,7 +6,6 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -14,14 +13,25 @@ import (
 
 const productionEnvironment = "production"
 
-func environmentName(fn *perigee.Function) string {
+// Verdict weighs the problems, after dropping those that repeat another one. It modifies the slice.
+func Verdict(d *perigee.Desired, problems []admin.Problem) admin.Health {
+	return admin.NewHealth(weighByEnvironment(d, withoutExplainedErrors(withoutRepeatedEjections(problems))))
+}
+
+// SeverityFor returns the severity that a problem has for one of its functions.
+func SeverityFor(d *perigee.Desired, p admin.Problem, function string) admin.Severity {
+	return weighByEnvironment(d, []admin.Problem{{Severity: p.Severity, Functions: []string{function}}})[0].Severity
+}
+
+// EnvironmentName returns the environment of a function, which is never "".
+func EnvironmentName(fn *perigee.Function) string {
 	return cmp.Or(fn.Live.Manifest.Environment.Name, productionEnvironment)
 }
 
 // maxSeverity returns the severity that the problems of a function can have at most. Only production makes a cluster
 // critical, and the preview of a broken branch does not affect the verdict at all.
 func maxSeverity(fn *perigee.Function) admin.Severity {
-	switch environmentName(fn) {
+	switch EnvironmentName(fn) {
 	case productionEnvironment:
 		return admin.SeverityCritical
 	case perigee.PreviewEnvironment:
@@ -57,17 +67,8 @@ func weighByEnvironment(d *perigee.Desired, problems []admin.Problem) []admin.Pr
 	return problems
 }
 
-// judge sets the verdict from the problems of the status that a key may see. The key "" is the admin socket.
-func (n *Node) judge(s admin.Status, key perigee.KeyID) admin.Status {
-	if person, known := n.gossip.Person(key); key != "" && person.Role != record.TokenOperator {
-		restrictToScope(&s, func(function string) bool { return known && person.Scope.AllowsFunction(function) })
-	}
-	s.Health = admin.NewHealth(weighByEnvironment(n.View().Desired, withoutExplainedErrors(withoutRepeatedEjections(s.Problems))))
-	return s
-}
-
-// restrictToScope removes the functions that a key may not see from the problems and their copies in Worries.
-func restrictToScope(s *admin.Status, inScope func(function string) bool) {
+// RestrictToScope removes the functions that a key may not see from the problems and their copies in Worries.
+func RestrictToScope(s *admin.Status, inScope func(function string) bool) {
 	var problems []admin.Problem
 	var worries []string
 	for _, p := range s.Problems {
@@ -77,7 +78,7 @@ func restrictToScope(s *admin.Status, inScope func(function string) bool) {
 			continue
 		}
 		if len(visible) < len(p.Functions) && isAboutFunctions(&p) {
-			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), abbreviate(visible), abbreviate(p.Functions), abbreviate(visible)).Replace(p.Message)
+			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), Abbreviate(visible), Abbreviate(p.Functions), Abbreviate(visible)).Replace(p.Message)
 		}
 		p.Functions = visible
 		if problems = append(problems, p); isWorry {

@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
@@ -14,12 +14,12 @@ import (
 func TestScopedKeySeesNoOtherFunctionInProblems(t *testing.T) {
 	s := threeReplicas("billing", "blog", "ledger", "shop")
 	s.kill("a", "b")
-	status := admin.Status{Health: admin.NewHealth(append(s.warnings(),
+	status := admin.Status{Health: admin.NewHealth(append(s.warnings(time.Now()),
 		functionProblem(admin.ProblemSecretMissing, admin.SeverityCritical, "ledger", "perigee secret ls", "ledger lacks KEY"),
 		admin.Problem{Kind: admin.ProblemNodeDown, Subject: admin.Subject{Node: "a"}, Message: "a is dead", Functions: []string{"billing"}},
 	))}
 	status.Worries = messages(status.Problems)
-	restrictToScope(&status, func(function string) bool { return function == "shop" })
+	RestrictToScope(&status, func(function string) bool { return function == "shop" })
 	text := fmt.Sprint(status.Problems, status.Worries)
 	if len(status.Problems) != 2 || len(status.Worries) != 2 || !strings.Contains(text, "the state of shop is") || strings.Contains(text, "billing") || strings.Contains(text, "ledger") {
 		t.Errorf("got %s", text)
@@ -42,7 +42,7 @@ func TestFailingCandidateIsReportedUntilItsSplitEnds(t *testing.T) {
 		rates := newErrorRates(fn, nil, &placement.Split{State: c.state, Candidate: "new"})
 		rates.add(&admin.TrafficRow{Time: now, Revision: "old", TrafficStats: admin.TrafficStats{Requests: c.live}}, now)
 		rates.add(&admin.TrafficRow{Time: now, Revision: "new", TrafficStats: admin.TrafficStats{Requests: 100, Status5xx: 41}}, now)
-		if got := append(rates.problems(nil, true, nil), admin.Problem{})[0]; got.Kind != c.kind || !strings.Contains(got.Message, c.inMessage) {
+		if got := append(rates.Problems(nil, true, nil), admin.Problem{})[0]; got.Kind != c.kind || !strings.Contains(got.Message, c.inMessage) {
 			t.Errorf("%+v: got %+v", c, got)
 		}
 	}
@@ -62,7 +62,7 @@ func TestCertificateIsMissingAfterFailedOrderOrExpiry(t *testing.T) {
 		{admin.CertStatus{Host: "*.example.com", Error: "NXDOMAIN"}, "NXDOMAIN"},
 		{admin.CertStatus{Host: "shop.example.com", Expires: now.Add(-time.Hour)}, "has expired"},
 	} {
-		h := admin.NewHealth(missingCertificates(d, []admin.CertStatus{c.cert}, now))
+		h := admin.NewHealth(MissingCertificates(d, []admin.CertStatus{c.cert}, now))
 		if (h.Summary == "function shop lacks a certificate") != (c.want != "") || !strings.Contains(fmt.Sprint(h.Problems), c.want) {
 			t.Errorf("%+v: got %+v", c.cert, h)
 		}

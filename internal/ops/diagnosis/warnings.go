@@ -1,4 +1,4 @@
-package node
+package diagnosis
 
 import (
 	"fmt"
@@ -15,37 +15,37 @@ import (
 
 // warnings returns the problems whose messages also appear in Status.Worries. Each message names its subject and the
 // next step. The file problems.go finds the other problems.
-func (n *Node) warnings(v *perigee.View, survey *stateSurvey, now time.Time) []admin.Problem {
-	clocks, clockSeverity := n.gossip.Clocks(), admin.SeverityWarning
+func (s *Snapshot) warnings() []admin.Problem {
+	clocks, clockSeverity := s.Clocks, admin.SeverityWarning
 	if clocks.Off.Abs() > gossip.MaxClockOff { // the node rejects changes
 		clockSeverity = admin.SeverityCritical
 	}
 	return slices.Concat(
-		clusterProblems(admin.ProblemNoOperator, admin.SeverityCritical, "perigee key ls", noOperatorKeyWarning(n.gossip.Operators())),
-		n.memberWarnings(v),
-		n.outageWarnings(v),
-		survey.warnings(),
-		n.ownProblems(admin.ProblemClock, clockSeverity, "perigee node ls", clockWarnings(clocks, now)),
-		n.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", n.revocationCheck.Worries(now)),
-		clusterProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", append(n.webCerts.Worries(now), n.caExpiryWarnings(v, now)...)),
-		n.ownProblems(admin.ProblemTransport, admin.SeverityWarning, "perigee node ls", n.tcpFallbackWarning(v)),
-		n.localWarnings(),
-		outdatedEngineWarnings(v),
+		clusterProblems(admin.ProblemNoOperator, admin.SeverityCritical, "perigee key ls", noOperatorKeyWarning(s.Operators)),
+		s.memberWarnings(),
+		s.outageWarnings(),
+		s.State.warnings(s.Now),
+		s.ownProblems(admin.ProblemClock, clockSeverity, "perigee node ls", clockWarnings(clocks, s.Now)),
+		s.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", s.IsolationWarnings),
+		clusterProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", slices.Concat(s.CertificateWarnings, s.caExpiryWarnings())),
+		s.ownProblems(admin.ProblemTransport, admin.SeverityWarning, "perigee node ls", s.tcpFallbackWarning()),
+		s.localWarnings(),
+		outdatedEngineWarnings(s.View),
 	)
 }
 
 // localWarnings returns the warnings that only this node can find, and that make sense when another node shows them.
-func (n *Node) localWarnings() (out []admin.Problem) {
-	for _, w := range n.queue.Warnings() {
+func (s *Snapshot) localWarnings() (out []admin.Problem) {
+	for _, w := range s.QueueWarnings {
 		if w.Function == "" {
-			out = append(out, n.ownProblems(admin.ProblemQueue, admin.SeverityWarning, "perigee queue ls", []string{w.Text})...)
+			out = append(out, s.ownProblems(admin.ProblemQueue, admin.SeverityWarning, "perigee queue ls", []string{w.Text})...)
 		} else {
 			out = append(out, functionProblem(admin.ProblemQueue, admin.SeverityWarning, w.Function, "perigee queue ls", w.Text))
 		}
 	}
-	return slices.Concat(out, n.lockedDatabaseWarnings(), n.failingObjectWarnings(), n.failingInstanceWarnings(),
-		n.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", n.quarantineWarnings()),
-		n.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", n.replicator.RowWorry()),
+	return slices.Concat(out, s.lockedDatabaseWarnings(), s.failingObjectWarnings(), s.failingInstanceWarnings(),
+		s.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", s.quarantineWarnings()),
+		s.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", s.OverfullWarnings),
 	)
 }
 
@@ -58,10 +58,10 @@ func clusterProblems(kind admin.ProblemKind, severity admin.Severity, command st
 }
 
 // ownProblems returns a problem of this node for each message.
-func (n *Node) ownProblems(kind admin.ProblemKind, severity admin.Severity, command string, messages []string) []admin.Problem {
+func (s *Snapshot) ownProblems(kind admin.ProblemKind, severity admin.Severity, command string, messages []string) []admin.Problem {
 	out := clusterProblems(kind, severity, command, messages)
 	for i := range out {
-		out[i].Subject = admin.Subject{Node: n.ID(), Region: n.Claims().Region}
+		out[i].Subject = admin.Subject{Node: s.Self.ID, Region: s.Self.Region}
 	}
 	return out
 }
@@ -83,14 +83,13 @@ func noOperatorKeyWarning(operators []perigee.KeyID) []string {
 }
 
 // memberWarnings names dead nodes and nodes that run on two machines.
-func (n *Node) memberWarnings(v *perigee.View) (out []admin.Problem) {
+func (s *Snapshot) memberWarnings() (out []admin.Problem) {
 	var dead []admin.Problem
 	var signers []string
 	up, signersUp := 0, 0
-	members := n.gossip.Members()
-	for _, m := range members {
+	for _, m := range s.Members {
 		here := control.Askable(m.Peer) == nil
-		if here && m.ID != n.ID() {
+		if here && m.ID != s.Self.ID {
 			up++
 		}
 		if m.HasRole(perigee.RoleSigner) {
@@ -100,7 +99,7 @@ func (n *Node) memberWarnings(v *perigee.View) (out []admin.Problem) {
 			}
 		}
 		if m.State == perigee.NodeDead {
-			dead = append(dead, nodeDownProblem(v, m, "is dead"))
+			dead = append(dead, nodeDownProblem(s.View, m, "is dead"))
 		}
 		if m.Twin != "" {
 			out = append(out, admin.Problem{
@@ -110,8 +109,8 @@ func (n *Node) memberWarnings(v *perigee.View) (out []admin.Problem) {
 			})
 		}
 	}
-	if len(members) > 1 && up == 0 {
-		out = append(out, n.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", []string{
+	if len(s.Members) > 1 && up == 0 {
+		out = append(out, s.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", []string{
 			"no other node responds at its last known address: start the other nodes; if their addresses changed, add peers = [\"IP:PORT\"] to node.toml and restart this node",
 		})...)
 	}
@@ -133,26 +132,20 @@ func formatLastSeen(m gossip.Member) string {
 }
 
 // tcpFallbackWarning names the nodes that UDP does not reach.
-func (n *Node) tcpFallbackWarning(v *perigee.View) []string {
-	var over []string
-	for _, p := range v.Observed.ByID() {
-		if p.Routable() && p.ID != n.ID() && n.meshLink.TransportTo(p.ID) == "tcp" {
-			over = append(over, string(p.ID))
-		}
-	}
+func (s *Snapshot) tcpFallbackWarning() []string {
 	switch {
-	case len(over) > 0:
-		return []string{fmt.Sprintf("UDP does not get through to %s, so traffic uses the slower TCP fallback: open UDP port %d in both directions", strings.Join(over, ", "), n.advertisedAddr.Port())}
-	case n.meshTCPError != "":
-		return []string{"the TCP fallback is unavailable, so peers can reach this node only over UDP: " + n.meshTCPError}
+	case len(s.OverTCP) > 0:
+		return []string{fmt.Sprintf("UDP does not get through to %s, so traffic uses the slower TCP fallback: open UDP port %d in both directions", strings.Join(s.OverTCP, ", "), s.MeshPort)}
+	case s.TCPError != "":
+		return []string{"the TCP fallback is unavailable, so peers can reach this node only over UDP: " + s.TCPError}
 	}
 	return nil
 }
 
 // quarantineWarnings names the records that this release can't read.
-func (n *Node) quarantineWarnings() (out []string) {
-	for _, a := range n.gossip.Asides() {
-		out = append(out, "record "+a.Record.Short()+" is quarantined on "+string(n.ID())+" because this release fails to read it ("+a.Why+"): report a bug and attach the file from state/aside")
+func (s *Snapshot) quarantineWarnings() (out []string) {
+	for _, a := range s.Quarantined {
+		out = append(out, "record "+a.Record.Short()+" is quarantined on "+string(s.Self.ID)+" because this release fails to read it ("+a.Why+"): report a bug and attach the file from state/aside")
 	}
 	return out
 }

@@ -1,4 +1,4 @@
-package node
+package monitor
 
 import (
 	"cmp"
@@ -9,7 +9,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -20,17 +20,20 @@ const certificateMetricsTimeout = 500 * time.Millisecond
 // come from the code that `perigee status` uses, so alerts on them agree with it. Every node exports its own view, so
 // queries take the maximum.
 type problemMetrics struct {
-	node *Node
+	monitor *Monitor
+	paused  func() bool
 
 	info, problem, splitRequests, splitErrors, regionDown *prometheus.Desc
 }
 
-func newProblemMetrics(n *Node) *problemMetrics {
+// Collector returns the metrics of problems. It exports nothing while paused returns true.
+func (mon *Monitor) Collector(paused func() bool) prometheus.Collector {
 	desc := func(name, help string, labels ...string) *prometheus.Desc {
 		return prometheus.NewDesc("perigee_function_"+name, help+" Label function: its name.", append([]string{"function"}, labels...), nil)
 	}
 	return &problemMetrics{
-		node: n,
+		monitor: mon,
+		paused:  paused,
 		info: desc("info", "Always 1, for joins with the other metrics of a function. Label environment: production, preview or the environment's name. "+
 			"Label of: the production function.", "environment", "of"),
 		problem: desc("problem", "1 while a function has a problem, otherwise absent. Label kind: function_unavailable, secret_missing, certificate_missing, "+
@@ -51,8 +54,7 @@ func (m *problemMetrics) Describe(to chan<- *prometheus.Desc) {
 
 // Collect implements prometheus.Collector.
 func (m *problemMetrics) Collect(to chan<- prometheus.Metric) {
-	n := m.node
-	if n.handedOver.Load() {
+	if m.paused() {
 		return
 	}
 	gauge := func(d *prometheus.Desc, value uint64, labels ...string) {
@@ -60,31 +62,33 @@ func (m *problemMetrics) Collect(to chan<- prometheus.Metric) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), certificateMetricsTimeout)
 	defer cancel()
-	v := n.View()
-	problems := slices.Concat(n.outageWarnings(v), n.functionProblems(v), n.ejectionProblems(), n.missingCertificateProblems(ctx))
+	s := m.monitor.snapshot()
+	v := s.View
+	s.Functions = m.monitor.functions(v)
+	problems := slices.Concat(s.FunctionProblems(), m.monitor.missingCertificateProblems(ctx))
 	exported := map[[3]string]bool{}
 	for _, p := range problems {
 		for _, name := range p.Functions {
-			own := weighByEnvironment(v.Desired, []admin.Problem{{Severity: p.Severity, Functions: []string{name}}})[0]
-			if labels := [3]string{name, string(p.Kind), string(own.Severity)}; !exported[labels] {
+			severity := diagnosis.SeverityFor(v.Desired, p, name)
+			if labels := [3]string{name, string(p.Kind), string(severity)}; !exported[labels] {
 				exported[labels] = true
 				gauge(m.problem, 1, labels[:]...)
 			}
 		}
 	}
-	members, down := n.gossip.Members(), map[perigee.Region]uint64{}
+	members, down := s.Members, map[perigee.Region]uint64{}
 	for _, member := range members {
 		down[member.Region] = 0
 	}
-	for _, p := range regionProblems(v, members) {
+	for _, p := range diagnosis.RegionProblems(v, members) {
 		down[p.Subject.Region] = 1
 	}
 	for region, value := range down {
 		gauge(m.regionDown, value, string(region))
 	}
 	for name, fn := range v.Desired.Functions {
-		gauge(m.info, 1, name, environmentName(fn), cmp.Or(fn.Live.Manifest.Environment.Of, name))
-		if split := n.rollouts.SplitOf(v, fn); split != nil && split.State == placement.SplitRunning {
+		gauge(m.info, 1, name, diagnosis.EnvironmentName(fn), cmp.Or(fn.Live.Manifest.Environment.Of, name))
+		if split := s.Releases[name].Split; split != nil && split.State == placement.SplitRunning {
 			gauge(m.splitRequests, split.Recent.Candidate.Requests, name)
 			gauge(m.splitErrors, split.Recent.Candidate.Errors, name)
 		}

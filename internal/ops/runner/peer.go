@@ -5,6 +5,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"io"
 	"net/http"
 
@@ -56,4 +57,16 @@ func MayRead(d *perigee.Desired, function string, reader perigee.NodeClaims) fun
 		fn := d.Functions[function]
 		return inside(residency) && (fn == nil || inside(fn.Policy().Residency))
 	}
+}
+
+// CheckPlacement returns an error if a node may not run the commands of a function.
+func CheckPlacement(d *perigee.Desired, function string, node perigee.NodeClaims) error {
+	fn := d.Functions[function]
+	if fn == nil {
+		return fmt.Errorf("the function %s does not exist", function)
+	}
+	if rule, ok := placement.Allowed(fn.Policy(), node, d.Regions); !ok {
+		return fmt.Errorf("%s may not run %s: %s", node.ID, function, rule)
+	}
+	return nil
 }

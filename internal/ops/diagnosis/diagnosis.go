@@ -1,0 +1,134 @@
+// Package diagnosis finds the problems that `perigee status` reports, with their causes and next steps. It is a pure
+// function of a Snapshot: it does no I/O and reads no clock. Package monitor gathers the facts.
+//
+// To report a new problem, write a rule and call it from Snapshot.Problems. If only one node can see the problem, also
+// add its facts to Local, and call the rule from Snapshot.LocalProblems.
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
+	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/object"
+	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Snapshot is what one node knows at one moment.
+type Snapshot struct {
+	Now       time.Time
+	Self      perigee.NodeClaims
+	View      *perigee.View
+	Members   []gossip.Member
+	Operators []perigee.KeyID
+	Ejected   []placement.EjectedReplica // by this node's gateway
+	State     *StateSurvey
+
+	Functions
+	Local
+}
+
+// Functions has the facts about functions that the View does not hold.
+type Functions struct {
+	Releases        map[string]Release // by function
+	PendingRestores []admin.RestoreNeed
+	RestoreErr      error // why this node failed to load a backup
+	ExemptSenders   []queueaccess.ExemptSenders
+}
+
+// Release is the progress of a function's latest deploy. Either field may be nil.
+type Release struct {
+	Rollout *placement.Rollout
+	Split   *placement.Split
+}
+
+// Local has the facts that only the components of this node know.
+type Local struct {
+	// The process and its disk
+	NotReady         error
+	TakingOver       error // set until the previous process knows that this one serves
+	UpgradeFailure   string
+	Disk             string // "" if the disk is fine
+	CorruptFiles     int
+	Quarantined      []gossip.Aside
+	OverfullWarnings []string
+
+	// Connections to other nodes
+	Clocks            gossip.Clocks
+	IsolationWarnings []string
+	MeshPort          uint16
+	OverTCP           []string // the peers that UDP does not reach
+	TCPError          string   // why the TCP fallback is unavailable
+	Detours           []peerlink.Detour
+
+	// Certificates
+	CertificateWarnings []string
+	MeshCAExpires       time.Time
+	WebCAExpires        time.Time // zero if unknown
+	IssuerFailure       string    // why the public CA is unreachable
+	IssuerFailingSince  time.Time
+
+	// Geolocation and DNS
+	GeoDatabaseErrors []string
+	DNS               *DNSSettings // nil if this node is no name server
+
+	// Functions that run here
+	QueueWarnings    []queue.Warning
+	LockedDatabases  []pagedb.Contention
+	ObjectFailures   []object.Failure
+	InstanceFailures []worker.InstanceFailure
+}
+
+// Problems returns all problems, and the messages that also belong in Status.Worries.
+func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
+	warnings := s.warnings()
+	return slices.Concat(
+		RegionProblems(s.View, s.Members),
+		warnings,
+		stoppedNodeProblems(s.View, s.Members),
+		s.processProblems(cmp.Or(s.NotReady, s.TakingOver)),
+		s.deployProblems(),
+		ingressProblems(s.View),
+		s.ownDNSProblems(),
+		s.ejectionProblems(),
+		s.issuerProblems(),
+		fewStateNodesProblems(s.View),
+		s.detourProblems(),
+		s.State.placementHints(),
+	), messages(warnings)
+}
+
+// FunctionProblems returns the problems that are exported as metrics of functions. It uses neither Local nor State.
+func (s *Snapshot) FunctionProblems() []admin.Problem {
+	return slices.Concat(s.outageWarnings(), s.deployProblems(), s.ejectionProblems())
+}
+
+// LocalProblems returns the problems that only this node can see, for the status of another node. It uses neither
+// Functions nor State.
+func (s *Snapshot) LocalProblems() []admin.Problem {
+	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems())
+	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
+		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
+			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),
+		})...)
+	}
+	return problems
+}
+
+// processProblems reports that this node is not ready, or has a problem with its disk.
+func (s *Snapshot) processProblems(notReady error) []admin.Problem {
+	status := admin.Status{Node: s.Self.ID, Region: s.Self.Region, Ready: notReady == nil, Disk: s.Disk, Rotten: s.CorruptFiles}
+	if notReady != nil {
+		status.Why = notReady.Error()
+	}
+	return status.OwnProblems()
+}

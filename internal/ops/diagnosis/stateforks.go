@@ -1,0 +1,68 @@
+package diagnosis
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// ForkProblems reports two primaries and set-aside copies of a function's state, or of all state if function is "".
+func (s *StateSurvey) ForkProblems(function string) (out []admin.Problem) {
+	for _, name := range slices.Sorted(maps.Keys(s.View.Desired.Homes)) {
+		if function != "" && name != function {
+			continue
+		}
+		if rivals := s.RivalPrimaries(name); rivals != nil {
+			out = append(out, stateProblem(admin.ProblemStateTwoPrimaries, admin.SeverityCritical, []string{name}, fmt.Sprintf(
+				"the state of %s has two primaries, %s and %s, which do not see each other's writes: check the network between them; if this lasts, keep one with `perigee state promote %[1]s --at NODE --force`, which sets the other aside",
+				name, rivals[0], rivals[1])))
+		}
+	}
+	return append(out, s.asideProblems(function)...)
+}
+
+// RivalPrimaries returns two nodes that can both acknowledge writes to a function's state, or nil. Two leaders of the same
+// voters do not count, because only one of them has a majority.
+func (s *StateSurvey) RivalPrimaries(function string) []perigee.NodeID {
+	voters := func(r state.LocalReplica) (ids []perigee.NodeID) {
+		for _, m := range r.Members {
+			if m.Voter {
+				ids = append(ids, m.Node)
+			}
+		}
+		return ids
+	}
+	leaders := slices.DeleteFunc(s.copies(function), func(id perigee.NodeID) bool { return s.ReplicaOn(id, function).Replication == nil })
+	for _, id := range leaders {
+		if a, b := s.ReplicaOn(leaders[0], function), s.ReplicaOn(id, function); a.Group != b.Group || !slices.Equal(voters(a), voters(b)) {
+			return slices.Sorted(slices.Values([]perigee.NodeID{leaders[0], id}))
+		}
+	}
+	return nil
+}
+
+// asideProblems reports the set-aside copies of a function's state, or of all state if function is "".
+func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
+	for _, id := range slices.Sorted(maps.Keys(s.Reports)) {
+		for _, c := range s.Reports[id].SetAside {
+			if function != "" && c.Function != function {
+				continue
+			}
+			var inService state.LocalReplica
+			if copies := s.copies(c.Function); len(copies) > 0 {
+				inService = s.ReplicaOn(copies[0], c.Function)
+			}
+			text, critical := c.Describe(id, inService.Origin)
+			p := stateProblem(admin.ProblemStateSetAside, admin.SeverityWarning, []string{c.Function}, text)
+			if p.Since = c.Since; critical {
+				p.Severity = admin.SeverityCritical
+			}
+			out = append(out, p)
+		}
+	}
+	return out
+}

@@ -1,0 +1,76 @@
+package node
+
+import (
+	"net/http"
+
+	"github.com/perigee-edge/perigee/internal/ops/adminapi"
+)
+
+// initAdminAPI gives each subject of the admin API the components that it uses, so it runs after they all exist.
+func (n *Node) initAdminAPI(mux *http.ServeMux) {
+	member := &adminapi.Member{
+		Claims:     n.Claims,
+		Gossip:     n.gossip,
+		Control:    n.meshLink.Control,
+		Access:     n.access,
+		Log:        n.log,
+		TrackWrite: n.trackPendingWrite,
+	}
+	n.adminAPI = &adminapi.API{
+		Member:  member,
+		Traffic: n.traffic,
+		Backups: &adminapi.Backups{
+			Member:     member,
+			Membership: n.membership,
+			Journal:    n.history,
+			State:      n.state,
+			Replicator: n.replicator,
+			Bundles:    n.bundleStore,
+			Rollouts:   n.rollouts,
+		},
+		Blobs: &adminapi.Blobs{Member: member, Stores: n.blobs},
+		Certs: &adminapi.Certs{Member: member, Issuer: n.certIssuer, Signer: n.webCertSigner, Shared: n.webCerts},
+		Cluster: &adminapi.Cluster{
+			Member:  member,
+			Monitor: n.monitor,
+			Link:    n.meshLink,
+			Drain:   n.setDraining,
+			Upgrade: n.Upgrade,
+		},
+		Commands:    &adminapi.Commands{Member: member, Runner: n.commands, Changes: n.changes, Cluster: n.membership.Genesis.Cluster},
+		Deploys:     &adminapi.Deploys{Member: member, Replicator: n.replicator, Deployer: n.deployer},
+		Functions:   &adminapi.Functions{Member: member, Rollouts: n.rollouts, Plans: n.plans, Logs: n.logs},
+		History:     &adminapi.History{Member: member, Journal: n.history, Changes: n.changes},
+		Invocations: &adminapi.Invocations{Member: member, Rollouts: n.rollouts, Serve: n.serveTarget},
+		Objects:     &adminapi.Objects{Member: member, Changes: n.changes, Store: n.objectStore, Activity: n.objectActivity},
+		Queues:      &adminapi.Queues{Member: member, Rollouts: n.rollouts, Queue: n.queue},
+		Removals:    &adminapi.Removals{Member: member},
+		Restores: &adminapi.Restores{
+			Member:     member,
+			State:      n.state,
+			Replicator: n.replicator,
+			Needs:      n.restores,
+			Reports:    n.monitor.States,
+		},
+		Routing: &adminapi.Routing{
+			Member:   member,
+			RTT:      n.meshLink.RTT,
+			Gateway:  n.proxy,
+			Profiles: n.routeProfiles,
+			Locator:  n.geoLocator,
+		},
+		Schedules: &adminapi.Schedules{Member: member, Rollouts: n.rollouts, Cron: n.cron},
+		SQL: &adminapi.SQL{
+			Member:     member,
+			Changes:    n.changes,
+			Statements: n.sql,
+			Databases:  n.sqlAdmin,
+			Fallback:   n.state.Groups().Fallback,
+		},
+		Startups: &adminapi.Startups{Member: member, Runtime: n.runtime},
+		State:    &adminapi.State{Member: member, State: n.state, Changes: n.changes, Reports: n.monitor.States},
+		Usage:    &adminapi.Usage{Member: member, Counters: n.usage, Hours: n.hourlyUsage, Budgets: n.budgets},
+	}
+	n.adminAPI.HandlePeers(mux)
+	n.meshAdmin = n.adminAPI.MeshHandler()
+}

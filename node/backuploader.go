@@ -1,0 +1,35 @@
+package node
+
+import (
+	"context"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
+	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// initRestore sets up the loading of a backup into a restored cluster.
+func (n *Node) initRestore() {
+	n.restores = &monitor.Restores{Claims: n.Claims, Plans: n.plans, HasBundle: n.bundleStore.Has}
+	n.backupLoader = &restore.Loader{
+		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.restores.Pending(n.View()) },
+		Dial: func(_ context.Context, id perigee.NodeID) (*admin.Client, func(), error) {
+			if id == n.ID() {
+				return n.Client(), func() {}, nil
+			}
+			return admin.NewClient(n.meshLink.Bulk(id), string(id)), func() {}, nil
+		},
+	}
+}
+
+func (n *Node) runRestore(ctx context.Context) error {
+	n.backupLoader.Run(ctx)
+	<-ctx.Done()
+	return nil
+}
+
+// bundleAwaitsRestore reports whether a revision's bundle may still have to come from a backup, which can take days.
+func (n *Node) bundleAwaitsRestore(v *perigee.View, rev *perigee.Revision) bool {
+	return n.membership.Epoch > 1 && !n.restores.BundleAvailable(v, rev)
+}

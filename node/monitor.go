@@ -1,0 +1,74 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+)
+
+// initMonitor sets up the status and the metrics of problems.
+func (n *Node) initMonitor(mux *http.ServeMux) {
+	n.monitor = &monitor.Monitor{
+		Membership:   n.membership,
+		Gossip:       n.gossip,
+		Control:      n.meshLink.Control,
+		Access:       n.access,
+		Rollouts:     n.rollouts,
+		States:       &monitor.States{Self: n.ID(), Gossip: n.gossip, Control: n.meshLink.Control, LocalReport: n.state.Report},
+		Restores:     n.restores,
+		Traffic:      n.traffic,
+		History:      n.history,
+		Local:        n.localFacts,
+		Ejected:      n.proxy.Ejected,
+		RestoreErr:   n.backupLoader.Err,
+		SpentBudgets: n.budgets.Spent,
+		Certificates: func(ctx context.Context) []admin.CertStatus { return n.certIssuer.Status(ctx, n.webCerts) },
+	}
+	n.metricsRegistry.MustRegister(n.monitor.Collector(n.handedOver.Load))
+	mux.Handle("GET /problems", control.MembersOnly(n.monitor.ServeProblems))
+}
+
+// localFacts reads the condition of this node's components.
+func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
+	facts := diagnosis.Local{
+		NotReady:            n.checkReady(),
+		TakingOver:          n.upgrade.checkPredecessorNotified(),
+		UpgradeFailure:      n.upgrade.failureReason(),
+		Disk:                n.disk.Trouble(),
+		CorruptFiles:        int(n.corruptFiles.Load()),
+		Quarantined:         n.gossip.Asides(),
+		OverfullWarnings:    n.replicator.RowWorry(),
+		Clocks:              n.gossip.Clocks(),
+		IsolationWarnings:   n.revocationCheck.Worries(now),
+		MeshPort:            n.advertisedAddr.Port(),
+		TCPError:            n.meshTCPError,
+		Detours:             n.meshLink.Detours(),
+		CertificateWarnings: n.webCerts.Worries(now),
+		MeshCAExpires:       n.membership.MeshEnd(),
+		GeoDatabaseErrors:   n.geoLocator.Problems(),
+		QueueWarnings:       n.queue.Warnings(),
+		LockedDatabases:     n.files.Set().Contended(now),
+		ObjectFailures:      n.objects.Failures(),
+		InstanceFailures:    n.replicator.InstanceFailures(),
+	}
+	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)
+	if root, err := n.membership.WebRoot(); err == nil {
+		facts.WebCAExpires = root.NotAfter
+	}
+	for _, p := range v.Observed.ByID() {
+		if p.Routable() && p.ID != n.ID() && n.meshLink.TransportTo(p.ID) == "tcp" {
+			facts.OverTCP = append(facts.OverTCP, string(p.ID))
+		}
+	}
+	if n.cfg.DNS != "" {
+		facts.DNS = &diagnosis.DNSSettings{Zones: n.cfg.dnsZones(v.Desired.Domain), Wildcard: n.cfg.DNSWildcard}
+		facts.DNS.Servers, facts.DNS.ServerNodes = n.cfg.nameServers()
+	}
+	return facts
+}

@@ -1,0 +1,51 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/worker"
+)
+
+// initCommands sets up one-off commands.
+func (n *Node) initCommands() {
+	n.commands = runner.New(runner.Config{Exec: n.execCommand, Record: n.changes.RecordCommand, Announce: n.announceCommand})
+}
+
+// execCommand runs a command, and stops it if the function is removed or may no longer run here. A release command
+// follows the placement of its deploy, which is not in effect yet.
+func (n *Node) execCommand(ctx context.Context, job *runner.Job, args []string, stdout, stderr io.Writer) (int, error) {
+	ctx, stop := context.WithCancelCause(ctx)
+	var watching sync.WaitGroup
+	defer watching.Wait()
+	defer stop(nil)
+	if !job.Info.Release {
+		watching.Go(func() {
+			var err error
+			control.Await(ctx, n.gossip, command.MaxTimeout, func() bool {
+				err = runner.CheckPlacement(n.View().Desired, job.Info.Function, n.Claims())
+				return err != nil
+			})
+			stop(err)
+		})
+	}
+	return worker.NewLocal(n.replicator, n.usage, n.budgets, nil).RunCommand(ctx, job, args, stdout, stderr)
+}
+
+// announceCommand adds a command to the histories of the other nodes. Those that miss it catch up within minutes.
+func (n *Node) announceCommand(c command.Info) {
+	body, _ := json.Marshal(c.Public()) // it always encodes
+	_ = control.AskAll(context.Background(), n.gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) (err error) {
+		if p.ID != n.ID() && feature.Supports(p, feature.Commands) {
+			_, err = control.Post(ctx, n.meshLink.Control(p.ID), "/commands/history", body)
+		}
+		return err
+	}, func(*perigee.Peer, error) {})
+}
