@@ -176,6 +176,10 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 	$(call benchmark,sim/overload)
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter$$' -v ./runtime | $(FIGURES)
 
+.PHONY: bench-neighbours
+bench-neighbours: bin/perigee ## functions beside an overloaded one, in JavaScript, Python and Go (Linux); ONLY=row,language selects
+	$(call benchmark,neighbours)
+
 .PHONY: bench-paths
 bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failures, beside the direct path (Linux, root); ONLY=row,row selects rows
 	$(call benchmark,paths) $(if $(ONLY),-only $(ONLY))

@@ -1,0 +1,80 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+)
+
+var client = &http.Client{Timeout: 45 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 4096}}
+
+// load is open-loop traffic: requests leave on schedule, however long the earlier ones take.
+type load struct {
+	function, path string
+	rate           float64 // requests per second
+	count          int
+}
+
+// outcome is the result of a load.
+type outcome struct {
+	times     []time.Duration // of the successful requests
+	failed    int
+	lastError error
+}
+
+// offer sends a load through all gateways in turn, and waits for the responses.
+func (s *site) offer(ctx context.Context, l load) (o outcome) {
+	var mu sync.Mutex
+	var requests sync.WaitGroup
+	began := time.Now()
+	for i := 0; i < l.count && ctx.Err() == nil; i++ {
+		time.Sleep(time.Until(began.Add(time.Duration(float64(i) / l.rate * float64(time.Second)))))
+		requests.Go(func() {
+			took, err := s.get(ctx, i%s.nodes, l.function, l.path)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				o.failed, o.lastError = o.failed+1, err
+			} else {
+				o.times = append(o.times, took)
+			}
+		})
+	}
+	requests.Wait()
+	return o
+}
+
+// get times a request. Any status but 200 is an error.
+func (s *site) get(ctx context.Context, node int, function, path string) (time.Duration, error) {
+	url, host := s.cluster.Gateway(node, function)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url+path, nil)
+	if err != nil {
+		return 0, err
+	}
+	r.Host = host
+	began := time.Now()
+	resp, err := client.Do(r)
+	if err != nil {
+		return 0, err
+	}
+	defer resp.Body.Close()
+	body, err := io.ReadAll(resp.Body)
+	if resp.StatusCode != http.StatusOK {
+		err = fmt.Errorf("%s%s: %s: %.400s", function, path, resp.Status, body)
+	}
+	return time.Since(began), err
+}
+
+// printErrors prints the number of failed requests, and shows the last failure on standard error.
+func (s *site) printErrors(figure string, o outcome) {
+	s.print(figure, float64(o.failed))
+	if o.lastError != nil {
+		fmt.Fprintln(os.Stderr, "#", o.lastError)
+	}
+}

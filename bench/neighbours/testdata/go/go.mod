@@ -1,0 +1,3 @@
+module example.com/neighbour
+
+go 1.26
