@@ -44,8 +44,7 @@ const (
 	// latency from 0.2 s to 4 s, and the share of timely responses only from 85% to 91%.
 	admissionsPerOldestPick = 16
 
-	maxWaitersPerSlot  = 64 // maximum queued requests per slot
-	maxOvershootFactor = 2  // factor by which flows below their fair share may exceed the limit
+	maxWaitersPerSlot = 64 // maximum queued requests per slot
 )
 
 // Limiter holds a node's concurrency limit and queues. Create one with New.
@@ -53,6 +52,7 @@ type Limiter struct {
 	limit              float64
 	minLimit, maxLimit float64
 	runningRequests    int     // admitted requests that are not blocked on I/O
+	runningFlows       int     // flows with such requests
 	queuedRequests     int     // requests in queues
 	flows              []*Flow // flows with running or queued requests
 
@@ -151,6 +151,9 @@ func (l *Limiter) Exit(f *Flow, computed, delayed time.Duration, now time.Time) 
 func (l *Limiter) Pause(f *Flow, now time.Time) {
 	l.runningRequests--
 	f.runningRequests--
+	if f.runningRequests == 0 {
+		l.runningFlows--
+	}
 	l.removeFlowIfIdle(f)
 	l.admitWaiters(now)
 }
@@ -169,21 +172,27 @@ func (f *Flow) Crowded(within time.Duration, now time.Time) (busy int, crowded b
 // hasStandingQueue reports whether the queue has been nonempty for longer than Patience.
 func (f *Flow) hasStandingQueue(now time.Time) bool { return now.Sub(f.queueLastEmptyAt) > Patience }
 
-// canStart reports whether a flow may start another request.
+// Idle reports whether the flow has no running or queued request.
+func (f *Flow) Idle() bool { return f.runningRequests == 0 && len(f.queue) == 0 }
+
+// canStart reports whether a flow may start another request. Resumed requests can exceed the limit by any amount, so a
+// flow's share must not depend on how many the others run. Only the number of running flows is bounded.
 func (l *Limiter) canStart(f *Flow) bool {
-	limit := l.Limit()
 	switch {
-	case l.runningRequests < limit:
+	case l.runningRequests < l.Limit():
 		return true
-	case l.runningRequests >= maxOvershootFactor*limit:
-		return false
+	case f.runningRequests == 0:
+		return l.runningFlows < max(2, int(l.maxLimit))
 	}
-	return f.runningRequests < max(1, limit/len(l.flows)) // prevents starvation by another flow's long requests
+	return f.runningRequests*len(l.flows) < l.Limit()
 }
 
 func (l *Limiter) takeSlot(f *Flow) {
 	l.runningRequests++
 	f.runningRequests++
+	if f.runningRequests == 1 {
+		l.runningFlows++
+	}
 	if l.runningRequests >= l.Limit() {
 		l.limitReached = true
 	}
@@ -200,6 +209,7 @@ func (l *Limiter) admitWaiters(now time.Time) {
 		w := f.queue[i]
 		l.removeWaiter(f, i)
 		l.takeSlot(f)
+		l.flows = append(slices.DeleteFunc(l.flows, func(g *Flow) bool { return g == f }), f) // flows that tie take turns
 		w.Decide(true)
 	}
 }
@@ -245,14 +255,14 @@ func (l *Limiter) removeWaiter(f *Flow, i int) {
 }
 
 func (l *Limiter) addFlowIfIdle(f *Flow) {
-	if f.runningRequests == 0 && len(f.queue) == 0 {
+	if f.Idle() {
 		l.flows = append(l.flows, f)
 	}
 }
 
 // removeFlowIfIdle removes a flow if it has no requests.
 func (l *Limiter) removeFlowIfIdle(f *Flow) {
-	if f.runningRequests == 0 && len(f.queue) == 0 {
+	if f.Idle() {
 		if i := slices.Index(l.flows, f); i >= 0 {
 			l.flows = slices.Delete(l.flows, i, i+1)
 		}

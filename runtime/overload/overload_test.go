@@ -160,8 +160,44 @@ func TestBusyFunctionDoesNotStarveOtherFunctions(t *testing.T) {
 	for range 1000 {
 		enter(l, &Flow{}, at(0))
 	}
-	if l.Busy() > maxOvershootFactor*l.Limit() {
+	if l.Busy() > 2*l.Limit() {
 		t.Errorf("%d flows compute at a limit of %d", l.Busy(), l.Limit())
+	}
+}
+
+func TestResumedRequestsDoNotTakeOtherFunctionsShares(t *testing.T) {
+	for neighbours, share := range map[int]int{1: 4, 3: 2, 30: 1} {
+		l, victim := New(2, 64), &Flow{}
+		for range neighbours {
+			f := &Flow{}
+			for range 300 {
+				l.Resume(f)
+			}
+		}
+		for n := range share {
+			if !enter(l, victim, at(0)).is(true) {
+				t.Fatalf("beside %d neighbours: request %d of a share of %d has to wait", neighbours, n+1, share)
+			}
+		}
+		next := enter(l, victim, at(0))
+		l.Exit(victim, time.Millisecond, 0, at(0))
+		if next.Waiter == nil || !next.is(true) {
+			t.Errorf("beside %d neighbours: the request beyond the share did not wait for the next free slot", neighbours)
+		}
+	}
+}
+
+func TestFunctionsTakeTurnsWhenTooManyAreBusy(t *testing.T) {
+	l, a, b := New(2, 2), &Flow{}, &Flow{}
+	l.Resume(&Flow{})
+	for range 10 {
+		enter(l, a, at(0))
+	}
+	last := enter(l, b, at(0))
+	l.Exit(a, time.Millisecond, 0, at(0))
+	l.Exit(a, time.Millisecond, 0, at(0))
+	if !last.is(true) {
+		t.Error("the earlier function keeps the slot")
 	}
 }
 
@@ -169,7 +205,7 @@ func TestBusyFunctionDoesNotStarveOtherFunctions(t *testing.T) {
 func TestFunctionWithLongestQueueLosesRequestsWhenTooManyWait(t *testing.T) {
 	l, greedy, modest := New(1, 4), &Flow{}, &Flow{}
 	fill(t, l, greedy)
-	for l.Busy() < maxOvershootFactor*l.Limit() { // exceed the other flow's share, so that all further requests wait
+	for l.Busy() < 2*l.Limit() { // exceed the other flow's share, so that all further requests wait
 		l.Resume(modest)
 	}
 	first := enter(l, greedy, at(0))
