@@ -4,34 +4,35 @@ import (
 	"context"
 	"time"
 
-	"github.com/perigee-edge/perigee/runtime/overload"
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 
 // ShareCPU makes a long computation of the host, such as a SQL query, compete with the guests on equal terms. The
 // computation calls yield about twice a millisecond, and pause before it blocks or ends. In between, it counts as a running
-// guest for the admission of requests.
+// guest for the admission of requests. It uses the share of the function that the context belongs to.
 func (r *Runtime) ShareCPU() (yield func(context.Context), pause func()) {
 	turns, l := r.engine.NewTurns(), r.cpuLimiter
-	var flow overload.Flow
-	running := false
+	function, running := "", false
 	yield = func(ctx context.Context) {
 		if l != nil && !running {
-			running = true
-			l.mu.Lock()
-			l.limiter.Resume(&flow) // it belongs to a request that was admitted already
-			l.updateGaugesAndUnlock()
+			function, running = timeslice.From(ctx).Function, true
+			l.resume(function) // it belongs to a request that was admitted already
 		}
 		turns.Next(ctx)
 	}
 	pause = func() {
-		if turns.End(); running {
+		turns.End()
+		if running {
 			running = false
-			l.mu.Lock()
-			l.limiter.Pause(&flow, time.Now())
-			l.updateGaugesAndUnlock()
+			l.pause(function)
 		}
 	}
 	return yield, pause
+}
+
+// ChargeCPU counts a computation that was too short for ShareCPU against a function's share of the CPU time.
+func (r *Runtime) ChargeCPU(function string, used time.Duration) {
+	timeslice.Share{Scheduler: r.engine.Scheduler(), Function: function}.Charge(used)
 }
 
 // settleHostWork adds the computation that services have done for the guest to its fuel.

@@ -172,7 +172,7 @@ func (q *invocation) awaitIO(f func()) {
 	q.settleHostWork()
 	defer q.settleHostWork()
 	if q.holdsCPU {
-		q.runtime.cpuLimiter.awaitIO(&q.rev.limiterFlow, func() { q.instance.Await(q.ctx, f) })
+		q.runtime.cpuLimiter.awaitIO(q.rev.function, func() { q.instance.Await(q.ctx, f) })
 		return
 	}
 	q.instance.Await(q.ctx, f)
@@ -192,7 +192,7 @@ func (q *invocation) chargeFuel(bytes int) { q.instance.Charge(q.ctx, bytes) }
 func (q *invocation) releaseCPU() {
 	if q.holdsCPU {
 		q.holdsCPU = false
-		q.runtime.cpuLimiter.release(&q.rev.limiterFlow, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
+		q.runtime.cpuLimiter.release(q.rev.function, time.Since(q.started)-q.instance.Waited(), q.instance.Delayed())
 	}
 }
 

@@ -185,12 +185,12 @@ func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 // acquireInstance waits for the CPU limiter and returns an instance, waking the revision if necessary.
 func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (i *sandbox.Instance, err error) {
 	if r.cpuLimiter != nil {
-		if err := r.cpuLimiter.acquire(ctx, &rev.limiterFlow, w); err != nil {
+		if err := r.cpuLimiter.acquire(ctx, rev.function, w); err != nil {
 			return nil, r.recordRejection(rev, err)
 		}
 		defer func() {
 			if err != nil {
-				r.cpuLimiter.release(&rev.limiterFlow, 0, 0)
+				r.cpuLimiter.release(rev.function, 0, 0)
 			}
 		}()
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	goruntime "runtime"
 	"sync"
@@ -25,23 +26,25 @@ const saturationWindow = time.Second
 type cpuLimiter struct {
 	metrics *Metrics
 
-	mu      sync.Mutex // guards limiter, and the flows of all revisions
+	mu      sync.Mutex // guards the fields below
 	limiter *overload.Limiter
+	flows   map[string]*overload.Flow // by function
+	sweptAt time.Time
 }
 
 func newCPULimiter(m *Metrics) *cpuLimiter {
 	n := goruntime.GOMAXPROCS(0)
-	return &cpuLimiter{metrics: m, limiter: overload.New(n, maxGuestsPerCPU*n)}
+	return &cpuLimiter{metrics: m, limiter: overload.New(n, maxGuestsPerCPU*n), flows: map[string]*overload.Flow{}}
 }
 
 // acquire waits for a CPU slot. The wait is short if another node can serve the request. The error is an *Overload or
 // the cause of ctx.
-func (l *cpuLimiter) acquire(ctx context.Context, f *overload.Flow, to http.ResponseWriter) error {
+func (l *cpuLimiter) acquire(ctx context.Context, function string, to http.ResponseWriter) error {
 	began := time.Now()
 	lone, ok := to.(Lone)
 	alone := ok && lone.Alone()
 	l.mu.Lock()
-	w := l.limiter.Enter(f, alone, began)
+	w := l.limiter.Enter(l.flowLocked(function), alone, began)
 	if w == nil {
 		l.updateGaugesAndUnlock()
 		return nil
@@ -82,23 +85,42 @@ func (l *cpuLimiter) admissionError(admitted bool, busy, waiting int) error {
 }
 
 // release releases the slot taken by acquire.
-func (l *cpuLimiter) release(f *overload.Flow, cpuTime, cpuWaitTime time.Duration) {
+func (l *cpuLimiter) release(function string, cpuTime, cpuWaitTime time.Duration) {
 	l.mu.Lock()
-	l.limiter.Exit(f, cpuTime, cpuWaitTime, time.Now())
+	l.limiter.Exit(l.flowLocked(function), cpuTime, cpuWaitTime, time.Now())
 	l.updateGaugesAndUnlock()
 }
 
 // awaitIO releases the request's CPU slot while wait blocks on I/O.
-func (l *cpuLimiter) awaitIO(f *overload.Flow, wait func()) {
-	l.mu.Lock()
-	l.limiter.Pause(f, time.Now())
-	l.updateGaugesAndUnlock()
-	defer func() { // wait may panic to abort the guest
-		l.mu.Lock()
-		l.limiter.Resume(f)
-		l.updateGaugesAndUnlock()
-	}()
+func (l *cpuLimiter) awaitIO(function string, wait func()) {
+	l.pause(function)
+	defer l.resume(function) // wait may panic to abort the guest
 	wait()
+}
+
+func (l *cpuLimiter) pause(function string) {
+	l.mu.Lock()
+	l.limiter.Pause(l.flowLocked(function), time.Now())
+	l.updateGaugesAndUnlock()
+}
+
+func (l *cpuLimiter) resume(function string) {
+	l.mu.Lock()
+	l.limiter.Resume(l.flowLocked(function))
+	l.updateGaugesAndUnlock()
+}
+
+// flowLocked returns the flow of a function's revisions and SQL statements.
+func (l *cpuLimiter) flowLocked(function string) *overload.Flow {
+	if f := l.flows[function]; f != nil {
+		return f
+	}
+	if now := time.Now(); now.Sub(l.sweptAt) > time.Minute { // removed functions must not accumulate
+		maps.DeleteFunc(l.flows, func(_ string, f *overload.Flow) bool { return f.Idle() })
+		l.sweptAt = now
+	}
+	l.flows[function] = &overload.Flow{}
+	return l.flows[function]
 }
 
 // updateGaugesAndUnlock updates the gauges and unlocks mu.
@@ -108,11 +130,11 @@ func (l *cpuLimiter) updateGaugesAndUnlock() {
 	l.mu.Unlock()
 }
 
-// saturation returns the flow's number of running requests and whether one was queued recently.
-func (l *cpuLimiter) saturation(f *overload.Flow) (busy int, saturated bool) {
+// saturation returns the function's number of running requests and whether one was queued recently.
+func (l *cpuLimiter) saturation(function string) (busy int, saturated bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return f.Crowded(saturationWindow, time.Now())
+	return l.flowLocked(function).Crowded(saturationWindow, time.Now())
 }
 
 // Accepter is implemented by response writers that need to know when this node commits to serving a request.
@@ -136,7 +158,7 @@ func (r *Runtime) acknowledgeRequest(ctx context.Context, rev *revision, w http.
 	case !ok:
 		return nil
 	case r.cpuLimiter != nil && req.Body != nil && req.Body != http.NoBody:
-		r.cpuLimiter.awaitIO(&rev.limiterFlow, a.Accept)
+		r.cpuLimiter.awaitIO(rev.function, a.Accept)
 	default:
 		a.Accept()
 	}

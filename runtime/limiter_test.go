@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"net/http/httptest"
 	"sync"
 	"testing"
@@ -124,5 +125,51 @@ func TestCPUOverloadRefusesRequestsOnlyForCPUBoundFunction(t *testing.T) {
 	waits.Wait()
 	if n := gauge(t, reg, "perigee_runtime_computing_requests"); n != 0 {
 		t.Errorf("%v guests compute, all have ended", n)
+	}
+}
+
+// loopingAfterWait returns a guest that reads its request body and then computes until it is stopped.
+func loopingAfterWait() []byte {
+	var m Module
+	read := m.Import("http_handler", "read_body", "iii:I")
+	m.Memory(1, 0)
+	handler(&m, Const(0), Const(16), Const(4), Call(read), drop, Loop(Br(0)), Const64(0))
+	return m.Bytes()
+}
+
+// heldEmpty is like held, but ends without an error.
+type heldEmpty struct{ held }
+
+func (h heldEmpty) Read(p []byte) (int, error) {
+	_, _ = h.held.Read(p)
+	return 0, io.EOF
+}
+
+func TestFunctionThatLoopsAfterWaitingLeavesOthersTheirShare(t *testing.T) {
+	reg := prometheus.NewRegistry()
+	r := open(t, runtime.Config{Metrics: runtime.NewMetrics(reg)})
+	load(t, r, "greedy", loopingAfterWait(), perigee.Limits{})
+	load(t, r, "modest", worker(), perigee.Limits{})
+
+	const loops = 200
+	var runs sync.WaitGroup
+	defer runs.Wait()
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	let := make(chan struct{})
+	for range loops {
+		h := held{make(chan struct{}), let}
+		runs.Go(func() { _, _, _ = invoke(t, r, "greedy", httptest.NewRequestWithContext(ctx, "POST", "/", heldEmpty{h})) })
+		<-h.entered
+	}
+	close(let)
+	poll.NoError(t, time.Minute, "the loops to start", func() error {
+		if n := gauge(t, reg, "perigee_runtime_computing_requests"); n < loops {
+			return fmt.Errorf("%v compute", n)
+		}
+		return nil
+	})
+	if _, _, err := invoke(t, r, "modest", httptest.NewRequest("POST", "/", &work{units: 1000})); err != nil {
+		t.Error(err)
 	}
 }

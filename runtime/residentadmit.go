@@ -59,7 +59,7 @@ func (r *Runtime) acquireResidentInstance(ctx context.Context, rev *revision, w 
 		return nil, err
 	}
 	if r.cpuLimiter != nil {
-		r.cpuLimiter.release(&rev.limiterFlow, 0, 0)
+		r.cpuLimiter.release(rev.function, 0, 0)
 	}
 	return i, r.admitResident(rev, i, full)
 }

@@ -21,13 +21,12 @@ import (
 	"github.com/perigee-edge/perigee/runtime/abi/httpwasm"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 	"github.com/perigee-edge/perigee/runtime/abi/wasip2"
-	"github.com/perigee-edge/perigee/runtime/overload"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
 // Spec describes a revision to Load.
 type Spec struct {
-	Function string            // function name, for logs
+	Function string            // function name, for logs and its share of the CPU time
 	Wasm     []byte            // the module; not retained
 	Program  *Program          // source code for a language engine; replaces Wasm if set
 	Digest   perigee.Digest    // bundle digest, for logs
@@ -116,7 +115,6 @@ type revision struct {
 
 	residentStartMu sync.Mutex // held while a resident instance with a key is looked up or started
 
-	limiterFlow      overload.Flow // guarded by the limiter
 	inFlight         atomic.Int32
 	refs             atomic.Int32 // one reference while loaded plus one per request; releasing the last closes the module
 	lastRequestNanos atomic.Int64 // time of the last request in Unix nanoseconds
@@ -213,7 +211,7 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	rev.mayOutliveClient.Store(slices.Contains(rec.Report.Imports, httpwasm.Extension+"."+httpwasm.WaitUntil))
 	rev.refs.Store(1)
 	rev.lastRequestNanos.Store(time.Now().UnixNano())
-	options := sandbox.Options{Memory: int64(spec.Limits.Memory)}
+	options := sandbox.Options{Memory: int64(spec.Limits.Memory), Function: spec.Function}
 	if spec.Program != nil {
 		options.LanguageEngine = rec.Module.String()
 		// An interpreter has large frames. With this allowance, the JavaScript engine reaches its own recursion limit

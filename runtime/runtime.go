@@ -272,7 +272,7 @@ func (r *Runtime) Stats(id perigee.RevisionID) (perigee.Load, bool) {
 	}
 	load := perigee.Load{InFlight: rev.inFlight.Load(), Slots: rev.reportedCapacity}
 	if r.cpuLimiter != nil {
-		if busy, saturated := r.cpuLimiter.saturation(&rev.limiterFlow); saturated {
+		if busy, saturated := r.cpuLimiter.saturation(rev.function); saturated {
 			load.Slots = min(load.Slots, int32(max(1, busy)))
 		}
 	}

@@ -35,6 +35,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
@@ -54,7 +55,7 @@ type Engine struct {
 	wasm         wazero.Runtime
 	cache        wazero.CompilationCache // nil if Config.Cache is empty
 	memoryBudget *memoryBudget
-	scheduler    *scheduler
+	scheduler    *timeslice.Scheduler
 
 	dirtyPages *dirtyPageTracker // nil if instances cannot be reset
 
@@ -80,7 +81,7 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 		c.Logger = slog.Default()
 	}
 	e := &Engine{
-		scheduler:   &scheduler{freeTimeSlices: c.Turns},
+		scheduler:   timeslice.New(c.Turns),
 		modules:     map[*Module]struct{}{},
 		maxMappings: maxImageMappings(),
 	}
@@ -91,7 +92,7 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 			err = errors.Join(err, e.Close(ctx))
 		}
 	}()
-	if e.scheduler.network, err = newNetworkPoller(); err != nil {
+	if err := e.scheduler.PollNetwork(); err != nil {
 		return nil, fmt.Errorf("create the scheduler's pipe: %w", err)
 	}
 	if c.Cache != "" {
@@ -116,9 +117,7 @@ func (e *Engine) Close(ctx context.Context) (err error) {
 	if e.dirtyPages != nil {
 		e.dirtyPages.close()
 	}
-	if e.scheduler.network != nil {
-		err = e.scheduler.network.close()
-	}
+	err = e.scheduler.Close()
 	if e.wasm != nil {
 		err = errors.Join(err, e.wasm.Close(ctx))
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
@@ -43,7 +44,7 @@ func (i *Instance) refillFuel(ctx context.Context, left int64) int64 {
 			panic(ErrFuel)
 		}
 	}
-	if !i.holdsTimeSlice || time.Since(i.timeSliceStart) >= timeSlice {
+	if !i.turn.Held() || time.Since(i.timeSliceStart) >= timeslice.Length {
 		i.awaitTimeSlice(ctx)
 		i.timeSliceStart = time.Now()
 		i.timeSliceCount++
@@ -55,15 +56,11 @@ func (i *Instance) refillFuel(ctx context.Context, left int64) int64 {
 // awaitTimeSlice ends the guest's time slice, if it holds one, and waits for the next. It aborts a canceled guest.
 func (i *Instance) awaitTimeSlice(ctx context.Context) {
 	start := time.Now()
-	if s := i.module.engine.scheduler; i.holdsTimeSlice {
-		i.holdsTimeSlice = s.yieldTimeSlice(ctx, i.timeSliceCount)
-	} else {
-		i.holdsTimeSlice = s.acquireTimeSlice(ctx, i.timeSliceCount)
-	}
+	i.turn.Next(ctx, i.timeSliceCount)
 	waited := time.Since(start)
 	i.blockedTime += waited
 	i.schedulerWaitTime += waited
-	if !i.holdsTimeSlice {
+	if !i.turn.Held() {
 		panic(context.Cause(ctx))
 	}
 }
@@ -90,7 +87,7 @@ func (i *Instance) AddFuel(fuel int64) { i.fuelGranted += fuel }
 // Await runs the blocking function f. Other guests may run meanwhile, and the time does not count as guest time.
 func (i *Instance) Await(ctx context.Context, f func()) {
 	start := time.Now()
-	heldSlice := i.holdsTimeSlice
+	heldSlice := i.turn.Held()
 	i.releaseTimeSlice()
 	func() {
 		defer func() { i.blockedTime += time.Since(start) }() // f may panic to abort the guest
@@ -105,12 +102,7 @@ func (i *Instance) Await(ctx context.Context, f func()) {
 func (i *Instance) Yield() { i.releaseTimeSlice() }
 
 // releaseTimeSlice returns the guest's time slice to the scheduler, if it holds one.
-func (i *Instance) releaseTimeSlice() {
-	if i.holdsTimeSlice {
-		i.holdsTimeSlice = false
-		i.module.engine.scheduler.releaseTimeSlice()
-	}
-}
+func (i *Instance) releaseTimeSlice() { i.turn.End() }
 
 // Fuel returns the fuel consumed since Begin.
 func (i *Instance) Fuel() uint64 {

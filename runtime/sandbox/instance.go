@@ -8,6 +8,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/experimental"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
@@ -33,11 +34,12 @@ type Instance struct {
 	attached  interface{ Close() } // see Attach
 	keptBytes int64                // bytes reserved by Keep
 
+	turn timeslice.Turn
+
 	// State of the current request.
 	fuelLimit             int64         // fuel limit, or 0 for unlimited
 	fuelGranted           int64         // total fuel granted
 	bytesNotChargedAsFuel int           // bytes passed to Charge that do not add up to a unit of fuel yet
-	holdsTimeSlice        bool          // the guest holds a time slice
 	timeSliceStart        time.Time     // when the current time slice began
 	timeSliceCount        int           // time slices received so far
 	blockedTime           time.Duration // time blocked in host functions or the scheduler
@@ -52,7 +54,9 @@ func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
 	if i.mod != nil {
 		i.grantInitialFuel()
 	}
-	return context.WithValue(ctx, instanceContextKey{}, i)
+	share := &timeslice.Share{Scheduler: i.module.engine.scheduler, Function: i.module.options.Function}
+	i.turn.Share = *share
+	return context.WithValue(timeslice.With(ctx, share), instanceContextKey{}, i)
 }
 
 func (i *Instance) grantInitialFuel() {

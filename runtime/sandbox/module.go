@@ -33,6 +33,9 @@ type Options struct {
 	// LanguageEngine identifies a module whose initial memory is public, such as an interpreter. Modules with the same
 	// value must have the same data. They share the pages of that memory which they do not change. "" shares nothing.
 	LanguageEngine string
+
+	// Function names the function that the module belongs to. Modules with the same name have one share of the CPU time.
+	Function string
 }
 
 // Sentinel errors.

@@ -11,6 +11,9 @@ import (
 	"crypto/rsa"
 	"crypto/x509"
 	"runtime"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 
 // keyInfo is an asymmetric key as the guest keeps it. The guest passes it back as the first argument of the key
@@ -156,8 +159,8 @@ func keyGenerate(c *Call) (any, error) {
 	return nil, errUnsupportedKeyType
 }
 
-// rsaKeyGenSlots limits the CPU cores that RSA key generation can occupy on a node.
-var rsaKeyGenSlots = make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))
+// rsaKeyGenSlots limits the CPU cores that RSA key generation can occupy on a node, and divides them among the functions.
+var rsaKeyGenSlots = timeslice.New(max(1, runtime.GOMAXPROCS(0)/2))
 
 // generateRSA runs the search for primes, which can take seconds and cannot be interrupted, in a goroutine. A request
 // that reaches its deadline leaves the goroutine behind, and the goroutine holds its slot until it finishes.
@@ -166,13 +169,16 @@ func (c *Call) generateRSA(bits int) (*rsa.PrivateKey, error) {
 	c.Charge(signaturesPerKey * keyInfo{Kind: kindRSA, Private: true, Bits: bits}.fuelPerOperation())
 	ctx, generated := c.Context(), make(chan *rsa.PrivateKey, 1)
 	go func() {
-		select {
-		case rsaKeyGenSlots <- struct{}{}:
-			key, _ := rsa.GenerateKey(rand.Reader, bits) // It only fails for sizes below minRSABits.
-			<-rsaKeyGenSlots
-			generated <- key
-		case <-ctx.Done():
+		share := timeslice.From(ctx)
+		turn := timeslice.Turn{Share: timeslice.Share{Scheduler: rsaKeyGenSlots, Function: share.Function}}
+		if !turn.Next(ctx, 0) {
+			return
 		}
+		defer turn.End()
+		began := time.Now()
+		key, _ := rsa.GenerateKey(rand.Reader, bits) // It only fails for sizes below minRSABits.
+		share.Charge(time.Since(began))
+		generated <- key
 	}()
 	var key *rsa.PrivateKey
 	c.session.host.Await(func() {

@@ -8,6 +8,7 @@ import (
 	"github.com/ncruces/go-sqlite3"
 
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 
 // Fuel approximates the WebAssembly instructions that the same work would take in a guest.
@@ -58,6 +59,9 @@ func (r *run) stopMeter() {
 // chargeSlice ends the time slice.
 func (r *run) chargeSlice() {
 	took := r.slice.stop()
+	if charge := r.pool.cfg.ChargeCPU; charge != nil && r.yield == nil && r.call.Guest == nil {
+		charge(r.key.Function, took)
+	}
 	if r.out.Computed += took; took > longestCountedTick {
 		r.out.Fuel += int64(took.Seconds() * FuelPerSecond)
 	}
@@ -89,7 +93,9 @@ func (r *run) check() error {
 			r.yield, r.pause = r.pool.cfg.ShareCPU()
 		}
 		if r.yield != nil {
-			r.yield(r.ctx)
+			r.pool.settleMemory(r.conn) // or the waiting statements of one function would hold all of the pool's memory
+			r.yield(timeslice.With(r.ctx, &timeslice.Share{Function: r.key.Function}))
+			r.pool.grantMemory(r.conn)
 		}
 		r.slice.start()
 	}

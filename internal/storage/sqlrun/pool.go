@@ -30,6 +30,8 @@ type Config struct {
 	Full func() error // returns an error while the disk is too full for scratch files; optional
 	// ShareCPU returns the functions that a long statement calls to take its turn, and to give the CPU up. It is optional.
 	ShareCPU func() (yield func(context.Context), pause func())
+	// ChargeCPU receives the time that a call has computed before its first turn. It is optional.
+	ChargeCPU func(function string, used time.Duration)
 }
 
 // Pool has a node's SQLite connections. It is safe for concurrent use.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 
 // memoryFile is a File for one session at a time.
@@ -289,6 +290,28 @@ func TestHardStop(t *testing.T) {
 	}
 	if yields.Load() == 0 {
 		t.Error("the statements have never shared the CPU")
+	}
+}
+
+func TestStatementsUseTheirFunctionsShare(t *testing.T) {
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	var c *client
+	charged := ""
+	yield := func(ctx context.Context) {
+		defer cancel()
+		_, memory := c.pool.Stats()
+		if function := timeslice.From(ctx).Function; function != "shop" || memory >= maxConnMemory {
+			t.Errorf("the statement waits for the turn of %q, and holds %d bytes", function, memory)
+		}
+	}
+	c = newClient(t, Config{
+		ShareCPU:  func() (func(context.Context), func()) { return yield, func() {} },
+		ChargeCPU: func(function string, _ time.Duration) { charged = function },
+	})
+	c.call(ctx, Call{Request: script(endless + "SELECT max(i) FROM n")})
+	if charged != "shop" {
+		t.Errorf("the time before the first turn was charged to %q", charged)
 	}
 }
 

@@ -1,4 +1,4 @@
-package sandbox
+package timeslice
 
 import (
 	"os"
@@ -30,7 +30,9 @@ func TestYieldingGuestLetsGoroutinesWithReadyIORun(t *testing.T) {
 			}
 		}
 	}()
-	s := &scheduler{network: network}
+	s := New(1)
+	s.network = network
+	turn := newTurn(s, "f")
 	const messages = 100
 	yields := 0
 	for sent := int64(1); sent <= messages; sent++ {
@@ -38,7 +40,7 @@ func TestYieldingGuestLetsGoroutinesWithReadyIORun(t *testing.T) {
 			t.Fatal(err)
 		}
 		for ; received.Load() < sent; yields++ {
-			s.yieldTimeSlice(t.Context(), 0)
+			turn.Next(t.Context(), 0)
 		}
 	}
 	if yields > 100*messages { // without the poll, each message takes tens of thousands

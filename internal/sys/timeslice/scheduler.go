@@ -1,110 +1,140 @@
-package sandbox
+// Package timeslice divides a node's CPU time among its functions. Only one computation per CPU runs at a time, so other
+// goroutines never queue behind more than one.
+//
+// The next time slice goes to the function that has had the least CPU time, however many computations it runs (start-time
+// fair queueing; Goyal, Vin and Cheng, SIGCOMM 1996). A function may use all the time that the others leave. Within a
+// function, the computation with the fewest slices so far goes first (least attained service), so that a request does not
+// wait for every infinite loop. Every fourth slice goes to the oldest waiter, to prevent starvation.
+//
+// The package starts no goroutines.
+package timeslice
 
 import (
-	"context"
-	goruntime "runtime"
+	"cmp"
 	"slices"
 	"sync"
 	"time"
 )
 
-// timeSlice is how long a guest runs before other guests and goroutines get a turn. Longer slices do not raise the
-// throughput, and they add to the latency of other requests.
-const timeSlice = 500 * time.Microsecond
+const (
+	// Length is how long a computation runs before others get a turn. Longer slices do not raise the throughput, and they
+	// add to the latency of other requests.
+	Length = 500 * time.Microsecond
 
-// scheduler limits how many guests run concurrently to the number of CPUs, so that other goroutines never queue behind
-// more than one guest. The first grant of fuel needs no time slice, so short calls never wait. The waiter with the
-// fewest slices so far goes first (least attained service), but every fourth slice goes to the oldest waiter to prevent
-// starvation. In FIFO order, a guest would wait for every infinite loop that it competes with.
-type scheduler struct {
+	// maxCredit is the CPU time that a function can save up. It lets an occasional request run ahead of busy functions.
+	maxCredit = 50 * time.Millisecond
+	// maxDebt limits how far a function can get ahead. Slices are measured by the wall clock, so a pause of the whole
+	// machine would otherwise starve the functions that happened to run.
+	maxDebt = 250 * time.Millisecond
+)
+
+// Scheduler hands out time slices. It is safe for concurrent use.
+type Scheduler struct {
 	network *networkPoller // may be nil
 
-	mu                sync.Mutex
-	freeTimeSlices    int
-	waiting           []waiter // oldest first
-	timeSlicesGranted int      // time slices granted to waiters
+	mu          sync.Mutex // guards the fields below, and the accounts
+	freeCPUs    int
+	accounts    map[string]*account // by function; idle ones are dropped after each period
+	queued      []*account          // those with waiters
+	virtualTime time.Duration       // the highest at which an account was given a slice
+	meter       meter
+}
+
+// account is the state of one function.
+type account struct {
+	virtualTime time.Duration // its CPU time, kept within maxCredit and maxDebt of the Scheduler's
+	used        time.Duration // in the current period
+	running     int
+	waiting     []waiter // oldest first
+	grants      int      // slices granted to waiters
 }
 
 type waiter struct {
-	priorTimeSlices int           // time slices that the guest has had so far
-	granted         chan struct{} // closed when the waiter is granted a time slice
+	priorSlices int
+	granted     chan struct{} // closed when the waiter is granted a slice
 }
 
-// acquireTimeSlice waits for a time slice. priorTimeSlices is the number of slices that the guest has had so far. It
-// returns false if ctx is done first.
-func (t *scheduler) acquireTimeSlice(ctx context.Context, priorTimeSlices int) bool {
-	t.mu.Lock()
-	if t.freeTimeSlices > 0 {
-		t.freeTimeSlices--
-		t.mu.Unlock()
-		return true
-	}
-	return t.waitForTimeSlice(ctx, priorTimeSlices)
+// New returns a Scheduler that lets the given number of computations run at a time.
+func New(cpus int) *Scheduler {
+	return &Scheduler{freeCPUs: cpus, accounts: map[string]*account{}, meter: meter{began: time.Now()}}
 }
 
-// yieldTimeSlice gives up the time slice and waits for another. If guests occupy all CPUs, it first lets network I/O
-// and other goroutines run. If no guest is waiting, it keeps the slice.
-func (t *scheduler) yieldTimeSlice(ctx context.Context, priorTimeSlices int) bool {
-	t.mu.Lock()
-	idleCPU := t.freeTimeSlices > 0
-	t.mu.Unlock()
-	if idleCPU { // yielding would only move the guest to a CPU with cold caches
-		return true
-	}
-	if t.network != nil {
-		t.network.poll()
-	}
-	goruntime.Gosched()
-	t.mu.Lock()
-	if len(t.waiting) == 0 {
-		t.mu.Unlock()
-		return true
-	}
-	t.grantNextTimeSlice()
-	return t.waitForTimeSlice(ctx, priorTimeSlices)
+// PollNetwork makes computations look for network events between their slices, until Close. Call it before the first Turn.
+func (s *Scheduler) PollNetwork() (err error) {
+	s.network, err = newNetworkPoller()
+	return err
 }
 
-func (t *scheduler) releaseTimeSlice() {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if len(t.waiting) == 0 {
-		t.freeTimeSlices++
+// Close releases the descriptors of PollNetwork.
+func (s *Scheduler) Close() error {
+	if s.network == nil {
+		return nil
+	}
+	return s.network.close()
+}
+
+// accountLocked returns the account of a function that is about to compete.
+func (s *Scheduler) accountLocked(function string) *account {
+	a := s.accounts[function]
+	if a == nil {
+		a = &account{virtualTime: -maxCredit}
+		s.accounts[function] = a
+	}
+	a.virtualTime = max(a.virtualTime, s.virtualTime-maxCredit)
+	return a
+}
+
+func (s *Scheduler) chargeLocked(function string, used time.Duration, now time.Time) {
+	a := s.accountLocked(function)
+	a.virtualTime = min(a.virtualTime+used, s.virtualTime+maxDebt)
+	a.used += used
+	s.measureLocked(now)
+}
+
+// advanceLocked records that an account begins a slice. Time that nobody else wanted thus never counts as a debt.
+func (s *Scheduler) advanceLocked(a *account) { s.virtualTime = max(s.virtualTime, a.virtualTime) }
+
+// nextLocked returns the waiting account with the least CPU time, or nil.
+func (s *Scheduler) nextLocked() *account {
+	if len(s.queued) == 0 {
+		return nil
+	}
+	return slices.MinFunc(s.queued, func(a, b *account) int { return cmp.Compare(a.virtualTime, b.virtualTime) })
+}
+
+// releaseLocked passes a CPU on from an account to the next waiter.
+func (s *Scheduler) releaseLocked(from *account) {
+	from.running--
+	a := s.nextLocked()
+	if a == nil {
+		s.freeCPUs++
 		return
 	}
-	t.grantNextTimeSlice()
-}
-
-// grantNextTimeSlice grants a time slice to a waiter. The caller holds mu.
-func (t *scheduler) grantNextTimeSlice() {
+	a.running++
+	a.grants++
+	s.advanceLocked(a)
 	first := 0
-	if t.timeSlicesGranted++; t.timeSlicesGranted%4 != 0 {
-		for i, w := range t.waiting {
-			if w.priorTimeSlices < t.waiting[first].priorTimeSlices {
+	if a.grants%4 != 0 {
+		for i, w := range a.waiting {
+			if w.priorSlices < a.waiting[first].priorSlices {
 				first = i
 			}
 		}
 	}
-	close(t.waiting[first].granted)
-	t.waiting = slices.Delete(t.waiting, first, first+1)
+	close(a.waiting[first].granted)
+	s.dequeueLocked(a, first)
 }
 
-// waitForTimeSlice joins the queue. The caller holds mu, which is released.
-func (t *scheduler) waitForTimeSlice(ctx context.Context, priorTimeSlices int) bool {
-	granted := make(chan struct{})
-	t.waiting = append(t.waiting, waiter{priorTimeSlices, granted})
-	t.mu.Unlock()
-	select {
-	case <-granted:
-		return true
-	case <-ctx.Done():
+func (s *Scheduler) enqueueLocked(a *account, w waiter) {
+	if len(a.waiting) == 0 {
+		s.queued = append(s.queued, a)
 	}
-	t.mu.Lock()
-	if i := slices.IndexFunc(t.waiting, func(w waiter) bool { return w.granted == granted }); i >= 0 {
-		t.waiting = slices.Delete(t.waiting, i, i+1)
-		t.mu.Unlock()
-		return false
+	a.waiting = append(a.waiting, w)
+}
+
+func (s *Scheduler) dequeueLocked(a *account, i int) {
+	a.waiting = slices.Delete(a.waiting, i, i+1)
+	if len(a.waiting) == 0 {
+		s.queued = slices.DeleteFunc(s.queued, func(b *account) bool { return a == b })
 	}
-	t.mu.Unlock()
-	t.releaseTimeSlice() // the time slice was granted just as ctx was canceled
-	return false
 }
