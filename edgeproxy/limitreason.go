@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,7 +45,7 @@ func exceededLimit(err error, busy *perigee.HopError) string {
 		case FaultFuel:
 			return LimitFuel
 		case FaultMemory:
-			return LimitMemory
+			return cmp.Or(guest.Limit, LimitMemory)
 		case FaultTooLarge:
 			return LimitResponse
 		}
@@ -75,6 +76,9 @@ func limitCausingOverload(e *perigee.HopError) string {
 	return LimitConcurrency
 }
 
+// saturationRemedy neither blames the function nor names another, because the public can read it.
+const saturationRemedy = "Try again in a moment. `perigee status` names the functions that use most of the node."
+
 // addLimitRemedy adds the exceeded limit and a remedy to an error response.
 func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 	switch limit {
@@ -84,12 +88,16 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 			pr.responsibleRule = fmt.Sprintf("concurrency = %d", n)
 		}
 	case LimitNodeMemory:
-		pr.remedy = "Try again in a moment. The node has no memory left for functions: lower limits.memory, or add memory or a node."
+		pr.message += " The node is short of memory."
+		pr.remedy = saturationRemedy
 	case LimitNodeProcessor:
-		pr.remedy = "Try again in a moment. The node's CPUs are overloaded: reduce the function's CPU use, or add a node that may run it."
 		if fn.Live.Manifest.Isolation == "single" { // more nodes would not help
-			pr.remedy = "Try again in a moment. The instance uses one CPU: reduce its work per request, or divide the work among Durable Objects."
+			pr.remedy = "Try again in a moment. The instance uses one CPU: reduce its work per request, or divide the work among Durable Objects. " +
+				"`perigee status` shows whether other functions saturate the node."
+			return
 		}
+		pr.message += " The node is short of CPU time."
+		pr.remedy = saturationRemedy
 	}
 }
 

@@ -183,6 +183,9 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.message = fmt.Sprintf("The function %q did not respond in time.", fn.Name)
 		pr.responsibleRule = fmt.Sprintf("timeout = %q", fn.Live.Manifest.Limits.Timeout)
 		pr.remedy = "Raise limits.timeout, or make the function faster."
+		if e.Limit == LimitNodeProcessor {
+			pr.remedy = "The request spent most of limits.timeout waiting for a CPU. " + saturationRemedy
+		}
 	case FaultTrap:
 		pr.message = fmt.Sprintf("The function %q crashed.", fn.Name)
 		pr.remedy = "`perigee logs " + fn.Name + "` shows where the function crashed."
@@ -190,6 +193,10 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 			pr.remedy = "Reduce the call depth, and check for unbounded recursion."
 		}
 	case FaultMemory:
+		if e.Limit == LimitNodeMemory { // addLimitRemedy explains it
+			pr.message = fmt.Sprintf("The function %q was stopped.", fn.Name)
+			break
+		}
 		pr.message = fmt.Sprintf("The function %q ran out of memory.", fn.Name)
 		pr.responsibleRule = fmt.Sprintf("memory = %q", fn.Live.Manifest.Limits.Memory)
 		pr.remedy = "Raise limits.memory, or reduce the function's memory use."

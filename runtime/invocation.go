@@ -370,6 +370,9 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	if denied != "" {
 		guest.Kind, guest.Detail = GuestMemory, denied+"; then: "+guest.Detail
 	}
+	if strings.HasSuffix(denied, sandbox.ErrMemory.Error()) {
+		guest.Limit = LimitNodeMemory
+	}
 	for _, more := range []string{when, crashDetail(q.exchange.Log)} {
 		if more != "" {
 			guest.Detail += " " + more
@@ -379,7 +382,13 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 }
 
 func (q *invocation) deadlineError() error {
-	return &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", time.Since(q.started).Round(time.Millisecond))}
+	elapsed := time.Since(q.started)
+	err := &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", elapsed.Round(time.Millisecond))}
+	if delayed := q.instance.Delayed(); delayed > elapsed/2 {
+		err.Limit = LimitNodeProcessor
+		err.Detail += fmt.Sprintf(", of which it waited %v for a CPU", delayed.Round(time.Millisecond))
+	}
+	return err
 }
 
 // crashDetail returns the crash message from the guest's log in parentheses, or "".
