@@ -44,6 +44,8 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		CorruptFiles:        int(n.corruptFiles.Load()),
 		Quarantined:         n.gossip.Asides(),
 		OverfullWarnings:    n.replicator.RowWorry(),
+		CPU:                 n.runtime.CPUUse(),
+		Memory:              n.runtime.MemoryUse(),
 		Clocks:              n.gossip.Clocks(),
 		IsolationWarnings:   n.revocationCheck.Worries(now),
 		MeshPort:            n.advertisedAddr.Port(),

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
@@ -136,6 +137,9 @@ func (l *cpuLimiter) saturation(function string) (busy int, saturated bool) {
 	defer l.mu.Unlock()
 	return l.flowLocked(function).Crowded(saturationWindow, time.Now())
 }
+
+// CPUUse returns how the functions have used the CPUs in the last few seconds.
+func (r *Runtime) CPUUse() timeslice.Usage { return r.engine.Scheduler().Usage() }
 
 // Accepter is implemented by response writers that need to know when this node commits to serving a request.
 type Accepter interface {

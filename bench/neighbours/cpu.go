@@ -5,14 +5,18 @@ package main
 import (
 	"cmp"
 	"context"
+	"encoding/json"
+	"errors"
 	"fmt"
 	"math"
 	"runtime"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee/bench/serve"
 	"github.com/perigee-edge/perigee/internal/test/stats"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const (
@@ -71,7 +75,25 @@ func (n neighbour) measure(ctx context.Context, s *site) error {
 	defer stop()
 	overload.Go(func() { s.offer(ctx, l) })
 	time.Sleep(n.wait + time.Second)
-	return s.measureVictims(ctx, steps)
+	if err := s.measureVictims(ctx, steps); err != nil {
+		return err
+	}
+	return s.checkStatus(ctx, admin.ProblemCPUSaturated, "neighbour")
+}
+
+// checkStatus prints 1 if `perigee status` names a function in a kind of problem, and otherwise 0.
+func (s *site) checkStatus(ctx context.Context, kind admin.ProblemKind, function string) error {
+	var status admin.Status
+	out, err := s.cluster.Command(ctx, "status", "--json").Output()
+	if err := errors.Join(err, json.Unmarshal(out, &status)); err != nil {
+		return fmt.Errorf("read the status: %w", err)
+	}
+	named := 0.0
+	if slices.ContainsFunc(status.Problems, func(p admin.Problem) bool { return p.Kind == kind && slices.Contains(p.Functions, function) }) {
+		named = 1
+	}
+	s.print("named_by_status", named)
+	return nil
 }
 
 // pagesPerSecond returns the capacity of the machine.

@@ -90,6 +90,8 @@ const (
 	ProblemNodeIsolated     ProblemKind = "node_isolated"     // the queried node reaches no other node
 	ProblemNodeDuplicate    ProblemKind = "node_duplicate"    // a node runs on two machines
 	ProblemNodeOverfull     ProblemKind = "node_overfull"     // a node has more revisions than it can advertise
+	ProblemCPUSaturated     ProblemKind = "cpu_saturated"     // guests wait for a node's CPUs; Functions lists the largest users
+	ProblemMemorySaturated  ProblemKind = "memory_saturated"  // a node refuses work for lack of memory; Functions lists the largest users
 	ProblemDisk             ProblemKind = "disk"              // a disk is full, failing or corrupting files
 	ProblemClock            ProblemKind = "clock"             // a clock is wrong
 	ProblemTransport        ProblemKind = "transport"         // UDP or the TCP fallback is unavailable
@@ -170,6 +172,8 @@ var headlines = []struct {
 	{ProblemNodeDown, "node %s is down", "%d nodes are down"},
 	{ProblemNodeUnresponsive, "node %s does not respond", "%d nodes do not respond"},
 	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
+	{ProblemCPUSaturated, "node %s is short of CPU time", "%d nodes are short of CPU time"},
+	{ProblemMemorySaturated, "node %s is short of memory", "%d nodes are short of memory"},
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
 	{ProblemFunctionErrors, "function %s is failing", "%d functions are failing"},
 	{ProblemBudgetSpent, "the budget of %s is spent", "the budgets of %d functions are spent"},

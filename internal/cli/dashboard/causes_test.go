@@ -53,6 +53,11 @@ func TestFunctionBadgesAgreeWithStatus(t *testing.T) {
 	s = serve(t, withProblems{c, []admin.Problem{preview, problem(admin.ProblemBudgetSpent, admin.SeverityCritical, "search")}}, Config{})
 	s.expect("/", "The budget of search is spent", "Live revision search Budget spent", "1 with problems")
 	s.expect("/functions/search", "Why requests fail", "exceeded the rate limit")
+
+	saturated := problem(admin.ProblemCPUSaturated, admin.SeverityWarning, "search")
+	saturated.Subject, saturated.Message = admin.Subject{Node: "fra-1"}, "the CPUs are saturated, mostly by search"
+	s = serve(t, withProblems{c, []admin.Problem{saturated}}, Config{})
+	s.expect("/", "Node fra-1 is short of CPU time", "mostly by search", "search High CPU use")
 }
 
 func TestLogLinesOfOneRequestStayInOrder(t *testing.T) {

@@ -16,11 +16,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 // Snapshot is what one node knows at one moment.
@@ -61,6 +63,10 @@ type Local struct {
 	CorruptFiles     int
 	Quarantined      []gossip.Aside
 	OverfullWarnings []string
+
+	// Resources that functions share
+	CPU    timeslice.Usage
+	Memory []runtime.MemoryUse
 
 	// Connections to other nodes
 	Clocks            gossip.Clocks

@@ -80,6 +80,7 @@ func RestrictToScope(s *admin.Status, inScope func(function string) bool) {
 		if len(visible) < len(p.Functions) && isAboutFunctions(&p) {
 			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), Abbreviate(visible), Abbreviate(p.Functions), Abbreviate(visible)).Replace(p.Message)
 		}
+		hideHolders(&p, inScope)
 		p.Functions = visible
 		if problems = append(problems, p); isWorry {
 			worries = append(worries, p.Message)

@@ -46,6 +46,7 @@ func (s *Snapshot) localWarnings() (out []admin.Problem) {
 	return slices.Concat(out, s.lockedDatabaseWarnings(), s.failingObjectWarnings(), s.failingInstanceWarnings(),
 		s.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", s.quarantineWarnings()),
 		s.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", s.OverfullWarnings),
+		s.saturationWarnings(),
 	)
 }
 

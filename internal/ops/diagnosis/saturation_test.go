@@ -1,0 +1,43 @@
+package diagnosis
+
+import (
+	"fmt"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+func TestSaturatedNodeNamesResourceAndHoldersButNoVictim(t *testing.T) {
+	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s.CPU.Contention, s.CPU.ByFunction = 1, map[string]time.Duration{"render": 3 * time.Second, "victim": time.Second}
+	s.Memory = []runtime.MemoryUse{
+		{Function: "proxy", Bytes: 200 * perigee.MiB},
+		{Function: "chat", Bytes: 150 * perigee.MiB},
+		{Function: "victim", Bytes: 4 * perigee.MiB, LastRefusal: s.Now},
+	}
+	status := admin.Status{Health: admin.NewHealth(s.localWarnings())}
+	status.Worries = messages(status.Problems)
+	expect := func(absent string, present ...string) {
+		t.Helper()
+		text := fmt.Sprint(status.Health, status.Worries)
+		for _, want := range present {
+			if !strings.Contains(text, want) || strings.Contains(text, absent) {
+				t.Errorf("want %q and no %q in %s", want, absent, text)
+			}
+		}
+	}
+	expect("victim", "node fra-1 is short of CPU time; node fra-1 is short of memory", "by render (75%):", "by proxy (200 MiB), chat (150 MiB):", "[chat proxy]")
+
+	RestrictToScope(&status, func(function string) bool { return function == "chat" })
+	expect("proxy", "by a function outside your scope (200 MiB), chat (150 MiB):")
+	expect("render", "the CPUs of fra-1")
+
+	s.CPU.Contention, s.Now = 0.5, s.Now.Add(memoryShortageWindow)
+	if problems := s.localWarnings(); len(problems) > 0 {
+		t.Errorf("after the overload: %v", problems)
+	}
+}
