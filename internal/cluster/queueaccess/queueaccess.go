@@ -41,17 +41,28 @@ type InScope func(key perigee.KeyID, function string) bool
 // Decide judges a message from a revision to a queue of another function, which the revision lists under outbound.
 func Decide(sender *perigee.Revision, receiver *perigee.Manifest, queue string, inScope InScope) Verdict {
 	name := sender.Manifest.Name
+	isListed := slices.ContainsFunc(receiver.AllowedSenders[queue], func(pattern string) bool {
+		ok, err := path.Match(pattern, name)
+		return ok && err == nil
+	})
+	isEarlierSender := slices.Contains(exemptReceivers(&sender.Manifest), receiver.Name)
+	isExempt := isEarlierSender && slices.Contains(exemptQueues(receiver), queue)
 	switch {
 	case !receiver.AllowsCaller(name):
+		// private did not apply to messages at first, so the pairs from that time last until a list omits the sender.
+		switch {
+		case len(receiver.AllowedCallers) > 0:
+		case isExempt:
+			return Exempt
+		case isEarlierSender && isListed:
+			return Allowed
+		}
 		return Private
 	case !slices.Contains(queues(receiver), queue): // another revision of the receiver may have it
 		return Allowed
-	case slices.ContainsFunc(receiver.AllowedSenders[queue], func(pattern string) bool {
-		ok, err := path.Match(pattern, name)
-		return ok && err == nil
-	}), inScope(sender.Author, receiver.Name):
+	case isListed, inScope(sender.Author, receiver.Name):
 		return Allowed
-	case slices.Contains(exemptQueues(receiver), queue) && slices.Contains(exemptReceivers(&sender.Manifest), receiver.Name):
+	case isExempt:
 		return Exempt
 	}
 	return NoConsent
@@ -107,11 +118,20 @@ func Carry(live, m *perigee.Manifest) *perigee.QueueExemptions {
 	var e perigee.QueueExemptions
 	if live != nil {
 		e.Receivers, e.Queues = exemptReceivers(live), withoutListed(exemptQueues(live), m)
+		if ClosesQueues(live, m) {
+			e.Queues = nil
+		}
 	}
 	if len(e.Receivers)+len(e.Queues)+len(Callees(m))+len(queues(m)) == 0 {
 		return nil
 	}
 	return &e
+}
+
+// ClosesQueues reports whether m ends the exemptions of live's queues with allowed_callers = []. A record does not tell
+// that from a missing key.
+func ClosesQueues(live, m *perigee.Manifest) bool {
+	return m.Private && m.AllowedCallers != nil && len(m.AllowedCallers) == 0 && len(exemptQueues(live)) > 0
 }
 
 // CheckDeploy returns an error if a new revision would gain an exemption that its function does not have. It ignores

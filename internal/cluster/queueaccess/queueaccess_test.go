@@ -19,6 +19,11 @@ func TestSenderDeployedByEarlierReleaseKeepsQueueAccessAfterRedeploy(t *testing.
 	billing := perigee.Manifest{Name: "billing", On: []perigee.Trigger{{Queue: "refunds"}}}
 	closed, private := billing, billing
 	closed.AllowedSenders, private.Private = map[string][]string{"refunds": nil}, true
+	privateWith := func(callers []string, senders map[string][]string) *perigee.Manifest {
+		m := private
+		m.AllowedCallers, m.AllowedSenders = callers, senders
+		return redeploy(&private, m)
+	}
 	for name, c := range map[string]struct {
 		sender, receiver *perigee.Manifest
 		want             Verdict
@@ -33,7 +38,14 @@ func TestSenderDeployedByEarlierReleaseKeepsQueueAccessAfterRedeploy(t *testing.
 		"new queue":               {&shop, redeploy(&perigee.Manifest{Name: "billing"}, billing), NoConsent},
 		"list added":              {&shop, redeploy(&billing, closed), NoConsent},
 		"list added, and removed": {&shop, redeploy(redeploy(&billing, closed), billing), NoConsent},
-		"private receiver":        {&shop, &private, Private},
+		"private receiver":        {&shop, &private, Exempt},
+		"private, redeployed":     {redeploy(&shop, shop), privateWith(nil, nil), Exempt},
+		"private, new sender":     {redeploy(nil, shop), &private, Private},
+		"private, new receiver":   {&shop, redeploy(nil, private), Private},
+		"private, other callers":  {&shop, privateWith([]string{"blog"}, nil), Private},
+		"private, no callers":     {&shop, privateWith([]string{}, nil), Private},
+		"private, other senders":  {&shop, privateWith(nil, map[string][]string{"refunds": {"blog"}}), Private},
+		"private, listed sender":  {&shop, privateWith(nil, map[string][]string{"refunds": {"shop"}}), Allowed},
 	} {
 		if got := Decide(&perigee.Revision{Manifest: *c.sender}, c.receiver, "refunds", noScope); got != c.want {
 			t.Errorf("%s: got verdict %d, want %d", name, got, c.want)
