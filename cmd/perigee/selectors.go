@@ -62,8 +62,12 @@ func isEmptyFlag(v pflag.Value) bool {
 	return v.String() == ""
 }
 
-// checkClusterVariables rejects a variable that selects the cluster if it is set but empty.
+// checkClusterVariables rejects a variable that selects the cluster if it is set but empty, unless the other
+// variable selects one.
 func checkClusterVariables() error {
+	if usesCredential() || os.Getenv(contextEnvVar) != "" {
+		return nil
+	}
 	if isEmptyVariable(credentialEnvVar) {
 		return fmt.Errorf("no cluster is selected: %s is empty: check that this job has access to the CI secret, or unset the variable", credentialEnvVar)
 	}
