@@ -71,6 +71,8 @@ func (p *Project) detectLambda() error {
 		p.jsRuntimeConfig.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
 		root, err := parseYAML(text)
 		if err == nil {
+			removeTrueConditions(root, root.get("Resources"), "Condition")
+			removeTrueConditions(root.get("resources"), root.get("functions"), "condition")
 			if err := p.checkKeys(file, root.value, keys); err != nil {
 				return fmt.Errorf("%w (%s)", err, singleHandlerAdvice)
 			}

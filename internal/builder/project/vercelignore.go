@@ -19,12 +19,16 @@ type vercelIgnore struct {
 	rules gitignore.Rules
 }
 
+// trailingBackslashPattern matches the end of a directory as Windows writes it. The backslash has nothing to escape there.
+var trailingBackslashPattern = regexp.MustCompile(`(?m)^([^\\\n]+)\\\r?$`)
+
 func (p *Project) readVercelIgnore() (vercelIgnore, error) {
 	file := filepath.Join(p.Dir, ".vercelignore")
 	text, err := strict.ReadThirdPartyConfig(file)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return vercelIgnore{}, err
 	}
+	text = trailingBackslashPattern.ReplaceAll(text, []byte("$1/"))
 	rules, err := gitignore.Parse(file, "", string(text))
 	return vercelIgnore{string(text), rules}, err
 }
