@@ -40,6 +40,8 @@ type Manifest struct {
 
 	Objects map[string]ObjectClass `toml:"objects" json:"objects,omitempty"` // classes of Durable Objects by name
 
+	Compatibility string `toml:"compatibility" json:"compatibility,omitempty"` // release whose defaults apply, such as "0.3"; a deploy fills it in; "" in revisions from before 0.5
+
 	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
 	Reads       string `toml:"reads" json:"reads,omitempty"`             // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
 

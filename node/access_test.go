@@ -66,6 +66,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/functions", needs: anyKey},
 	{route: "GET /v1/functions/{name}", needs: anyKey},
 	{route: "GET /v1/functions/{name}/secrets", needs: anyKey},
+	{route: "GET /v1/functions/{name}/compatibility", needs: anyKey},
 	{route: "GET /v1/engines/{digest}", needs: anyKey},
 	{route: "GET /v1/explain/route", request: "GET /v1/explain/route?url=shop.localhost", needs: anyKey},
 	{route: "POST /v1/plan", needs: anyKey, status: 409},

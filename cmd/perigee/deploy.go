@@ -104,6 +104,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	d.project.Compatibility = planned.Compatibility
 	commit, subject := gitCommit(ctx, pipeline.ProjectDir(d.dir)) // before the build, whose output could count as a change
 	d.opt.Commit, d.opt.Message = commit, cmp.Or(d.opt.Message, subject)
 	m, archive, err := d.build(ctx, p, planned.Name, stderr)

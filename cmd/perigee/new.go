@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/release"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // templates has a folder for each language. The suffix .txt keeps Go's tools from reading the files here.
@@ -82,7 +83,7 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			files, err := writeTemplate(dir, lang, struct{ Name, Crate, Version, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, guest})
+			files, err := writeTemplate(dir, lang, struct{ Name, Crate, Version, Compatibility, Guest string }{name, strings.ReplaceAll(name, "-", "_"), perigee.Version, defaults.Current, guest})
 			if err != nil {
 				return err
 			}

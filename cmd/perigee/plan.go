@@ -95,7 +95,7 @@ func loadCheckedManifest(ctx context.Context, p *admin.Person, dir string, o pro
 	}
 	regions := perigee.NewRegions(infos)
 	o.Regions = regions
-	m, err := loadProject(dir, o)
+	m, err := loadForCluster(ctx, p.Client, dir, o, stderr)
 	if err != nil {
 		return nil, err
 	}

@@ -227,6 +227,9 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if err != nil && !errors.Is(err, ErrNotFound) {
 		return Deployed{}, err
 	}
+	if m, err = p.withCompatibility(ctx, m); err != nil {
+		return Deployed{}, err
+	}
 	policy, err := opt.Apart(m, live)
 	if err != nil {
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
@@ -240,7 +243,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return p.ChangeSplit(ctx, m.Name, func(s *perigee.SplitSettings) { *s = *opt.Split })
 		}
 	}
-	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && sameManifest(live.Live.Manifest, *m) && sameJSON(live.Placement, policy)
+	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && hasManifest(live.Live, m) && sameJSON(live.Placement, policy)
 	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
 	same = same && !m.Environment.IsPreview()                                                                                           // every deploy extends a preview's lifetime
 	if same && (live.Rollout == nil || live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll) {

@@ -25,9 +25,3 @@ func (p *Person) withQueueExemptions(ctx context.Context, m *perigee.Manifest, l
 	}
 	return &out, err
 }
-
-// sameManifest reports whether two manifests are equal in all that their authors wrote.
-func sameManifest(a, b perigee.Manifest) bool {
-	a.QueueExemptions, b.QueueExemptions = nil, nil
-	return sameJSON(&a, &b)
-}

@@ -102,7 +102,7 @@ func splitPointer(fn *FunctionStatus, candidate perigee.Digest, s perigee.SplitS
 func (s *FunctionStatus) isCandidate(m *perigee.Manifest, bundle perigee.Digest) bool {
 	status := s.SplitStatus
 	return status != nil && (status.State == placement.SplitRunning || status.State == placement.SplitStarting) &&
-		s.Split.Candidate.Bundle == bundle && sameManifest(s.Split.Candidate.Manifest, *m)
+		s.Split.Candidate.Bundle == bundle && hasManifest(s.Split.Candidate, m)
 }
 
 // splitToChange returns a function that has a traffic split which has not been rolled back.

@@ -16,6 +16,7 @@ import (
 //	GET  /bundles/{function}/{revision}/slices/{slice}  one slice of the archive with its proof (package digest)
 //	GET  /bundles/{function}/{revision}/slices          a stream of available slice numbers (big-endian uint32)
 //	GET  /bundles/{function}/{revision}/recorded        wait for the deploy's records -> 200, or 503 if they do not arrive
+//	GET  /bundles/{function}/{revision}/compatibility   the release whose defaults the revision has; empty if unknown
 //	GET  /bundles/engines/{digest}  a language engine
 //	POST /bundles/offer             offer a bundle -> "send", or "have" if it is already stored
 //	POST /bundles                   store the archive that follows (unless already stored), then compile, load and
@@ -31,6 +32,7 @@ func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) htt
 	mux.HandleFunc("GET /bundles/{function}/{revision}/slices/{slice}", d.replicator.ServeSlice)
 	mux.HandleFunc("GET /bundles/{function}/{revision}/slices", d.replicator.ServeList)
 	mux.Handle("GET /bundles/{function}/{revision}/recorded", control.MembersOnly(d.serveRecorded))
+	mux.Handle("GET /bundles/{function}/{revision}/compatibility", control.MembersOnly(d.serveCompatibility))
 	mux.HandleFunc("GET /bundles/engines/{digest}", d.replicator.ServeEngine)
 	mux.HandleFunc("POST /bundles/offer", d.serveBundleOffer)
 	mux.Handle("POST /bundles", trackWrite(http.HandlerFunc(d.serveUpload)))

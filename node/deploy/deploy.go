@@ -436,7 +436,11 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 	key, old := "", []string(nil)
 	for _, p := range v.Observed.ByID() {
-		if k := bundle.UnsupportedManifestKey(m, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
+		checked := *m
+		if p.Version == "" { // every manifest has this key, so a joining node of unknown release would stop all deploys
+			checked.Compatibility = ""
+		}
+		if k := bundle.UnsupportedManifestKey(&checked, p.Manifests); k != "" && (p.State == perigee.NodeAlive || p.State == perigee.NodeSuspect) {
 			key, old = k, append(old, string(p.ID))
 		}
 	}

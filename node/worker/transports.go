@@ -4,9 +4,11 @@ import (
 	"context"
 	"net"
 	"net/http"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/host/assets"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 )
@@ -37,6 +39,8 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 	}
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {
 		o.outbound.Environment = m.Environment
+		o.outbound.SendsURLHost = !defaults.RequestHost.AppliesTo(m)                                                                // also covers modules with their own copy of package guest
+		o.outbound.GuestFiltersAddress = m.Source != "" && !strings.HasSuffix(m.Source, ".py") && bundle.CompatibilityOf(rev) != "" // JavaScript since 0.4
 		o.guestRoundTripper = withEnvironmentNames(m, r.gossip.View, r.newServiceRouter(rev, &o))
 	}
 	return o, err

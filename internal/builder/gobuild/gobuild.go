@@ -35,6 +35,8 @@ type Config struct {
 	// LambdaHTTP is the payload format of Lambda's HTTP events, or "off". If it is empty, it is inferred from the event
 	// types that the program uses.
 	LambdaHTTP string
+
+	SendsURLHost bool // HTTP clients ignore Request.Host
 }
 
 // Module is a compiled program.

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -35,6 +36,10 @@ func (p *Project) procfileCommand(process string) string {
 func (p *Project) applyProcfileRelease() error {
 	line := p.procfileCommand("release")
 	if line == "" {
+		return nil
+	}
+	p.hasProcfileRelease = true
+	if !defaults.ProcfileRelease.AppliesTo(p.Manifest) {
 		return nil
 	}
 	commands, err := command.Parse(line)
@@ -99,8 +104,13 @@ func (p *Project) addCommands(program *source.Program) error {
 			file = index.Scripts[name][0]
 		}
 		if file == "" {
-			return fmt.Errorf(`release: %s does not run a file of the project: set release in perigee.toml to a command such as "node migrate.js", `+
+			err := fmt.Errorf(`release: %s does not run a file of the project: set release in perigee.toml to a command such as "node migrate.js", `+
 				`whose file calls your migration library, or to "" to run nothing`, command.Join(words))
+			if !p.AssumesCompatibility || !p.hasProcfileRelease {
+				return err
+			}
+			p.warn("a deploy is refused unless the function has the defaults of release %s: %v", defaults.Previous(defaults.ProcfileRelease.Release), err)
+			continue
 		}
 		required[file] = true
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/schedule"
 )
 
@@ -200,6 +201,9 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 	m, platform, config := p.Manifest, p.platform, p.finalRuntimeConfig()
 	for _, b := range config.Bindings {
 		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
+	}
+	if !defaults.PlatformUserAgent.AppliesTo(m) {
+		platform.Modules = append(platform.Modules, "host-user-agent")
 	}
 	if m.HasObjects() {
 		platform.Modules = append(platform.Modules, "namespaces")

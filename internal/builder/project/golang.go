@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/gobuild"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // goWasmFileName is the value of the manifest's wasm key for a Go program that is built from source. No such file is
@@ -112,6 +113,7 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild.Config) (*bundle.Archive, error) {
 	m := p.Manifest
 	config.Dir, config.Function, config.LambdaHTTP, config.Queues = p.realDir, m.Name, m.Lambda.HTTP, map[string]string{}
+	config.SendsURLHost = !defaults.RequestHost.AppliesTo(m)
 	for _, t := range m.On {
 		if t.Queue != "" {
 			config.Queues[t.Where()] = t.Queue

@@ -33,7 +33,10 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 		if class.Deleted && slices.ContainsFunc(slices.Concat(classes[:i], classes[i+1:]), func(other wrangler.Class) bool { return other.Name == key }) {
 			key = fmt.Sprintf("%s~%d", key, i+1)
 		}
-		declared := objects[key]
+		declared, inManifest := objects[key]
+		if !inManifest {
+			p.migratedClasses = append(p.migratedClasses, key)
+		}
 		if declared.Function != "" {
 			continue
 		}
@@ -71,6 +74,13 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 			c.CompatibilityDate < deleteAlarmCompatDate && !slices.Contains(c.CompatibilityFlags, "delete_all_deletes_alarm")
 	}
 	return nil
+}
+
+// isLeftoverClass reports whether only a migration mentions a class. Leaving it out loses no objects, because nodes refuse
+// a revision that lacks a class of its predecessor.
+func (p *Project) isLeftoverClass(name string) bool {
+	class, ok := p.Manifest.Objects[name]
+	return ok && len(class.Bindings) == 0 && slices.Contains(p.migratedClasses, name)
 }
 
 // ignoresClass reports whether wrangler.ignore lists a class of the Worker, or all of its bindings.

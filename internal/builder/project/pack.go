@@ -31,6 +31,7 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 	if err != nil {
 		return nil, err
 	}
+	archive.Notes = append(archive.Notes, p.compatibilityWarnings()...)
 	return p.addMigrations(archive)
 }
 
@@ -109,7 +110,16 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 }
 
 func (p *Project) bundleJavaScript() (*source.Program, error) {
-	return source.Bundle(p.Dir, cmp.Or(p.entryFile, p.Manifest.Source), p.bundlerOptions())
+	for {
+		program, err := source.Bundle(p.Dir, cmp.Or(p.entryFile, p.Manifest.Source), p.bundlerOptions())
+		missing, ok := errors.AsType[*source.MissingClassError](err)
+		if !ok || !p.isLeftoverClass(missing.Class) {
+			return program, err
+		}
+		p.warn("the migration of the class %s is ignored, because %s does not export it and nothing binds it", missing.Class, missing.File)
+		delete(p.Manifest.Objects, missing.Class)
+		delete(p.jsRuntimeConfig.Namespaces, missing.Class)
+	}
 }
 
 func (p *Project) bundlerOptions() source.Options {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -24,6 +25,9 @@ func (p *Project) procfileWarnings() (warnings []string) {
 	for _, line := range procfileLinePattern.FindAllStringSubmatch(string(text), -1) {
 		switch process, command := line[1], line[2]; process {
 		case "release":
+			if p.hasProcfileRelease && !defaults.ProcfileRelease.AppliesTo(p.Manifest) {
+				warnings = append(warnings, fmt.Sprintf("Procfile: the release command `%s` does not run with the defaults of release %s: set release in perigee.toml to run it, or to \"\" to keep it off", command, p.Manifest.Compatibility))
+			}
 		case "web":
 			commands := commandSeparatorPattern.Split(strings.TrimRight(shellWrapperPattern.ReplaceAllString(command, "$1"), "; "), -1)
 			if last := len(commands) - 1; !shellScriptPattern.MatchString(commands[last]) {

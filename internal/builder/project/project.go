@@ -23,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -33,6 +34,8 @@ type Project struct {
 	Manifest *perigee.Manifest
 	Unnamed  bool     // no configuration names the function, so the name comes from its file or directory
 	Inputs   []string // after Pack: the files that were bundled into the program
+
+	AssumesCompatibility bool // neither the project nor Options names the release in Manifest.Compatibility
 
 	ProductionName string         // the function's name without an environment
 	Environments   []string       // the environments that perigee.toml defines, including "preview"
@@ -55,6 +58,10 @@ type Project struct {
 	warnings            []string
 	migrationDirs       map[string]string // by database: Wrangler's directory, relative to Dir, which the manifest cannot always name
 	workersKVBuckets    []string          // the buckets that stand for Wrangler's KV namespaces
+	migratedClasses     []string          // the classes of Durable Objects that only Wrangler's migrations declare
+
+	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
+	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key
 }
 
 // Options adjust how a project is loaded.
@@ -64,12 +71,14 @@ type Options struct {
 	Dev     bool             // the function is for a local cluster, where a private Worker is reachable too and .env files apply
 
 	Environment perigee.Environment // the environment or preview to load, without Of; zero = production
+
+	Compatibility string // the release whose defaults apply if the project names none; "" = unknown
 }
 
 // TakesAllSecrets reports whether the function expects every secret that is set for it. Wrangler binds them all, so its
 // projects rarely list any.
 func (p *Project) TakesAllSecrets() bool {
-	return p.platform.HasWranglerConfig && len(p.Manifest.Secrets) == 0
+	return p.platform.HasWranglerConfig && len(p.Manifest.Secrets) == 0 && defaults.WranglerSecrets.AppliesTo(p.Manifest)
 }
 
 // Load reads the project at a path, which is a directory or a source file. The project need not have been built.
@@ -149,8 +158,8 @@ func loadEnclosingProject(file string, o Options) (*Project, error) {
 	return nil, nil
 }
 
-// load reads the project in dir. file is the entry point if no configuration names one; "" = detect it.
-func load(dir, file string, o Options) (*Project, error) {
+// loadAs is load with the defaults of a release, unless the project names another.
+func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	manifestFile := filepath.Join(dir, bundle.ManifestName)
 	text, readErr := strict.ReadFile(manifestFile)
 	if readErr != nil && !errors.Is(readErr, fs.ErrNotExist) {
@@ -171,6 +180,8 @@ func load(dir, file string, o Options) (*Project, error) {
 	named := m.Source != ""
 	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
 		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
+		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
+		defaults.Select(m, cmp.Or(m.Compatibility, release))
 		if p.realDir, err = realPath(dir); err != nil || m.Wasm != "" && m.Source == "" {
 			return p, nil // a module needs no detection, and a missing directory is reported below
 		}
@@ -251,7 +262,11 @@ func (p *Project) detectPlatform(file string, hasManifest bool) error {
 	if slices.Contains(strings.Split(filepath.ToSlash(p.entryFile), "/"), "_worker.js") { // a Pages project needs no configuration
 		p.staticIgnoreRules = pagesPrivateFiles
 	}
-	for _, detect := range []func() error{p.detectLambda, p.detectGo, p.detectPythonProject, p.detectPages, p.detectVercel, p.detectEntry, p.detectPython} {
+	detectors := []func() error{p.detectLambda, p.detectGo, p.detectPythonProject}
+	if defaults.PagesDetection.AppliesTo(p.Manifest) {
+		detectors = append(detectors, p.detectPages)
+	}
+	for _, detect := range append(detectors, p.detectVercel, p.detectEntry, p.detectPython, p.detectPages) {
 		if p.entryFile != "" || p.platform.Functions != nil {
 			break
 		}
@@ -334,8 +349,9 @@ func (p *Project) checkKeys(file string, document any, rule strict.Rule) error {
 	return err
 }
 
-// foreignNamePattern matches the names of which toDNSLabel drops no letter.
-var foreignNamePattern = regexp.MustCompile(`^[_-]*[A-Za-z0-9][\w-]*$`)
+// foreignNamePattern matches the names of which toDNSLabel drops no letter. It excludes placeholders such as
+// ${NAME} and <NAME>.
+var foreignNamePattern = regexp.MustCompile(`^[ .@_-]*[A-Za-z0-9][\w .,:/@&+'!()-]*$`)
 
 const foreignNameAdvice = "use ASCII letters, digits, hyphens and underscores"
 

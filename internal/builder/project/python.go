@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
@@ -96,6 +97,7 @@ func (p *Project) bundlePython(ctx context.Context, progress io.Writer) (*source
 	contents, err := pyproject.Collect(ctx, pyproject.Config{
 		Dir: p.realDir, Entry: entry, ImportRoot: p.pythonImportRoot, Include: m.Include, Engine: pythonEngine, Progress: progress,
 		Layers: p.pythonLayers, EnginePydantic: m.EnginePydantic, Databases: databases,
+		AllowsPsycopg2: p.AssumesCompatibility || !defaults.Psycopg2Refused.AppliesTo(m),
 	})
 	if err != nil {
 		return nil, err

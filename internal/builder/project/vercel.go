@@ -91,7 +91,7 @@ func (p *Project) detectVercel() error {
 	if err != nil {
 		return err
 	}
-	if err := cmp.Or(p.checkKeys(file, keys, vercelKeys), p.checkFunctionName(file+": name", strings.ReplaceAll(c.Name, ".", "-"))); err != nil {
+	if err := cmp.Or(p.checkKeys(file, keys, vercelKeys), p.checkFunctionName(file+": name", c.Name)); err != nil {
 		return err
 	}
 	routing := map[string]any{}

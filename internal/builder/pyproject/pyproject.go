@@ -32,6 +32,7 @@ type Config struct {
 	Progress   io.Writer // receives a line before packages are installed; nil = none
 
 	EnginePydantic bool // replace an unsupported pydantic 2 with the engine's version
+	AllowsPsycopg2 bool // only warn about a file that imports psycopg2
 }
 
 // Engine describes the interpreter that will run the project.

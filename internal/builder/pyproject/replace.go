@@ -99,7 +99,11 @@ func (c *collector) replacePsycopg2(ctx context.Context) error {
 	c.removePackage("psycopg2", "psycopg2_binary")
 	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
 		if c.needsPsycopg2(name, installed) {
-			return fmt.Errorf("%s imports psycopg2, whose native code cannot run in a function: change the code and the requirements to psycopg 3 (see docs/databases.md), or list the file in .perigeeignore if the app does not use it", name)
+			err := fmt.Errorf("%s imports psycopg2, whose native code cannot run in a function: change the code and the requirements to psycopg 3 (see docs/databases.md), or list the file in .perigeeignore if the app does not use it", name)
+			if !c.AllowsPsycopg2 {
+				return err
+			}
+			c.warn("%v", err)
 		}
 	}
 	switch {

@@ -20,14 +20,21 @@ func importClasses(file string, classes []string) string {
 	return fmt.Sprintf("import { %s } from %s;\n", strings.Join(names, ", "), quoteJS("./"+file))
 }
 
+// MissingClassError means that the entry point does not export one of Options.Classes.
+type MissingClassError struct{ File, Class string }
+
+func (e *MissingClassError) Error() string {
+	return fmt.Sprintf("%s does not export the Durable Object class %s: export it, or record that it was renamed or deleted, "+
+		"with a migration in the Wrangler file or under [objects] in perigee.toml", e.File, e.Class)
+}
+
 var missingExportPattern = regexp.MustCompile(`^No matching export in "(.*)" for import "(.*)"$`)
 
 // missingClassError explains the failure of the statement from importClasses. It returns nil for other problems.
 func missingClassError(problems []esbuild.Message) error {
 	for _, m := range problems {
 		if found := missingExportPattern.FindStringSubmatch(m.Text); found != nil && m.Location != nil && strings.Contains(m.Location.LineText, " as objectClass0") {
-			return fmt.Errorf("%s does not export the Durable Object class %s: export it, or record that it was renamed or deleted, "+
-				"with a migration in the Wrangler file or under [objects] in perigee.toml", found[1], found[2])
+			return &MissingClassError{File: found[1], Class: found[2]}
 		}
 	}
 	return nil

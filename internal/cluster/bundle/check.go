@@ -14,6 +14,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/schedule"
@@ -90,7 +91,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Private, old.AllowedCallers, old.AllowedSenders = false, nil, nil
 	old.Environment = perigee.Environment{}
 	old.Assets, old.Include = perigee.Assets{}, nil
-	old.WarmMore = nil
+	old.WarmMore, old.Compatibility = nil, ""
 	old.Release, old.Args, old.SQL = "", nil, nil
 	old.Blobs, old.Objects = nil, nil
 	return CheckManifest(&old, nil)
@@ -108,6 +109,9 @@ func (c *manifestChecker) addProblem(key, format string, args ...any) {
 func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	if err := perigee.CheckLabel(m.Name); err != nil {
 		c.addProblem("name", "%v", err)
+	}
+	if err := defaults.Check(m.Compatibility); m.Compatibility != "" && err != nil {
+		c.addProblem("compatibility", "%v", err)
 	}
 	if len(m.Build) > maxBuildCommandBytes {
 		c.addProblem("build", "the command has %d bytes: use at most %d, or put it in a script", len(m.Build), maxBuildCommandBytes)

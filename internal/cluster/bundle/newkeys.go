@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/schedule"
 )
@@ -88,6 +89,9 @@ func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
 		if k.level > level && k.used(m) {
 			return k.key
 		}
+	}
+	if !defaults.IsProvidedAt(m.Compatibility, level) {
+		return fmt.Sprintf("compatibility = %q", m.Compatibility)
 	}
 	return ""
 }

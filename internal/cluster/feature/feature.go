@@ -54,6 +54,9 @@ const (
 	// PreviewSecrets gives a preview the secrets that are set for all previews of its function.
 	PreviewSecrets Feature = 7
 
+	// Compatibility reports the release whose defaults a revision has.
+	Compatibility Feature = 8
+
 	// Argon2 provides all variants and inputs of Argon2 as a host call.
 	Argon2 Feature = 7
 

@@ -31,6 +31,10 @@ func (*LimitError) Limited() bool { return true }
 type Transport struct {
 	Environment perigee.Environment // selects the advice for denied requests; set it before the first request
 
+	// SendsURLHost ignores the Host of a request. GuestFiltersAddress says that the guest's own library keeps the gateway's
+	// CF-Connecting-IP from origins. Set them before the first request.
+	SendsURLHost, GuestFiltersAddress bool
+
 	egress            *Egress
 	function          string
 	outboundRules     []origin.Rule
@@ -116,7 +120,10 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	if o.Scheme != origin.Function {
 		origin.KeepRawPath(out.URL)
-		if t.keepsHost && r.Host != r.URL.Host {
+		if !t.GuestFiltersAddress && hasGatewayAddress(r.Header) {
+			delete(out.Header, connectingIPHeader)
+		}
+		if t.keepsHost && !t.SendsURLHost && r.Host != r.URL.Host {
 			out.Host = r.Host
 		}
 	}
@@ -229,6 +236,15 @@ func outgoingRequest(r *http.Request, o origin.Origin) *http.Request {
 	out.URL, out.Host, out.Close, out.RequestURI = &u, "", false, ""
 	out.Header = endToEndHeaders(r.Header)
 	return out
+}
+
+const connectingIPHeader = "Cf-Connecting-Ip"
+
+// hasGatewayAddress reports whether CF-Connecting-IP was copied from the incoming request with all other headers, as
+// proxies do. Sites behind Cloudflare reject requests that have it.
+func hasGatewayAddress(h http.Header) bool {
+	client, _, _ := strings.Cut(h.Get("X-Forwarded-For"), ",")
+	return h[gatewayHeaderPrefix+"Request-Id"] != nil && (client == "" || client == h.Get(connectingIPHeader))
 }
 
 // isHopByHopHeader reports whether a header applies to a single connection, by RFC 9110, section 7.6.1, or common

@@ -122,6 +122,44 @@ func TestHopByHopAndInternalHeadersAreNotSent(t *testing.T) {
 	}
 }
 
+func TestProxyDoesNotPassOnTheGatewaysConnectingIP(t *testing.T) {
+	addr := serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("X-Got", r.Header.Get(connectingIPHeader))
+	}))
+	e, o := loopback(t, addr, Limits{})
+	for want, header := range map[string]http.Header{
+		"":          {connectingIPHeader: {"192.0.2.7"}, "X-Forwarded-For": {"192.0.2.7, 192.0.2.7"}, "Perigee-Request-Id": {"1"}},
+		"192.0.2.7": {connectingIPHeader: {"192.0.2.7"}, "X-Forwarded-For": {"192.0.2.7"}},
+		"192.0.2.8": {connectingIPHeader: {"192.0.2.8"}, "X-Forwarded-For": {"192.0.2.7"}, "Perigee-Request-Id": {"1"}},
+	} {
+		r, _ := http.NewRequestWithContext(t.Context(), "GET", o, nil)
+		r.Header = header
+		resp, err := newTransport(t, e, o).RoundTrip(r)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+		if got := resp.Header.Get("X-Got"); got != want {
+			t.Errorf("%v: the origin got %q, want %q", header, got, want)
+		}
+	}
+}
+
+func TestFunctionWithEarlierDefaultsSendsTheHostOfTheURL(t *testing.T) {
+	e, o := loopback(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { w.Header().Set("X-Got", r.Host) })), Limits{})
+	r, _ := http.NewRequestWithContext(t.Context(), "GET", o, nil)
+	transport := newTransport(t, e, o)
+	r.Host, transport.SendsURLHost = "tenant.test", true
+	resp, err := transport.RoundTrip(r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	resp.Body.Close()
+	if got := resp.Header.Get("X-Got"); got != r.URL.Host {
+		t.Errorf("the origin got the host %q", got)
+	}
+}
+
 // gRPC needs HTTP/2 with any origin scheme, and its servers require "TE: trailers".
 func TestGRPCUsesHTTP2WithTrailers(t *testing.T) {
 	s := httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

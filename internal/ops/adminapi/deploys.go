@@ -126,3 +126,8 @@ func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 	}
 	control.WriteJSON(w, http.StatusOK, struct{}{})
 }
+
+// serveCompatibility answers any key, because a key for previews needs the release of production.
+func (api *Deploys) serveCompatibility(r *http.Request) (any, error) {
+	return api.Deployer.Compatibility(r.Context(), r.PathValue("name"), perigee.RevisionID(r.URL.Query().Get("revision"))), nil
+}

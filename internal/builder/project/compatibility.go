@@ -1,0 +1,36 @@
+package project
+
+import (
+	"cmp"
+	"fmt"
+
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// load reads the project in dir. file is the entry point if no configuration names one; "" = detect it.
+//
+// If neither the project nor the options name a release, the project may belong to a function of any release. It then
+// gets the newest defaults with which it loads.
+func load(dir, file string, o Options) (*Project, error) {
+	p, refusal := loadAs(dir, file, o, cmp.Or(o.Compatibility, defaults.Current))
+	if refusal == nil || o.Compatibility != "" {
+		return p, refusal
+	}
+	for release := defaults.Previous(defaults.Current); release != ""; release = defaults.Previous(release) {
+		if p, err := loadAs(dir, file, o, release); err == nil {
+			p.refusalOfNewDefaults = refusal
+			return p, nil
+		}
+	}
+	return nil, refusal
+}
+
+// compatibilityWarnings says why a project that names no release cannot have the newest defaults.
+func (p *Project) compatibilityWarnings() []string {
+	if p.refusalOfNewDefaults == nil {
+		return nil
+	}
+	return []string{fmt.Sprintf("this project needs the defaults of release %s, so a new function is refused without compatibility = %[1]q in %s: %v",
+		p.Manifest.Compatibility, bundle.ManifestName, p.refusalOfNewDefaults)}
+}

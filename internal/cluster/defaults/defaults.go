@@ -1,0 +1,74 @@
+// Package defaults lists the defaults that releases have changed, and decides which of them apply to a function. It does
+// no I/O.
+//
+// Manifest.Compatibility names the release whose defaults a revision has. If the project does not set it, the deploy takes
+// it over from the function's current revision.
+//
+// To change a default, add a line to the table below, and put the new behavior behind its AppliesTo, in the builder or
+// on the node. Then regenerate docs/compatibility.md with `go test ./internal/cluster/defaults -update`. A fix for data
+// loss, for security or for a wrong result applies to every function and gets no line.
+package defaults
+
+import (
+	"cmp"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// The changed defaults, oldest first: the release, the functions that can notice, the new behavior and the earlier one.
+var (
+	RoutesFollowData  = add("0.4", anyFunction, "Without `near`, each route runs where its measured round trips are shortest", "It runs near its clients")
+	ProcfileRelease   = add("0.4", anyFunction, "The `release:` line of a `Procfile` runs in each deploy", "It is ignored")
+	PlatformUserAgent = add("0.4", isJavaScript, "`fetch` and `node:http` send the `User-Agent` of the program's platform, which may be none", "They send `Go-http-client`")
+	WranglerSecrets   = add("0.4", isJavaScript, "A Wrangler project that lists no secrets gets all that are set for it", "It gets none")
+	PagesDetection    = add("0.4", isJavaScript, "`_worker.js` or `functions/` makes a project without a Wrangler file a Pages project", "Any other entry point takes precedence")
+	PagesResponses    = add("0.4", hasAssets, "The static files of a Pages project have the headers and redirects of Pages", "They have those of a Worker's assets")
+	RequestHost       = add("0.4", isModule, "Go's HTTP client sends `Request.Host`, which a reverse proxy copies from its client", "It sends the URL's host")
+	Psycopg2Refused   = add("0.4", isPython, "A file that imports psycopg2 fails the deploy", "The import fails when it runs")
+)
+
+// Change is a default that a release has changed.
+type Change struct {
+	Release     string
+	Now, Before string // one sentence each, without the period
+
+	concerns func(*perigee.Manifest) bool // only selects the changes that a deploy mentions
+}
+
+// table is not modified after the package has been initialized.
+var table []*Change
+
+func add(release string, concerns func(*perigee.Manifest) bool, now, before string) *Change {
+	c := &Change{Release: release, Now: now, Before: before, concerns: concerns}
+	table = append(table, c)
+	return c
+}
+
+// AppliesTo reports whether a function has the new behavior. Nodes treat every revision without a recorded release as
+// 0.4 did, because the defaults in which 0.3 differs are already part of its manifest and its bundle.
+func (c *Change) AppliesTo(m *perigee.Manifest) bool {
+	return rank(cmp.Or(m.Compatibility, LastUnrecorded)) >= rank(c.Release)
+}
+
+// Between returns the changes that a function could notice if it were raised from one release to another.
+func Between(m *perigee.Manifest, from, to string) []*Change {
+	return slices.DeleteFunc(slices.Clone(table), func(c *Change) bool {
+		return rank(c.Release) <= rank(from) || rank(c.Release) > rank(to) || !c.concerns(m)
+	})
+}
+
+// Select gives a manifest the defaults of a release, including those that are values of other keys.
+func Select(m *perigee.Manifest, release string) {
+	m.Compatibility = release
+	if !RoutesFollowData.AppliesTo(m) {
+		m.Placement.Near = cmp.Or(m.Placement.Near, perigee.NearClient)
+	}
+}
+
+func anyFunction(*perigee.Manifest) bool    { return true }
+func isModule(m *perigee.Manifest) bool     { return m.Source == "" }
+func isPython(m *perigee.Manifest) bool     { return strings.HasSuffix(m.Source, ".py") }
+func isJavaScript(m *perigee.Manifest) bool { return !isModule(m) && !isPython(m) }
+func hasAssets(m *perigee.Manifest) bool    { return !m.Assets.IsZero() }
