@@ -157,7 +157,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 				q.header[name] = lines
 			}
 		}
-		if !keyed(headerForwardedFor) {
+		if !keyed(headerForwardedFor) && !keyed(headerConnectingIP) {
 			q.meta.clientIP = ""
 		}
 		if !keyed(headerClientCountry) {

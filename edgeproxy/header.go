@@ -33,6 +33,7 @@ const (
 	headerClientCountry  = "Perigee-Client-Country" // ISO 3166-1 alpha-2; absent where it is not known
 	headerClientRegion   = "Perigee-Client-Region"  // the client's region; absent if unknown
 	headerForwardedFor   = "X-Forwarded-For"
+	headerConnectingIP   = "Cf-Connecting-Ip" // the same address, for programs that were written to run behind Cloudflare
 	headerForwardedProto = "X-Forwarded-Proto"
 	headerForwardedHost  = "X-Forwarded-Host"
 )
@@ -108,7 +109,7 @@ func isFunctionOnlyHeader(name string) bool {
 		name = dashedHeaderName(name)
 	}
 	switch name {
-	case HeaderService, "Cf-Connecting-Ip", "Cf-Connecting-Ipv6", "Cf-Pseudo-Ipv4", "Cf-Ipcountry", "Cf-Ray", "X-Vercel-Forwarded-For", "X-Vercel-Proxied-For":
+	case HeaderService, headerConnectingIP, "Cf-Connecting-Ipv6", "Cf-Pseudo-Ipv4", "Cf-Ipcountry", "Cf-Ray", "X-Vercel-Forwarded-For", "X-Vercel-Proxied-For":
 		return true
 	}
 	return strings.HasPrefix(name, "X-Vercel-Ip-")
@@ -145,7 +146,7 @@ func checkHeaderLimits(r *http.Request) string {
 
 // forwardableHeaders returns the client headers that are passed to the function. The value slices are shared with h.
 func forwardableHeaders(h http.Header) http.Header {
-	out := make(http.Header, len(h)+6) // leave room for addGuestHeaders
+	out := make(http.Header, len(h)+7) // leave room for addGuestHeaders
 	for name, values := range h {
 		if name != "" && !isStrippedClientHeader(name) {
 			out[name] = values

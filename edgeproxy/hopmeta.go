@@ -297,7 +297,7 @@ func dropInternalHeaders(h http.Header) {
 
 // addGuestHeaders adds the headers that tell the guest about the client and the request's route.
 func (f *requestMeta) addGuestHeaders(h http.Header, region perigee.Region, host string) {
-	values := make([]string, 0, 9) // one allocation for all values
+	values := make([]string, 0, 10) // one allocation for all values
 	set := func(name, value string) {
 		values = append(values, value)
 		h[name] = values[len(values)-1 : len(values) : len(values)]
@@ -321,5 +321,6 @@ func (f *requestMeta) addGuestHeaders(h http.Header, region perigee.Region, host
 	set(headerForwardedHost, host)
 	if f.clientIP != "" {
 		set(headerForwardedFor, f.clientIP)
+		set(headerConnectingIP, f.clientIP)
 	}
 }

@@ -52,6 +52,7 @@ func TestGuestNeverSeesForgedHeaders(t *testing.T) {
 	want := map[string]string{
 		"Perigee-Region": "fra", "Perigee-Entry-Region": "fra", "Perigee-Client-Region": "fra", "Perigee-Request-Id": receiptOf(t, rec.Header()).ID,
 		"X-Forwarded-For": "192.0.2.7", "X-Forwarded-Proto": "http", "X-Forwarded-Host": "Hello.Example.com.:8443", "X-Mine": "kept",
+		"Cf-Connecting-Ip": "192.0.2.7",
 	}
 	for name, values := range seen.Header {
 		if len(values) != 1 || values[0] != want[name] {
