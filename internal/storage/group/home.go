@@ -20,7 +20,7 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) {
 		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", function)
 	}
 	if len(claims) == 0 {
-		return nil, fmt.Errorf("the state of %s has no primary node yet: buckets become available once a revision that declares them is deployed", function)
+		return nil, fmt.Errorf("the state of %s has no primary node yet: it gets one when its first deploy finishes, so this is harmless in the test request of that deploy", function)
 	}
 	h := claims[0]
 	if primaryAndStandbyRemoved(v, h) {
