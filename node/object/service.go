@@ -6,6 +6,15 @@
 //
 // An object that is awake or has sockets has one goroutine, and a term with such objects has one that watches it. Each end
 // of a link between nodes has two, until the link has been idle for a minute. Nothing else runs.
+//
+// Objects belong to one Raft term. When it ends, the primary tells each link which calls no instance has seen, and only
+// those are sent again.
+//
+// A WebSocket is a channel too. The node that ran the Worker terminates the protocol and joins the connection to the
+// channel (mailbox/join.go), so the Worker's instance ends.
+//
+// The mailbox keeps sockets, tags and attachments, so hibernation only drops the instance. An awake object is charged for
+// its private pages, and the least recently used idle one sleeps first when memory is short.
 package object
 
 import (

@@ -9,6 +9,14 @@
 // barrier has one while it is in flight. They all end with the term, or with Close.
 //
 // The commands of operators travel to the primary as POST /objectdb/FUNCTION/OPERATION.
+//
+// Host operations are synchronous, and borrow a sqlrun connection that objects share. A Ticket completes with the commit of
+// the writes before it. A response or call that follows no write waits for a Barrier instead. If either fails, the storage
+// fails and the instance is destroyed.
+//
+// An alarm stays stored until its handler's last transaction deletes it, so a new primary repeats it. Package store names
+// objects with blobs and counts them per namespace, so no listing or sweep walks them. An object without pages or an alarm
+// is deleted.
 package objectdb
 
 import (

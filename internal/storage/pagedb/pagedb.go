@@ -8,6 +8,17 @@
 // A batch belongs to one Raft term and is never forwarded. It has no timeout, so it cannot be applied after its failure
 // was reported, except by the next leader. Each database with unconfirmed batches has one goroutine, which ends with them
 // or with the leadership.
+//
+// File.Confirm also proves that the node still leads, which a writer's own commit does at no extra cost. A batch contains
+// the old bytes of each page XOR the new ones. Only the primary runs SQL, so random() and SQLite versions cannot make
+// replicas differ. A planned handover first lets running transactions finish.
+//
+// Package store applies the differences to pages that are rows of the function's database, and keeps them as history,
+// because XOR also undoes. Above 256 pages, a transaction is staged invisibly in parts, published by its last entry, and
+// merged by later sweeps.
+//
+// SQLite validates its caches by two counters in the file header, which can repeat after a lost batch or a promotion.
+// pagedb shows them with another shift in each history, so a connection inside a guest drops its caches by itself.
 package pagedb
 
 import (
