@@ -14,6 +14,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         return body
 
     def do_GET(self):
+        del self.headers['CF-Connecting-IP']  # a known difference: proxies passed it on only until release 0.3
         headers = sorted(f'{name.lower()}: {value}' for name, value in self.headers.items())
         text = '\n'.join([f'the origin got {self.command} {self.path} {self.body()}', *headers])
         self.send_response_only(200)
