@@ -93,6 +93,8 @@ type Bucket struct {
 	Size    Bytes    `toml:"size" json:"size,omitempty"`       // disk space limit; 0 = unlimited
 	Store   string   `toml:"store" json:"store,omitempty"`     // StoreNATS for an external NATS cluster; "" = stored on the Perigee nodes
 	Reads   string   `toml:"reads" json:"reads,omitempty"`     // overrides Manifest.Reads; "" = the function's setting
+
+	StoredAs string `toml:"stored_as" json:"stored_as,omitempty"` // name under which the data is stored, which a renamed bucket keeps; "" = its name
 }
 
 // Values of Manifest.Replication.

@@ -12,6 +12,11 @@ type Database struct {
 	ID               string   `toml:"id" json:"id,omitempty"`                               // Wrangler's database_id; only one function may own a database with this ID
 	Function         string   `toml:"function" json:"function,omitempty"`                   // the function that owns the database; "" = this one
 	AllowedFunctions []string `toml:"allowed_functions" json:"allowed_functions,omitempty"` // other functions that may bind it; * is a wildcard
+
+	History     Duration `toml:"history" json:"history,omitempty"`           // how long earlier versions can be restored; 0 = the default
+	HistorySize Bytes    `toml:"history_size" json:"history_size,omitempty"` // size limit of those versions; 0 = the default
+
+	StoredAs string `toml:"stored_as" json:"stored_as,omitempty"` // name under which the data is stored, which a renamed database keeps; "" = its name
 }
 
 // BlobStore configures a store of files, which is kept where the function's placement allows.
@@ -19,6 +24,8 @@ type BlobStore struct {
 	Binding string `toml:"binding" json:"binding,omitempty"` // name in a JavaScript program's env; "" = the store's name
 	Store   string `toml:"store" json:"store,omitempty"`     // "s3:NAME" for an S3 service of the node configuration; "" = stored on the Perigee nodes
 	Size    Bytes  `toml:"size" json:"size,omitempty"`       // size limit on the Perigee nodes; 0 = the default
+
+	StoredAs string `toml:"stored_as" json:"stored_as,omitempty"` // name under which the data is stored, which a renamed store keeps; "" = its name
 }
 
 // ObjectClass configures a class of Durable Objects. Its objects run and are stored at the function's primary.

@@ -18,7 +18,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
-		Full: n.disk.Full, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
+		Full: n.disk.Full, Room: n.disk.Room, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
 		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
 	n.initSQL()

@@ -40,6 +40,8 @@ type Config struct {
 
 	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
+	// Room returns the bytes that can be written before the disk counts as full. It is optional.
+	Room func() int64
 	// RTT returns the measured round-trip time to a node. It is optional.
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Upgrading reports that the process that this one replaces is still running. It is optional.
@@ -75,7 +77,7 @@ func New(c Config) *Service {
 	s.kind = s.newKind()
 	s.groups = group.New(group.Config{
 		Dir: c.Dir, Socket: c.Socket, Self: c.Self, View: c.View, Watch: c.Watch, Control: c.Control, Bulk: c.Bulk, Peer: c.Peer,
-		Claim: c.Claim, Full: c.Full, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
+		Claim: c.Claim, Full: c.Full, Room: c.Room, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
 		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader,
 	})
 	s.kind.Routes = s.peerRoutes()

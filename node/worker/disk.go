@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"math"
 	"path/filepath"
 	"sync"
 	"sync/atomic"
@@ -192,6 +193,17 @@ func (d *Disk) State() (free float64, full bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	return float64(d.freeBytes), d.fullCause != ""
+}
+
+// Room returns the free bytes beyond the reserve. If they are unknown, it assumes that there are enough.
+func (d *Disk) Room() int64 {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	free, err := d.fs.Free(d.dir)
+	if err != nil {
+		return math.MaxInt64
+	}
+	return max(0, int64(free)-int64(d.reservedBytes))
 }
 
 // Full returns an error if the disk is full.

@@ -22,6 +22,7 @@ import (
 type Database struct {
 	Client         *admin.Client
 	Function, Name string
+	NoUndo         bool // Import, Restore and Migrate end the history instead of keeping the earlier version
 }
 
 func (d Database) String() string { return "database " + d.Name + " of " + d.Function }
@@ -33,6 +34,18 @@ func (d Database) call(ctx context.Context, method, operation string, query url.
 	}
 	defer response.Close()
 	return json.NewDecoder(response).Decode(result)
+}
+
+func (d Database) changeQuery(query url.Values) url.Values {
+	if d.NoUndo {
+		query.Set("no-undo", "true")
+	}
+	return query
+}
+
+// History describes the versions that can be restored.
+func (d Database) History(ctx context.Context) (h sqlapi.History, err error) {
+	return h, d.call(ctx, http.MethodGet, "history", nil, nil, &h)
 }
 
 // Bookmark returns the database's position at a point, which is a time or a bookmark, or its current position for "".
@@ -50,12 +63,12 @@ func (d Database) Import(ctx context.Context, file io.Reader) (r sqlapi.Replacem
 	if _, err := d.Bookmark(ctx, ""); err != nil { // so that no data is sent to a node that may not have it
 		return r, err
 	}
-	return r, d.call(ctx, http.MethodPost, "import", nil, io.NopCloser(file), &r)
+	return r, d.call(ctx, http.MethodPost, "import", d.changeQuery(url.Values{}), io.NopCloser(file), &r)
 }
 
 // Restore returns the database to a time or a bookmark.
 func (d Database) Restore(ctx context.Context, point string) (r sqlapi.Replacement, err error) {
-	return r, d.call(ctx, http.MethodPost, "restore", url.Values{"at": {point}}, nil, &r)
+	return r, d.call(ctx, http.MethodPost, "restore", d.changeQuery(url.Values{"at": {point}}), nil, &r)
 }
 
 // EraseHistory deletes the earlier versions of the database.
@@ -79,7 +92,7 @@ func (d Database) Migrate(ctx context.Context, all []sqlapi.Migration) (report s
 		return report, err
 	}
 	body, _ := json.Marshal(all) // only strings
-	return report, d.call(ctx, http.MethodPost, "migrations", nil, bytes.NewReader(body), &report)
+	return report, d.call(ctx, http.MethodPost, "migrations", d.changeQuery(url.Values{}), bytes.NewReader(body), &report)
 }
 
 // WithScratchFile calls use with the name of a file in a private directory, which is deleted afterwards.

@@ -9,6 +9,7 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+	"time"
 
 	"golang.org/x/text/unicode/norm"
 
@@ -19,6 +20,8 @@ import (
 const (
 	maxDatabases     = 32
 	minDatabaseSize  = perigee.MiB
+	minHistoryAge    = perigee.Duration(time.Hour)
+	maxHistoryAge    = perigee.Duration(3650 * 24 * time.Hour)
 	maxDatabaseLabel = 128 // bytes of a binding, an ID or a table name
 
 	migrationsPrefix = "migrations/"
@@ -64,6 +67,12 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		if d.Size != 0 && d.Size < minDatabaseSize {
 			c.addProblem(key+".size", "%s is too small: use %s or more", d.Size, minDatabaseSize)
 		}
+		if d.History != 0 && (d.History < minHistoryAge || d.History > maxHistoryAge) {
+			c.addProblem(key+".history", `%s is out of range: use "1h" to "3650d"`, d.History)
+		}
+		if d.HistorySize != 0 && d.HistorySize < minDatabaseSize {
+			c.addProblem(key+".history_size", "%s is too small: use %s or more", d.HistorySize, minDatabaseSize)
+		}
 		if err := checkPath(d.Migrations); d.Migrations != "" && cleanPath(d.Migrations) != "." && err != nil {
 			c.addProblem(key+".migrations", "%v", err)
 		}
@@ -79,6 +88,9 @@ func (c *manifestChecker) checkBorrowedDatabase(key, self string, d perigee.Data
 		c.addProblem(key+".function", "%v", err)
 	} else if d.Function == self {
 		c.addProblem(key+".function", "this key names another function that owns the database: remove it")
+	}
+	if d.History != 0 || d.HistorySize != 0 || d.StoredAs != "" {
+		c.addProblem(key, "only the owner sets history, history_size and stored_as: move them to the manifest of %s", quote(d.Function))
 	}
 	if d.Size != 0 || d.Migrations != "" || d.MigrationsTable != "" || len(d.AllowedFunctions) > 0 {
 		c.addProblem(key, "only the owner sets size, migrations, migrations_table and allowed_functions: move them to the manifest of %s", quote(d.Function))

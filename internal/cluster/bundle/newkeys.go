@@ -71,6 +71,9 @@ var manifestKeyLevels = []struct {
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 	{7, "assets (the defaults of Cloudflare Pages)", func(m *perigee.Manifest) bool { return m.Assets.Pages }},
 	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
+	{8, "sql.*.history or history_size", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.History != 0 || d.HistorySize != 0 })
+	}},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

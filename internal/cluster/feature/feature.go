@@ -37,6 +37,8 @@ const (
 	Blobs Feature = 7
 	// Objects applies the Raft commands of Durable Objects, and runs them.
 	Objects Feature = 7
+	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
+	UndoPoints Feature = 8
 
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel

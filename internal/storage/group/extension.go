@@ -10,8 +10,7 @@ import (
 )
 
 // A member would stop at a command that it does not know. The first command of a store.Extension therefore waits until all
-// members support it, and afterwards no other node becomes a member. Read replicas need no check, because they are as new
-// as all extensions.
+// members support it, and afterwards no other node becomes a member or a read replica.
 
 var extensionFeatures = []struct {
 	extension store.Extension
@@ -21,6 +20,7 @@ var extensionFeatures = []struct {
 	{store.Objects, feature.Objects, "Durable Objects"}, // first, because they use Databases too
 	{store.Databases, feature.Databases, "SQL databases"},
 	{store.Blobs, feature.Blobs, "blob stores"},
+	{store.Undo, feature.UndoPoints, "undo points and history limits"},
 }
 
 // unsupportedExtension names an extension that a node's release lacks, or returns "". p may be nil.

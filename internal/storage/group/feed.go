@@ -283,6 +283,10 @@ func (s *Service) readPosition(r *http.Request, peer perigee.NodeClaims) (p repl
 	if err := s.checkReadReplica(s.cfg.View(), r.PathValue("function"), peer); err != nil {
 		return p, err
 	}
+	v := s.cfg.View()
+	if name := unsupportedExtension(v.Observed.Nodes[peer.ID], s.extensionsOf(v, r.PathValue("function"))); name != "" {
+		return p, Errorf(http.StatusGone, "%s need a newer release on %s: upgrade that node", name, peer.ID)
+	}
 	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<10)).Decode(&p); err != nil {
 		return p, Errorf(http.StatusBadRequest, "invalid position: %v", err)
 	}

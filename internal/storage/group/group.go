@@ -49,6 +49,8 @@ type Config struct {
 	Fallback func(*perigee.View, *perigee.Function) *perigee.Manifest
 	// Legacy returns the reader of earlier releases' data. New calls it once.
 	Legacy func(*Service) Legacy
+	// Room returns the bytes that can be written before the disk counts as full. It is optional.
+	Room func() int64
 	// RTT returns the measured round-trip time to a node. It is optional.
 	RTT func(perigee.NodeID) (time.Duration, bool)
 	// Upgrading reports that the process that this one replaces is still running. It is optional.

@@ -50,6 +50,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 		"POST /state/replace/{function}":        s.serveStandbyTakeover,
 		"POST /state/reinstate/{function}/{id}": s.serveReinstate,
 		"POST /state/discard/{function}/{id}":   s.serveDiscard,
+		"GET /state/room":                       s.serveRoom,
 		"GET /state/report":                     s.serveReport,
 		"GET /state/replication/{function}":     s.serveReplication,
 		"POST /state/raft/{kind}/{function...}": s.serveReplica,

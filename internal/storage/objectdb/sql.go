@@ -142,7 +142,12 @@ func (st *Storage) start() error {
 	}
 	if failure == nil {
 		st.endTransaction()
-		st.guest.Await(func() { _, _, failure = st.file.Restore(st.ctx, pagedb.Point{Bookmark: target}) })
+		st.guest.Await(func() {
+			failure = st.file.KeepUndoPoint(st.ctx)
+			if failure == nil {
+				_, _, failure = st.file.Restore(st.ctx, pagedb.Point{Bookmark: target})
+			}
+		})
 		if failure != nil && !errors.Is(failure, pagedb.ErrNoHistory) {
 			return st.broken(failure)
 		}

@@ -124,6 +124,7 @@ func (d *database) propose(b *batch) error {
 		if op.Pages.Reset = p.reset && staged == 0; p.reset || b.layers.alarm() != nil {
 			op.Key = b.layers[len(b.layers)-1].name
 		}
+		op.Pages.NoHistory = slices.ContainsFunc(b.layers, func(l *layer) bool { return l.noHistory })
 		large := len(p.remaining) > 0
 		if large {
 			op.Kind = store.OpStagePages

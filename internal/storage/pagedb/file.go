@@ -27,6 +27,7 @@ type Options struct {
 	LockTimeout time.Duration // wait for the write lock
 	IdleTimeout time.Duration // time between two calls of a writer; enforced only while another writer waits
 	Timeout     time.Duration // whole transaction
+	Undo        Undo
 
 	// These are for a Durable Object.
 	Term uint64 // the only Raft term in which the file may be used; 0 = any

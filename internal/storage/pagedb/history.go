@@ -3,6 +3,7 @@ package pagedb
 import (
 	"context"
 	"fmt"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -79,12 +80,18 @@ func (f *File) resolve(p Point) (Bookmark, error) {
 		if b.Number != f.bookmark.Number {
 			return b, fmt.Errorf("%w: bookmark %s is from before a promotion or the restore of a backup, or from another database: give a time instead", ErrNoHistory, b)
 		}
-		if b.Version < d.Oldest || b.Version > d.Version {
+		isTarget := func(u store.UndoPoint) bool { return u.Version == b.Version }
+		if b.Version < d.Oldest && !slices.ContainsFunc(f.view.UndoPoints(d), isTarget) || b.Version > d.Version {
 			return b, fmt.Errorf("%w: its bookmarks range from %s to %s", ErrNoHistory, Bookmark{b.Number, d.Oldest}, f.bookmark)
 		}
 		return b, nil
 	}
 	if p.Time.Before(d.OldestTime) {
+		for _, u := range f.view.UndoPoints(d) {
+			if !p.Time.Before(u.Modified) && p.Time.Before(u.Replaced) {
+				return Bookmark{f.bookmark.Number, u.Version}, nil
+			}
+		}
 		return b, fmt.Errorf("%w: it starts at %s", ErrNoHistory, d.OldestTime.Format(time.RFC3339Nano))
 	}
 	b = f.bookmark
@@ -106,8 +113,8 @@ func (f *File) rewind(ctx context.Context, p Point) (Bookmark, error) {
 		return target, err
 	}
 	page := make([]byte, PageSize)
-	for c := range f.view.Changes(f.stored, true) {
-		if c.Version <= target.Version || ctx.Err() != nil {
+	for c := range f.view.ChangesBackTo(f.stored, target.Version) {
+		if ctx.Err() != nil {
 			break
 		}
 		for number, runs := range c.Diff.Pages() {
@@ -135,13 +142,17 @@ func (f *File) Restore(ctx context.Context, p Point) (before, after Bookmark, er
 // EraseHistory makes the present version the oldest one that can be restored. The replicas erase the earlier ones from
 // their files shortly afterwards.
 func (f *File) EraseHistory(ctx context.Context) error {
+	return f.changeHistory(ctx, store.OpEraseHistory)
+}
+
+func (f *File) changeHistory(ctx context.Context, kind store.OpKind) error {
 	if f.set == nil {
 		return ErrReadOnly
 	}
 	if _, serves := termOf(f.key.group); !serves {
 		return replica.ErrNotLeader
 	}
-	c := &store.Command{ID: store.NewRequestID(time.Now()), Ops: []store.Op{{Kind: store.OpEraseHistory, Bucket: f.key.name}}}
+	c := &store.Command{ID: store.NewRequestID(time.Now()), Ops: []store.Op{{Kind: kind, Bucket: f.key.name}}}
 	_, err := f.set.cfg.Write(ctx, f.key.group, c, false)
 	return err
 }

@@ -21,6 +21,8 @@ type layer struct {
 	pages map[uint32]location
 	floor uint32 // pages from here on were cut off, and are zero unless they are in pages
 
+	noHistory bool // see store.PageChange.NoHistory
+
 	// These are for a Durable Object.
 	alarm *store.Alarm // nil if the transaction leaves it alone
 	name  string

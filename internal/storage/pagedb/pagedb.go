@@ -62,12 +62,16 @@ var (
 // aborted returns ErrAborted with a cause.
 func aborted(cause error) error { return fmt.Errorf("%w: %w", ErrAborted, cause) }
 
-// Config holds the dependencies of a Set. Both are optional.
+// Config holds the dependencies of a Set. All are optional.
 type Config struct {
 	// Write commits a command, like group.Service.Write. The default is Group.Propose.
 	Write func(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error)
 	// CheckSpace returns an error while a database may not grow.
 	CheckSpace func(replica.Status) error
+	// CheckRoom returns an error if a write of some size would fill a disk.
+	CheckRoom func(status replica.Status, size int64) error
+	// WithoutUndo returns the nodes whose release lacks store.Undo.
+	WithoutUndo func() []string
 }
 
 // Set holds the locks and batches of the databases whose primary is this node. Its methods are safe for concurrent use.
@@ -115,6 +119,12 @@ func NewSet(c Config) *Set {
 	}
 	if c.CheckSpace == nil {
 		c.CheckSpace = func(replica.Status) error { return nil }
+	}
+	if c.CheckRoom == nil {
+		c.CheckRoom = func(replica.Status, int64) error { return nil }
+	}
+	if c.WithoutUndo == nil {
+		c.WithoutUndo = func() []string { return nil }
 	}
 	return &Set{cfg: c, databases: map[databaseKey]*database{}}
 }

@@ -255,6 +255,9 @@ func (f *File) Commit() error {
 	if f.dirty == nil {
 		return nil
 	}
+	if err := f.prepareUndo(); err != nil {
+		return err
+	}
 	if err := f.checkSpace(); err != nil {
 		return err
 	}

@@ -19,7 +19,7 @@ func (f *File) administer(ctx context.Context, write bool, work func() error) er
 	}
 	o := f.options
 	defer f.SetOptions(o)
-	f.SetOptions(Options{MaxSize: o.MaxSize, LockTimeout: -1, IdleTimeout: -1, Timeout: -1})
+	f.SetOptions(Options{MaxSize: o.MaxSize, Undo: o.Undo, LockTimeout: -1, IdleTimeout: -1, Timeout: -1})
 	if err := f.Begin(ctx, write); err != nil {
 		return err
 	}
@@ -66,7 +66,7 @@ func (f *File) export(ctx context.Context, w io.Writer) error {
 }
 
 // Import replaces the contents of the database with a SQLite file. It reads the whole file before it takes the write lock.
-// Restoring the bookmark before undoes the import, as far as the size of the history allows.
+// Restoring the bookmark before undoes the import, as far as Options.Undo allows.
 func (f *File) Import(ctx context.Context, r io.Reader) (before, after Bookmark, err error) {
 	var limit int64
 	if err := f.administer(ctx, false, func() error { limit = f.sizeLimit(f.stored); return nil }); err != nil {

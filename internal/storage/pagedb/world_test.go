@@ -26,6 +26,8 @@ type world struct {
 	set   *pagedb.Set
 
 	full      atomic.Bool
+	room      atomic.Int64 // 0 = no limit
+	outdated  []string
 	intercept atomic.Pointer[func(*store.Command) error] // runs before each proposal, which an error replaces
 }
 
@@ -60,6 +62,13 @@ func newWorld(t *testing.T, dir string) *world {
 				}
 			}
 			return g.Propose(ctx, c)
+		},
+		WithoutUndo: func() []string { return w.outdated },
+		CheckRoom: func(_ replica.Status, size int64) error {
+			if room := w.room.Load(); room != 0 && size > room {
+				return errors.New("no room")
+			}
+			return nil
 		},
 		CheckSpace: func(replica.Status) error {
 			if w.full.Load() {

@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -45,7 +46,12 @@ type Service struct {
 // New returns a Service, and registers it with the groups.
 func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
-	s.set = pagedb.NewSet(pagedb.Config{Write: s.write, CheckSpace: c.Groups.CheckSpace})
+	s.set = pagedb.NewSet(pagedb.Config{
+		Write:       s.write,
+		CheckSpace:  c.Groups.CheckSpace,
+		CheckRoom:   c.Groups.CheckRoom,
+		WithoutUndo: func() []string { return feature.Lacking(c.View(), feature.UndoPoints) },
+	})
 	s.kind = &group.Kind{
 		PeerPath: "/sqlfile", ProcessPath: "/sqlfile",
 		Forward: func(_, _ *http.Request) {}, FromPeer: s.receive, FromProcess: s.receive,

@@ -65,6 +65,10 @@ func owned(m *perigee.Manifest, name string) (d perigee.Database, ok bool) {
 	return d, ok && d.Function == ""
 }
 
+func historyLimits(d perigee.Database) store.Limits {
+	return store.Limits{Age: time.Duration(d.History), Size: int64(d.HistorySize)}
+}
+
 // changes returns the operations that make the stored databases match the declarations.
 func (ds declarations) changes(stored []*store.Database, now time.Time) (ops []store.Op) {
 	configure := func(name string, d perigee.Database) {
@@ -78,6 +82,8 @@ func (ds declarations) changes(stored []*store.Database, now time.Time) (ops []s
 		switch {
 		case declared && (int64(d.Size) != db.MaxSize || !db.Removed.IsZero()):
 			configure(db.Name, d)
+		case declared && ds.fallback == nil && historyLimits(d) != db.History: // a failed rollout could not undo lower limits
+			ops = append(ops, store.Op{Kind: store.OpLimitHistory, Bucket: db.Name, Limits: historyLimits(d)})
 		case declared:
 		case db.Created.Before(ds.previewEnded), !db.Removed.IsZero() && now.Sub(db.Removed) > RemovedRetention:
 			ops = append(ops, store.Op{Kind: store.OpDropDatabase, Bucket: db.Name})

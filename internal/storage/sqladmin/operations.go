@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -37,7 +38,10 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if i < 0 && !c.Declared {
 		return nil, errNoDatabase(c)
 	}
-	var options pagedb.Options
+	options := pagedb.Options{Undo: pagedb.UndoAssured}
+	if c.NoUndo {
+		options.Undo = pagedb.UndoNever
+	}
 	if fn := v.Desired.Functions[c.Function]; fn != nil {
 		options.MaxSize = int64(fn.Live.Manifest.SQL[c.Database].Size)
 	}
@@ -60,6 +64,10 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 		result = b.String()
 	case Import, Restore:
 		result, err = replace(ctx, c, f, point)
+	case History:
+		result, err = history(ctx, f)
+	case KeepUndoPoint:
+		err = f.KeepUndoPoint(ctx)
 	case EraseHistory:
 		err = f.EraseHistory(ctx)
 	case Delete:
@@ -123,17 +131,41 @@ func replace(ctx context.Context, c Command, f *pagedb.File, p pagedb.Point) (r 
 	if err != nil {
 		return r, err
 	}
-	if _, err := f.Resolve(ctx, pagedb.Point{Bookmark: before}); err == nil { // a large change may not fit into the history
+	if _, err := f.Resolve(ctx, pagedb.Point{Bookmark: before}); err == nil {
 		r.Before = before.String()
 	}
 	r.After = after.String()
+	h, _ := history(ctx, f) // the change is made, so a failure only leaves Until unknown
+	for _, p := range h.UndoPoints {
+		if p.Bookmark == r.Before {
+			r.Until = p.Until
+		}
+	}
 	return r, nil
+}
+
+func history(ctx context.Context, f *pagedb.File) (sqlapi.History, error) {
+	r, err := f.Reach(ctx)
+	h := sqlapi.History{Since: r.Since, Bytes: r.Bytes, MaxAge: perigee.Duration(r.Limits.Age), MaxBytes: r.Limits.Size, UndoPoints: []sqlapi.UndoPoint{}}
+	for _, p := range r.Points {
+		h.UndoPoints = append(h.UndoPoints, sqlapi.UndoPoint{
+			Bookmark: pagedb.Bookmark{Number: r.Oldest.Number, Version: p.Version}.String(),
+			Bytes:    int64(p.Pages) * pagedb.PageSize,
+			Replaced: p.Replaced,
+			Until:    p.Expires,
+		})
+	}
+	return h, err
 }
 
 // explain returns a final error for the operator.
 func explain(c Command, err error) error {
 	status, advice := http.StatusConflict, ""
 	switch known, ok := errors.AsType[*group.StatusError](err); {
+	case errors.As(err, new(pagedb.NoUndoError)):
+		status, advice = http.StatusInsufficientStorage, ", or save an export and proceed with --no-undo"
+	case errors.Is(err, pagedb.ErrNoHistory):
+		advice = "; `perigee sql history` lists what can be restored"
 	case errors.Is(err, pagedb.ErrFull):
 		status = http.StatusInsufficientStorage
 	case ok:

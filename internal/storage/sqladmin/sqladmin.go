@@ -41,16 +41,19 @@ type Command struct {
 	At                 string    // a bookmark or a time in RFC 3339 format; "" = now
 	File               io.Reader // for Import
 	Declared           bool      // a revision that serves declares the database
+	NoUndo             bool      // for Import and Restore; see pagedb.UndoNever
 }
 
 // The operations. The result of Export is a SQLite file, and the others return JSON.
 const (
-	Bookmark     = "bookmark"
-	Export       = "export"
-	Import       = "import"
-	Restore      = "restore"
-	EraseHistory = "erase-history"
-	Delete       = "delete"
+	Bookmark      = "bookmark"
+	History       = "history"
+	KeepUndoPoint = "keep-undo-point"
+	Export        = "export"
+	Import        = "import"
+	Restore       = "restore"
+	EraseHistory  = "erase-history"
+	Delete        = "delete"
 )
 
 // New registers a Service with the groups.
@@ -102,7 +105,7 @@ func (s *Service) Do(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if primary == s.cfg.Self {
 		return s.run(ctx, c)
 	}
-	target := fmt.Sprintf("http://perigee/sqladmin/%s/%s/%s?at=%s&declared=%t", c.Function, c.Database, c.Operation, url.QueryEscape(c.At), c.Declared)
+	target := fmt.Sprintf("http://perigee/sqladmin/%s/%s/%s?at=%s&declared=%t&no-undo=%t", c.Function, c.Database, c.Operation, url.QueryEscape(c.At), c.Declared, c.NoUndo)
 	if r, err = http.NewRequestWithContext(ctx, http.MethodPost, target, c.File); err != nil {
 		return nil, err
 	}
@@ -129,6 +132,7 @@ func (s *Service) servePeer(r *http.Request, _ perigee.NodeClaims) (*http.Respon
 	body, err := s.run(r.Context(), Command{
 		Function: r.PathValue("function"), Database: r.PathValue("name"), Operation: r.PathValue("operation"),
 		At: r.URL.Query().Get("at"), File: r.Body, Declared: r.URL.Query().Get("declared") == "true",
+		NoUndo: r.URL.Query().Get("no-undo") == "true",
 	})
 	if err != nil {
 		return nil, err

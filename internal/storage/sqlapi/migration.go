@@ -6,7 +6,10 @@ import (
 	"io/fs"
 	"slices"
 	"strings"
+	"time"
 	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // DefaultMigrationsTable is the table in which Wrangler records migrations.
@@ -69,6 +72,24 @@ func compareNames(a, b string) int {
 
 // Replacement is the result of an import or a restore.
 type Replacement struct {
-	Before string `json:"before,omitempty"` // the bookmark that undoes it; "" if the history is too small for that
-	After  string `json:"after"`
+	Before string    `json:"before,omitempty"` // the bookmark that undoes it; "" if there is none
+	After  string    `json:"after"`
+	Until  time.Time `json:"until,omitzero"` // Before can be restored until then at least; zero if that is not assured
+}
+
+// History describes the earlier versions of a database.
+type History struct {
+	Since      time.Time        `json:"since,omitzero"` // every time from here on can be restored
+	Bytes      int64            `json:"bytes"`
+	MaxAge     perigee.Duration `json:"max_age"`
+	MaxBytes   int64            `json:"max_bytes"`
+	UndoPoints []UndoPoint      `json:"undo_points"`
+}
+
+// UndoPoint is the version before an import, a restore, a migration or a release command.
+type UndoPoint struct {
+	Bookmark string    `json:"bookmark"`
+	Bytes    int64     `json:"bytes"`             // of the database
+	Replaced time.Time `json:"replaced,omitzero"` // zero for the present version
+	Until    time.Time `json:"until"`
 }

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 )
@@ -30,6 +31,7 @@ type Conn struct {
 	key     sqlrun.Key
 	admin   bool
 	maxSize int64
+	undo    pagedb.Undo
 	guest   *guestRequest // nil for an operator
 
 	turn sync.RWMutex // held during a call; guards the fields below
@@ -181,7 +183,7 @@ func (c *Conn) emptyReply() *reply {
 
 // send delivers a call and accounts for it. If there is no answer, the reply explains that.
 func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
-	head.Admin, head.MaxSize = c.admin, c.maxSize
+	head.Admin, head.MaxSize, head.Undo = c.admin, c.maxSize, c.undo
 	if deadline, ok := ctx.Deadline(); ok {
 		head.Timeout = max(1, time.Until(deadline))
 	}

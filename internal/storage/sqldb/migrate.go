@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
@@ -25,6 +26,14 @@ func (s *Service) AppliedMigrations(ctx context.Context, function, database, tab
 func (s *Service) Migrate(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
 	m := newMigrator(ctx, s.Connect(function, database), table)
 	defer m.conn.Close()
+	return m.migrate(all)
+}
+
+// MigrateWithoutUndo is Migrate for a disk that cannot hold the earlier version. It ends the database's history.
+func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
+	m := newMigrator(ctx, s.Connect(function, database), table)
+	defer m.conn.Close()
+	m.conn.undo = pagedb.UndoNever
 	return m.migrate(all)
 }
 
@@ -44,6 +53,7 @@ type migrator struct {
 
 func newMigrator(ctx context.Context, conn *Conn, table string) *migrator {
 	conn.state.Pragmas = map[string]int{"foreign_keys": 0}
+	conn.undo = pagedb.UndoAssured
 	return &migrator{ctx, conn, cmp.Or(table, sqlapi.DefaultMigrationsTable)}
 }
 
@@ -78,9 +88,13 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
 	}
 	if _, err := m.query("COMMIT"); err != nil {
+		if strings.Contains(err.Error(), pagedb.NoUndoText) {
+			err = fmt.Errorf("%w, or save an export and run `perigee sql migrations apply %s %s --no-undo`", err, m.conn.key.Function, m.conn.key.Database)
+		}
 		return report, err
 	}
-	if report.Applied = names; start.Size > 0 {
+	report.Applied = names
+	if start.Size > 0 && m.conn.undo != pagedb.UndoNever {
 		report.Before = start.Bookmark
 	}
 	return report, nil

@@ -182,7 +182,7 @@ func errUnknownOutcome(cause error) *sqlapi.Error {
 
 func fileOptions(c *call) pagedb.Options {
 	if c.Admin {
-		return pagedb.Options{MaxSize: c.MaxSize, LockTimeout: adminLockTimeout, IdleTimeout: adminIdleTimeout, Timeout: -1}
+		return pagedb.Options{MaxSize: c.MaxSize, Undo: c.Undo, LockTimeout: adminLockTimeout, IdleTimeout: adminIdleTimeout, Timeout: -1}
 	}
 	return pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout}
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -30,6 +31,8 @@ type callHead struct {
 	Write     bool `json:"write,omitempty"`      // the call may take the write lock
 	MayCommit bool `json:"may_commit,omitempty"` // repeating it could apply a write twice
 	Admin     bool `json:"admin,omitempty"`      // the limits for operators and commands apply
+
+	Undo pagedb.Undo `json:"undo,omitempty"` // only with Admin
 
 	Receipt  store.RequestID `json:"receipt,omitzero"`   // is stored with the call's first commit
 	Repeated bool            `json:"repeated,omitempty"` // the outcome of an earlier attempt with this Receipt is unknown

@@ -70,8 +70,8 @@ func checkFormat(tx *Tx) error {
 		return tx.err
 	case checksums != 1 || version == 0:
 		return fmt.Errorf("%w: invalid file header", ErrDamaged)
-	case version > extendedFormatVersion:
-		return fmt.Errorf("the database has format %d, but this release reads format %d: upgrade the node", version, extendedFormatVersion)
+	case version > undoFormatVersion:
+		return fmt.Errorf("the database has format %d, but this release reads format %d: upgrade the node", version, undoFormatVersion)
 	}
 	return nil
 }

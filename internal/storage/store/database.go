@@ -38,7 +38,8 @@ type Database struct {
 
 	Oldest       uint64    // the earliest version that the history can restore
 	OldestTime   time.Time // the earliest time that it can restore
-	HistoryBytes int64
+	HistoryBytes int64     // including the undo points
+	History      Limits    // as set by OpLimitHistory; only Tx.Databases reads it
 
 	object                       []byte // the key of a Durable Object; nil for any other database
 	countedBytes, countedHistory int64  // the object's share of its namespace's counters
@@ -137,6 +138,9 @@ func (tx *Tx) Databases() (list []*Database) {
 		for row := range tx.query(selectDatabases + notObjects + " ORDER BY name") {
 			list = append(list, scanDatabase(row))
 		}
+	}
+	for _, d := range list {
+		d.History = tx.configuredHistory(d)
 	}
 	return list
 }
@@ -243,11 +247,15 @@ type Change struct {
 
 // Changes yields the changes that follow the version Oldest, newest first. It reads their diffs only if diffs is set.
 func (tx *Tx) Changes(d *Database, diffs bool) iter.Seq[Change] {
+	return tx.changesAfter(d, d.Oldest, diffs)
+}
+
+func (tx *Tx) changesAfter(d *Database, version uint64, diffs bool) iter.Seq[Change] {
 	return func(yield func(Change) bool) {
 		for row := range tx.query("SELECT version, time, pages, iif(?, diff, NULL) FROM changes WHERE position >= ? AND position < ? ORDER BY position DESC",
 			diffs, d.changeRow(0), d.changeRow(d.nextChange)) {
 			c := Change{uint64(row.ColumnInt64(0)), time.UnixMilli(row.ColumnInt64(1)).UTC(), uint32(row.ColumnInt64(2)), row.ColumnBlob(3, nil)}
-			if c.Version <= d.Oldest || c.Version <= d.Version && !yield(c) {
+			if c.Version <= version || c.Version <= d.Version && !yield(c) {
 				return
 			}
 		}

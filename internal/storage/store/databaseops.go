@@ -36,6 +36,10 @@ type PageChange struct {
 	// Receipts identify the calls whose transactions a commit contains. They are kept like the IDs of commands.
 	Receipts []RequestID `cbor:"5,keyasint,omitempty"`
 
+	// NoHistory, which all parts of a transaction must agree on, saves the space for undoing it. Its commit ends the earlier
+	// history. It belongs to the extension Undo.
+	NoHistory bool `cbor:"8,keyasint,omitempty"`
+
 	// The remaining fields are only for objects. Op.Key is the object's name, if it has one.
 
 	// Reset makes the first part of a transaction replace the database with an empty one of the version Base. Nothing else
@@ -97,7 +101,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 	}
 	switch op.Kind {
 	case OpStagePages:
-		tx.changePages(d, op.Pages.Diff, true, now)
+		tx.changePages(d, op.Pages, true, now)
 		d.staged, d.stagedTime = d.staged+1, now
 		d.schedule(now.Add(stagedLifetime))
 	case OpCommitPages:
@@ -117,8 +121,8 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		d.erasing = true
 		d.schedule(now)
 	case OpEraseHistory:
-		d.Oldest, d.OldestTime, d.erasing = d.Version, now, true
-		d.schedule(now)
+		tx.forgetHistory(d, now)
+		d.erasing = true
 	}
 	if tx.saveDatabase(d); d.object != nil && op.Kind == OpCommitPages {
 		tx.commitObject(d, op, now)
@@ -144,7 +148,8 @@ func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
 		d.Version, d.Oldest, d.Pages = d.Version+1, d.Version+1, c.Pages
 		return
 	}
-	tx.changePages(d, c.Diff, false, now)
+	tx.changePages(d, c, false, now)
+	tx.noteReplaced(d, now)
 	for _, id := range c.Receipts {
 		tx.exec("INSERT OR IGNORE INTO requests VALUES (?, ?)", id[:], []byte(emptyResult))
 	}
@@ -156,8 +161,12 @@ func (tx *Tx) commitPages(d *Database, c *PageChange, now time.Time) {
 		d.schedule(now)
 	}
 	d.Version, d.Pages, d.Modified, d.staged = d.Version+1, c.Pages, now, 0
-	d.schedule(now.Add(HistoryAge + historySlack))
-	if d.HistoryBytes > d.maxHistoryBytes() && tx.trimHistory(d, now, 2*tidyBytes) <= 0 {
+	if c.NoHistory {
+		tx.forgetHistory(d, now)
+	}
+	limits := tx.HistoryLimits(d)
+	d.schedule(now.Add(limits.Age + historySlack))
+	if tx.historyExceeds(d, limits.Size) && tx.trimHistory(d, now, 2*tidyBytes) <= 0 {
 		d.schedule(now)
 	}
 }
@@ -171,17 +180,20 @@ func (tx *Tx) HasReceipt(id RequestID) bool {
 }
 
 // changePages applies a diff and adds it to the history.
-func (tx *Tx) changePages(d *Database, diff Diff, stage bool, now time.Time) {
+func (tx *Tx) changePages(d *Database, c *PageChange, stage bool, now time.Time) {
+	if c.NoHistory {
+		tx.use(Undo)
+	}
 	var undo []byte
 	page := make([]byte, PageSize)
-	for number, runs := range diff.Pages() {
+	for number, runs := range c.Diff.Pages() {
 		tx.ReadPage(d, number, page)
 		if runs.Apply(page); stage && number < d.Pages {
 			tx.writePageRow(d.overlayRow(number), page)
 		} else {
 			tx.writePage(d, number, page)
 		}
-		if number < d.Pages {
+		if number < d.Pages && !c.NoHistory {
 			undo = append(binary.AppendUvarint(undo, uint64(number)), runs...)
 		}
 	}

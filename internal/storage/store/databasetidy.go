@@ -3,11 +3,11 @@ package store
 import "time"
 
 const (
-	// HistoryAge is how long a version of a SQL database can be restored, unless the history has reached its size limit.
+	// HistoryAge is how long a version of a SQL database can be restored by default, unless the history has reached its size limit.
 	HistoryAge = 30 * 24 * time.Hour
 	// historySlack lets one sweep delete many old changes.
 	historySlack = time.Hour
-	// minHistoryBytes is the size limit of the history, unless the database itself is larger.
+	// minHistoryBytes is the default size limit of the history, unless the database itself is larger.
 	minHistoryBytes       = 256 << 20
 	minObjectHistoryBytes = 16 << 20
 	// stagedLifetime is how long the parts of a large transaction wait for the next one.
@@ -16,7 +16,7 @@ const (
 	tidyBytes = MaxDiffPages * PageSize
 )
 
-func (d *Database) maxHistoryBytes() int64 {
+func (d *Database) defaultHistoryBytes() int64 {
 	if d.object != nil {
 		return max(d.Size(), minObjectHistoryBytes)
 	}
@@ -59,7 +59,8 @@ func (tx *Tx) tidy(d *Database, now time.Time, budget int) int {
 	if d.dropped {
 		return tx.deleteDatabase(d, budget)
 	}
-	budget = tx.trimHistory(d, now, tx.mergeOverlay(d, tx.discardStaged(d, budget)))
+	budget = tx.mergeOverlay(d, tx.discardStaged(d, budget))
+	budget = tx.trimHistory(d, now, tx.deleteUndoPoints(d, now, budget))
 	if budget <= 0 {
 		d.schedule(now)
 		tx.saveDatabase(d)
@@ -70,7 +71,10 @@ func (tx *Tx) tidy(d *Database, now time.Time, budget int) int {
 		d.schedule(d.stagedTime.Add(stagedLifetime))
 	}
 	if first, ok := tx.endOfHistory(d, "ASC"); ok && first.version <= d.Version {
-		d.schedule(first.time.Add(HistoryAge + historySlack))
+		d.schedule(first.time.Add(tx.HistoryLimits(d).Age + historySlack))
+	}
+	if p, ok := tx.firstUndoPoint(d); ok {
+		d.schedule(p.Expires)
 	}
 	if d.erasing {
 		d.erasing, tx.deletedData = false, true
@@ -80,21 +84,25 @@ func (tx *Tx) tidy(d *Database, now time.Time, budget int) int {
 	return budget
 }
 
-// deletePageRows deletes the rows from first up to but excluding end.
-func (tx *Tx) deletePageRows(first, end int64, budget int) int {
+// deleteRows deletes the rows of a table of pages from first up to but excluding end.
+func (tx *Tx) deleteRows(table string, first, end int64, budget int) int {
 	if budget <= 0 {
 		return budget
 	}
-	tx.exec("DELETE FROM pages WHERE position IN (SELECT position FROM pages WHERE position >= ? AND position < ? ORDER BY position LIMIT ?)",
+	tx.exec("DELETE FROM "+table+" WHERE position IN (SELECT position FROM "+table+" WHERE position >= ? AND position < ? ORDER BY position LIMIT ?)",
 		first, end, (budget+PageSize-1)/PageSize)
 	return budget - int(tx.queryInt("SELECT changes()"))*PageSize
 }
 
 func (tx *Tx) deleteDatabase(d *Database, budget int) int {
-	for budget = tx.deletePageRows(d.pageRow(0), d.overlayRow(MaxPages), budget); budget > 0; {
+	budget = tx.deleteUndoPoints(d, time.Time{}, budget)
+	for budget = tx.deleteRows("pages", d.pageRow(0), d.overlayRow(MaxPages), budget); budget > 0; {
 		first, ok := tx.endOfHistory(d, "ASC")
 		if !ok {
 			tx.exec("DELETE FROM databases WHERE id = ?", d.id)
+			if tx.uses(Undo) {
+				tx.exec("DELETE FROM history_limits WHERE db = ?", d.id)
+			}
 			if tx.uses(Objects) && d.id < tx.queryInt("SELECT max(id) FROM databases") {
 				tx.exec("INSERT INTO free_databases VALUES (?)", d.id)
 			}
@@ -111,7 +119,7 @@ func (tx *Tx) discardStaged(d *Database, budget int) int {
 		return budget
 	}
 	// The overlay follows the pages beyond the end.
-	for budget = tx.deletePageRows(d.pageRow(d.Pages), d.overlayRow(MaxPages), budget); budget > 0; {
+	for budget = tx.deleteRows("pages", d.pageRow(d.Pages), d.overlayRow(MaxPages), budget); budget > 0; {
 		last, ok := tx.endOfHistory(d, "DESC")
 		if !ok || last.version <= d.Version {
 			d.staged = 0
@@ -140,14 +148,16 @@ func (tx *Tx) mergeOverlay(d *Database, budget int) int {
 
 // trimHistory deletes the changes that are too old, exceed the size limit, or are no longer of use.
 func (tx *Tx) trimHistory(d *Database, now time.Time, budget int) int {
+	limits := tx.HistoryLimits(d)
 	for budget > 0 {
 		first, ok := tx.endOfHistory(d, "ASC")
-		if !ok || first.version > d.Version || first.version > d.Oldest && d.HistoryBytes <= d.maxHistoryBytes() && now.Sub(first.time) <= HistoryAge {
+		if !ok || first.version > d.Version || first.version > d.Oldest && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age {
 			break
 		}
 		if d.Oldest = max(d.Oldest, first.version); first.time.After(d.OldestTime) {
 			d.OldestTime = first.time
 		}
+		budget -= tx.foldChange(d, first)
 		budget -= tx.deleteChange(d, first)
 	}
 	return budget

@@ -25,6 +25,8 @@ const (
 	formatVersion = 1 // stored as PRAGMA user_version
 	// extendedFormatVersion marks a file that uses an Extension, so that earlier releases refuse it.
 	extendedFormatVersion = 2
+	// undoFormatVersion marks a file that uses Undo, which is newer than the other extensions.
+	undoFormatVersion = 3
 
 	// A connection takes about 0.5 MiB and 0.5 ms to open, so an idle database keeps none.
 	idleTimeout    = 5 * time.Second

@@ -14,6 +14,7 @@ const (
 	Databases Extension = 1 // SQL databases
 	Blobs     Extension = 2
 	Objects   Extension = 4 // Durable Objects, whose pages are in the tables of Databases
+	Undo      Extension = 8 // undo points and limits for the history of Databases
 )
 
 // extension implements an Extension. Except for apply, its methods with a Tx run only if the tables exist.
@@ -42,7 +43,7 @@ type layout struct {
 	tables          []table
 }
 
-var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}}
+var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}}
 
 // extensionOf returns the extension that defines a kind of operation, or nil.
 func extensionOf(kind OpKind) extension {
@@ -60,6 +61,9 @@ func (c *Command) Extensions() (set Extension) {
 		if e := extensionOf(c.Ops[i].Kind); e != nil {
 			if set |= e.layout().bit; IsObject(c.Ops[i].Bucket) {
 				set |= Objects
+			}
+			if pages := c.Ops[i].Pages; pages != nil && pages.NoHistory {
+				set |= Undo
 			}
 		}
 	}
@@ -82,7 +86,11 @@ func (tx *Tx) createTables(set Extension) {
 	for _, e := range extensions {
 		l := e.layout()
 		if set&l.bit != 0 && tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) == 0 && tx.err == nil {
-			tx.fail(tx.conn.sqlite.Exec(fmt.Sprintf("%s; PRAGMA user_version = %d", l.schema, extendedFormatVersion)))
+			version := max(extendedFormatVersion, tx.queryInt("PRAGMA user_version"))
+			if l.bit == Undo {
+				version = undoFormatVersion
+			}
+			tx.fail(tx.conn.sqlite.Exec(fmt.Sprintf("%s; PRAGMA user_version = %d", l.schema, version)))
 		}
 	}
 }

@@ -1,0 +1,87 @@
+package pagedb
+
+import (
+	"context"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// Undo says for how long a commit can be undone. Its values are sent between nodes.
+type Undo uint8
+
+const (
+	UndoInHistory Undo = iota // within the limits of the history
+	UndoAssured               // for store.UndoAge; if that is impossible, the commit fails with a NoUndoError
+	UndoNever                 // not at all; the commit also ends the earlier history
+)
+
+// NoUndoError is the reason why a commit with UndoAssured was refused. It matches ErrFull.
+type NoUndoError string
+
+// NoUndoText starts the text of a NoUndoError, which identifies it on another node.
+const NoUndoText = "this change could not be undone, so it was not made"
+
+func (e NoUndoError) Error() string        { return NoUndoText + ": " + string(e) }
+func (e NoUndoError) Is(target error) bool { return target == ErrFull }
+
+// maxUnassuredBytes limits a commit with UndoAssured while some nodes do not know undo points. It is half of the history
+// that those nodes keep at least.
+const maxUnassuredBytes = 128 << 20
+
+// prepareUndo applies Options.Undo to the transaction that is about to commit. All earlier commits must be confirmed.
+func (f *File) prepareUndo() error {
+	if f.options.Undo == UndoInHistory || f.lockedPages == 0 {
+		return nil
+	}
+	outdated := f.set.cfg.WithoutUndo()
+	if f.options.Undo == UndoNever {
+		f.dirty.noHistory = len(outdated) == 0
+		return nil
+	}
+	var undoBytes int64
+	for _, number := range (layers{f.dirty}).touched(f.lockedPages) {
+		if number < f.lockedPages {
+			undoBytes += PageSize
+		}
+	}
+	// The new pages are stored beside the old ones until the commit.
+	switch err := f.set.cfg.CheckRoom(f.db.group.Status(), undoBytes+int64(len(f.dirty.pages))*PageSize); {
+	case err != nil:
+		return NoUndoError(err.Error() + ": free some space")
+	case len(outdated) == 0:
+		return f.db.send(store.Op{Kind: store.OpKeepUndoPoint}, false)
+	case undoBytes > maxUnassuredBytes:
+		return NoUndoError(fmt.Sprintf("it replaces %d MiB, which is too much for the earlier release on %s: upgrade there first", undoBytes>>20, strings.Join(outdated, ", ")))
+	}
+	return nil
+}
+
+// KeepUndoPoint keeps the latest committed version for store.UndoAge. It does nothing while some nodes are too old for that.
+func (f *File) KeepUndoPoint(ctx context.Context) error {
+	if f.set != nil && len(f.set.cfg.WithoutUndo()) > 0 {
+		return nil
+	}
+	return f.changeHistory(ctx, store.OpKeepUndoPoint)
+}
+
+// Reach describes the versions that can be restored.
+type Reach struct {
+	Oldest Bookmark  // every version from here on
+	Since  time.Time // and every time from here on
+	Bytes  int64
+	Limits store.Limits
+	Points []store.UndoPoint
+}
+
+// Reach returns the versions that can be restored.
+func (f *File) Reach(ctx context.Context) (r Reach, err error) {
+	err = f.administer(ctx, false, func() error {
+		d := f.stored
+		r = Reach{Bookmark{f.bookmark.Number, d.Oldest}, d.OldestTime, d.HistoryBytes, f.view.HistoryLimits(d), f.view.UndoPoints(d)}
+		return f.view.Err()
+	})
+	return r, err
+}
