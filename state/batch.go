@@ -3,6 +3,7 @@ package state
 import (
 	"bytes"
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -16,6 +17,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/queue"
@@ -172,6 +174,9 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 		return s.sendOpToStoreOp(r, function, o, op.Value)
 	}
 	op.Bucket, op.Key, op.Type, op.Quiet = strings.ToLower(cmp.Or(o.Bucket, defaultBucket)), o.Key, o.Type, r.Header.Get(HeaderQuiet) != ""
+	if o.Bucket != "" {
+		op.Bucket = s.storedName(r.Context(), function, op.Bucket)
+	}
 	if o.Key == "" {
 		return op, badRequest("the %s operation needs a key", o.Op)
 	}
@@ -215,8 +220,8 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 
 // senderManifests returns the manifests that declare the buckets and queues which a request may use. For a guest's
 // request, that is the guest's own manifest. Otherwise it is the manifests of the revisions that serve traffic.
-func (s *Service) senderManifests(r *http.Request, function string) (manifests []*perigee.Manifest) {
-	if m, ok := r.Context().Value(manifestKey{}).(*perigee.Manifest); ok {
+func (s *Service) senderManifests(ctx context.Context, function string) (manifests []*perigee.Manifest) {
+	if m, ok := ctx.Value(manifestKey{}).(*perigee.Manifest); ok {
 		return []*perigee.Manifest{m}
 	}
 	v := s.cfg.View()
@@ -230,11 +235,11 @@ func (s *Service) senderManifests(r *http.Request, function string) (manifests [
 }
 
 func (s *Service) batchLimits(r *http.Request, function, bucket string) (store.Limits, error) {
-	for _, m := range s.senderManifests(r, function) {
+	for _, m := range s.senderManifests(r.Context(), function) {
 		if s.inNATS(m, bucket) {
 			return store.Limits{}, errBatchInNATS(bucket)
 		}
-		if declared, ok := m.State[bucket]; ok {
+		if declared, ok := storename.Find(m.State, bucket); ok {
 			return s.limitsForNewBucket(withBucketSettings(r.Context(), declared), function, bucket)
 		}
 	}
@@ -250,7 +255,7 @@ func (s *Service) sendOpToStoreOp(r *http.Request, function string, o *batchOper
 	declares := func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Queue == name })
 	}
-	if name == "" || !slices.ContainsFunc(s.senderManifests(r, function), declares) {
+	if name == "" || !slices.ContainsFunc(s.senderManifests(r.Context(), function), declares) {
 		return op, badRequest("%s has no queue %.80q: a batch can send only to the function's own queues", function, o.Queue)
 	}
 	if len(body) > queue.MaxMessage {

@@ -126,3 +126,18 @@ func FuzzParseBatch(f *testing.F) {
 		}
 	})
 }
+
+func TestRenamedBucketKeepsItsData(t *testing.T) {
+	w := newBatchWorld(t)
+	declare := func(name, storedAs string) {
+		w.changeFunction(func(fn *perigee.Function) {
+			fn.Live.Manifest.State = map[string]perigee.Bucket{name: {StoredAs: storedAs}}
+		})
+	}
+	declare("basket", "cart")
+	w.want("ams-1", "GET", "basket.state.internal/a", "", 200, "one")
+	w.want("ams-1", "POST", "basket.state.internal/?batch", batchOf(`{"op":"put","key":"a","value":"two"}`, `{"op":"put","bucket":"basket","key":"b","value":"new"}`), 200, "")
+	declare("cart", "")
+	w.want("ams-1", "GET", key, "", 200, "two")
+	w.want("ams-1", "GET", "cart.state.internal/b", "", 200, "new")
+}

@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
@@ -22,7 +23,7 @@ func mayReadLocally(r *http.Request, bucket string) bool {
 	if m == nil || !isRead(r) {
 		return false
 	}
-	declared, ok := m.State[bucket]
+	declared, ok := storename.Find(m.State, bucket)
 	if !ok || cmp.Or(declared.Reads, m.Reads) != readsLocal {
 		return false
 	}

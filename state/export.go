@@ -10,6 +10,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -41,7 +42,7 @@ const exportBarrierWait = time.Second
 func (s *Service) Export(function, id string, w io.Writer) error {
 	name, remote := strings.CutPrefix(id, engine.RemoteID(function, ""))
 	if m, _ := s.manifestFor(s.cfg.View(), function, name); remote && m != nil && s.inNATS(m, name) {
-		b, err := s.openRemote(function, name, m.State[name])
+		b, err := s.openRemote(function, name, storename.Index(m.State)[name])
 		if err != nil {
 			return err
 		}

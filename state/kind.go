@@ -12,7 +12,7 @@ func (s *Service) newKind() *group.Kind {
 		PeerPath: "/buckets", ProcessPath: "", // both are fixed by released versions
 		Forward: forwardHeaders, FromPeer: s.serveFromPeer, FromProcess: s.serveFromProcess, NewFeatures: newFeatures,
 		Serve: s.servePrimary, ServeStale: s.serveRead,
-		Upkeep: s.startUpkeep, Expire: s.listings.expire, CleanUp: s.startRestoredGroups, Full: fullStores,
+		Upkeep: s.startUpkeep, Expire: s.listings.expire, CleanUp: s.startRestoredGroups, Full: fullStores, Removed: s.removedStores,
 	}
 }
 

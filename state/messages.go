@@ -203,7 +203,7 @@ func (s *Service) News(function string) <-chan struct{} { return s.Written(funct
 // and during an upgrade, while the previous process may still be delivering messages.
 func (s *Service) Written(function, name string) <-chan struct{} {
 	if g := s.groups.ReplicaOf(s.cfg.View(), function); g != nil && !s.groups.Upgrading() {
-		return g.Written(name)
+		return g.Written(s.storedName(context.Background(), function, name))
 	}
 	return nil
 }

@@ -21,7 +21,7 @@ import (
 // Do serves a request to a bucket, at the primary or from a copy if the request allows that. It returns a response even
 // if it returns an error.
 func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, error) {
-	resp, err := s.do(function, bucket, r)
+	resp, err := s.do(function, s.storedName(r.Context(), function, bucket), r)
 	if err == nil {
 		return resp, nil
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
@@ -22,7 +23,8 @@ type NATS struct {
 
 // inNATS reports whether a bucket is in the operator's cluster.
 func (s *Service) inNATS(m *perigee.Manifest, name string) bool {
-	return m.State[name].Store == perigee.StoreNATS && !s.cfg.NATS.Local
+	b, _ := storename.Find(m.State, name)
+	return b.Store == perigee.StoreNATS && !s.cfg.NATS.Local
 }
 
 // NeedsHome reports whether a function with the manifest stores data on the nodes.
@@ -35,7 +37,7 @@ func (s *Service) declaredInNATS(ctx context.Context, function, name string) *pe
 	declared := bucketSettingsFrom(ctx)
 	if declared == nil {
 		if m, _ := s.manifestFor(s.cfg.View(), function, name); m != nil {
-			declared = new(m.State[name])
+			declared = new(storename.Index(m.State)[name])
 		}
 	}
 	if declared == nil || declared.Store != perigee.StoreNATS || s.cfg.NATS.Local {
@@ -54,7 +56,7 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*e
 	}
 	open := s.nats.Open
 	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
-		if declared = m.State[name]; !frozen {
+		if declared = storename.Index(m.State)[name]; !frozen {
 			open = s.nats.Bucket
 		}
 	}
@@ -87,7 +89,7 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 // KeptInNATS lists the buckets of a function that are in the operator's cluster. If this node cannot reach that cluster,
 // their sizes are zero and the error says why.
 func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
-	for name, declared := range m.State {
+	for name, declared := range storename.Index(m.State) {
 		if !s.inNATS(m, name) {
 			continue
 		}

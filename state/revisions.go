@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -44,6 +45,16 @@ func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perige
 	return &fn.Live.Manifest, false
 }
 
+// storedName returns the name under which the bucket that a request names is stored.
+func (s *Service) storedName(ctx context.Context, function, name string) string {
+	for _, m := range s.senderManifests(ctx, function) {
+		if _, ok := m.State[name]; ok {
+			return storename.Of(m.State, name)
+		}
+	}
+	return name
+}
+
 // The gateway's own buckets have names that a manifest cannot declare, so guests cannot reach them.
 const (
 	Schedules = "_cron"     // bucket that records the runs of cron schedules
@@ -70,7 +81,7 @@ func (s *Service) declaredLimits(m *perigee.Manifest, name string) (store.Limits
 	case Messages:
 		return messageLimits, slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Line() != "" })
 	}
-	b, ok := m.State[name]
+	b, ok := storename.Find(m.State, name)
 	return limitsOf(b), ok && !s.inNATS(m, name)
 }
 

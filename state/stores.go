@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
@@ -79,11 +80,15 @@ func blobLimit(v *perigee.View, function string, b *store.BlobStore) int64 {
 	if fn == nil || b.Location != "" {
 		return 0
 	}
-	return blob.SizeLimit(fn.Live.Manifest.Blobs[b.Name])
+	return blob.SizeLimit(storename.Index(fn.Live.Manifest.Blobs)[b.Name])
 }
 
 // fullStores implements group.Kind.Full.
 func fullStores(v *perigee.View, g *replica.Group, c *replica.Summary) (problems []string) {
+	var m perigee.Manifest
+	if fn := v.Desired.Functions[g.Name()]; fn != nil {
+		m = fn.Live.Manifest
+	}
 	isFull := func(used, limit int64) bool { return limit > 0 && used >= limit/100*fullPercent }
 	report := func(what, kind, name string, used, limit int64) {
 		if isFull(used, limit) {
@@ -93,12 +98,12 @@ func fullStores(v *perigee.View, g *replica.Group, c *replica.Summary) (problems
 	}
 	for _, d := range c.Databases {
 		if d.Removed.IsZero() && isFull(d.Size(), databaseLimit(d)) {
-			report("database", KindSQL, d.Name, d.Size()-freeBytes(g, d.Name), databaseLimit(d))
+			report("database", KindSQL, storename.Declared(m.SQL, d.Name), d.Size()-freeBytes(g, d.Name), databaseLimit(d))
 		}
 	}
 	for _, b := range c.BlobStores {
 		if b.Removed.IsZero() {
-			report("blob store", KindBlob, b.Name, b.Bytes+b.Pending, blobLimit(v, g.Name(), b))
+			report("blob store", KindBlob, storename.Declared(m.Blobs, b.Name), b.Bytes+b.Pending, blobLimit(v, g.Name(), b))
 		}
 	}
 	return problems

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -84,7 +85,7 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 		}
 	}
 	if fn := v.Desired.Functions[function]; fn != nil && s.fallbackManifest(v, fn) == nil {
-		for name := range fn.Live.Manifest.State { // create declared buckets now, so that they are listed before their first write
+		for name := range storename.Index(fn.Live.Manifest.State) { // create declared buckets now, so that they are listed before their first write
 			limits, declared := s.declaredLimits(&fn.Live.Manifest, name)
 			if declared && !slices.ContainsFunc(buckets, func(b *store.Bucket) bool { return b.Name == name }) {
 				ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: name, Limits: limits})

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -72,7 +73,7 @@ func (k *keptStores) awaitsLoad(m *perigee.Manifest) bool {
 			return !done && err == nil
 		})
 	}
-	return awaits(state.KindSQL, maps.Keys(m.SQL)) || awaits(state.KindBlob, maps.Keys(m.Blobs)) || awaits(state.KindObjects, maps.Keys(namespaces(m)))
+	return awaits(state.KindSQL, maps.Keys(storename.Index(m.SQL))) || awaits(state.KindBlob, maps.Keys(storename.Index(m.Blobs))) || awaits(state.KindObjects, maps.Keys(namespaces(m)))
 }
 
 // load fills the stores that a deployed project declares for the first time in this session.
@@ -82,13 +83,13 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 	m, before := p.Manifest, len(k.saved)
 	for name, declared := range m.SQL {
 		db := sqltool.Database{Client: k.client, Function: m.Name, Name: name}
-		if declared.Function == "" && k.loadFile(k.file(m.Name, state.KindSQL, name), func(f *os.File) error { return loadDatabase(ctx, db, f.Name()) }) && p.MigrationsDir(name) != "" {
+		if declared.Function == "" && k.loadFile(k.file(m.Name, state.KindSQL, storename.Of(m.SQL, name)), func(f *os.File) error { return loadDatabase(ctx, db, f.Name()) }) && p.MigrationsDir(name) != "" {
 			if err := migrate(ctx, db, p.MigrationsDir(name)); err != nil { // the deploy has only migrated the empty database
 				fmt.Fprintf(k.stderr, "migrate the saved %s: %v\n", db, err)
 			}
 		}
 	}
-	for name := range m.Blobs {
+	for name := range storename.Index(m.Blobs) {
 		k.loadFile(k.file(m.Name, state.KindBlob, name), func(f *os.File) error { _, err := remote.ImportBlobs(ctx, k.client, m.Name, name, f); return err })
 	}
 	for namespace, class := range namespaces(m) {

@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/schedule"
 )
 
@@ -71,6 +72,9 @@ var manifestKeyLevels = []struct {
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 	{7, "assets (the defaults of Cloudflare Pages)", func(m *perigee.Manifest) bool { return m.Assets.Pages }},
 	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
+	{8, "stored_as", func(m *perigee.Manifest) bool {
+		return storename.AnyRenamed(m.State) || storename.AnyRenamed(m.SQL) || storename.AnyRenamed(m.Blobs)
+	}},
 	{8, "sql.*.history or history_size", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.History != 0 || d.HistorySize != 0 })
 	}},

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
@@ -84,12 +85,18 @@ func (s *Service) Open(function, name string, m *perigee.Manifest) Store {
 }
 
 func (s *Service) open(function, name string, m *perigee.Manifest) *located {
+	fn := s.cfg.View().Desired.Functions[function]
+	if m != nil {
+		name = storename.Of(m.Blobs, name)
+	} else if fn != nil {
+		name = storename.Of(fn.Live.Manifest.Blobs, name)
+	}
 	l := &located{Service: s, storeID: storeID{function, name}}
 	if m != nil {
 		l.declaration, l.declared = s.storesOf(m)[name]
 		l.policy = &m.Placement
 	}
-	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
+	if fn != nil {
 		if live, ok := s.storesOf(&fn.Live.Manifest)[name]; ok {
 			l.declaration, l.declared = live, true
 		}
@@ -98,13 +105,13 @@ func (s *Service) open(function, name string, m *perigee.Manifest) *located {
 	return l
 }
 
-// storesOf returns the stores that a manifest declares.
+// storesOf returns the stores that a manifest declares, by their stored names.
 func (s *Service) storesOf(m *perigee.Manifest) map[string]perigee.BlobStore {
 	if !s.cfg.EmbedAll {
-		return m.Blobs
+		return storename.Index(m.Blobs)
 	}
 	stores := map[string]perigee.BlobStore{}
-	for name, declared := range m.Blobs {
+	for name, declared := range storename.Index(m.Blobs) {
 		stores[name] = perigee.BlobStore{Binding: declared.Binding, Size: declared.Size}
 	}
 	return stores

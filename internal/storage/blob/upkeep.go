@@ -76,7 +76,7 @@ func (s *Service) storeChanges(v *perigee.View, function string, stores []*store
 			return nil
 		}
 		if m := s.cfg.Groups.Fallback(v, fn); m != nil {
-			fallback = m.Blobs
+			fallback = s.storesOf(m)
 		}
 	}
 	step := func(name string, step store.BlobStep) {

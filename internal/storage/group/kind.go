@@ -40,6 +40,8 @@ type Kind struct {
 	// Full describes the stores that are at or near their size limits, each with its remedy. It is called on the primary, and is
 	// optional.
 	Full func(v *perigee.View, g *replica.Group, contents *replica.Summary) []string
+	// Removed describes the stores with data that a deployed function no longer declares. It is called like Full.
+	Removed func(v *perigee.View, g *replica.Group, contents *replica.Summary) []string
 	// Expire is called periodically on every node, to drop cached data. It must not block. It is optional.
 	Expire func(now time.Time)
 	// Warnings returns this node's problems for its Report. It must not block. It is optional.

@@ -45,8 +45,9 @@ type LocalReplica struct {
 	Origin     replica.Origin `json:"origin,omitzero"`
 
 	// These are set only by the primary.
-	Full   []string     `json:"full,omitempty"`   // see Kind.Full
-	Losses []store.Loss `json:"losses,omitempty"` // of the last salvage, however long ago
+	Full    []string     `json:"full,omitempty"`    // see Kind.Full
+	Removed []string     `json:"removed,omitempty"` // see Kind.Removed
+	Losses  []store.Loss `json:"losses,omitempty"`  // of the last salvage, however long ago
 }
 
 // HasCopy reports whether the node has a copy in the current format, which may be damaged.
@@ -143,6 +144,9 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 	if contents, err := g.Summary(); err == nil { // the replica reports its own faults
 		r.Losses = contents.Losses
 		for _, k := range s.kinds {
+			if k.Removed != nil {
+				r.Removed = append(r.Removed, k.Removed(v, g, contents)...)
+			}
 			if k.Full != nil {
 				r.Full = append(r.Full, k.Full(v, g, contents)...)
 			}

@@ -13,6 +13,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 )
 
@@ -44,7 +45,7 @@ func (s *Service) NewSession(ctx context.Context, m *perigee.Manifest, o pagedb.
 // Open returns the file of the database [sql.name] for one SQLite connection. It contacts no other node.
 func (s *Session) Open(name string) (*File, error) {
 	m, resolve := s.manifest, s.service.cfg.Resolve
-	f := &File{session: s, target: target{m.Name, name}, options: s.options}
+	f := &File{session: s, target: target{m.Name, storename.Of(m.SQL, name)}, options: s.options}
 	switch d, declared := m.SQL[name]; {
 	case !declared:
 		return nil, fmt.Errorf("%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)

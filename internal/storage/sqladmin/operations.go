@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -43,7 +44,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 		options.Undo = pagedb.UndoNever
 	}
 	if fn := v.Desired.Functions[c.Function]; fn != nil {
-		options.MaxSize = int64(fn.Live.Manifest.SQL[c.Database].Size)
+		options.MaxSize = int64(storename.Index(fn.Live.Manifest.SQL)[c.Database].Size)
 	}
 	f := s.cfg.Pages.Open(g, c.Database, options)
 	point, err := parsePoint(c)

@@ -8,6 +8,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
@@ -19,7 +20,7 @@ type target struct {
 	maxSize int64 // 0 = the default
 }
 
-// Resolve returns the function that owns the database [sql.NAME] of a manifest, and the database's name there. It fails
+// Resolve returns the function that owns the database [sql.NAME] of a manifest, and the database's stored name. It fails
 // unless the owner consents and its rules allow the node.
 func Resolve(v *perigee.View, m *perigee.Manifest, name string, node perigee.NodeClaims) (function, database string, err error) {
 	t, e := resolve(v, m, name, node)
@@ -47,13 +48,13 @@ func findOwner(v *perigee.View, m *perigee.Manifest, name string) (t target, _ *
 	case !declared:
 		return t, sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
 	case d.Function == "":
-		return target{sqlrun.Key{Function: m.Name, Database: name}, int64(d.Size)}, nil
+		return target{sqlrun.Key{Function: m.Name, Database: storename.Of(m.SQL, name)}, int64(d.Size)}, nil
 	}
 	owner := v.Desired.Functions[d.Function]
 	if owner == nil {
 		return t, sqlapi.Errorf(sqlapi.CodeCantOpen, sqlapi.NotFound, "the database %s belongs to %s, which is not deployed: deploy that function first", name, d.Function)
 	}
-	name = cmp.Or(nameOfID(&owner.Live.Manifest, d.ID), name)
+	name = cmp.Or(nameOfID(&owner.Live.Manifest, d.ID), storename.Declared(owner.Live.Manifest.SQL, name))
 	own, declared := owner.Live.Manifest.SQL[name]
 	allows := func(pattern string) bool {
 		ok, _ := path.Match(pattern, m.Name) // an invalid pattern matches nothing
@@ -65,7 +66,7 @@ func findOwner(v *perigee.View, m *perigee.Manifest, name string) (t target, _ *
 	case !slices.ContainsFunc(own.AllowedFunctions, allows):
 		return t, sqlapi.Errorf(sqlapi.CodeAuth, sqlapi.Forbidden, "%s does not let %s use its database %s: add %[2]q to sql.%[3]s.allowed_functions in the manifest of %[1]s", owner.Name, m.Name, name)
 	}
-	return target{sqlrun.Key{Function: owner.Name, Database: name}, int64(own.Size)}, nil
+	return target{sqlrun.Key{Function: owner.Name, Database: storename.Of(owner.Live.Manifest.SQL, name)}, int64(own.Size)}, nil
 }
 
 // nameOfID returns the name of the database with an ID that a manifest owns, or "".
@@ -104,10 +105,10 @@ func CheckDeploy(v *perigee.View, m *perigee.Manifest, nodes []perigee.NodeID) e
 func checkSoleOwner(v *perigee.View, function, name string, d perigee.Database) error {
 	for _, fn := range v.Desired.Functions {
 		switch existing := nameOfID(&fn.Live.Manifest, d.ID); {
-		case existing == "" || fn.Name == function && existing == name:
+		case existing == "" || fn.Name == function && storename.Of(fn.Live.Manifest.SQL, existing) == cmp.Or(d.StoredAs, name):
 		case fn.Name == function:
-			return fmt.Errorf("the database with the ID %s is stored as %s, and under the name %s it would be empty: keep its data by adding [sql.%[2]s] with binding = %[4]q to perigee.toml",
-				d.ID, existing, name, d.Binding)
+			return fmt.Errorf("the database with the ID %s is stored as %s, and under the name %s it would be empty: keep its data by adding [sql.%[2]s] with binding = %[4]q to perigee.toml, or [sql.%[3]s] with stored_as = %[2]q",
+				d.ID, storename.Of(fn.Live.Manifest.SQL, existing), name, d.Binding)
 		default:
 			return fmt.Errorf("the database with the ID %s belongs to %s, and %s would get an empty one. To share it, set sql.%[4]s.allowed_functions = [%[3]q] in the perigee.toml of %[2]s, "+
 				"and sql.%[5]s.function = %[2]q in that of %[3]s. For a separate database, set sql.%[5]s.id to another value", d.ID, fn.Name, function, existing, name)

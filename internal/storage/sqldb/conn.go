@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
@@ -43,11 +44,11 @@ type Conn struct {
 	state         sqlrun.State
 }
 
-// Connect opens a connection with the limits for operators. It contacts no other node.
+// Connect opens a connection with the limits for operators, given the stored name of a database. It contacts no other node.
 func (s *Service) Connect(function, database string) *Conn {
 	c := &Conn{service: s, key: sqlrun.Key{Function: function, Database: database}, admin: true}
 	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
-		c.maxSize = int64(fn.Live.Manifest.SQL[database].Size)
+		c.maxSize = int64(storename.Index(fn.Live.Manifest.SQL)[database].Size)
 	}
 	return c
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
@@ -39,7 +40,7 @@ func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, ta
 
 // MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies.
 func (s *Service) MigrateRevision(ctx context.Context, manifest *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := newMigrator(ctx, s.Connect(manifest.Name, database), manifest.SQL[database].MigrationsTable)
+	m := newMigrator(ctx, s.Connect(manifest.Name, storename.Of(manifest.SQL, database)), manifest.SQL[database].MigrationsTable)
 	defer m.conn.Close()
 	m.conn.maxSize = int64(manifest.SQL[database].Size)
 	return m.migrate(all)

@@ -1,0 +1,57 @@
+package state
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// removedStores implements group.Kind.Removed.
+func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Summary) (notices []string) {
+	if v.Desired.Functions[g.Name()] == nil {
+		return nil
+	}
+	for _, k := range s.describe(g.Name(), c, g.Status().Settings) {
+		if k.Until.IsZero() || !k.HasData() || k.Kind == "" && (k.Bucket == Schedules || k.Bucket == Events || k.Bucket == Webhooks) {
+			continue
+		}
+		fate := fmt.Sprintf("will be deleted on %s: to keep it, declare it again or roll back", k.Until.Format(time.DateOnly))
+		if k.Location != "" {
+			fate = "its objects stay there until you delete them"
+		}
+		notices = append(notices, fmt.Sprintf("%s is no longer declared, and %s", k.Describe(), fate))
+	}
+	return notices
+}
+
+// HasData reports whether the store has any contents. One in an S3 service is assumed to have some.
+func (k Kept) HasData() bool {
+	return k.Keys > 0 || k.Kind == KindSQL && k.Bytes > 0 || k.Location != ""
+}
+
+// Describe names the store with its size, as in "database main of shop (12.0 KiB)".
+func (k Kept) Describe() string {
+	what := "bucket " + k.Bucket
+	switch {
+	case k.Kind == KindSQL:
+		what = "database " + k.Bucket
+	case k.Kind == KindBlob:
+		what = "blob store " + k.Bucket
+	case k.Kind == KindObjects:
+		what = "object namespace " + k.Bucket
+	case k.Bucket == Messages:
+		what = "the queue storage"
+	}
+	size := fmt.Sprintf("%d B", k.Bytes)
+	for i, unit := range []string{"KiB", "MiB", "GiB"} {
+		if scale := int64(1024) << (10 * i); k.Bytes >= scale {
+			size = fmt.Sprintf("%.1f %s", float64(k.Bytes)/float64(scale), unit)
+		}
+	}
+	if k.Location != "" {
+		size = "in " + k.Location
+	}
+	return fmt.Sprintf("%s of %s (%s)", what, k.Function, size)
+}
