@@ -113,6 +113,7 @@ var adminRoutes = []struct {
 	{route: "POST /v1/sql/{function}/{database}/migrations", body: literalBody(`[{"name":"1.sql","sql":"CREATE TABLE u (v)"}]`), needs: deployKey, resident: true},
 	{route: "GET /v1/sql/{function}/{database}/migrations", needs: deployKey, resident: true},
 	{route: "GET /v1/sql/{function}/{database}/bookmark", needs: deployKey, resident: true},
+	{route: "GET /v1/sql/{function}/{database}/history", needs: deployKey, resident: true},
 	{route: "GET /v1/sql/{function}/{database}/export", needs: deployKey, reads: true, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/import", body: literalBody("not a database"), needs: deployKey, status: 400, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/restore", request: "POST /v1/sql/shop/main/restore?at=2001-01-01T00:00:00Z", needs: deployKey, status: 409, resident: true},

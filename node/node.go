@@ -278,7 +278,7 @@ func (n *Node) initComponents() error {
 	})
 	n.initCommands()
 	n.deployer = deploy.New(deploy.Config{
-		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, Blobs: n.blobs, Objects: n.objectStore, Control: n.meshLink.Control,
+		Self: n.Claims(), Gossip: n.gossip, Store: n.bundleStore, Worker: n.replicator, State: n.state, SQL: n.sql, SQLAdmin: n.sqlAdmin, Blobs: n.blobs, Objects: n.objectStore, Control: n.meshLink.Control,
 		Metrics: deploy.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, Commands: n.commands, RecordCommand: n.changes.RecordCommand,
 	})
 	n.certRenewer = join.NewRenewer(n.cfg.Dir, n.membership, server, func() time.Time { return n.gossip.Clocks().Latest }, n.peerAddrsFunc(perigee.RoleSigner), n.log)

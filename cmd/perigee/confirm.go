@@ -20,7 +20,7 @@ func addYesFlag(c *cobra.Command) *cobra.Command {
 	return c
 }
 
-// confirmOutage warns about a change that stops a function from serving. On a terminal, it also asks whether to continue.
+// confirmOutage warns about a change that stops a function from serving or deletes data. On a terminal, it also asks whether to continue.
 func confirmOutage(cmd *cobra.Command, warning string) error {
 	fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", warning)
 	yes, _ := cmd.Flags().GetBool("yes")

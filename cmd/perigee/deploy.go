@@ -53,6 +53,8 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			"the deploy.\n\n" +
 			"If the function has state, deploy waits up to five more seconds for the replicas of the state, then prints\n" +
 			"the guarantee that holds for writes and their latency.\n\n" +
+			"If the revision drops a store that has data, deploy prints its size and its deletion date. On a terminal, it\n" +
+			"asks for confirmation.\n\n" +
 			"The exit status is 1 if the revision does not go live, fails its canary, is not ready in time, or\n" +
 			"claims a route that belongs to another function.\n\n" +
 			"With --env, deploy creates or updates an environment such as staging: the function NAME-ENV, with its own\n" +
@@ -115,6 +117,9 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		if err := moveRoutesToDefaultHost(ctx, p, m, d.dir, stderr); err != nil {
 			return err
 		}
+	}
+	if err := confirmStoreChanges(cmd, p, m); err != nil {
+		return err
 	}
 	if m.Release != "" { // its output is subject to residency
 		if p, err = d.target.viaResidency(ctx, p, m.Name, m.Placement.Residency); err != nil {
@@ -216,6 +221,7 @@ func (d *deployCommand) build(ctx context.Context, p *admin.Person, name string,
 			fmt.Fprintf(stderr, "the project lists no secrets, so it gets those that are set, as with Wrangler: %s\n", strings.Join(added, ", "))
 		}
 	}
+	printUnsharedBuckets(ctx, stderr, p, built)
 	if hint := built.LocalReadsHint(); hint != "" {
 		fmt.Fprintf(stderr, "hint: %s\n", hint)
 	}

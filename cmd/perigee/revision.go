@@ -73,6 +73,7 @@ func addDeployOptionFlags(c *cobra.Command, opt *admin.DeployOptions) {
 	f := c.Flags()
 	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
 	addPlacementFlag(c, opt)
+	addYesFlag(c)
 	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "rollout `MODE`: staged (a canary node, its region, then all) or all (every node, even where it failed)")
 }
 
@@ -109,6 +110,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 	if err != nil {
 		return err
 	}
+	opt.Confirm = func(next *perigee.Manifest) error { return confirmStoreChanges(cmd, p, next) }
 	d, err := change(p)
 	if err != nil {
 		return err

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
@@ -32,10 +33,10 @@ func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, erro
 		return nil, nil
 	} else if err != nil {
 		return nil, err
-	} else if p.Manifest.Name != args[0] || p.MigrationsDir(args[1]) == "" { // another function's migrations must not be applied
+	} else if name := storename.Declared(p.Manifest.SQL, args[1]); p.Manifest.Name != args[0] || p.MigrationsDir(name) == "" { // another function's migrations must not be applied
 		return nil, nil
 	} else {
-		dir = p.MigrationsDir(args[1])
+		dir = p.MigrationsDir(name)
 	}
 	list, err := sqlapi.ReadMigrations(os.DirFS(dir))
 	if err != nil {
@@ -82,7 +83,7 @@ func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
 }
 
 func newSQLMigrationsApply(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
+	return addUndoFlags(&cobra.Command{
 		Use: "apply FUNCTION DATABASE [DIR]", Short: "Apply the pending migrations", Args: migrationsArgs,
 		Long:    "A deploy applies the migrations by itself. Use this command after an import or a restore.\n\n" + migrationsDirHelp,
 		Example: "  perigee sql migrations apply shop main\n  perigee sql migrations apply shop main drizzle",
@@ -98,6 +99,11 @@ func newSQLMigrationsApply(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if noUndo, _ := cmd.Flags().GetBool("no-undo"); noUndo {
+				if err := confirmChange(cmd, &db, fmt.Sprintf("the migrations change %s", db)); err != nil {
+					return err
+				}
+			}
 			report, err := db.Migrate(cmd.Context(), local)
 			if err != nil {
 				return err
@@ -107,5 +113,5 @@ func newSQLMigrationsApply(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, report, "applied %s to %s\n%s", strings.Join(report.Applied, ", "), db, undoHint(db, report.Before))
 		},
-	}
+	})
 }

@@ -8,16 +8,15 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 )
 
 func newSQLRestore(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return addUndoFlags(&cobra.Command{
 		Use: "restore FUNCTION DATABASE POINT", Short: "Return a database to an earlier time or a bookmark", Args: exactArgs("FUNCTION", "DATABASE", "POINT"),
 		Long: "POINT is a bookmark, a time with its zone such as 2026-01-31T09:00:00Z, or an age such as 90m or 2d.\n" +
-			"`perigee sql ls` shows how far back the history goes. To look first, use `perigee sql export --at POINT`.\n\n" +
+			"`perigee sql history` shows what can be restored. To look first, use `perigee sql export --at POINT`.\n\n" +
 			"The restore is one new transaction, and prints the bookmark that undoes it. It affects neither the code nor\n" +
-			"the function's other data. On a terminal, restore asks for confirmation.",
+			"the function's other data. On a terminal, restore asks for confirmation.\n\n" + undoHelp,
 		Example: "  perigee sql restore shop main 15m\n  perigee sql restore shop main 0000000000000001-000000000000002a",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			point, err := parseRestorePoint(args[2], time.Now())
@@ -32,14 +31,14 @@ func newSQLRestore(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := confirmOutage(cmd, fmt.Sprintf("the restore undoes all writes to %s after %s", db, point)); err != nil {
+			if err := confirmChange(cmd, &db, fmt.Sprintf("the restore undoes all writes to %s after %s", db, point)); err != nil {
 				return err
 			}
 			result, err := db.Restore(cmd.Context(), bookmark)
 			if err != nil {
 				return err
 			}
-			return t.printResult(cmd, result, "restored %s to %s\n%s", db, point, undoHint(db, result.Before))
+			return t.printResult(cmd, result, "restored %s to %s\n%s", db, point, replacementHint(db, result))
 		},
 	})
 }
@@ -64,19 +63,11 @@ func parseRestorePoint(text string, now time.Time) (string, error) {
 	return at.UTC().Format(time.RFC3339Nano), nil
 }
 
-// undoHint returns a line with the command that restores a bookmark, if there is one.
-func undoHint(db sqltool.Database, bookmark string) string {
-	if bookmark == "" {
-		return ""
-	}
-	return fmt.Sprintf("to undo it: perigee sql restore %s %s %s\n", db.Function, db.Name, bookmark)
-}
-
 func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 	return addYesFlag(&cobra.Command{
 		Use: "erase-history FUNCTION DATABASE", Short: "Delete the earlier versions of a database", Args: exactArgs("FUNCTION", "DATABASE"),
 		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command\n" +
-			"deletes it from all replicas, and cannot be undone. Deleted rows can also remain in the unused space of the\n" +
+			"deletes it and its undo points everywhere, and cannot be undone. Deleted rows can also remain in the unused space of the\n" +
 			"database itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks\n" +
 			"for confirmation.",
 		Example: "  perigee sql exec shop main VACUUM && perigee sql erase-history shop main",

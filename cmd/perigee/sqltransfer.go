@@ -18,12 +18,13 @@ import (
 )
 
 func newSQLImport(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return addUndoFlags(&cobra.Command{
 		Use: "import FUNCTION DATABASE FILE", Short: "Replace a database with a SQLite file or a SQL dump", Args: exactArgs("FUNCTION", "DATABASE", "FILE"),
 		Long: "FILE is a SQLite database, the output of sqlite3's .dump or of `wrangler d1 export`, or - for standard input.\n" +
 			"Import converts it in the temporary directory and checks its integrity before it sends anything. It then\n" +
 			"replaces the whole database in one transaction, and prints the bookmark that undoes this. The function's\n" +
 			"writes wait or fail while that transaction commits. On a terminal, import asks for confirmation.\n\n" +
+			undoHelp + "\n\n" +
 			"To add rows to the existing tables instead, use `perigee sql shell FUNCTION DATABASE < FILE`.",
 		Example: "  perigee sql import shop main db.sqlite3\n  gunzip < shop.sql.gz | perigee sql import shop main -",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -56,7 +57,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if converted.Orphans > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: a foreign key has no parent row in %s: PRAGMA foreign_key_check lists them\n", display.Plural(converted.Orphans, "row"))
 	}
-	if err := confirmOutage(cmd, fmt.Sprintf("the import replaces all tables of %s", db)); err != nil {
+	if err := confirmChange(cmd, &db, fmt.Sprintf("the import replaces all tables of %s", db)); err != nil {
 		return err
 	}
 	file, err := os.Open(scratch)
@@ -72,7 +73,7 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if show.ClearPending(); err != nil {
 		return err
 	}
-	return t.printResult(cmd, result, "imported %s (%s) into %s\n%s", display.Plural(converted.Tables, "table"), display.Size(perigee.Bytes(info.Size())), db, undoHint(db, result.Before))
+	return t.printResult(cmd, result, "imported %s (%s) into %s\n%s", display.Plural(converted.Tables, "table"), display.Size(perigee.Bytes(info.Size())), db, replacementHint(db, result))
 }
 
 // progressReader shows how much has been read.

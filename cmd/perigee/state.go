@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -155,7 +156,11 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perig
 	s, _ := p.State(ctx, m.Name) // `perigee state ls` explains a failure
 	for _, k := range slices.Concat(s.Databases, s.Blobs) {
 		if k.Role == state.KeptHome {
-			fmt.Fprintf(w, "[%s.%s]: %s, primary %s\n", k.Kind, k.Bucket, formatStoreSize(k), k.Node)
+			name := storename.Declared(m.SQL, k.Bucket)
+			if k.Kind == state.KindBlob {
+				name = storename.Declared(m.Blobs, k.Bucket)
+			}
+			fmt.Fprintf(w, "[%s.%s]: %s, primary %s\n", k.Kind, name, formatStoreSize(k), k.Node)
 		}
 	}
 	for _, k := range s.Objects {
@@ -328,7 +333,11 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			k, err := findBucket(cmd.Context(), p, args[0], args[1], id)
+			name := args[1]
+			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil && id == "" { // a removed function has only stored names
+				_, name = findStore(&fn.Live.Manifest, name)
+			}
+			k, err := findBucket(cmd.Context(), p, args[0], name, id)
 			if err != nil {
 				return err
 			}

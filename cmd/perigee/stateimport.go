@@ -14,7 +14,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -45,8 +47,11 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			kind, stored := "", args[1]
 			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil { // the bucket request explains any error
-				switch kind := storeKind(&fn.Live.Manifest, args[1]); kind {
+				kind, stored = findStore(&fn.Live.Manifest, args[1])
+				warnOfOverwriting(cmd, p, &fn.Live.Manifest, kind, stored)
+				switch kind {
 				case state.KindSQL:
 					return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", args[1], args[0])
 				case state.KindBlob, state.KindObjects:
@@ -64,7 +69,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			if err := checkBucketAccess(cmd.Context(), p, args[0], args[1]); err != nil {
 				return err
 			}
-			ttl, err := bucketTTL(cmd.Context(), p, args[0], args[1])
+			ttl, err := bucketTTL(cmd.Context(), p, args[0], stored)
 			if err != nil {
 				return err
 			}
@@ -105,22 +110,36 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// storeKind returns the state.Kept.Kind of a name. If it is declared twice, it chooses as `perigee state export` does.
-func storeKind(m *perigee.Manifest, name string) string {
-	if _, ok := m.State[name]; ok {
-		return ""
+// findStore returns the state.Kept.Kind and the stored name for either name of a store. If it is declared twice, it chooses
+// as `perigee state export` does.
+func findStore(m *perigee.Manifest, name string) (kind, stored string) {
+	if b, ok := m.State[storename.Declared(m.State, name)]; ok {
+		return "", cmp.Or(b.StoredAs, name)
 	}
-	if _, ok := m.SQL[name]; ok {
-		return state.KindSQL
+	if d, ok := m.SQL[storename.Declared(m.SQL, name)]; ok {
+		return state.KindSQL, cmp.Or(d.StoredAs, name)
 	}
-	if _, ok := m.Blobs[name]; ok {
-		return state.KindBlob
+	if b, ok := m.Blobs[storename.Declared(m.Blobs, name)]; ok {
+		return state.KindBlob, cmp.Or(b.StoredAs, name)
 	}
-	_, isClass := objectaccess.Namespace(m, name)
-	if _, isNamespace := objectaccess.Class(m, name); isClass || isNamespace {
-		return state.KindObjects
+	if _, ok := objectaccess.Class(m, name); ok {
+		return state.KindObjects, name
 	}
-	return ""
+	if _, ok := objectaccess.Namespace(m, name); ok { // the name may also be the namespace of a deleted class
+		return state.KindObjects, name
+	}
+	return "", name
+}
+
+// warnOfOverwriting announces an import into a store that has data. It cannot ask, because the data is on standard input.
+func warnOfOverwriting(cmd *cobra.Command, p *admin.Person, m *perigee.Manifest, kind, stored string) {
+	if namespace, ok := objectaccess.Namespace(m, stored); ok && kind == state.KindObjects {
+		stored = namespace
+	}
+	s, _ := p.State(cmd.Context(), m.Name) // the import explains a failure
+	if k, ok := storechange.Find(s, kind, stored); ok && kind != state.KindSQL && k.HasData() {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the import overwrites entries with the same names in %s, and only an earlier `perigee state export` can undo that\n", k.Describe())
+	}
 }
 
 // bucketTTL returns the TTL that is in effect for a bucket, or zero.

@@ -204,6 +204,8 @@ type DeployOptions struct {
 	Split *perigee.SplitSettings
 	// Commit and Message describe the new revision; see perigee.Revision. They do not count as a change of the function.
 	Commit, Message string
+	// Confirm, if set, is called before a promotion or a rollback makes an earlier revision live. An error cancels that.
+	Confirm func(next *perigee.Manifest) error
 }
 
 // NoRevision is the value of DeployOptions.If that requires the function not to exist.
@@ -357,6 +359,11 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 	case len(rev.Nodes) == 0:
 		return Deployed{}, fmt.Errorf("no running node has the bundle of revision %s any more: deploy it again from "+
 			"its sources", id)
+	}
+	if i := slices.IndexFunc(fn.Kept, func(r *perigee.Revision) bool { return r.ID == id }); i >= 0 && opt.Confirm != nil {
+		if err := opt.Confirm(&fn.Kept[i].Manifest); err != nil {
+			return Deployed{}, err
+		}
 	}
 	ack, err := p.signAndSubmit(ctx, old.Heads, ptr)
 	return Deployed{Revision: id, Stored: ack.Stored, Changed: true}, err

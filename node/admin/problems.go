@@ -129,6 +129,7 @@ const (
 	ProblemStateRepaired     ProblemKind = "state_repaired"      // a node has recently discarded a damaged replica
 	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
 	ProblemStateFull         ProblemKind = "state_full"          // a SQL database or a blob store is at or near its size limit
+	ProblemStateRemoved      ProblemKind = "state_removed"       // a store with data is no longer declared, and will be deleted
 	ProblemDatabaseLocked    ProblemKind = "database_locked"     // writers have waited in vain for the write lock of a SQL database
 	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded, cannot start or have lost an alarm
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
@@ -181,6 +182,7 @@ var headlines = []struct {
 	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
 	{ProblemStateTwoPrimaries, "the state of %s has two primaries", "the state of %d functions has two primaries"},
 	{ProblemStateFull, "a store of %s is nearly full", "%d functions have nearly full stores"},
+	{ProblemStateRemoved, "a store of %s is no longer declared", "%d functions have stores that are no longer declared"},
 	{ProblemDetour, "node %s needs a relay", "%d nodes need a relay"},
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
 	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},

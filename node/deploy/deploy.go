@@ -23,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -46,6 +47,7 @@ type Deployer struct {
 	replicator       *worker.Replicator
 	state            *state.Service
 	sql              *sqldb.Service
+	sqlAdmin         *sqladmin.Service
 	blobs            *blob.Service
 	objects          *objectdb.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
@@ -84,6 +86,7 @@ type Config struct {
 	Metrics *Metrics
 	Logger  *slog.Logger
 
+	SQLAdmin      *sqladmin.Service  // keeps the undo points for release commands; may be nil
 	Commands      *runner.Runner     // runs release commands
 	RecordCommand func(command.Info) // adds a release command that a peer runs to this node's history
 
@@ -95,7 +98,7 @@ func New(cfg Config) *Deployer {
 	return &Deployer{
 		self: cfg.Self.ID, selfClaims: cfg.Self, gossip: cfg.Gossip, store: cfg.Store, replicator: cfg.Worker, state: cfg.State, sql: cfg.SQL, blobs: cfg.Blobs, objects: cfg.Objects,
 		controlTransport: cfg.Control, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, deploySemaphore: make(chan struct{}, maxConcurrentDeploys),
-		commands: cfg.Commands, recordCommand: cfg.RecordCommand,
+		sqlAdmin: cfg.SQLAdmin, commands: cfg.Commands, recordCommand: cfg.RecordCommand,
 	}
 }
 

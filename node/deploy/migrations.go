@@ -10,6 +10,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -69,6 +71,26 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		}
 	}
 	return report, nil
+}
+
+// keepUndoPoints makes it possible to undo what a release command does to the function's databases.
+func (d *Deployer) keepUndoPoints(ctx context.Context, fn *perigee.Function) error {
+	v := d.gossip.View()
+	if d.sqlAdmin == nil || len(feature.Lacking(v, feature.UndoPoints)) > 0 {
+		return nil
+	}
+	for name := range fn.Live.Manifest.SQL {
+		owner, stored, err := sqldb.Resolve(v, &fn.Live.Manifest, name, d.selfClaims)
+		if err != nil || len(v.Desired.Homes[owner]) == 0 { // the command cannot reach it, or it does not exist yet
+			continue
+		}
+		result, err := d.sqlAdmin.Do(ctx, sqladmin.Command{Function: owner, Database: stored, Operation: sqladmin.KeepUndoPoint, Declared: true})
+		if err != nil {
+			return fmt.Errorf("keep an undo point before the release command: %w", err)
+		}
+		result.Close()
+	}
+	return nil
 }
 
 // These mark the error of a deploy that has had an effect. They must survive as text between nodes.

@@ -183,6 +183,9 @@ func (d *Deployer) startRelease(ctx context.Context, revision, pointer []byte) e
 		return fmt.Errorf("revision %s has no release command to run", rev.ID)
 	}
 	if state.Allows(d.gossip.View(), fn.Name, d.selfClaims) == nil {
+		if err := d.keepUndoPoints(ctx, fn); err != nil {
+			return err
+		}
 		if err := d.assignStatePrimary(ctx, fn, d.self); err != nil {
 			return fmt.Errorf("choose a primary for its buckets: %w", err)
 		}

@@ -38,10 +38,14 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 		if _, declared := m.Blobs[name]; !declared {
 			m.Blobs[name] = perigee.BlobStore{}
 		}
+		p.r2Stores = append(p.r2Stores, name)
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: r2.Binding, Type: bindR2, Resource: name})
 	}
 	return nil
 }
+
+// R2Stores returns the names of the blob stores that come from a Wrangler file.
+func (p *Project) R2Stores() []string { return p.r2Stores }
 
 // bindBlobStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.
 func (p *Project) bindBlobStores(bind func(kind, name, resource string)) {

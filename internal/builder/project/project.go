@@ -57,6 +57,7 @@ type Project struct {
 	webSocketBinaryType string // the default in a Worker; "" for other programs
 	warnings            []string
 	migrationDirs       map[string]string // by database: Wrangler's directory, relative to Dir, which the manifest cannot always name
+	r2Stores            []string          // the blob stores that stand for Wrangler's R2 buckets
 	workersKVBuckets    []string          // the buckets that stand for Wrangler's KV namespaces
 	migratedClasses     []string          // the classes of Durable Objects that only Wrangler's migrations declare
 

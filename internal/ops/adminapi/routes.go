@@ -81,6 +81,7 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/sql/{function}/{database}/migrations", api.functionInScope, stream(api.SQL.serveSQLMigrations)},
 		{"POST /v1/sql/{function}/{database}/migrations", api.functionInScope, stream(api.SQL.serveSQLMigrations)},
 		{"GET /v1/sql/{function}/{database}/bookmark", api.functionInScope, api.SQL.sqlCommand(sqladmin.Bookmark, "")},
+		{"GET /v1/sql/{function}/{database}/history", api.functionInScope, api.SQL.sqlCommand(sqladmin.History, "")},
 		{"GET /v1/sql/{function}/{database}/export", api.functionInScope, api.SQL.sqlCommand(sqladmin.Export, "")},
 		{"POST /v1/sql/{function}/{database}/import", api.functionInScope, api.SQL.sqlCommand(sqladmin.Import, admin.ActionSQLImport)},
 		{"POST /v1/sql/{function}/{database}/restore", api.functionInScope, api.SQL.sqlCommand(sqladmin.Restore, admin.ActionSQLRestore)},

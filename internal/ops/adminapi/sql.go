@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/history"
@@ -38,7 +39,7 @@ type SQL struct {
 }
 
 // declaredDatabase returns the declaration of a request's database, from the live revision or else from one that may still
-// serve.
+// serve. The request may give either of its names. StoredAs is always set in the result.
 func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 	function, name := r.PathValue("function"), r.PathValue("database")
 	if err := api.checkDatabaseAccess(r); err != nil {
@@ -48,10 +49,13 @@ func (api *SQL) declaredDatabase(r *http.Request) (perigee.Database, error) {
 	if fn == nil {
 		return perigee.Database{}, group.Errorf(http.StatusNotFound, "%s was removed: deploy it again, or save its database with `perigee sql export`", function)
 	}
-	d, ok := fn.Live.Manifest.SQL[name]
+	stored := storename.Of(fn.Live.Manifest.SQL, name)
+	d, ok := storename.Find(fn.Live.Manifest.SQL, stored)
 	if fallback := api.Fallback(api.View(), fn); !ok && fallback != nil {
-		d, ok = fallback.SQL[name]
+		stored = storename.Of(fallback.SQL, name)
+		d, ok = storename.Find(fallback.SQL, stored)
 	}
+	d.StoredAs = stored
 	switch names := slices.Sorted(maps.Keys(fn.Live.Manifest.SQL)); {
 	case !ok && len(names) > 0:
 		return d, group.Errorf(http.StatusNotFound, "%s has no database %.80q: it declares %s", function, name, strings.Join(names, ", "))
@@ -75,7 +79,8 @@ func writeDatabaseError(w http.ResponseWriter, err error) {
 func (api *SQL) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 	stream := http.NewResponseController(w)
 	_ = stream.EnableFullDuplex() // only needed for HTTP/1
-	if _, err := api.declaredDatabase(r); err != nil {
+	declared, err := api.declaredDatabase(r)
+	if err != nil {
 		writeDatabaseError(w, err)
 		return
 	}
@@ -100,7 +105,7 @@ func (api *SQL) serveSQLRun(w http.ResponseWriter, r *http.Request) {
 		for range requests { // the body must not be read after the handler has returned
 		}
 	}()
-	conn := api.Statements.Connect(r.PathValue("function"), r.PathValue("database"))
+	conn := api.Statements.Connect(r.PathValue("function"), declared.StoredAs)
 	defer conn.Close()
 	respond := func(response *sqlapi.Response) bool {
 		_, err := control.PacedWriter(w).Write(append(response.AppendJSON(nil), '\n'))
@@ -155,8 +160,13 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 		if operation == sqladmin.Import {
 			c.File = control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 		}
-		_, undeclared := api.declaredDatabase(r)
-		c.Declared = undeclared == nil
+		declared, undeclared := api.declaredDatabase(r)
+		c.Declared, c.NoUndo = undeclared == nil, r.URL.Query().Get("no-undo") == "true"
+		if operation == sqladmin.Delete { // an unused database may be stored under the new name of a renamed one
+			c.Declared = c.Declared && declared.StoredAs == c.Database
+		} else if c.Declared {
+			c.Database = declared.StoredAs
+		}
 		_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
 		if err := api.checkDatabaseAccess(r); err != nil {
 			writeDatabaseError(w, err)
@@ -193,7 +203,7 @@ func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short
 	jsonHandler(func(r *http.Request) (any, error) {
-		function, database := r.PathValue("function"), r.PathValue("database")
+		function, database := r.PathValue("function"), declared.StoredAs
 		if r.Method != http.MethodPost {
 			list, err := api.Statements.AppliedMigrations(r.Context(), function, database, declared.MigrationsTable)
 			return append([]sqlapi.AppliedMigration{}, list...), err
@@ -202,7 +212,11 @@ func (api *SQL) serveSQLMigrations(w http.ResponseWriter, r *http.Request) {
 		if err := json.NewDecoder(http.MaxBytesReader(nil, r.Body, maxSQLRequestBytes)).Decode(&all); err != nil {
 			return nil, fmt.Errorf("read the migrations: %w", err)
 		}
-		report, err := api.Statements.Migrate(r.Context(), function, database, declared.MigrationsTable, all)
+		migrate := api.Statements.Migrate
+		if r.URL.Query().Get("no-undo") == "true" {
+			migrate = api.Statements.MigrateWithoutUndo
+		}
+		report, err := migrate(r.Context(), function, database, declared.MigrationsTable, all)
 		if err == nil && len(report.Applied) > 0 {
 			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionSQLMigrate, Function: function, Target: database, Detail: history.Printable(diagnosis.Abbreviate(report.Applied))})
 		}

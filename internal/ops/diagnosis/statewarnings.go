@@ -72,7 +72,7 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 			out = append(out, stateProblem(kind, severity, []string{name}, text))
 		}
 	}
-	out = slices.Concat(out, s.ForkProblems(""), s.repairProblems(), s.FullProblems(""))
+	out = slices.Concat(out, s.ForkProblems(""), s.repairProblems(), s.FullProblems(""), s.removedProblems())
 	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
 	return out
 }
@@ -103,6 +103,18 @@ func (s *StateSurvey) FullProblems(function string) (out []admin.Problem) {
 				if function == "" || function == name {
 					out = append(out, stateProblem(admin.ProblemStateFull, admin.SeverityWarning, []string{name}, text))
 				}
+			}
+		}
+	}
+	return out
+}
+
+// removedProblems reports the stores with data that are waiting for their deletion.
+func (s *StateSurvey) removedProblems() (out []admin.Problem) {
+	for _, report := range s.Reports {
+		for name, r := range report.Functions {
+			for _, text := range r.Removed {
+				out = append(out, stateProblem(admin.ProblemStateRemoved, admin.SeverityInfo, []string{name}, text))
 			}
 		}
 	}

@@ -1,0 +1,50 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// confirmStoreChanges calls confirmOutage if a function loses data when a manifest goes live.
+func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Manifest) error {
+	fn, _, err := p.Function(cmd.Context(), next.Name)
+	if errors.Is(err, admin.ErrNotFound) {
+		return nil
+	} else if err != nil {
+		return err
+	}
+	warnings := storechange.Warnings(cmd.Context(), p, &fn.Live.Manifest, next, time.Now())
+	for _, earlier := range fn.Kept {
+		if r := fn.Rollout; r != nil && r.Stage != placement.StageAll && r.Before == earlier.ID { // it still serves
+			warnings = append(warnings, storechange.Warnings(cmd.Context(), p, &earlier.Manifest, next, time.Now())...)
+		}
+	}
+	slices.Sort(warnings)
+	if len(warnings) == 0 {
+		return nil
+	}
+	return confirmOutage(cmd, strings.Join(slices.Compact(warnings), "\nwarning: "))
+}
+
+func printUnsharedBuckets(ctx context.Context, stderr io.Writer, p *admin.Person, built *project.Project) {
+	if len(built.R2Stores()) == 0 {
+		return
+	}
+	functions, _ := p.Functions(ctx) // the deploy reports a lasting failure
+	for _, warning := range storechange.UnsharedBuckets(built.Manifest, built.R2Stores(), functions) {
+		fmt.Fprintf(stderr, "warning: %s\n", warning)
+	}
+}

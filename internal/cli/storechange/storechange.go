@@ -1,0 +1,193 @@
+// Package storechange tells the user which data a function loses when another revision goes live.
+package storechange
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/state"
+)
+
+const (
+	// retention is how long the nodes keep a store that is no longer declared.
+	retention = 30 * 24 * time.Hour
+	// defaultHistory is the nodes' default for perigee.Database.History.
+	defaultHistory = perigee.Duration(30 * 24 * time.Hour)
+	// askTimeout keeps an outage of the storage from delaying a rollback for long.
+	askTimeout = 10 * time.Second
+)
+
+// Cluster is implemented by admin.Client.
+type Cluster interface {
+	State(ctx context.Context, function string) (admin.State, error)
+	Queues(ctx context.Context, function string) ([]queue.Status, error)
+}
+
+// Warnings describes the data that is lost if next replaces live now. It asks the cluster only if the manifests differ in
+// that way. A store whose size cannot be found out is assumed to have data.
+func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now time.Time) (warnings []string) {
+	ctx, cancel := context.WithTimeout(ctx, askTimeout)
+	defer cancel()
+	deleted := "will be deleted on " + now.Add(retention).UTC().Format(time.DateOnly)
+	if next.Environment.IsPreview() {
+		deleted += ", or earlier with the preview"
+	}
+	if changes := compare(live, next, deleted); len(changes) > 0 {
+		s, err := c.State(ctx, live.Name)
+		_, primarySilent := s.Missing[s.Homes[live.Name].Node]
+		unknown := err != nil || primarySilent || s.Homes[live.Name].Trouble != "" || s.NATS != ""
+		for _, change := range changes {
+			if k, _ := Find(s, change.kind, change.stored); k.HasData() {
+				warnings = append(warnings, k.Describe()+" "+change.effect)
+			} else if unknown {
+				warnings = append(warnings, fmt.Sprintf("%s of %s (size unknown) %s", change.table(), live.Name, change.effect))
+			}
+		}
+	}
+	return append(warnings, queueWarnings(ctx, c, live, next, deleted)...)
+}
+
+// Find returns the entry of a store on its primary, or else on a replica.
+func Find(s admin.State, kind, stored string) (state.Kept, bool) {
+	for _, role := range []string{state.KeptNATS, state.KeptHome, state.KeptRemoved, state.KeptCopy} {
+		for _, k := range s.All() {
+			if k.Kind == kind && k.Bucket == stored && k.Role == role {
+				return k, true
+			}
+		}
+	}
+	return state.Kept{}, false
+}
+
+// store is a store that a manifest owns.
+type store struct {
+	kind         string // as in state.Kept
+	name, stored string
+	external     string // the service that has its data, or ""
+}
+
+func (s store) table() string { return "[" + cmp.Or(s.kind, "state") + "." + s.name + "]" }
+
+// sameData ignores the service of a blob store, because a deploy must follow `perigee blob move`.
+func (s store) sameData(other store) bool {
+	return s.kind == other.kind && s.stored == other.stored && (s.kind == state.KindBlob || s.external == other.external)
+}
+
+func storesOf(m *perigee.Manifest) (list []store) {
+	for name, b := range m.State {
+		list = append(list, store{"", name, storename.Of(m.State, name), b.Store})
+	}
+	for name, d := range m.SQL {
+		if d.Function == "" {
+			list = append(list, store{state.KindSQL, name, storename.Of(m.SQL, name), ""})
+		}
+	}
+	for name, b := range m.Blobs {
+		list = append(list, store{state.KindBlob, name, storename.Of(m.Blobs, name), b.Store})
+	}
+	for class := range m.Objects {
+		if namespace, ok := objectaccess.Namespace(m, class); ok {
+			list = append(list, store{state.KindObjects, class, namespace, ""})
+		}
+	}
+	slices.SortFunc(list, func(a, b store) int { return cmp.Compare(a.table(), b.table()) })
+	return list
+}
+
+// change is what happens to a store.
+type change struct {
+	store
+	effect string // continues a sentence about the store
+}
+
+func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
+	before, after := storesOf(live), storesOf(next)
+	for _, s := range before {
+		if slices.ContainsFunc(after, s.sameData) {
+			if effect := lowerLimit(s, live, next); effect != "" {
+				changes = append(changes, change{s, effect})
+			}
+			continue
+		}
+		fate := deleted
+		if s.external != "" {
+			fate = "its data stays in " + s.external
+		} else if s.kind == state.KindObjects && !slices.Contains(objectaccess.DeletedNamespaces(next), s.stored) {
+			fate = "its objects would be unreachable, but not deleted"
+		}
+		effect := "is not used by this revision, and " + fate
+		var added []string
+		for _, other := range after {
+			if other.kind == s.kind && s.kind != state.KindObjects && other.external == s.external && !slices.ContainsFunc(before, other.sameData) {
+				added = append(added, other.table())
+			}
+		}
+		if len(added) > 0 {
+			effect += fmt.Sprintf("; to rename it with its data, set stored_as = %q under %s in perigee.toml", s.stored, strings.Join(added, " or "))
+		}
+		changes = append(changes, change{s, effect})
+	}
+	return changes
+}
+
+// lowerLimit describes a change of settings that deletes some of a store's data, or returns "".
+func lowerLimit(s store, live, next *perigee.Manifest) string {
+	switch s.kind {
+	case "":
+		was, is := live.State[s.name], storename.Index(next.State)[s.stored]
+		if is.TTL != 0 && (was.TTL == 0 || is.TTL < was.TTL) {
+			return fmt.Sprintf("gets a shorter ttl, so the rollout deletes its values that are older than %v", is.TTL)
+		}
+	case state.KindSQL:
+		was, is := live.SQL[s.name], storename.Index(next.SQL)[s.stored]
+		// The default size depends on the database, so a change from or to it may lower the limit.
+		if cmp.Or(is.History, defaultHistory) < cmp.Or(was.History, defaultHistory) || is.HistorySize < was.HistorySize || was.HistorySize == 0 && is.HistorySize != 0 {
+			return "gets other limits for its history, so the rollout deletes any earlier versions beyond them, except for undo points"
+		}
+	}
+	return ""
+}
+
+// queueWarnings describes the queues with messages that lose their triggers.
+func queueWarnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, deleted string) (warnings []string) {
+	dropped := map[string]bool{}
+	for i, name := range live.QueueNames() {
+		continues := func(t perigee.Trigger) bool { return t.UniqueQueueName() == live.On[i].UniqueQueueName() }
+		if name != "" && !slices.ContainsFunc(next.On, continues) {
+			dropped[name] = true
+		}
+	}
+	if len(dropped) == 0 {
+		return nil
+	}
+	fate := deleted
+	if slices.ContainsFunc(next.On, func(t perigee.Trigger) bool { return t.Line() != "" }) { // all queues share one bucket
+		fate = "keeps its messages until a trigger takes them"
+	}
+	list, err := c.Queues(ctx, live.Name)
+	for _, name := range slices.Sorted(maps.Keys(dropped)) {
+		var q queue.Status
+		if i := slices.IndexFunc(list, func(q queue.Status) bool { return q.Queue == name }); i >= 0 {
+			q = list[i]
+		}
+		size := display.Plural(q.Waiting+q.Dead, "message")
+		if err != nil || q.Trouble != "" {
+			size = "size unknown"
+		} else if q.Waiting+q.Dead == 0 {
+			continue
+		}
+		warnings = append(warnings, fmt.Sprintf("queue %s of %s (%s) is not used by this revision, and %s", name, live.Name, size, fate))
+	}
+	return warnings
+}

@@ -1,0 +1,91 @@
+package storechange
+
+import (
+	"context"
+	"errors"
+	"regexp"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/queue"
+	"github.com/perigee-edge/perigee/state"
+)
+
+type cluster struct{ err error }
+
+func (c cluster) State(context.Context, string) (s admin.State, _ error) {
+	if c.err != nil {
+		return s, c.err
+	}
+	kept := func(kind string) []state.Kept {
+		return []state.Kept{{Function: "shop", Kind: kind, Bucket: "a", Role: state.KeptHome, Keys: 1, Bytes: 2048}}
+	}
+	return admin.State{Buckets: kept(""), Databases: kept(state.KindSQL), Blobs: kept(state.KindBlob), Objects: kept(state.KindObjects)}, nil
+}
+
+func (c cluster) Queues(context.Context, string) ([]queue.Status, error) {
+	return []queue.Status{{Queue: "jobs", Waiting: 2, Dead: 1}}, c.err
+}
+
+func newManifest() *perigee.Manifest {
+	return &perigee.Manifest{
+		Name:    "shop",
+		State:   map[string]perigee.Bucket{"a": {}, "empty": {}},
+		SQL:     map[string]perigee.Database{"a": {}},
+		Blobs:   map[string]perigee.BlobStore{"a": {}},
+		Objects: map[string]perigee.ObjectClass{"Room": {Namespace: "a"}},
+		On:      []perigee.Trigger{{Queue: "jobs"}},
+	}
+}
+
+func TestWarningsNameTheDataThatIsLost(t *testing.T) {
+	type m = *perigee.Manifest
+	now := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC)
+	for i, c := range []struct {
+		change func(m)
+		want   string
+	}{
+		{func(m m) { delete(m.State, "empty") }, ""},
+		{func(m m) { m.SQL = map[string]perigee.Database{"b": {StoredAs: "a"}} }, ""},
+		{func(m m) { m.Blobs["a"] = perigee.BlobStore{Store: "s3:media"} }, ""},
+		{func(m m) { m.Objects = map[string]perigee.ObjectClass{"Hall": {Namespace: "a"}} }, ""},
+		{func(m m) { m.SQL["a"] = perigee.Database{History: 2 * defaultHistory} }, ""},
+		{func(m m) { m.SQL = map[string]perigee.Database{"b": {}} }, `database a of shop \(2.0 KiB\) .* 2030-01-31; .* stored_as = "a" under \[sql.b\].*`},
+		{func(m m) { m.SQL["a"] = perigee.Database{Function: "other"} }, "database a .* 2030-01-31"},
+		{func(m m) { m.SQL["a"] = perigee.Database{History: defaultHistory / 2} }, "database a .* earlier versions .*"},
+		{func(m m) { m.State["a"] = perigee.Bucket{Store: perigee.StoreNATS} }, "bucket a .* 2030-01-31"},
+		{func(m m) { m.State["a"] = perigee.Bucket{TTL: defaultHistory} }, "bucket a .* shorter ttl.*"},
+		{func(m m) { m.Blobs = nil }, "blob store a .* 2030-01-31"},
+		{func(m m) { m.Objects["Room"] = perigee.ObjectClass{Namespace: "a", Deleted: true} }, "object namespace a .* 2030-01-31"},
+		{func(m m) { m.On = nil }, `queue jobs of shop \(3 messages\) .* 2030-01-31`},
+		{func(m m) { m.On[0].Queue = "tasks" }, "queue jobs .* keeps its messages .*"},
+	} {
+		next := newManifest()
+		c.change(next)
+		if got := strings.Join(Warnings(t.Context(), cluster{}, newManifest(), next, now), "\n"); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
+			t.Errorf("case %d: %q, want %s", i, got, c.want)
+		}
+	}
+}
+
+func TestStoresOfUnknownSizeAreAnnounced(t *testing.T) {
+	got := Warnings(t.Context(), cluster{errors.New("timeout")}, newManifest(), &perigee.Manifest{}, time.Now())
+	if strings.Count(strings.Join(got, ""), "size unknown") != 6 {
+		t.Errorf("warnings: %q", got)
+	}
+}
+
+func TestWorkersWithOneBucketNameAreWarned(t *testing.T) {
+	var functions []admin.FunctionStatus
+	for name, environment := range map[string]string{"shop": "", "shop-staging": "staging", "thumbs": ""} {
+		m := newManifest()
+		m.Environment.Name = environment
+		functions = append(functions, admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: *m}}})
+	}
+	if got := UnsharedBuckets(newManifest(), []string{"a", "b", "a"}, functions); len(got) != 1 || !strings.Contains(got[0], "a is not shared with thumbs:") {
+		t.Errorf("warnings: %q", got)
+	}
+}
