@@ -67,7 +67,7 @@ func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 	return addYesFlag(&cobra.Command{
 		Use: "erase-history FUNCTION DATABASE", Short: "Delete the earlier versions of a database", Args: exactArgs("FUNCTION", "DATABASE"),
 		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command\n" +
-			"deletes it and its undo points from all replicas for good. Deleted rows can also remain in the unused space of the\n" +
+			"deletes it and its undo points from all replicas for good. Deleted rows can also remain inside the\n" +
 			"database itself, so run VACUUM first. Backups and set-aside copies are not changed. On a terminal, it asks\n" +
 			"for confirmation.",
 		Example: "  perigee sql exec shop main VACUUM && perigee sql erase-history shop main",
