@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"os"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
@@ -88,7 +89,7 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 			pr.responsibleRule = fmt.Sprintf("concurrency = %d", n)
 		}
 	case LimitNodeMemory:
-		pr.message += " The node is short of memory."
+		pr.message = strings.TrimSuffix(pr.message, ".") + ". The node is short of memory."
 		pr.remedy = saturationRemedy
 	case LimitNodeProcessor:
 		if fn.Live.Manifest.Isolation == "single" { // more nodes would not help
@@ -96,7 +97,7 @@ func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 				"`perigee status` shows whether other functions saturate the node."
 			return
 		}
-		pr.message += " The node is short of CPU time."
+		pr.message = strings.TrimSuffix(pr.message, ".") + ". The node is short of CPU time."
 		pr.remedy = saturationRemedy
 	}
 }
