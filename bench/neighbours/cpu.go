@@ -34,6 +34,7 @@ type neighbour struct {
 
 func cpuRows() []row {
 	return []row{
+		{name: "alone", measure: measureAlone},
 		{name: "none", measure: measureWithoutNeighbour},
 		{name: "render", measure: neighbour{}.measure},
 		{name: "fetch20-render", measure: neighbour{wait: 20 * time.Millisecond}.measure},
