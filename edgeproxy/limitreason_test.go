@@ -102,7 +102,7 @@ func TestExceededLimitAppearsInReceiptAndErrorPage(t *testing.T) {
 		{&perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeMemory}, 503, LimitNodeMemory, "node is short of memory"},
 		{&perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeProcessor}, 503, LimitNodeProcessor, "node is short of CPU time"},
 		{&GuestError{Kind: FaultMemory, Limit: LimitNodeMemory}, 502, LimitNodeMemory, "node is short of memory"},
-		{&GuestError{Kind: FaultDeadline, Limit: LimitNodeProcessor}, 504, LimitTimeout, "waiting for a CPU"},
+		{&GuestError{Kind: FaultDeadline}, 504, LimitTimeout, "other functions"},
 		{&GuestError{Kind: FaultTrap}, 502, "", "crashed"},
 	} {
 		world := newWorld("wdc-1:absent", "fra-1")

@@ -182,10 +182,7 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.status = http.StatusGatewayTimeout
 		pr.message = fmt.Sprintf("The function %q did not respond in time.", fn.Name)
 		pr.responsibleRule = fmt.Sprintf("timeout = %q", fn.Live.Manifest.Limits.Timeout)
-		pr.remedy = "Raise limits.timeout, or make the function faster."
-		if e.Limit == LimitNodeProcessor {
-			pr.remedy = "The request spent most of limits.timeout waiting for a CPU. " + saturationRemedy
-		}
+		pr.remedy = "Raise limits.timeout, or make the function faster. If other functions slow the node down, `perigee status` names them."
 	case FaultTrap:
 		pr.message = fmt.Sprintf("The function %q crashed.", fn.Name)
 		pr.remedy = "`perigee logs " + fn.Name + "` shows where the function crashed."

@@ -385,7 +385,6 @@ func (q *invocation) deadlineError() error {
 	elapsed := time.Since(q.started)
 	err := &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", elapsed.Round(time.Millisecond))}
 	if delayed := q.instance.Delayed(); delayed > elapsed/2 {
-		err.Limit = LimitNodeProcessor
 		err.Detail += fmt.Sprintf(", of which it waited %v for a CPU", delayed.Round(time.Millisecond))
 	}
 	return err

@@ -53,7 +53,7 @@ const (
 	LimitDepth         = abi.LimitDepth      // maximum call depth; only in GuestError
 	LimitConcurrency   = "concurrency"       // limits.concurrency of the function
 	LimitNodeMemory    = abi.LimitNodeMemory // the node's guest memory budget; in GuestError if deep calls or buffered bodies exhaust it
-	LimitNodeProcessor = "node-processor"    // the node's adaptive limit on guests that use the CPU concurrently; in GuestError if a timeout was mostly spent waiting for a CPU
+	LimitNodeProcessor = "node-processor"    // the node's adaptive limit on guests that use the CPU concurrently
 )
 
 // Error returns the limit and the detail.
