@@ -29,7 +29,7 @@ func (q *invocation) openMailbox() *mailbox.Mailbox {
 			Budget: residentBudget{q.runtime, q.rev}, Outbound: q.rev.outboundTransport, Objects: q.rev.spec.Objects,
 			RequestID: q.exchange.Request.Header.Get(abi.RequestID),
 		})
-		q.mailbox.Attach(mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest})
+		q.mailbox.Attach(mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest, BeginEvent: func(string) { q.scope.NoteInput() }})
 	}
 	return q.mailbox
 }

@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"time"
 
@@ -170,6 +171,40 @@ def app(environ, start_response):
 	measure("cannot be measured")
 }
 
+func TestEventsOfASingleInstanceConfirmWhatTheyRead(t *testing.T) {
+	enginetest.Python(t)
+	const app = `import sqlite3
+db = sqlite3.connect('app.db', isolation_level=None)
+
+async def app(scope, receive, send):
+    assert scope['type'] == 'http'
+    db.execute('begin immediate')
+    await send({'type': 'http.response.start', 'status': 200})
+    await send({'type': 'http.response.body', 'body': b'read'})
+    db.commit()
+`
+	f, store := newResidentFixture(t, 0), &memoryDatabases{byName: map[string]*memoryDatabase{}}
+	spec := programSpec(t, "app.py", app, source.Options{Single: true}, nil)
+	spec.Isolation, spec.Databases = "single", &sqlfile.Databases{
+		Names:   map[string]string{"/app/source/app.db": "main"},
+		Connect: func(context.Context, bool) sqlfile.Session { return &memorySession{store: store} },
+		Code:    func(error) sqlfile.Code { return sqlfile.IOError },
+	}
+	if err := f.runtime.Load(t.Context(), "py", spec); err != nil {
+		t.Fatal(err)
+	}
+	f.expect("py", "py", "/", "read")
+	f.expect("py", "py", "/", "read")
+	if store.invalidations.Load() == 0 {
+		t.Error("the second request relied on the first one's proof of leadership")
+	}
+	store.failNext("outbound")
+	if w, _, err := f.invoke(t.Context(), "py", "py", get("/")); err == nil || !strings.Contains(err.Error(), errFailover.Error()) {
+		t.Errorf("a response with lost data: %q, %v", w.Body, err)
+	}
+	f.expect("py", "py", "/", "read")
+}
+
 var (
 	errLocked   = errors.New("locked")
 	errFailover = errors.New("the primary changed")
@@ -180,6 +215,8 @@ type memoryDatabases struct {
 	mu      sync.Mutex // guards all fields, and those of the databases
 	byName  map[string]*memoryDatabase
 	failing string
+
+	invalidations atomic.Int64
 }
 
 type memoryDatabase struct {
@@ -223,7 +260,7 @@ func (s *memorySession) Open(name string) (sqlfile.File, error) {
 }
 
 func (s *memorySession) Outbound() error { return s.store.do("outbound", func() {}) }
-func (s *memorySession) Invalidate()     {}
+func (s *memorySession) Invalidate()     { s.store.invalidations.Add(1) }
 
 func (s *memorySession) Close() error {
 	for _, f := range s.files {

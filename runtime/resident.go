@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -71,6 +72,7 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodOptions, Host: host, URL: &url.URL{Path: "/"}, Header: http.Header{}})
 	s.q, q.resident, q.mailbox = q, s, s.mailbox
 	q.exchange.Await, q.exchange.Linger, q.exchange.Outlive = s.await, nil, nil
+	q.scope.Isolate = func() scope.Isolation { return s.mailbox.Isolate() } // an object replaces the mailbox
 	s.mailbox.Attach(s.guest())
 	s.lastEvent.Store(time.Now().UnixNano())
 	s.countMemory(i.Reserved())
@@ -79,7 +81,13 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 
 func (s *resident) guest() mailbox.Guest {
 	sockets := s.q.requestSockets()
-	return mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest, BeginEvent: s.beginEvent, Exception: s.q.exchange.Log.TakeException}
+	return mailbox.Guest{
+		Wake:       sockets.Wake(),
+		Notify:     sockets.NotifyGuest,
+		BeginEvent: s.beginEvent,
+		Exception:  s.q.exchange.Log.TakeException,
+		Calling:    s.q.outbound.Active,
+	}
 }
 
 func wake(c chan struct{}) {
@@ -134,6 +142,9 @@ func (s *resident) closeMailbox(err error) {
 	default:
 		if !failed {
 			failure, failed = &GuestError{Kind: GuestNoResponse, Detail: "the program stopped taking events"}, true
+			if err != nil { // for example, a database has lost what the guest had read
+				failure.Detail += ": " + err.Error()
+			}
 		}
 	}
 	if failed {
@@ -170,6 +181,8 @@ func (s *resident) beginEvent(requestID string) {
 	if s.object != nil {
 		s.object.EndTurn()
 	}
+	s.q.scope.NoteInput()
+	s.q.outbound.Limits.Open = s.mailbox.OutboundPlaces()
 	s.runtime.residents.touch(s)
 	s.publishUsage()
 	s.q.exchange.Log.TakeException() // it must not be blamed for a later response

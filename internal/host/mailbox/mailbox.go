@@ -52,6 +52,8 @@ type event struct {
 	requestID string
 	postedAt  time.Time
 
+	fromClient bool // it is a message or the end of an accepted socket
+
 	// Only the frames of channels have these.
 	stream *stream
 	cost   int // also the memory that is reserved for the event
@@ -83,6 +85,7 @@ type Guest struct {
 	// The remaining functions are called from the guest's goroutine, and may be nil.
 	BeginEvent func(requestID string) // the guest has taken an event
 	Exception  func() string          // returns the exception that the guest has just logged
+	Calling    func() bool            // reports whether the guest has outbound requests
 
 	// These are set for the instance of a Durable Object. Outbound and Objects replace those of the Config.
 	Object   *Object
@@ -104,11 +107,13 @@ type Mailbox struct {
 	calls             atomic.Int64 // see TakeCalls
 	object            *objectState // nil unless the mailbox belongs to a Durable Object
 	current           event        // the event that the guest took last; used only by the guest's goroutine
+	peakClients       int          // see OutboundPlaces; used only by the guest's goroutine
 	lastSent          []byte       // see keep; used only by the guest's goroutine
 
 	mu          sync.Mutex // guards the rest, and the marked fields of streams
 	guest       Guest
 	queue       []event
+	activity    activity
 	started     bool      // the guest has looked for an event
 	missedSince time.Time // the posting of the first request that has left the queue since the guest last looked
 	streams     map[int]*stream
@@ -135,7 +140,8 @@ func New(c Config) *Mailbox {
 func (m *Mailbox) Attach(g Guest) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.guest = g; g.Object != nil {
+	m.guest, m.peakClients = g, 0
+	if g.Object != nil {
 		m.config.Outbound, m.config.Objects = g.Outbound, g.Objects
 	}
 }
@@ -174,6 +180,9 @@ func (m *Mailbox) removeLocked(s *stream) {
 }
 
 func (m *Mailbox) postLocked(e event) {
+	if s := m.streams[e.handle]; s != nil && e.kind != kindWritable {
+		e.fromClient = s.isAcceptedSocketLocked()
+	}
 	switch o := m.object; {
 	case m.failure != nil:
 	case o != nil && o.blockedUpTo != 0 && e.handle <= o.blockedUpTo:
@@ -185,9 +194,13 @@ func (m *Mailbox) postLocked(e event) {
 
 func (m *Mailbox) enqueueLocked(queue *[]event, e event) {
 	e.postedAt = time.Now()
-	if *queue = append(*queue, e); len(*queue) > 1 {
-		return
+	*queue = append(*queue, e)
+	if len(*queue) == 1 || m.activity.isolations > 0 {
+		m.notifyLocked()
 	}
+}
+
+func (m *Mailbox) notifyLocked() {
 	if m.guest.Notify != nil {
 		m.guest.Notify()
 	}
@@ -198,6 +211,9 @@ func (m *Mailbox) enqueueLocked(queue *[]event, e event) {
 
 // nextQueueLocked returns the queue with the oldest event that the guest may take, or nil.
 func (m *Mailbox) nextQueueLocked() *[]event {
+	if m.activity.isolations > 0 {
+		return m.isolatedQueueLocked()
+	}
 	o := m.object
 	if o.admitsCall() && (len(m.queue) == 0 || o.queue[0].postedAt.Before(m.queue[0].postedAt)) {
 		return &o.queue
@@ -211,6 +227,7 @@ func (m *Mailbox) nextQueueLocked() *[]event {
 // lookLocked is nextQueueLocked on behalf of the guest, which thereby shows that it is not stuck.
 func (m *Mailbox) lookLocked() *[]event {
 	m.started, m.missedSince = true, time.Time{}
+	m.observeLocked()
 	return m.nextQueueLocked()
 }
 
@@ -230,6 +247,12 @@ func (m *Mailbox) take() (e event, ok bool) {
 		return e, false
 	}
 	e, (*queue)[0], *queue, m.dialed = (*queue)[0], event{}, (*queue)[1:], 0
+	if e.kind != kindIdle {
+		m.countClientsLocked()
+	}
+	if e.fromClient {
+		m.activity.messages++
+	}
 	if e.stream != nil {
 		e.stream.consumeLocked(e)
 	} else if e.kind == kindRequest {
@@ -246,7 +269,7 @@ func (m *Mailbox) currentRequestID() string { return cmp.Or(m.current.requestID,
 func (m *Mailbox) Waiting() (since time.Time, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(m.queue) == 0 {
+	if len(m.queue) == 0 || m.activity.isolations > 0 {
 		return since, false
 	}
 	if since = m.queue[0].postedAt; !m.missedSince.IsZero() && m.missedSince.Before(since) {

@@ -115,7 +115,7 @@ func (f *FS) Mkdir(name string) (err error) {
 	for _, other := range f.open {
 		if t.writer && other.writer && other.database == t.database {
 			if t.writer = false; f.intent == Write { // The other connection cannot commit while this one waits.
-				return f.refuse(Busy, syscall.EPERM, "database is locked by another connection of this request: commit its transaction first")
+				return f.refuse(Busy, syscall.EPERM, "database is locked by another connection of this request or instance: commit its transaction first")
 			}
 		}
 	}

@@ -2,6 +2,7 @@ package pagedb
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"os"
 	"sync"
@@ -130,6 +131,14 @@ func (f *File) Touch() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.usedAt = time.Now()
+}
+
+// TimedOut reports whether a time limit has ended the transaction. SQLite does not notice that while its cache has all the
+// pages that it needs.
+func (f *File) TimedOut() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return errors.Is(f.err, ErrTimeout)
 }
 
 // use returns an error unless a transaction is running.

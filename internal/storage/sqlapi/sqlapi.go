@@ -20,6 +20,7 @@ type Request struct {
 	Connection  string         `json:"connection,omitempty"`  // any name; it lasts for the guest's request
 	Transaction bool           `json:"transaction,omitempty"` // fail unless a transaction is open
 	Pragmas     map[string]int `json:"pragmas,omitempty"`     // settings of the connection
+	Close       bool           `json:"close,omitempty"`       // instead of statements: end the guest's connection
 
 	Replica  bool   `json:"replica,omitempty"`  // a local replica may answer reads
 	Bookmark string `json:"bookmark,omitempty"` // the version that such a replica must have reached

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 const (
@@ -33,7 +34,8 @@ type Conn struct {
 	admin   bool
 	maxSize int64
 	undo    pagedb.Undo
-	guest   *guestRequest // nil for an operator
+	guest   *guestRun              // nil for an operator
+	isolate func() scope.Isolation // set if several events share the connection; see runUnattributed
 
 	turn sync.RWMutex // held during a call; guards the fields below
 	// token is set while the primary holds the session.
@@ -42,6 +44,8 @@ type Conn struct {
 	lost          bool // the transaction has ended, and the client has not ended it yet
 	closed        bool
 	state         sqlrun.State
+	usedAt        time.Time // the end of the latest call that ran alone
+	isolated      *isolatedTransaction
 }
 
 // Connect opens a connection with the limits for operators, given the stored name of a database. It contacts no other node.
@@ -75,6 +79,24 @@ func (c *Conn) Close() {
 	defer c.turn.Unlock()
 	c.closed = true
 	c.release()
+	c.endIsolation()
+}
+
+// reset makes the connection like a new one.
+func (c *Conn) reset() *reply {
+	c.turn.Lock()
+	defer c.turn.Unlock()
+	c.release()
+	c.endIsolation()
+	c.lost, c.state = false, sqlrun.State{}
+	return c.emptyReply()
+}
+
+// hasSession reports whether the client may still rely on a transaction or on temporary tables.
+func (c *Conn) hasSession() bool {
+	c.turn.RLock()
+	defer c.turn.RUnlock()
+	return (c.token != "" || c.lost) && (c.admin || time.Since(c.usedAt) < guestTimeout)
 }
 
 // release has the primary end the session. It does not wait, because the primary also ends an idle session by itself.
@@ -100,6 +122,15 @@ func (c *Conn) run(ctx context.Context, request *sqlapi.Request, traits sqlapi.T
 	}
 	c.turn.Lock()
 	defer c.turn.Unlock()
+	defer func() { c.usedAt = time.Now() }()
+	if c.isolate != nil {
+		return c.runUnattributed(ctx, request, traits, body)
+	}
+	return c.runAlone(ctx, request, traits, body)
+}
+
+// runAlone executes a request while the caller holds the turn.
+func (c *Conn) runAlone(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
 	if r := c.checkTransaction(request, traits); r != nil {
 		return r
 	}

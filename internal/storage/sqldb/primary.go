@@ -89,7 +89,7 @@ func respond(r *http.Request, body []byte, err error) (*http.Response, error) {
 // runOnPrimary runs a call, waits until its answer may leave, and returns the encoded reply.
 func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) ([]byte, error) {
 	ses := s.takeHeld(key, c.Token)
-	if ses != nil && (c.Close || !c.Resume || ses.file.Group() != g) {
+	if ses != nil && (c.Close || !c.Resume || ses.file.Group() != g || ses.file.TimedOut()) {
 		ses.close()
 		ses = nil
 	}

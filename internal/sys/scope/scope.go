@@ -1,6 +1,9 @@
 // Package scope ties the work of a host service to the run of the guest that asked for it. A Scope holds the resources
 // that must end with that run, and the computation that the guest has to pay for.
 //
+// A resident instance has one Scope for all of its events, because the host cannot see for which of them a call is made.
+// A service must therefore bound what it keeps here, and must not let one event depend on what another has left.
+//
 // The package starts no goroutines. All methods are safe for concurrent use.
 package scope
 
@@ -13,6 +16,11 @@ import (
 
 // Scope is one run of a guest. The zero value is ready, and has no fuel limit.
 type Scope struct {
+	// Isolate is set before a resident instance runs, and is nil for any other. It keeps further events from starting, or
+	// returns nil if several are running already.
+	Isolate func() Isolation
+
+	inputs      atomic.Uint64
 	limit, used atomic.Int64 // the guest's fuel, as of its last Settle
 	owedFuel    atomic.Int64
 	computed    atomic.Int64 // nanoseconds
@@ -24,6 +32,14 @@ type Scope struct {
 
 // Resource is the state that a service keeps for a Scope. Close must not block.
 type Resource interface{ Close() }
+
+// Isolation is a period in which a resident instance works on one event only.
+type Isolation interface {
+	// Finished reports whether the event is known to be over. It may be called after Release.
+	Finished() bool
+	// Release lets other events start. Further calls do nothing.
+	Release()
+}
 
 type contextKey struct{}
 
@@ -62,6 +78,12 @@ func (s *Scope) Close() {
 		r.Close()
 	}
 }
+
+// NoteInput records that the guest has received something, from which it may have learned of another client's write.
+func (s *Scope) NoteInput() { s.inputs.Add(1) }
+
+// Inputs returns the number of calls of NoteInput. A proof that the guest's reads are current lasts until it changes.
+func (s *Scope) Inputs() uint64 { return s.inputs.Load() }
 
 // Charge records computation that a service has done for the guest.
 func (s *Scope) Charge(fuel int64, took time.Duration) {

@@ -68,6 +68,9 @@ func (c *Call) Context(ctx context.Context) context.Context {
 // Renew resets the totals that Limits restricts, for a guest that handles many events in one call.
 func (c *Call) Renew() { c.renewedAt, c.bodyBytes = c.requestCount-c.sqlCount, 0 }
 
+// Active reports whether a request is open.
+func (c *Call) Active() bool { return len(c.exchanges) > 0 }
+
 // Close cancels open requests and waits for their goroutines. The Call must not be used afterwards.
 func (c *Call) Close() {
 	for handle := range c.exchanges {

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 )
 
 // A resident instance gets one request with the method OPTIONS and no client, which mailbox.resident tells from a real
@@ -15,6 +16,25 @@ import (
 func declareResident(c *Call, _ *hostcall.Call) (any, error) {
 	c.startup.TakesEvents = true
 	return nil, nil
+}
+
+// mailboxOps returns the operations of the mailbox. They are input and output like any other for the guest's database files.
+func mailboxOps() hostcall.Ops {
+	ops := mailbox.Ops(mailboxOf)
+	for name, prepare := range map[string]func(*sqlfile.FS){
+		"mailbox.next":    (*sqlfile.FS).AfterInput,
+		"request.respond": (*sqlfile.FS).BeforeOutput,
+		"stream.write":    (*sqlfile.FS).BeforeOutput,
+		"stream.close":    (*sqlfile.FS).BeforeOutput,
+		"websocket.send":  (*sqlfile.FS).BeforeOutput,
+	} {
+		op := ops[name]
+		ops[name] = func(call *hostcall.Call) (any, error) {
+			prepare(call.Context().Value(callContextKey{}).(*Call).databaseFiles)
+			return op(call)
+		}
+	}
+	return ops
 }
 
 // mailboxOf returns the mailbox of the request that a host call belongs to, or nil.

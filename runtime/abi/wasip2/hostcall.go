@@ -7,7 +7,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/intl"
 	"github.com/perigee-edge/perigee/internal/host/lambda"
-	"github.com/perigee-edge/perigee/internal/host/mailbox"
 )
 
 const hostCallInterface = "perigee:engine/host"
@@ -17,7 +16,7 @@ const hostCallInterface = "perigee:engine/host"
 const HostCallImport = hostCallInterface + ".call"
 
 // hostOpTables lists the tables of host operations that language engines can call.
-var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops(clientProtocol), mailbox.Ops(mailboxOf)}
+var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.StandardOps, intl.Ops, lambda.Ops(clientProtocol), mailboxOps()}
 
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
