@@ -97,8 +97,11 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	}
 	program.ServiceWorker = p.isServiceWorker(entry, slices.DeleteFunc(slices.Clone(program.Inputs), func(file string) bool { return slices.Contains(p.foundFiles, file) }))
 	program.Inputs = slices.Concat(program.Inputs, p.includedFiles, p.foundFiles)
-	if program.moduleSizes[embeddedNamespace+":"+argon2Module] > 0 {
+	if program.hasModule(argon2Module) {
 		program.FeatureLevel = uint32(feature.Argon2)
+	}
+	if program.hasModule(d1Module) && program.hasModule(residentModule) {
+		program.FeatureLevel = uint32(feature.EventConnections)
 	}
 	if p.mainFile != "" {
 		rewriteMainModuleChecks(program.Files[scriptName], name)
@@ -120,7 +123,7 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 		optional = slices.Insert(optional, 0, "js/web/async-promises.ts")
 	}
 	if (o.Single || len(o.Classes) > 0) && !o.Command {
-		optional = append(optional, "js/runtime/resident.ts")
+		optional = append(optional, residentModule)
 	}
 	if p.deno.isDenoProject {
 		optional = append(optional, "js/platform/deno-files.ts")
@@ -138,7 +141,7 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 			p.preferNodePackageBuilds = true
 			continue
 		}
-		needed := neededModules(program.Files[scriptName], optional)
+		needed := neededModules(program.Files[scriptName], program.withEventTracking(optional, o))
 		hasGrown := p.preferNodePackageBuilds && p.addComputedModules(program)
 		if len(needed) == len(optional) && !hasGrown {
 			return program, nil

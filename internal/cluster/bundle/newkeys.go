@@ -78,6 +78,7 @@ var manifestKeyLevels = []struct {
 	{8, "sql.*.history or history_size", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.History != 0 || d.HistorySize != 0 })
 	}},
+	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does
@@ -109,7 +110,7 @@ func ErrUnknownKey(key string, nodes ...string) error {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
 	}
 	if key == hostCallsManifestKey {
-		return fmt.Errorf("the program uses a host service, such as Argon2, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))
+		return fmt.Errorf("the program uses a host service, such as Argon2 or D1 for concurrent requests in one instance, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))
 	}
 	return fmt.Errorf("the manifest key %s is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
 }

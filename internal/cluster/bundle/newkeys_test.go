@@ -52,3 +52,10 @@ func TestNewHostCallsAndPagesDefaultsRequireAllNodesUpgraded(t *testing.T) {
 		}
 	}
 }
+
+func TestProgramWithEventConnectionsIsRefusedOnLevel7(t *testing.T) {
+	m := &perigee.Manifest{FeatureLevel: uint32(feature.EventConnections)}
+	if old, current := UnsupportedManifestKey(m, 7), UnsupportedManifestKey(m, feature.Level); old == "" || current != "" {
+		t.Errorf("level 7 lacks %q, and this release %q", old, current)
+	}
+}

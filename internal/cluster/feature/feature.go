@@ -61,6 +61,9 @@ const (
 
 	// Argon2 provides all variants and inputs of Argon2 as a host call.
 	Argon2 Feature = 7
+	// EventConnections keeps the transactions of a resident instance's events apart, and lets it use any number of names for
+	// its SQL connections.
+	EventConnections Feature = 8
 
 	// Lanes moves large bodies to connections of their own, which allows small windows on the shared ones.
 	Lanes Feature = 7

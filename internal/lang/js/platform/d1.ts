@@ -1,90 +1,14 @@
 // D1 on a replicated database. docs/sql-api.md describes the requests. The host converts values and builds the rows, so a
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
-import { instance } from '../runtime/engine.ts';
-import { transport } from '../runtime/transport.ts';
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';
+import { Connection, d1Error, type Answer, type Failure, type Parameter, type Result, type Statement } from './d1-connection.ts';
 
-type Parameter = null | number | string | number[] | { blob: string };
 type Row = Record<string, unknown>;
-
-interface Statement {
-  sql: string;
-  params?: Parameter[];
-}
-
-interface Result {
-  columns: string[];
-  rows: unknown[];
-  total_changes: number;
-  last_row_id: number;
-  rows_read: number;
-  changed: boolean;
-  duration_ms: number;
-}
-
-interface Failure {
-  message: string;
-  name: string;
-  extended_name: string;
-  offset: number;
-  statement: number;
-  reason?: string;
-}
-
-interface Answer {
-  results: Result[];
-  error?: Failure;
-  bookmark?: string;
-  size: number;
-  primary: boolean;
-  region?: string;
-}
 
 const firstPrimary = 'first-primary';
 const firstUnconstrained = 'first-unconstrained';
-const plainRead = /^\s*select\b[^;]*;?\s*$/i;
 const blank = /^(\s|--.*(\n|$))*$/;
-
-/** Sends the calls to one database in the order in which the program made them. Consecutive reads overlap. */
-class Connection {
-  readonly #url: string;
-  readonly #pending = new Set<Promise<unknown>>();
-  #lastWrite: Promise<unknown> | undefined;
-
-  constructor(database: string) {
-    this.#url = `http://${database}.sql.internal/run`;
-  }
-
-  /** body is called when it is the call's turn. */
-  async send(isRead: boolean, body: () => string, done: (answer: Answer) => void): Promise<Answer> {
-    if (!instance.event) {
-      if (instance.warming) instance.missed = 'a database';
-      throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
-    }
-    const earlier = isRead ? this.#lastWrite && [this.#lastWrite] : this.#pending.size > 0 && [...this.#pending];
-    const call = this.#post(earlier || undefined, body, done);
-    this.#pending.add(call);
-    if (!isRead) this.#lastWrite = call;
-    try {
-      return await call;
-    } finally {
-      this.#pending.delete(call);
-      if (this.#lastWrite === call) this.#lastWrite = undefined;
-    }
-  }
-
-  async #post(earlier: Promise<unknown>[] | undefined, body: () => string, done: (answer: Answer) => void): Promise<Answer> {
-    if (earlier) {
-      const request = instance.requests;
-      await Promise.allSettled(earlier);
-      if (request !== instance.requests) throw d1Error('D1_ERROR', 'the request that made this query has ended; await it, or pass it to ctx.waitUntil');
-    }
-    const answer: Answer = JSON.parse(await transport.callService(this.#url, body()));
-    done(answer);
-    return answer;
-  }
-}
 
 class D1DatabaseSession {
   readonly #connection: Connection;
@@ -118,11 +42,11 @@ class D1DatabaseSession {
   _send(all: Statement[], objects: boolean): Promise<Answer> {
     const statements = all.filter((s) => !blank.test(s.sql));
     if (statements.length === 0) throw d1Error('D1_ERROR', 'No SQL statements detected.');
-    const body = (): string => {
+    const body = (): object => {
       const replica = this.#position !== undefined && this.#position !== firstPrimary;
-      return JSON.stringify({ statements, d1: true, atomic: true, objects, replica, bookmark: this.getBookmark() ?? undefined });
+      return { statements, d1: true, atomic: true, objects, replica, bookmark: this.getBookmark() ?? undefined };
     };
-    return this.#connection.send(statements.every((s) => plainRead.test(s.sql)), body, ({ bookmark, primary }) => {
+    return this.#connection.send(statements, body, ({ bookmark, primary }) => {
       // The primary's bookmark also replaces one that it did not issue, such as D1's own in an old cookie.
       const known = this.getBookmark();
       if (bookmark && this.#position !== undefined && (known === null || known < bookmark || (primary && known.length !== bookmark.length))) this.#position = bookmark;
@@ -251,11 +175,7 @@ function describe({ message, name, extended_name: extended, offset }: Failure): 
   return `${message}${offset >= 0 ? ` at offset ${offset}` : ''}: ${name}${extended === name ? '' : ` (extended: ${extended})`}`;
 }
 
-function d1Error(kind: string, message: string): Error {
-  return new Error(`${kind}: ${message}`, { cause: new Error(message) });
-}
-
-// Two bindings of one database share its connection, and so its open transaction.
+// Two bindings of one database share its connection, and so an event's open transaction.
 const connections = new Map<string, Connection>();
 
 bind('d1', ({ resource }) => {

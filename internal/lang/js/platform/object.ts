@@ -8,6 +8,7 @@ import { logException } from '../runtime/console.ts';
 import { residency, whenStarted } from '../runtime/dispatch.ts';
 import { instance } from '../runtime/engine.ts';
 import { env, type Env } from '../runtime/env.ts';
+import { holdEventUntil } from '../runtime/event-scope.ts';
 import { blockConcurrency, existingHandles, hasPendingWaits, installInputGate } from '../runtime/input-gate.ts';
 import { abnormalClose, Kind } from '../runtime/mailbox.ts';
 import { hasReferencedTimer } from '../web/timers.ts';
@@ -38,7 +39,7 @@ export function reportFailure(error: unknown): void {
 
 function track(result: unknown): void {
   running++;
-  void Promise.resolve(result).catch(reportFailure).then(() => running--);
+  holdEventUntil(Promise.resolve(result).catch(reportFailure).then(() => running--));
 }
 
 const messageOf = (error: unknown): string => (error instanceof Error ? error.message : `${error}`);

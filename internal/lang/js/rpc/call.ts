@@ -3,6 +3,7 @@
 // in which the call has the ID 1.
 import { decode, encode } from '../platform/clone.ts';
 import { openChannel, type Channel, type Message, type Target } from '../runtime/channel.ts';
+import { holdEventUntil } from '../runtime/event-scope.ts';
 import { ignore } from '../web/source.ts';
 import { callMain, Session, type Main } from './session.ts';
 import { callable, dispose, Member, Result } from './stub.ts';
@@ -88,6 +89,7 @@ export function serveCall(main: Main, first: Message, channel: Channel): void {
     outcome = Promise.reject(error);
   }
   const promise = Promise.resolve(outcome);
+  holdEventUntil(promise);
   let session: Session | undefined;
   const startSession = (): Session => {
     if (!session) (channel.receiver = session = new Session(channel, main)).adoptAnswer(promise);

@@ -7,6 +7,7 @@
 import { decode, encode } from '../platform/clone.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { logException } from '../runtime/console.ts';
+import { holdEventUntil } from '../runtime/event-scope.ts';
 import type { Bytes } from '../web/source.ts';
 import { dispose, disposeOf, follow, handlerOf, isPlainObject, Result, Stub, type Remote } from './stub.ts';
 import { describe, revive, type Description } from './values.ts';
@@ -174,6 +175,7 @@ export class Session implements Receiver {
     } catch (error) {
       outcome = Promise.reject(error);
     }
+    if (target === mainObject) holdEventUntil(outcome);
     this.replyWhenSettled(id, outcome, stubs);
   }
 

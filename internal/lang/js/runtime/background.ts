@@ -2,6 +2,7 @@
 import { hasHost, host } from '../host.ts';
 import { logException } from './console.ts';
 import { instance } from './engine.ts';
+import { holdEventUntil } from './event-scope.ts';
 
 let hasWork = false;
 let sent = false;
@@ -10,6 +11,7 @@ export function waitUntil(promise: unknown): void {
   if (instance.keepRunning) return instance.keepRunning(promise);
   const settled = Promise.resolve(promise).catch(logException);
   if (!instance.event) return;
+  if (instance.resident) holdEventUntil(settled);
   instance.event.waitUntil(settled);
   if (hasHost && !hasWork) host('http.linger', sent);
   hasWork = true;

@@ -2,13 +2,14 @@
 import { host, prepare, whenAnnounced, whenReady } from '../host.ts';
 import { HeaderList } from '../web/headers.ts';
 import { ignore, readText, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { instance } from './engine.ts';
 import type { Incoming, Outgoing } from './transport.ts';
 
 /** The most bytes in one host operation. It leaves room in the host call's window for the other arguments. */
 export const chunkSize = 63 << 10;
 
 /** The host's limit on open exchanges (runtime/abi/outbound). Further requests wait in a queue. */
-const maxOpen = 16;
+let maxOpen = 16;
 
 /**
  * While requests are queued, responses that the program has not begun to read are buffered up to this size, which frees
@@ -21,6 +22,16 @@ const queue = new Map<Exchange, () => void>();
 
 const postText = prepare<number>('http.postText');
 const takeText = prepare<string | null>('http.takeText');
+
+/** The limit of a resident instance grows with its clients. */
+function hasPlace(): boolean {
+  try {
+    if (open.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
+  } catch {
+    // Earlier releases have a fixed limit.
+  }
+  return open.size < maxOpen;
+}
 
 export function fitsOneChunk(payload: Payload): payload is string | Bytes {
   // A UTF-16 code unit takes at most three bytes in UTF-8.
@@ -62,7 +73,7 @@ export class Exchange implements Source {
   async send({ method, url, headers, payload, raw }: Outgoing): Promise<Incoming> {
     if (this.signal?.aborted) throw this.signal.reason;
     this.signal?.addEventListener('abort', this.abort);
-    if (open.size < maxOpen) open.add(this);
+    if (hasPlace()) open.add(this);
     else await this.waitInQueue();
 
     payload ??= '';
@@ -81,7 +92,7 @@ export class Exchange implements Source {
     if (!fitsOneChunk(message)) {
       return readText((await this.send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true })).body);
     }
-    if (open.size < maxOpen) open.add(this);
+    if (hasPlace()) open.add(this);
     else await this.waitInQueue();
 
     this.handle = this.call(postText, message);

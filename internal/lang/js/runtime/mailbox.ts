@@ -1,9 +1,10 @@
 // Takes the events of WebSockets and channels, and of the requests to a resident instance. The host's side is internal/host/mailbox.
 import { host, prepare, waits, whenReady } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
-import { asyncContext, bindFrame, runInFrame, type Frame } from './async-context.ts';
+import { asyncContext, runInFrame, type Frame } from './async-context.ts';
 import { uncaught } from './console.ts';
 import { engineSetTimeout, instance } from './engine.ts';
+import { withNewEvent } from './event-scope.ts';
 
 export const Kind = { Request: 1, Text: 2, Bytes: 3, Close: 4, Open: 5, Writable: 6, Error: 7, Stop: 8, Call: 9, Fetch: 10, Alarm: 11, Last: 12, Idle: 13 } as const;
 const kinds = 16;
@@ -22,20 +23,21 @@ const awaitEvent = prepare('mailbox.wait', false);
 const eventData = prepare<string | Bytes>('mailbox.data');
 
 /** The listener of each handle, with the request of a shared instance to which it belongs. */
-const listeners = new Map<number, { listener: Listener; frame: Frame; request: number }>();
+const listeners = new Map<number, { listener: Listener; frame: Frame; request: number; isSocket: boolean }>();
 /** Receives the events that have no listener. Only a resident instance has it. */
 let fallback: Listener | undefined;
 let waiting = false;
 let lastRequest = 0;
 
-/** Passes the events of a handle to a listener, until the close event or forget. */
-export function listen(handle: number, listener: Listener): void {
-  listeners.set(handle, { listener, frame: asyncContext.frame, request: instance.requests });
+/** Passes the events of a handle to a listener, until the close event or forget. Each message of a socket has its own EventScope. */
+export function listen(handle: number, listener: Listener, isSocket = false): void {
+  listeners.set(handle, { listener, frame: asyncContext.frame, request: instance.requests, isSocket });
   wait();
 }
 
 export function listenToRest(listener: Listener): void {
-  fallback = bindFrame(listener);
+  const { frame } = asyncContext;
+  fallback = (...event) => runInFrame(withNewEvent(frame), listener, undefined, event);
   wait();
 }
 
@@ -77,7 +79,7 @@ function deliver(kind: number, data: string | Bytes, handle: number): void {
   const entry = listeners.get(handle);
   if (kind === Kind.Close) forget(handle);
   try {
-    if (entry) runInFrame(entry.frame, entry.listener, undefined, [kind, data, handle]);
+    if (entry) runInFrame(entry.isSocket ? withNewEvent(entry.frame) : entry.frame, entry.listener, undefined, [kind, data, handle]);
     else fallback?.(kind, data, handle);
   } catch (error) {
     uncaught.handle(error);

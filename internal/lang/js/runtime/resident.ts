@@ -5,9 +5,11 @@ import { clientHeaders } from '../platform/client-headers.ts';
 import { textType } from '../web/content.ts';
 import { HeaderList, receivedLengths } from '../web/headers.ts';
 import { decoder, encoder, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { asyncContext } from './async-context.ts';
 import { logException } from './console.ts';
 import { callHandler, dispatch, residency, type Handler, type Responder } from './dispatch.ts';
 import { instance } from './engine.ts';
+import { eventScopes, holdEvent, withNewEvent } from './event-scope.ts';
 import { chunkSize, fitsOneChunk, networkError } from './exchange.ts';
 import { placeholder } from './host-transport.ts';
 import { keepAliveUntilIdle } from './idle.ts';
@@ -24,6 +26,8 @@ residency.serve = (event) => {
   const stopped = Promise.withResolvers<void>();
   event.waitUntil(stopped.promise);
   instance.resident = { onDisconnect: (ctx, callback) => requestOf(ctx)?.onDisconnect(callback) };
+  eventScopes.several = true;
+  asyncContext.frame = withNewEvent(asyncContext.frame); // for the constructor of an object
   listenToRest(residency.serveObject?.() ?? ((kind, data, handle) => {
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
     if (kind !== Kind.Stop) return;
@@ -58,6 +62,8 @@ export class ResidentRequest implements Responder, Source {
   private chunk: PromiseWithResolvers<Bytes | null> | undefined;
   private resume: (() => void) | undefined;
   private readonly watchers = new Set<() => void>();
+  /** Called after the response, and not when the client leaves, because the handler runs on. */
+  private readonly releaseEvent = holdEvent();
 
   constructor(readonly handle: number) {}
 
@@ -125,6 +131,7 @@ export class ResidentRequest implements Responder, Source {
   upgrade(headers: HeaderList | undefined, connect: (handle: number, open: boolean) => void): void {
     if (!this.isUpgrade) throw new TypeError('the response has a WebSocket, but the request did not ask for one: check its Upgrade header first');
     connect(this.handle, host<number>('request.respond', this.handle, 101, headerBytes(headers ?? new HeaderList()), '', false) !== Written.Closed);
+    this.releaseEvent?.();
   }
 
   respond(status: number, given: HeaderList | undefined, payload: Payload): Response | Promise<Response> {
@@ -137,6 +144,7 @@ export class ResidentRequest implements Responder, Source {
     if (fitsOneChunk(payload) && !values.has('content-encoding')) {
       host<number>('request.respond', this.handle, status, headerBytes(headers), payload, true);
       this.end();
+      this.releaseEvent?.();
     } else {
       void this.stream(status, headers, source);
     }
@@ -164,6 +172,7 @@ export class ResidentRequest implements Responder, Source {
       host('stream.close', this.handle, abnormalClose, error instanceof Error ? `${error.name}: ${error.message}` : 'see the log');
     } finally {
       this.end();
+      this.releaseEvent?.();
     }
   }
 }

@@ -7,6 +7,7 @@ import { createTimer, hasOverdueTimer, markEarlierTimers } from '../web/timers.t
 import { asyncContext, type Frame } from './async-context.ts';
 import { forgetBackgroundWork } from './background.ts';
 import { instance } from './engine.ts';
+import { eventScopes, withNewEvent } from './event-scope.ts';
 import { Exchange } from './exchange.ts';
 
 const describeRequest = prepare<[method: string, age: number, unread: boolean]>('instance.resume');
@@ -21,12 +22,13 @@ export function resume(): { method: string; unread: boolean } {
   if (instance.requests++ === 0) {
     startupFrame = asyncContext.frame;
   } else {
-    asyncContext.frame = startupFrame; // enterWith in a handler would otherwise last into the next request
     forgetBackgroundWork();
     markEarlierTimers();
     receivedLengths.clear();
     Exchange.failAll();
   }
+  eventScopes.several = true;
+  asyncContext.frame = withNewEvent(startupFrame); // enterWith in a handler would otherwise last into the next request
   return { method, unread };
 }
 

@@ -1,6 +1,7 @@
 // Timers. The engine's own fire in the order of their creation when several are due, end the request if a callback
 // throws, and do not exist during startup. This queue keeps one engine timer set for its earliest entry.
 import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.ts';
+import { timerFrame } from '../runtime/event-scope.ts';
 import { uncaught } from '../runtime/console.ts';
 import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance } from '../runtime/engine.ts';
 import { now } from './performance.ts';
@@ -106,7 +107,7 @@ function fire(): void {
   const timer = nextTimer()!;
   clearTimer(timer.id);
   if (timer.repeats) schedule(timer);
-  runCallback(timer.frame, timer.callback, timer.self, timer.args);
+  runCallback(timerFrame(timer.frame, timer.repeats), timer.callback, timer.self, timer.args);
 }
 
 function runCallback(frame: Frame, callback: Callback, self: unknown, args: unknown[]): void {

@@ -199,7 +199,7 @@ function connect(socket: WebSocket, address: unknown, { protocols = [], headers 
 /** Connects a socket to the host's. */
 export function attach(socket: WebSocket, handle: number): void {
   socket[state].handle = handle;
-  listen(handle, (kind, data) => receive(socket, kind, data));
+  listen(handle, (kind, data) => receive(socket, kind, data), true);
 }
 
 export function receive(socket: WebSocket, kind: number, data: string | Bytes): void {

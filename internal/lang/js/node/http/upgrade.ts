@@ -23,7 +23,7 @@ class UpgradedSocket extends Duplex {
     const { encrypted, remoteAddress, remoteFamily } = plain;
     Object.assign(this, { encrypted, remoteAddress, remoteFamily });
     host('request.hijack', handle);
-    listen(handle, (kind, data) => this.#receive(kind, data as Bytes));
+    listen(handle, (kind, data) => this.#receive(kind, data as Bytes), true);
   }
 
   #receive(kind: number, data: Bytes): void {

@@ -1,0 +1,30 @@
+package source
+
+import (
+	"regexp"
+	"slices"
+)
+
+const (
+	d1Module       = "js/platform/d1.ts"
+	residentModule = "js/runtime/resident.ts"
+	// eventTrackingModule gives each event its own SQL connections. It needs lowerAwait, which slows a program down.
+	eventTrackingModule = "js/web/async-events.ts"
+)
+
+// connectionStatePattern matches SQL whose effect lasts beyond its call. If a program's text has none, its events share one
+// connection. A transaction there is still safe, because the host then runs one event at a time (package sqldb).
+var connectionStatePattern = regexp.MustCompile(`(?im)(^|[;'"\x60]|\\n)\s*(begin|savepoint|pragma\s+\w+)\b|\b(last_insert_rowid|(total_)?changes)\(\)|\bcreate\s+temp`)
+
+func (p *Program) hasModule(module string) bool {
+	return p.moduleSizes[embeddedNamespace+":"+module] > 0
+}
+
+// withEventTracking adds eventTrackingModule to the optional modules if the program needs it.
+func (p *Program) withEventTracking(optional []string, o Options) []string {
+	sharesDatabase := p.hasModule(d1Module) && (o.Shared || p.hasModule(residentModule)) && !o.Command
+	if !sharesDatabase || slices.Contains(optional, eventTrackingModule) || !connectionStatePattern.Match(programText(p.Files[scriptName])) {
+		return optional
+	}
+	return append(slices.Clone(optional), eventTrackingModule)
+}

@@ -1,0 +1,204 @@
+// Orders the calls to one database, and gives each event of an instance its own connection in the host (docs/sql-api.md).
+import { engineClearTimeout, engineSetTimeout, instance } from '../runtime/engine.ts';
+import { currentEvent, type EventScope } from '../runtime/event-scope.ts';
+import { transport } from '../runtime/transport.ts';
+import { ignore } from '../web/source.ts';
+
+export type Parameter = null | number | string | number[] | { blob: string };
+
+export interface Statement {
+  sql: string;
+  params?: Parameter[];
+}
+
+export interface Result {
+  columns: string[];
+  rows: unknown[];
+  total_changes: number;
+  last_row_id: number;
+  rows_read: number;
+  changed: boolean;
+  duration_ms: number;
+}
+
+export interface Failure {
+  message: string;
+  name: string;
+  extended_name: string;
+  offset: number;
+  statement: number;
+  reason?: string;
+}
+
+export interface Answer {
+  results: Result[];
+  error?: Failure;
+  transaction: boolean;
+  pragmas?: Record<string, number>;
+  bookmark?: string;
+  size: number;
+  primary: boolean;
+  region?: string;
+}
+
+const plainRead = /^\s*select\b[^;]*;?\s*$/i;
+const mayBegin = /\b(begin|savepoint)\b/i;
+const endsTransaction = /^\s*(commit|end|rollback)(\s+transaction)?\s*;?\s*$/i;
+const temporary = /\btemp(orary)?\b/i;
+
+/** The milliseconds for which a transaction may be idle after its event. Until then, it may be unannounced background work. */
+const abandonedAfter = 1000;
+
+export class Connection {
+  readonly #url: string;
+  /**
+   * Has the calls of all events outside their transactions. Writes thus keep the order of their events, and only one waits in
+   * the host for the write lock. More could take all the outbound places, and leave none to the lock's holder.
+   */
+  readonly #queue = new Queue();
+  readonly #events = new WeakMap<EventScope, EventConnection>();
+  /** The event that has the write lock. */
+  #holder: EventConnection | undefined;
+
+  constructor(database: string) {
+    this.#url = `http://${database}.sql.internal/run`;
+  }
+
+  /** body is called when it is the call's turn. */
+  send(statements: Statement[], body: () => object, done: (answer: Answer) => void): Promise<Answer> {
+    if (!instance.event) {
+      if (instance.warming) instance.missed = 'a database';
+      throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
+    }
+    const isRead = statements.every((s) => plainRead.test(s.sql));
+    const event = currentEvent();
+    const own = event && this.#connectionOf(event);
+    const post = async (): Promise<Answer> => {
+      const answer: Answer = JSON.parse(await transport.callService(this.#url, JSON.stringify(own ? own.describe(body()) : body())));
+      own?.update(statements, answer);
+      if (answer.transaction) this.#holder = own;
+      else if (this.#holder === own || (!own?.queue && answer.results[0]?.changed)) this.#holder = undefined;
+      done(answer);
+      return answer;
+    };
+    if (!own) return this.#queue.add(isRead, post);
+
+    // A read does not wait for the writes of other events that a transaction holds up.
+    const overtakes = isRead && own.calls === 0 && this.#holder?.hasLock() === true;
+    if (!isRead && statements.some((s) => mayBegin.test(s.sql))) own.queue ??= new Queue();
+    if (!own.queue) return own.count(this.#queue.add(isRead, post, overtakes));
+    return own.count(own.queue.add(isRead, () => (own.inTransaction ? post() : this.#queue.add(isRead, post, overtakes))));
+  }
+
+  #connectionOf(event: EventScope): EventConnection {
+    if (!this.#events.has(event)) this.#events.set(event, new EventConnection(this.#url, event));
+    return this.#events.get(event)!;
+  }
+}
+
+/** The state of one event's connection. The host may forget an idle one, so each call repeats that state. */
+class EventConnection {
+  /** Exists from the first call that may begin a transaction, because its answer decides where the later calls wait. */
+  queue: Queue | undefined;
+  /** Stays set if the host ends the transaction, so that its remaining statements fail instead of committing alone. */
+  inTransaction = false;
+  calls = 0;
+  private closed = false;
+  private hasTemporary = false;
+  /** The event has ended, and has left a transaction or temporary tables. */
+  private leftOver = false;
+  private pragmas: Record<string, number> | undefined;
+  private timer: ReturnType<typeof engineSetTimeout> | undefined;
+
+  constructor(private readonly url: string, private readonly event: EventScope) {
+    event.onEnd.push(() => {
+      this.leftOver = true;
+      this.closeWhenIdle();
+    });
+  }
+
+  hasLock(): boolean {
+    return this.inTransaction && !this.closed;
+  }
+
+  describe(body: object): object {
+    return Object.assign(body, { connection: `d1-${this.event.id}`, transaction: this.inTransaction, pragmas: this.pragmas });
+  }
+
+  update(statements: Statement[], answer: Answer): void {
+    this.hasTemporary ||= statements.some((s) => temporary.test(s.sql) && /\bcreate\b/i.test(s.sql));
+    if (answer.error?.reason && !answer.transaction) {
+      if (statements.length === 1 && endsTransaction.test(statements[0].sql)) this.inTransaction = false;
+    } else {
+      this.inTransaction = answer.transaction;
+      this.pragmas = answer.pragmas;
+      this.closed = false;
+    }
+  }
+
+  async count(call: Promise<Answer>): Promise<Answer> {
+    this.calls++;
+    this.closeWhenIdle();
+    try {
+      return await call;
+    } finally {
+      this.calls--;
+      this.closeWhenIdle();
+    }
+  }
+
+  private closeWhenIdle(): void {
+    if (this.timer !== undefined) engineClearTimeout(this.timer);
+    this.timer = undefined;
+    if (!this.leftOver || this.calls > 0) return;
+    this.leftOver = this.hasLock() || this.hasTemporary;
+    if (this.leftOver) this.timer = engineSetTimeout(() => this.close(), this.inTransaction ? abandonedAfter : 0);
+  }
+
+  private close(): void {
+    this.timer = undefined;
+    this.leftOver = false;
+    if (this.event.holds > 0) return;
+    if (this.inTransaction) console.warn('a database transaction was still open after its request had ended, so it was rolled back: commit it first, or pass its work to ctx.waitUntil');
+    this.closed = true;
+    this.hasTemporary = false;
+    const close = (): Promise<string> => transport.callService(this.url, JSON.stringify(this.describe({ close: true })));
+    (this.queue ??= new Queue()).add(false, close).catch(ignore); // the host's time limits end it too
+  }
+}
+
+/** Runs calls in the order in which they were added. Consecutive reads overlap. */
+class Queue {
+  #lastWrite: Promise<unknown> | undefined;
+  /** The unfinished reads that were added after the last write. */
+  readonly #reads = new Set<Promise<unknown>>();
+
+  async add<T>(isRead: boolean, run: () => Promise<T>, overtakes = false): Promise<T> {
+    const earlier = isRead ? [] : [...this.#reads];
+    if (this.#lastWrite && !overtakes) earlier.push(this.#lastWrite);
+    const call = earlier.length > 0 ? runAfter(earlier, run) : run();
+    if (isRead) {
+      this.#reads.add(call);
+    } else {
+      this.#reads.clear();
+      this.#lastWrite = call;
+    }
+    try {
+      return await call;
+    } finally {
+      this.#reads.delete(call);
+      if (this.#lastWrite === call) this.#lastWrite = undefined;
+    }
+  }
+}
+
+async function runAfter<T>(earlier: Promise<unknown>[], run: () => Promise<T>): Promise<T> {
+  const request = instance.requests;
+  await Promise.allSettled(earlier);
+  if (request !== instance.requests) throw d1Error('D1_ERROR', 'the request that made this query has ended; await it, or pass it to ctx.waitUntil');
+  return run();
+}
+
+export function d1Error(kind: string, message: string): Error {
+  return new Error(`${kind}: ${message}`, { cause: new Error(message) });
+}
