@@ -7,7 +7,7 @@ import collections
 from collections.abc import Callable, Iterable
 from typing import Any
 
-from . import eventloop, host, wasi
+from . import eventloop, events, host, wasi
 from .exchange import Disconnected, Exchange, checked_bytes, flush_logs, log_exception
 
 Message = dict[str, Any]
@@ -40,10 +40,13 @@ async def serve(app: Callable[..., Any], scope_of: Callable[[Exchange], Message]
     tasks: set[asyncio.Task[None]] = set()
 
     async def run(connection: Connection, scope: Message) -> None:
+        event = events.Event()
+        events.current.set(event)
         try:
             await connection.run(app, scope)
         finally:
             del connections[connection.handle]
+            event.end()
             flush_logs()
 
     while True:

@@ -5,13 +5,14 @@ response. A job that blocks runs further jobs and the event loop that started it
 it returns, so a job that waits for that code is stopped.
 """
 import contextlib
-import contextvars
 import math
 import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
 from typing import Any, NoReturn
+
+from . import events
 
 # How many seconds a sleeping thread may hold up code that is ready to continue. After the response, only daemon
 # threads are limited, to GRACE, because many of them loop forever.
@@ -38,6 +39,7 @@ class Job:
 
     def __init__(self, thread: threading.Thread, run: Callable[[], object], due: Callable[[], float] = lambda: -math.inf) -> None:
         self.thread, self.run = thread, run
+        self.context = events.thread_context()
         self.due = due  # returns the monotonic time from which the job may run
 
 
@@ -93,7 +95,7 @@ def run(job: Job, wait: Wait, quiet: bool = False) -> bool:
     attributes = vars(job.thread).copy() if keeps_workers else {}  # Thread.run deletes its target.
     try:
         with switch_to(job.thread):
-            contextvars.Context().run(job.run)
+            job.context.copy().run(job.run)
     except Stopped as stop:
         if not (stop.idle and quiet):
             print(f'Thread {job.thread.name!r} was stopped while it waited: {LIMITATION}', file=sys.stderr)

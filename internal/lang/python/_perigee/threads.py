@@ -1,6 +1,5 @@
 """Connects threading, concurrent.futures, AnyIO and asgiref to the scheduler."""
 import _threading_local
-import contextvars
 import functools
 import math
 import queue
@@ -10,7 +9,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from typing import Any
 
-from . import hooks, scheduler
+from . import events, hooks, scheduler
 
 
 def install() -> None:
@@ -72,7 +71,7 @@ def start(thread: Any) -> None:
 
     def run() -> None:
         try:
-            (contextvars.Context() if thread._context is None else thread._context).run(thread.run)
+            (events.thread_context() if thread._context is None else thread._context).run(thread.run)
         except scheduler.Stopped:
             raise
         except BaseException:

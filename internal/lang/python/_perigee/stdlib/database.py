@@ -9,17 +9,18 @@ import itertools
 import math
 import os
 import re
+import sys
 import urllib.parse
 import weakref
 from collections.abc import Callable
 from types import ModuleType
 from typing import Any
 
-from .. import host, stdlib
+from .. import events, host, stdlib
 from . import sqlite
 
 READ, DEFERRED, WRITE = range(3)  # sqlfile.Intent
-ERROR_NAMES = {1: 'SQLITE_ERROR', 5: 'SQLITE_BUSY', 8: 'SQLITE_READONLY', 10: 'SQLITE_IOERR', 13: 'SQLITE_FULL'}
+ERROR_NAMES = {1: 'SQLITE_ERROR', 4: 'SQLITE_ABORT', 5: 'SQLITE_BUSY', 8: 'SQLITE_READONLY', 10: 'SQLITE_IOERR', 13: 'SQLITE_FULL'}
 # SQLite takes a failed read for a corrupt file.
 FILE_ERRORS = _sqlite3.SQLITE_PERM, _sqlite3.SQLITE_IOERR, _sqlite3.SQLITE_FULL, _sqlite3.SQLITE_CANTOPEN, _sqlite3.SQLITE_CORRUPT
 
@@ -62,9 +63,13 @@ def explained(method: Callable[..., Any], /, *args: Any, **options: Any) -> Any:
     except _sqlite3.DatabaseError as error:
         if getattr(error, 'sqlite_errorcode', 0) & 0xff not in FILE_ERRORS or not (cause := host.call('sql.error')):
             raise
-    replacement = _sqlite3.OperationalError(cause['message'])
-    replacement.sqlite_errorcode, replacement.sqlite_errorname = cause['code'], ERROR_NAMES[cause['code']]
-    raise replacement
+    raise operational_error(cause['code'], cause['message'])
+
+
+def operational_error(code: int, message: str) -> Exception:
+    error = _sqlite3.OperationalError(message)
+    error.sqlite_errorcode, error.sqlite_errorname = code, ERROR_NAMES[code]
+    return error
 
 
 def without_fixed_pragmas(sql: str) -> str:
@@ -97,6 +102,7 @@ class Cursor(BaseCursor):  # type: ignore[misc]
         connection = self.connection
         if not getattr(connection, '_replicated', False) or not isinstance(sql, str):
             return sql
+        connection._claim()
         if stdlib.starting:
             startup_cursors.add(self)
             startup_connections.add(connection)
@@ -147,6 +153,10 @@ class Connection(sqlite.Connection):
     __module__ = 'sqlite3'
     _replicated = False
     _timeout = 5
+    # The requests of a resident instance may share a connection, but a transaction belongs to the one that began it.
+    _claimed = False  # a statement has run since the last commit() or rollback()
+    _event: events.Event | None = None  # that of the latest statement
+    _task: Any = None  # likewise
 
     def __init__(self, database: Any, *args: Any, **options: Any) -> None:
         uri_is_positional = len(args) > sqlite.URI_POSITION
@@ -171,18 +181,76 @@ class Connection(sqlite.Connection):
         return sqlite.Base.cursor(self, Cursor).executescript(script)
 
     def commit(self) -> None:
+        self._claim()
         explained(super().commit)
+        self._release()
+
+    def rollback(self) -> None:
+        if event := events.current.get():
+            event.rolled_back.discard(self)
+        if not self._is_taken():  # Otherwise the caller has nothing to undo.
+            super().rollback()
+            self._release()
 
     def __exit__(self, *exception: Any) -> Any:
-        return explained(super().__exit__, *exception)
+        if exception[0] and self._replicated:
+            Connection.rollback(self)
+            return False
+        self._claim()
+        result = explained(super().__exit__, *exception)
+        self._release()
+        return result
+
+    def _is_taken(self) -> bool:
+        return self._claimed and self._event is not events.current.get() and bool(self.in_transaction)
+
+    def _claim(self) -> None:
+        """Precedes each use. It cannot wait for another request, because it would block the event loop."""
+        if not self._replicated:
+            return
+        if self._is_taken():
+            raise operational_error(_sqlite3.SQLITE_BUSY, 'database is locked: another request has a transaction open on this connection; '
+                                    'commit before each await, or guard the transaction with an asyncio.Lock')
+        if event := events.current.get():
+            if self in event.rolled_back:
+                raise operational_error(_sqlite3.SQLITE_ABORT, 'the transaction was rolled back when its request ended: call rollback(), and start it again')
+            event.connections.add(self)
+            self._task = events.current_task()
+        self._claimed, self._event = True, event
+
+    def _release(self) -> None:
+        if self.autocommit is not True:  # In that mode, commit() and rollback() do nothing.
+            self._claimed = False
+
+    def _abandon(self, event: events.Event) -> None:
+        """Rolls back the transaction that an event has left open, unless one of its tasks is still working on it."""
+        with contextlib.suppress(_sqlite3.ProgrammingError):  # The connection is closed.
+            if self._event is not event or not self._claimed or not self.in_transaction:
+                return
+            if self._task and not self._task.done() and self._task is not events.current_task():
+                self._task.add_done_callback(lambda _: self._abandon(event))
+                return
+            self._claimed = False
+            event.rolled_back.add(self)
+            roll_back(self)
+            if self.autocommit is not False:  # In that mode, a mere query leaves a transaction open.
+                print('a database transaction was still open at the end of the request, so it was rolled back: call commit() to keep its changes', file=sys.stderr)
 
     def backup(self, target: Any, **options: Any) -> None:
         announce(WRITE if getattr(target, '_replicated', False) else READ, self._timeout)
         explained(super().backup, target, **options)
 
     def blobopen(self, *args: Any, **options: Any) -> Any:
+        self._claim()
         announce(READ if options.get('readonly') and not self.in_transaction else DEFERRED, self._timeout)
         return explained(super().blobopen, *args, **options)
+
+
+def roll_back(connection: Any) -> None:
+    if connection.autocommit is False:  # Such a connection begins the next transaction at once, without a lock.
+        sqlite.Base.rollback(connection)
+    else:
+        sqlite.Base.execute(connection, 'ROLLBACK')
 
 
 def before_snapshot() -> None:
@@ -196,9 +264,9 @@ def before_snapshot() -> None:
         with contextlib.suppress(_sqlite3.ProgrammingError):
             if connection.in_transaction and connection.autocommit is not False:
                 host.warn('top-level code left a database transaction open, so it was rolled back: call commit() to keep its changes')
-                sqlite.Base.execute(connection, 'ROLLBACK')
-            elif connection.in_transaction:  # Such a connection begins the next transaction at once, without a lock.
-                connection.rollback()
+            if connection.in_transaction:
+                roll_back(connection)
+            connection._claimed = False
     startup_cursors.clear()
     startup_connections.clear()
     announce(READ, 0)
