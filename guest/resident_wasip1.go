@@ -29,6 +29,10 @@ func serveResident() {
 		panic(noHandlerMessage)
 	}
 	host.Invocations++
+	host.Places = func() int {
+		places, _ := callHostForNumber("mailbox.places") // earlier releases have a fixed limit
+		return places
+	}
 	residentWork, streams, requestRand = &sync.WaitGroup{}, map[int]*stream{}, nil
 	stopped := make(chan struct{})
 	go takeEvents(func(kind, handle int, data []byte) {

@@ -58,13 +58,15 @@ func (e *Error) Error() string { return e.Message }
 // connections counts the connections, to give each a name.
 var connections atomic.Uint64
 
+func newConnectionName() string { return strconv.FormatUint(connections.Add(1), 10) }
+
 // Open implements driver.Driver.
 func (d Driver) Open(dsn string) (driver.Conn, error) {
 	o, err := parseDSN(dsn, d.Dialect)
 	if err != nil {
 		return nil, err
 	}
-	c := &conn{driver: d, options: o, name: strconv.FormatUint(connections.Add(1), 10)}
+	c := &conn{driver: d, options: o, name: newConnectionName()}
 	if c.database, err = findDatabase(o.path); err != nil {
 		return nil, err
 	}
@@ -76,18 +78,21 @@ func (d Driver) Open(dsn string) (driver.Conn, error) {
 	return c, nil
 }
 
-// conn is a connection. The node keeps its state until the current request ends, so a connection that stays in the pool
+// conn is a connection. The node forgets its state when the request ends, or when it has been unused for long, so it
 // sends its pragmas with each call.
 type conn struct {
 	options
 	driver         Driver
 	database, name string
 	inTransaction  bool
-	discard        bool // the connection's state on the node is unknown, or its transaction was lost
+	owner          string // see noteOwner
+	discard        bool   // the connection's state on the node is unknown, or its transaction was lost
 }
 
 // ExecContext implements driver.ExecerContext.
 func (c *conn) ExecContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Result, error) {
+	c.unpark()
+	defer c.noteOwner(c.inTransaction)
 	r, err := c.run(ctx, query, args, false)
 	if err != nil {
 		return nil, err
@@ -97,6 +102,8 @@ func (c *conn) ExecContext(ctx context.Context, query string, args []driver.Name
 
 // QueryContext implements driver.QueryerContext.
 func (c *conn) QueryContext(ctx context.Context, query string, args []driver.NamedValue) (driver.Rows, error) {
+	c.unpark()
+	defer c.noteOwner(c.inTransaction)
 	r, err := c.run(ctx, query, args, true)
 	if err != nil {
 		return nil, err
@@ -124,8 +131,13 @@ func (c *conn) BeginTx(ctx context.Context, _ driver.TxOptions) (driver.Tx, erro
 	return transaction{c}, nil
 }
 
-// IsValid implements driver.Validator.
-func (c *conn) IsValid() bool { return !c.discard }
+// IsValid implements driver.Validator. It is called whenever the connection returns to the pool.
+func (c *conn) IsValid() bool {
+	if !c.discard {
+		c.park()
+	}
+	return !c.discard
+}
 
 // Close implements driver.Conn. It releases the write lock, which other requests may be waiting for.
 func (c *conn) Close() error {
@@ -193,6 +205,11 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 	if err != nil {
 		return nil, err
 	}
+	release, err := c.awaitPlace(ctx, query)
+	if err != nil {
+		return nil, err
+	}
+	defer release()
 	answer, reached, err := post(ctx, c.database, request{
 		Statements: []boundStatement{s}, Connection: c.name, Transaction: c.inTransaction, Pragmas: c.pragmas, Types: wantTypes,
 	})

@@ -20,6 +20,10 @@ var Exchange func(ctx context.Context, head string, body []byte) (string, []byte
 // its request, whose handles are then no longer valid.
 var Invocations uint64
 
+// Places returns how many outbound requests a resident instance may have open, or 0 if the host does not say. It is nil
+// in any other instance.
+var Places func() int
+
 // Field returns the value of a header in the response head (status line and headers) returned by Exchange, or "".
 func Field(head, name string) string {
 	_, rest, _ := strings.Cut(head, "\n"+name+": ")
