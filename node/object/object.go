@@ -20,6 +20,8 @@ const (
 	// startPatience is how long calls wait if their object cannot start, for example because a deploy has not arrived yet.
 	startPatience = 3 * time.Second
 	startRetry    = 50 * time.Millisecond
+	// overloadRetry is how often an object that lacks memory or budget tries to start for the close events of its sockets.
+	overloadRetry = 10 * time.Second
 	// commitWait limits how long the output of an instance that has ended waits for its writes.
 	commitWait = 5 * time.Second
 )
@@ -129,6 +131,24 @@ func (o *object) run() {
 		}
 		o.mailbox.Reject(mailbox.CloseFrame(cause.Code, cause.Reason))
 		failingSince = time.Time{}
+		o.awaitRetry()
+	}
+}
+
+// awaitRetry delays the next start of an object that has only close events left from an overload. A call ends the wait.
+func (o *object) awaitRetry() {
+	retry := time.After(overloadRetry)
+	for {
+		if calls, sockets := o.mailbox.Channels(); calls > 0 || sockets == 0 {
+			return
+		}
+		select {
+		case <-o.posted:
+		case <-retry:
+			return
+		case <-o.term.admitting.Done():
+			return
+		}
 	}
 }
 

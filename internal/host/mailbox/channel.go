@@ -16,6 +16,9 @@ type channel struct {
 	socket   bool
 	ended    bool // either side has sent its last frame
 
+	handshake bool // the caller has asked for a WebSocket, and the object has not answered
+	abandoned bool // the caller has left during the handshake, which the guest learns when it answers
+
 	// Frames are parked until the object has taken the call, and until the guest has accepted a socket or joined it.
 	parking bool
 	parked  []Frame
@@ -75,6 +78,10 @@ func reservedFor(f Frame) int {
 }
 
 func (s *stream) postFrameLocked(f Frame) {
+	if s.channel.handshake && f.Kind == FrameClose {
+		s.channel.abandoned = true
+		return
+	}
 	e := event{kind: kindBytes, handle: s.handle, requestID: s.requestID, stream: s, cost: reservedFor(f), final: f.Ends()}
 	switch {
 	case f.Kind == FrameClose:
@@ -138,6 +145,11 @@ func (s *stream) sendFrame(f Frame) socket.SendResult { return s.sendSharedFrame
 func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	m, ch := s.mailbox, s.channel
 	m.mu.Lock()
+	ch.handshake = false
+	if ch.abandoned {
+		defer m.mu.Unlock()
+		return s.answerAbandonedLocked(f)
+	}
 	if ch.ended {
 		m.mu.Unlock()
 		return socket.Closed

@@ -60,6 +60,7 @@ func (m *Mailbox) maySleepLocked(tolerated Work) bool {
 func (m *Mailbox) idleOp(c *hostcall.Call) (any, error) {
 	work, o := Work(c.Int(0)), m.object
 	m.mu.Lock()
+	o.work, o.declined = work, work > NoWork
 	if offer := o.offer; offer != nil {
 		o.offer, o.asleep = nil, work <= offer.tolerated && m.maySleepLocked(offer.tolerated)
 		offer.result <- o.asleep
@@ -71,6 +72,21 @@ func (m *Mailbox) idleOp(c *hostcall.Call) (any, error) {
 		c.Charge(1)
 	}
 	return nil, nil
+}
+
+// ReportedWork returns the instance's answer to the last offer, or NoWork if it has had none.
+func (m *Mailbox) ReportedWork() Work {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.object.work
+}
+
+// TakeDeclined reports whether the guest's last event since the previous call was an offer that found it with work. Only the
+// guest's goroutine may call it.
+func (m *Mailbox) TakeDeclined() bool {
+	declined := m.object.declined && m.current.kind == kindIdle
+	m.object.declined = false
+	return declined
 }
 
 // hibernatable is what the host keeps for a socket of ctx.acceptWebSocket. The guest receives it as JSON.

@@ -146,6 +146,9 @@ func (m *Mailbox) Attach(g Guest) {
 	}
 }
 
+// Resident returns Config.Resident.
+func (m *Mailbox) Resident() bool { return m.config.Resident }
+
 // lastHandle makes handles unique across mailboxes, because a shared instance may keep one from an earlier request.
 var lastHandle atomic.Int64
 

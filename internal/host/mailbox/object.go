@@ -53,6 +53,8 @@ type objectState struct {
 	blockedUpTo int     // the input gate holds calls and the events of handles up to this one; 0 = it is open
 	held        []event // by the input gate
 	offer       *sleepOffer
+	work        Work // see ReportedWork
+	declined    bool // see TakeDeclined
 }
 
 func (o *objectState) admitsCall() bool {
@@ -69,6 +71,7 @@ func NewForObject(messages socket.Budget, onPost func()) *Mailbox {
 // Accept queues a call, and returns the object's end of its channel. If the object is overloaded, it closes the channel.
 func (m *Mailbox) Accept(first Frame, requestID string, caller Peer) Peer {
 	s := &stream{mailbox: m, requestID: requestID, channel: &channel{peer: caller, opening: first.Kind, incoming: true, parking: true}}
+	s.channel.handshake = isHandshake(first)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	var refusal string
@@ -99,6 +102,9 @@ func (m *Mailbox) Drain() {
 // Detach must be called when an instance has ended and its gate is drained. It closes the channels and sockets with the cause,
 // or keeps the hibernatable sockets if that is nil. Calls that the instance has not taken stay. Detach reports whether
 // the instance took any event from a caller.
+//
+// If the cause is overload, the next instance gets the close events of the hibernatable sockets. As on Workers, it does not
+// after a restart or a crash.
 func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -106,6 +112,7 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	if cause != nil {
 		end = CloseFrame(cause.Code, cause.Reason)
 	}
+	overloaded := end.Code == socket.CloseOverloaded
 	for _, s := range m.streams {
 		switch ch := s.channel; {
 		case ch == nil:
@@ -113,7 +120,7 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 			m.removeLocked(s)
 		case !ch.incoming:
 			s.endChannelLocked(CloseFrame(socket.CloseAbnormal, ""))
-		case ch.started && (ch.hibernatable == nil || cause != nil):
+		case ch.started && (ch.hibernatable == nil || cause != nil && !overloaded):
 			s.endChannelLocked(end)
 		}
 	}
@@ -130,6 +137,9 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 	tookEvent, m.lastSent = o.tookEvent, nil
 	*o = objectState{queue: o.queue, autoResponse: o.autoResponse}
 	m.guest, m.current, m.config.Outbound, m.config.Objects = Guest{}, event{}, nil, nil
+	if overloaded {
+		m.disconnectHibernatableLocked(ForClient(end))
+	}
 	return tookEvent
 }
 

@@ -68,15 +68,26 @@ export function markClosed(socket: WebSocket): void {
 
 /** Hands an accepted socket to the host when its response is returned. The handle is 0 if the caller has left. */
 export function connectSocket(socket: WebSocket | undefined, handle: number, connect: () => void): void {
-  if (!socket || !unconnectedSockets.delete(socket) || !handle) return connect();
+  if (!socket || !unconnectedSockets.has(socket) || !handle) return connect();
   try {
     keep(socket, handle);
   } catch (error) {
     host('stream.close', handle, 1013, 'the function is overloaded');
     throw error;
   }
+  unconnectedSockets.delete(socket);
   connect();
   forget(handle);
+}
+
+/** Closes and returns the accepted sockets that have reached no client. Call it when no handler could still return them. */
+export function closeUnconnected(): WebSocket[] {
+  const orphans = [...unconnectedSockets].filter(({ [state]: { peer } }) => !peer || peer[state].inbox); // unless the object uses both ends
+  for (const socket of orphans) {
+    unconnectedSockets.delete(socket);
+    markClosed(socket);
+  }
+  return orphans;
 }
 
 function keep(socket: WebSocket, handle: number): void {

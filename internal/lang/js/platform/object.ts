@@ -128,10 +128,22 @@ const enum Work { None, Timers, Pending }
 
 function receive(kind: number, data: Message, handle: number): void {
   if (kind === Kind.Call) objectHooks.serveCall!(object, data, new Channel(handle));
-  else if (kind === Kind.Fetch) track(serveFetch(fetchServer, data as string, new Channel(handle)));
+  else if (kind === Kind.Fetch) track(serveRequest(data as string, new Channel(handle)));
   else if (kind === Kind.Alarm) track(serveAlarm(data as string, new Channel(handle)));
-  else if (kind === Kind.Idle) host('object.idle', running > 0 || hasPendingWaits() ? Work.Pending : hasReferencedTimer() ? Work.Timers : Work.None);
+  else if (kind === Kind.Idle) answerIdle();
   else if (kind === Kind.Text || kind === Kind.Bytes || kind === Kind.Close) serveSocket(kind, data, handle);
+}
+
+const pendingWork = (): Work => (running > 0 || hasPendingWaits() ? Work.Pending : hasReferencedTimer() ? Work.Timers : Work.None);
+
+function answerIdle(): void {
+  if (pendingWork() === Work.None) closeUnconnected();
+  host('object.idle', pendingWork());
+}
+
+/** Gives a final event to the sockets that a handler has accepted but not returned. */
+function closeUnconnected(): void {
+  for (const socket of sockets.closeUnconnected()) track((async () => object.webSocketClose?.(socket, abnormalClose, '', false))());
 }
 
 function invoke(method: string, ...args: unknown[]): unknown {
@@ -139,7 +151,27 @@ function invoke(method: string, ...args: unknown[]): unknown {
   return object[method](...args);
 }
 
-const fetchServer: FetchServer = { fetch: (request) => invoke('fetch', request), failed: reportFailure, connect: sockets.connectSocket };
+let runningRequests = 0;
+let requestFailed = false;
+
+const fetchServer: FetchServer = {
+  fetch: (request) => invoke('fetch', request),
+  connect: sockets.connectSocket,
+  failed(error) {
+    requestFailed = true;
+    reportFailure(error);
+  },
+};
+
+/** A socket does not say which request has accepted it, so those of a failed request are known once no other is running. */
+async function serveRequest(head: string, channel: Channel): Promise<void> {
+  runningRequests++;
+  await serveFetch(fetchServer, head, channel);
+  runningRequests--;
+  if (runningRequests > 0 || !requestFailed) return;
+  requestFailed = false;
+  closeUnconnected();
+}
 
 /** The answer is empty, or describes the handler's exception. */
 async function serveAlarm(event: string, channel: Channel): Promise<void> {

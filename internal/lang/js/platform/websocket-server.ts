@@ -12,6 +12,7 @@ import { attach, closed, readyStates, receive, transmit, unconnected, WebSocket,
 function newPair(role: SocketState['role'], readyState: number): [WebSocket, WebSocket] {
   const ends: [WebSocket, WebSocket] = [new WebSocket(unconnected), new WebSocket(unconnected)];
   ends.forEach((end, i) => Object.assign(end[state], { role, readyState, binaryType: workerBinaryType ?? 'arraybuffer', peer: ends[1 - i], inbox: [] }));
+  residency.hasSockets = true;
   return ends;
 }
 

@@ -56,6 +56,8 @@ export const residency: {
   serveObject?(): Listener | undefined;
   /** Returns the function that connects the webSocket of a response to the client. */
   connectorFor?(webSocket: unknown): (handle: number, open: boolean) => void;
+  /** Set once the program has created a socket that it serves itself. */
+  hasSockets?: boolean;
   upgradeForDeno?(request: Request, options?: { protocol?: string }): object;
 } = {};
 

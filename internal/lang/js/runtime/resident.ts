@@ -32,7 +32,7 @@ residency.serve = (event) => {
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
     if (kind !== Kind.Stop) return;
     instance.resident = undefined;
-    keepAliveUntilIdle(); // for the work that close listeners have begun
+    keepAliveUntilIdle(owesCloseEvent); // also for the work that close listeners have begun
     stopped.resolve();
   }));
   return true;
@@ -45,6 +45,12 @@ function isResident(): boolean {
     return false;
   }
 }
+
+/** The handshakes whose clients have left while their handlers are still running. */
+const abandonedHandshakes = new Set<number>();
+
+/** The socket of such a handler gets its close event when the handler returns it. */
+const owesCloseEvent = (): boolean => residency.hasSockets === true && abandonedHandshakes.size > 0;
 
 const requests = new WeakMap<object, ResidentRequest>();
 
@@ -59,6 +65,7 @@ export class ResidentRequest implements Responder, Source {
   isUpgrade = false;
   private method = '';
   private gone = false;
+  private answered = false;
   private chunk: PromiseWithResolvers<Bytes | null> | undefined;
   private resume: (() => void) | undefined;
   private readonly watchers = new Set<() => void>();
@@ -93,6 +100,7 @@ export class ResidentRequest implements Responder, Source {
     else if (kind === Kind.Error) this.chunk?.reject(networkError('reading the request body', new Error(data as string)));
     else if (kind === Kind.Writable) this.resume?.();
     else if (kind === Kind.Close) {
+      if (this.isUpgrade && !this.answered) abandonedHandshakes.add(this.handle);
       this.end();
       this.watchers.forEach((watcher) => watcher());
     }
@@ -130,11 +138,13 @@ export class ResidentRequest implements Responder, Source {
 
   upgrade(headers: HeaderList | undefined, connect: (handle: number, open: boolean) => void): void {
     if (!this.isUpgrade) throw new TypeError('the response has a WebSocket, but the request did not ask for one: check its Upgrade header first');
+    this.markAnswered();
     connect(this.handle, host<number>('request.respond', this.handle, 101, headerBytes(headers ?? new HeaderList()), '', false) !== Written.Closed);
     this.releaseEvent?.();
   }
 
   respond(status: number, given: HeaderList | undefined, payload: Payload): Response | Promise<Response> {
+    if (this.isUpgrade) this.markAnswered();
     const headers = new HeaderList(given?.values);
     const { values } = headers;
     if (!given) values.set('content-type', textType);
@@ -149,6 +159,11 @@ export class ResidentRequest implements Responder, Source {
       void this.stream(status, headers, source);
     }
     return placeholder;
+  }
+
+  private markAnswered(): void {
+    this.answered = true;
+    abandonedHandshakes.delete(this.handle);
   }
 
   private async stream(status: number, headers: HeaderList, source: Source): Promise<void> {
