@@ -9,6 +9,7 @@ $(JSTOOLS)/.package-lock.json: internal/lang/package-lock.json
 lint-js: $(JSTOOLS)/.package-lock.json ## lint JavaScript and TypeScript, and type-check internal/lang/js (needs npm)
 	$(JSTOOLS)/.bin/oxlint --deny-warnings
 	$(JSTOOLS)/.bin/tsc --project internal/lang
+	$(JSTOOLS)/.bin/tsc --project internal/lang/engine
 
 # The differential suite compares with Node.js 24, because older versions lack APIs that it tests, and with the
 # engine's version of Python.

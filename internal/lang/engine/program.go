@@ -2,6 +2,7 @@ package engine
 
 import (
 	"bytes"
+	_ "embed"
 	"encoding/json"
 	"io"
 	"io/fs"
@@ -24,6 +25,11 @@ const (
 	initScript     = `const [memory, realloc, , call] = $bindings;
 contentGlobal.perigeeHost = { memory, address: realloc(0, 0, 8, 65536), call };`
 )
+
+// rejectionsScript follows initScript if the program can run as a resident instance. Others are spared its fetch listener.
+//
+//go:embed rejections.js
+var rejectionsScript string
 
 // WithGeneratedFiles adds the generated environment and initialization files to a program's files.
 func WithGeneratedFiles(source fs.FS, env map[string]string) fs.FS {
@@ -54,11 +60,19 @@ func (p programFS) Open(name string) (fs.File, error) {
 	case envModuleName:
 		return generatedFile{bytes.NewReader(append([]byte("export default "), p.env...)), name}, nil
 	case initScriptName:
-		return generatedFile{bytes.NewReader([]byte(initScript)), name}, nil
+		return generatedFile{bytes.NewReader([]byte(p.initScript())), name}, nil
 	case envJSONName:
 		return generatedFile{bytes.NewReader(p.env), name}, nil
 	}
 	return p.FS.Open(name)
+}
+
+func (p programFS) initScript() string {
+	script, _ := fs.ReadFile(p.FS, "source.js") // the engine reports the error
+	if bytes.Contains(script, []byte(`"start.resident"`)) {
+		return initScript + "\n" + rejectionsScript
+	}
+	return initScript
 }
 
 // generatedFile is a generated file. It implements both fs.File and fs.FileInfo.

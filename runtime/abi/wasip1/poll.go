@@ -66,7 +66,9 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 		s.config.Sleep(time.Duration(wait), nil)
 		s.abortIfCanceled()
 	} else if wake != nil {
+		s.pollsOneSource = n == 1
 		wait = s.waitForSockets(in, wait, start[clockMonotonic], wake)
+		s.pollsOneSource = false
 	}
 	events := uint32(0)
 	for i := range n {
@@ -80,6 +82,9 @@ func pollOneoff(s *System, m api.Memory, p []uint64) errno {
 	}
 	return errnoSuccess
 }
+
+// PollsOneSource reports, during Config.Sleep, whether the guest polls one descriptor without a timeout.
+func (s *System) PollsOneSource() bool { return s.pollsOneSource }
 
 // waitForSockets blocks until a subscribed socket is ready or the timeout expires. It returns the elapsed nanoseconds.
 func (s *System) waitForSockets(in []byte, timeoutNanos, start int64, wake <-chan struct{}) (waited int64) {

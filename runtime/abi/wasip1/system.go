@@ -77,6 +77,8 @@ type System struct {
 
 	standardFDs   [numStandardFDs]descriptor
 	inlineFDTable [2 * numStandardFDs]*descriptor
+
+	pollsOneSource bool // see PollsOneSource
 }
 
 // New returns a System with only the standard descriptors open.

@@ -83,6 +83,7 @@ type Call struct {
 	inTopLevel       bool // the current startup phase is the program's top-level code
 	afterWarmUp      bool // a warm-up request has begun, so the program's later startup work may be a part of it
 	clockReads       int  // reads of the monotonic clock
+	pollsOneSource   bool // see PollsOneSource
 	reuse            reuseState
 
 	// Arguments of the current host function call.

@@ -59,6 +59,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"command.write":     writeCommandOutput,
 	"command.exit":      exitCommand,
 	"instance.resume":   describeResumedRequest,
+	"instance.rejected": watchRejections,
 	"http.head":         requestHead,
 	"http.send":         sendResponsePart,
 	"sql.files":         listDatabases,
@@ -89,6 +90,8 @@ type hostCallState struct {
 	requestSize int     // the announced size of the large request
 	requestErr  error   // the error for which the large request is being discarded
 	reply       []byte  // the part of the reply that the guest has not read yet
+
+	nextTimer pollable // replaces the next timer like the event of an operation, or nil
 }
 
 // requestBuffers recycles buffers of up to maxPooledRequestBytes, because allocating one costs as much as hashing it.
@@ -217,6 +220,10 @@ func (h *hostCallState) discardRequest() {
 func (c *Call) takeHostEvent() pollable {
 	if c.hostCalls == nil {
 		return nil
+	}
+	if p := c.hostCalls.nextTimer; p != nil {
+		c.hostCalls.nextTimer = nil
+		return p
 	}
 	check := c.hostCalls.session.TakeEvent()
 	if check == nil {

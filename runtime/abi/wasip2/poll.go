@@ -3,6 +3,7 @@ package wasip2
 import (
 	"context"
 	"reflect"
+	"slices"
 	"time"
 )
 
@@ -24,6 +25,8 @@ type pollEvent struct {
 	done     <-chan struct{}
 	deadline time.Time
 	recheck  <-chan struct{}
+	// internal marks an event that the guest itself causes. It precedes all others, which might end the instance.
+	internal bool
 }
 
 func (e pollEvent) isReady() bool {
@@ -69,9 +72,14 @@ func (c *Call) waitUntilReady(list ...pollable) (ready []int) {
 	for {
 		events := make([]pollEvent, len(list))
 		for i, p := range list {
-			if events[i] = p(); events[i].isReady() {
-				ready = append(ready, i)
+			events[i] = p()
+			if !events[i].isReady() {
+				continue
 			}
+			if events[i].internal {
+				return []int{i}
+			}
+			ready = append(ready, i)
 		}
 		if ready != nil {
 			return ready
@@ -82,6 +90,7 @@ func (c *Call) waitUntilReady(list ...pollable) (ready []int) {
 
 // waitForEvents flushes the response and blocks until one of the events fires.
 func (c *Call) waitForEvents(events []pollEvent) {
+	events = slices.DeleteFunc(events, func(e pollEvent) bool { return e.internal })
 	var first time.Time
 	cases := []reflect.SelectCase{{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(c.ctx.Done())}}
 	for _, e := range events {
@@ -94,6 +103,7 @@ func (c *Call) waitForEvents(events []pollEvent) {
 		}
 	}
 	c.flushResponse()
+	c.pollsOneSource = len(cases) == 2 && events[0].recheck != nil && (first.IsZero() || time.Until(first) > endlessTimeout)
 	c.Await(func() {
 		if !first.IsZero() {
 			timer := time.NewTimer(time.Until(first))
@@ -102,10 +112,17 @@ func (c *Call) waitForEvents(events []pollEvent) {
 		}
 		reflect.Select(cases)
 	})
+	c.pollsOneSource = false
 	if c.ctx.Err() != nil {
 		c.Fail(context.Cause(c.ctx))
 	}
 }
+
+// endlessTimeout is the length above which a timeout stands for none. Python's event loop always sets one.
+const endlessTimeout = 365 * 24 * time.Hour
+
+// PollsOneSource reports, during Exchange.Await, whether the guest polls one source of events without a timeout.
+func (c *Call) PollsOneSource() bool { return c.pollsOneSource }
 
 // flushResponse flushes the response written so far.
 func (c *Call) flushResponse() {

@@ -153,7 +153,7 @@ defineInterfaces({ WebSocket });
 
 const guards = new WeakMap<object, EventListener>();
 
-/** Logs what a listener throws or rejects with. The engine would report that only when the instance ends. */
+/** Logs what a listener throws or rejects with. The engine would report that only when its request ends. */
 function guarded(listener: EventListenerOrEventListenerObject): EventListener {
   let guard = guards.get(listener);
   if (guard) return guard;

@@ -1,0 +1,94 @@
+// @ts-check
+// Logs the unhandled rejections of a resident instance after each turn of its event loop. This is a part of the initializer
+// script (program.go), so it also applies to bundles of earlier releases. The host's side is
+// runtime/abi/wasip2/enginerejections.go.
+//
+// The engine collects rejected promises in a private Set, and reports them only when its request ends. A resident instance
+// has one request for its whole life. The engine has no hook for this, so the script takes the Set from the engine's memory.
+(() => {
+  /** @typedef {{ memory: { buffer: ArrayBuffer }, address: number, call(this: void, step: number, address: number, length: number): number }} Bindings */
+  /** @type {typeof globalThis & { perigeeHost: Bindings }} */
+  const content = Reflect.get(globalThis, 'contentGlobal');
+  const { setTimeout, perigeeHost: { memory, address, call } } = content;
+  const { then } = content.Promise.prototype;
+  const printError = content.console.error.bind(content.console);
+
+  // Addresses in the engine of componentize-js 0.23.0. After an update, TestResidentInstanceLogsUnhandledRejections in package
+  // runtime fails until they are read again from the code of the named C++ functions.
+  const rejectedRoot = 2391292; // rejection_tracker: unhandledRejectedPromises
+  const setClass = 2188608; // JS::SetSize: SetObject::class_
+  const sizeOffset = 48; // JS::SetSize: the slot with the number of entries
+  const bufferRoot = 2384868; // GetMemBuffer: the cached result of memory.buffer
+  const bufferLength = 2384852; // GetMemBuffer: the size of the heap for which that result is valid
+
+  const view = new DataView(memory.buffer);
+  /** @param {number} at */
+  const load = (at) => view.getUint32(at, true);
+
+  /**
+   * Makes the getter of memory.buffer return the Set once. The result is undefined in any other engine.
+   * @returns {Set<Promise<unknown>> | undefined}
+   */
+  function findRejected() {
+    if (memory.buffer.byteLength !== load(bufferLength) || load(load(load(load(rejectedRoot)))) !== setClass) return undefined;
+    view.setUint32(bufferRoot, load(rejectedRoot), true);
+    /** @type {unknown} */
+    const found = memory.buffer;
+    view.setUint32(bufferLength, 0, true); // invalidates the cache
+    return found instanceof content.Set ? found : findRejected(); // The heap may just have grown.
+  }
+
+  /**
+   * Runs a host operation, and reports whether it has returned true. internal/host/hostcall describes the frames.
+   * @param {string} op
+   * @param {number[]} args
+   */
+  function host(op, ...args) {
+    const [boolTag, numberTag, stringTag] = [1, 2, 3];
+    view.setUint32(address, (op.length << 3) | stringTag, true);
+    let at = address + 4;
+    for (let i = 0; i < op.length; i++) view.setUint8(at++, op.charCodeAt(i));
+    for (const arg of args) {
+      view.setUint32(at, (8 << 3) | numberTag, true);
+      view.setFloat64(at + 4, arg, true);
+      at += 12;
+    }
+    call(0, address, (at - address) | 0);
+    return (load(address) & 7) === boolTag && view.getUint8(address + 4) !== 0;
+  }
+
+  const rejected = findRejected();
+  if (!rejected) return;
+
+  const watch = () => {
+    if (host('instance.rejected', rejectedRoot, sizeOffset)) setTimeout(report, 0); // The host substitutes the event for this timer.
+  };
+
+  const report = () => {
+    const promises = [...rejected];
+    rejected.clear();
+    watch();
+    for (const promise of promises) {
+      try {
+        void then.call(promise, undefined, log);
+      } catch (error) { // from the constructor of a subclass
+        log(error);
+      }
+    }
+  };
+
+  /**
+   * The bundle's queueMicrotask logs an exception with its stack and its causes.
+   * @param {unknown} reason
+   */
+  function log(reason) {
+    content.queueMicrotask(() => {
+      printError('Uncaught (in promise):');
+      throw reason;
+    });
+  }
+
+  content.addEventListener('fetch', (event) => {
+    if (/** @type {FetchEvent} */ (event).request.method === 'OPTIONS') watch();
+  });
+})();
