@@ -17,3 +17,19 @@ func (r *Runtime) HandshakeWaits(id perigee.RevisionID) bool {
 	defer r.mu.RUnlock()
 	return len(r.revisions[id].handshakeQueue) > 0
 }
+
+// ResidentBytes returns the memory that is counted for resident instances.
+func (r *Runtime) ResidentBytes() int64 { return r.residents.bytes.Load() }
+
+// DropIdleResident frees memory as for a new instance.
+func (r *Runtime) DropIdleResident() bool {
+	return r.dropIdleResident(func(*resident) bool { return true })
+}
+
+// DropOldestResident frees memory as if residents had outgrown their share.
+func (r *Runtime) DropOldestResident() { r.residents.leastRecentlyUsed().drop() }
+
+// MakeUnused backdates the last event of a single instance.
+func (r *Runtime) MakeUnused(key string) {
+	r.residents.lookup(key).lastEvent.Add(-int64(abandonTimersAfter))
+}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -37,12 +38,14 @@ const (
 type residentObject struct {
 	*mailbox.Object
 	started  func() // idempotent; lets another instance start
-	stopOnce sync.Once
+	stopped  atomic.Bool
 	stopping chan *mailbox.Reset
+	declined atomic.Bool // the guest has done nothing since it declined to sleep, so it need not be asked again
 
 	// These belong to the guest's goroutine.
 	measuredAt   time.Time
 	measuredFuel uint64
+	awaitedWork  bool // its last wait included timers or I/O
 }
 
 // RunObject runs one instance of a Durable Object, and returns when it has ended. ctx ends it at once. The result is
@@ -184,15 +187,15 @@ func (s *resident) finishCalls() {
 	}
 }
 
-// dropIdleObject ends an object's instance unless it is working, and reports whether its memory is free. Its hibernatable
-// sockets stay open.
+// dropIdleObject ends an object's instance unless it has timers or other work, and reports whether its memory is free. Its
+// hibernatable sockets stay open.
 func (s *resident) dropIdleObject() bool {
 	const answerTimeout = 100 * time.Millisecond
-	if s.runningSince.Load() != 0 {
+	if s.runningSince.Load() != 0 || s.object.declined.Load() {
 		return false
 	}
 	select {
-	case asleep := <-s.mailbox.OfferSleep(mailbox.Timers):
+	case asleep := <-s.mailbox.OfferSleep(mailbox.NoWork):
 		return asleep && s.awaitEnd()
 	case <-time.After(answerTimeout):
 		return false

@@ -53,6 +53,9 @@ type resident struct {
 	runningSince atomic.Int64 // Unix nanoseconds at which the guest woke or took its event; 0 while it waits
 	lastEvent    atomic.Int64 // Unix nanoseconds
 
+	awaitsOnlyEvents atomic.Bool // the guest is waiting, and has no timers or I/O
+	droppedWithWork  atomic.Bool
+
 	// These belong to the guest's goroutine.
 	renewedAt    time.Time
 	countedBytes int64 // the instance's memory in the totals of residents
@@ -121,6 +124,7 @@ func (s *resident) run() {
 	} else {
 		s.closeMailbox(err)
 	}
+	s.logLostWork()
 	s.kill(nil)
 	s.publishUsage()
 	s.q.instanceReusable = false
@@ -160,12 +164,17 @@ func (s *resident) closeMailbox(err error) {
 
 // await replaces invocation.awaitIO.
 func (s *resident) await(f func()) {
+	idle := s.q.pollsOneSource()
 	if s.object != nil {
 		s.measureObject()
+		s.object.awaitedWork = !idle
+		s.object.declined.Store(s.mailbox.TakeDeclined() && !idle)
 	}
 	s.publishUsage()
 	s.runningSince.Store(0)
+	s.awaitsOnlyEvents.Store(idle)
 	s.q.awaitIO(f)
+	s.awaitsOnlyEvents.Store(false)
 	now := time.Now()
 	s.runningSince.Store(now.UnixNano())
 	if wake(s.busy); now.Sub(s.renewedAt) >= renewalInterval {
@@ -231,10 +240,10 @@ func (s *resident) countMemory(bytes int64) {
 
 // stop closes the instance's sockets with a code, and lets it finish its requests and background work.
 func (s *resident) stop(code int, reason string) {
-	if o := s.object; o != nil {
-		o.stopOnce.Do(func() { o.stopping <- &mailbox.Reset{Code: code, Reason: reason} })
-	} else {
+	if s.object == nil {
 		s.mailbox.Stop(code, reason)
+	} else if s.object.stopped.CompareAndSwap(false, true) {
+		s.object.stopping <- &mailbox.Reset{Code: code, Reason: reason}
 	}
 }
 

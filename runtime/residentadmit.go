@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"errors"
+	"fmt"
 	"net/http"
 	"time"
 
@@ -48,7 +49,7 @@ func (r *Runtime) acquireHandshakeInstance(ctx context.Context, rev *revision, w
 // residentRejection turns the failure of admitResident into an Overload.
 func (r *Runtime) residentRejection(rev *revision, err error) error {
 	if errors.Is(err, mailbox.ErrNoMemory) {
-		return r.asOverload(rev, err)
+		return r.asOverload(rev, fmt.Errorf("%w, and all have connections, timers or I/O: clear unneeded timers, or raise the node's memory setting", err))
 	}
 	return err
 }

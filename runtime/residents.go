@@ -164,57 +164,6 @@ func (r *Runtime) getInstance(get func() (*sandbox.Instance, error)) (*sandbox.I
 	}
 }
 
-// dropIdleResident ends the least recently used instance that is not working, among the eligible ones. It reports whether it
-// has freed memory. It examines only a few, and the next call continues behind them.
-func (r *Runtime) dropIdleResident(eligible func(*resident) bool) bool {
-	const maxExamined = 256
-	began := time.Now()
-	for n := 0; n < maxExamined && time.Since(began) < dropTimeout; n++ {
-		s, total := r.residents.rotate()
-		switch {
-		case n >= total:
-			return false
-		case !eligible(s):
-		case s.object != nil:
-			if s.dropIdleObject() {
-				return true
-			}
-		case s.mailbox.Connections() == 0:
-			return s.drop()
-		}
-	}
-	return false
-}
-
-// dropOversizedResident ends the least recently used instance if residents have grown beyond their half of the memory.
-func (r *Runtime) dropOversizedResident() bool {
-	return r.residents.bytes.Load() > residentBudget{runtime: r}.nodeLimit() && r.residents.leastRecentlyUsed().drop()
-}
-
-// dropTimeout limits how long a request waits for the memory of a dropped instance.
-const dropTimeout = time.Second
-
-// drop ends an instance at once, and reports whether its memory is free. s may be nil.
-func (s *resident) drop() bool {
-	if s == nil {
-		return false
-	}
-	s.stop(websocket.CloseOverloaded, "the node is short of memory")
-	s.kill(&mailbox.Reset{Code: websocket.CloseOverloaded, Reason: "the node is short of memory"})
-	s.rev.logger.Info("resident instance dropped to free memory")
-	return s.awaitEnd()
-}
-
-// awaitEnd waits briefly for the memory of an instance that is ending.
-func (s *resident) awaitEnd() bool {
-	select {
-	case <-s.ended:
-		return true
-	case <-time.After(dropTimeout):
-		return false
-	}
-}
-
 // stopResidents stops the instances of a revision that is no longer loaded.
 func (r *Runtime) stopResidents(rev *revision) {
 	for _, s := range r.residents.list() {

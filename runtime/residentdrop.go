@@ -1,0 +1,130 @@
+package runtime
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"log/slog"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	websocket "github.com/perigee-edge/perigee/internal/host/socket"
+)
+
+// When memory is short, instances without pending work end first. After that, new instances are refused, because their
+// callers can retry, whereas nobody would repeat the work of a lost timer.
+
+// dropTimeout limits how long a request waits for the memory of a dropped instance.
+const dropTimeout = time.Second
+
+var errDropped = &mailbox.Reset{Code: websocket.CloseOverloaded, Reason: "the node is short of memory"}
+
+// dropIdleResident ends the least recently used instance without pending work, among the eligible ones. Failing that, it ends
+// a single instance that clients no longer use, because a periodic timer would keep that forever. It reports whether it has
+// freed memory. If it runs out of time, the next call continues behind the instances that it has examined.
+func (r *Runtime) dropIdleResident(eligible func(*resident) bool) bool {
+	var unused *resident
+	began := time.Now()
+	for n := 0; time.Since(began) < dropTimeout; n++ {
+		s, total := r.residents.rotate()
+		switch {
+		case n >= total:
+			return unused != nil && unused.isUnused() && unused.drop()
+		case !eligible(s):
+		case s.object != nil:
+			if s.dropIdleObject() {
+				return true
+			}
+		case s.isIdle():
+			return s.drop()
+		case unused == nil && s.isUnused():
+			unused = s
+		}
+	}
+	return false
+}
+
+// isIdle reports whether a single instance has no connections, events, timers or I/O.
+func (s *resident) isIdle() bool {
+	if s.mailbox.Connections() > 0 {
+		return false
+	}
+	_, hasEvents := s.mailbox.Waiting() // such as the close event of its last socket
+	return !hasEvents && s.awaitsOnlyEvents.Load()
+}
+
+// isUnused reports whether a single instance has had no clients for abandonTimersAfter.
+func (s *resident) isUnused() bool {
+	return s.mailbox.Connections() == 0 && time.Since(time.Unix(0, s.lastEvent.Load())) >= abandonTimersAfter
+}
+
+// pollsOneSource reports whether the guest's event loop waits for nothing but its mailbox. It works alike in all languages.
+func (q *invocation) pollsOneSource() bool {
+	if q.component != nil {
+		return q.component.PollsOneSource()
+	}
+	return q.wasiPreview1.PollsOneSource()
+}
+
+// dropOversizedResident ends the least recently used instance if residents have grown beyond their half of the memory.
+func (r *Runtime) dropOversizedResident() bool {
+	return r.residents.bytes.Load() > residentBudget{runtime: r}.nodeLimit() && r.residents.leastRecentlyUsed().drop()
+}
+
+// drop ends an instance at once, and reports whether its memory is free. s may be nil.
+func (s *resident) drop() bool {
+	if s == nil {
+		return false
+	}
+	if s.object != nil || !s.isIdle() {
+		s.droppedWithWork.Store(true)
+	}
+	s.stop(errDropped.Code, errDropped.Reason)
+	s.kill(errDropped)
+	s.rev.logger.Info("resident instance dropped to free memory")
+	return s.awaitEnd()
+}
+
+// awaitEnd waits briefly for the memory of an instance that is ending.
+func (s *resident) awaitEnd() bool {
+	select {
+	case <-s.ended:
+		return true
+	case <-time.After(dropTimeout):
+		return false
+	}
+}
+
+// logLostWork tells the function's author if the host has ended the guest before its work was done. Call it on the guest's
+// goroutine.
+func (s *resident) logLostWork() {
+	subject := "the instance"
+	if o := s.object; o != nil {
+		subject = "the Durable Object " + o.Class + "/" + cmp.Or(o.Name, o.ID)
+	}
+	var text string
+	switch {
+	case s.droppedWithWork.Load():
+		text = " was ended because the node is short of memory, and has lost its sockets, timers and I/O: raise the node's memory setting"
+	case s.object != nil && s.objectHadWork():
+		text = " was stopped"
+		if errors.Is(s.result, mailbox.ErrAsleep) && !s.object.stopped.Load() {
+			text = " had no events for too long"
+		}
+		text += ", and has lost pending timers or I/O: use an alarm for work that must happen"
+	case s.object == nil && errors.Is(context.Cause(s.ctx), errResidentStopped):
+		text = " was stopped, and did not finish its pending work in time: use a queue for work that must happen"
+	default:
+		return
+	}
+	s.q.exchange.Log.Renew() // The guest may have used up its limit.
+	s.q.exchange.Log.Line(slog.LevelWarn, []byte(subject+text))
+}
+
+// objectHadWork reports whether an object had timers or I/O when it ended. Only one that goes to sleep has been asked.
+func (s *resident) objectHadWork() bool {
+	if errors.Is(s.result, mailbox.ErrAsleep) {
+		return s.mailbox.ReportedWork() > mailbox.NoWork
+	}
+	return s.object.awaitedWork
+}
