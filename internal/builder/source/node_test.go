@@ -55,7 +55,7 @@ func TestBundlerResolvesImportsLikeNodeJS(t *testing.T) {
 }
 
 func TestBundlerDefinesDirnameAndImportMetaOnlyIfScriptUsesThem(t *testing.T) {
-	const meta = `var import$meta = { url: "file:///a%20b/c.js", dirname: "/a b", filename: "/a b/c.js" };`
+	const meta = `var import$meta = { url: "file:///a%20b/c.js", dirname: "/a b", filename: "/a b/c.js", main: false };`
 	for text, want := range map[string]string{
 		"f(__dirname)":                          `var __dirname = "/a b";f(__dirname)`,
 		"#!/usr/bin/env node\nf(__filename)":    "var __filename = \"/a b/c.js\";//#!/usr/bin/env node\nf(__filename)",
@@ -63,7 +63,7 @@ func TestBundlerDefinesDirnameAndImportMetaOnlyIfScriptUsesThem(t *testing.T) {
 		"f('import.meta.url', import.meta.url)": meta + "f('import.meta.url', import$meta.url)",
 		"f('__dirname') // import.meta.url":     "f('__dirname') // import.meta.url",
 	} {
-		if got := declareModuleLocation(text, "/a b/c.js", esbuild.LoaderJS); got != want {
+		if got := declareModuleLocation(text, "/a b/c.js", false, esbuild.LoaderJS, nil); got != want {
 			t.Errorf("%q became %q, want %q", text, got, want)
 		}
 	}

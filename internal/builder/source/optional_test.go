@@ -47,6 +47,7 @@ func TestSetOfPolyfillsBundledOnDemandMatchesExpectedList(t *testing.T) {
 		"js/runtime/linger.ts",                    // makes short requests more expensive
 		"js/web/async-promises.ts",                // slows down every await
 		"js/web/date-formats.ts",                  // slows down new Date; without it, a few unusual strings are invalid dates
+		"js/web/import-meta.ts",                   // the bundler generates its word
 		"js/web/scheduler.ts",                     // packages take it for the browsers' scheduler
 		"js/web/timeout.ts",                       // changes the result of setTimeout
 		"js/web/webassembly.ts",                   // the bundler generates its word

@@ -129,7 +129,7 @@ func BindingDeclarations() string {
 	return string(text)
 }
 
-var mainModuleCheckPattern = regexp.MustCompile(`\bimport\.meta\.main\b|\b__require\.main ===? module\d*\b`)
+var mainModuleCheckPattern = regexp.MustCompile(`\b__require\.main ===? module\d*\b`)
 
 // rewriteMainModuleChecks makes the tests for "this is the main module" true in the entry file's part of a bundled script. The
 // replacement keeps all positions, so the source map stays valid.

@@ -69,7 +69,7 @@ func (p *resolver) loadScript(a esbuild.OnLoadArgs) (r esbuild.OnLoadResult, err
 		text = maskSloppySyntax(text)
 	}
 	if usesModuleLocation(text) {
-		text = declareModuleLocation(text, p.guestPath(a.Path), loader)
+		text = declareModuleLocation(text, p.guestPath(a.Path), a.Path == p.mainFile, loader, p.platform.Define)
 	}
 	if text == string(content) {
 		return r, nil

@@ -213,7 +213,7 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 
 // defaultDefines returns the expressions that the bundler replaces in every program.
 func defaultDefines() map[string]string {
-	defines := map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe"}
+	defines := map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe", "import.meta": "perigeeImportMeta"}
 	for member := range strings.FieldsSeq("compile compileStreaming instantiate instantiateStreaming validate Module Instance Memory Table Global CompileError LinkError RuntimeError") {
 		defines["WebAssembly."+member] = "perigeeWebAssembly." + member // see js/web/webassembly.ts
 	}
