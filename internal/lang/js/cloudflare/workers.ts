@@ -5,7 +5,7 @@ import { waitUntil } from '../runtime/background.ts';
 import type { Context } from '../runtime/dispatch.ts';
 import { env, type Env } from '../runtime/env.ts';
 
-export { DurableObject, loopback as exports, RpcStub, RpcTarget } from '../rpc/classes.ts';
+export { DurableObject, loopback as exports, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub } from '../rpc/classes.ts';
 export { env, waitUntil };
 
 export class WorkerEntrypoint {
@@ -23,3 +23,5 @@ function unsupported(feature: string): () => never {
 
 export const WorkflowEntrypoint = unsupported('Workflows');
 export const withEnv = unsupported('withEnv');
+export const withExports = unsupported('withExports');
+export const withEnvAndExports = unsupported('withEnvAndExports');

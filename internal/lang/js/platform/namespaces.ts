@@ -2,7 +2,7 @@
 import { host, prepare } from '../host.ts';
 import { DurableObjectId } from '../objects/id.ts';
 import { objectMember, serveCall } from '../rpc/call.ts';
-import { DurableObject, isExposed, loopback, rpc } from '../rpc/classes.ts';
+import { DurableObject, isExposed, loopback, rpc, ServiceStub } from '../rpc/classes.ts';
 import { localStub, type Main } from '../rpc/session.ts';
 import { dispose, follow } from '../rpc/stub.ts';
 import type { Target } from '../runtime/channel.ts';
@@ -113,7 +113,7 @@ class DurableObjectStub {
 
   static {
     // Every name that a stub lacks is a remote member.
-    Object.setPrototypeOf(this.prototype, new Proxy({}, {
+    Object.setPrototypeOf(this.prototype, new Proxy(Object.create(ServiceStub.prototype) as object, {
       get(object, key, stub: object) {
         const isLocal = typeof key === 'symbol' || key in object || key === 'then' || key === 'toJSON' || !(#target in stub);
         return isLocal ? Reflect.get(object, key, stub) : objectMember(stub.#target, key);

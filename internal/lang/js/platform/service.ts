@@ -1,4 +1,5 @@
 // Service bindings: fetch() and RPC calls to another function. callee.ts is the receiving side.
+import { RpcProperty, ServiceStub } from '../rpc/classes.ts';
 import { runtimeFetch } from '../web/fetch.ts';
 import { serviceHeader, type ServiceCall } from './callee.ts';
 import { deserialize, serialize } from './clone.ts';
@@ -36,11 +37,13 @@ async function callService(binding: Binding, member: string, args?: unknown[]): 
 function remoteMember(binding: Binding, member: string): unknown {
   const then: Promise<unknown>['then'] = (resolve, reject) => callService(binding, member).then(resolve, reject);
   // oxlint-disable-next-line no-thenable -- awaiting the member reads the remote property
-  return Object.assign((...args: unknown[]) => callService(binding, member, args), { then });
+  const method = Object.assign((...args: unknown[]) => callService(binding, member, args), { then });
+  return Object.setPrototypeOf(method, RpcProperty.prototype);
 }
 
 bind('service', (binding) => {
   const fetcher: Perigee.Fetcher = { fetch: async (input, init) => fetchService(binding, new Request(input, init)) };
+  Object.setPrototypeOf(fetcher, ServiceStub.prototype);
   return new Proxy(fetcher, {
     get(target, key) {
       const isLocal = typeof key === 'symbol' || key in target || key === 'then' || key === 'toJSON';

@@ -21,6 +21,31 @@ export class RpcStub {
   }
 }
 
+function illegalConstructor(): never {
+  throw new TypeError('Illegal constructor');
+}
+
+/** The result of a call to a remote object. Libraries use this class and the next two to recognize remote values. */
+export class RpcPromise {
+  constructor() {
+    illegalConstructor();
+  }
+}
+
+/** A member of a remote object. It is a Function because the methods of a service binding have call, apply and bind. */
+export class RpcProperty extends Function {
+  constructor() {
+    super(illegalConstructor());
+  }
+}
+
+/** A service binding, or the stub of a Durable Object. */
+export class ServiceStub {
+  constructor() {
+    illegalConstructor();
+  }
+}
+
 /** Reports whether callers may use a member of a class instance. Its own properties, such as env, stay private. */
 export function isExposed(instance: object, name: string): boolean {
   return name in instance && !Object.hasOwn(instance, name) && !(name in Object.prototype);

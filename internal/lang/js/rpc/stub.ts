@@ -1,6 +1,6 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
-import { DurableObject, isExposed, notImplemented, RpcStub, RpcTarget } from './classes.ts';
+import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget } from './classes.ts';
 
 /** The bundler's translation of `using` falls back to the same symbol. */
 export const dispose: symbol = Symbol.dispose ?? Symbol.for('Symbol.dispose');
@@ -95,6 +95,14 @@ export class Member extends Handler {
     super();
   }
 
+  getPrototypeOf(): object {
+    return RpcProperty.prototype;
+  }
+
+  has(target: object, key: Key): boolean {
+    return isPromiseMethod(key) || key in target;
+  }
+
   get(target: object, key: Key): unknown {
     if (!isPromiseMethod(key)) return this.member(key);
     return (...args: unknown[]) => (this.invoke([], undefined).get(target, key) as (...args: unknown[]) => unknown)(...args);
@@ -116,6 +124,14 @@ export class Result extends Handler {
   get promise(): Promise<unknown> {
     if (this.state) return this.state === 'resolved' ? Promise.resolve(this.value) : Promise.reject(this.value);
     return (this.waiting ??= Promise.withResolvers()).promise;
+  }
+
+  getPrototypeOf(): object {
+    return RpcPromise.prototype;
+  }
+
+  has(target: object, key: Key): boolean {
+    return isPromiseMethod(key) || key in target;
   }
 
   resolve(value: unknown): this {
