@@ -37,13 +37,17 @@ type Budgets struct {
 
 	meters atomic.Pointer[map[string]*Meter] // keyed by function name; functions without a budget have no entry
 
-	// The inputs of the last Refresh.
+	desired atomic.Pointer[perigee.Desired] // the state that meters reflects
+	stopped atomic.Bool                     // a new budget would get no allowance any more
+
+	refreshMu                 sync.Mutex // held during Refresh; guards its last inputs
 	month                     string
 	billedRevisionsByFunction map[string]*perigee.Revision
 
 	mu                 sync.Mutex                // guards all below
 	localBudgets       map[budgetID]*localBudget // only Refresh modifies it
 	coordinatedLedgers map[budgetID]*coordinatorLedger
+	budgetsChanged     chan struct{} // wakes Run; nil until that starts
 }
 
 // budgetID names a budget in a month.
@@ -83,8 +87,13 @@ func (b *Budgets) Run(ctx context.Context) error {
 	var all sync.WaitGroup
 	defer all.Wait()
 	running := map[*localBudget]context.CancelFunc{}
+	defer b.stopped.Store(true)
+	changed := make(chan struct{}, 1)
+	b.mu.Lock()
+	b.budgetsChanged = changed
+	b.mu.Unlock()
 	var nodes []perigee.NodeID
-	for {
+	for ticked := true; ; {
 		now := time.Now()
 		b.Refresh(now)
 		before := nodes
@@ -104,7 +113,7 @@ func (b *Budgets) Run(ctx context.Context) error {
 					p.requestRefill() // request more allowance now, so that the next request does not have to wait
 				}
 			}
-			if p.allowance.Look() {
+			if ticked && p.allowance.Look() {
 				p.requestRefill()
 			}
 		}
@@ -120,7 +129,10 @@ func (b *Budgets) Run(ctx context.Context) error {
 				cancel()
 			}
 			return nil
+		case <-changed:
+			ticked = false
 		case <-tick.C:
+			ticked = true
 		}
 	}
 }
@@ -189,6 +201,7 @@ func monthBounds(now time.Time) (from, to time.Time) {
 
 // Settle stops enforcing budgets. It is called during an upgrade, once the new process manages the allowances.
 func (b *Budgets) Settle() {
+	b.stopped.Store(true)
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	for _, p := range b.localBudgets {

@@ -144,3 +144,39 @@ func TestFailedRolloutKeepsBudgetOfServingRevision(t *testing.T) {
 		t.Error("the budget of the serving revision does not apply")
 	}
 }
+
+// The test ends before the first periodic refresh.
+func TestBudgetAppliesFromFirstRequestAfterDeploy(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCluster(t, time.Now(), "fra-1")
+		var view atomic.Pointer[perigee.View]
+		view.Store(viewOf())
+		b := c.spender("fra-1", view.Load())
+		b.View = view.Load
+		defer c.run(map[perigee.NodeID]*Budgets{"fra-1": b})()
+		synctest.Wait()
+		began := time.Now()
+		for _, deploy := range []struct {
+			amount perigee.Amount
+			want   int
+		}{{"5", 5}, {"8", 3}, {"", 20}, {"10", 0}} {
+			view.Store(viewOf(perigee.Manifest{Name: "f", Budget: perigee.Budget{Amount: deploy.amount, Price: perigee.Prices{Requests: "1"}}}))
+			admitted := 0
+			for range 20 {
+				if s, err := b.For("f").Begin(t.Context(), nil); err == nil {
+					admitted++
+					c.nodes["fra-1"].table.Add(usage.Key{Function: "f"}, &usage.Counts{Requests: 1}, time.Now())
+					s.Add(&usage.Counts{Requests: 1})
+					s.End()
+				}
+			}
+			if admitted != deploy.want {
+				t.Errorf("amount %q admitted %d requests, want %d", deploy.amount, admitted, deploy.want)
+			}
+			time.Sleep(time.Millisecond)
+		}
+		if waited := time.Since(began); waited >= time.Second {
+			t.Errorf("the requests waited for %v", waited)
+		}
+	})
+}

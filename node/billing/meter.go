@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/budget"
@@ -17,8 +18,15 @@ type Meter struct {
 	unenforcedBudgets []*localBudget // account budgets that count this function's costs but may not block its requests
 }
 
-// For returns a function's meter, or nil if no budget applies.
+// For returns a function's meter, or nil if no budget applies. It reflects the current View, so a budget applies from a
+// revision's first request.
 func (b *Budgets) For(function string) *Meter {
+	if last := b.desired.Load(); last != nil && last != b.View().Desired && !b.stopped.Load() {
+		if !mayBeBilled(b.View().Desired.Functions[function]) {
+			return nil // Refresh may read the disk, which must not delay other functions
+		}
+		b.Refresh(time.Now())
+	}
 	if m := b.meters.Load(); m != nil {
 		return (*m)[function]
 	}

@@ -13,11 +13,15 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// Refresh applies changed manifests and starts new budgets when the month changes. Run calls it every second; other
-// callers may use it only before Run starts.
+// Refresh applies changed manifests and starts new budgets when the month changes. Run calls it every second, and For
+// calls it if a request arrives first.
 func (b *Budgets) Refresh(now time.Time) {
+	b.refreshMu.Lock()
+	defer b.refreshMu.Unlock()
+	v := b.View()
+	defer b.desired.Store(v.Desired)
 	from, to := monthBounds(now)
-	month, revisions := from.Format("2006-01"), b.billedRevisions()
+	month, revisions := from.Format("2006-01"), b.billedRevisions(v)
 	if month == b.month && maps.Equal(revisions, b.billedRevisionsByFunction) {
 		return
 	}
@@ -57,24 +61,36 @@ func (b *Budgets) Refresh(now time.Time) {
 	}
 	b.mu.Lock()
 	b.localBudgets = pools
+	select {
+	case b.budgetsChanged <- struct{}{}:
+	default:
+	}
 	b.mu.Unlock()
 	b.meters.Store(&meters)
 }
 
 // billedRevisions returns the serving revision of each function that has an account or a budget.
-func (b *Budgets) billedRevisions() map[string]*perigee.Revision {
-	billed := func(r *perigee.Revision) bool { return r.Manifest.Account != "" || r.Manifest.Budget.Amount != "" }
-	v, out := b.View(), map[string]*perigee.Revision{}
+func (b *Budgets) billedRevisions(v *perigee.View) map[string]*perigee.Revision {
+	out := map[string]*perigee.Revision{}
 	for name, fn := range v.Desired.Functions {
 		rev := fn.Live
-		if b.Serving != nil && (billed(rev) || slices.ContainsFunc(fn.Kept, billed)) {
+		if b.Serving != nil && mayBeBilled(fn) {
 			rev = b.Serving(v, fn)
 		}
-		if billed(rev) {
+		if isBilled(rev) {
 			out[name] = rev
 		}
 	}
 	return out
+}
+
+func isBilled(r *perigee.Revision) bool {
+	return r.Manifest.Account != "" || r.Manifest.Budget.Amount != ""
+}
+
+// mayBeBilled reports whether a budget could apply to a function, whichever of its revisions is serving. fn may be nil.
+func mayBeBilled(fn *perigee.Function) bool {
+	return fn != nil && (isBilled(fn.Live) || slices.ContainsFunc(fn.Kept, isBilled))
 }
 
 // accountBudget is a budget that one or more functions declare for their account.
