@@ -55,6 +55,9 @@ func (s *Service) serveWrite(ctx context.Context, g *replica.Group, function, bu
 	if n, err := hex.Decode(c.ID[:], []byte(r.Header.Get(group.HeaderRequestID))); err != nil || n != len(c.ID) {
 		return nil, badRequest("invalid %s header", group.HeaderRequestID)
 	}
+	if err := s.applyNewLimits(ctx, g); err != nil {
+		return nil, err
+	}
 	result, err := s.groups.Write(ctx, g, c, r.Method != http.MethodDelete && c.Grows())
 	switch {
 	case err != nil:

@@ -30,7 +30,7 @@ func (s *Service) fallbackManifest(v *perigee.View, fn *perigee.Function) *perig
 }
 
 // manifestFor returns the manifest that governs a bucket, or nil if the function does not exist. If frozen is true,
-// the manifest is the fallback's, and an existing bucket must keep its limits: lowering a limit deletes data, which a
+// the manifest is the fallback's, and an existing bucket must keep its TTL and history: lowering them deletes data, which a
 // failed rollout could not undo.
 func (s *Service) manifestFor(v *perigee.View, function, name string) (m *perigee.Manifest, frozen bool) {
 	fn := v.Desired.Functions[function]

@@ -67,6 +67,8 @@ type Service struct {
 	kind        *group.Kind
 	unconverted unconvertedData
 
+	appliedLimits sync.Map // the limitSource of each function at its last write
+
 	setAsideMu    sync.Mutex        // guards asides
 	setAsideCache map[string][]Kept // buckets of the databases that were set aside, by directory
 }
