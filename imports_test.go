@@ -18,7 +18,7 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                     {"internal/cluster/feature"},
+	"placement":                     {"internal/cluster/callgraph", "internal/cluster/feature"},
 	"budget":                        nil,
 	"queue":                         nil,
 	"schedule":                      nil,
@@ -26,6 +26,7 @@ var groups = map[string][]string{
 	"bill":                          {"usage", "internal/sys/strict"},
 	"internal/cluster/feature":      nil,
 	"internal/cluster/defaults":     nil,
+	"internal/cluster/callgraph":    nil,
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"placement"},
 	"internal/cluster/routestats":   {"placement"},
@@ -41,7 +42,7 @@ var groups = map[string][]string{
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
-	"edgeproxy": {"internal/sys", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/replicastats", "placement"},
+	"edgeproxy": {"internal/sys", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/ingress", "internal/cluster/replicastats", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
@@ -76,6 +77,9 @@ var groups = map[string][]string{
 
 	// The storage of a Durable Object is a set of host operations.
 	"internal/storage/objectdb": {"internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
+
+	// The region of a call depends on which callers rules apply.
+	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},
 
 	// DNS challenges are subject to residency rules.
 	"internal/cluster/ingress": {"internal/cluster/feature", "placement"},

@@ -15,6 +15,7 @@ type planDraft struct {
 	*evaluatedPolicy
 	fn         *perigee.Function
 	nearTarget *nearTarget
+	callees    calleeRules
 
 	requirements           []replicaRequirement // replicas that the policy requires, recounted if a node's disk is full
 	nodes                  []eligibleNode
@@ -38,6 +39,7 @@ type eligibleNode struct {
 	preferListIndex         int32 // index of the first matching prefer entry, or len(prefer) if none matches
 	nearTargetLatencyBucket int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
 	selected                bool
+	avoided                 bool // gets no requests, because a called function would refuse its calls
 }
 
 // replica is an eligible node that was selected for the plan.
@@ -66,7 +68,7 @@ type draftBuffers struct {
 
 func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraft {
 	d := &planDraft{
-		Planner: pl, fn: fn, evaluatedPolicy: pl.nodesForPolicy(fn.Policy(), at), nearTarget: pl.resolveNearTarget(fn),
+		Planner: pl, fn: fn, evaluatedPolicy: pl.nodesForPolicy(fn.Policy(), at), nearTarget: pl.resolveNearTarget(fn), callees: calleeRulesOf(fn, pl.desired),
 		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount), replicasPerZone: resizeAndZero(&at.replicasPerZone, pl.zoneCount),
 	}
 	d.nodes = at.nodes[:0]
@@ -166,7 +168,7 @@ func (d *planDraft) placeOnDemandReplicas(list []perigee.Optional) {
 	for _, o := range list {
 		at, found := slices.BinarySearchFunc(d.nodes, o.Node, func(s eligibleNode, id perigee.NodeID) int { return cmp.Compare(s.ID, id) })
 		switch {
-		case !found:
+		case !found || d.nodes[at].avoided:
 			d.skippedOnDemandReplica = true
 		case d.nodes[at].selected:
 			for _, h := range d.replicas {
@@ -278,9 +280,13 @@ func (d *planDraft) placeOnNode(best *eligibleNode, reason Reason, rule string, 
 }
 
 // sortKey returns a node's sort key; lower is better. It orders by prefer entry, latency to the near target,
-// replicas in the zone, and replicas in the region. winsTieBreak breaks ties.
+// replicas in the zone, and replicas in the region. Avoided nodes come last, and winsTieBreak breaks ties.
 func (d *planDraft) sortKey(s *eligibleNode) uint64 {
-	return uint64(s.preferListIndex)<<48 | uint64(s.nearTargetLatencyBucket)<<40 | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
+	var last uint64
+	if s.avoided {
+		last = 1 << 63
+	}
+	return last | uint64(s.preferListIndex)<<48 | uint64(s.nearTargetLatencyBucket)<<40 | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
 }
 
 // winsTieBreak orders nodes by rendezvous score, then by ID.

@@ -94,6 +94,8 @@ func (r *routeRequest) explainExcluded(p *perigee.Peer) Verdict {
 		}
 	case nodeExcludedByRule:
 		out.Reason, out.Rule = ReasonNotAllowed, r.rules.formatRule(r.rules.excludingRule(p.NodeClaims))
+	case nodeRefusedByCallee:
+		out.Reason, out.Rule = ReasonNotAllowed, r.avoided[p.ID]
 	case nodeDraining:
 		out.Reason = ReasonDraining
 	case nodeOutsideForcedLocation:

@@ -14,7 +14,7 @@ type flow struct {
 	rate float64    // requests per second
 	cost *RouteCost // nil for the routes that do not follow their data
 
-	// outranked holds the nodes that the router would pass over for the flow, because of a callers rule or prefer.
+	// outranked holds the nodes that the router would pass over for the flow, because of a callers rule, a callee or prefer.
 	outranked map[perigee.NodeID]bool
 }
 
@@ -63,7 +63,7 @@ func (c *Calls) divideByRoute(fn *perigee.Function, v *perigee.View) {
 	}
 	var flows []flow
 	for _, whole := range c.allFlows() {
-		rest, outranked := whole, outrankedNodes(fn.Policy(), whole.from, v)
+		rest, outranked := whole, outrankedNodes(fn, whole.from, v)
 		for i, share := range c.profile.sharesIn(whole.from) {
 			if costs[i].FollowsData() && share > 0 {
 				flows = append(flows, flow{from: whole.from, rate: share * whole.rate, cost: &costs[i], outranked: outranked})
@@ -99,8 +99,9 @@ func (p *Profile) sharesIn(region perigee.Region) []float64 {
 }
 
 // outrankedNodes returns the nodes that get no requests from a region while the others have capacity.
-func outrankedNodes(p *perigee.Policy, from perigee.Region, v *perigee.View) map[perigee.NodeID]bool {
-	if len(p.Prefer)+len(p.Callers) == 0 {
+func outrankedNodes(fn *perigee.Function, from perigee.Region, v *perigee.View) map[perigee.NodeID]bool {
+	p, avoided := fn.Policy(), avoidedForRequest(Demand{Function: fn, Caller: from}, from, v)
+	if len(p.Prefer)+len(p.Callers)+len(avoided) == 0 {
 		return nil
 	}
 	rules := compileHardRules(p, v.Desired.Regions, nil)
@@ -108,7 +109,8 @@ func outrankedNodes(p *perigee.Policy, from perigee.Region, v *perigee.View) map
 	prefer, _, _ := parseTerms(p.Prefer, nil)
 	out, bestTier := map[perigee.NodeID]bool{}, len(prefer)
 	for id, n := range v.Observed.Nodes {
-		if out[id] = rules.excludingRule(n.NodeClaims) != notExcluded; !out[id] && n.Routable() {
+		out[id] = avoided[id] != "" || rules.excludingRule(n.NodeClaims) != notExcluded
+		if !out[id] && n.Routable() {
 			bestTier = min(bestTier, preferListIndex(prefer, n.NodeClaims, v.Desired.Regions))
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // BaseHolders is the default number of replicas. With two, a function survives the loss of one node.
@@ -30,6 +31,10 @@ type Planner struct {
 	regionCount      int              // number of distinct regions
 	zoneCount        int              // number of distinct zones
 	anyDiskFull      bool             // some node's disk is full
+
+	desired *perigee.Desired // has the rules of called functions; may be nil
+	// ignoresCallees is set while a node of an earlier release is a member, because all nodes must reach the same plans.
+	ignoresCallees bool
 }
 
 // indexedNode is a node with its region and zone converted to indexes.
@@ -63,6 +68,7 @@ func (m *indexedNode) weightedScore(function uint64) uint64 {
 func NewPlanner(v *perigee.View) *Planner {
 	pl := newPlanner(v.Observed.Nodes, v.Desired.Revoked, v.Desired.Regions)
 	pl.functions = v.Desired.Functions
+	pl.desired, pl.ignoresCallees = v.Desired, feature.AnyPredates(v, feature.RulesThroughCalls)
 	pl.onDemandReplicas = advertisedReplicas(pl.allNodes)
 	return pl
 }
@@ -117,12 +123,12 @@ func indexOrAssign[K comparable](numbers map[K]int, key K) int {
 //     dead. Suspect nodes stay eligible, so a few missed probes do not move replicas.
 //  2. Each pin entry and caller rule gets one replica, and each warm entry gets its number of warm
 //     replicas. Locations with the fewest nodes go first, since a replica counts for all it is in.
-//  3. The on-demand replicas chosen by the Scaler are added.
+//  3. The on-demand replicas chosen by the Scaler are added, and then any that the rules of called functions need.
 //  4. Replicas are added up to BaseHolders, across two zones or regions if survive requires it.
 //  5. The max setting caps the total. Pins take priority over warm, and survive over on-demand replicas.
 //
 // Suitable nodes are ranked by prefer entry, latency to the near target, fewest replicas in the zone, fewest replicas
-// in the region, rendezvous score, and ID.
+// in the region, rendezvous score, and ID. Nodes whose calls another function would refuse come last.
 func (pl *Planner) Plan(fn *perigee.Function) Plan {
 	d := pl.draftPlan(fn, &draftBuffers{})
 	p := d.toPlan()
@@ -137,8 +143,10 @@ func (pl *Planner) draftPlan(fn *perigee.Function, at *draftBuffers) *planDraft 
 // draftPlanWithOnDemand is like draftPlan, but uses the given on-demand replicas.
 func (pl *Planner) draftPlanWithOnDemand(fn *perigee.Function, at *draftBuffers, optional []perigee.Optional) *planDraft {
 	d := newPlanDraft(pl, fn, at)
+	groups := d.markAvoidedNodes()
 	d.placeRequiredReplicas()
 	d.placeOnDemandReplicas(optional)
+	d.placeReplicasForCallees(groups)
 	d.placeMinimumReplicas()
 	return d
 }

@@ -27,6 +27,7 @@ type cachedPlan struct {
 	selectionSteps       []replicaSelectionStep
 	nameHash             uint64
 	dependsOnNearTarget  bool // the plan depends on latency measurements or on another function
+	dependsOnCallees     bool // a called function refuses calls from some nodes
 	hasUnmetRequirements bool // the plan is incomplete, so any node change may improve it
 	limitedByMaxReplicas bool // placement.max prevents some required replicas, so any node change may alter the plan
 }
@@ -60,7 +61,7 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 	}
 	changes := f.planner.diffNodes(next.planner)
 	moved, differ := f.planner.diffOnDemandReplicas(next.planner)
-	if !fresh && len(changes) == 0 && !differ && f.desired == v.Desired {
+	if !fresh && len(changes) == 0 && !differ && f.desired == v.Desired && f.planner.ignoresCallees == next.planner.ignoresCallees {
 		return f
 	}
 	at := &draftBuffers{policies: next.policies}
@@ -73,7 +74,7 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 				seen[k.compiledPolicy] = e
 				next.eligibleCounts[k.compiledPolicy] = e.eligibleCounts
 			}
-			if k.stillValid(e, len(changes)+len(moved)) {
+			if k.stillValid(e, len(changes)+len(moved)) && (f.desired == v.Desired || len(calleeRulesOf(fn, v.Desired)) == 0) {
 				if k.fn != fn {
 					next.plans[name] = k.withFunction(fn)
 				}
@@ -122,6 +123,7 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 	k := &cachedPlan{
 		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), selectionSteps: make([]replicaSelectionStep, len(d.replicas)), nameHash: hashName(fn.Name),
 		dependsOnNearTarget:  near != "" && near != perigee.NearClient,
+		dependsOnCallees:     len(d.callees) > 0,
 		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMaxReplicas || d.limitedByFullDisk() || d.skippedOnDemandReplica,
 		limitedByMaxReplicas: d.policy.Max > 0 && len(d.requirementsBeforeMatching) > 0,
 	}
@@ -249,7 +251,7 @@ func requirementOrder(open []int32) []int {
 
 // stillValid reports whether replanning is certain to produce the same plan.
 func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
-	if k.dependsOnNearTarget || k.hasUnmetRequirements && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
+	if k.dependsOnNearTarget || k.dependsOnCallees || k.hasUnmetRequirements && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
 		return false
 	}
 	for _, m := range e.removed {

@@ -34,6 +34,7 @@ const (
 	ReasonSpread   Reason = "spread"
 
 	ReasonForCallers Reason = "for-callers"
+	ReasonForCallees Reason = "for-callees"
 	ReasonSurvives   Reason = "survives"
 	ReasonNear       Reason = "near-target"
 	ReasonForDemand  Reason = "for-demand"
@@ -102,6 +103,8 @@ func (r Reason) Text() string {
 		return "chosen by hashing, to spread replicas across zones and regions"
 	case ReasonForCallers:
 		return "a callers rule requires a replica in this location"
+	case ReasonForCallees:
+		return "a called function accepts calls from this node, but not from every node"
 	case ReasonSurvives:
 		return "a replica must survive the loss of one zone or region"
 	case ReasonNear:

@@ -147,6 +147,8 @@ func (c *refusalSummary) unavailableReason(r *routeRequest, p *perigee.Peer) str
 		return "down"
 	case p.Draining:
 		return "draining"
+	case r.avoided[p.ID] != "":
+		return "excluded by the hard rules of a called function"
 	case r.Tried[p.ID]:
 		c.anyNodeTried = true
 		return "rejected the request or did not respond"

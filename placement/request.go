@@ -18,6 +18,8 @@ type routeRequest struct {
 	steeredLocation perigee.Term   // the location that the client requested
 	nearTarget      *nearTarget    // the near target; nil if there is none or its location is unknown
 
+	avoided map[perigee.NodeID]string // see avoidedForRequest
+
 	rttEstimates rttEstimateCache
 }
 
@@ -34,6 +36,7 @@ func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeReques
 		caller = r.entryRegion
 	}
 	r.rules.addCallerRules(caller)
+	r.avoided = avoidedForRequest(Demand{Function: d.Function, Entry: d.Entry, Caller: caller, Steer: d.Steer, Rollout: d.Rollout}, r.entryRegion, v)
 	if d.Steer.Mode != SteerNone {
 		r.steeredLocation = perigee.Term{Place: d.Steer.Place}
 	}
@@ -48,6 +51,7 @@ const (
 	nodeUnavailable    eligibility = iota // revoked, left or dead
 	nodeExcludedByRule                    // a hard placement rule excludes the node
 	nodeDraining
+	nodeRefusedByCallee       // the hard rules of a called function keep the request away
 	nodeAlreadyTried          // refused this request, or did not answer
 	nodeOutsideForcedLocation // outside the location that the client forced
 	nodeEligible
@@ -61,6 +65,8 @@ func (r *routeRequest) eligibilityOf(p *perigee.Peer) eligibility {
 		return nodeExcludedByRule
 	case !p.Routable():
 		return nodeDraining
+	case r.avoided != nil && r.avoided[p.ID] != "":
+		return nodeRefusedByCallee
 	case r.Tried[p.ID]:
 		return nodeAlreadyTried
 	case r.Steer.Mode == SteerForce && !r.inSteeredLocation(p.NodeClaims):

@@ -82,7 +82,8 @@ const maxTriesWithoutBundle = 2
 // docs/placement.md has the full rules. In summary:
 //
 //  1. Nodes are skipped if a hard rule excludes them, or if they are revoked, draining, departed, dead,
-//     already tried, or outside a location that the client forced.
+//     already tried, or outside a location that the client forced. So are nodes whose calls another function
+//     would refuse; see AvoidedForCallees.
 //  2. Nodes without the bundle come last. At most two are included, and only if a reachable node can
 //     supply the bundle. Within each group, recently failed nodes (Failing, then EjectedUntil) come last.
 //  3. The client's preferred location comes first, followed by the policy's prefer entries in order.
@@ -154,7 +155,7 @@ type eligibilityCounts struct {
 func (c *eligibilityCounts) count(s eligibility, w perigee.Warmth) eligibility {
 	c.bundleAvailable = c.bundleAvailable || w >= perigee.Held && s >= nodeDraining
 	switch s {
-	case nodeExcludedByRule:
+	case nodeExcludedByRule, nodeRefusedByCallee:
 		c.excluded++
 	case nodeAlreadyTried:
 		c.allowed++

@@ -1,6 +1,8 @@
 package placement
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -152,17 +154,49 @@ func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 // Replicas of fn follow its callers, so every node counts on which fn could run. Only if its policy overrides the demand
 // do its current replicas count.
 func (p *Profile) CallDistances(fn *perigee.Function, v *perigee.View) map[perigee.NodeID]time.Duration {
+	return p.callDistances(fn, "", v)
+}
+
+// CallDistancesFor is like CallDistances, but applies the callers rules of fn to the clients of the function with the
+// profile caller. It returns nil if different rules apply to them, since moving towards the callee of some clients would
+// take the others away from theirs.
+func (p *Profile) CallDistancesFor(caller *Profile, fn *perigee.Function, v *perigee.View) map[perigee.NodeID]time.Duration {
+	var clients []perigee.Region
+	for _, r := range caller.Routes {
+		clients = slices.AppendSeq(clients, maps.Keys(r.Rates))
+	}
+	if len(clients) == 0 {
+		return p.CallDistances(fn, v)
+	}
+	slices.Sort(clients)
+	clients = slices.Compact(clients)
+	rules := compileHardRules(fn.Policy(), v.Desired.Regions, nil)
+	for _, rule := range rules.policy.Callers {
+		first := rules.callerRuleApplies(&rule, clients[0])
+		if slices.ContainsFunc(clients, func(c perigee.Region) bool { return rules.callerRuleApplies(&rule, c) != first }) {
+			return nil
+		}
+	}
+	return p.callDistances(fn, clients[0], v)
+}
+
+// callDistances applies no callers rule if client is empty.
+func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *perigee.View) map[perigee.NodeID]time.Duration {
 	policy := fn.Policy()
 	if p == nil {
 		p = &Profile{}
 	}
 	m, rules := newDistanceModel(p, fn, v), compileHardRules(policy, v.Desired.Regions, nil)
+	if client != "" {
+		rules.addCallerRules(client)
+	}
 	prefer, _, _ := parseTerms(policy.Prefer, nil)
 	fixed := policy.Max > 0 || len(prefer) > 0 || policy.Near != "" && policy.Near != perigee.NearClient
+	avoided := avoidedForRequest(Demand{Function: fn, Caller: client}, "", v)
 	sites, bestTier := map[perigee.Region]time.Duration{}, len(prefer)
 	for id, n := range v.Observed.Nodes {
 		tier := preferListIndex(prefer, n.NodeClaims, v.Desired.Regions)
-		if !n.Routable() || v.Desired.Revoked[id] || rules.excludingRule(n.NodeClaims) != notExcluded ||
+		if !n.Routable() || v.Desired.Revoked[id] || avoided[id] != "" || rules.excludingRule(n.NodeClaims) != notExcluded ||
 			fixed && n.Revisions[fn.Live.ID] == perigee.Absent || tier > bestTier {
 			continue
 		}

@@ -86,25 +86,26 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 	rules.addCallerRules(from)
 	nearest, bestAllowed := chosen, out.Time
 	var bestExcluded time.Duration
-	var excludedBy exclusion
+	var excludedBy string
+	avoided := avoidedForRequest(Demand{Function: fn, Entry: entry, Caller: from}, from, v)
 	for _, n := range v.Observed.ByID() {
 		if !n.Routable() || v.Desired.Revoked[n.ID] {
 			continue
 		}
 		least, most := timeOn(n)
-		if ex := rules.excludingRule(n.NodeClaims); ex == notExcluded {
+		if rule := cmp.Or(rules.formatRule(rules.excludingRule(n.NodeClaims)), avoided[n.ID]); rule == "" {
 			if bestAllowed = min(bestAllowed, most); m.rtts.between(from, n.Region) < m.rtts.between(from, nearest.Region) {
 				nearest = n
 			}
-		} else if excludedBy == notExcluded || least < bestExcluded {
-			excludedBy, bestExcluded = ex, least
+		} else if excludedBy == "" || least < bestExcluded {
+			excludedBy, bestExcluded = rule, least
 		}
 	}
 	if _, atEdge := timeOn(nearest); cost.FollowsData() {
 		out.Saved = max(0, atEdge-out.Time)
 	}
-	if excludedBy != notExcluded && bestAllowed-bestExcluded >= minRuleCost {
-		out.Rule, out.RuleCost = rules.formatRule(excludedBy), bestAllowed-bestExcluded
+	if excludedBy != "" && bestAllowed-bestExcluded >= minRuleCost {
+		out.Rule, out.RuleCost = excludedBy, bestAllowed-bestExcluded
 	}
 	return out
 }

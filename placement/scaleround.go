@@ -93,7 +93,7 @@ func (d *scalingRound) draftWithOnDemandReplicas(list []perigee.Optional) *planD
 func replicaLocations(dr *planDraft) []replicaLocation {
 	out := make([]replicaLocation, len(dr.replicas))
 	for i, h := range dr.replicas {
-		out[i] = replicaLocation{id: h.ID, region: h.Region, nearTargetRTT: dr.nearTarget.rttFrom(h.Peer)}
+		out[i] = replicaLocation{id: h.ID, region: h.Region, nearTargetRTT: dr.nearTarget.rttFrom(h.Peer), avoided: h.avoided}
 	}
 	return out
 }
@@ -106,7 +106,7 @@ func (d *scalingRound) recomputePlan() {
 	d.minimumReplicas = d.minimumReplicas[:0]
 	filler := map[*eligibleNode]bool{}
 	for _, h := range dr.replicas {
-		if h.reason == ReasonSpread || h.reason == ReasonWanted || h.reason == ReasonNear || h.reason == ReasonSurvives {
+		if h.reason == ReasonSpread || h.reason == ReasonWanted || h.reason == ReasonNear || h.reason == ReasonSurvives || h.reason == ReasonForCallees {
 			filler[h.eligibleNode] = true
 			d.minimumReplicas = append(d.minimumReplicas, perigee.Optional{Node: h.ID})
 		}
@@ -114,7 +114,7 @@ func (d *scalingRound) recomputePlan() {
 	best := map[int32]*eligibleNode{}
 	for i := range dr.nodes {
 		s := &dr.nodes[i]
-		if s.selected && !filler[s] {
+		if s.avoided || s.selected && !filler[s] {
 			continue
 		}
 		if b := best[s.region]; b == nil || d.prefersNode(dr, s, b) {

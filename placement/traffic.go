@@ -71,6 +71,7 @@ type replicaLocation struct {
 	id            perigee.NodeID
 	region        perigee.Region
 	nearTargetRTT time.Duration // round-trip time to the policy's near target
+	avoided       bool          // see eligibleNode.avoided
 }
 
 // Waiting returns the total network latency of one second's requests, given these replicas. Lower is better.
@@ -123,6 +124,9 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 			nearest[i] += from[i].cost.worst
 		}
 		for k := range sites {
+			if sites[k].avoided {
+				continue
+			}
 			rtt := from[i].latencyOn(&sites[k], w)
 			nearest[i] = min(nearest[i], rtt)
 			legs = append(legs, leg{i, k, rtt})

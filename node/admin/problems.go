@@ -111,6 +111,7 @@ const (
 	ProblemBudgetSpent         ProblemKind = "budget_spent"         // a monthly budget of a function or its account is spent
 	ProblemCertificateMissing  ProblemKind = "certificate_missing"  // a host's certificate could not be ordered or has expired
 	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
+	ProblemCallsRefused        ProblemKind = "calls_refused"        // the hard rules of a function and of its callees conflict
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
 	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
 	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed

@@ -65,6 +65,11 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	if ids = d.replicator.Nearest(ids); slices.Contains(ids, d.self) {
 		ids = withFirst(ids, d.self)
 	}
+	// The first node runs the release command, the health check and the canary, all of which may call other functions.
+	avoided := placement.AvoidedForCallees(fn, v, ids, "")
+	if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return avoided[id] == "" }); i > 0 {
+		ids = withFirst(ids, ids[i])
+	}
 	if primary := primaryForCanary(v, fn); primary != "" {
 		ids = withFirst(ids, primary)
 	}

@@ -40,6 +40,10 @@ const (
 	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
 	UndoPoints Feature = 8
 
+	// RulesThroughCalls passes the client's region on to called functions, and places a function where its callees accept
+	// its calls.
+	RulesThroughCalls Feature = 8
+
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel
 	// PrivateFunctions refuses client requests to functions that only other functions may call.
@@ -104,6 +108,22 @@ func Lacking(v *perigee.View, f Feature) (names []string) {
 	}
 	slices.Sort(names)
 	return names
+}
+
+// Predates reports whether a peer is known to lack f. Unlike Supports, it does not count a node whose status has yet to
+// arrive, so a decision that depends on it does not change whenever a node joins.
+func Predates(peer *perigee.Peer, f Feature) bool {
+	return (peer.Version != "" || peer.Manifests > 0) && !Supports(peer, f)
+}
+
+// AnyPredates reports whether Predates is true for any member.
+func AnyPredates(v *perigee.View, f Feature) bool {
+	for id, p := range v.Observed.Nodes {
+		if Predates(p, f) && !v.Desired.Revoked[id] {
+			return true
+		}
+	}
+	return false
 }
 
 // InLevel reports whether a node that advertises the given level supports f. It is for callers that have no View.

@@ -94,7 +94,7 @@ func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(s
 		case !isFunction:
 			p.Distances[to] = c.distancesTo(to, v, fn)
 		case other != nil && name != fn.Name:
-			p.Distances[to] = callee(name).CallDistances(other, v)
+			p.Distances[to] = callee(name).CallDistancesFor(p, other, v)
 		}
 	}
 	if len(c.hosts) >= maxHosts {

@@ -108,6 +108,7 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		s.ejectionProblems(),
 		s.issuerProblems(),
 		fewStateNodesProblems(s.View),
+		refusedCallProblems(s.View),
 		s.detourProblems(),
 		s.State.placementHints(),
 	), messages(warnings)

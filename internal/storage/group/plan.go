@@ -7,7 +7,10 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // unreachableMemberTimeout is how long a member may be unreachable before another node takes its place. It covers a
@@ -55,6 +58,7 @@ type replicaCandidate struct {
 	perigee.NodeClaims
 	isMember              bool
 	canLead               bool
+	avoided               bool // the code that runs at the primary could not make its calls from this node
 	unreachableOrDiskFull bool // a member that is unreachable or out of disk space; kept only if no other node can replace it
 }
 
@@ -125,19 +129,42 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 			list = append(list, replicaCandidate{NodeClaims: peer.NodeClaims, canLead: true})
 		}
 	}
+	p.markAvoided(list)
 	return list
+}
+
+// markAvoided sets replicaCandidate.avoided. An operator's choice stands. So does the present primary while a leader of an
+// earlier release could move it back.
+func (p memberPlanner) markAvoided(list []replicaCandidate) {
+	fn := p.view.Desired.Functions[p.function]
+	if fn == nil || !fn.Live.Manifest.RunsAtPrimary() || feature.AnyPredates(p.view, feature.RulesThroughCalls) {
+		return
+	}
+	var nodes []perigee.NodeID
+	for _, c := range list {
+		if !c.unreachableOrDiskFull {
+			nodes = append(nodes, c.ID)
+		}
+	}
+	avoided := placement.AvoidedForCallees(fn, p.view, nodes, p.self.ID)
+	if p.status.Settings.Chooser == store.ChosenByOperator {
+		delete(avoided, perigee.NodeID(p.status.Settings.Primary))
+	}
+	for i := range list {
+		list[i].avoided = avoided[list[i].ID] != ""
+	}
 }
 
 // preferredPrimary returns the node around which the members are chosen: the preferred primary, or else the present
 // one.
 func (p memberPlanner) preferredPrimary(candidates []replicaCandidate) replicaCandidate {
 	for _, id := range []perigee.NodeID{perigee.NodeID(p.status.Settings.Primary), p.self.ID} {
-		if i := slices.IndexFunc(candidates, func(c replicaCandidate) bool { return c.ID == id && !c.unreachableOrDiskFull }); i >= 0 {
+		if i := slices.IndexFunc(candidates, func(c replicaCandidate) bool { return c.ID == id && !c.unreachableOrDiskFull && !c.avoided }); i >= 0 {
 			return candidates[i]
 		}
 	}
 	return slices.MinFunc(candidates, func(a, b replicaCandidate) int {
-		return cmp.Or(compareBool(!a.canLead, !b.canLead), compareBool(!a.isMember, !b.isMember), p.compareDistance(p.self, a, b))
+		return cmp.Or(compareBool(!a.canLead, !b.canLead), compareBool(a.avoided, b.avoided), compareBool(!a.isMember, !b.isMember), p.compareDistance(p.self, a, b))
 	})
 }
 
@@ -165,6 +192,7 @@ func (p memberPlanner) nearestUnchosen(candidates, chosen []replicaCandidate, su
 			compareBool(a.unreachableOrDiskFull, b.unreachableOrDiskFull),
 			compareBool(a.Region != "" || !a.isMember, b.Region != "" || !b.isMember), // a member that gossip has not reported yet stays
 			cmp.Compare(sharing(a, survive), sharing(b, survive)),
+			compareBool(a.avoided, b.avoided),
 			cmp.Compare(estimateRTT(p.view, anchor.Region, a.Region), estimateRTT(p.view, anchor.Region, b.Region)),
 			compareBool(!a.isMember, !b.isMember),
 			cmp.Compare(sharing(a, perigee.SurviveZone), sharing(b, perigee.SurviveZone)),
@@ -188,8 +216,10 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
 	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.function, p.self.ID, c.ID) }
 	for _, suitable := range []func(replicaCandidate) bool{
-		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays },
+		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays && !c.avoided },
 		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },
+		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && !c.avoided },
+		func(c replicaCandidate) bool { return isReady(c) && !c.avoided },
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) },
 		isReady,
 		func(c replicaCandidate) bool { return c.canLead },

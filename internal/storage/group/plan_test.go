@@ -16,9 +16,9 @@ import (
 func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 	// A node is written as ID[:FLAG...]. The first one leads, and the policy allows only Europe.
 	for _, tt := range []struct {
-		name, nodes, survive, preferred string
-		async, single, sockets          bool
-		want                            string // leader, voters, learners
+		name, nodes, survive, preferred, callee, chooser string
+		async, single, sockets                           bool
+		want                                             string // leader, voters, learners
 	}{
 		{name: "one node", nodes: "fra-1:member wdc-1", want: "fra-1 [fra-1] []"},
 		{name: "two nodes", nodes: "fra-1:member mad-1 wdc-1", want: "fra-1 [fra-1] [mad-1]"},
@@ -39,6 +39,9 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		{name: "the preferred node has loaded", nodes: "ams-1:member:warm fra-1:member:warm", preferred: "fra-1", single: true, want: "fra-1 [fra-1] [ams-1]"},
 		{name: "a caller rule binds a single instance", nodes: "fra-1:member fra-2 par-1 mad-1", single: true, want: "fra-1 [fra-1 fra-2 mad-1] []"},
 		{name: "a caller rule does not bind other state", nodes: "fra-1:member fra-2 par-1 mad-1", want: "fra-1 [fra-1 fra-2 par-1] []"},
+		{name: "a single instance goes where its callee resides", nodes: "fra-1:member mad-1:member", preferred: "fra-1", single: true, sockets: true, callee: "mad", want: "mad-1 [mad-1] [fra-1]"},
+		{name: "an operator overrules a callee", nodes: "fra-1:member mad-1:member", preferred: "fra-1", chooser: store.ChosenByOperator, single: true, callee: "mad", want: "fra-1 [fra-1] [mad-1]"},
+		{name: "a callee does not bind other state", nodes: "fra-1:member mad-1:member", callee: "mad", want: "fra-1 [fra-1] [mad-1]"},
 		{name: "a forbidden leader", nodes: "wdc-1:member mad-1:member", want: "mad-1 [mad-1] []"},
 		{name: "nowhere to go", nodes: "wdc-1:member", want: " [] []"},
 	} {
@@ -47,7 +50,7 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		if tt.single {
 			live.Manifest.Isolation = "single"
 		}
-		p := memberPlanner{function: function, now: time.Now(), asyncReplication: tt.async, leaderStays: tt.sockets, status: replica.Status{Settings: store.Settings{Primary: tt.preferred}}, view: &perigee.View{
+		p := memberPlanner{function: function, now: time.Now(), asyncReplication: tt.async, leaderStays: tt.sockets, status: replica.Status{Settings: store.Settings{Primary: tt.preferred, Chooser: tt.chooser}}, view: &perigee.View{
 			Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{function: {Placement: &policy, Live: live}}},
 			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 		}}
@@ -75,6 +78,13 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 			}
 			if i == 0 {
 				p.self = peer.NodeClaims
+			}
+		}
+		if tt.callee != "" {
+			live.Manifest.Outbound = []string{"fn:auth"}
+			p.view.Desired.Functions["auth"] = &perigee.Function{Name: "auth", Live: &perigee.Revision{}, Placement: &perigee.Policy{Residency: []string{tt.callee}}}
+			for _, peer := range p.view.Observed.Nodes {
+				peer.Manifests = feature.Level
 			}
 		}
 		target := p.targetMembership()

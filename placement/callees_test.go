@@ -1,0 +1,122 @@
+package placement
+
+import (
+	"maps"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+)
+
+// withCallees returns a copy of v in which fn calls one function for each policy.
+func withCallees(v *perigee.View, fn *perigee.Function, policies ...perigee.Policy) *perigee.View {
+	d := *v.Desired
+	d.Functions, fn.Live.Manifest.Outbound = map[string]*perigee.Function{fn.Name: fn}, nil
+	for i, p := range policies {
+		name := string(rune('a' + i))
+		d.Functions[name] = &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: name, Placement: p}}}
+		fn.Live.Manifest.Outbound = append(fn.Live.Manifest.Outbound, "fn:"+name)
+	}
+	return &perigee.View{Desired: perigee.NewDesired(d), Observed: v.Observed}
+}
+
+func residingIn(places ...string) (policies []perigee.Policy) {
+	for _, place := range places {
+		policies = append(policies, perigee.Policy{Residency: []string{place}})
+	}
+	return policies
+}
+
+func TestRouteAvoidsNodesThatCalleesRefuse(t *testing.T) {
+	local := perigee.Policy{Callers: []perigee.CallerRule{{From: []string{"wdc"}, Run: []string{"wdc"}}}}
+	for _, tt := range []struct {
+		name, fra string
+		own       perigee.Policy
+		callees   []perigee.Policy
+		demand    Demand
+		old       []perigee.NodeID
+		want      string
+	}{
+		{name: "a resident callee", fra: "warm", callees: residingIn("eu"), want: "fra-1"},
+		{name: "a download is better than a refusal", callees: residingIn("eu"), want: "fra-1"},
+		{name: "no retry elsewhere", fra: "warm", callees: residingIn("eu"), demand: Demand{Tried: map[perigee.NodeID]bool{"fra-1": true}}},
+		{name: "the callee's region is down", fra: "dead", callees: residingIn("eu"), want: "wdc-1 syd-1"},
+		{name: "a pin refuses no request", fra: "warm", callees: []perigee.Policy{{Pin: []string{"fra"}}}, want: "wdc-1 fra-1 syd-1"},
+		{name: "the function's own rule wins", fra: "warm", own: local, callees: residingIn("eu"), want: "wdc-1"},
+		{name: "a forced region wins", fra: "warm", callees: residingIn("eu"), demand: Demand{Steer: Steer{SteerForce, "syd"}}, want: "syd-1"},
+		{name: "a preference does not", fra: "warm", callees: residingIn("eu"), demand: Demand{Steer: Steer{SteerPrefer, "syd"}}, want: "fra-1"},
+		{name: "a dispatcher stays with the client's callee", fra: "warm", callees: residingIn("eu", "eu", "na"), want: "wdc-1"},
+		{name: "an earlier release would lose a rule", fra: "warm", callees: []perigee.Policy{local}, old: []perigee.NodeID{"wdc-1", "fra-1"}, want: "wdc-1 syd-1"},
+	} {
+		d := tt.demand
+		d.Function, d.Entry = function(tt.own), "wdc-1"
+		v := withCallees(cluster(t, "fra-1 "+tt.fra, "wdc-1 warm", "syd-1 warm"), d.Function, tt.callees...)
+		for _, id := range tt.old {
+			v.Observed.Nodes[id].Manifests = uint32(feature.RulesThroughCalls) - 1
+		}
+		if got := names(Route(d, v, nil, noon, 0)); got != tt.want {
+			t.Errorf("%s: candidates %q, want %q", tt.name, got, tt.want)
+		}
+	}
+}
+
+func TestExplanationNamesTheRuleOfTheCallee(t *testing.T) {
+	fn := function(perigee.Policy{})
+	v := withCallees(cluster(t, "fra-1 warm", "syd-1 warm"), fn, residingIn("eu")...)
+	changes := ExplainRoute(Demand{Function: fn, Entry: "syd-1"}, v, nil, noon).Changes
+	if len(changes) != 1 || !strings.HasPrefix(changes[0], `residency = ["eu"] of a excludes syd-1`) {
+		t.Errorf("changes: %q", changes)
+	}
+}
+
+func TestPlanFollowsCalleesOnceAllNodesAreUpgraded(t *testing.T) {
+	fn := function(perigee.Policy{Prefer: []string{"syd"}})
+	v := withCallees(cluster(t, "fra-1", "ams-1", "syd-1", "syd-2"), fn, perigee.Policy{})
+	fleet := NewFleet(v)
+	check := func(when string, v *perigee.View, want ...perigee.NodeID) {
+		t.Helper()
+		fleet = fleet.Next(v)
+		if got := fleet.Plan(fn).Holders; !slices.Equal(got, want) {
+			t.Errorf("%s: replicas %v, want %v", when, got, want)
+		}
+	}
+	resident := withCallees(v, fn, residingIn("eu")...)
+	check("the callee gets a residency", resident, "ams-1", "fra-1")
+	nodes, old := maps.Clone(v.Observed.Nodes), *v.Observed.Nodes["syd-1"]
+	old.Manifests, nodes["syd-1"] = uint32(feature.RulesThroughCalls)-1, &old
+	check("a node runs an earlier release", &perigee.View{Desired: resident.Desired, Observed: &perigee.Observed{Nodes: nodes}}, "syd-1", "syd-2")
+	check("it is upgraded", resident, "ams-1", "fra-1")
+	check("the residency is removed", v, "syd-1", "syd-2")
+}
+
+func TestCallDistancesApplyTheCallersRulesOfTheClients(t *testing.T) {
+	api, v := function(perigee.Policy{Callers: []perigee.CallerRule{{From: []string{"syd"}, Run: []string{"syd"}}}}), cluster(t, "fra-1", "syd-1")
+	front := &Profile{Routes: []RouteProfile{{Rates: map[perigee.Region]float64{"syd": 1}}}}
+	if d := new(Profile).CallDistancesFor(front, api, v); d["syd-1"] != 0 || d["fra-1"] <= 0 {
+		t.Errorf("distances for clients in Sydney: %v", d)
+	}
+	front.Routes[0].Rates["fra"] = 9
+	if d := new(Profile).CallDistancesFor(front, api, v); d != nil {
+		t.Errorf("distances for clients with different rules: %v", d)
+	}
+}
+
+func TestConflictsWithCalleesAreFound(t *testing.T) {
+	for _, tt := range []struct {
+		own     perigee.Policy
+		callees []perigee.Policy
+		want    bool
+	}{
+		{perigee.Policy{}, residingIn("eu"), false},
+		{perigee.Policy{}, residingIn("eu", "oc"), true},
+		{perigee.Policy{Pin: []string{"syd"}}, residingIn("eu"), true},
+		{perigee.Policy{Callers: []perigee.CallerRule{{From: []string{"syd"}, Run: []string{"syd"}}}}, residingIn("eu"), true},
+	} {
+		fn := function(tt.own)
+		if got := ConflictsWithCallees(fn, withCallees(cluster(t, "fra-1", "syd-1"), fn, tt.callees...)); got != tt.want {
+			t.Errorf("%+v: got %v", tt, got)
+		}
+	}
+}
