@@ -165,7 +165,7 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		}
 	}
 	switch {
-	case len(v.fn.Policy().Callers) > 0:
+	case v.dependsOnClientRegion():
 		if !slices.Contains(q.rules.Keyed, headerClientRegion) {
 			q.rules.Keyed = append(q.rules.Keyed, headerClientRegion)
 		}

@@ -239,7 +239,11 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 	defer out.Body.Close()
 	v.meta.addGuestHeaders(out.Header, v.proxy.cfg.Region, v.clientRequest.Host)
 	span := v.startChildSpan("run", SpanInternal, out.Header)
-	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, v.revisionOn(c.Node), &v.response, out)
+	rev := v.revisionOn(c.Node)
+	if withRegion := v.meta.contextForGuest(ctx, v.fn, rev); withRegion != ctx {
+		ctx, out = withRegion, out.WithContext(withRegion)
+	}
+	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, rev, &v.response, out)
 	v.endChildSpan(span, c.Node, err)
 	var hop *perigee.HopError
 	if errors.As(err, &hop) {

@@ -152,6 +152,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if m.callDepth > 0 {
 		ctx = perigee.WithCall(ctx, m.callDepth, m.callingFunction)
 	}
+	ctx = m.contextForGuest(ctx, fn, m.revision)
 	r = r.WithContext(ctx)
 	dropInternalHeaders(r.Header)
 	if m.upgradeProtocol != "" {

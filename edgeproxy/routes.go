@@ -37,7 +37,8 @@ type routingState struct {
 	splitCandidates atomic.Pointer[cachedCandidates] // the nodes for the new revision in a traffic split
 	liveStats       atomic.Pointer[revisionStats]
 	splitStats      atomic.Pointer[revisionStats] // for the new revision in a traffic split
-	requestCount    atomic.Uint64                 // requests routed by this node
+	calleeRules     atomic.Pointer[calleeRuleCheck]
+	requestCount    atomic.Uint64 // requests routed by this node
 
 	mu           sync.Mutex // guards the fields below
 	retryBudget  float64    // remaining retry budget
@@ -150,11 +151,11 @@ func (r *routingState) coldStartEstimate(now time.Time) time.Duration {
 }
 
 // pickCachedCandidates is the fast path for routing a first attempt, using cached choices. It does not apply to
-// steered requests, during a rollout, or to clients from other regions if the function has a callers rule. It
+// steered requests, during a rollout, or to clients from other regions if a callers rule may apply. It
 // returns the number of candidates written to out, or 0 if the caller must use placement.Route.
 func (v *requestState) pickCachedCandidates(now time.Time, random float64, out []placement.Candidate) int {
 	elsewhere := v.meta.clientRegion != "" && v.meta.clientRegion != v.proxy.cfg.Region
-	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || elsewhere && len(v.fn.Policy().Callers) > 0 {
+	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || elsewhere && v.dependsOnClientRegion() {
 		return 0
 	}
 	cached := &v.functionRouting.candidates

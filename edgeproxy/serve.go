@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -108,8 +109,8 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 	}
 	v.meta.country, v.meta.clientRegion = p.locateClient(client.IP, near, v.view.Desired.Regions)
 	v.meta.authorized = target != nil && target.Authorized
-	if target != nil && target.Caller != "" {
-		v.meta.clientRegion = target.Caller
+	if target != nil {
+		v.meta.clientRegion = cmp.Or(target.Caller, clientregion.ForCall(r.Context(), v.view.Desired, target.Function), v.meta.clientRegion)
 	}
 	v.receipt = Receipt{Via: by.Region, Entry: p.cfg.Region, Reason: ReasonRefused, ID: v.meta.id}
 	v.stallGuard.init(w, r.ProtoMajor, p.cfg.StallTimeout, v.clientSession)
@@ -246,6 +247,9 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	v.bindFunction(v.fn)
 	if !v.mayCall(&v.fn.Live.Manifest) { // the rollout of a public revision failed, so a private one still serves
 		return v.privateError(v.fn.Name)
+	}
+	if v.meta.clientRegion == clientregion.Ambiguous {
+		return ambiguousClientError(v.fn.Name)
 	}
 	if pr := v.checkChosenRevision(); pr != nil {
 		return pr
@@ -435,7 +439,7 @@ func (p *Proxy) clientOf(r *http.Request, s *conn.Session) (_ *conn.Remote, prot
 
 // regionUnknown is the region of clients that cannot be located. It is in no region catalog, so every callers rule
 // applies to them.
-const regionUnknown perigee.Region = "unknown"
+const regionUnknown = clientregion.Unknown
 
 // locateClient returns a client's country, if known, and its region. Clients with a loopback or private address are
 // assigned to near, the region of the node that they connected to.

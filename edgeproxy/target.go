@@ -14,7 +14,8 @@ import (
 type Target struct {
 	Function string
 
-	// Caller is the region to which placement.callers applies. The default is this node's region.
+	// Caller is the region to which placement.callers applies. The default is the client's region for a call from
+	// a function, and otherwise this node's.
 	Caller perigee.Region
 
 	// Accepts reports whether a revision can handle the request. During a rollout, nodes that run any

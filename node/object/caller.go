@@ -5,6 +5,7 @@ import (
 	"context"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -47,6 +48,7 @@ func (c caller) Find(ctx context.Context, class, id, name string) (mailbox.Opene
 	if t.Function != c.manifest.Name {
 		head.origin = cmp.Or(head.origin, s.cfg.Self.Region)
 	}
+	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	l := s.linkTo(t.Function)
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID

@@ -33,9 +33,10 @@ type connection struct {
 	fromSession *pipe // set if the session is in this process
 
 	// These are set unless the session is in this process.
-	in      *inbound
-	body    io.Closer
-	primary perigee.NodeID
+	in          *inbound
+	body        io.Closer
+	primary     perigee.NodeID
+	omitsClient bool // the primary runs an earlier release, which cannot read callHead.client
 }
 
 // localDial is in the context of a request from this process. serveLink fills it if this node is the primary.
@@ -76,12 +77,17 @@ func (l *link) connect() (*connection, error) {
 	}
 	if !local.done {
 		conn.in, conn.body, conn.primary = newInbound(resp.Body), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
+		conn.omitsClient = resp.Header.Get(headerReadsClient) == ""
 	}
 	return conn, nil
 }
 
 // headerNode in the response that opens a session names its node.
 const headerNode = "Perigee-Node"
+
+// headerReadsClient in that response says that the session can read callHead.client. The View cannot tell, because two
+// processes share a node's name during an upgrade.
+const headerReadsClient = "Perigee-Reads-Client"
 
 // newCall returns the call that opens a session. That changes nothing, so it can be repeated.
 func (s *Service) newCall(function string, r *http.Request) *group.Call {
@@ -109,7 +115,7 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 	if !t.addSession(session) {
 		return nil, replica.ErrNotLeader
 	}
-	resp := group.Respond(r, http.StatusOK, http.Header{headerNode: {string(s.cfg.Self.ID)}}, nil)
+	resp := group.Respond(r, http.StatusOK, http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}}, nil)
 	if isLocal {
 		if local.done = true; local.conn.out != nil {
 			local.conn.out.Close()
@@ -137,6 +143,16 @@ func (c *connection) start() {
 	}
 	go c.in.deliver(c)
 	go c.watch()
+}
+
+// compatible returns a frame in the form that the primary can read.
+func (c *connection) compatible(f frame) frame {
+	if c.omitsClient && f.head != nil {
+		head := *f.head
+		head.client = ""
+		f.head = &head
+	}
+	return f
 }
 
 func (c *connection) receive(f frame) { c.link.receive(c, f) }

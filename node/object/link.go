@@ -67,7 +67,7 @@ func (l *link) flushLocked() {
 			c.sent, c.refused = true, false
 			c.attempts++
 			for _, f := range c.frames {
-				l.conn.out.push(f)
+				l.conn.out.push(l.conn.compatible(f))
 			}
 			if c.isAbandonedLocked() {
 				l.forgetLocked(c)

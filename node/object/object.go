@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -32,6 +33,7 @@ type object struct {
 	ref       objectdb.Ref
 	mailbox   *mailbox.Mailbox
 	posted    chan struct{}
+	clients   clientregion.Clients
 	memory    atomic.Int64 // bytes of its instance
 	lastEvent atomic.Int64 // Unix nanoseconds
 	// outputWaits says whether the instance's latest output had to wait for a replica. That is exact enough to place the primary.
@@ -166,7 +168,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	}
 	o.mu.Lock()
 	if o.life == nil {
-		o.life, o.endLife = context.WithCancel(c.ctx)
+		o.life, o.endLife = context.WithCancel(clientregion.WithClients(c.ctx, &o.clients))
 		o.code, o.path = c, ""
 	}
 	name := o.name

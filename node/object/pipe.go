@@ -16,7 +16,7 @@ import (
 
 // Between nodes, a frame is one byte for its kind, whose high bit marks text, then the number of its channel and its code as
 // varints, and then its data. The first frame of a channel goes on with the fields of callHead. The data and those fields
-// each start with their length as a varint.
+// each start with their length as a varint. The last field, the client's region, is present only if the kind has clientBit.
 
 // frame is a frame of one of a link's channels, which the caller numbers in ascending order.
 type frame struct {
@@ -32,6 +32,7 @@ type callHead struct {
 	name      string
 	requestID string
 	origin    perigee.Region // where the call counts as traffic from; "" = nowhere
+	client    perigee.Region // the region to which callers rules apply; "" if the call has no client
 }
 
 // These kinds concern the link itself.
@@ -44,7 +45,8 @@ const (
 	// heartbeat is between the two.
 	frameRepeat mailbox.FrameKind = 0x42
 
-	textBit = 0x80
+	textBit   = 0x80
+	clientBit = 0x20
 )
 
 const (
@@ -66,10 +68,16 @@ func appendFrame(b []byte, f frame) []byte {
 	if f.Text {
 		kind |= textBit
 	}
+	if f.Opens() && f.head.client != "" {
+		kind |= clientBit
+	}
 	b = appendField(binary.AppendVarint(binary.AppendUvarint(append(b, kind), f.channel), int64(f.Code)), f.Data)
 	if h := f.head; f.Opens() {
 		for _, field := range []string{h.namespace, string(h.id[:]), h.name, h.requestID, string(h.origin)} {
 			b = appendField(b, field[:min(len(field), maxHeadField)])
+		}
+		if h.client != "" {
+			b = appendField(b, string(h.client))
 		}
 	}
 	return b
@@ -95,7 +103,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 	if err != nil {
 		return f, err
 	}
-	f.Kind, f.Text = mailbox.FrameKind(kind&^textBit), kind&textBit != 0
+	f.Kind, f.Text = mailbox.FrameKind(kind&^(textBit|clientBit)), kind&textBit != 0
 	if f.channel, err = binary.ReadUvarint(r); err != nil {
 		return f, err
 	}
@@ -107,8 +115,12 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 	if f.Data, err = readField(r, socket.MaxMessage); err != nil || !f.Opens() {
 		return f, err
 	}
-	var fields [5][]byte
-	for i := range fields {
+	var fields [6][]byte
+	count := len(fields)
+	if kind&clientBit == 0 {
+		count--
+	}
+	for i := range count {
 		if fields[i], err = readField(r, maxHeadField); err != nil {
 			return f, err
 		}
@@ -116,7 +128,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 	if len(fields[1]) != len(objectdb.ID{}) {
 		return f, errMalformedFrame
 	}
-	f.head = &callHead{string(fields[0]), objectdb.ID(fields[1]), string(fields[2]), string(fields[3]), perigee.Region(fields[4])}
+	f.head = &callHead{string(fields[0]), objectdb.ID(fields[1]), string(fields[2]), string(fields[3]), perigee.Region(fields[4]), perigee.Region(fields[5])}
 	return f, nil
 }
 

@@ -12,7 +12,7 @@ import (
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {
-	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra"}}))
+	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd"}}))
 	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(socket.CloseRestart, "reason"), channel: 1}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		first, err := readFrame(bufio.NewReader(bytes.NewReader(data)))
@@ -23,6 +23,20 @@ func FuzzFramesSurviveEncoding(f *testing.F) {
 			t.Errorf("%+v became %+v, %v", first, second, err)
 		}
 	})
+}
+
+func TestClientRegionIsSentOnlyToPrimariesThatCanReadIt(t *testing.T) {
+	call := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{origin: "fra", client: "syd"}}
+	old := appendFrame(nil, (&connection{omitsClient: true}).compatible(call))
+	if want := "\x01\x01\x00\x00\x00\x20" + string(make([]byte, 32)) + "\x00\x00\x03fra"; string(old) != want {
+		t.Errorf("an earlier release gets %q, want %q", old, want)
+	}
+	r := bufio.NewReader(bytes.NewReader(appendFrame(old, (&connection{}).compatible(call))))
+	for _, want := range []string{"", "syd"} {
+		if got, err := readFrame(r); err != nil || string(got.head.client) != want {
+			t.Fatalf("read %+v, %v, want the client %q", got.head, err, want)
+		}
+	}
 }
 
 type frameList []frame

@@ -197,6 +197,7 @@ func (c *servedCall) finish(last mailbox.Frame) {
 	if c.release == nil {
 		return
 	}
+	c.object.clients.Leave(c.head.client)
 	c.release()
 	if c.release = nil; c.socket {
 		c.observe(eventClose, time.Now(), mailbox.Frame{})

@@ -163,6 +163,7 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		go t.watch(ctx)
 	}
 	o.learnName(c.head.name)
+	o.clients.Enter(c.head.client)
 	t.service.cfg.Groups.CountObjectCall(t.function, c.head.origin)
 	c.object, c.started, c.release = o, time.Now(), release
 	c.port = o.mailbox.Accept(first, c.head.requestID, c)

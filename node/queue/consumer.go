@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/queue"
@@ -213,7 +214,8 @@ func (c *consumer) addToBatch(ctx context.Context, m storedMessage) {
 		return
 	}
 	d := triggerset.Delivery{Trigger: t, Query: m.Header.Get(triggerset.HeaderWebhookQuery)}
-	if fn := c.cfg.View().Desired.Functions[c.function]; fn != nil && len(fn.Policy().Callers) > 0 {
+	desired := c.cfg.View().Desired
+	if fn := desired.Functions[c.function]; fn != nil && len(fn.Policy().Callers)+len(callgraph.CallerRules(desired, fn)) > 0 {
 		d.CallerRegion = perigee.Region(m.Header.Get(triggerset.HeaderCallerRegion))
 	}
 	if t.Batch <= 1 || m.Tries > 0 {

@@ -9,6 +9,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -99,6 +101,11 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.countResponse(h, false)
 		l.replicator.recordRoundTrips(fn, r, trace, m.status, nil)
 		return res, nil
+	}
+	if isSingle(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
+		clients, region := l.replicator.leases.clientsOf(fn.Name), clientregion.Of(ctx)
+		clients.Enter(region)
+		defer clients.Leave(region)
 	}
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)

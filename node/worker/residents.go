@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -31,9 +33,10 @@ const (
 type residentLeases struct {
 	mu         sync.Mutex // guards the fields below
 	byRevision map[perigee.RevisionID]*revisionLease
-	objects    map[perigee.RevisionID]int // instances of Durable Objects, which package object stops
-	failures   map[string]InstanceFailure // by function
-	sockets    int                        // accepted sockets that are being served
+	objects    map[perigee.RevisionID]int       // instances of Durable Objects, which package object stops
+	failures   map[string]InstanceFailure       // by function
+	clients    map[string]*clientregion.Clients // of single instances, by function
+	sockets    int                              // accepted sockets that are being served
 }
 
 // revisionLease is shared by the resident instances of a revision. One goroutine watches it.
@@ -66,7 +69,11 @@ func (l *Local) bindResident(ctx context.Context, fn *perigee.Function, h *local
 	if isSingle(m) {
 		// The instance works for all clients, so it inherits nothing from the first.
 		key.Caller = string(key.Region)
-		return l.newBinding(group.WithSession(context.Background(), fn.Name, placement.StateCaller{Region: key.Region}, true), h, key, fn.Name)
+		shared := context.Background()
+		if callgraph.MakesCalls(m) {
+			shared = clientregion.WithClients(shared, l.replicator.leases.clientsOf(fn.Name))
+		}
+		return l.newBinding(group.WithSession(shared, fn.Name, placement.StateCaller{Region: key.Region}, true), h, key, fn.Name)
 	}
 	if !upgrade || h.transports.originProxy != nil && m.Source == "" { // the guest may pass the handshake on to its origin
 		return nil
@@ -128,6 +135,19 @@ func abortUnservedSocket(b *mailbox.Binding) {
 	if b != nil && b.Socket != nil {
 		b.Socket.Abort()
 	}
+}
+
+// clientsOf returns the clients of a function's single instance.
+func (t *residentLeases) clientsOf(function string) *clientregion.Clients {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.clients == nil {
+		t.clients = map[string]*clientregion.Clients{}
+	}
+	if t.clients[function] == nil {
+		t.clients[function] = &clientregion.Clients{}
+	}
+	return t.clients[function]
 }
 
 func (t *residentLeases) addSockets(n int) (total int) {
