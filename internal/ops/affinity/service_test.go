@@ -293,7 +293,7 @@ func TestRouteStaysThroughDeployAndChangeOfCollector(t *testing.T) {
 		w.traffic(time.Minute, 5, fra)
 		w.deploy("two", perigee.Policy{})
 		elsewhere := w.traffic(20*time.Second, 5, fra)
-		w.changeNode(collectorOf(w.currentView(), "shop"), func(n *perigee.Peer) { n.Manifests-- }) // a downgrade
+		w.changeNode(collectorOf(w.currentView(), "shop"), func(n *perigee.Peer) { n.Manifests = uint32(feature.RouteProfiles) - 1 }) // a downgrade
 		if elsewhere += w.traffic(learningPeriod, 5, fra); elsewhere > 0 {
 			w.t.Errorf("%d requests left the database", elsewhere)
 		}
@@ -304,7 +304,7 @@ func TestRouteStaysThroughDeployAndChangeOfCollector(t *testing.T) {
 
 func TestRouteDoesNotMoveToNodeOfEarlierRelease(t *testing.T) {
 	simulate(t, perigee.Policy{}, func(w *world) {
-		w.changeNode(fra, func(n *perigee.Peer) { n.Manifests-- })
+		w.changeNode(fra, func(n *perigee.Peer) { n.Manifests = uint32(feature.RouteProfiles) - 1 })
 		w.traffic(time.Minute, 5, wdc)
 	})
 }
