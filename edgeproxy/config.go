@@ -56,6 +56,9 @@ type Config struct {
 	// not block, and may be nil.
 	RouteCost func(fn *perigee.Function, method, path string) *placement.RouteCost
 
+	// ClassCost is like RouteCost, but also gets the request's class. If it is set, RouteCost is not used.
+	ClassCost func(fn *perigee.Function, method, path string, class placement.RouteClass) *placement.RouteCost
+
 	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
 	// not block, and may be nil.
 	CountSplit func(s *placement.Split, toCandidate, failed bool)

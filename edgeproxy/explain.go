@@ -2,6 +2,7 @@ package edgeproxy
 
 import (
 	"net/http"
+	"net/url"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -20,6 +21,11 @@ func (p *Proxy) Explain(fn *perigee.Function, caller perigee.Region, asks Wish) 
 
 // ExplainRequest is like Explain for a request with the given method and path.
 func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks Wish, method, path string) (placement.RouteReport, error) {
+	return p.ExplainHTTP(fn, caller, asks, &http.Request{Method: method, URL: &url.URL{Path: path}})
+}
+
+// ExplainHTTP is like Explain for a request with the method, host, path and credentials of r.
+func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks Wish, r *http.Request) (placement.RouteReport, error) {
 	steer, pr := resolveSteering(steeringOptions{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
 	if pr != nil {
 		return placement.RouteReport{}, steeringError{pr}
@@ -27,7 +33,7 @@ func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks
 	now := time.Now()
 	view := p.cfg.View()
 	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), functionRouting: p.functionRouting.getOrCreate(fn, view.Desired.Functions)}
-	v.findRouteCost(method, path)
+	v.findRouteCost(r)
 	v.useStats()
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
 	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)

@@ -23,7 +23,7 @@ import (
 func (v *requestState) tryCandidates(ctx context.Context) error {
 	v.functionRouting = v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions)
 	v.functionRouting.countRequest()
-	v.findRouteCost(v.clientRequest.Method, v.clientRequest.URL.Path)
+	v.findRouteCost(v.clientRequest)
 	v.beginMeasurement()
 	demand := v.placementInput()
 	excluded := false // a node rejected the request under a hard placement rule

@@ -1,9 +1,11 @@
 package edgeproxy
 
 import (
+	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -17,9 +19,11 @@ type routeKey struct {
 }
 
 // findRouteCost looks up the request's route.
-func (v *requestState) findRouteCost(method, path string) {
-	if find := v.proxy.cfg.RouteCost; find != nil {
-		v.routeCost = find(v.fn, method, path)
+func (v *requestState) findRouteCost(r *http.Request) {
+	if find := v.proxy.cfg.ClassCost; find != nil {
+		v.routeCost = find(v.fn, r.Method, r.URL.Path, routestats.ClassOf(r, v.proxy.cfg.Region))
+	} else if find := v.proxy.cfg.RouteCost; find != nil {
+		v.routeCost = find(v.fn, r.Method, r.URL.Path)
 	}
 }
 

@@ -377,7 +377,7 @@ func (n *Node) initGateway() error {
 	n.objects.SetRunner(local)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
-		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, RouteCost: n.routeProfiles.RouteCost,
+		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, ClassCost: n.routeProfiles.RouteCost,
 		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,

@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"strconv"
@@ -20,11 +21,35 @@ type Profile struct {
 	Primary perigee.NodeID `json:"primary,omitempty"`
 }
 
-// RouteProfile describes the requests with one method and path pattern.
+// RouteProfile describes the requests with one method and path pattern. If they differ by class, the route has one
+// RouteProfile for each class, followed by one for all other requests.
 type RouteProfile struct {
 	Name  string                     `json:"name"`            // such as "GET /products/*"
 	Rates map[perigee.Region]float64 `json:"rates,omitempty"` // requests per second, by entry region
 	Trips []RoundTrips               `json:"trips,omitempty"`
+
+	Class    RouteClass `json:"class,omitzero"`     // zero for the requests whose class has no entry
+	Requests float64    `json:"requests,omitempty"` // how many requests Trips represents
+	Variance float64    `json:"variance,omitempty"` // of one request's round trips, summed over Trips
+}
+
+// RouteClass identifies the requests of a route that are counted together.
+type RouteClass struct {
+	Host        string         `json:"host,omitempty"`        // empty for the hosts that have no entry
+	From        perigee.Region `json:"from,omitempty"`        // the entry region
+	Credentials bool           `json:"credentials,omitempty"` // the requests have a cookie, an authorization or an API key
+}
+
+// label returns the name with the class, except for its region.
+func (r *RouteProfile) label() string {
+	if r.Class == (RouteClass{}) {
+		return r.Name
+	}
+	class := cmp.Or(r.Class.Host, "other hosts")
+	if r.Class.Credentials {
+		class += ", credentials"
+	}
+	return r.Name + " (" + class + ")"
 }
 
 // RoundTrips counts a route's sequential round trips to one destination, or to several that it calls concurrently.
@@ -44,13 +69,17 @@ const (
 // itself, so a route with only one has nothing to gain.
 const minRoundTripsToFollow = 1.25
 
+// minRoundTripsToStay is the number below which a route stops following its data.
+const minRoundTripsToStay = 1.05
+
 // Sequential reports whether the route makes enough round trips to be faster near its data.
-func (r *RouteProfile) Sequential() bool {
-	sum := 0.0
+func (r *RouteProfile) Sequential() bool { return r.roundTrips() >= minRoundTripsToFollow }
+
+func (r *RouteProfile) roundTrips() (sum float64) {
 	for _, t := range r.Trips {
 		sum += t.Count
 	}
-	return sum >= minRoundTripsToFollow
+	return sum
 }
 
 // Hysteresis: a measurement replaces its predecessor only if it differs by both of these amounts.
@@ -75,29 +104,56 @@ func (p *Profile) Settle(old *Profile) {
 	if old == nil {
 		return
 	}
-	before := make(map[string][]RoundTrips, len(old.Routes))
-	for _, r := range old.Routes {
-		before[r.Name] = r.Trips
+	type key struct {
+		name  string
+		class RouteClass
 	}
-	for _, r := range p.Routes {
-		for i := range r.Trips {
-			t := &r.Trips[i]
-			if whole := math.Round(t.Count); whole > 0 && math.Abs(t.Count-whole) < minCountChange/2 {
-				t.Count = whole // the connection setup of the first requests has worn off
-				continue
-			}
-			for _, was := range before[r.Name] {
-				if slices.Equal(was.To, t.To) && math.Abs(t.Count-was.Count) < max(minCountChange, minRelativeCountChange*was.Count) {
-					t.Count = was.Count
-				}
-			}
-		}
+	before := make(map[key]*RouteProfile, len(old.Routes))
+	for i, r := range old.Routes {
+		before[key{r.Name, r.Class}] = &old.Routes[i]
+	}
+	for i, r := range p.Routes {
+		p.Routes[i].settle(cmp.Or(before[key{r.Name, r.Class}], before[key{name: r.Name}], &RouteProfile{}))
 	}
 	for to, distances := range p.Distances {
 		for id, d := range distances {
 			if was, ok := old.Distances[to][id]; ok && SameDistance(was, d) {
 				distances[id] = was
 			}
+		}
+	}
+}
+
+// settle keeps the earlier counts as long as chance explains the difference. It also keeps their sum on the same side of
+// minRoundTripsToFollow until the evidence is clear.
+func (r *RouteProfile) settle(old *RouteProfile) {
+	measured, standardError := r.roundTrips(), math.Sqrt(r.Variance/max(1, r.Requests-1))
+	noise := 3 * standardError
+	for i := range r.Trips {
+		t := &r.Trips[i]
+		if whole := math.Round(t.Count); whole > 0 && math.Abs(t.Count-whole) < minCountChange/2 && r.Variance < 1 {
+			t.Count = whole // the connection setup of the first requests has worn off
+			continue
+		}
+		for _, was := range old.Trips {
+			if slices.Equal(was.To, t.To) && math.Abs(t.Count-was.Count) < max(minCountChange, minRelativeCountChange*was.Count, noise) {
+				t.Count = was.Count
+			}
+		}
+	}
+	switch {
+	case old.Sequential() == r.Sequential():
+	case old.Sequential() && (measured > minRoundTripsToStay || measured+noise > minRoundTripsToFollow):
+		r.scaleTo(minRoundTripsToFollow + 1e-9) // rounding must not take the sum below it
+	case r.Sequential() && measured-2*standardError < minRoundTripsToStay:
+		r.scaleTo(1)
+	}
+}
+
+func (r *RouteProfile) scaleTo(roundTrips float64) {
+	if sum := r.roundTrips(); sum > 0 {
+		for i := range r.Trips {
+			r.Trips[i].Count *= roundTrips / sum
 		}
 	}
 }

@@ -63,7 +63,7 @@ func (p *Profile) Explain(fn *perigee.Function, v *perigee.View) []RoutePlacemen
 }
 
 func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost *RouteCost, from perigee.Region) RoutePlacement {
-	v, out := m.view, RoutePlacement{Route: r.Name, From: from, Rate: r.Rates[from], Trips: r.Trips}
+	v, out := m.view, RoutePlacement{Route: r.label(), From: from, Rate: r.Rates[from], Trips: r.Trips}
 	entry, _ := Gateway(v, from)
 	if entry == "" {
 		return out

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/placement"
@@ -22,14 +23,19 @@ func (r *Replicator) traceRoundTrips(ctx context.Context, fn *perigee.Function) 
 	return roundtrip.With(ctx, trace), trace
 }
 
-// recordRoundTrips reports a request's trace. A request that failed may have ended before its last call, so it says
-// nothing about its route.
+// recordRoundTrips reports a request's trace, however the request ended.
 func (r *Replicator) recordRoundTrips(fn *perigee.Function, req *http.Request, trace *roundtrip.Trace, status int, err error) {
-	if trace == nil || err != nil || status >= http.StatusInternalServerError {
+	if trace == nil {
 		return
 	}
 	steps, handshakes := trace.Finish()
-	r.routes.Record(fn.Name, req.Method, req.URL.Path, perigee.Region(req.Header.Get(edgeproxy.HeaderEntryRegion)), steps, handshakes)
+	r.routes.Record(fn.Name, routestats.Request{
+		Method:  req.Method,
+		Path:    req.URL.Path,
+		Class:   routestats.ClassOf(req, perigee.Region(req.Header.Get(edgeproxy.HeaderEntryRegion))),
+		Steps:   steps,
+		Partial: err != nil || status >= http.StatusBadRequest || req.Context().Err() != nil,
+	}, handshakes)
 }
 
 // countSQL returns the function that counts a SQL call of self. The database of another function counts as a call to that

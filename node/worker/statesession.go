@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -19,7 +20,7 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 	isTrigger := r.Header.Get(edgeproxy.HeaderTrigger) != ""
 	caller := placement.StateCallerOf(fn.Policy(), perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion)), l.replicator.self().Region, isTrigger)
 	if routes := l.replicator.routes; routes != nil && !isTrigger && !caller.EachOperation {
-		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, caller.Region); anchor != "" {
+		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, routestats.ClassOf(r, caller.Region)); anchor != "" {
 			caller = placement.StateCaller{Region: anchor, EachOperation: true}
 		}
 	}

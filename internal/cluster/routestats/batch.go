@@ -1,26 +1,54 @@
 package routestats
 
-import "github.com/perigee-edge/perigee"
+import (
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
+)
 
 const (
 	// maxBatchPaths limits the samples with round trips, and separately those without. A scanner's requests rarely make
 	// round trips, so they cannot crowd out the routes that matter.
 	maxBatchPaths = 128
+	// maxBatchHosts is the number of samples, of each of these two kinds, from which further hosts are counted together.
+	maxBatchHosts = 3 * maxBatchPaths
 	// maxDestinationSets limits the different destinations, or sets of concurrent ones, of one path.
 	maxDestinationSets = 16
 )
 
-// Sample is the sum of the requests with one pattern and entry region.
+// Request is a request that has ended.
+type Request struct {
+	Method, Path string
+	Class        placement.RouteClass
+	Steps        map[string]int // as returned by roundtrip.Trace.Finish
+
+	// Partial is set if the request failed, was rejected or was abandoned. It may have ended before its last call, so its
+	// steps are a lower bound for its route.
+	Partial bool
+}
+
+// Sample is the sum of the requests with one pattern and class.
 type Sample struct {
 	Route    string         `json:"route"`
 	From     perigee.Region `json:"from"`
 	Requests int            `json:"requests"`
 	Steps    map[string]int `json:"steps,omitempty"` // as returned by roundtrip.Trace.Finish
+
+	Host        string `json:"host,omitempty"`
+	Credentials bool   `json:"credentials,omitempty"`
+	Partial     bool   `json:"partial,omitempty"`
+	Squares     int    `json:"squares,omitempty"` // the sum of the squares of the numbers that were added to Steps
+}
+
+func (s *Sample) class() placement.RouteClass {
+	return placement.RouteClass{Host: s.Host, From: s.From, Credentials: s.Credentials}
 }
 
 type sampleKey struct {
-	route string
-	from  perigee.Region
+	route   string
+	class   placement.RouteClass
+	partial bool
 }
 
 // Batch holds the requests that a worker has not reported yet. The zero value is empty.
@@ -30,11 +58,14 @@ type Batch struct {
 }
 
 // Add counts a request. known has the function's current routes, and may be nil.
-func (b *Batch) Add(method, path string, from perigee.Region, steps map[string]int, known *Matcher) {
+func (b *Batch) Add(r Request, known *Matcher) {
+	if r.Partial && len(r.Steps) == 0 {
+		return
+	}
 	var parts [1 + maxSegments]string
-	p := appendPattern(parts[:0], method, path)
-	key, used := sampleKey{p.String(), from}, b.withSteps
-	if len(steps) == 0 {
+	p := appendPattern(parts[:0], r.Method, r.Path)
+	key, used := sampleKey{p.String(), r.Class, r.Partial}, b.withSteps
+	if len(r.Steps) == 0 {
 		used = len(b.samples) - b.withSteps
 	}
 	s := b.samples[key]
@@ -42,23 +73,29 @@ func (b *Batch) Add(method, path string, from perigee.Region, steps map[string]i
 		key.route = known.generalize(p)
 		s = b.samples[key]
 	}
+	if s == nil && used >= maxBatchHosts {
+		key.class.Host = ""
+		s = b.samples[key]
+	}
 	if s == nil {
 		if b.samples == nil {
 			b.samples = map[sampleKey]*Sample{}
 		}
-		if len(steps) > 0 {
+		if len(r.Steps) > 0 {
 			b.withSteps++
 		}
-		s = &Sample{Route: key.route, From: from}
+		key.class.Host = strings.Clone(key.class.Host) // it may be part of a long request line
+		s = &Sample{Route: key.route, From: r.Class.From, Host: key.class.Host, Credentials: r.Class.Credentials, Partial: r.Partial}
 		b.samples[key] = s
 	}
 	s.Requests++
-	for to, n := range steps {
+	for to, n := range r.Steps {
 		if s.Steps == nil {
 			s.Steps = map[string]int{}
 		}
 		if s.Steps[to] > 0 || len(s.Steps) < maxDestinationSets {
 			s.Steps[to] += n
+			s.Squares += n * n
 		}
 	}
 }

@@ -12,12 +12,17 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
+var visitor = placement.RouteClass{Host: "shop.example.com", From: "syd"}
+
 // site is a worker and its collector.
 type site struct {
 	batch   Batch
 	learner Learner
 	routes  []placement.RouteProfile
 	now     time.Time
+
+	class   placement.RouteClass // of the next requests
+	partial bool
 }
 
 func (s *site) request(line string, trips int) {
@@ -26,7 +31,7 @@ func (s *site) request(line string, trips int) {
 	if trips > 0 {
 		steps = map[string]int{"state": trips}
 	}
-	s.batch.Add(method, path, "syd", steps, s.learner.routes)
+	s.batch.Add(Request{Method: method, Path: path, Class: s.class, Steps: steps, Partial: s.partial}, s.learner.routes)
 }
 
 func (s *site) report() {
@@ -39,7 +44,7 @@ func (s *site) expect(t *testing.T, line, name string, trips float64) {
 	t.Helper()
 	method, path, _ := strings.Cut(line, " ")
 	var got placement.RouteProfile
-	if i, ok := s.learner.routes.Match(method, path); ok {
+	if i, ok := NewMatcher(s.routes).Match(method, path, s.class); ok {
 		got = s.routes[i]
 	}
 	count := 0.0
@@ -60,7 +65,7 @@ func randomWord(r *rand.Rand) string {
 }
 
 func TestRoutesSeparateMethodsAndGeneralizeIdentifiers(t *testing.T) {
-	s, r := &site{}, rand.New(rand.NewPCG(1, 1))
+	s, r := &site{class: visitor}, rand.New(rand.NewPCG(1, 1))
 	for i := range 20 {
 		s.request("GET /cart", 0)
 		s.request("POST /cart/", 4)
@@ -85,7 +90,7 @@ func TestRoutesSeparateMethodsAndGeneralizeIdentifiers(t *testing.T) {
 
 // The scanner arrives first, sends a thousand times as many requests, and repeats each path to make it look like a route.
 func TestScannerNeitherGrowsTablesNorDisplacesRoutes(t *testing.T) {
-	s, r := &site{}, rand.New(rand.NewPCG(2, 2))
+	s, r := &site{class: visitor}, rand.New(rand.NewPCG(2, 2))
 	for range 20 {
 		for range 500 {
 			line := []string{"GET", "POST", randomWord(r)}[r.IntN(3)] + " " + strings.Repeat("/"+randomWord(r), 1+r.IntN(8))
@@ -105,10 +110,10 @@ func TestScannerNeitherGrowsTablesNorDisplacesRoutes(t *testing.T) {
 }
 
 func TestHostsThatClientsChooseAreBounded(t *testing.T) {
-	s, r := &site{}, rand.New(rand.NewPCG(3, 3))
+	s, r := &site{class: visitor}, rand.New(rand.NewPCG(3, 3))
 	for range 10 {
 		for i := range 400 {
-			s.batch.Add("GET", "/"+string(rune('a'+i%20)), "syd", map[string]int{"host:" + randomWord(r) + ":443": 3}, nil)
+			s.batch.Add(Request{Method: "GET", Path: "/" + string(rune('a'+i%20)), Class: visitor, Steps: map[string]int{"host:" + randomWord(r) + ":443": 3}}, nil)
 		}
 		s.report()
 		var hosts []string
@@ -124,7 +129,7 @@ func TestHostsThatClientsChooseAreBounded(t *testing.T) {
 }
 
 func TestRoutesFollowNewCodeAndExpire(t *testing.T) {
-	s := &site{}
+	s := &site{class: visitor}
 	traffic := func(reports, trips int) {
 		for range reports {
 			for range 50 {
@@ -152,7 +157,7 @@ func FuzzRequestMatchesItsOwnRoute(f *testing.F) {
 	f.Fuzz(func(t *testing.T, method, path string) {
 		p := appendPattern(nil, method, path)
 		name := p.String()
-		if _, ok := NewMatcher([]string{name}).Match(method, path); !ok || !slices.Equal(parsePattern(name), p) ||
+		if _, ok := NewMatcher([]placement.RouteProfile{{Name: name}}).Match(method, path, visitor); !ok || !slices.Equal(parsePattern(name), p) ||
 			strings.Count(name, " ") != 1 || len(name) > 8+maxSegments*(1+maxSegmentBytes) {
 			t.Errorf("%q", name)
 		}

@@ -5,12 +5,16 @@
 // A route's name is a method and a path pattern, such as "GET /products/*". A star matches one segment for which there
 // is no literal pattern. The query and the segments after the fifth are ignored.
 //
+// Within a route, each placement.RouteClass is counted by itself. The profile has an entry for each only if they differ.
+//
 // The package does no I/O. The caller provides the time and locking.
 package routestats
 
 import (
 	"net/http"
 	"strings"
+
+	"github.com/perigee-edge/perigee/placement"
 )
 
 const (
@@ -71,37 +75,50 @@ func (p pattern) String() string { return p[0] + " /" + strings.Join(p[1:], "/")
 type Matcher struct {
 	children map[string]*Matcher
 	name     string // "" if no route ends here
-	index    int
+	entries  map[placement.RouteClass]int
 }
 
-// NewMatcher returns a Matcher for the routes with these names.
-func NewMatcher(names []string) *Matcher {
+// NewMatcher returns a Matcher for the routes of a profile.
+func NewMatcher(routes []placement.RouteProfile) *Matcher {
 	root := &Matcher{}
-	for i, name := range names {
-		m := root
-		for _, part := range parsePattern(name) {
-			if m.children == nil {
-				m.children = map[string]*Matcher{}
-			}
-			if m.children[part] == nil {
-				m.children[part] = &Matcher{}
-			}
-			m = m.children[part]
-		}
-		m.name, m.index = name, i
+	for i, r := range routes {
+		root.insert(r.Name).entries[r.Class] = i
 	}
 	return root
 }
 
-// Match returns the index of a request's route among the names. It does not allocate.
-func (m *Matcher) Match(method, path string) (index int, ok bool) {
+func (m *Matcher) insert(name string) *Matcher {
+	for _, part := range parsePattern(name) {
+		if m.children == nil {
+			m.children = map[string]*Matcher{}
+		}
+		if m.children[part] == nil {
+			m.children[part] = &Matcher{}
+		}
+		m = m.children[part]
+	}
+	if m.entries == nil {
+		m.name, m.entries = name, map[placement.RouteClass]int{}
+	}
+	return m
+}
+
+// Match returns the index of the most specific entry for a request. It does not allocate.
+func (m *Matcher) Match(method, path string, class placement.RouteClass) (index int, ok bool) {
 	var parts [1 + maxSegments]string
-	if found := m.find(appendPattern(parts[:0], method, path)); found != nil {
-		return found.index, true
+	found := m.find(appendPattern(parts[:0], method, path))
+	if found == nil {
+		return 0, false
+	}
+	for _, key := range [...]placement.RouteClass{class, {From: class.From, Credentials: class.Credentials}, {}} {
+		if index, ok := found.entries[key]; ok {
+			return index, true
+		}
 	}
 	return 0, false
 }
 
+// find prefers a literal segment, and tries the wildcard if no route below the literal matches.
 func (m *Matcher) find(p pattern) *Matcher {
 	switch {
 	case m == nil, len(p) == 0 && m.name == "":
@@ -109,8 +126,8 @@ func (m *Matcher) find(p pattern) *Matcher {
 	case len(p) == 0:
 		return m
 	}
-	if literal := m.children[p[0]]; literal != nil {
-		return literal.find(p[1:])
+	if found := m.children[p[0]].find(p[1:]); found != nil || p[0] == wildcard {
+		return found
 	}
 	return m.children[wildcard].find(p[1:])
 }

@@ -157,7 +157,8 @@ func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out ad
 	if api.Profiles.Profile(fn.Name) == nil { // this gateway has had no recent request
 		_, _ = api.Profiles.Fetch(ctx, fn.Name) // after a failure, a real request would be routed without it too
 	}
-	out.RouteReport, err = api.Gateway.ExplainRequest(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, method, path)
+	request := &http.Request{Method: method, Host: u.Host, URL: &url.URL{Path: path}}
+	out.RouteReport, err = api.Gateway.ExplainHTTP(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, request)
 	return out, err
 }
 

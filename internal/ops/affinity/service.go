@@ -118,12 +118,12 @@ func (s *Service) use(name string) *function {
 	return f
 }
 
-// Record counts a request that ran on this node. steps and handshakes come from its roundtrip.Trace.
-func (s *Service) Record(name, method, path string, from perigee.Region, steps map[string]int, handshakes map[string]time.Duration) {
+// Record counts a request that ran on this node. handshakes comes from its roundtrip.Trace.
+func (s *Service) Record(name string, r routestats.Request, handshakes map[string]time.Duration) {
 	f := s.use(name)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	f.batch.Add(method, path, from, steps, f.current.Load().routes)
+	f.batch.Add(r, f.current.Load().routes)
 	for to, took := range handshakes {
 		if f.handshakes == nil {
 			f.handshakes = map[string]time.Duration{}
@@ -134,8 +134,8 @@ func (s *Service) Record(name, method, path string, from perigee.Region, steps m
 	}
 }
 
-// RouteCost implements edgeproxy.Config.RouteCost.
-func (s *Service) RouteCost(fn *perigee.Function, method, path string) *placement.RouteCost {
+// RouteCost implements edgeproxy.Config.ClassCost.
+func (s *Service) RouteCost(fn *perigee.Function, method, path string, class placement.RouteClass) *placement.RouteCost {
 	if !Measures(fn) {
 		return nil
 	}
@@ -143,20 +143,20 @@ func (s *Service) RouteCost(fn *perigee.Function, method, path string) *placemen
 	if t.costs == nil {
 		return nil
 	}
-	if i, ok := t.routes.Match(method, path); ok {
+	if i, ok := t.routes.Match(method, path, class); ok {
 		return &t.costs[i]
 	}
 	return &t.other
 }
 
-// Anchor returns the region in which other data than the function's own state holds a request that entered in from, or "".
-func (s *Service) Anchor(fn *perigee.Function, method, path string, from perigee.Region) perigee.Region {
+// Anchor returns the region in which other data than the function's own state holds a request, or "".
+func (s *Service) Anchor(fn *perigee.Function, method, path string, class placement.RouteClass) perigee.Region {
 	if !Measures(fn) {
 		return ""
 	}
 	if t := s.use(fn.Name).current.Load(); t.anchors != nil {
-		if i, ok := t.routes.Match(method, path); ok {
-			return t.anchors[i][from]
+		if i, ok := t.routes.Match(method, path, class); ok {
+			return t.anchors[i][class.From]
 		}
 	}
 	return ""
@@ -255,11 +255,7 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 	}
 	t := &routeTable{profile: visibleTo(v, fn, s.cfg.Self, p), collector: collector, desired: v.Desired}
 	if inResidency(v, fn, s.cfg.Self) {
-		names := make([]string, len(p.Routes))
-		for i, r := range p.Routes {
-			names[i] = r.Name
-		}
-		t.routes, t.costs, t.anchors = routestats.NewMatcher(names), p.Costs(fn, v), p.Anchors(fn, v)
+		t.routes, t.costs, t.anchors = routestats.NewMatcher(p.Routes), p.Costs(fn, v), p.Anchors(fn, v)
 	}
 	f.current.Store(t)
 }

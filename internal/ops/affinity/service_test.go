@@ -17,6 +17,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -25,6 +26,12 @@ const (
 	fra, wdc, syd   = perigee.NodeID("fra-1"), perigee.NodeID("wdc-1"), perigee.NodeID("syd-1")
 	headerTestsPeer = "Test-Peer"
 )
+
+var inSydney = placement.RouteClass{Host: "shop.example.com", From: "syd"}
+
+func request(method, path string, from perigee.Region, steps map[string]int) routestats.Request {
+	return routestats.Request{Method: method, Path: path, Class: placement.RouteClass{Host: inSydney.Host, From: from}, Steps: steps}
+}
 
 // world is a cluster of Services in fake time, with one function, shop, and its database.
 type world struct {
@@ -147,7 +154,7 @@ func (w *world) changeNode(id perigee.NodeID, change func(*perigee.Peer)) {
 func (w *world) fastest() perigee.NodeID {
 	v, best := w.currentView(), syd
 	fn := v.Desired.Functions["shop"]
-	cost := w.services[syd].RouteCost(fn, http.MethodPost, "/checkout")
+	cost := w.services[syd].RouteCost(fn, http.MethodPost, "/checkout", inSydney)
 	total := func(id perigee.NodeID) time.Duration {
 		return placement.Away(v, "syd", v.Observed.Nodes[id]) + cost.On(id)
 	}
@@ -169,7 +176,7 @@ func (w *world) traffic(d time.Duration, queries int, want perigee.NodeID) (else
 			elsewhere++
 		}
 		if took, err := w.handshake(id); err == nil {
-			w.services[id].Record("shop", http.MethodPost, "/checkout", "syd", map[string]int{database: queries}, map[string]time.Duration{database: took})
+			w.services[id].Record("shop", request(http.MethodPost, "/checkout", "syd", map[string]int{database: queries}), map[string]time.Duration{database: took})
 		}
 		for _, s := range w.services {
 			s.Profile("shop")
@@ -264,7 +271,7 @@ func TestHostThatIsNeverProbedDoesNotHoldARouteWhereItRanFirst(t *testing.T) {
 	simulate(t, perigee.Policy{}, func(w *world) {
 		const anycast = "host:api.example.com:443"
 		for range 20 {
-			w.services[fra].Record("shop", http.MethodPost, "/checkout", "fra", map[string]int{anycast: 3}, map[string]time.Duration{anycast: time.Millisecond})
+			w.services[fra].Record("shop", request(http.MethodPost, "/checkout", "fra", map[string]int{anycast: 3}), map[string]time.Duration{anycast: time.Millisecond})
 			time.Sleep(time.Second)
 			if id := w.fastest(); id != syd {
 				w.t.Fatalf("requests from Sydney run on %s", id)
@@ -276,12 +283,12 @@ func TestHostThatIsNeverProbedDoesNotHoldARouteWhereItRanFirst(t *testing.T) {
 func TestRouteBesideDatabaseAsksForItsStateThere(t *testing.T) {
 	simulate(t, perigee.Policy{}, func(w *world) {
 		for range 20 {
-			w.services[syd].Record("shop", http.MethodPost, "/checkout", "syd", map[string]int{database: 4, placement.OwnState: 3}, nil)
-			w.services[syd].Record("shop", http.MethodPost, "/cart", "syd", map[string]int{placement.OwnState: 3}, nil)
+			w.services[syd].Record("shop", request(http.MethodPost, "/checkout", "syd", map[string]int{database: 4, placement.OwnState: 3}), nil)
+			w.services[syd].Record("shop", request(http.MethodPost, "/cart", "syd", map[string]int{placement.OwnState: 3}), nil)
 			time.Sleep(time.Second)
 		}
 		for path, want := range map[string]perigee.Region{"/checkout": "fra", "/cart": "", "/unknown": ""} {
-			if got := w.services[syd].Anchor(w.currentView().Desired.Functions["shop"], http.MethodPost, path, "syd"); got != want {
+			if got := w.services[syd].Anchor(w.currentView().Desired.Functions["shop"], http.MethodPost, path, inSydney); got != want {
 				w.t.Errorf("the anchor of %s is %q, want %q", path, got, want)
 			}
 		}
@@ -311,10 +318,10 @@ func TestRouteDoesNotMoveToNodeOfEarlierRelease(t *testing.T) {
 
 func TestFunctionWithoutCallsHasNoState(t *testing.T) {
 	s, hello := New(Config{}), &perigee.Function{Name: "hello", Live: &perigee.Revision{Manifest: perigee.Manifest{Next: "files"}}}
-	if s.RouteCost(hello, http.MethodGet, "/") != nil || Measures(hello) {
+	if s.RouteCost(hello, http.MethodGet, "/", inSydney) != nil || Measures(hello) {
 		t.Error("it is measured")
 	}
-	if n := testing.AllocsPerRun(100, func() { s.RouteCost(hello, http.MethodGet, "/") }); n > 0 {
+	if n := testing.AllocsPerRun(100, func() { s.RouteCost(hello, http.MethodGet, "/", inSydney) }); n > 0 {
 		t.Errorf("%v allocations per request", n)
 	}
 	s.functions.Range(func(name, _ any) bool {
@@ -330,8 +337,8 @@ func BenchmarkRequest(b *testing.B) {
 		b.Run(name, func(b *testing.B) {
 			b.ReportAllocs()
 			for b.Loop() {
-				if s.RouteCost(fn, http.MethodGet, "/products/17"); Measures(fn) {
-					s.Record(name, http.MethodGet, "/products/17", "syd", nil, nil)
+				if s.RouteCost(fn, http.MethodGet, "/products/17", inSydney); Measures(fn) {
+					s.Record(name, request(http.MethodGet, "/products/17", "syd", nil), nil)
 				}
 			}
 		})

@@ -128,7 +128,8 @@ func (w *RouteWorld) sample(batch *routestats.Batch, route simulatedRoute, gatew
 				steps[databaseName(i)] = n - 1 + w.random.IntN(3)
 			}
 		}
-		batch.Add("GET", fmt.Sprint(route.path, "/", w.random.Uint32()), gateway.Region, steps, nil)
+		path := fmt.Sprint(route.path, "/", w.random.Uint32())
+		batch.Add(routestats.Request{Method: "GET", Path: path, Class: placement.RouteClass{From: gateway.Region}, Steps: steps}, nil)
 	}
 }
 
