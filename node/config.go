@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -35,7 +36,7 @@ type Config struct {
 	CodeDir     string   // compiled code cache, which nodes in one process may share; default <Dir>/code
 	Admit       []string // argv of the compiler process; default: this program with the argument "admit"
 
-	MemoryBudget perigee.Bytes // total for all guests; default: half of the machine's memory
+	MemoryBudget perigee.Bytes // total for all guests; default: half of the machine's memory or cgroup limit
 	DiskReserve  perigee.Bytes // free bytes below which the disk counts as full; default 64 MiB
 	MaxResponse  perigee.Bytes // maximum response size; default: set by package runtime
 	GeoDatabases []string      // IP geolocation databases, in lookup order
@@ -117,7 +118,7 @@ func (c Config) withDefaults() (Config, error) {
 		c.CodeDir = c.Dir.Path("code")
 	}
 	if c.MemoryBudget == 0 {
-		c.MemoryBudget = machineMemory() / 2 // 0 if unknown, which selects the runtime's default
+		c.MemoryBudget = perigee.Bytes(machine.Memory() / 2) // 0 if unknown, which selects the runtime's default
 	}
 	if c.DiskReserve < 0 {
 		return c, fmt.Errorf("node: invalid DiskReserve %s: must not be negative", c.DiskReserve)

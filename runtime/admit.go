@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/wasm/component"
 )
 
@@ -141,6 +142,7 @@ func (r *Runtime) compileInChild(ctx context.Context, module perigee.Digest, was
 	defer os.RemoveAll(staging)
 	v, err := r.runCompilerProcess(ctx, staging, wasm)
 	if errors.Is(err, errCompilerOutOfMemory) {
+		debug.FreeOSMemory()
 		// The limits on modules bound the memory that one thread needs.
 		v, err = r.runCompilerProcess(ctx, staging, wasm, "GOMAXPROCS=1")
 	}
@@ -185,7 +187,18 @@ var (
 	errCompilerWallTimeout = errors.New("wall time")
 )
 
-var errCompilerOutOfMemory = fmt.Errorf("%w: the compiler needed more than %d MiB of memory; try again", ErrUnfinished, compilerMaxResidentBytes>>20)
+var errCompilerOutOfMemory = fmt.Errorf("%w: the compiler needed more", ErrUnfinished)
+
+// compilerMemory returns the bytes that the compiler process may use now, and the error for exceeding them. At a cgroup's
+// limit, the kernel might kill the node too.
+func compilerMemory() (int64, error) {
+	const margin = 32 << 20 // for the node's growth meanwhile, and the compiler's between two checks
+	if unused, limited := machine.Unused(); limited && unused-margin < compilerMaxResidentBytes {
+		left := max(0, unused-margin)
+		return left, fmt.Errorf("%w than the %d MiB of memory that the node's container or cgroup has left; raise its memory limit", errCompilerOutOfMemory, left>>20)
+	}
+	return compilerMaxResidentBytes, fmt.Errorf("%w than %d MiB of memory; try again", errCompilerOutOfMemory, compilerMaxResidentBytes>>20)
+}
 
 // runCompilerProcess runs the compiler in a child process and returns its result. A module that crashes the compiler is
 // rejected.
@@ -199,6 +212,8 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	argv := append(append([]string{}, r.config.Admit...), staging)
 	cmd := exec.CommandContext(run, argv[0], argv[1:]...)
 	cmd.Env = append([]string{compilerProcessEnv}, env...) // do not inherit the node's environment
+	memory, outOfMemory := compilerMemory()
+	cmd.Env = append(cmd.Env, fmt.Sprintf("GOMEMLIMIT=%d", memory*3/4))
 	cmd.Stdin = bytes.NewReader(wasm)
 	out, stderr := &limitedBuffer{remaining: maxCompilerOutputBytes}, &limitedBuffer{remaining: 4 << 10}
 	cmd.Stdout, cmd.Stderr = out, stderr
@@ -208,7 +223,7 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	if err := cmd.Start(); err != nil {
 		return compilerResult{}, fmt.Errorf("start compiler process: %w", err)
 	}
-	stop := watchMemory(cmd.Process.Pid, compilerMaxResidentBytes, func() { cancel(errCompilerMemoryLimit) })
+	stop := watchMemory(cmd.Process.Pid, memory, func() { cancel(errCompilerMemoryLimit) })
 	err := cmd.Wait()
 	stop()
 
@@ -223,7 +238,7 @@ func (r *Runtime) runCompilerProcess(ctx context.Context, staging string, wasm [
 	used := cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime()
 	switch cause := context.Cause(run); {
 	case cause == errCompilerMemoryLimit, strings.Contains(output, "out of memory"), strings.Contains(output, "cannot allocate memory"):
-		return v, errCompilerOutOfMemory
+		return v, outOfMemory
 	case cause == errCompilerWallTimeout, strings.Contains(output, cpuLimitMessage), used > cpu*9/10: // CPU accounting is coarse
 		return v, fmt.Errorf("%w: timed out after %v of CPU time in %v; try again when the machine is less busy",
 			ErrUnfinished, used.Round(time.Millisecond), time.Since(start).Round(time.Second))

@@ -41,7 +41,8 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 		fmt.Fprintf(stderr, "set compiler resource limits: %v\n", err)
 		return 1
 	}
-	debug.SetMemoryLimit(compilerMaxResidentBytes * 3 / 4) // collect garbage more often near the hard limit
+	// Collect garbage more often near the hard limit. The parent may have set a lower one.
+	debug.SetMemoryLimit(min(debug.SetMemoryLimit(-1), compilerMaxResidentBytes*3/4))
 	v, err := validateAndCompile(wasm, args[0])
 	if err == nil {
 		err = json.NewEncoder(stdout).Encode(v)

@@ -1,7 +1,6 @@
 package runtime
 
 import (
-	"bytes"
 	"fmt"
 	"os"
 	"os/exec"
@@ -40,6 +39,7 @@ func limitOwnResources(data uint64, cpu time.Duration) error {
 			return fmt.Errorf("setrlimit %d: %w", l.what, err)
 		}
 	}
+	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // If memory runs out, the kernel should spare the node.
 	// Linux priorities are per thread, but PRIO_PGRP applies to every thread in the group.
 	if unix.Getpgrp() == unix.Getpid() {
 		_ = unix.Setpriority(unix.PRIO_PGRP, 0, 10)
@@ -65,11 +65,8 @@ func watchMemory(pid int, limit int64, onExceeded func()) (stop func()) {
 			if err != nil {
 				return // the process has exited
 			}
-			fields := bytes.Fields(b)
-			if len(fields) < 2 {
-				continue
-			}
-			if pages, err := strconv.ParseInt(string(fields[1]), 10, 64); err == nil && pages*int64(os.Getpagesize()) > limit {
+			var size, resident, files int64 // in pages; the kernel can reclaim those of files
+			if _, err := fmt.Sscan(string(b), &size, &resident, &files); err == nil && (resident-files)*int64(os.Getpagesize()) > limit {
 				onExceeded()
 				return
 			}

@@ -7,16 +7,6 @@ import (
 	"syscall"
 )
 
-// openFileLimit returns how many files this process may open; 0 = not known. Go raises the soft limit to the hard
-// one when a process starts.
-func openFileLimit() uint64 {
-	var l syscall.Rlimit
-	if syscall.Getrlimit(syscall.RLIMIT_NOFILE, &l) != nil {
-		return 0
-	}
-	return uint64(l.Cur)
-}
-
 // socketHasError reports whether a socket has a pending error. Reading SO_ERROR clears it.
 func socketHasError(fd uintptr) bool {
 	why, err := syscall.GetsockoptInt(int(fd), syscall.SOL_SOCKET, syscall.SO_ERROR)

@@ -4,6 +4,8 @@ import (
 	"net"
 	"net/netip"
 	"sync"
+
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
 // Prefix lengths that identify one client: a full IPv4 address, or the IPv6 network typically assigned to one customer.
@@ -32,7 +34,7 @@ func NewLimiter(limit, perClient int) *Limiter {
 const reservedFileDescriptors = 512
 
 // Openable lowers a connection limit to fit the process's file descriptor limit.
-func Openable(limit int) int { return capConnsToFileLimit(openFileLimit(), limit) }
+func Openable(limit int) int { return capConnsToFileLimit(machine.OpenFiles(), limit) }
 
 // capConnsToFileLimit lowers a connection limit to fit the given number of file descriptors, which is 0 if
 // unknown. At most half of the descriptors are reserved.
