@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 )
 
 // initEgress sets up outbound networking for functions, subject to the operator's allow and deny lists.
@@ -21,6 +22,7 @@ func (n *Node) initEgress() (err error) {
 	}
 	n.egress, err = egress.New(egress.Config{
 		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.metricsRegistry),
+		Limits: egress.LimitsFor(int64(n.cfg.MemoryBudget), machine.OpenFiles()),
 	})
 	return err
 }

@@ -97,13 +97,13 @@ func (t *Transport) dial(ctx context.Context, guard *Guard, network, address str
 	}
 	conn, handshake, err := guard.dialAddresses(ctx, network, addrs, port, false)
 	if err != nil {
-		<-t.connSlots
+		t.egress.connSlots.release(t)
 		return nil, err
 	}
 	roundtrip.From(ctx).Connected(roundtrip.Host(address), handshake)
 	t.egress.metrics.openConns.Inc()
 	return &slotReleasingConn{Conn: conn, onClose: sync.OnceFunc(func() {
-		<-t.connSlots
+		t.egress.connSlots.release(t)
 		t.egress.metrics.openConns.Dec()
 	})}, nil
 }
@@ -130,20 +130,20 @@ func (e *Egress) resolveHost(ctx context.Context, host string) ([]netip.Addr, er
 	return addrs[:min(len(addrs), maxDialAddrs)], nil
 }
 
-// acquireConnSlot waits for a slot under the function's connection limit, closing idle connections if none is free.
+// acquireConnSlot waits for a slot within the function's share. If none is free, it closes idle connections, except those
+// of functions that have fewer.
 func (t *Transport) acquireConnSlot(ctx context.Context) error {
-	select {
-	case t.connSlots <- struct{}{}:
+	slots := t.egress.connSlots
+	if slots.take(t) {
 		return nil
-	default:
 	}
-	t.Close()
-	select {
-	case t.connSlots <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return &LimitError{fmt.Sprintf("the function has reached its limit of %d open connections on this node", cap(t.connSlots))}
+	for _, holder := range slots.largeHolders(t) {
+		holder.Close()
 	}
+	if !slots.wait(ctx, t) {
+		return &LimitError{fmt.Sprintf("the function has %d open connections, which is its share of this node's %d", slots.heldBy(t), slots.total)}
+	}
+	return nil
 }
 
 // dialContext is replaced in tests, so that a faulty Guard cannot let them connect to another machine.

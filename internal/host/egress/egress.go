@@ -38,20 +38,34 @@ type Resolver interface {
 
 // Limits holds the concurrency, time and size limits for outbound requests. A zero field selects its default.
 type Limits struct {
-	MaxFunctionRequests int           // concurrent requests per function; default 1024
-	MaxNodeRequests     int           // concurrent requests per node; default 4096
-	MaxFunctionConns    int           // open connections of one function; default 256
-	DialTimeout         time.Duration // timeout for DNS, waiting for a connection slot and connecting; default 10 s
-	TLSTimeout          time.Duration // TLS handshake timeout; default 10 s
-	HeaderTimeout       time.Duration // timeout for response headers after the request is sent; default 60 s
-	MaxHeaderBytes      int64         // maximum size of the response headers; default 48 KiB
-	MaxResponseBytes    int64         // maximum size of a response body; default 1 GiB
+	MaxNodeRequests  int           // concurrent requests, which functions share (see slots); default 4096
+	MaxNodeConns     int           // open connections, shared likewise; default 4096
+	DialTimeout      time.Duration // timeout for DNS, waiting for a connection slot and connecting; default 10 s
+	TLSTimeout       time.Duration // TLS handshake timeout; default 10 s
+	HeaderTimeout    time.Duration // timeout for response headers after the request is sent; default 60 s
+	MaxHeaderBytes   int64         // maximum size of the response headers; default 48 KiB
+	MaxResponseBytes int64         // maximum size of a response body; default 1 GiB
+}
+
+const defaultSlots = 4096
+
+// LimitsFor returns the limits of a node with a memory budget in bytes and a number of file descriptors. 0 means unknown.
+func LimitsFor(memory int64, files uint64) Limits {
+	const (
+		memoryPerSlot = 256 << 10 // several times a connection's buffers, which are outside the budget
+		maxSlots      = 32768     // one function's part fits into Linux's default range of local ports
+	)
+	n := int(min(max(defaultSlots, memory/memoryPerSlot), maxSlots))
+	l := Limits{MaxNodeRequests: n, MaxNodeConns: n}
+	if files > 0 {
+		l.MaxNodeConns = int(min(uint64(n), files/2)) // Each call usually has a client's connection too.
+	}
+	return l
 }
 
 func (l Limits) withDefaults() Limits {
-	l.MaxFunctionRequests = cmp.Or(l.MaxFunctionRequests, 1024)
-	l.MaxNodeRequests = cmp.Or(l.MaxNodeRequests, 4096)
-	l.MaxFunctionConns = cmp.Or(l.MaxFunctionConns, 256)
+	l.MaxNodeRequests = cmp.Or(l.MaxNodeRequests, defaultSlots)
+	l.MaxNodeConns = cmp.Or(l.MaxNodeConns, defaultSlots)
 	l.DialTimeout = cmp.Or(l.DialTimeout, 10*time.Second)
 	l.TLSTimeout = cmp.Or(l.TLSTimeout, 10*time.Second)
 	l.HeaderTimeout = cmp.Or(l.HeaderTimeout, 60*time.Second)
@@ -79,13 +93,14 @@ type Egress struct {
 	limits       Limits
 	log          *slog.Logger
 	metrics      *Metrics
-	requestSlots chan struct{} // semaphore that limits the node's concurrent requests
+	requestSlots *slots
+	connSlots    *slots
 }
 
 // New returns an Egress. It starts nothing.
 func New(c Config) (*Egress, error) {
 	l := c.Limits
-	if l.MaxFunctionRequests < 0 || l.MaxNodeRequests < 0 || l.MaxFunctionConns < 0 || l.DialTimeout < 0 || l.TLSTimeout < 0 || l.HeaderTimeout < 0 || l.MaxHeaderBytes < 0 || l.MaxResponseBytes < 0 {
+	if l.MaxNodeRequests < 0 || l.MaxNodeConns < 0 || l.DialTimeout < 0 || l.TLSTimeout < 0 || l.HeaderTimeout < 0 || l.MaxHeaderBytes < 0 || l.MaxResponseBytes < 0 {
 		return nil, errors.New("egress: a limit is negative: use 0 for its default")
 	}
 	e := &Egress{
@@ -99,7 +114,8 @@ func New(c Config) (*Egress, error) {
 	if e.metrics == nil {
 		e.metrics = NewMetrics(nil)
 	}
-	e.requestSlots = make(chan struct{}, e.limits.MaxNodeRequests)
+	e.requestSlots = newSlots(e.limits.MaxNodeRequests)
+	e.connSlots = newSlots(e.limits.MaxNodeConns)
 	return e, nil
 }
 

@@ -131,7 +131,7 @@ func TestFunctionCallStreamsBothWaysAndEndsWithCaller(t *testing.T) {
 		}
 		<-ended
 	})
-	if n := len(tr.requestSlots); n != 0 {
+	if n := e.requestSlots.heldBy(tr); n != 0 {
 		t.Errorf("%d places were not given back", n)
 	}
 }
@@ -338,7 +338,7 @@ func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 	release := make(chan struct{})
 	defer close(release)
 	slow := serve(t, http.HandlerFunc(func(_ http.ResponseWriter, r *http.Request) { <-release }))
-	e, slowOrigin := loopback(t, slow, Limits{HeaderTimeout: 20 * time.Millisecond, MaxFunctionRequests: 1})
+	e, slowOrigin := loopback(t, slow, Limits{HeaderTimeout: 20 * time.Millisecond, MaxNodeRequests: 1})
 	e.resolver.(*names).sets["gone.test"] = nil
 	for _, tt := range []struct {
 		next   string
@@ -367,7 +367,7 @@ func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 		t.Error("an origin on loopback was reached")
 	}
 	next, _ := e.Next("f", "http://a.test:1")
-	next.transport.requestSlots <- struct{}{}
+	e.requestSlots.take(next.transport)
 	rec := httptest.NewRecorder()
 	next.ServeHTTP(rec, httptest.NewRequest("GET", "/", nil))
 	if rec.Code != 503 || rec.Header().Get("Retry-After") == "" {

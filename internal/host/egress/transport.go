@@ -41,8 +41,6 @@ type Transport struct {
 	keepsHost         bool // a request's Host may differ from its URL, as in Go's client
 	http              *http.Transport
 	cleartextHTTP2    *http.Transport // for cleartext HTTP/2
-	requestSlots      chan struct{}   // semaphore that limits the function's concurrent requests
-	connSlots         chan struct{}   // semaphore that limits the function's open connections
 	lastDenialLogUnix atomic.Int64    // when a denied request was last logged, in Unix seconds
 }
 
@@ -58,12 +56,11 @@ func (e *Egress) Transport(function string, allowed []string) (*Transport, error
 	return t, nil
 }
 
+// maxIdleConnsPerHost limits the connections that stay open after a burst.
+const maxIdleConnsPerHost = 256
+
 func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
-	t := &Transport{
-		egress: e, function: function, outboundRules: rules,
-		requestSlots: make(chan struct{}, e.limits.MaxFunctionRequests),
-		connSlots:    make(chan struct{}, e.limits.MaxFunctionConns),
-	}
+	t := &Transport{egress: e, function: function, outboundRules: rules}
 	t.http = &http.Transport{
 		Proxy:                  nil, // ignore proxy environment variables
 		DialContext:            t.dialHTTP,
@@ -71,8 +68,7 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 		TLSClientConfig:        &tls.Config{MinVersion: tls.VersionTLS12},
 		TLSHandshakeTimeout:    e.limits.TLSTimeout,
 		DisableCompression:     true,
-		MaxIdleConnsPerHost:    e.limits.MaxFunctionConns,
-		MaxConnsPerHost:        e.limits.MaxFunctionConns,
+		MaxIdleConnsPerHost:    maxIdleConnsPerHost,
 		IdleConnTimeout:        60 * time.Second,
 		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
 		ExpectContinueTimeout:  time.Second,
@@ -205,24 +201,15 @@ func (t *Transport) recordFailure(err error) error {
 	return denied // omit the net.OpError that the dialer wrapped around it
 }
 
-// acquireRequestSlot reserves a slot under the function and node limits. The returned release function is idempotent.
+// acquireRequestSlot reserves a slot within the function's share. The returned release function is idempotent.
 func (t *Transport) acquireRequestSlot() (release func(), err error) {
-	for i, slots := range []chan struct{}{t.requestSlots, t.egress.requestSlots} {
-		select {
-		case slots <- struct{}{}:
-			continue
-		default:
-		}
-		if i == 0 {
-			return nil, &LimitError{fmt.Sprintf("the function has reached its limit of %d concurrent outbound requests on this node", cap(slots))}
-		}
-		<-t.requestSlots
-		return nil, &LimitError{"too many concurrent outbound requests on this node"}
+	slots := t.egress.requestSlots
+	if !slots.take(t) {
+		return nil, &LimitError{fmt.Sprintf("the function has %d concurrent outbound requests, which is its share of this node's %d", slots.heldBy(t), slots.total)}
 	}
 	t.egress.metrics.inFlight.Inc()
 	return sync.OnceFunc(func() {
-		<-t.requestSlots
-		<-t.egress.requestSlots
+		slots.release(t)
 		t.egress.metrics.inFlight.Dec()
 	}), nil
 }

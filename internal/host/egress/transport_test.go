@@ -56,7 +56,7 @@ func TestUnlistedOriginsAreDenied(t *testing.T) {
 	if _, err := e.Transport("f", []string{"tcp://*:1"}); err == nil {
 		t.Error("an invalid entry is accepted")
 	}
-	if _, err := New(Config{Limits: Limits{MaxFunctionConns: -1}}); err == nil {
+	if _, err := New(Config{Limits: Limits{MaxNodeConns: -1}}); err == nil {
 		t.Error("a negative limit is accepted")
 	}
 }
@@ -293,7 +293,7 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 		}
 	}))
 	t.Run("requests of a function", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{MaxFunctionRequests: 2})
+		e, o := loopback(t, addr, Limits{MaxNodeRequests: 3})
 		tr := newTransport(t, e, o)
 		first, err := get(t, tr, o)
 		if err != nil {
@@ -304,9 +304,11 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 		}
 		_, err = get(t, tr, o)
 		limited(t, "a third", err)
-		if _, err := get(t, newTransport(t, e, o), o); err != nil {
-			t.Errorf("another function: %v", err)
+		other, err := get(t, newTransport(t, e, o), o)
+		if err != nil {
+			t.Fatalf("another function: %v", err)
 		}
+		other.Body.Close()
 		first.Body.Close()
 		first.Body.Close() // a second Close must not release another slot
 		if _, err := get(t, tr, o); err != nil {
@@ -324,13 +326,13 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 		tr := newTransport(t, e, o)
 		_, err = get(t, tr, o)
 		limited(t, "a second", err)
-		if len(tr.requestSlots) != 0 {
+		if e.requestSlots.heldBy(tr) != 0 {
 			t.Error("the function's place is lost")
 		}
 		held.Body.Close()
 	})
 	t.Run("connections", func(t *testing.T) {
-		e, o := loopback(t, addr, Limits{MaxFunctionConns: 1, DialTimeout: 500 * time.Millisecond})
+		e, o := loopback(t, addr, Limits{MaxNodeConns: 1, DialTimeout: 500 * time.Millisecond})
 		e.resolver.(*names).sets["b.test"] = e.resolver.(*names).sets["a.test"]
 		other := strings.Replace(o, "a.test", "b.test", 1)
 		tr := newTransport(t, e, o, other)

@@ -1,0 +1,68 @@
+package egress
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"testing"
+	"testing/synctest"
+)
+
+func TestGreedyFunctionsLeaveSlotsForOthers(t *testing.T) {
+	s, first, second := newSlots(1200), &Transport{}, &Transport{}
+	fill := func() {
+		for s.take(first) || s.take(second) {
+		}
+	}
+	fill()
+	if s.heldBy(first) != 900 || s.heldBy(second) < 250 || !s.take(&Transport{}) {
+		t.Fatalf("two functions hold %d and %d of 1200 slots, or a third got none", s.heldBy(first), s.heldBy(second))
+	}
+	for range 300 {
+		s.release(first)
+		fill()
+	}
+	if s.heldBy(first) != 600 || s.heldBy(second) != 300 {
+		t.Errorf("after 300 calls of the first have ended, they hold %d and %d", s.heldBy(first), s.heldBy(second))
+	}
+}
+
+func TestWaiterGetsReleasedSlot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, holder, waiter := newSlots(1), &Transport{}, &Transport{}
+		s.take(holder)
+		granted := make(chan bool)
+		go func() { granted <- s.wait(t.Context(), waiter) }()
+		synctest.Wait()
+		s.release(holder)
+		if !<-granted || s.take(holder) {
+			t.Error("the waiter did not get the only slot")
+		}
+	})
+}
+
+func TestSlowResponsesDoNotDelayFurtherCallsToTheirOrigin(t *testing.T) {
+	server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		w.(http.Flusher).Flush()
+		<-r.Context().Done()
+	}))
+	t.Cleanup(server.Close)
+	e, o := loopback(t, server.Listener.Addr().String(), Limits{})
+	tr := newTransport(t, e, o)
+	for n := range 300 {
+		if _, err := get(t, tr, o); err != nil {
+			t.Fatalf("call %d: %v", n, err)
+		}
+	}
+}
+
+func TestLimitsFollowMemoryAndFileDescriptors(t *testing.T) {
+	for _, tc := range []struct {
+		memory          int64
+		files           uint64
+		requests, conns int
+	}{{0, 0, 4096, 4096}, {480 << 20, 1024, 4096, 512}, {4 << 30, 1 << 20, 16384, 16384}, {1 << 40, 1 << 20, 32768, 32768}} {
+		if l := LimitsFor(tc.memory, tc.files); l.MaxNodeRequests != tc.requests || l.MaxNodeConns != tc.conns {
+			t.Errorf("%+v: got %+v", tc, l)
+		}
+	}
+}
