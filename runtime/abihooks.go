@@ -93,7 +93,7 @@ type cpuReleasingReader struct {
 }
 
 func (r cpuReleasingReader) Read(p []byte) (n int, err error) {
-	r.exchange.Await(func() { n, err = r.in.Read(p) })
+	r.exchange.Await(func() { n, err = r.in.Read(p[:min(len(p), abi.MaxAwaitedRead)]) })
 	return n, err
 }
 

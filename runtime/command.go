@@ -63,7 +63,7 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 		return 0, usage, err
 	}
 	defer rev.unref()
-	i, err := rev.module.Get()
+	i, err := rev.module.Wait(ctx, true)
 	if err != nil {
 		return 0, usage, err
 	}

@@ -40,8 +40,9 @@ type invocation struct {
 	resident         *resident        // set if the instance takes its requests from the mailbox
 	mailbox          *mailbox.Mailbox // nil until it is needed; see openMailbox
 	writer           http.ResponseWriter
-	flushResponse    func()          // flushes the response written so far
-	ctx              context.Context // the guest's context, for host functions that do not receive one
+	abortRequest     context.CancelCauseFunc // set by Invoke
+	flushResponse    func()                  // flushes the response written so far
+	ctx              context.Context         // the guest's context, for host functions that do not receive one
 	started          time.Time
 	earlierFuel      uint64        // fuel of a resident instance before its limit was last renewed
 	initDuration     time.Duration // time until the guest received the request
@@ -224,6 +225,7 @@ func (q *invocation) usage() Usage {
 
 // close releases all resources of the request except its instance.
 func (q *invocation) close() {
+	q.instance.Yield()
 	q.closeMailbox()
 	q.outbound.Close()
 	q.closeComponent()
@@ -328,6 +330,9 @@ func (q *invocation) abortIfCanceled() {
 
 // classifyError builds the error that Invoke returns from wazero's error, err, and any error recorded in the exchange.
 func (q *invocation) classifyError(ctx context.Context, err error, when string) error {
+	if cause := context.Cause(ctx); cause == errPreempted {
+		return cause
+	}
 	recorded := q.exchange.Err()
 	var guest *GuestError
 	if errors.As(recorded, &guest) {
@@ -339,7 +344,7 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 		}
 		return cause
 	}
-	if recorded != nil {
+	if recorded != nil && recorded != sandbox.ErrMemory {
 		return recorded
 	}
 	q.exchange.Log.Close() // flush the last line, which may explain the crash
@@ -359,6 +364,8 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 		return &GuestError{Kind: GuestTrap, Limit: LimitDepth, Detail: "stack overflow: " + sandbox.ErrTooDeep.Error()}
 	case errors.Is(err, sandbox.ErrStack):
 		return &GuestError{Kind: GuestMemory, Limit: LimitNodeMemory, Detail: sandbox.ErrStack.Error()}
+	case errors.Is(err, sandbox.ErrMemory):
+		return &GuestError{Kind: GuestMemory, Limit: LimitNodeMemory, Detail: "cannot continue: " + sandbox.ErrMemory.Error()}
 	case errors.As(err, &exit) && exit.ExitCode() == 0:
 		guest.Kind, guest.Detail = GuestNoResponse, "exited with code 0 before responding"
 	case errors.As(err, &exit):
@@ -366,6 +373,9 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	default:
 		guest.Detail, _, _ = strings.Cut(err.Error(), "\n")
 		guest.Detail = strings.TrimSuffix(guest.Detail, " (recovered by wazero)")
+	}
+	if strings.HasSuffix(denied, sandbox.ErrMemory.Error()) {
+		guest.Limit = LimitNodeMemory
 	}
 	if denied != "" {
 		guest.Kind, guest.Detail = GuestMemory, denied+"; then: "+guest.Detail

@@ -52,7 +52,7 @@ type Metered interface {
 const (
 	LimitDepth         = abi.LimitDepth      // maximum call depth; only in GuestError
 	LimitConcurrency   = "concurrency"       // limits.concurrency of the function
-	LimitNodeMemory    = abi.LimitNodeMemory // the node's guest memory budget; in GuestError if deep calls or buffered bodies exhaust it
+	LimitNodeMemory    = abi.LimitNodeMemory // the node's guest memory budget; in GuestError if it ends a request that has started
 	LimitNodeProcessor = "node-processor"    // the node's adaptive limit on guests that use the CPU concurrently
 )
 
@@ -119,7 +119,10 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
 	}
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
 	q := newInvocation(r, rev, i, w, req)
+	q.abortRequest = abort
 	q.holdsCPU = r.cpuLimiter != nil
 	if m, ok := w.(Metered); ok {
 		m.Meter(q.usage)
@@ -145,6 +148,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage, err error) {
 	r, rev := q.runtime, q.rev
 	defer r.releaseRevision(rev)
+	q.instance.OnPreempt(q.preempt)
 	defer func() {
 		usage = q.finish()
 		r.config.Metrics.inFlight.Dec()
@@ -153,6 +157,7 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
 	if err = q.abandonedResult(q.run(ctx, next)); err != nil {
+		rev.countMemoryFailure(err)
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
 	}
 	q.noteCostlyPath()
@@ -203,7 +208,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		}
 		r.unmapIdleRevisions()
 	}
-	if i, err = r.getInstance(rev.module.Get); err != nil {
+	if i, err = r.getInstance(ctx, rev, true); err != nil {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {

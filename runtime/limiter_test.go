@@ -159,7 +159,9 @@ func TestFunctionThatLoopsAfterWaitingLeavesOthersTheirShare(t *testing.T) {
 	let := make(chan struct{})
 	for range loops {
 		h := held{make(chan struct{}), let}
-		runs.Go(func() { _, _, _ = invoke(t, r, "greedy", httptest.NewRequestWithContext(ctx, "POST", "/", heldEmpty{h})) })
+		runs.Go(func() {
+			_, _, _ = invoke(t, r, "greedy", httptest.NewRequestWithContext(ctx, "POST", "/", heldEmpty{h}))
+		})
 		<-h.entered
 	}
 	close(let)

@@ -2,6 +2,7 @@ package runtime
 
 import (
 	"cmp"
+	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -35,6 +36,13 @@ func (r *Runtime) MemoryUse() []MemoryUse {
 	return slices.SortedFunc(maps.Values(byFunction), func(a, b MemoryUse) int {
 		return cmp.Or(cmp.Compare(b.Bytes, a.Bytes), cmp.Compare(a.Function, b.Function))
 	})
+}
+
+// countMemoryFailure counts a request that has ended with err, if the node's memory was the cause.
+func (rev *revision) countMemoryFailure(err error) {
+	if guest, ok := errors.AsType[*GuestError](err); ok && guest.Limit == LimitNodeMemory {
+		rev.countMemoryRefusal()
+	}
 }
 
 func (rev *revision) countMemoryRefusal() {

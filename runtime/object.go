@@ -28,10 +28,6 @@ const (
 	concurrentObjectStarts = 4
 	// objectStartTime is how long an instance counts as starting at most, so that a few busy ones cannot stall all others.
 	objectStartTime = time.Second
-
-	// An instance's private pages are counted again after this much fuel, but not more often than measureInterval.
-	measureFuel     = 1 << 20
-	measureInterval = 200 * time.Millisecond
 )
 
 // residentObject is the part of a resident that only the instance of a Durable Object has.
@@ -42,10 +38,7 @@ type residentObject struct {
 	stopping chan *mailbox.Reset
 	declined atomic.Bool // the guest has done nothing since it declined to sleep, so it need not be asked again
 
-	// These belong to the guest's goroutine.
-	measuredAt   time.Time
-	measuredFuel uint64
-	awaitedWork  bool // its last wait included timers or I/O
+	awaitedWork bool // its last wait included timers or I/O; belongs to the guest's goroutine
 }
 
 // RunObject runs one instance of a Durable Object, and returns when it has ended. ctx ends it at once. The result is
@@ -129,11 +122,7 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbo
 		}
 		r.unmapIdleRevisions()
 	}
-	get := rev.module.Get
-	if rev.spec.Isolation == "shared" {
-		get = rev.module.New
-	}
-	i, err := r.getInstance(get)
+	i, err := r.getInstance(ctx, rev, rev.spec.Isolation != "shared")
 	if err != nil {
 		return nil, r.asOverload(rev, err)
 	}
@@ -202,17 +191,9 @@ func (s *resident) dropIdleObject() bool {
 	}
 }
 
-// measureObject lowers an instance's share of the memory budget to its private pages, or raises it as they grow. Most of
-// its linear memory is the image that all instances share.
-func (s *resident) measureObject() {
-	o, i := s.object, s.q.instance
-	if !o.measuredAt.IsZero() && (i.Fuel()-o.measuredFuel < measureFuel || time.Since(o.measuredAt) < measureInterval) {
-		return
-	}
-	o.measuredAt, o.measuredFuel = time.Now(), i.Fuel()
-	i.ReservePrivatePages()
-	s.countMemory(i.Reserved())
-	o.started()
+// objectMeasured lets another object start, and drops idle ones if this one has grown into their memory.
+func (s *resident) objectMeasured() {
+	s.object.started()
 	if b := (residentBudget{s.runtime, s.rev}); b.crowded() && s.runtime.residents.trimming.CompareAndSwap(false, true) {
 		s.runtime.inFlightRequests.Go(func() {
 			defer s.runtime.residents.trimming.Store(false)

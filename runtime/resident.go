@@ -27,6 +27,9 @@ const (
 	// An instance's usage is recorded at least this often while it is busy, and while it is idle.
 	busyRecordInterval = time.Second
 	idleRecordInterval = 10 * time.Second
+	// An instance's private pages are counted again after this much fuel, but not more often than measureInterval.
+	measureFuel     = 1 << 20
+	measureInterval = 200 * time.Millisecond
 )
 
 // resident is an instance that takes events from a mailbox, in one call of its guest that lasts until it is stopped.
@@ -58,6 +61,8 @@ type resident struct {
 
 	// These belong to the guest's goroutine.
 	renewedAt    time.Time
+	measuredAt   time.Time
+	measuredFuel uint64
 	countedBytes int64 // the instance's memory in the totals of residents
 
 	mu    sync.Mutex    // guards usage
@@ -106,6 +111,7 @@ func (s *resident) start() {
 	s.runtime.inFlightRequests.Add(1)
 	s.runtime.config.Metrics.residents.Inc()
 	s.runningSince.Store(time.Now().UnixNano())
+	s.q.instance.OnPreempt(s.preempt)
 	go s.run()
 	go s.supervise()
 }
@@ -165,8 +171,8 @@ func (s *resident) closeMailbox(err error) {
 // await replaces invocation.awaitIO.
 func (s *resident) await(f func()) {
 	idle := s.q.pollsOneSource()
+	s.measure()
 	if s.object != nil {
-		s.measureObject()
 		s.object.awaitedWork = !idle
 		s.object.declined.Store(s.mailbox.TakeDeclined() && !idle)
 	}
@@ -179,6 +185,21 @@ func (s *resident) await(f func()) {
 	s.runningSince.Store(now.UnixNano())
 	if wake(s.busy); now.Sub(s.renewedAt) >= renewalInterval {
 		s.renew(now)
+	}
+}
+
+// measure lowers an instance's part of the residents' budget to its private pages, or raises it as they grow. Most of its
+// linear memory is the image that all instances share.
+func (s *resident) measure() {
+	i := s.q.instance
+	if !s.measuredAt.IsZero() && (i.Fuel()-s.measuredFuel < measureFuel || time.Since(s.measuredAt) < measureInterval) {
+		return
+	}
+	s.measuredAt, s.measuredFuel = time.Now(), i.Fuel()
+	i.ReservePrivatePages()
+	s.countMemory(i.Reserved())
+	if s.object != nil {
+		s.objectMeasured()
 	}
 }
 

@@ -66,16 +66,8 @@ func (q *invocation) pollsOneSource() bool {
 	return q.wasiPreview1.PollsOneSource()
 }
 
-// dropOversizedResident ends the least recently used instance if residents have grown beyond their half of the memory.
-func (r *Runtime) dropOversizedResident() bool {
-	return r.residents.bytes.Load() > residentBudget{runtime: r}.nodeLimit() && r.residents.leastRecentlyUsed().drop()
-}
-
-// drop ends an instance at once, and reports whether its memory is free. s may be nil.
+// drop ends an instance at once, and reports whether its memory is free.
 func (s *resident) drop() bool {
-	if s == nil {
-		return false
-	}
 	if s.object != nil || !s.isIdle() {
 		s.droppedWithWork.Store(true)
 	}

@@ -14,12 +14,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
 // residents holds a Runtime's resident instances. The zero value is ready to use.
 type residents struct {
 	bytes    atomic.Int64 // memory of all instances and their sockets
+	holders  atomic.Int64 // revisions that have any of it
 	trimming atomic.Bool  // a goroutine is dropping idle instances
 
 	mu        sync.Mutex // guards the fields below
@@ -31,7 +31,7 @@ type residents struct {
 }
 
 // residentBudget accounts for the memory of a revision's resident instances and sockets. They can stay for days, so
-// together they get at most half of the node's budget, and those of one revision three quarters of that.
+// together they get half of the node's budget, and those of one revision three quarters of that.
 type residentBudget struct {
 	runtime *Runtime
 	rev     *revision
@@ -39,12 +39,26 @@ type residentBudget struct {
 
 func (b residentBudget) count(bytes int64) {
 	b.runtime.residents.bytes.Add(bytes)
-	b.rev.residentBytes.Add(bytes)
+	switch after := b.rev.residentBytes.Add(bytes); {
+	case bytes == 0:
+	case after == bytes:
+		b.runtime.residents.holders.Add(1)
+	case after == 0:
+		b.runtime.residents.holders.Add(-1)
+	}
 }
 
-func (b residentBudget) nodeLimit() int64 { return int64(b.runtime.config.MemoryBudget) / 2 }
+// nodeLimit returns the total up to which the revision gets more. One that is below an equal share may exceed the half, so
+// that neither it is refused nor the connections of the others are closed.
+func (b residentBudget) nodeLimit() int64 {
+	half := int64(b.runtime.config.MemoryBudget) / 2
+	if b.rev.residentBytes.Load()*b.runtime.residents.holders.Load() < half/8*7 {
+		return half / 2 * 3
+	}
+	return half
+}
 
-func (b residentBudget) revisionLimit() int64 { return b.nodeLimit() / 4 * 3 }
+func (b residentBudget) revisionLimit() int64 { return int64(b.runtime.config.MemoryBudget) / 8 * 3 }
 
 func (b residentBudget) exceeded() bool {
 	return b.runtime.residents.bytes.Load() > b.nodeLimit() || b.rev.residentBytes.Load() > b.revisionLimit()
@@ -152,16 +166,6 @@ func (r *Runtime) asOverload(rev *revision, err error) error {
 		return nil
 	}
 	return r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
-}
-
-// getInstance returns the result of get. It drops resident instances if their memory is needed.
-func (r *Runtime) getInstance(get func() (*sandbox.Instance, error)) (*sandbox.Instance, error) {
-	for {
-		i, err := get()
-		if !errors.Is(err, sandbox.ErrMemory) || !r.dropIdleResident(func(*resident) bool { return true }) && !r.dropOversizedResident() {
-			return i, err
-		}
-	}
 }
 
 // stopResidents stops the instances of a revision that is no longer loaded.
@@ -273,14 +277,4 @@ func (t *residents) list() (all []*resident) {
 		all = append(all, s)
 	}
 	return all
-}
-
-// leastRecentlyUsed returns the instance whose last event is the oldest, or nil.
-func (t *residents) leastRecentlyUsed() (oldest *resident) {
-	for _, s := range t.list() {
-		if oldest == nil || s.lastEvent.Load() < oldest.lastEvent.Load() {
-			oldest = s
-		}
-	}
-	return oldest
 }

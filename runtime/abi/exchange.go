@@ -137,3 +137,7 @@ func (x *Exchange) ReadString(mod api.Module, ptr, n uint32) string {
 func (x *Exchange) Write(mod api.Module, ptr uint32, b []byte) {
 	copy(x.Read(mod, ptr, uint32(len(b))), b)
 }
+
+// MaxAwaitedRead limits the bytes that a host function reads into guest memory during Exchange.Await, when the guest is not
+// charged for the pages that it has yet to write to.
+const MaxAwaitedRead = 256 << 10

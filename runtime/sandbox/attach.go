@@ -10,7 +10,7 @@ func (i *Instance) Attached() any { return i.attached }
 // Keep reserves host memory like TakeBeside, but until the instance is discarded. It lowers MemoryLimit.
 func (i *Instance) Keep(bytes int64) bool {
 	m := i.memory
-	if m.size+m.hostReservedBytes+bytes > m.limit || !i.module.memoryBudget.reserve(bytes) {
+	if m.size+m.hostReservedBytes+bytes > m.limit || !i.claim(hostClaim, bytes).acquire(nil) {
 		return false
 	}
 	m.limit -= bytes
@@ -31,7 +31,7 @@ func (i *Instance) releaseAttached() {
 		i.attached.Close()
 	}
 	if i.keptBytes > 0 {
-		i.module.memoryBudget.release(i.keptBytes)
+		i.module.memoryAccount.release(i.keptBytes)
 	}
 	i.attached, i.keptBytes = nil, 0
 }

@@ -28,7 +28,7 @@ func (i *Instance) growCallDepth(left int64) int64 {
 	}
 	need := i.doubledStackBytes() + (more-wasmbin.DepthIncrement)<<10 // allow for a single frame larger than DepthIncrement
 	if more := need - i.stackReservedBytes; more > 0 && need > unmeteredStackBytes {
-		if !i.module.memoryBudget.reserve(more) {
+		if !i.reserveGrowth(more) {
 			panic(ErrStack)
 		}
 		i.stackReservedBytes = need
@@ -57,7 +57,7 @@ func stackBytes(f api.Function) int64 {
 // Take reserves part of the memory budget until End, for data that the host holds on the Go heap for this request. It
 // reports whether enough memory was available.
 func (i *Instance) Take(bytes int64) bool {
-	if !i.module.memoryBudget.reserve(bytes) {
+	if !i.claim(hostClaim, bytes).acquire(nil) {
 		return false
 	}
 	i.heapReservedBytes += bytes
@@ -79,14 +79,14 @@ func (i *Instance) releaseHeapReservations() {
 	if i.stackReservedBytes > 0 {
 		// The allowance for a large frame is often unused. Stacks that stayed small are kept for the next request.
 		if size := i.doubledStackBytes(); size > 0 && size <= unmeteredStackBytes {
-			i.module.memoryBudget.release(i.stackReservedBytes)
+			i.module.memoryAccount.release(i.stackReservedBytes)
 			i.stackReservedBytes = 0
 		} else {
 			clear(i.exportedFuncs)
 		}
 	}
 	if heap := i.stackReservedBytes + i.heapReservedBytes; heap > 0 {
-		i.module.memoryBudget.releaseAfterGC(heap)
+		i.module.memoryAccount.releaseAfterGC(heap)
 		i.stackReservedBytes, i.heapReservedBytes, i.memory.hostReservedBytes = 0, 0, 0
 	}
 }
@@ -101,20 +101,20 @@ func gcDelay() time.Duration {
 }
 
 // releaseAfterGC returns n bytes of unreferenced Go heap to the budget after they have been released to the OS.
-func (b *memoryBudget) releaseAfterGC(n int64) {
-	node := b.parent
+func (a *memoryAccount) releaseAfterGC(n int64) {
+	node := a.budget
 	node.mu.Lock()
 	defer node.mu.Unlock()
 	if len(node.awaitingGC) == 0 {
 		time.AfterFunc(gcDelay(), node.collectGarbage)
 	}
-	node.awaitingGC[b] += n
+	node.awaitingGC[a] += n
 }
 
 func (b *memoryBudget) collectGarbage() {
 	b.mu.Lock()
 	dead := b.awaitingGC
-	b.awaitingGC = map[*memoryBudget]int64{}
+	b.awaitingGC = map[*memoryAccount]int64{}
 	b.mu.Unlock()
 	debug.FreeOSMemory()
 	for share, n := range dead {

@@ -34,8 +34,7 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 		t.Fatal(err)
 	}
 	defer img.close()
-	b := newMemoryBudget(1<<30, func(int64) {}, func(int64) {})
-	m, err := newLinearMemory(1<<26, 0, b)
+	m, err := newLinearMemory(1<<26, 0, func(int64) bool { return true })
 	if err != nil {
 		t.Fatal(err)
 	}

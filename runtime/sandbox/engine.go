@@ -12,10 +12,10 @@
 //
 // All guest memory, including images, comes from one budget, of which a module may use three quarters. What modules
 // share is held and charged once: equal machine code, and the unchanged pages of a language engine (see memoryImage). A
-// running instance is charged for its whole memory, and an idle one for its private pages. Idle instances are evicted
-// when memory is needed.
+// running instance is charged for its whole memory, and an idle or waiting one for its private pages. Idle instances are
+// evicted when memory is needed, and then modules above their fair share give way (see memoryBudget).
 //
-// The package starts no goroutines apart from timers that release idle memory, and a short one that moves a busy
+// The package starts no goroutines apart from timers that release memory, and a short one that moves a busy
 // module's code to huge pages.
 package sandbox
 
@@ -55,6 +55,7 @@ type Engine struct {
 	wasm         wazero.Runtime
 	cache        wazero.CompilationCache // nil if Config.Cache is empty
 	memoryBudget *memoryBudget
+	baseAccount  *memoryAccount // for baseImages
 	scheduler    *timeslice.Scheduler
 
 	dirtyPages *dirtyPageTracker // nil if instances cannot be reset
@@ -87,6 +88,7 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 	}
 	e.freeMappings.Store(e.maxMappings)
 	e.memoryBudget = newMemoryBudget(c.Memory, c.Taken, e.evictIdleInstances)
+	e.baseAccount = e.memoryBudget.newAccount(func() {})
 	defer func() {
 		if err != nil {
 			err = errors.Join(err, e.Close(ctx))

@@ -85,13 +85,15 @@ func (i *Instance) Charge(ctx context.Context, bytes int) {
 func (i *Instance) AddFuel(fuel int64) { i.fuelGranted += fuel }
 
 // Await runs the blocking function f. Other guests may run meanwhile, and the time does not count as guest time.
+// They may also use the memory that this one has not written to, so f should write little to it. If the guest cannot get that
+// memory back, it is aborted with ErrMemory.
 func (i *Instance) Await(ctx context.Context, f func()) {
 	start := time.Now()
 	heldSlice := i.turn.Held()
 	i.releaseTimeSlice()
 	func() {
 		defer func() { i.blockedTime += time.Since(start) }() // f may panic to abort the guest
-		f()
+		i.waitSuspended(ctx, f)
 	}()
 	if heldSlice {
 		i.awaitTimeSlice(ctx)
@@ -99,7 +101,10 @@ func (i *Instance) Await(ctx context.Context, f func()) {
 }
 
 // Yield releases the guest's time slice. Call it after the guest has returned, before waiting for anything.
-func (i *Instance) Yield() { i.releaseTimeSlice() }
+func (i *Instance) Yield() {
+	i.returned = true
+	i.releaseTimeSlice()
+}
 
 // releaseTimeSlice returns the guest's time slice to the scheduler, if it holds one.
 func (i *Instance) releaseTimeSlice() { i.turn.End() }

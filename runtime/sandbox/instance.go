@@ -3,6 +3,7 @@ package sandbox
 import (
 	"context"
 	"reflect"
+	"sync"
 	"time"
 
 	"github.com/tetratelabs/wazero/api"
@@ -31,26 +32,36 @@ type Instance struct {
 	privateBytes       int64                   // bytes of memory that the instance did not share with its image after the last reset
 	idleSince          time.Time               // when the instance entered the pool
 
+	flatImage *memoryImage // mapped instead of image, or nil; see loadImage
+	mappings  int64        // taken from Engine.freeMappings
+
+	tenancy     tenancy    // guarded by the budget
+	waitMu      sync.Mutex // guards waiting, and the memory's reservation while that is set
+	waiting     bool       // the guest waits for I/O, so another goroutine may suspend it
+	sharedBytes int64      // memory that was not private at the last ReservePrivatePages
+
 	attached  interface{ Close() } // see Attach
 	keptBytes int64                // bytes reserved by Keep
 
 	turn timeslice.Turn
 
 	// State of the current request.
-	fuelLimit             int64         // fuel limit, or 0 for unlimited
-	fuelGranted           int64         // total fuel granted
-	bytesNotChargedAsFuel int           // bytes passed to Charge that do not add up to a unit of fuel yet
-	timeSliceStart        time.Time     // when the current time slice began
-	timeSliceCount        int           // time slices received so far
-	blockedTime           time.Duration // time blocked in host functions or the scheduler
-	schedulerWaitTime     time.Duration // the part of blockedTime spent in the scheduler
+	ctx                   context.Context // for memory.grow, to which wazero passes none
+	returned              bool            // the guest does not run again; see Yield
+	fuelLimit             int64           // fuel limit, or 0 for unlimited
+	fuelGranted           int64           // total fuel granted
+	bytesNotChargedAsFuel int             // bytes passed to Charge that do not add up to a unit of fuel yet
+	timeSliceStart        time.Time       // when the current time slice began
+	timeSliceCount        int             // time slices received so far
+	blockedTime           time.Duration   // time blocked in host functions or the scheduler
+	schedulerWaitTime     time.Duration   // the part of blockedTime spent in the scheduler
 }
 
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
 // unlimited.
 func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
 	i.fuelLimit, i.fuelGranted, i.blockedTime, i.schedulerWaitTime, i.timeSliceCount, i.bytesNotChargedAsFuel = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
-	i.memory.denialReason = ""
+	i.memory.denialReason, i.ctx, i.returned, i.sharedBytes = "", ctx, false, 0
 	if i.mod != nil {
 		i.grantInitialFuel()
 	}
@@ -143,10 +154,12 @@ func (i *Instance) End(clean bool) {
 		i.destroy()
 		return
 	}
-	i.memory.trimReservation(m.peakMemoryBytes.Load())
+	spare := i.memory.trimReservation(m.peakMemoryBytes.Load())
 	if m.options.Isolation == Request {
-		i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)
+		spare += i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)
 	}
+	i.ctx = nil
+	m.memoryAccount.leave(i, spare)
 	m.pool.put(i)
 }
 
@@ -258,4 +271,5 @@ func (i *Instance) destroy() {
 	i.releaseAttached()
 	i.memory.release()
 	i.releaseMappings()
+	i.module.memoryAccount.leave(i, i.memory.reservedBytes)
 }

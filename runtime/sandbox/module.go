@@ -50,7 +50,7 @@ var (
 // Close require exclusive access with no instance in use.
 type Module struct {
 	engine             *Engine
-	memoryBudget       *memoryBudget // the module's share of the engine's budget
+	memoryAccount      *memoryAccount // the module's share of the engine's budget
 	options            Options
 	codeKey            codeKey
 	code               *mappedCode // nil between Sleep and Wake
@@ -61,6 +61,8 @@ type Module struct {
 	image           *memoryImage // initial state of new instances
 	base            *memoryImage // initial memory of Options.LanguageEngine, or nil; it is the image until Prepare
 	pool            instancePool
+	instances       atomic.Int64                           // in use or pooled
+	flatImages      refCounted[*memoryImage, *memoryImage] // by their original
 	closed          bool
 	peakMemoryBytes atomic.Int64 // recent peak memory use, reserved for each new instance
 }
@@ -75,7 +77,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		engine: e, options: o, mutableGlobalNames: w.State,
 		restorable: w.Restorable(),
 	}
-	m.memoryBudget = e.memoryBudget.newModuleShare(func(int64) { m.pool.evictAll() })
+	m.memoryAccount = e.memoryBudget.newAccount(m.pool.evictAll)
 	m.pool.keepsLast = o.LanguageEngine != "" && o.Isolation == Request // Shared instances hold connections.
 	m.options.Memory = min(o.Memory, wasmbin.MaxMemoryBytes) / pageBytes * pageBytes
 	if w.Memory != nil {
@@ -84,7 +86,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 	m.peakMemoryBytes.Store(m.initialMemoryBytes)
 	var err error
 	if o.LanguageEngine == "" {
-		m.image, err = reserveInitialImage(w, m.memoryBudget)
+		m.image, err = reserveInitialImage(w, m.memoryAccount)
 	} else {
 		m.base, err = e.acquireBaseImage(o.LanguageEngine, w)
 		m.image = m.base
@@ -114,7 +116,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if !m.restorable || m.options.Isolation == Fresh {
 		return ErrNoImage
 	}
-	i, err := m.Get()
+	i, err := m.Wait(ctx, true)
 	if err != nil {
 		return err
 	}
@@ -139,7 +141,7 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 		return err
 	}
 	img.takenAfterInit = true
-	if !m.memoryBudget.reserve(img.storedBytes) {
+	if !m.memoryAccount.reserve(img.storedBytes) {
 		img.close()
 		return ErrMemory
 	}
@@ -157,30 +159,50 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 func (m *Module) Started() bool { return m.image.takenAfterInit }
 
 // Get returns a pooled instance or a new one that still needs Start. It fails with ErrMemory or an OS error.
-func (m *Module) Get() (*Instance, error) {
-	if i := m.pool.get(); i != nil {
-		if !i.memory.resume() {
-			i.destroy()
-			return nil, ErrMemory
-		}
-		i.reused = true
-		return i, nil
-	}
-	return m.New()
-}
+func (m *Module) Get() (*Instance, error) { return m.acquire(true, claim.acquireNow) }
 
 // New is like Get, but never returns a pooled instance.
-func (m *Module) New() (*Instance, error) {
-	reserved := m.peakMemoryBytes.Load()
-	if !m.memoryBudget.reserve(reserved) {
+func (m *Module) New() (*Instance, error) { return m.acquire(false, claim.acquireNow) }
+
+// Wait is like Get, or like New if pooled is false, but waits briefly for memory that running instances will release. A
+// module within its fair share also gets the memory of those above theirs; see Instance.OnPreempt.
+func (m *Module) Wait(ctx context.Context, pooled bool) (*Instance, error) {
+	return m.acquire(pooled, func(c claim) bool { return c.acquire(ctx.Done()) })
+}
+
+func (m *Module) acquire(pooled bool, reserve func(claim) bool) (*Instance, error) {
+	if !pooled {
+		return m.newInstance(false, reserve)
+	}
+	i := m.pool.get()
+	if i == nil {
+		return m.newInstance(true, reserve)
+	}
+	if !reserve(i.claim(admitClaim, i.memory.suspendedBytes)) {
+		m.pool.put(i)
 		return nil, ErrMemory
 	}
-	memory, err := newLinearMemory(m.options.Memory, reserved, m.memoryBudget)
+	i.memory.resume()
+	i.reused = true
+	return i, nil
+}
+
+func (m *Module) newInstance(pooled bool, reserve func(claim) bool) (*Instance, error) {
+	i, reserved := &Instance{module: m, image: m.image}, m.peakMemoryBytes.Load()
+	if !reserve(i.claim(admitClaim, reserved)) {
+		return nil, ErrMemory
+	}
+	if pooled {
+		if idle := m.exchangeForPooled(i, reserved); idle != nil {
+			return idle, nil
+		}
+	}
+	memory, err := newLinearMemory(m.options.Memory, reserved, i.reserveGrowth)
 	if err != nil {
-		m.memoryBudget.release(reserved)
+		m.memoryAccount.leave(i, reserved)
 		return nil, err
 	}
-	i := &Instance{module: m, image: m.image, memory: memory}
+	i.memory = memory
 	if err := i.loadImage(); err != nil {
 		i.destroy()
 		return nil, err
@@ -190,6 +212,29 @@ func (m *Module) New() (*Instance, error) {
 		return nil, fmt.Errorf("allocate %d KiB of memory: %s", m.initialMemoryBytes>>10, memory.denialReason)
 	}
 	return i, nil
+}
+
+// exchangeForPooled passes the reservation of an instance without memory to a pooled one, and returns that or nil. A wait for
+// memory usually ends because an instance has become idle.
+func (m *Module) exchangeForPooled(unused *Instance, reserved int64) *Instance {
+	i := m.pool.get()
+	if i == nil {
+		return nil
+	}
+	spare := reserved - i.memory.suspendedBytes
+	if spare < 0 {
+		m.pool.put(i)
+		return nil
+	}
+	i.memory.resume()
+	i.reused = true
+	a := m.memoryAccount
+	a.budget.mu.Lock()
+	a.enter(i)
+	a.setRunning(i, true)
+	a.budget.mu.Unlock()
+	a.leave(unused, spare)
+	return i
 }
 
 // updatePeak updates how much memory is reserved for each new instance. The amount rises immediately and decays by a
@@ -234,7 +279,7 @@ func (m *Module) Close() {
 func (m *Module) releaseImage() {
 	if m.image != m.base {
 		m.image.close()
-		m.memoryBudget.release(m.image.storedBytes)
+		m.memoryAccount.release(m.image.storedBytes)
 	}
 }
 

@@ -9,42 +9,32 @@ func (i *Instance) RenewFuel(fuel uint64) {
 	i.timeSliceCount = 1
 }
 
-// Reserved returns the bytes of the memory budget that the instance holds.
+// Reserved returns the bytes of the memory budget that the instance holds, without those that the last
+// ReservePrivatePages released.
 func (i *Instance) Reserved() int64 {
-	return i.memory.reservedBytes + i.heapReservedBytes + i.stackReservedBytes + i.keptBytes
+	i.waitMu.Lock()
+	defer i.waitMu.Unlock()
+	return i.memory.reservedBytes + i.memory.suspendedBytes - i.sharedBytes + i.heapReservedBytes + i.stackReservedBytes + i.keptBytes
 }
 
 // Reserved returns the bytes of the memory budget that the module and its instances hold.
-func (m *Module) Reserved() int64 { return m.memoryBudget.totalBytes - m.memoryBudget.freeBytes() }
+func (m *Module) Reserved() int64 { return m.memoryAccount.heldBytes() }
 
 // Reserve takes bytes from the module's share of the memory budget until Release, and reports whether they were
 // available. Both methods may be called after Close.
-func (m *Module) Reserve(bytes int64) bool { return m.memoryBudget.reserve(bytes) }
+func (m *Module) Reserve(bytes int64) bool { return m.memoryAccount.reserve(bytes) }
 
 // Release returns bytes that Reserve has taken.
-func (m *Module) Release(bytes int64) { m.memoryBudget.release(bytes) }
+func (m *Module) Release(bytes int64) { m.memoryAccount.release(bytes) }
 
-// ReservePrivatePages sets the instance's reservation to the pages that it does not share with its image. The guest can write
-// to further pages unnoticed, so the caller repeats it. If the budget has no room for those, the reservation stays.
+// ReservePrivatePages sets the instance's reservation to the pages that it does not share with its image, until the end of
+// the next Await. If the guest has written to further pages before that, and the budget has no room, the reservation stays.
 func (i *Instance) ReservePrivatePages() {
-	m, t := i.memory, i.module.engine.dirtyPages
-	if t == nil || !i.image.takenAfterInit {
-		return
+	if m := i.memory; m.suspendedBytes > 0 && i.claim(wakeClaim, m.suspendedBytes).acquireNow() {
+		m.resume()
 	}
-	b, err := m.space.grow(m.size)
-	if err != nil {
-		return
-	}
-	private, err := t.privateBytes(b)
-	if err != nil {
-		return
-	}
-	total := m.reservedBytes + m.suspendedBytes
-	held := min(private+idleInstanceOverheadBytes, total)
-	if more := held - m.reservedBytes; more > 0 && !m.budget.reserve(more) {
-		return
-	} else if more < 0 {
-		m.budget.release(-more)
-	}
-	m.reservedBytes, m.suspendedBytes = held, total-held
+	i.waitMu.Lock()
+	defer i.waitMu.Unlock()
+	i.suspend()
+	i.sharedBytes = i.memory.suspendedBytes
 }

@@ -87,19 +87,19 @@ func (m *Module) releaseCode() {
 
 // acquireBaseImage returns the initial memory of a language engine, which is charged once to the node's budget.
 func (e *Engine) acquireBaseImage(key string, w *wasmbin.Rewritten) (*memoryImage, error) {
-	return e.baseImages.acquire(key, func() (*memoryImage, error) { return reserveInitialImage(w, e.memoryBudget) })
+	return e.baseImages.acquire(key, func() (*memoryImage, error) { return reserveInitialImage(w, e.baseAccount) })
 }
 
 // releaseBaseImage undoes acquireBaseImage.
 func (e *Engine) releaseBaseImage(key string, img *memoryImage) {
 	if e.baseImages.release(key) {
 		img.close()
-		e.memoryBudget.release(img.storedBytes)
+		e.baseAccount.release(img.storedBytes)
 	}
 }
 
-// reserveInitialImage builds an image from a module's data segments and charges it to a budget.
-func reserveInitialImage(w *wasmbin.Rewritten, b *memoryBudget) (*memoryImage, error) {
+// reserveInitialImage builds an image from a module's data segments and charges it to an account.
+func reserveInitialImage(w *wasmbin.Rewritten, b *memoryAccount) (*memoryImage, error) {
 	img, err := imageFromDataSegments(w)
 	if err != nil {
 		return nil, err

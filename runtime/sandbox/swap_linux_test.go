@@ -32,7 +32,7 @@ func TestMemoryResetRestoresWrittenPagesThatWereSwappedOut(t *testing.T) {
 	defer img.close()
 	for name, written := range map[string]func(uint64, int64, func(int64, int64)) error{"scan": tracker.scanDirtyPages, "read": tracker.readDirtyPages} {
 		tracker.forEachDirtyRange = written
-		m, err := newLinearMemory(1<<26, 0, newMemoryBudget(1<<30, func(int64) {}, func(int64) {}))
+		m, err := newLinearMemory(1<<26, 0, func(int64) bool { return true })
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -64,7 +64,7 @@ func (c *Call) readRequestBody(buf []byte) uint64 {
 			if c.Answer.Waits() { // the client may wait for this output before sending more
 				c.Must(c.Answer.Flush())
 			}
-			n, err = c.Request.Body.Read(buf)
+			n, err = c.Request.Body.Read(buf[:min(len(buf), abi.MaxAwaitedRead)])
 		})
 		if c.features&featureBufferRequest != 0 {
 			if int64(len(c.bufferedRequestBody)+n) > c.Limits.Buffer {

@@ -104,7 +104,13 @@ func (c *Call) Serve(ctx context.Context, export func(name string) api.Function,
 
 // runNextHandler runs the next handler. If the handler panics, the panic value is returned as panicValue.
 func (c *Call) runNextHandler(ctx context.Context, next http.Handler) (panicValue any, err error) {
-	defer func() { panicValue = recover() }()
+	served := false
+	defer func() {
+		panicValue = recover()
+		if aborted, ok := panicValue.(error); ok && served { // Await has aborted the guest.
+			panicValue, err = nil, aborted
+		}
+	}()
 	r := c.Request.WithContext(ctx)
 	if c.headerCopied {
 		r.Header = c.requestHeader.Map()
@@ -114,7 +120,10 @@ func (c *Call) runNextHandler(ctx context.Context, next http.Handler) (panicValu
 	}
 	c.setBodyForNextHandler(r)
 	w := c.Answer.Next()
-	c.Await(func() { next.ServeHTTP(w, r) })
+	c.Await(func() {
+		next.ServeHTTP(w, r)
+		served = true
+	})
 	if err := w.Close(); err != nil {
 		return nil, fmt.Errorf("next handler: %w", err)
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
+	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/hostmodule"
 )
 
@@ -180,7 +181,7 @@ func (c *Call) hostRead(ctx context.Context, mod api.Module, s []uint64) {
 	buf := c.Room(mod, uint32(s[1]), min(limit, math.MaxInt32))
 	n, err := 0, error(nil)
 	if x.streams == nil {
-		c.Await(func() { n, err = x.read(buf) })
+		c.Await(func() { n, err = x.read(buf[:min(len(buf), abi.MaxAwaitedRead)]) })
 	} else if n, err = x.streams.read(buf); n == 0 && err == nil {
 		s[0] = api.EncodeI32(wouldBlock)
 		return

@@ -1,0 +1,69 @@
+package runtime
+
+import (
+	"context"
+	"errors"
+
+	"github.com/perigee-edge/perigee/runtime/sandbox"
+)
+
+// errPreempted ends a request whose memory another function needs.
+var errPreempted error = &GuestError{
+	Kind:   GuestMemory,
+	Limit:  LimitNodeMemory,
+	Detail: "ended to free memory for other functions, because this function holds more than its share of the node's memory budget",
+}
+
+// getInstance returns an instance, which is new unless pooled is true. If memory is short, it first drops idle resident
+// instances, and then waits for working ones.
+func (r *Runtime) getInstance(ctx context.Context, rev *revision, pooled bool) (*sandbox.Instance, error) {
+	get := rev.module.New
+	if pooled {
+		get = rev.module.Get
+	}
+	for {
+		i, err := get()
+		if !errors.Is(err, sandbox.ErrMemory) {
+			return i, err
+		}
+		if !r.dropIdleResident(func(s *resident) bool { return s.yieldsTo(rev) }) && !r.dropOversizedResident(rev) {
+			return rev.module.Wait(ctx, pooled)
+		}
+	}
+}
+
+// yieldsTo reports whether an idle instance may be dropped for a revision. It loses its variables, so an overloaded function
+// must not drop those of its neighbours while they hold little.
+func (s *resident) yieldsTo(rev *revision) bool {
+	little := int64(s.runtime.config.MemoryBudget) / 8
+	return s.rev == rev || rev.module.Reserved() <= little || s.runtime.residents.bytes.Load()-rev.residentBytes.Load() > little
+}
+
+// dropOversizedResident ends a revision's least recently used instance if those have grown beyond half of the memory.
+// They could otherwise keep its requests out for days.
+func (r *Runtime) dropOversizedResident(rev *revision) bool {
+	if rev.residentBytes.Load() <= int64(r.config.MemoryBudget)/2 {
+		return false
+	}
+	var oldest *resident
+	for _, s := range r.residents.list() {
+		if s.rev == rev && (oldest == nil || s.lastEvent.Load() < oldest.lastEvent.Load()) {
+			oldest = s
+		}
+	}
+	return oldest != nil && oldest.drop()
+}
+
+// preempt ends the request and its background work. Any goroutine may call it.
+func (q *invocation) preempt() {
+	if q.background != nil {
+		q.background.end(errPreempted)
+	}
+	q.abortRequest(errPreempted)
+}
+
+// preempt ends the instance and closes its sockets.
+func (s *resident) preempt() {
+	s.rev.countMemoryRefusal()
+	go s.drop()
+}
