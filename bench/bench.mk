@@ -177,7 +177,7 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter$$' -v ./runtime | $(FIGURES)
 
 .PHONY: bench-neighbours
-bench-neighbours: bin/perigee ## functions beside an overloaded one, in JavaScript, Python and Go (Linux); ONLY=row,language selects
+bench-neighbours: bin/perigee bin/realtime/node_modules/workerd ## functions beside an overloaded one, in JavaScript, Python and Go (Linux); ONLY=row,language selects
 	$(call benchmark,neighbours)
 
 .PHONY: bench-paths

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -53,7 +54,7 @@ func (s *site) offer(ctx context.Context, l load) (o outcome) {
 // get times a request. Any status but 200 is an error.
 func (s *site) get(ctx context.Context, node int, function, path string) (time.Duration, error) {
 	url, host := s.cluster.Gateway(node, function)
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, url+path, nil)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, cmp.Or(s.otherServer, url)+path, nil)
 	if err != nil {
 		return 0, err
 	}

@@ -37,6 +37,7 @@ var (
 func allRows() []row {
 	return slices.Concat(
 		cpuRows(),
+		waitingRows(),
 	)
 }
 

@@ -26,6 +26,7 @@ type site struct {
 	language, dir string
 	origin        string // address of a server that answers /MILLISECONDS after that time
 	cluster       *survive.Cluster
+	otherServer   string // URL that gets the requests instead of the cluster, or ""
 }
 
 // run starts the servers, measures the row and stops them.
