@@ -148,6 +148,9 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	}
 	q.initDuration = time.Since(q.started)
 	err := q.rev.hooks.serve(ctx, q, next)
+	if ctx.Err() != nil && context.Cause(ctx) == errPreempted { // Its canceled calls must not pass for a complete response.
+		return errPreempted
+	}
 	if err == nil {
 		q.settleHostWork()
 		err = i.CheckFuel()
@@ -373,9 +376,6 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	default:
 		guest.Detail, _, _ = strings.Cut(err.Error(), "\n")
 		guest.Detail = strings.TrimSuffix(guest.Detail, " (recovered by wazero)")
-	}
-	if strings.HasSuffix(denied, sandbox.ErrMemory.Error()) {
-		guest.Limit = LimitNodeMemory
 	}
 	if denied != "" {
 		guest.Kind, guest.Detail = GuestMemory, denied+"; then: "+guest.Detail

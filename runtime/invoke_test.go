@@ -73,8 +73,9 @@ func TestRequestsShareNodeMemoryBudget(t *testing.T) {
 	var m Module
 	read := m.Import("http_handler", "read_body", "iii:I")
 	m.Memory(16, 0)
-	// Grow by 24 pages, trap if denied; then wait for the body.
+	// Grow by 24 pages, trap if denied; write to all pages; then wait for the body.
 	handler(&m, Const(24), 0x40, 0, Const(-1), 0x46, 0x04, 0x40, unreachable, 0x0b,
+		Const(0), Const(1), Const(40<<16), 0xfc, 11, 0,
 		Const(0), Const(0), Const(16), Call(read), drop, Const64(0))
 	load(t, r, "f", m.Bytes(), perigee.Limits{})
 	first := hold()

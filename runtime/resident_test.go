@@ -302,7 +302,7 @@ func TestResidentInstancesLeaveMemoryForOrdinaryRequests(t *testing.T) {
 			s, err := f.dial(id, "")
 			if full, ok := errors.AsType[*runtime.Overload](err); ok && full.Limit == runtime.LimitNodeMemory && len(sockets) > 0 {
 				return
-			} else if err != nil || len(sockets) > 200 {
+			} else if err != nil || len(sockets) > 500 {
 				t.Fatalf("after %d sockets: %v", len(sockets), err)
 			}
 			sockets = append(sockets, s)
@@ -312,6 +312,7 @@ func TestResidentInstancesLeaveMemoryForOrdinaryRequests(t *testing.T) {
 	t.Logf("%d sockets fit", len(sockets))
 	f.expect("single", "idle", "/count", "2") // One function's sockets leave room for others.
 	fill("other")
+	sockets = append(sockets, f.mustDial("single", "")) // A function below its share still gets an instance.
 	f.expect("plain", "", "/count", "1")
 	connected.expect("count", "2")
 	for _, s := range sockets {

@@ -1,0 +1,51 @@
+package runtime_test
+
+import (
+	"errors"
+	"net/http"
+	"net/http/httptest"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+func TestFunctionAboveItsShareLosesRequestToOneBelow(t *testing.T) {
+	r := open(t, runtime.Config{MemoryBudget: 16 * perigee.MiB, DisableLimit: true})
+	for id, mib := range map[perigee.RevisionID]int{"large": 11, "medium": 4, "small": 2} {
+		var m Module
+		m.Memory(mib*16, 0)
+		handler(&m, Const(0), Const(1), Const(mib<<20), 0xfc, 11, 0, Const64(1)) // fills its memory, and calls the next handler
+		load(t, r, id, m.Bytes(), perigee.Limits{})
+	}
+	release := make(chan struct{})
+	start := func(id perigee.RevisionID) <-chan error {
+		entered, result := make(chan struct{}), make(chan error, 1)
+		go func() {
+			_, err := r.Invoke(t.Context(), id, httptest.NewRecorder(), get("/"), http.HandlerFunc(func(_ http.ResponseWriter, req *http.Request) {
+				close(entered)
+				select {
+				case <-release:
+				case <-req.Context().Done():
+				}
+			}))
+			result <- err
+		}()
+		select {
+		case <-entered:
+		case err := <-result:
+			t.Fatalf("%s: %v", id, err)
+		}
+		return result
+	}
+	large, medium, small := start("large"), start("medium"), start("small")
+	close(release)
+	err := <-large
+	if guest, ok := errors.AsType[*runtime.GuestError](err); !ok || guest.Limit != runtime.LimitNodeMemory {
+		t.Errorf("the function above its share ended with %v", err)
+	}
+	if err := errors.Join(<-medium, <-small); err != nil {
+		t.Error(err)
+	}
+}
