@@ -27,7 +27,7 @@ func (r *Runtime) DropIdleResident() bool {
 }
 
 // DropOldestResident frees memory as if residents had outgrown their share.
-func (r *Runtime) DropOldestResident() { r.residents.leastRecentlyUsed().drop() }
+func (r *Runtime) DropOldestResident() { r.residents.list()[0].drop() }
 
 // MakeUnused backdates the last event of a single instance.
 func (r *Runtime) MakeUnused(key string) {
