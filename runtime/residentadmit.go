@@ -30,20 +30,27 @@ func (r *Runtime) acquireSingleInstance(ctx context.Context, rev *revision, w ht
 // deploy or a failover, so their handshakes wait for each other.
 func (r *Runtime) acquireHandshakeInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (*sandbox.Instance, error) {
 	i, err := r.acquireResidentInstance(ctx, rev, w, req, residentBudget.crowded)
-	if err != mailbox.ErrNoMemory || rev.spec.Objects == nil || rev.connectionInstances.Load() == 0 {
+	if !lacksMemory(err) || rev.spec.Objects == nil || rev.connectionInstances.Load() == 0 {
 		return i, r.residentRejection(rev, err)
 	}
 	waiting, cancel := context.WithTimeout(ctx, handshakeWait)
 	defer cancel()
 	if done, timedOut := acquireSemaphore(waiting, rev.handshakeQueue); timedOut == nil {
 		defer done()
-		for err == mailbox.ErrNoMemory && waiting.Err() == nil {
-			if i, err = r.acquireResidentInstance(ctx, rev, w, req, residentBudget.crowded); err == mailbox.ErrNoMemory {
+		for lacksMemory(err) && waiting.Err() == nil {
+			if i, err = r.acquireResidentInstance(ctx, rev, w, req, residentBudget.crowded); lacksMemory(err) {
 				time.Sleep(handshakePoll)
 			}
 		}
 	}
 	return i, r.residentRejection(rev, err)
+}
+
+// lacksMemory reports whether the budget of residents or that of the node has refused an instance. Waiting instances fill the
+// latter for a moment when they all wake, as they do when their sockets close.
+func lacksMemory(err error) bool {
+	overload, ok := errors.AsType[*Overload](err)
+	return err == mailbox.ErrNoMemory || ok && overload.Limit == LimitNodeMemory
 }
 
 // residentRejection turns the failure of admitResident into an Overload.
