@@ -1,5 +1,7 @@
 package component
 
+import "github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+
 // Opcodes of the canonical ABI definitions in a component's canon section.
 const (
 	canonLift = iota
@@ -13,17 +15,17 @@ const (
 type canonOptions struct{ realloc, postReturn *coreDefinition }
 
 // readCanonDef reads a canonical definition, which lifts a core function to a component function or lowers one.
-func (s *componentScope) readCanonDef(r *reader, _ int) {
-	start := r.pos
-	switch kind := r.byte(); kind {
+func (s *componentScope) readCanonDef(r *wasmbin.Reader, _ int) {
+	start := r.Pos
+	switch kind := r.Byte(); kind {
 	case canonLift:
-		r.byte()
+		r.Byte()
 		core := s.readDefinedFunc(r)
 		o := s.readCanonOptions(r)
-		r.u32() // type index
+		r.U32() // type index
 		s.addItem(sortFunc, componentItem{liftedFunc: &liftedFunc{coreFunc: core, postReturn: o.postReturn}})
 	case canonLower:
-		r.byte()
+		r.Byte()
 		f := readIndexAndLookUp(r, s.itemsBySort[sortFunc], "function")
 		h := &hostFunc{iface: f.iface, name: f.name, realloc: s.readCanonOptions(r).realloc}
 		switch {
@@ -46,12 +48,12 @@ func (s *componentScope) readCanonDef(r *reader, _ int) {
 	}
 }
 
-func (s *componentScope) readCanonOptions(r *reader) (o canonOptions) {
-	for n := r.readCount(); n > 0; n-- {
-		switch kind := r.byte(); kind {
+func (s *componentScope) readCanonOptions(r *wasmbin.Reader) (o canonOptions) {
+	for n := r.Count(); n > 0; n-- {
+		switch kind := r.Byte(); kind {
 		case 0: // UTF-8
 		case 1, 2:
-			panicInvalid(r.pos, "encoding", "the component encodes strings as UTF-16; build it with UTF-8")
+			panicInvalid(r.Pos, "encoding", "the component encodes strings as UTF-16; build it with UTF-8")
 		case 3:
 			readIndexAndLookUp(r, s.coreDefsByKind[2], "memory")
 		case 4:
@@ -59,19 +61,19 @@ func (s *componentScope) readCanonOptions(r *reader) (o canonOptions) {
 		case 5:
 			o.postReturn = s.readDefinedFunc(r)
 		case 6, 7:
-			panicInvalid(r.pos, "async", "the component uses the asynchronous ABI of WASI 0.3; %s", rebuildForWASI2Hint)
+			panicInvalid(r.Pos, "async", "the component uses the asynchronous ABI of WASI 0.3; %s", rebuildForWASI2Hint)
 		default:
-			panicInvalid(r.pos, "option", "the canonical option 0x%02x is unknown", kind)
+			panicInvalid(r.Pos, "option", "the canonical option 0x%02x is unknown", kind)
 		}
 	}
 	return o
 }
 
 // readDefinedFunc reads a core function index and rejects host functions.
-func (s *componentScope) readDefinedFunc(r *reader) *coreDefinition {
+func (s *componentScope) readDefinedFunc(r *wasmbin.Reader) *coreDefinition {
 	d := readIndexAndLookUp(r, s.coreDefsByKind[0], "core function")
 	if d.host != nil {
-		panicInvalid(r.pos, "link", "expected a function defined by the component, but found a host function")
+		panicInvalid(r.Pos, "link", "expected a function defined by the component, but found a host function")
 	}
 	return d
 }

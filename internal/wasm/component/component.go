@@ -19,6 +19,7 @@
 package component
 
 import (
+	"fmt"
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
@@ -69,7 +70,7 @@ func Link(b []byte, provided func(iface, name string) bool) (out *Linked, err er
 	}
 	l := &linker{hostProvides: provided, remainingItems: maxComponentItems, remainingCodeBytes: maxCodeBytes}
 	root := &componentScope{linker: l}
-	exports := root.instantiate(reader{b: b, pos: preambleSize, end: len(b)}, 0)
+	exports := root.instantiate(wasmbin.Reader{Data: b, Pos: preambleSize, End: len(b)}, 0)
 	if e := exports[engineInitializeExport]; e.liftedFunc != nil {
 		l.initializeFunc, l.initializePostReturn = e.liftedFunc.coreFunc, e.liftedFunc.postReturn
 	}
@@ -98,4 +99,9 @@ func findHandler(exports map[string]componentItem) (handle, post *coreDefinition
 	}
 	panicInvalid(0, "handler", "a function must export %s@0.2, but this component exports %s", handlerInterface, formatNameList(names))
 	return nil, nil
+}
+
+// panicInvalid reports an error as wasmbin.Reader does.
+func panicInvalid(at int, rule, format string, args ...any) {
+	panic(&wasmbin.Error{Rule: rule, Offset: at, Detail: fmt.Sprintf(format, args...)})
 }

@@ -8,30 +8,30 @@ import (
 
 // evalConstExpr evaluates a constant expression and returns it as one instruction, without the end opcode. Shared
 // libraries compute their base addresses from imported globals, but the linked module imports only functions.
-func (l *linker) evalConstExpr(m *moduleInstance, r *reader) encoder {
-	var stack []encoder
+func (l *linker) evalConstExpr(m *moduleInstance, r *wasmbin.Reader) wasmbin.Encoder {
+	var stack []wasmbin.Encoder
 	for {
 		c := readConstInstruction(r)
-		arg := reader{b: c, pos: 1, end: len(c)}
+		arg := wasmbin.Reader{Data: c, Pos: 1, End: len(c)}
 		switch c[0] {
 		case opEnd:
 			if len(stack) != 1 {
-				panicInvalid(r.pos, "const-expr", "a constant expression produces %d values instead of one", len(stack))
+				panicInvalid(r.Pos, "const-expr", "a constant expression produces %d values instead of one", len(stack))
 			}
 			return stack[0]
 		case opGlobalGet:
-			d := m.lookupDef(wasmbin.Global, arg.u32())
+			d := m.lookupDef(wasmbin.Global, arg.U32())
 			if d.owner.globals[d.index].evaluatedInit == nil {
-				panicInvalid(r.pos, "const-expr", "a constant expression refers to an uninitialized global")
+				panicInvalid(r.Pos, "const-expr", "a constant expression refers to an uninitialized global")
 			}
 			stack = append(stack, d.owner.globals[d.index].evaluatedInit)
 		case 0xd2: // ref.func
-			out := encoder{0xd2}
-			out.u32(l.outputIndex(wasmbin.Func, m.lookupDef(wasmbin.Func, arg.u32())))
+			out := wasmbin.Encoder{0xd2}
+			out.U32(l.outputIndex(wasmbin.Func, m.lookupDef(wasmbin.Func, arg.U32())))
 			stack = append(stack, out)
 		case 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e:
 			if len(stack) < 2 {
-				panicInvalid(r.pos, "const-expr", "a constant expression is missing an operand")
+				panicInvalid(r.Pos, "const-expr", "a constant expression is missing an operand")
 			}
 			n := len(stack) - 2
 			stack = append(stack[:n], foldConstants(c[0], stack[n], stack[n+1]))
@@ -42,7 +42,7 @@ func (l *linker) evalConstExpr(m *moduleInstance, r *reader) encoder {
 }
 
 // foldConstants adds, subtracts or multiplies two constants.
-func foldConstants(op byte, a, b encoder) encoder {
+func foldConstants(op byte, a, b wasmbin.Encoder) wasmbin.Encoder {
 	x, y := decodeIntConst(a), decodeIntConst(b)
 	switch op {
 	case 0x6a, 0x7c:
@@ -55,7 +55,7 @@ func foldConstants(op byte, a, b encoder) encoder {
 	if a[0] == opI32Const {
 		x = int64(int32(x))
 	}
-	out := encoder{a[0]}
+	out := wasmbin.Encoder{a[0]}
 	for x < -64 || x > 63 {
 		out = append(out, byte(x)|0x80)
 		x >>= 7
@@ -64,7 +64,7 @@ func foldConstants(op byte, a, b encoder) encoder {
 }
 
 // decodeIntConst returns the value of an i32.const or i64.const.
-func decodeIntConst(c encoder) int64 {
+func decodeIntConst(c wasmbin.Encoder) int64 {
 	if c[0] != opI32Const && c[0] != opI64Const {
 		panicInvalid(0, "const-expr", "a constant expression has a non-integer operand")
 	}

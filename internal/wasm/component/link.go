@@ -62,21 +62,21 @@ func (l *linker) buildLinkedModule(handle, post *coreDefinition) *Linked {
 	exports := l.buildExportSection(handle, post)
 	start := l.addStartFunction()
 
-	out := append(make(encoder, 0, len(l.codeSection.items)+len(data.items)+len(elements.items)+1<<20), "\x00asm\x01\x00\x00\x00"...)
-	out.appendSection(secType, l.typeSection)
-	out.appendSection(secImport, l.importSection)
-	out.appendSection(secFunction, l.functionSection)
-	out.appendSection(secTable, tables)
-	out.appendSection(secMemory, memories)
-	out.appendSection(secGlobal, l.globalSection)
-	out.appendSection(secExport, exports)
-	out.appendIntegerSection(secStart, start)
-	out.appendSection(secElement, elements)
+	out := append(make(wasmbin.Encoder, 0, len(l.codeSection.items)+len(data.items)+len(elements.items)+1<<20), "\x00asm\x01\x00\x00\x00"...)
+	appendSection(&out, wasmbin.SectionType, l.typeSection)
+	appendSection(&out, wasmbin.SectionImport, l.importSection)
+	appendSection(&out, wasmbin.SectionFunction, l.functionSection)
+	appendSection(&out, wasmbin.SectionTable, tables)
+	appendSection(&out, wasmbin.SectionMemory, memories)
+	appendSection(&out, wasmbin.SectionGlobal, l.globalSection)
+	appendSection(&out, wasmbin.SectionExport, exports)
+	appendIntegerSection(&out, wasmbin.SectionStart, start)
+	appendSection(&out, wasmbin.SectionElement, elements)
 	if data.count > 0 {
-		out.appendIntegerSection(secDataCount, &data.count)
+		appendIntegerSection(&out, wasmbin.SectionDataCount, &data.count)
 	}
-	out.appendSection(secCode, l.codeSection)
-	out.appendSection(secData, data)
+	appendSection(&out, wasmbin.SectionCode, l.codeSection)
+	appendSection(&out, wasmbin.SectionData, data)
 	return &Linked{Module: out, MissingImports: l.missingImports}
 }
 
@@ -135,8 +135,8 @@ func (l *linker) assignIndices() (base [4]uint32) {
 		base[wasmbin.Func] += uint32(len(m.funcTypeIndices))
 		base[wasmbin.Table] += uint32(len(m.tables))
 		base[wasmbin.Global] += uint32(len(m.globals))
-		data += m.sectionItemCount(secData)
-		elements += m.sectionItemCount(secElement)
+		data += m.sectionItemCount(wasmbin.SectionData)
+		elements += m.sectionItemCount(wasmbin.SectionElement)
 	}
 	return base
 }
@@ -152,8 +152,8 @@ func (l *linker) addGlobals(m *moduleInstance) {
 
 // sectionItemCount returns how many items a section has.
 func (m *moduleInstance) sectionItemCount(id int) uint32 {
-	if r := m.sections[id]; r.pos < r.end {
-		return r.u32()
+	if r := m.sections[id]; r.Pos < r.End {
+		return r.U32()
 	}
 	return 0
 }
@@ -178,52 +178,52 @@ func (l *linker) internType(t []byte) uint32 {
 
 // addElements copies a module's element segments, giving active ones an explicit table index.
 func (l *linker) addElements(out *itemVector, m *moduleInstance) {
-	m.forEachItem(secElement, func(r *reader) {
+	m.forEachItem(wasmbin.SectionElement, func(r *wasmbin.Reader) {
 		e := out.beginItem()
-		flags := r.u32()
+		flags := r.U32()
 		active, expressions := flags&1 == 0, flags&4 != 0
 		if active {
-			e.u32(flags | 2)
+			e.U32(flags | 2)
 			table := uint32(0)
 			if flags&2 != 0 {
-				table = r.u32()
+				table = r.U32()
 			}
-			e.u32(l.outputIndex(wasmbin.Table, m.lookupDef(wasmbin.Table, table)))
+			e.U32(l.outputIndex(wasmbin.Table, m.lookupDef(wasmbin.Table, table)))
 			*e = append(append(*e, l.evalConstExpr(m, r)...), opEnd)
 		} else {
-			e.u32(flags)
+			e.U32(flags)
 		}
 		kind := byte(0) // the default element kind, funcref
 		if flags&3 != 0 {
-			kind = r.byte()
+			kind = r.Byte()
 		} else if expressions {
 			kind = byte(wasmbin.FuncRef)
 		}
 		*e = append(*e, kind)
-		n := r.u32()
-		e.u32(n)
+		n := r.U32()
+		e.U32(n)
 		for range n {
 			if expressions {
 				*e = append(append(*e, l.evalConstExpr(m, r)...), opEnd)
 			} else {
-				e.u32(l.outputIndex(wasmbin.Func, m.lookupDef(wasmbin.Func, r.u32())))
+				e.U32(l.outputIndex(wasmbin.Func, m.lookupDef(wasmbin.Func, r.U32())))
 			}
 		}
 	})
 }
 
 func (l *linker) addData(out *itemVector, m *moduleInstance) {
-	m.forEachItem(secData, func(r *reader) {
+	m.forEachItem(wasmbin.SectionData, func(r *wasmbin.Reader) {
 		e := out.beginItem()
-		flags := r.u32()
+		flags := r.U32()
 		if flags == 2 {
-			r.u32() // memory index
+			r.U32() // memory index
 		}
-		e.u32(flags & 1)
+		e.U32(flags & 1)
 		if flags != 1 {
 			*e = append(append(*e, l.evalConstExpr(m, r)...), opEnd)
 		}
-		e.name(r.name())
+		e.AppendName(r.RawName())
 	})
 }
 
@@ -237,12 +237,12 @@ func (l *linker) addCode(m *moduleInstance) {
 		to.Types = append(to.Types, l.internType(t))
 	}
 	for _, t := range m.funcTypeIndices {
-		l.functionSection.beginItem().u32(to.Types[t])
+		l.functionSection.beginItem().U32(to.Types[t])
 	}
-	if n := m.sectionItemCount(secCode); n > 0 {
-		s := m.sections[secCode]
-		size := s.end - s.pos
-		l.codeSection.items = to.AppendRelocatedCode(slices.Grow(l.codeSection.items, size+size/8), s.b[s.pos:s.end]) // the extra eighth allows for indices with longer encodings
+	if n := m.sectionItemCount(wasmbin.SectionCode); n > 0 {
+		s := m.sections[wasmbin.SectionCode]
+		size := s.End - s.Pos
+		l.codeSection.items = to.AppendRelocatedCode(slices.Grow(l.codeSection.items, size+size/8), s.Data[s.Pos:s.End]) // the extra eighth allows for indices with longer encodings
 		l.codeSection.count += n
 	}
 }

@@ -7,24 +7,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
-// The section ids of core modules.
-const (
-	secCustom = iota
-	secType
-	secImport
-	secFunction
-	secTable
-	secMemory
-	secGlobal
-	secExport
-	secStart
-	secElement
-	secCode
-	secData
-	secDataCount
-	numSectionIDs
-)
-
 // hostFunc is an imported function that no core module defines.
 type hostFunc struct {
 	iface, name    string
@@ -45,7 +27,7 @@ type coreDefinition struct {
 
 // moduleInstance is an instance of a core module.
 type moduleInstance struct {
-	sections        [numSectionIDs]reader
+	sections        [wasmbin.SectionDataCount + 1]wasmbin.Reader
 	types           [][]byte // encoded function types
 	imports         [4][]*coreDefinition
 	funcTypeIndices []uint32 // type indices of the defined functions
@@ -62,26 +44,26 @@ type moduleInstance struct {
 
 type globalDef struct {
 	typ           []byte
-	initExpr      reader
-	evaluatedInit encoder // evaluated initializer, without the end opcode
+	initExpr      wasmbin.Reader
+	evaluatedInit wasmbin.Encoder // evaluated initializer, without the end opcode
 }
 
 // instantiate parses a core module, resolves its imports from args and returns its exports.
-func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports {
-	if l.remainingCodeBytes -= r.end - r.pos; l.remainingCodeBytes < 0 || len(l.modules) == maxCoreInstances {
-		panicInvalid(r.pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxCoreInstances, maxCodeBytes>>20)
+func (l *linker) instantiate(r wasmbin.Reader, args map[string]coreExports) coreExports {
+	if l.remainingCodeBytes -= r.End - r.Pos; l.remainingCodeBytes < 0 || len(l.modules) == maxCoreInstances {
+		panicInvalid(r.Pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxCoreInstances, maxCodeBytes>>20)
 	}
-	if _, err := wasmbin.CheckForLinking(r.b[r.pos:r.end]); err != nil {
+	if _, err := wasmbin.CheckForLinking(r.Data[r.Pos:r.End]); err != nil {
 		var e *wasmbin.Error
 		if errors.As(err, &e) {
-			panicInvalid(r.pos+e.Offset, e.Rule, "%s", e.Detail)
+			panicInvalid(r.Pos+e.Offset, e.Rule, "%s", e.Detail)
 		}
 		panic(err)
 	}
 	m := &moduleInstance{}
-	for r.pos += preambleSize; r.pos < r.end; {
-		id := r.byte()
-		if c := r.subReader(int(r.u32())); id != secCustom {
+	for r.Pos += preambleSize; r.Pos < r.End; {
+		id := r.Byte()
+		if c := r.Sub(r.U32()); id != wasmbin.SectionCustom {
 			m.sections[id] = c
 		}
 	}
@@ -97,75 +79,75 @@ func (l *linker) instantiate(r reader, args map[string]coreExports) coreExports 
 }
 
 // forEachItem calls f for each item of a section.
-func (m *moduleInstance) forEachItem(id int, f func(r *reader)) {
+func (m *moduleInstance) forEachItem(id int, f func(r *wasmbin.Reader)) {
 	r := m.sections[id]
-	if r.pos == r.end {
+	if r.Pos == r.End {
 		return
 	}
-	for n := r.u32(); n > 0; n-- {
+	for n := r.U32(); n > 0; n-- {
 		f(&r)
 	}
 }
 
 func (m *moduleInstance) readTypes() {
-	m.forEachItem(secType, func(r *reader) {
-		from := r.pos
-		r.byte()
-		r.name() // parameter and result lists are length-prefixed bytes, like names
-		r.name()
-		m.types = append(m.types, r.b[from:r.pos])
+	m.forEachItem(wasmbin.SectionType, func(r *wasmbin.Reader) {
+		from := r.Pos
+		r.Byte()
+		r.RawName() // parameter and result lists are length-prefixed bytes, like names
+		r.RawName()
+		m.types = append(m.types, r.Data[from:r.Pos])
 	})
 }
 
 func (m *moduleInstance) resolveImports(args map[string]coreExports) {
-	m.forEachItem(secImport, func(r *reader) {
-		from, name := r.name(), r.name()
-		kind := wasmbin.Kind(r.byte())
+	m.forEachItem(wasmbin.SectionImport, func(r *wasmbin.Reader) {
+		from, name := r.RawName(), r.RawName()
+		kind := wasmbin.Kind(r.Byte())
 		e, ok := args[from][name]
 		if !ok || e.kind != kind {
-			panicInvalid(r.pos, "link", "unresolved import in a core module: %s %q from module %q", kind, name, from)
+			panicInvalid(r.Pos, "link", "unresolved import in a core module: %s %q from module %q", kind, name, from)
 		}
 		switch kind {
 		case wasmbin.Func:
-			if t := m.types[r.u32()]; e.def.host != nil {
+			if t := m.types[r.U32()]; e.def.host != nil {
 				e.def.host.typ = t
 			}
 		case wasmbin.Table:
-			r.byte()
+			r.Byte()
 			readLimits(r)
 		case wasmbin.Memory:
 			readLimits(r)
 		case wasmbin.Global:
-			r.bytes(2)
+			r.Bytes(2)
 		}
 		m.imports[kind] = append(m.imports[kind], e.def)
 	})
 }
 
 // readLimits returns the limits of a table or memory.
-func readLimits(r *reader) []byte {
-	from := r.pos
-	bounded := r.byte() == 1
-	if r.u32(); bounded {
-		r.u32()
+func readLimits(r *wasmbin.Reader) []byte {
+	from := r.Pos
+	bounded := r.Byte() == 1
+	if r.U32(); bounded {
+		r.U32()
 	}
-	return r.b[from:r.pos]
+	return r.Data[from:r.Pos]
 }
 
 func (m *moduleInstance) readDefinitions() {
-	m.forEachItem(secFunction, func(r *reader) { m.funcTypeIndices = append(m.funcTypeIndices, r.u32()) })
-	m.forEachItem(secTable, func(r *reader) { m.tables = append(m.tables, append([]byte{r.byte()}, readLimits(r)...)) })
-	m.forEachItem(secMemory, func(r *reader) { m.memoryLimits = readLimits(r) })
-	m.forEachItem(secGlobal, func(r *reader) {
-		g := globalDef{typ: r.bytes(2), initExpr: *r}
-		for r.b[r.pos] != opEnd {
+	m.forEachItem(wasmbin.SectionFunction, func(r *wasmbin.Reader) { m.funcTypeIndices = append(m.funcTypeIndices, r.U32()) })
+	m.forEachItem(wasmbin.SectionTable, func(r *wasmbin.Reader) { m.tables = append(m.tables, append([]byte{r.Byte()}, readLimits(r)...)) })
+	m.forEachItem(wasmbin.SectionMemory, func(r *wasmbin.Reader) { m.memoryLimits = readLimits(r) })
+	m.forEachItem(wasmbin.SectionGlobal, func(r *wasmbin.Reader) {
+		g := globalDef{typ: r.Bytes(2), initExpr: *r}
+		for r.Data[r.Pos] != opEnd {
 			readConstInstruction(r)
 		}
-		r.pos++
+		r.Pos++
 		m.globals = append(m.globals, g)
 	})
-	if r := m.sections[secStart]; r.pos < r.end {
-		if start := m.lookupDef(wasmbin.Func, r.u32()); !start.hasBody(emptyBody) {
+	if r := m.sections[wasmbin.SectionStart]; r.Pos < r.End {
+		if start := m.lookupDef(wasmbin.Func, r.U32()); !start.hasBody(emptyBody) {
 			m.startFunc = start
 		}
 	}
@@ -181,9 +163,9 @@ func (m *moduleInstance) lookupDef(kind wasmbin.Kind, i uint32) *coreDefinition 
 
 func (m *moduleInstance) readExports() coreExports {
 	out := coreExports{}
-	m.forEachItem(secExport, func(r *reader) {
-		name, kind := r.name(), wasmbin.Kind(r.byte())
-		out[name] = coreExport{kind, m.lookupDef(kind, r.u32())}
+	m.forEachItem(wasmbin.SectionExport, func(r *wasmbin.Reader) {
+		name, kind := r.RawName(), wasmbin.Kind(r.Byte())
+		out[name] = coreExport{kind, m.lookupDef(kind, r.U32())}
 	})
 	return out
 }
@@ -199,32 +181,32 @@ func (d *coreDefinition) hasBody(body []byte) bool {
 	if d.host != nil {
 		return false
 	}
-	r := d.owner.sections[secCode]
-	r.u32()
+	r := d.owner.sections[wasmbin.SectionCode]
+	r.U32()
 	for range d.index {
-		r.bytes(int(r.u32()))
+		r.Bytes(r.U32())
 	}
-	return bytes.Equal(r.bytes(int(r.u32())), body)
+	return bytes.Equal(r.Bytes(r.U32()), body)
 }
 
 // readConstInstruction reads one instruction of a constant and returns it.
-func readConstInstruction(r *reader) []byte {
-	from := r.pos
-	switch op := r.byte(); op {
+func readConstInstruction(r *wasmbin.Reader) []byte {
+	from := r.Pos
+	switch op := r.Byte(); op {
 	case 0x23, 0xd2: // global.get, ref.func
-		r.u32()
+		r.U32()
 	case 0x41, 0x42: // i32.const, i64.const
-		for r.byte() >= 0x80 {
+		for r.Byte() >= 0x80 {
 		}
 	case 0x43: // f32.const
-		r.bytes(4)
+		r.Bytes(4)
 	case 0x44: // f64.const
-		r.bytes(8)
+		r.Bytes(8)
 	case 0xd0: // ref.null
-		r.byte()
+		r.Byte()
 	case 0xfd: // v128.const
-		r.u32()
-		r.bytes(16)
+		r.U32()
+		r.Bytes(16)
 	}
-	return r.b[from:r.pos]
+	return r.Data[from:r.Pos]
 }

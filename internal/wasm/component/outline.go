@@ -17,7 +17,7 @@ import (
 func Outline(b []byte) (outline []byte, code [sha256.Size]byte, err error) {
 	defer recoverError(&err)
 	o := outliner{sha256.New()}
-	outline = o.buildOutline(reader{b: b, end: len(b)}, false, 0)
+	outline = o.buildOutline(wasmbin.Reader{Data: b, End: len(b)}, false, 0)
 	o.codeHash.Sum(code[:0])
 	return outline, code, nil
 }
@@ -26,41 +26,41 @@ type outliner struct{ codeHash hash.Hash }
 
 // hashSection adds a section to the digest, prefixed by its ID and length to keep the encoding unambiguous.
 func (o outliner) hashSection(id byte, b []byte) {
-	e := encoder{id}
-	e.u32(uint32(len(b)))
+	e := wasmbin.Encoder{id}
+	e.U32(uint32(len(b)))
 	o.codeHash.Write(e)
 	o.codeHash.Write(b)
 }
 
 // buildOutline returns the outline of a component or core module.
-func (o outliner) buildOutline(r reader, core bool, depth int) encoder {
+func (o outliner) buildOutline(r wasmbin.Reader, core bool, depth int) wasmbin.Encoder {
 	if depth > maxNestingDepth+1 {
-		panicInvalid(r.pos, "nesting", "components are nested more than %d deep", maxNestingDepth)
+		panicInvalid(r.Pos, "nesting", "components are nested more than %d deep", maxNestingDepth)
 	}
-	out := encoder(bytes.Clone(r.bytes(preambleSize)))
-	for r.pos < r.end {
-		id := r.byte()
-		c := r.subReader(int(r.u32()))
-		content := encoder(c.b[c.pos:c.end])
+	out := wasmbin.Encoder(bytes.Clone(r.Bytes(preambleSize)))
+	for r.Pos < r.End {
+		id := r.Byte()
+		c := r.Sub(r.U32())
+		content := wasmbin.Encoder(c.Data[c.Pos:c.End])
 		switch {
-		case id == secCustom:
+		case id == wasmbin.SectionCustom:
 			continue
 		case !core && (id == sectionModule || id == sectionComponent):
 			o.hashSection(id, nil)
 			content = o.buildOutline(c, id == sectionModule, depth+1)
-			o.hashSection(secCustom, nil) // marks the end of the nested item
-		case core && id == secCode:
+			o.hashSection(wasmbin.SectionCustom, nil) // marks the end of the nested item
+		case core && id == wasmbin.SectionCode:
 			o.hashSection(id, content)
 			content = replaceBodiesWithTraps(c)
-		case core && (id == secGlobal || id == secMemory): // their types need no hashing, because they also appear in the linked outline
-			n := c.u32()
-			o.hashSection(id, encoder{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
-		case core && (id == secData || id == secDataCount):
+		case core && (id == wasmbin.SectionGlobal || id == wasmbin.SectionMemory): // their types need no hashing, because they also appear in the linked outline
+			n := c.U32()
+			o.hashSection(id, wasmbin.Encoder{byte(n), byte(n >> 8), byte(n >> 16), byte(n >> 24)})
+		case core && (id == wasmbin.SectionData || id == wasmbin.SectionDataCount):
 		default:
 			o.hashSection(id, content)
 		}
 		out = append(out, id)
-		out.u32(uint32(len(content)))
+		out.U32(uint32(len(content)))
 		out = append(out, content...)
 	}
 	return out
@@ -73,15 +73,15 @@ const (
 )
 
 // replaceBodiesWithTraps replaces function bodies with traps, except for the stub bodies that Link recognizes.
-func replaceBodiesWithTraps(r reader) (out encoder) {
-	n := r.readCount()
-	out.u32(uint32(n))
+func replaceBodiesWithTraps(r wasmbin.Reader) (out wasmbin.Encoder) {
+	n := r.Count()
+	out.U32(uint32(n))
 	for range n {
-		body := r.bytes(int(r.u32()))
+		body := r.Bytes(r.U32())
 		if !bytes.Equal(body, trapBody) && !bytes.Equal(body, emptyBody) {
 			body = []byte{0, opNop, opUnreachable, opEnd}
 		}
-		out.u32(uint32(len(body)))
+		out.U32(uint32(len(body)))
 		out = append(out, body...)
 	}
 	return out

@@ -42,7 +42,7 @@ type liftedFunc struct{ coreFunc, postReturn *coreDefinition }
 
 // nestedComponent is a nested component's body and its enclosing scope.
 type nestedComponent struct {
-	body  reader
+	body  wasmbin.Reader
 	outer *componentScope
 }
 
@@ -62,48 +62,48 @@ type componentScope struct {
 
 	itemsBySort    [numSorts][]componentItem
 	coreDefsByKind [4][]*coreDefinition // by wasmbin.Kind
-	coreModules    []reader
+	coreModules    []wasmbin.Reader
 	coreInstances  []coreExports
 	lastType       *typeRef
 	exports        map[string]componentItem
 }
 
 // instantiate reads the sections of a component and returns its exports.
-func (s *componentScope) instantiate(r reader, depth int) map[string]componentItem {
+func (s *componentScope) instantiate(r wasmbin.Reader, depth int) map[string]componentItem {
 	if depth > maxNestingDepth {
-		panicInvalid(r.pos, "nesting", "components are nested more than %d deep", maxNestingDepth)
+		panicInvalid(r.Pos, "nesting", "components are nested more than %d deep", maxNestingDepth)
 	}
 	s.exports = map[string]componentItem{}
-	for r.pos < r.end {
-		at := r.pos
-		id := r.byte()
-		c := r.subReader(int(r.u32()))
+	for r.Pos < r.End {
+		at := r.Pos
+		id := r.Byte()
+		c := r.Sub(r.U32())
 		switch id {
 		case sectionModule:
 			s.coreModules = append(s.coreModules, c)
 		case sectionComponent:
-			if len(c.b[c.pos:c.end]) < preambleSize || wasmbin.Sniff(c.b[c.pos:c.end]) != wasmbin.Component {
+			if len(c.Data[c.Pos:c.End]) < preambleSize || wasmbin.Sniff(c.Data[c.Pos:c.End]) != wasmbin.Component {
 				panicInvalid(at, "component", "a nested component has an unknown version")
 			}
-			c.pos += preambleSize
+			c.Pos += preambleSize
 			s.addItem(sortComponent, componentItem{component: &nestedComponent{c, s}})
 		case 0, 3: // custom and core type sections are not needed for linking
 		default:
-			read := map[byte]func(*reader, int){
+			read := map[byte]func(*wasmbin.Reader, int){
 				2: s.readCoreInstance, 5: s.readInstance, 6: s.readAlias, 7: s.recordTypeLocation, 8: s.readCanonDef, 10: s.readImport, 11: s.readExport,
 			}[id]
 			if read == nil {
 				panicInvalid(at, "section", "section %d of a component is not supported", id)
 			}
-			for n := c.readCount(); n > 0; n-- {
+			for n := c.Count(); n > 0; n-- {
 				s.linker.countItemAgainstLimit()
 				read(&c, depth)
 			}
 			if id == 7 {
-				c.pos = c.end
+				c.Pos = c.End
 			}
-			if c.pos != c.end {
-				panicInvalid(c.pos, "section", "section %d has %d unexpected bytes after its content", id, c.end-c.pos)
+			if c.Pos != c.End {
+				panicInvalid(c.Pos, "section", "section %d has %d unexpected bytes after its content", id, c.End-c.Pos)
 			}
 		}
 	}
@@ -115,51 +115,51 @@ func (s *componentScope) addItem(sort byte, i componentItem) {
 }
 
 // readIndexAndLookUp reads an index and returns that element of list, failing if it is out of range.
-func readIndexAndLookUp[T any](r *reader, list []T, kindName string) T {
-	i := r.u32()
+func readIndexAndLookUp[T any](r *wasmbin.Reader, list []T, kindName string) T {
+	i := r.U32()
 	if int64(i) >= int64(len(list)) {
-		panicInvalid(r.pos, "index", "%s index %d is out of range (%d defined)", kindName, i, len(list))
+		panicInvalid(r.Pos, "index", "%s index %d is out of range (%d defined)", kindName, i, len(list))
 	}
 	return list[i]
 }
 
 // readItem reads a reference to a definition: its sort (function, type, instance and so on) and its index.
-func (s *componentScope) readItem(r *reader) (sort byte, i componentItem) {
-	sort = r.byte()
+func (s *componentScope) readItem(r *wasmbin.Reader) (sort byte, i componentItem) {
+	sort = r.Byte()
 	if sort == sortCore {
-		if kind := r.byte(); kind != coreSortModule {
-			panicInvalid(r.pos, "sort", "passing a core definition of kind 0x%02x between components is not supported", kind)
+		if kind := r.Byte(); kind != coreSortModule {
+			panicInvalid(r.Pos, "sort", "passing a core definition of kind 0x%02x between components is not supported", kind)
 		}
-		panicInvalid(r.pos, "composed", "passing core modules between components is not supported")
+		panicInvalid(r.Pos, "composed", "passing core modules between components is not supported")
 	}
 	if sort >= numSorts || sort == sortValue {
-		panicInvalid(r.pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
+		panicInvalid(r.Pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
 	}
 	return sort, readIndexAndLookUp(r, s.itemsBySort[sort], "item")
 }
 
 // readExternName reads the name of an import or export.
-func readExternName(r *reader) string {
-	kind := r.byte()
-	name := r.name()
+func readExternName(r *wasmbin.Reader) string {
+	kind := r.Byte()
+	name := r.RawName()
 	if kind > 2 {
-		panicInvalid(r.pos, "name", "an import or export name has the unknown prefix byte 0x%02x", kind)
+		panicInvalid(r.Pos, "name", "an import or export name has the unknown prefix byte 0x%02x", kind)
 	}
 	if kind == 2 {
-		r.name() // skip the version suffix
+		r.RawName() // skip the version suffix
 	}
 	return name
 }
 
 // readCoreInstance reads a core instance, which either instantiates a module or lists its exports inline.
-func (s *componentScope) readCoreInstance(r *reader, _ int) {
-	if r.byte() == 0 {
+func (s *componentScope) readCoreInstance(r *wasmbin.Reader, _ int) {
+	if r.Byte() == 0 {
 		module := readIndexAndLookUp(r, s.coreModules, "core module")
 		args := map[string]coreExports{}
-		for n := r.readCount(); n > 0; n-- {
-			name := r.name()
-			if sort := r.byte(); sort != coreSortInstance {
-				panicInvalid(r.pos, "sort", "an instantiation argument of a core module has kind 0x%02x, but must be a core instance", sort)
+		for n := r.Count(); n > 0; n-- {
+			name := r.RawName()
+			if sort := r.Byte(); sort != coreSortInstance {
+				panicInvalid(r.Pos, "sort", "an instantiation argument of a core module has kind 0x%02x, but must be a core instance", sort)
 			}
 			args[name] = readIndexAndLookUp(r, s.coreInstances, "core instance")
 		}
@@ -167,11 +167,11 @@ func (s *componentScope) readCoreInstance(r *reader, _ int) {
 		return
 	}
 	made := coreExports{}
-	for n := r.readCount(); n > 0; n-- {
+	for n := r.Count(); n > 0; n-- {
 		s.linker.countItemAgainstLimit()
-		name, kind := r.name(), r.byte()
+		name, kind := r.RawName(), r.Byte()
 		if int(kind) >= len(s.coreDefsByKind) {
-			panicInvalid(r.pos, "sort", "a core instance has an export of the unsupported kind 0x%02x", kind)
+			panicInvalid(r.Pos, "sort", "a core instance has an export of the unsupported kind 0x%02x", kind)
 		}
 		made[name] = coreExport{wasmbin.Kind(kind), readIndexAndLookUp(r, s.coreDefsByKind[kind], "core item")}
 	}
@@ -179,23 +179,23 @@ func (s *componentScope) readCoreInstance(r *reader, _ int) {
 }
 
 // readInstance reads a component instance, which either instantiates a component or lists its exports inline.
-func (s *componentScope) readInstance(r *reader, depth int) {
-	if r.byte() == 0 {
+func (s *componentScope) readInstance(r *wasmbin.Reader, depth int) {
+	if r.Byte() == 0 {
 		c := readIndexAndLookUp(r, s.itemsBySort[sortComponent], "component").component
 		args := map[string]componentItem{}
-		for n := r.readCount(); n > 0; n-- {
-			name := r.name()
+		for n := r.Count(); n > 0; n-- {
+			name := r.RawName()
 			_, args[name] = s.readItem(r)
 		}
 		if c == nil {
-			panicInvalid(r.pos, "composed", "instantiating an imported component is not supported")
+			panicInvalid(r.Pos, "composed", "instantiating an imported component is not supported")
 		}
 		inner := &componentScope{linker: s.linker, outer: c.outer, instantiationArgs: args}
 		s.addItem(sortInstance, componentItem{exports: inner.instantiate(c.body, depth+1)})
 		return
 	}
 	exports := map[string]componentItem{}
-	for n := r.readCount(); n > 0; n-- {
+	for n := r.Count(); n > 0; n-- {
 		s.linker.countItemAgainstLimit()
 		name := readExternName(r)
 		_, exports[name] = s.readItem(r)
@@ -204,75 +204,75 @@ func (s *componentScope) readInstance(r *reader, depth int) {
 }
 
 // readAlias reads an alias of an instance export or of an item in an enclosing component.
-func (s *componentScope) readAlias(r *reader, _ int) {
-	sort := r.byte()
+func (s *componentScope) readAlias(r *wasmbin.Reader, _ int) {
+	sort := r.Byte()
 	core := byte(0)
 	if sort == sortCore {
-		core = r.byte()
+		core = r.Byte()
 	}
 	if sort >= numSorts {
-		panicInvalid(r.pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
+		panicInvalid(r.Pos, "sort", "definitions of kind 0x%02x are not supported in a component", sort)
 	}
-	switch target := r.byte(); {
+	switch target := r.Byte(); {
 	case target == 0:
 		from := readIndexAndLookUp(r, s.itemsBySort[sortInstance], "instance")
-		name := r.name()
+		name := r.RawName()
 		if from.exports == nil {
 			s.addItem(sort, componentItem{iface: from.iface, name: s.hostImportName(r, from, name)})
 			return
 		}
 		i, ok := from.exports[name]
 		if !ok {
-			panicInvalid(r.pos, "alias", "an instance has no export %q", name)
+			panicInvalid(r.Pos, "alias", "an instance has no export %q", name)
 		}
 		s.addItem(sort, i)
 	case target == 1 && int(core) < len(s.coreDefsByKind):
 		from := readIndexAndLookUp(r, s.coreInstances, "core instance")
-		name := r.name()
+		name := r.RawName()
 		e, ok := from[name]
 		if !ok || e.kind != wasmbin.Kind(core) {
-			panicInvalid(r.pos, "alias", "a core instance has no %s %q", wasmbin.Kind(core), name)
+			panicInvalid(r.Pos, "alias", "a core instance has no %s %q", wasmbin.Kind(core), name)
 		}
 		s.coreDefsByKind[core] = append(s.coreDefsByKind[core], e.def)
 	case target == 2:
 		from := s
-		for n := r.u32(); n > 0; n-- {
+		for n := r.U32(); n > 0; n-- {
 			if from = from.outer; from == nil {
-				panicInvalid(r.pos, "alias", "an outer alias refers beyond the root component")
+				panicInvalid(r.Pos, "alias", "an outer alias refers beyond the root component")
 			}
 		}
 		switch {
 		case sort == sortCore && core == coreSortModule:
 			s.coreModules = append(s.coreModules, readIndexAndLookUp(r, from.coreModules, "core module"))
 		case sort == sortCore && core == coreSortType:
-			r.u32()
+			r.U32()
 		default:
 			s.addItem(sort, readIndexAndLookUp(r, from.itemsBySort[sort], "item"))
 		}
 	default:
-		panicInvalid(r.pos, "alias", "aliases of core definitions of kind 0x%02x are not supported", core)
+		panicInvalid(r.Pos, "alias", "aliases of core definitions of kind 0x%02x are not supported", core)
 	}
 }
 
 // recordTypeLocation records the location of a type. The reader stays at the start of the section, which the caller
 // skips.
-func (s *componentScope) recordTypeLocation(r *reader, _ int) {
+func (s *componentScope) recordTypeLocation(r *wasmbin.Reader, _ int) {
 	ref := &typeRef{section: *r}
-	if s.lastType != nil && s.lastType.section.pos == r.pos {
+	if s.lastType != nil && s.lastType.section.Pos == r.Pos {
 		ref.index = s.lastType.index + 1
 	}
 	s.lastType = ref
 	s.addItem(sortType, componentItem{typ: ref})
 }
 
-func (s *componentScope) readImport(r *reader, _ int) {
+func (s *componentScope) readImport(r *wasmbin.Reader, _ int) {
 	name := readExternName(r)
 	description := *r
 	sort, eq := s.readExternDesc(r)
 	if s.instantiationArgs != nil {
 		i, ok := s.instantiationArgs[name]
 		if !ok {
-			panicInvalid(r.pos, "import", "unresolved import %q in a nested component", name)
+			panicInvalid(r.Pos, "import", "unresolved import %q in a nested component", name)
 		}
 		s.addItem(sort, i)
 		return
@@ -283,7 +283,7 @@ func (s *componentScope) readImport(r *reader, _ int) {
 	case sort == sortInstance:
 		i := componentItem{iface: stripVersion(r, name)}
 		if i.iface == batchInterface {
-			description.byte()
+			description.Byte()
 			i.typ = readIndexAndLookUp(&description, s.itemsBySort[sortType], "type").typ
 		}
 		s.addItem(sort, i)
@@ -293,38 +293,38 @@ func (s *componentScope) readImport(r *reader, _ int) {
 }
 
 // stripVersion strips the version from an interface name. WASI 0.2.x versions are backward compatible.
-func stripVersion(r *reader, name string) string {
+func stripVersion(r *wasmbin.Reader, name string) string {
 	iface, version, _ := strings.Cut(name, "@")
 	if strings.HasPrefix(iface, "wasi:") && strings.HasPrefix(version, "0.3.") {
-		panicInvalid(r.pos, "wasi-0.3", "the component imports %s; %s", name, rebuildForWASI2Hint)
+		panicInvalid(r.Pos, "wasi-0.3", "the component imports %s; %s", name, rebuildForWASI2Hint)
 	}
 	return iface
 }
 
 // readExternDesc reads the descriptor of an import or export. eq is set for a type with an equality bound.
-func (s *componentScope) readExternDesc(r *reader) (sort byte, eq *componentItem) {
-	sort = r.byte()
+func (s *componentScope) readExternDesc(r *wasmbin.Reader) (sort byte, eq *componentItem) {
+	sort = r.Byte()
 	switch sort {
 	case sortCore:
-		panicInvalid(r.pos, "composed", "importing or exporting core modules is not supported")
+		panicInvalid(r.Pos, "composed", "importing or exporting core modules is not supported")
 	case sortType:
-		if r.byte() == 0 {
+		if r.Byte() == 0 {
 			i := readIndexAndLookUp(r, s.itemsBySort[sortType], "type")
 			return sort, &i
 		}
 	case sortFunc, sortComponent, sortInstance:
-		r.u32()
+		r.U32()
 	default:
-		panicInvalid(r.pos, "sort", "imports and exports of kind 0x%02x are not supported", sort)
+		panicInvalid(r.Pos, "sort", "imports and exports of kind 0x%02x are not supported", sort)
 	}
 	return sort, nil
 }
 
 // readExport reads an export, which also adds an entry to the index space.
-func (s *componentScope) readExport(r *reader, _ int) {
+func (s *componentScope) readExport(r *wasmbin.Reader, _ int) {
 	name := readExternName(r)
 	sort, i := s.readItem(r)
-	if r.byte() == 1 {
+	if r.Byte() == 1 {
 		s.readExternDesc(r)
 	}
 	s.exports[name] = i

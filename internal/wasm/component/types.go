@@ -1,5 +1,7 @@
 package component
 
+import "github.com/perigee-edge/perigee/internal/wasm/wasmbin"
+
 // Linking does not need types, with one exception. Two definitions of wasi:keyvalue/batch are in use under the same
 // version, and their get-many functions have the same core signature but different results:
 //
@@ -35,7 +37,7 @@ const (
 
 // typeRef locates a type definition that has not been parsed.
 type typeRef struct {
-	section reader // positioned at the section's first type
+	section wasmbin.Reader // positioned at the section's first type
 	index   int
 }
 
@@ -48,13 +50,13 @@ type typeShape struct {
 }
 
 // hostImportName returns the name under which the host provides an export of an imported instance.
-func (s *componentScope) hostImportName(r *reader, from componentItem, name string) string {
+func (s *componentScope) hostImportName(r *wasmbin.Reader, from componentItem, name string) string {
 	if from.iface != batchInterface || name != getManyFuncName || from.typ == nil {
 		return name
 	}
 	section, t := from.typ.section, typeShape{}
 	for range from.typ.index + 1 {
-		t = (&typeReader{reader: &section, linker: s.linker}).readDefinition()
+		t = (&typeReader{Reader: &section, linker: s.linker}).readDefinition()
 	}
 	switch t.exportedFuncs[getManyFuncName].unwrap(typeFunc).unwrap(typeResult).unwrap(typeList).kind {
 	case typeOption:
@@ -62,7 +64,7 @@ func (s *componentScope) hostImportName(r *reader, from componentItem, name stri
 	case typeTuple:
 		return spinGetManyFuncName
 	}
-	panicInvalid(r.pos, "type", "function %s of interface %s has an unsupported result type: use the WIT definition in examples/wit or the one from Spin", getManyFuncName, batchInterface)
+	panicInvalid(r.Pos, "type", "function %s of interface %s has an unsupported result type: use the WIT definition in examples/wit or the one from Spin", getManyFuncName, batchInterface)
 	return ""
 }
 
@@ -75,7 +77,7 @@ func (t typeShape) unwrap(kind byte) typeShape {
 
 // typeReader parses the types of one index space.
 type typeReader struct {
-	*reader
+	*wasmbin.Reader
 	linker *linker
 	types  []typeShape
 	depth  int
@@ -83,43 +85,43 @@ type typeReader struct {
 
 func (r *typeReader) readDefinition() typeShape {
 	r.linker.countItemAgainstLimit()
-	t := typeShape{kind: r.byte()}
+	t := typeShape{kind: r.Byte()}
 	switch t.kind {
 	case typeList, typeOption:
 		t.innerType = r.readValueType()
 	case typeOwn, typeBorrow:
-		r.u32()
+		r.U32()
 	case typeTuple:
 		r.forEachItem(func() { r.readValueType() })
 	case typeRecord:
 		r.forEachItem(r.skipField)
 	case typeVariant:
-		r.forEachItem(func() { r.skipLabel(); r.readOptionalType(); r.byte() })
+		r.forEachItem(func() { r.skipLabel(); r.readOptionalType(); r.Byte() })
 	case typeEnum, typeFlags:
 		r.forEachItem(r.skipLabel)
 	case typeResult:
 		t.innerType = r.readOptionalType()
 		r.readOptionalType()
 	case typeResource:
-		if r.byte(); r.byte() == 1 {
-			r.u32() // skip the index of the resource's destructor
+		if r.Byte(); r.Byte() == 1 {
+			r.U32() // skip the index of the resource's destructor
 		}
 	case typeFunc:
-		if r.forEachItem(r.skipField); r.byte() == 0 {
+		if r.forEachItem(r.skipField); r.Byte() == 0 {
 			t.innerType = r.readValueType()
 		} else {
 			r.forEachItem(r.skipField)
 		}
 	case typeInstance, typeComponent:
 		if r.depth > maxNestingDepth {
-			panicInvalid(r.pos, "nesting", "types are nested more than %d deep", maxNestingDepth)
+			panicInvalid(r.Pos, "nesting", "types are nested more than %d deep", maxNestingDepth)
 		}
-		inner := &typeReader{reader: r.reader, linker: r.linker, depth: r.depth + 1}
+		inner := &typeReader{Reader: r.Reader, linker: r.linker, depth: r.depth + 1}
 		t.exportedFuncs = map[string]typeShape{}
 		r.forEachItem(func() { inner.readDeclaration(t.exportedFuncs) })
 	default:
 		if t.kind < typeString || t.kind > typeBool {
-			panicInvalid(r.pos, "type", "unsupported type 0x%02x", t.kind)
+			panicInvalid(r.Pos, "type", "unsupported type 0x%02x", t.kind)
 		}
 	}
 	return t
@@ -127,13 +129,13 @@ func (r *typeReader) readDefinition() typeShape {
 
 // readDeclaration reads one entry of an instance or component type.
 func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
-	switch kind := r.byte(); kind {
+	switch kind := r.Byte(); kind {
 	case 1:
 		r.types = append(r.types, r.readDefinition())
 	case 2: // an alias
-		sort, target := r.byte(), r.byte()
-		if r.u32(); target == 2 {
-			r.u32()
+		sort, target := r.Byte(), r.Byte()
+		if r.U32(); target == 2 {
+			r.U32()
 		} else {
 			r.skipLabel()
 		}
@@ -141,9 +143,9 @@ func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 			r.types = append(r.types, typeShape{})
 		}
 	case 3, 4: // an import or an export
-		name, sort, t := readExternName(r.reader), r.byte(), typeShape{}
-		if sort != sortType || r.byte() == 0 {
-			t = readIndexAndLookUp(r.reader, r.types, "type")
+		name, sort, t := readExternName(r.Reader), r.Byte(), typeShape{}
+		if sort != sortType || r.Byte() == 0 {
+			t = readIndexAndLookUp(r.Reader, r.types, "type")
 		}
 		if sort == sortType {
 			r.types = append(r.types, t)
@@ -151,34 +153,34 @@ func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 			funcs[name] = t
 		}
 	default:
-		panicInvalid(r.pos, "type", "unsupported declaration 0x%02x in an interface", kind)
+		panicInvalid(r.Pos, "type", "unsupported declaration 0x%02x in an interface", kind)
 	}
 }
 
 // readValueType reads a primitive type or a type index. Indices are signed, so no index is a single byte in the
 // primitive range.
 func (r *typeReader) readValueType() *typeShape {
-	start := r.pos
-	i := r.u32()
-	if r.pos == start+1 && i >= typeString || int64(i) >= int64(len(r.types)) {
+	start := r.Pos
+	i := r.U32()
+	if r.Pos == start+1 && i >= typeString || int64(i) >= int64(len(r.types)) {
 		return nil
 	}
 	return &r.types[i]
 }
 
 func (r *typeReader) readOptionalType() *typeShape {
-	if r.byte() == 0 {
+	if r.Byte() == 0 {
 		return nil
 	}
 	return r.readValueType()
 }
 
-func (r *typeReader) skipLabel() { r.bytes(r.readCount()) }
+func (r *typeReader) skipLabel() { r.Bytes(uint32(r.Count())) }
 
 func (r *typeReader) skipField() { r.skipLabel(); r.readValueType() }
 
 func (r *typeReader) forEachItem(read func()) {
-	for range r.readCount() {
+	for range r.Count() {
 		r.linker.countItemAgainstLimit()
 		read()
 	}

@@ -38,18 +38,18 @@ const (
 
 // hideHighConstants appends a function body to out, replacing each i32 constant of 2 GiB or more that could become an
 // address with constant | 0. The added instructions cost no fuel.
-func hideHighConstants(out, body encoder) encoder {
-	r := reader{b: body, end: len(body)}
-	for groups := r.u32(); groups > 0; groups-- {
-		r.u32()
-		r.pos++
+func hideHighConstants(out, body Encoder) Encoder {
+	r := Reader{Data: body, End: len(body)}
+	for groups := r.U32(); groups > 0; groups-- {
+		r.U32()
+		r.Pos++
 	}
 	copied := 0
 	for r.remaining() > 0 {
-		if op := r.byte(); op != opI32Const {
+		if op := r.Byte(); op != opI32Const {
 			r.skipAnyImmediates(opcodeImmediates[op])
-		} else if r.readSignedLEB(32) < 0 && !consumesTopOperand(body[r.pos]) {
-			out, copied = append(out, body[copied:r.pos]...), r.pos
+		} else if r.readSignedLEB(32) < 0 && !consumesTopOperand(body[r.Pos]) {
+			out, copied = append(out, body[copied:r.Pos]...), r.Pos
 			out = append(out, opI32Const, 0, opI32Or)
 		}
 	}

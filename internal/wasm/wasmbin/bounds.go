@@ -36,10 +36,10 @@ type pointer struct {
 }
 
 // merge rewrites the instructions in body[start:], which belong to a function with the given number of locals.
-func (m *boundsCheckMerger) merge(body encoder, start int, locals uint32) encoder {
+func (m *boundsCheckMerger) merge(body Encoder, start int, locals uint32) Encoder {
 	m.code, m.probes = append(m.code[:0], body[start:]...), m.probes[:0]
 	m.current = append(m.current, make([]int, max(0, int(locals)-len(m.current)))...)
-	for r := (reader{b: m.code, end: len(m.code)}); r.remaining() > 0; {
+	for r := (Reader{Data: m.code, End: len(m.code)}); r.remaining() > 0; {
 		m.step(&r)
 	}
 	m.endRun()
@@ -49,29 +49,29 @@ func (m *boundsCheckMerger) merge(body encoder, start int, locals uint32) encode
 		body, copied = append(body, m.code[copied:p.at]...), p.at
 		body.appendOp(opLocalGet, p.local)
 		body = append(body, opI32Load8U, 0)
-		body.u32(uint32(p.end - 1))
+		body.U32(uint32(p.end - 1))
 		body = append(body, opDrop)
 	}
 	return append(body, m.code[copied:]...)
 }
 
 // step reads one instruction and applies it to the operand stack.
-func (m *boundsCheckMerger) step(r *reader) {
-	op := r.byte()
+func (m *boundsCheckMerger) step(r *Reader) {
+	op := r.Byte()
 	kind := opcodeImmediates[op]
 	switch {
 	case op == opLocalGet:
-		m.pushLocal(r.u32(), r)
+		m.pushLocal(r.U32(), r)
 	case op == opLocalSet || op == opLocalTee:
-		local := r.u32()
+		local := r.U32()
 		m.pop()
 		m.current[local] = 0
 		if op == opLocalTee {
 			m.pushLocal(local, r)
 		}
 	case op >= opFirstLoad && op <= opLastStore:
-		r.u32() // the alignment
-		end := uint64(r.u32()) + 1<<(kind-immMemArg)
+		r.U32() // the alignment
+		end := uint64(r.U32()) + 1<<(kind-immMemArg)
 		if op >= opFirstStore {
 			m.pop()
 		}
@@ -101,9 +101,9 @@ func (m *boundsCheckMerger) step(r *reader) {
 }
 
 // pushLocal pushes the value that a local has at the reader's position.
-func (m *boundsCheckMerger) pushLocal(local uint32, r *reader) {
+func (m *boundsCheckMerger) pushLocal(local uint32, r *Reader) {
 	if m.current[local] == 0 {
-		m.pointers = append(m.pointers, pointer{local: local, at: r.pos})
+		m.pointers = append(m.pointers, pointer{local: local, at: r.Pos})
 		m.current[local] = len(m.pointers)
 	}
 	m.operands = append(m.operands, m.current[local]-1)

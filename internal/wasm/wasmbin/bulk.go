@@ -37,16 +37,16 @@ func (w *rewriter) chunkedHelperIndex(b bulkMemoryOp) uint32 {
 
 // findLargeSegments finds the passive segments that are longer than a chunk.
 func (w *rewriter) findLargeSegments() {
-	n := w.seekSection(secData)
+	n := w.seekSection(SectionData)
 	for i := range n {
-		flags := w.u32()
+		flags := w.U32()
 		if flags == 2 {
-			w.u32()
+			w.U32()
 		}
 		if flags != 1 {
 			w.checkConstExpr()
 		}
-		size := w.u32()
+		size := w.U32()
 		w.skip(size)
 		if flags == 1 && size > bulkChunkBytes {
 			w.largeSegmentSizes[i] = size
@@ -57,14 +57,14 @@ func (w *rewriter) findLargeSegments() {
 // chunkedHelperBody returns the body of a function (dest, source or value, length: i32) -> () that performs the
 // operation in chunks and charges fuel before each one. An out-of-bounds operation is not split, because it must trap
 // before modifying memory.
-func (w *rewriter) chunkedHelperBody(b bulkMemoryOp) encoder {
+func (w *rewriter) chunkedHelperBody(b bulkMemoryOp) Encoder {
 	const to, from, length = 0, 1, 2
-	e := encoder{0, opLoop, emptyBlockType, opBlock, emptyBlockType}
+	e := Encoder{0, opLoop, emptyBlockType, opBlock, emptyBlockType}
 	do := func() {
 		e = append(e, opPrefixFC, b.op)
 		switch b.op {
 		case opMemoryInit:
-			e.u32(b.dataSegment)
+			e.U32(b.dataSegment)
 			e = append(e, 0)
 		case opMemoryCopy:
 			e = append(e, 0, 0)

@@ -23,15 +23,15 @@ func TestFuelChargedEqualsInstructionCosts(t *testing.T) {
 		}
 		w := newRewriter(b)
 		sectionEnd, walks, paid := 0, 0, 0
-		n := w.seekSection(secCode)
-		for sectionEnd = w.end; n > 0; n-- {
-			size := int(w.u32())
-			next := w.pos + size
-			w.end = next
+		n := w.seekSection(SectionCode)
+		for sectionEnd = w.End; n > 0; n-- {
+			size := int(w.U32())
+			next := w.Pos + size
+			w.End = next
 			f := funcRewriter{rewriter: w}
 			f.parseBody()
 			for range 30 {
-				cost, charge, trapped := walk(w.rewritePoints, w.b, rng)
+				cost, charge, trapped := walk(w.rewritePoints, w.Data, rng)
 				walks++
 				if trapped || charge > 0 {
 					paid++
@@ -40,7 +40,7 @@ func TestFuelChargedEqualsInstructionCosts(t *testing.T) {
 					t.Fatalf("%s: a path through the function at offset %d costs %d and pays %d", name, next-size, cost, charge)
 				}
 			}
-			w.pos, w.end = next, sectionEnd
+			w.Pos, w.End = next, sectionEnd
 		}
 		if walks == 0 || paid < walks/2 {
 			t.Errorf("%s: %d walks, %d of them pay", name, walks, paid)
@@ -109,12 +109,12 @@ func walk(points []rewritePoint, b []byte, rng *rand.Rand) (cost, charge int64, 
 				next = branch(i, p.labelOrFuncIndex)
 			}
 		case opBrTable:
-			labels := reader{b: b, pos: p.offset + 1, end: p.nextOffset}
-			n := labels.u32() + 1
+			labels := Reader{Data: b, Pos: p.offset + 1, End: p.nextOffset}
+			n := labels.U32() + 1
 			for k := rng.IntN(int(n)); k > 0; k-- {
-				labels.u32()
+				labels.U32()
 			}
-			next = branch(i, labels.u32())
+			next = branch(i, labels.U32())
 		case opIf:
 			if rng.IntN(2) == 0 {
 				if next = end[i] + 1; other[i] > 0 {

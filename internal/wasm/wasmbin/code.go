@@ -10,21 +10,21 @@ const (
 func (c *moduleChecker) checkCodeSection() {
 	n := c.readCount(maxFunctions, 3)
 	if int(n) != c.out.Functions {
-		c.fail(c.pos, "section", "the module declares %d functions but has %d function bodies", c.out.Functions, n)
+		c.fail(c.Pos, "section", "the module declares %d functions but has %d function bodies", c.out.Functions, n)
 	}
-	sectionEnd := c.end
+	sectionEnd := c.End
 	allLocals, most := uint64(0), maxTotalLocals(c.remaining())
 	for i := range int(n) {
-		at := c.pos
-		size := c.u32()
+		at := c.Pos
+		size := c.U32()
 		if int64(size) > int64(c.remaining()) {
 			c.fail(at, "truncated", "function body declares %d bytes, but only %d remain", size, c.remaining())
 		}
 		c.checkLimit(at, maxBodyBytes, uint64(size))
-		c.end = c.pos + int(size)
+		c.End = c.Pos + int(size)
 		allLocals += c.checkBody(at, c.types[c.funcTypeIndices[c.importedFuncCount+i]])
 		c.checkLimit(at, most, allLocals)
-		c.end = sectionEnd
+		c.End = sectionEnd
 		c.out.Code += int(size)
 		c.out.LargestBody = max(c.out.LargestBody, int(size))
 	}
@@ -35,24 +35,24 @@ func (c *moduleChecker) checkCodeSection() {
 func (c *moduleChecker) checkBody(at int, t FuncType) uint64 {
 	locals := uint64(len(t.Params))
 	for groups := c.readCount(maxLocals, 2); groups > 0; groups-- {
-		at := c.pos
-		locals += uint64(c.u32())
+		at := c.Pos
+		locals += uint64(c.U32())
 		c.checkLimit(at, maxLocals, locals)
 		c.readValueType()
 	}
 	c.costEstimator.beginFunction(locals)
 	c.blocksOpened = 0
 	for len(c.costEstimator.blocks) > 0 {
-		at := c.pos
-		op := c.byte()
+		at := c.Pos
+		op := c.Byte()
 		c.checkInstruction(at, op, opcodeImmediates[op], locals)
 	}
-	if c.pos != c.end {
-		c.fail(c.pos, "section", "a function body has %d extra bytes after its final end instruction", c.end-c.pos)
+	if c.Pos != c.End {
+		c.fail(c.Pos, "section", "a function body has %d extra bytes after its final end instruction", c.End-c.Pos)
 	}
 	c.checkLimit(at, maxBlocksTimesLocals, c.blocksOpened*locals)
 	c.compileSteps += c.costEstimator.totalSteps() + compileStepsPerType*float64(len(c.types))
-	c.checkLimit(at, maxCompileSteps(len(c.b)), uint64(c.compileSteps))
+	c.checkLimit(at, maxCompileSteps(len(c.Data)), uint64(c.compileSteps))
 	return locals
 }
 
@@ -92,7 +92,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 		}
 	case immCallIndirect:
 		c.readTypeIndex()
-		at := c.pos
+		at := c.Pos
 		if t := c.readIndex("table", len(c.tables)); c.tables[t] != FuncRef {
 			c.fail(at, "type", "call_indirect uses a table of type %s; want funcref", c.tables[t])
 		}
@@ -102,7 +102,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 		c.skip(8)
 	case immMemoryIndex:
 		c.requireMemory(at)
-		if i := c.byte(); i != 0 {
+		if i := c.Byte(); i != 0 {
 			c.rejectProposal(at, "multi-memory")
 		}
 		c.out.GrowsMemory = c.out.GrowsMemory || op == opMemoryGrow
@@ -113,7 +113,7 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 	case immRefFunc:
 		c.readIndex("function", len(c.funcTypeIndices))
 	case immSelectTypes:
-		if n := c.u32(); n != 1 {
+		if n := c.U32(); n != 1 {
 			c.fail(at, "type", "a select instruction declares %d result types; want 1", n)
 		}
 		c.readValueType()
@@ -130,14 +130,14 @@ func (c *moduleChecker) checkInstruction(at int, op byte, kind immediateKind, lo
 
 // checkBlockType reads the type of a block: empty, one value, or a function type.
 func (c *moduleChecker) checkBlockType() {
-	at := c.pos
-	if b := c.byte(); b == 0x40 {
+	at := c.Pos
+	if b := c.Byte(); b == 0x40 {
 		return
 	} else if b >= 0x41 && b < 0x80 { // a negative number of one byte: a value type
 		c.checkValueType(at, b)
 		return
 	}
-	c.pos = at
+	c.Pos = at
 	i := c.readSignedLEB(33)
 	if i < 0 || i >= int64(len(c.types)) {
 		c.fail(at, "index", "type index %d is out of range (%d defined)", i, len(c.types))
@@ -153,21 +153,21 @@ func (c *moduleChecker) requireMemory(at int) {
 
 // checkMemArg reads alignment and offset of a load or store of 1<<size bytes.
 func (c *moduleChecker) checkMemArg(size immediateKind) {
-	at := c.pos
+	at := c.Pos
 	c.requireMemory(at)
-	align := c.u32()
+	align := c.U32()
 	if align&0x40 != 0 && align < 0x80 {
 		c.rejectProposal(at, "multi-memory")
 	}
 	if align > uint32(size) {
 		c.fail(at, "alignment", "a memory access declares an alignment of 2^%d bytes, which exceeds its size of 2^%d bytes", align, size)
 	}
-	c.u32()
+	c.U32()
 }
 
 // checkFCInstruction reads an instruction after 0xfc: saturating conversions, bulk memory, tables.
 func (c *moduleChecker) checkFCInstruction(at int) {
-	switch op := c.u32(); op {
+	switch op := c.U32(); op {
 	case 0, 1, 2, 3, 4, 5, 6, 7:
 	case 8: // memory.init
 		c.checkDataIndex()
@@ -199,21 +199,21 @@ func (c *moduleChecker) checkFCInstruction(at int) {
 
 func (c *moduleChecker) checkMemoryIndex(at int) {
 	c.requireMemory(at)
-	if c.byte() != 0 {
+	if c.Byte() != 0 {
 		c.rejectProposal(at, "multi-memory")
 	}
 }
 
 func (c *moduleChecker) checkDataIndex() {
 	if c.declaredDataCount < 0 {
-		c.fail(c.pos, "section", "an instruction refers to a data segment, but the module has no data count section")
+		c.fail(c.Pos, "section", "an instruction refers to a data segment, but the module has no data count section")
 	}
 	c.readIndex("data segment", c.declaredDataCount)
 }
 
 // checkVectorInstruction reads an instruction after 0xfd.
 func (c *moduleChecker) checkVectorInstruction(at int) {
-	op := c.u32()
+	op := c.U32()
 	if op >= 0x100 && op <= 0x12f {
 		c.rejectProposal(at, "relaxed-simd")
 	}
@@ -222,7 +222,7 @@ func (c *moduleChecker) checkVectorInstruction(at int) {
 	}
 	// wazero takes the first byte for the opcode and the rest for further instructions. With padding, it would run the
 	// immediates as code, which Rewrite has neither metered nor protected.
-	if c.b[c.pos-1] == 0 && c.pos-at > 2 {
+	if c.Data[c.Pos-1] == 0 && c.Pos-at > 2 {
 		c.fail(at, "leb128", "the opcode of instruction 0xfd 0x%02x is padded, which the compiler does not support; use its shortest encoding", op)
 	}
 	switch kind := vectorOpcodeImmediates[op]; kind {
@@ -246,8 +246,8 @@ func (c *moduleChecker) checkVectorInstruction(at int) {
 }
 
 func (c *moduleChecker) checkLaneIndex(n byte) {
-	at := c.pos
-	if l := c.byte(); l >= n {
+	at := c.Pos
+	if l := c.Byte(); l >= n {
 		c.fail(at, "index", "lane index %d is out of range (%d lanes)", l, n)
 	}
 }

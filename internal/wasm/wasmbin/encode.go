@@ -2,13 +2,14 @@ package wasmbin
 
 import "encoding/binary"
 
-// encoder is an output buffer for the WebAssembly binary format.
-type encoder []byte
+// Encoder is an output buffer for the WebAssembly binary format.
+type Encoder []byte
 
-func (e *encoder) u32(v uint32) { *e = binary.AppendUvarint(*e, uint64(v)) }
+// U32 appends an unsigned LEB128.
+func (e *Encoder) U32(v uint32) { *e = binary.AppendUvarint(*e, uint64(v)) }
 
 // appendSignedLEB appends a signed LEB128.
-func (e *encoder) appendSignedLEB(v int64) {
+func (e *Encoder) appendSignedLEB(v int64) {
 	for {
 		c := byte(v & 0x7f)
 		v >>= 7
@@ -20,34 +21,35 @@ func (e *encoder) appendSignedLEB(v int64) {
 	}
 }
 
-func (e *encoder) appendName(s string) {
-	e.u32(uint32(len(s)))
+// AppendName appends a string with its length.
+func (e *Encoder) AppendName(s string) {
+	e.U32(uint32(len(s)))
 	*e = append(*e, s...)
 }
 
-func (e *encoder) appendExportDesc(k Kind, i uint32) {
+func (e *Encoder) appendExportDesc(k Kind, i uint32) {
 	*e = append(*e, byte(k))
-	e.u32(i)
+	e.U32(i)
 }
 
 // appendSection appends a section, unless it is empty.
-func (e *encoder) appendSection(id byte, content encoder) {
+func (e *Encoder) appendSection(id byte, content Encoder) {
 	if len(content) == 0 {
 		return
 	}
 	*e = append(*e, id)
-	e.u32(uint32(len(content)))
+	e.U32(uint32(len(content)))
 	*e = append(*e, content...)
 }
 
 // appendOp appends an instruction with an index.
-func (e *encoder) appendOp(op byte, index uint32) {
+func (e *Encoder) appendOp(op byte, index uint32) {
 	*e = append(*e, op)
-	e.u32(index)
+	e.U32(index)
 }
 
 // appendConst appends i32.const or i64.const.
-func (e *encoder) appendConst(op byte, v int64) {
+func (e *Encoder) appendConst(op byte, v int64) {
 	*e = append(*e, op)
 	e.appendSignedLEB(v)
 }

@@ -24,23 +24,23 @@ func (w *rewriter) hasManyMutableGlobals() bool {
 //
 // folded has the values of the globals that were mutable, by the names that they would have had in Rewritten.State.
 func (w *rewriter) foldGlobals() (module []byte, folded map[string]uint64) {
-	bodies := make([]reader, w.seekSection(secCode))
+	bodies := make([]Reader, w.seekSection(SectionCode))
 	for i := range bodies {
-		size := w.u32()
-		bodies[i] = reader{b: w.b, pos: w.pos, end: w.pos + int(size)}
+		size := w.U32()
+		bodies[i] = Reader{Data: w.Data, Pos: w.Pos, End: w.Pos + int(size)}
 		w.skip(size)
 	}
 	reachable, written := w.findReachable(bodies)
 
-	var globals encoder
-	count := w.seekSection(secGlobal)
+	var globals Encoder
+	count := w.seekSection(SectionGlobal)
 	constants, folded := make([][]byte, count), map[string]uint64{}
-	globals.u32(count)
+	globals.U32(count)
 	for i := range count {
-		t, mutable, init := w.byte(), w.byte(), w.reader
+		t, mutable, init := w.Byte(), w.Byte(), w.Reader
 		w.checkConstExpr()
-		expr := w.b[init.pos:w.pos]
-		if ValueType(t) == I32 && init.byte() == opI32Const && !written[i] {
+		expr := w.Data[init.Pos:w.Pos]
+		if ValueType(t) == I32 && init.Byte() == opI32Const && !written[i] {
 			if mutable == 1 {
 				folded[stateName(i)] = uint64(uint32(init.readSignedLEB(32)))
 			}
@@ -49,36 +49,36 @@ func (w *rewriter) foldGlobals() (module []byte, folded map[string]uint64) {
 		globals = append(append(globals, t, mutable), expr...)
 	}
 
-	code, body := make(encoder, 0, w.out.Code+w.out.Code/8), encoder{}
-	code.u32(uint32(len(bodies)))
+	code, body := make(Encoder, 0, w.out.Code+w.out.Code/8), Encoder{}
+	code.U32(uint32(len(bodies)))
 	for i, r := range bodies {
 		if !reachable[i] {
 			code = append(code, trapBody...)
 			continue
 		}
-		copied := r.pos
+		copied := r.Pos
 		body = body[:0]
 		r.forEachReference(func(op byte, index uint32, start, end int) {
 			if op == opGlobalGet && constants[index] != nil {
-				body, copied = append(append(body, w.b[copied:start]...), constants[index]...), end
+				body, copied = append(append(body, w.Data[copied:start]...), constants[index]...), end
 			}
 		})
-		body = append(body, w.b[copied:r.end]...)
-		code.u32(uint32(len(body)))
+		body = append(body, w.Data[copied:r.End]...)
+		code.U32(uint32(len(body)))
 		code = append(code, body...)
 	}
-	return w.replaceSections(map[byte]encoder{secGlobal: globals, secCode: code}), folded
+	return w.replaceSections(map[byte]Encoder{SectionGlobal: globals, SectionCode: code}), folded
 }
 
 // stateName returns the name under which a mutable global is exported.
 func stateName(global uint32) string { return fmt.Sprint(reservedExportPrefix, "g", global) }
 
 // replaceSections returns the module with other contents for some of its sections.
-func (w *rewriter) replaceSections(contents map[byte]encoder) []byte {
-	out := encoder(append(make([]byte, 0, len(w.b)+w.out.Code/8), w.b[:8]...))
-	for r := (reader{b: w.b, pos: 8, end: len(w.b)}); r.remaining() > 0; {
-		id := r.byte()
-		content := encoder(r.bytes(r.u32()))
+func (w *rewriter) replaceSections(contents map[byte]Encoder) []byte {
+	out := Encoder(append(make([]byte, 0, len(w.Data)+w.out.Code/8), w.Data[:8]...))
+	for r := (Reader{Data: w.Data, Pos: 8, End: len(w.Data)}); r.remaining() > 0; {
+		id := r.Byte()
+		content := Encoder(r.Bytes(r.U32()))
 		if other, ok := contents[id]; ok {
 			content = other
 		}
@@ -88,7 +88,7 @@ func (w *rewriter) replaceSections(contents map[byte]encoder) []byte {
 }
 
 // findReachable reports which of the defined functions can run, and which globals they or the host can set.
-func (w *rewriter) findReachable(bodies []reader) (reachable, written []bool) {
+func (w *rewriter) findReachable(bodies []Reader) (reachable, written []bool) {
 	reachable, written = make([]bool, len(bodies)), make([]bool, len(w.globalIsMutable))
 	var queue []int
 	reach := func(function uint32) {
@@ -97,22 +97,22 @@ func (w *rewriter) findReachable(bodies []reader) (reachable, written []bool) {
 		}
 	}
 	if w.out.Start {
-		reach(w.seekSection(secStart))
+		reach(w.seekSection(SectionStart))
 	}
-	for range w.seekSection(secGlobal) {
+	for range w.seekSection(SectionGlobal) {
 		w.skip(2)
 		w.reachConstExpr(reach)
 	}
-	for range w.seekSection(secExport) {
+	for range w.seekSection(SectionExport) {
 		w.readName()
-		switch kind, i := Kind(w.byte()), w.u32(); kind {
+		switch kind, i := Kind(w.Byte()), w.U32(); kind {
 		case Func:
 			reach(i)
 		case Global:
 			written[i] = true
 		}
 	}
-	for range w.seekSection(secElement) {
+	for range w.seekSection(SectionElement) {
 		w.reachElementSegment(reach)
 	}
 	for i := 0; i < len(queue); i++ {
@@ -130,45 +130,45 @@ func (w *rewriter) findReachable(bodies []reader) (reachable, written []bool) {
 
 // reachConstExpr reads a constant expression and calls reach if it refers to a function.
 func (w *rewriter) reachConstExpr(reach func(function uint32)) {
-	if r := w.reader; r.byte() == opRefFunc {
-		reach(r.u32())
+	if r := w.Reader; r.Byte() == opRefFunc {
+		reach(r.U32())
 	}
 	w.checkConstExpr()
 }
 
 // reachElementSegment reads an element segment and calls reach for its functions. See checkElementSegment for the flags.
 func (w *rewriter) reachElementSegment(reach func(function uint32)) {
-	flags := w.u32()
+	flags := w.U32()
 	if flags&3 == 2 {
-		w.u32()
+		w.U32()
 	}
 	if flags&1 == 0 {
 		w.checkConstExpr()
 	}
 	if flags&3 != 0 {
-		w.byte()
+		w.Byte()
 	}
-	for range w.u32() {
+	for range w.U32() {
 		if flags&4 != 0 {
 			w.reachConstExpr(reach)
 		} else {
-			reach(w.u32())
+			reach(w.U32())
 		}
 	}
 }
 
 // forEachReference calls f for each instruction of a function body that names a function or a global.
-func (r reader) forEachReference(f func(op byte, index uint32, start, end int)) {
-	for range r.u32() {
-		r.u32()
-		r.pos++
+func (r Reader) forEachReference(f func(op byte, index uint32, start, end int)) {
+	for range r.U32() {
+		r.U32()
+		r.Pos++
 	}
 	for r.remaining() > 0 {
-		start := r.pos
-		switch op := r.byte(); op {
+		start := r.Pos
+		switch op := r.Byte(); op {
 		case opCall, opRefFunc, opGlobalGet, opGlobalSet:
-			index := r.u32()
-			f(op, index, start, r.pos)
+			index := r.U32()
+			f(op, index, start, r.Pos)
 		default:
 			r.skipAnyImmediates(opcodeImmediates[op])
 		}

@@ -37,29 +37,29 @@ const (
 )
 
 // rewriteCodeSection returns the instrumented function bodies followed by the helper functions.
-func (w *rewriter) rewriteCodeSection() encoder {
-	n := w.seekSection(secCode)
-	sectionEnd := w.end
-	out := make(encoder, 0, (w.end-w.pos)*3/2)
-	var body, hidden encoder
-	appendBody := func(b encoder) {
+func (w *rewriter) rewriteCodeSection() Encoder {
+	n := w.seekSection(SectionCode)
+	sectionEnd := w.End
+	out := make(Encoder, 0, (w.End-w.Pos)*3/2)
+	var body, hidden Encoder
+	appendBody := func(b Encoder) {
 		if w.hideConstants {
 			hidden = hideHighConstants(hidden[:0], b)
 			b = hidden
 		}
-		out.u32(uint32(len(b)))
+		out.U32(uint32(len(b)))
 		out = append(out, b...)
 	}
 	for i := range int(n) {
-		size := w.u32()
-		w.end = w.pos + int(size)
+		size := w.U32()
+		w.End = w.Pos + int(size)
 		f := funcRewriter{rewriter: w, typ: w.types[w.funcTypeIndices[w.importedFuncCount+i]], out: body[:0]}
 		f.parseBody()
 		body = f.writeBody()
 		appendBody(body)
-		w.end = sectionEnd
+		w.End = sectionEnd
 	}
-	helpers := []encoder{w.flushFuelHelperBody(), w.chargeBulkHelperBody(), w.entryCheckHelperBody()}
+	helpers := []Encoder{w.flushFuelHelperBody(), w.chargeBulkHelperBody(), w.entryCheckHelperBody()}
 	for _, b := range w.chunkedBulkOps {
 		helpers = append(helpers, w.chunkedHelperBody(b))
 	}
@@ -70,22 +70,22 @@ func (w *rewriter) rewriteCodeSection() encoder {
 }
 
 // flushFuelHelperBody returns the body of a function (i64) -> () that deducts its argument from the fuel.
-func (w *rewriter) flushFuelHelperBody() encoder {
-	e := encoder{0} // no locals
+func (w *rewriter) flushFuelHelperBody() Encoder {
+	e := Encoder{0} // no locals
 	w.emitFuelDeduction(&e, func() { e.appendOp(opLocalGet, 0) })
 	w.emitRefillIfExhausted(&e)
 	return append(e, opEnd)
 }
 
 // chargeBulkHelperBody returns the body of a function (i32) -> () that charges fuel for the length of a bulk operation.
-func (w *rewriter) chargeBulkHelperBody() encoder {
-	e := encoder{0}
+func (w *rewriter) chargeBulkHelperBody() Encoder {
+	e := Encoder{0}
 	w.emitBulkCharge(&e, 0)
 	return append(e, opEnd)
 }
 
 // emitBulkCharge emits code that charges fuel for the bulk operation length stored in local.
-func (w *rewriter) emitBulkCharge(e *encoder, local uint32) {
+func (w *rewriter) emitBulkCharge(e *Encoder, local uint32) {
 	w.emitFuelDeduction(e, func() {
 		e.appendOp(opLocalGet, local)
 		*e = append(*e, opI64ExtendU)
@@ -97,8 +97,8 @@ func (w *rewriter) emitBulkCharge(e *encoder, local uint32) {
 
 // entryCheckHelperBody returns the body of a function () -> () that is called on entry when fuel or stack depth is
 // exhausted.
-func (w *rewriter) entryCheckHelperBody() encoder {
-	e := encoder{0}
+func (w *rewriter) entryCheckHelperBody() Encoder {
+	e := Encoder{0}
 	e.appendOp(opGlobalGet, w.depthGlobal)
 	e.appendConst(opI64Const, 0)
 	e = append(e, opI64LtS, opIf, emptyBlockType)
@@ -111,19 +111,19 @@ func (w *rewriter) entryCheckHelperBody() encoder {
 }
 
 // emitFuelDeduction emits code that subtracts the value pushed by amount from the fuel global.
-func (w *rewriter) emitFuelDeduction(e *encoder, amount func()) {
+func (w *rewriter) emitFuelDeduction(e *Encoder, amount func()) {
 	w.emitGlobalUpdate(e, w.fuelGlobal, opI64Sub, amount)
 }
 
 // emitGlobalUpdate emits code that applies op to a global and the value pushed by amount.
-func (w *rewriter) emitGlobalUpdate(e *encoder, global uint32, op byte, amount func()) {
+func (w *rewriter) emitGlobalUpdate(e *Encoder, global uint32, op byte, amount func()) {
 	e.appendOp(opGlobalGet, global)
 	amount()
 	*e = append(*e, op)
 	e.appendOp(opGlobalSet, global)
 }
 
-func (w *rewriter) emitRefillIfExhausted(e *encoder) {
+func (w *rewriter) emitRefillIfExhausted(e *Encoder) {
 	e.appendOp(opGlobalGet, w.fuelGlobal)
 	e.appendConst(opI64Const, 0)
 	*e = append(*e, opI64LtS, opIf, emptyBlockType)
@@ -137,7 +137,7 @@ func (w *rewriter) emitRefillIfExhausted(e *encoder) {
 type funcRewriter struct {
 	*rewriter
 	typ             FuncType
-	out             encoder
+	out             Encoder
 	inputCopiedUpTo int // input offset up to which code has been copied to out
 
 	bodyBytes        int    // body size in bytes
@@ -161,21 +161,21 @@ type funcRewriter struct {
 func (f *funcRewriter) parseBody() {
 	f.bodyBytes = f.remaining()
 	f.localCount = uint32(len(f.typ.Params))
-	f.localGroupCount = f.u32()
-	at := f.pos
+	f.localGroupCount = f.U32()
+	at := f.Pos
 	for range f.localGroupCount {
-		f.localCount += f.u32()
-		f.pos++
+		f.localCount += f.U32()
+		f.Pos++
 	}
-	f.localDecls = f.b[at:f.pos]
-	f.inputCopiedUpTo = f.pos
+	f.localDecls = f.Data[at:f.Pos]
+	f.inputCopiedUpTo = f.Pos
 	f.totalFuelCost = f.scanRewritePoints()
 	f.placeFuelCharges()
 }
 
 // writeBody appends the function to out and returns it.
-func (f *funcRewriter) writeBody() encoder {
-	added, next := encoder{}, f.localCount
+func (f *funcRewriter) writeBody() Encoder {
+	added, next := Encoder{}, f.localCount
 	local := func(n byte, t ValueType) (first uint32) {
 		added = append(added, n, byte(t))
 		first, next = next, next+uint32(n)
@@ -192,7 +192,7 @@ func (f *funcRewriter) writeBody() encoder {
 			f.remainderScratchLocals[i] = local(2, t)
 		}
 	}
-	f.out.u32(f.localGroupCount + uint32(len(added)/2))
+	f.out.U32(f.localGroupCount + uint32(len(added)/2))
 	f.out = append(append(f.out, f.localDecls...), added...)
 
 	load := stackFrameDepthUnits(uint64(f.localCount), f.bodyBytes, f.extraCallResults)
@@ -318,11 +318,11 @@ func (f *funcRewriter) emitInstructions(wrapped bool) {
 		case opBrTable:
 			if openLoops > 0 {
 				f.copyInputUpTo(p.offset + 1)
-				labels := reader{b: f.b, pos: f.inputCopiedUpTo, end: p.nextOffset}
-				n := labels.u32()
-				f.out.u32(n)
+				labels := Reader{Data: f.Data, Pos: f.inputCopiedUpTo, End: p.nextOffset}
+				n := labels.U32()
+				f.out.U32(n)
 				for range n + 1 {
-					f.out.u32(label(labels.u32()))
+					f.out.U32(label(labels.U32()))
 				}
 				f.inputCopiedUpTo = p.nextOffset
 			}
@@ -361,7 +361,7 @@ func (f *funcRewriter) emitLoopFuelCheck(p *rewritePoint) {
 	f.out.appendOp(opLocalGet, f.fuelSumLocal)
 	f.out.appendConst(opI64Const, maxUndeductedLoopFuel)
 	f.out = append(f.out, opI64LeS, opIf)
-	f.out = append(f.out, f.b[p.offset+1:p.nextOffset]...) // the loop's block type
+	f.out = append(f.out, f.Data[p.offset+1:p.nextOffset]...) // the loop's block type
 }
 
 // emitLoopEnd emits the else branch that deducts the accumulated fuel and restarts the iteration.
@@ -389,6 +389,6 @@ func (f *funcRewriter) emitFuelCharge(n int64) {
 
 // copyInputUpTo copies the input to the output up to the given offset.
 func (f *funcRewriter) copyInputUpTo(at int) {
-	f.out = append(f.out, f.b[f.inputCopiedUpTo:at]...)
+	f.out = append(f.out, f.Data[f.inputCopiedUpTo:at]...)
 	f.inputCopiedUpTo = at
 }

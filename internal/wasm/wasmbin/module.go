@@ -176,7 +176,7 @@ func checkModule(b []byte, part bool) (m *Module, err error) {
 	case UnknownVersion:
 		return nil, &Error{Rule: "version", Offset: 4, Detail: fmt.Sprintf("binary format % x is unknown; want version 1 (01 00 00 00)", b[4:8])}
 	}
-	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}, willBeLinked: part}
+	c := moduleChecker{Reader: Reader{Data: b, Pos: 8, End: len(b)}, willBeLinked: part}
 	c.checkSections()
 	return &c.out, nil
 }

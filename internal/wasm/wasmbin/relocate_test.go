@@ -14,11 +14,11 @@ func TestRenumberingIndicesInWasmCodeIsReversible(t *testing.T) {
 			continue
 		}
 		wasm := b.Wasm(b.Sizes[0])
-		c := moduleChecker{reader: reader{b: wasm, pos: 8, end: len(wasm)}}
+		c := moduleChecker{Reader: Reader{Data: wasm, Pos: 8, End: len(wasm)}}
 		c.checkSections()
 		w := rewriter{moduleChecker: c}
 		w.locateSections()
-		code := wasm[w.sectionBounds[secCode][0]:w.sectionBounds[secCode][1]]
+		code := wasm[w.sectionBounds[SectionCode][0]:w.sectionBounds[SectionCode][1]]
 		shifted := func(n, by int) (out []uint32) {
 			for i := range n + 1000 {
 				out = append(out, uint32(max(0, i+by)))
@@ -31,9 +31,9 @@ func TestRenumberingIndicesInWasmCodeIsReversible(t *testing.T) {
 				Globals: shifted(len(c.globalIsMutable), by), DataIndexOffset: uint32(by), ElementIndexOffset: uint32(by),
 			}
 		}
-		n := reader{b: code, end: len(code)}
-		n.u32() // the number of functions
-		count := code[:n.pos]
+		n := Reader{Data: code, End: len(code)}
+		n.U32() // the number of functions
+		count := code[:n.Pos]
 		if got := append(bytes.Clone(count), to(0).AppendRelocatedCode(nil, code)...); !bytes.Equal(got, code) {
 			t.Errorf("%s: the code changed by itself", b.Kind)
 		}

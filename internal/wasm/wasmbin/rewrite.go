@@ -166,7 +166,7 @@ func rewrite(arch string, b []byte, kind inputKind) (out *Rewritten, err error) 
 type rewriter struct {
 	moduleChecker
 	result        Rewritten
-	sectionBounds [secTag + 1][2]int // start and end offsets of each section's content, or 0, 0 if it is absent
+	sectionBounds [SectionTag + 1][2]int // start and end offsets of each section's content, or 0, 0 if it is absent
 
 	// Indices of the added functions, globals and types.
 	refillFunc, growDepthFunc, flushFuelFunc, chargeBulkFunc, entryCheckFunc uint32
@@ -189,7 +189,7 @@ type rewriter struct {
 
 // newRewriter checks a module and returns a rewriter for it.
 func newRewriter(b []byte) *rewriter {
-	c := moduleChecker{reader: reader{b: b, pos: 8, end: len(b)}}
+	c := moduleChecker{Reader: Reader{Data: b, Pos: 8, End: len(b)}}
 	c.checkSections()
 	w := &rewriter{moduleChecker: c, addedTypeIndexBySig: map[string]uint32{}, chunkedHelperByOp: map[bulkMemoryOp]uint32{}, largeSegmentSizes: map[uint32]uint32{}}
 	w.result = Rewritten{Module: &w.out}
@@ -201,23 +201,23 @@ func newRewriter(b []byte) *rewriter {
 
 // locateSections records the offsets of the module's sections.
 func (w *rewriter) locateSections() {
-	for w.pos, w.end = 8, len(w.b); w.pos < len(w.b); {
-		id := w.byte()
-		size := int(w.u32())
-		if id != secCustom {
-			w.sectionBounds[id] = [2]int{w.pos, w.pos + size}
+	for w.Pos, w.End = 8, len(w.Data); w.Pos < len(w.Data); {
+		id := w.Byte()
+		size := int(w.U32())
+		if id != SectionCustom {
+			w.sectionBounds[id] = [2]int{w.Pos, w.Pos + size}
 		}
-		w.pos += size
+		w.Pos += size
 	}
 }
 
 // seekSection moves the reader to a section and returns the section's item count, or 0 if the section is absent.
 func (w *rewriter) seekSection(id int) uint32 {
-	w.pos, w.end = w.sectionBounds[id][0], w.sectionBounds[id][1]
-	if w.pos == w.end {
+	w.Pos, w.End = w.sectionBounds[id][0], w.sectionBounds[id][1]
+	if w.Pos == w.End {
 		return 0
 	}
-	return w.u32()
+	return w.U32()
 }
 
 // assignAddedIndices assigns indices to the added functions and globals.
@@ -226,15 +226,15 @@ func (w *rewriter) assignAddedIndices() {
 	w.refillFunc, w.growDepthFunc = imported, imported+1
 	w.flushFuelFunc, w.chargeBulkFunc, w.entryCheckFunc = imported+2+defined, imported+3+defined, imported+4+defined
 	if w.out.Start {
-		at := w.sectionBounds[secStart][0]
-		if t := w.types[w.funcTypeIndices[w.seekSection(secStart)]]; len(t.Params)+len(t.Results) > 0 {
+		at := w.sectionBounds[SectionStart][0]
+		if t := w.types[w.funcTypeIndices[w.seekSection(SectionStart)]]; len(t.Params)+len(t.Results) > 0 {
 			w.fail(at, "start", "the start function has type %s; want () -> ()", t)
 		}
 	}
 	w.fuelGlobal, w.depthGlobal = uint32(len(w.globalIsMutable)), uint32(len(w.globalIsMutable))+1
 	for _, e := range w.out.Exports {
 		if strings.HasPrefix(e.Name, reservedExportPrefix) {
-			w.fail(w.sectionBounds[secExport][0], "export", "the name %q begins with %q, which is reserved for the gateway", e.Name, reservedExportPrefix)
+			w.fail(w.sectionBounds[SectionExport][0], "export", "the name %q begins with %q, which is reserved for the gateway", e.Name, reservedExportPrefix)
 		}
 	}
 }
@@ -271,42 +271,42 @@ func (w *rewriter) writeModule() {
 	}
 	data := w.extractDataSegments()
 
-	out := encoder(append(make([]byte, 0, len(w.b)+len(code)/4), w.b[:8]...))
-	out.appendSection(secType, w.rewriteTypeSection())
-	out.appendSection(secImport, w.rewriteImportSection(refill))
-	out.appendSection(secFunction, w.extendSection(secFunction, uint32(len(helpers)), func(e *encoder) {
+	out := Encoder(append(make([]byte, 0, len(w.Data)+len(code)/4), w.Data[:8]...))
+	out.appendSection(SectionType, w.rewriteTypeSection())
+	out.appendSection(SectionImport, w.rewriteImportSection(refill))
+	out.appendSection(SectionFunction, w.extendSection(SectionFunction, uint32(len(helpers)), func(e *Encoder) {
 		for _, t := range helpers {
-			e.u32(t)
+			e.U32(t)
 		}
 	}))
-	out.appendSection(secTable, w.rawSection(secTable))
-	out.appendSection(secMemory, w.rewriteMemorySection())
-	out.appendSection(secGlobal, w.rewriteGlobalSection())
-	out.appendSection(secExport, w.rewriteExportSection())
-	out.appendSection(secElement, w.rewriteElementSection())
+	out.appendSection(SectionTable, w.rawSection(SectionTable))
+	out.appendSection(SectionMemory, w.rewriteMemorySection())
+	out.appendSection(SectionGlobal, w.rewriteGlobalSection())
+	out.appendSection(SectionExport, w.rewriteExportSection())
+	out.appendSection(SectionElement, w.rewriteElementSection())
 	if w.result.passiveSegments {
-		var count encoder
-		count.u32(uint32(w.out.Data))
-		out.appendSection(secDataCount, count)
+		var count Encoder
+		count.U32(uint32(w.out.Data))
+		out.appendSection(SectionDataCount, count)
 	}
-	var functions encoder
-	functions.u32(uint32(w.out.Functions + len(helpers)))
+	var functions Encoder
+	functions.U32(uint32(w.out.Functions + len(helpers)))
 	skeleton := slices.Clone(out)
-	out.appendSection(secCode, append(slices.Clone(functions), code...))
+	out.appendSection(SectionCode, append(slices.Clone(functions), code...))
 	for range w.out.Functions + len(helpers) {
 		functions = append(functions, trapBody...)
 	}
-	skeleton.appendSection(secCode, functions)
-	for _, o := range []*encoder{&out, &skeleton} {
+	skeleton.appendSection(SectionCode, functions)
+	for _, o := range []*Encoder{&out, &skeleton} {
 		if w.result.passiveSegments {
-			o.appendSection(secData, data)
+			o.appendSection(SectionData, data)
 		}
 	}
 	w.result.Wasm = out
 	fullDigest := sha256.Sum256(out)
-	var digest encoder
-	digest.appendName("perigee:whole")
-	skeleton.appendSection(secCustom, append(digest, fullDigest[:]...))
+	var digest Encoder
+	digest.AppendName("perigee:whole")
+	skeleton.appendSection(SectionCustom, append(digest, fullDigest[:]...))
 	w.result.Skeleton = skeleton
 }
 
@@ -314,39 +314,39 @@ func (w *rewriter) writeModule() {
 var trapBody = []byte{3, 0, 0x00, 0x0b}
 
 // rawSection returns a section's original content.
-func (w *rewriter) rawSection(id int) encoder {
-	return w.b[w.sectionBounds[id][0]:w.sectionBounds[id][1]]
+func (w *rewriter) rawSection(id int) Encoder {
+	return w.Data[w.sectionBounds[id][0]:w.sectionBounds[id][1]]
 }
 
 // rewriteMemorySection returns the memory section. A linked module's initial size is reduced to one page.
-func (w *rewriter) rewriteMemorySection() encoder {
+func (w *rewriter) rewriteMemorySection() Encoder {
 	if !w.isLinkedComponent || w.out.Memory == nil || w.out.Memory.Min == 0 {
-		return w.rawSection(secMemory)
+		return w.rawSection(SectionMemory)
 	}
 	if !w.out.Memory.HasMax {
-		return encoder{1, 0, 1}
+		return Encoder{1, 0, 1}
 	}
-	e := encoder{1, 1, 1}
-	e.u32(w.out.Memory.Max)
+	e := Encoder{1, 1, 1}
+	e.U32(w.out.Memory.Max)
 	return e
 }
 
 // extendSection returns a section with n more items at its end, which add writes.
-func (w *rewriter) extendSection(id int, n uint32, add func(e *encoder)) encoder {
+func (w *rewriter) extendSection(id int, n uint32, add func(e *Encoder)) Encoder {
 	count := w.seekSection(id)
-	var e encoder
-	e.u32(count + n)
-	e = append(e, w.b[w.pos:w.end]...)
+	var e Encoder
+	e.U32(count + n)
+	e = append(e, w.Data[w.Pos:w.End]...)
 	add(&e)
 	return e
 }
 
-func (w *rewriter) rewriteTypeSection() encoder {
-	return w.extendSection(secType, uint32(len(w.addedTypes)), func(e *encoder) {
+func (w *rewriter) rewriteTypeSection() Encoder {
+	return w.extendSection(SectionType, uint32(len(w.addedTypes)), func(e *Encoder) {
 		for _, t := range w.addedTypes {
 			*e = append(*e, 0x60)
 			for _, list := range [][]ValueType{t.Params, t.Results} {
-				e.u32(uint32(len(list)))
+				e.U32(uint32(len(list)))
 				for _, v := range list {
 					*e = append(*e, byte(v))
 				}
@@ -355,27 +355,27 @@ func (w *rewriter) rewriteTypeSection() encoder {
 	})
 }
 
-func (w *rewriter) rewriteImportSection(refill uint32) encoder {
-	return w.extendSection(secImport, 2, func(e *encoder) {
-		e.appendName(HostModule)
-		e.appendName(RefillFuelImport)
+func (w *rewriter) rewriteImportSection(refill uint32) Encoder {
+	return w.extendSection(SectionImport, 2, func(e *Encoder) {
+		e.AppendName(HostModule)
+		e.AppendName(RefillFuelImport)
 		*e = append(*e, byte(Func))
-		e.u32(refill)
-		e.appendName(HostModule)
-		e.appendName(GrowDepthImport)
+		e.U32(refill)
+		e.AppendName(HostModule)
+		e.AppendName(GrowDepthImport)
 		*e = append(*e, byte(Func))
-		e.u32(refill)
+		e.U32(refill)
 	})
 }
 
 // rewriteGlobalSection returns the new global section and records the mutable globals in State.
-func (w *rewriter) rewriteGlobalSection() encoder {
-	count := w.seekSection(secGlobal)
-	var e encoder
-	e.u32(count + 2)
+func (w *rewriter) rewriteGlobalSection() Encoder {
+	count := w.seekSection(SectionGlobal)
+	var e Encoder
+	e.U32(count + 2)
 	for i := range count {
 		t := w.readValueType()
-		mutable := w.byte()
+		mutable := w.Byte()
 		e = append(e, byte(t), mutable)
 		number := t == I32 || t == I64 || t == F32 || t == F64
 		if w.isLinkedComponent && mutable == 1 && number {
@@ -404,9 +404,9 @@ func (w *rewriter) rewriteGlobalSection() encoder {
 }
 
 // extractInitialValue replaces a numeric constant expression with zero and returns its original value.
-func (w *rewriter) extractInitialValue(e *encoder) (v uint64) {
-	at := w.pos
-	op := w.byte()
+func (w *rewriter) extractInitialValue(e *Encoder) (v uint64) {
+	at := w.Pos
+	op := w.Byte()
 	*e = append(*e, op)
 	switch op {
 	case opI32Const:
@@ -416,43 +416,43 @@ func (w *rewriter) extractInitialValue(e *encoder) (v uint64) {
 		v = uint64(w.readSignedLEB(64))
 		*e = append(*e, 0)
 	case opF32Const:
-		v = uint64(binary.LittleEndian.Uint32(w.bytes(4)))
+		v = uint64(binary.LittleEndian.Uint32(w.Bytes(4)))
 		*e = append(*e, 0, 0, 0, 0)
 	case opF64Const:
-		v = binary.LittleEndian.Uint64(w.bytes(8))
+		v = binary.LittleEndian.Uint64(w.Bytes(8))
 		*e = append(*e, 0, 0, 0, 0, 0, 0, 0, 0)
 	default:
 		w.fail(at, "const-expr", "a global of the linked component is initialized by instruction 0x%02x; want a numeric constant", op)
 	}
-	*e = append(*e, w.byte()) // the end opcode
+	*e = append(*e, w.Byte()) // the end opcode
 	return v
 }
 
 // copyConstExpr copies a constant expression.
-func (w *rewriter) copyConstExpr(e *encoder) {
-	if w.b[w.pos] == 0xd2 { // ref.func
-		w.pos++
+func (w *rewriter) copyConstExpr(e *Encoder) {
+	if w.Data[w.Pos] == 0xd2 { // ref.func
+		w.Pos++
 		*e = append(*e, 0xd2)
-		e.u32(w.remapFuncIndex(w.u32()))
-		*e = append(*e, w.byte())
+		e.U32(w.remapFuncIndex(w.U32()))
+		*e = append(*e, w.Byte())
 		return
 	}
-	at := w.pos
+	at := w.Pos
 	w.checkConstExpr()
-	*e = append(*e, w.b[at:w.pos]...)
+	*e = append(*e, w.Data[at:w.Pos]...)
 }
 
-func (w *rewriter) rewriteExportSection() encoder {
-	count := w.seekSection(secExport)
+func (w *rewriter) rewriteExportSection() Encoder {
+	count := w.seekSection(SectionExport)
 	more := uint32(len(w.result.State)) + 1
 	if w.out.Start {
 		more++
 	}
-	var e encoder
-	e.u32(count + more)
+	var e Encoder
+	e.U32(count + more)
 	for range count {
-		e.appendName(w.readName())
-		kind, i := Kind(w.byte()), w.u32()
+		e.AppendName(w.readName())
+		kind, i := Kind(w.Byte()), w.U32()
 		if kind == Func {
 			i = w.remapFuncIndex(i)
 		}
@@ -461,45 +461,45 @@ func (w *rewriter) rewriteExportSection() encoder {
 	for _, name := range w.result.State {
 		var i uint32
 		_, _ = fmt.Sscanf(name, reservedExportPrefix+"g%d", &i)
-		e.appendName(name)
+		e.AppendName(name)
 		e.appendExportDesc(Global, i)
 	}
-	e.appendName(FuelGlobal)
+	e.AppendName(FuelGlobal)
 	e.appendExportDesc(Global, w.fuelGlobal)
 	if w.out.Start {
-		start := w.seekSection(secStart) // the start section holds a function index instead of a count
-		e.appendName(StartExport)
+		start := w.seekSection(SectionStart) // the start section holds a function index instead of a count
+		e.AppendName(StartExport)
 		e.appendExportDesc(Func, w.remapFuncIndex(start))
 	}
 	return e
 }
 
-func (w *rewriter) rewriteElementSection() encoder {
-	count := w.seekSection(secElement)
+func (w *rewriter) rewriteElementSection() Encoder {
+	count := w.seekSection(SectionElement)
 	if count == 0 {
 		return nil
 	}
-	var e encoder
-	e.u32(count)
+	var e Encoder
+	e.U32(count)
 	for range count {
-		flags := w.u32()
-		e.u32(flags)
+		flags := w.U32()
+		e.U32(flags)
 		if flags&1 == 0 {
 			if flags&2 != 0 {
-				e.u32(w.u32())
+				e.U32(w.U32())
 			}
 			w.copyConstExpr(&e)
 		}
 		if flags&3 != 0 {
-			e = append(e, w.byte())
+			e = append(e, w.Byte())
 		}
-		n := w.u32()
-		e.u32(n)
+		n := w.U32()
+		e.U32(n)
 		for range n {
 			if flags&4 != 0 {
 				w.copyConstExpr(&e)
 			} else {
-				e.u32(w.remapFuncIndex(w.u32()))
+				e.U32(w.remapFuncIndex(w.U32()))
 			}
 		}
 	}

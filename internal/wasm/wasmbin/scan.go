@@ -25,14 +25,14 @@ func (f *funcRewriter) scanRewritePoints() (total int64) {
 	f.rewritePoints, f.openBlocks = f.rewritePoints[:0], f.openBlocks[:0]
 	cost := int64(0)
 	for {
-		p := rewritePoint{offset: f.pos}
-		p.op = f.byte()
+		p := rewritePoint{offset: f.Pos}
+		p.op = f.Byte()
 		more, found := f.scanInstruction(&p)
 		cost += more
 		if !found {
 			continue
 		}
-		p.nextOffset, p.segmentFuelCost = f.pos, cost
+		p.nextOffset, p.segmentFuelCost = f.Pos, cost
 		f.rewritePoints = append(f.rewritePoints, p)
 		total, cost = total+cost, 0
 		if p.endsFunction {
@@ -58,26 +58,26 @@ func (f *funcRewriter) scanInstruction(p *rewritePoint) (cost int64, found bool)
 		f.popBlock(p)
 		return 0, true
 	case immLabel:
-		p.labelOrFuncIndex = f.u32()
+		p.labelOrFuncIndex = f.U32()
 		f.recordBranch(p.labelOrFuncIndex, false)
 		return instructionFuel, true
 	case immBrTable:
-		for n := f.u32() + 1; n > 0; n-- {
-			f.recordBranch(f.u32(), true)
+		for n := f.U32() + 1; n > 0; n-- {
+			f.recordBranch(f.U32(), true)
 		}
 		return instructionFuel, true
 	case immCall:
-		p.labelOrFuncIndex = f.u32()
+		p.labelOrFuncIndex = f.U32()
 		f.hasCalls = f.hasCalls || p.labelOrFuncIndex >= f.refillFunc
 		f.countResults(f.types[f.funcTypeIndices[p.labelOrFuncIndex]])
 		return instructionFuel + callFuel, true
 	case immCallIndirect:
 		f.hasCalls = true
-		f.countResults(f.types[f.u32()])
-		f.u32()
+		f.countResults(f.types[f.U32()])
+		f.U32()
 		return instructionFuel + callFuel, false
 	case immRefFunc:
-		p.labelOrFuncIndex = f.u32()
+		p.labelOrFuncIndex = f.U32()
 		return instructionFuel, true
 	case immPrefixFC:
 		bulk := f.scanFCInstruction(p)
@@ -147,46 +147,46 @@ func (f *funcRewriter) recordBranch(i uint32, table bool) {
 // scanFCInstruction reads a 0xfc instruction and reports whether it is a bulk operation with a length operand.
 // Operations on tables and small segments are fast and stay inline. Other memory operations use a chunked helper.
 func (f *funcRewriter) scanFCInstruction(p *rewritePoint) bool {
-	op := f.u32()
+	op := f.U32()
 	switch op {
 	case opMemoryInit:
 		f.result.passiveSegments = true
-		segment := f.u32()
-		if f.pos++; f.largeSegmentSizes[segment] > 0 {
+		segment := f.U32()
+		if f.Pos++; f.largeSegmentSizes[segment] > 0 {
 			p.labelOrFuncIndex = f.chunkedHelperIndex(bulkMemoryOp{opMemoryInit, segment})
 		}
 		return true
 	case opMemoryCopy, opMemoryFill:
-		if f.pos++; op == opMemoryCopy {
-			f.pos++
+		if f.Pos++; op == opMemoryCopy {
+			f.Pos++
 		}
 		p.labelOrFuncIndex = f.chunkedHelperIndex(bulkMemoryOp{op: byte(op)})
 		return true
 	case 9: // data.drop
 		f.result.passiveSegments, f.result.DropsSegments = true, true
-		f.u32()
+		f.U32()
 		return false
 	case 12, 14, 15, 17: // table.init, copy, grow, fill
 		f.result.MutatesTables = true
 	case 13: // elem.drop
 		f.result.DropsSegments = true
-		f.u32()
+		f.U32()
 		return false
 	case 16: // table.size
-		f.u32()
+		f.U32()
 		return false
 	default: // conversions
 		return false
 	}
-	f.u32()
+	f.U32()
 	if op == 12 || op == 14 {
-		f.u32()
+		f.U32()
 	}
 	return true
 }
 
 // skipAnyImmediates skips the immediate operands of any instruction.
-func (r *reader) skipAnyImmediates(kind immediateKind) {
+func (r *Reader) skipAnyImmediates(kind immediateKind) {
 	indices := 0
 	switch kind {
 	case immBlockType:
@@ -196,9 +196,9 @@ func (r *reader) skipAnyImmediates(kind immediateKind) {
 	case immCallIndirect:
 		indices = 2
 	case immBrTable:
-		indices = int(r.u32()) + 1
+		indices = int(r.U32()) + 1
 	case immPrefixFC:
-		if op := r.u32(); op == opMemoryInit || op == opMemoryCopy || op == 12 || op == 14 { // table.init, table.copy
+		if op := r.U32(); op == opMemoryInit || op == opMemoryCopy || op == 12 || op == 14 { // table.init, table.copy
 			indices = 2
 		} else if op > opMemoryInit {
 			indices = 1
@@ -207,45 +207,45 @@ func (r *reader) skipAnyImmediates(kind immediateKind) {
 		r.skipImmediates(kind)
 	}
 	for range indices {
-		r.u32()
+		r.U32()
 	}
 }
 
 // skipImmediates skips the immediate operands of instructions that need no special handling.
-func (r *reader) skipImmediates(kind immediateKind) {
+func (r *Reader) skipImmediates(kind immediateKind) {
 	switch kind {
 	case immLocalIndex, immGlobalIndex, immTableIndex:
-		r.u32()
+		r.U32()
 	case immI32:
 		r.readSignedLEB(32)
 	case immI64:
 		r.readSignedLEB(64)
 	case immF32:
-		r.pos += 4
+		r.Pos += 4
 	case immF64:
-		r.pos += 8
+		r.Pos += 8
 	case immRefNull, immMemoryIndex:
-		r.pos++
+		r.Pos++
 	case immSelectTypes:
-		r.pos += 2 // one type
+		r.Pos += 2 // one type
 	case immMemArg, immMemArg2, immMemArg4, immMemArg8, immMemArg16:
-		r.u32()
-		r.u32()
+		r.U32()
+		r.U32()
 	case immPrefixFD:
 		r.skipVectorImmediates()
 	}
 }
 
-func (r *reader) skipVectorImmediates() {
-	switch kind := vectorOpcodeImmediates[r.u32()]; kind {
+func (r *Reader) skipVectorImmediates() {
+	switch kind := vectorOpcodeImmediates[r.U32()]; kind {
 	case immMemArg, immMemArg2, immMemArg4, immMemArg8, immMemArg16:
 		r.skipImmediates(immMemArg)
 	case immV128, immShuffle:
-		r.pos += 16
+		r.Pos += 16
 	case immLane2, immLane4, immLane8, immLane16:
-		r.pos++
+		r.Pos++
 	case immMemLane, immMemLane16, immMemLane32, immMemLane64:
 		r.skipImmediates(immMemArg)
-		r.pos++
+		r.Pos++
 	}
 }

@@ -2,31 +2,31 @@ package wasmbin
 
 // The section ids of the binary format.
 const (
-	secCustom = iota
-	secType
-	secImport
-	secFunction
-	secTable
-	secMemory
-	secGlobal
-	secExport
-	secStart
-	secElement
-	secCode
-	secData
-	secDataCount
-	secTag
+	SectionCustom = iota
+	SectionType
+	SectionImport
+	SectionFunction
+	SectionTable
+	SectionMemory
+	SectionGlobal
+	SectionExport
+	SectionStart
+	SectionElement
+	SectionCode
+	SectionData
+	SectionDataCount
+	SectionTag
 )
 
 // sectionOrder gives each section's required position. Positions in a module must strictly increase.
 var sectionOrder = [...]int{
-	secType: 1, secImport: 2, secFunction: 3, secTable: 4, secMemory: 5, secTag: 6, secGlobal: 7,
-	secExport: 8, secStart: 9, secElement: 10, secDataCount: 11, secCode: 12, secData: 13,
+	SectionType: 1, SectionImport: 2, SectionFunction: 3, SectionTable: 4, SectionMemory: 5, SectionTag: 6, SectionGlobal: 7,
+	SectionExport: 8, SectionStart: 9, SectionElement: 10, SectionDataCount: 11, SectionCode: 12, SectionData: 13,
 }
 
 // moduleChecker is the state of one Check.
 type moduleChecker struct {
-	reader
+	Reader
 	out          Module
 	willBeLinked bool // the module will be linked with others (CheckForLinking)
 
@@ -49,17 +49,17 @@ type moduleChecker struct {
 func (c *moduleChecker) checkSections() {
 	c.declaredDataCount = -1
 	last := 0
-	for c.pos < len(c.b) {
-		at := c.pos
-		id := c.byte()
-		size := c.u32()
-		if int64(size) > int64(len(c.b)-c.pos) {
-			c.fail(at, "truncated", "section %d declares %d bytes, but only %d remain", id, size, len(c.b)-c.pos)
+	for c.Pos < len(c.Data) {
+		at := c.Pos
+		id := c.Byte()
+		size := c.U32()
+		if int64(size) > int64(len(c.Data)-c.Pos) {
+			c.fail(at, "truncated", "section %d declares %d bytes, but only %d remain", id, size, len(c.Data)-c.Pos)
 		}
-		c.end = c.pos + int(size)
-		if id == secCustom {
+		c.End = c.Pos + int(size)
+		if id == SectionCustom {
 			c.readName()
-			c.pos = c.end
+			c.Pos = c.End
 		} else {
 			if int(id) >= len(sectionOrder) {
 				c.fail(at, "section", "section id %d is unknown", id)
@@ -70,62 +70,62 @@ func (c *moduleChecker) checkSections() {
 			last = sectionOrder[id]
 			c.checkSection(at, id)
 		}
-		if c.pos != c.end {
-			c.fail(c.pos, "section", "section %d has %d unexpected bytes after its content", id, c.end-c.pos)
+		if c.Pos != c.End {
+			c.fail(c.Pos, "section", "section %d has %d unexpected bytes after its content", id, c.End-c.Pos)
 		}
-		c.end = len(c.b)
+		c.End = len(c.Data)
 	}
 	c.checkAcrossSections()
 }
 
 func (c *moduleChecker) checkSection(at int, id byte) {
 	switch id {
-	case secType:
+	case SectionType:
 		c.checkTypeSection()
-	case secImport:
+	case SectionImport:
 		c.checkImportSection()
-	case secFunction:
+	case SectionFunction:
 		for range c.readCount(maxFunctions, 1) {
 			c.funcTypeIndices = append(c.funcTypeIndices, c.readTypeIndex())
 		}
 		c.out.Functions = len(c.funcTypeIndices) - c.importedFuncCount
-	case secTable:
+	case SectionTable:
 		for range c.readCount(maxTables, 3) {
 			c.checkTableType()
 		}
-	case secMemory:
-		if n := c.u32(); n > 1 {
+	case SectionMemory:
+		if n := c.U32(); n > 1 {
 			c.fail(at, "no-multi-memory", "the module declares %d memories; at most one is supported", n)
 		} else if n == 1 {
 			c.checkMemoryType()
 		}
-	case secTag:
+	case SectionTag:
 		c.rejectProposal(at, "exceptions")
-	case secGlobal:
+	case SectionGlobal:
 		for range c.readCount(maxGlobals, 4) {
 			mutable := c.readGlobalType()
 			c.checkConstExpr()
 			c.globalIsMutable = append(c.globalIsMutable, mutable)
 			c.out.Globals++
 		}
-	case secExport:
+	case SectionExport:
 		c.checkExportSection()
-	case secStart:
+	case SectionStart:
 		c.out.Start = true
 		c.readIndex("function", len(c.funcTypeIndices))
-	case secElement:
+	case SectionElement:
 		c.out.Elements = int(c.readCount(maxElementSegments, 3))
 		for range c.out.Elements {
 			c.checkElementSegment()
 		}
-	case secDataCount:
-		at := c.pos
-		n := c.u32()
+	case SectionDataCount:
+		at := c.Pos
+		n := c.U32()
 		c.checkLimit(at, maxDataSegments, uint64(n))
 		c.declaredDataCount = int(n)
-	case secCode:
+	case SectionCode:
 		c.checkCodeSection()
-	case secData:
+	case SectionData:
 		c.dataSegmentCount = int(c.readCount(maxDataSegments, 2))
 		for range c.dataSegmentCount {
 			c.checkDataSegment()
@@ -137,10 +137,10 @@ func (c *moduleChecker) checkSection(at int, id byte) {
 // checkAcrossSections runs the checks that span several sections.
 func (c *moduleChecker) checkAcrossSections() {
 	if c.funcBodyCount != c.out.Functions {
-		c.fail(c.pos, "section", "the module declares %d functions but has %d function bodies", c.out.Functions, c.funcBodyCount)
+		c.fail(c.Pos, "section", "the module declares %d functions but has %d function bodies", c.out.Functions, c.funcBodyCount)
 	}
 	if c.declaredDataCount >= 0 && c.declaredDataCount != c.dataSegmentCount {
-		c.fail(c.pos, "section", "%d data segments are declared, but %d are present", c.declaredDataCount, c.dataSegmentCount)
+		c.fail(c.Pos, "section", "%d data segments are declared, but %d are present", c.declaredDataCount, c.dataSegmentCount)
 	}
 	if !c.out.GrowsTable {
 		return
@@ -161,8 +161,8 @@ func (c *moduleChecker) checkTypeSection() {
 	n := c.readCount(maxTypes, 3)
 	c.types = make([]FuncType, 0, n)
 	for range n {
-		at := c.pos
-		switch form := c.byte(); form {
+		at := c.Pos
+		switch form := c.Byte(); form {
 		case 0x60:
 			c.types = append(c.types, FuncType{c.readValueTypes(maxParams), c.readValueTypes(maxResults)})
 		case 0x4e, 0x4f, 0x50, 0x5e, 0x5f:
@@ -187,8 +187,8 @@ func (c *moduleChecker) readValueTypes(l structuralLimit) []ValueType {
 }
 
 func (c *moduleChecker) readValueType() ValueType {
-	at := c.pos
-	t := c.byte()
+	at := c.Pos
+	t := c.Byte()
 	c.checkValueType(at, t)
 	return ValueType(t)
 }
@@ -206,7 +206,7 @@ func (c *moduleChecker) checkValueType(at int, t byte) {
 }
 
 func (c *moduleChecker) readRefType() ValueType {
-	at := c.pos
+	at := c.Pos
 	t := c.readValueType()
 	if t != FuncRef && t != ExternRef {
 		c.fail(at, "type", "%s is not a reference type", t)
@@ -216,8 +216,8 @@ func (c *moduleChecker) readRefType() ValueType {
 
 // readIndex reads an index and checks that it is below n.
 func (c *moduleChecker) readIndex(what string, n int) uint32 {
-	at := c.pos
-	i := c.u32()
+	at := c.Pos
+	i := c.U32()
 	if int64(i) >= int64(n) {
 		c.fail(at, "index", "%s index %d is out of range (%d defined)", what, i, n)
 	}
@@ -229,8 +229,8 @@ func (c *moduleChecker) readTypeIndex() uint32 { return c.readIndex("type", len(
 func (c *moduleChecker) checkImportSection() {
 	for range c.readCount(maxImports, 4) {
 		im := Import{Module: c.readName(), Name: c.readName()}
-		at := c.pos
-		switch kind := c.byte(); kind {
+		at := c.Pos
+		switch kind := c.Byte(); kind {
 		case 0:
 			t := c.readTypeIndex()
 			im.Type = c.types[t]
@@ -259,14 +259,14 @@ func (c *moduleChecker) checkExportSection() {
 	n := c.readCount(maxExports, 3)
 	seen := make(map[string]bool, n)
 	for range n {
-		at := c.pos
+		at := c.Pos
 		e := Export{Name: c.readName()}
 		if seen[e.Name] {
 			c.fail(at, "export", "%q is exported twice", e.Name)
 		}
 		seen[e.Name] = true
-		at = c.pos
-		switch kind := c.byte(); kind {
+		at = c.Pos
+		switch kind := c.Byte(); kind {
 		case 0:
 			e.Type = c.types[c.funcTypeIndices[c.readIndex("function", len(c.funcTypeIndices))]]
 		case 1:
@@ -295,8 +295,8 @@ func (c *moduleChecker) memoryCount() int {
 }
 
 func (c *moduleChecker) checkTableType() {
-	at := c.pos
-	if c.remaining() > 0 && c.b[c.pos] == 0x40 {
+	at := c.Pos
+	if c.remaining() > 0 && c.Data[c.Pos] == 0x40 {
 		c.rejectProposal(at, "gc") // a table with an initial value
 	}
 	t := c.readRefType()
@@ -307,7 +307,7 @@ func (c *moduleChecker) checkTableType() {
 }
 
 func (c *moduleChecker) checkMemoryType() {
-	at := c.pos
+	at := c.Pos
 	if c.out.Memory != nil {
 		c.fail(at, "no-multi-memory", "the module declares a second memory; at most one is supported")
 	}
@@ -319,8 +319,8 @@ func (c *moduleChecker) checkMemoryType() {
 }
 
 func (c *moduleChecker) readLimits(m structuralLimit) (l Limits) {
-	at := c.pos
-	switch flag := c.byte(); flag {
+	at := c.Pos
+	switch flag := c.Byte(); flag {
 	case 0, 1:
 		l.HasMax = flag == 1
 	case 2, 3:
@@ -330,11 +330,11 @@ func (c *moduleChecker) readLimits(m structuralLimit) (l Limits) {
 	default:
 		c.fail(at, "type", "the size limits of a memory or table have the unknown flag 0x%02x", flag)
 	}
-	at = c.pos
-	l.Min = c.u32()
+	at = c.Pos
+	l.Min = c.U32()
 	c.checkLimit(at, m, uint64(l.Min))
 	if l.HasMax {
-		if l.Max = c.u32(); l.Max < l.Min {
+		if l.Max = c.U32(); l.Max < l.Min {
 			c.fail(at, "type", "the maximum size %d of a memory or table is below its minimum size %d", l.Max, l.Min)
 		}
 	}
@@ -343,8 +343,8 @@ func (c *moduleChecker) readLimits(m structuralLimit) (l Limits) {
 
 func (c *moduleChecker) readGlobalType() (mutable bool) {
 	c.readValueType()
-	at := c.pos
-	m := c.byte()
+	at := c.Pos
+	m := c.Byte()
 	if m > 1 {
 		c.fail(at, "type", "a global's mutability flag is 0x%02x; want 0 or 1", m)
 	}

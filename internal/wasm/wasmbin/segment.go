@@ -4,15 +4,15 @@ package wasmbin
 // marks an explicit table index if the segment is active, and otherwise a declarative segment. Bit 2 means that the
 // items are expressions.
 func (c *moduleChecker) checkElementSegment() {
-	at := c.pos
-	flags := c.u32()
+	at := c.Pos
+	flags := c.U32()
 	if flags > 7 {
 		c.fail(at, "type", "element segment flags %d are unknown", flags)
 	}
 	if flags&1 == 0 {
 		table := uint32(0)
 		if flags&2 != 0 {
-			table = c.u32()
+			table = c.U32()
 		}
 		if int64(table) >= int64(len(c.tables)) {
 			c.fail(at, "index", "table index %d is out of range (%d defined)", table, len(c.tables))
@@ -20,14 +20,14 @@ func (c *moduleChecker) checkElementSegment() {
 		c.checkConstExpr()
 	}
 	if flags&3 != 0 {
-		at := c.pos
+		at := c.Pos
 		if flags&4 != 0 {
 			c.readRefType()
-		} else if kind := c.byte(); kind != 0 {
+		} else if kind := c.Byte(); kind != 0 {
 			c.fail(at, "type", "element kind 0x%02x is unknown", kind)
 		}
 	}
-	at = c.pos
+	at = c.Pos
 	n := c.readCount(maxElemItems, 1)
 	c.elementItemCount += uint64(n)
 	c.checkLimit(at, maxElemItems, c.elementItemCount)
@@ -42,8 +42,8 @@ func (c *moduleChecker) checkElementSegment() {
 }
 
 func (c *moduleChecker) checkDataSegment() {
-	at := c.pos
-	flags := c.u32()
+	at := c.Pos
+	flags := c.U32()
 	switch flags {
 	case 0, 1:
 	case 2:
@@ -57,23 +57,23 @@ func (c *moduleChecker) checkDataSegment() {
 		}
 		c.checkConstExpr()
 	}
-	c.skip(c.u32())
+	c.skip(c.U32())
 }
 
 // checkConstExpr reads a constant expression. WebAssembly 2.0 allows only one instruction, but modules that will be
 // linked may use arithmetic, which the linker evaluates.
 func (c *moduleChecker) checkConstExpr() {
 	c.checkConstInstruction()
-	for c.willBeLinked && c.remaining() > 0 && c.b[c.pos] != 0x0b {
-		switch c.b[c.pos] {
+	for c.willBeLinked && c.remaining() > 0 && c.Data[c.Pos] != 0x0b {
+		switch c.Data[c.Pos] {
 		case 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e: // add, sub, mul
-			c.pos++
+			c.Pos++
 		default:
 			c.checkConstInstruction()
 		}
 	}
-	at := c.pos
-	switch op := c.byte(); op {
+	at := c.Pos
+	switch op := c.Byte(); op {
 	case 0x0b:
 	case 0x41, 0x42, 0x23, 0x6a, 0x6b, 0x6c, 0x7c, 0x7d, 0x7e:
 		c.rejectProposal(at, "extended-const")
@@ -84,8 +84,8 @@ func (c *moduleChecker) checkConstExpr() {
 
 // checkConstInstruction reads one constant instruction.
 func (c *moduleChecker) checkConstInstruction() {
-	at := c.pos
-	switch op := c.byte(); op {
+	at := c.Pos
+	switch op := c.Byte(); op {
 	case 0x23: // global.get
 		if i := c.readIndex("global", len(c.globalIsMutable)); c.globalIsMutable[i] {
 			c.fail(at, "const-expr", "constant expression refers to mutable global %d", i)
@@ -103,7 +103,7 @@ func (c *moduleChecker) checkConstInstruction() {
 	case 0xd2:
 		c.readIndex("function", len(c.funcTypeIndices))
 	case 0xfd:
-		if sub := c.u32(); sub != 0x0c {
+		if sub := c.U32(); sub != 0x0c {
 			c.fail(at, "const-expr", "vector instruction 0x%x is not constant", sub)
 		}
 		c.skip(16)
