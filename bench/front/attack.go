@@ -83,12 +83,12 @@ func measureAttacks(bin, only string) error {
 	if err != nil {
 		return err
 	}
-	defer origin.stop()
+	defer origin.Kill()
 	node, err := startNode(filepath.Join(bin, "perigee"), dir, addr)
 	if err != nil {
 		return err
 	}
-	defer node.stop()
+	defer node.Kill()
 	idle, err := measureImpact(node, func() error { time.Sleep(attackDuration); return nil })
 	if err != nil {
 		return err
@@ -160,12 +160,12 @@ type attackImpact struct {
 // waitIdle waits until the node has finished the work left over from an attack.
 func waitIdle(node *server) error {
 	for limit := time.Now().Add(time.Minute); time.Now().Before(limit); {
-		before, err := cpuTimeOf(node.cmd.Process.Pid)
+		before, err := cpuTimeOf(node.PID())
 		if err != nil {
 			return err
 		}
 		time.Sleep(500 * time.Millisecond)
-		after, err := cpuTimeOf(node.cmd.Process.Pid)
+		after, err := cpuTimeOf(node.PID())
 		if err != nil {
 			return err
 		}
@@ -178,7 +178,7 @@ func waitIdle(node *server) error {
 
 // measureImpact measures a node and a healthy client while f runs.
 func measureImpact(node *server, f func() error) (h attackImpact, err error) {
-	pid := node.cmd.Process.Pid
+	pid := node.PID()
 	before, err := cpuTimeOf(pid)
 	if err != nil {
 		return h, err

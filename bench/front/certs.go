@@ -21,6 +21,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
@@ -52,7 +53,6 @@ func (l *processLog) count(s string) int {
 
 // acmeCluster consists of three nodes and Pebble, the ACME test CA.
 type acmeCluster struct {
-	bin             string
 	dir             string
 	caLog           *processLog
 	nodes           [3]perigeeNode
@@ -67,7 +67,7 @@ type acmeCluster struct {
 func (c *acmeCluster) stop() {
 	for _, s := range append(c.pebbleProcesses, c.processes[:]...) {
 		if s != nil {
-			s.stop()
+			s.Kill()
 		}
 	}
 }
@@ -110,7 +110,7 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 	if err != nil {
 		return nil, err
 	}
-	c := &acmeCluster{bin: perigee, dir: dir, caLog: &processLog{}, ids: [3]string{"fra", "wdc", "syd"}}
+	c := &acmeCluster{dir: dir, caLog: &processLog{}, ids: [3]string{"fra", "wdc", "syd"}}
 	mesh, https, plain, admin := freePortOnAllIPs(), freePortOnAllIPs(), freePortOnAllIPs(), freePortOnAllIPs()
 	c.meshPort, c.dnsAdminAddr = mesh, "127.0.0.1:"+admin
 	conf := filepath.Join(dir, "pebble.json")
@@ -152,15 +152,15 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 	c.roots = x509.NewCertPool()
 	c.roots.AppendCertsFromPEM(root)
 	for i := range c.nodes {
-		n := perigeeNode{perigee, filepath.Join(dir, c.ids[i])}
+		n := perigeeNode{launch.Node{Program: perigee, Dir: filepath.Join(dir, c.ids[i])}}
 		c.nodes[i] = n
-		if err := os.MkdirAll(n.dir, 0o700); err != nil {
+		if err := os.MkdirAll(n.Dir, 0o700); err != nil {
 			return c, err
 		}
 		set := []string{"--listen", nodeIP(i) + ":" + mesh, "--https", nodeIP(i) + ":" + https, "--http", nodeIP(i) + ":" + plain, "--admin-http", "",
 			"--acme-email", "ops@shop.example", "--acme-directory", "https://127.0.0.1:" + https + "/dir", "--acme-roots", pebble + "/minica.pem"}
 		if i == 0 {
-			if _, err := n.run(append([]string{"cluster", "init", "--region", "fra", "--domain", "shop.example"}, set...)...); err != nil {
+			if err := n.Init(context.Background(), "fra", append(set, "--domain", "shop.example")...); err != nil {
 				return c, err
 			}
 			if err := c.start(i); err != nil {
@@ -171,17 +171,11 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 			}
 			continue
 		}
-		token, err := c.nodes[0].run("token", "create", "--region", c.ids[i])
+		token, err := c.nodes[0].Invite(context.Background(), c.ids[i])
 		if err != nil {
 			return c, err
 		}
-		lines := strings.Split(token, "\n")
-		for _, l := range lines {
-			if strings.HasPrefix(l, "pgt1_") {
-				token = l
-			}
-		}
-		s, err := startServer(c.ids[i], nodeIP(i)+":"+https, io.Discard, append([]string{perigee, "node", "run", "--config", filepath.Join(n.dir, "node.toml"), "--join", token}, set...)...)
+		s, err := n.start(c.ids[i], nodeIP(i)+":"+https, io.Discard, append(set, "--join", token)...)
 		if err != nil {
 			return c, err
 		}
@@ -192,18 +186,18 @@ func newACMECluster(bin, dir string) (*acmeCluster, error) {
 
 // start starts a node that has already joined.
 func (c *acmeCluster) start(i int) (err error) {
-	conf, err := os.ReadFile(filepath.Join(c.nodes[i].dir, "node.toml"))
+	conf, err := os.ReadFile(filepath.Join(c.nodes[i].Dir, "node.toml"))
 	if err != nil {
 		return err
 	}
 	addr := regexp.MustCompile(`(?m)^https = "(.*)"`).FindSubmatch(conf)
-	c.processes[i], err = startServer(c.ids[i], string(addr[1]), io.Discard, c.bin, "node", "run", "--config", filepath.Join(c.nodes[i].dir, "node.toml"))
+	c.processes[i], err = c.nodes[i].start(c.ids[i], string(addr[1]), io.Discard)
 	return err
 }
 
 // deploy deploys a function with its own host name through the given node.
 func (c *acmeCluster) deploy(from int, name string, wasm []byte) error {
-	dir := filepath.Join(c.nodes[from].dir, name)
+	dir := filepath.Join(c.nodes[from].Dir, name)
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return err
 	}
@@ -213,7 +207,7 @@ func (c *acmeCluster) deploy(from int, name string, wasm []byte) error {
 	if err := os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte("name = \""+name+"\"\nwasm = \"f.wasm\"\n"), 0o600); err != nil {
 		return err
 	}
-	_, err := c.nodes[from].run("deploy", name, "--wait", "0s", "--key", filepath.Join(c.nodes[0].dir, "operator.key"))
+	_, err := c.nodes[from].run("deploy", name, "--wait", "0s", "--key", filepath.Join(c.nodes[0].Dir, "operator.key"))
 	return err
 }
 
@@ -367,7 +361,7 @@ func (c *acmeCluster) measureIssuerKills(module []byte) error {
 				return err
 			}
 			resp.Body.Close()
-			c.processes[n].stop()
+			c.processes[n].Kill()
 			up = []int{0, 3 - n}
 			if err := c.waitForCertificate(name, up, 90*time.Second); err != nil {
 				return err

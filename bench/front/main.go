@@ -11,6 +11,7 @@
 package main
 
 import (
+	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
 	"crypto/rand"
@@ -32,6 +33,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
@@ -77,31 +79,28 @@ func printResult(name string, value float64) { fmt.Printf("%s %.4g\n", name, val
 
 // server is a process under measurement.
 type server struct {
+	*launch.Process
 	name string
-	cmd  *exec.Cmd
 	addr string
-}
-
-func (s *server) stop() {
-	_ = s.cmd.Process.Kill()
-	_ = s.cmd.Wait()
 }
 
 // startServer starts a server and waits until it listens.
 func startServer(name, addr string, out io.Writer, argv ...string) (*server, error) {
-	s := &server{name: name, addr: addr, cmd: exec.Command(argv[0], argv[1:]...)}
-	s.cmd.Stdout, s.cmd.Stderr = out, out
-	if err := s.cmd.Start(); err != nil {
+	cmd := exec.Command(argv[0], argv[1:]...)
+	cmd.Stdout, cmd.Stderr = out, out
+	return startCommand(name, addr, cmd)
+}
+
+func startCommand(name, addr string, cmd *exec.Cmd) (*server, error) {
+	p, err := launch.Start(cmd)
+	if err != nil {
 		return nil, err
 	}
-	for deadline := time.Now().Add(20 * time.Second); time.Now().Before(deadline); time.Sleep(20 * time.Millisecond) {
-		if c, err := net.Dial("tcp", addr); err == nil {
-			c.Close()
-			return s, nil
-		}
+	if err := p.Await(context.Background(), 20*time.Second, launch.Listening(addr)); err != nil {
+		p.Kill()
+		return nil, fmt.Errorf("%s is not listening on %s: %w", name, addr, err)
 	}
-	s.stop()
-	return nil, fmt.Errorf("%s is not listening on %s", name, addr)
+	return &server{Process: p, name: name, addr: addr}, nil
 }
 
 // freeAddr returns an address that is free for TCP and UDP.
@@ -169,7 +168,7 @@ func measure(bin string) error {
 	servers := map[string]*server{}
 	defer func() {
 		for _, s := range servers {
-			s.stop()
+			s.Kill()
 		}
 	}()
 	for _, name := range []string{"perigee", "bare"} {

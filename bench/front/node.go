@@ -1,31 +1,29 @@
 package main
 
 import (
-	"bytes"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
+	"io"
 	"os"
 	"os/exec"
 	"path/filepath"
 	"syscall"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/launch"
 )
 
 // perigeeNode runs perigee commands in one node's directory.
-type perigeeNode struct {
-	bin, dir string
-}
+type perigeeNode struct{ launch.Node }
 
-func (n perigeeNode) run(args ...string) (string, error) {
-	c := exec.Command(n.bin, args...)
-	c.Dir = n.dir
-	c.Env = append(os.Environ(), "PERIGEE_HOME="+filepath.Join(n.dir, "home"))
-	out, err := c.CombinedOutput()
-	if err != nil {
-		return "", fmt.Errorf("perigee %v: %w\n%s", args, err, out)
-	}
-	return string(bytes.TrimSpace(out)), nil
+func (n perigeeNode) run(args ...string) (string, error) { return n.Run(context.Background(), args...) }
+
+// start runs the node and waits until it listens on addr.
+func (n perigeeNode) start(name, addr string, log io.Writer, flags ...string) (*server, error) {
+	n.Log = log
+	return startCommand(name, addr, n.Server(context.Background(), flags...))
 }
 
 // runUntil repeats a command until it succeeds and ok accepts its output.
@@ -83,35 +81,35 @@ func startNode(bin, dir, origin string) (*server, error) {
 	if err != nil {
 		return nil, err
 	}
-	n := perigeeNode{bin, filepath.Join(dir, "node")}
-	if err := buildHello(filepath.Join(n.dir, "hello")); err != nil {
+	n := perigeeNode{launch.Node{Program: bin, Dir: filepath.Join(dir, "node")}}
+	if err := buildHello(filepath.Join(n.Dir, "hello")); err != nil {
 		return nil, err
 	}
 	https := freeAddr()
-	if _, err := n.run("cluster", "init", "--region", "fra", "--listen", freeAddr(), "--https", https, "--http", "", "--admin-http", ""); err != nil {
+	if err := n.Init(context.Background(), "fra", launch.Listeners{Mesh: freeAddr(), HTTPS: https}.Flags()...); err != nil {
 		return nil, err
 	}
 	functions := []string{"hello"}
 	if origin != "" {
 		functions = append(functions, "socket")
-		if err := buildWebSocketProxy(filepath.Join(n.dir, "socket"), origin); err != nil {
+		if err := buildWebSocketProxy(filepath.Join(n.Dir, "socket"), origin); err != nil {
 			return nil, err
 		}
 		if err := n.allowOutbound(origin); err != nil {
 			return nil, err
 		}
 	}
-	log, err := os.Create(filepath.Join(n.dir, "log"))
+	log, err := os.Create(filepath.Join(n.Dir, "log"))
 	if err != nil {
 		return nil, err
 	}
-	s, err := startServer("isolated", https, log, bin, "node", "run", "--config", filepath.Join(n.dir, "node.toml"))
+	s, err := n.start("isolated", https, log)
 	if err != nil {
 		return nil, err
 	}
 	for _, fn := range functions {
 		if _, err := n.run("deploy", fn, "--wait", "1m"); err != nil {
-			s.stop()
+			s.Kill()
 			return nil, err
 		}
 	}
@@ -120,7 +118,7 @@ func startNode(bin, dir, origin string) (*server, error) {
 
 // allowOutbound adds addr to the node's outbound_allow setting.
 func (n perigeeNode) allowOutbound(addr string) error {
-	path := filepath.Join(n.dir, "node.toml")
+	path := filepath.Join(n.Dir, "node.toml")
 	b, err := os.ReadFile(path)
 	if err != nil {
 		return err

@@ -19,6 +19,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
+
+	"github.com/perigee-edge/perigee/internal/test/launch"
 )
 
 // Parameters of the upgrade benchmark.
@@ -76,7 +78,7 @@ func measureRestarts(bin string) error {
 			}
 		}
 	}
-	programs := []string{nodes[0].bin, filepath.Join(dir, "perigee-next")}
+	programs := []string{nodes[0].Program, filepath.Join(dir, "perigee-next")}
 	upgrades := 0
 	for began := time.Now(); (r.completed.Load() < upgradeTestRequestCount || upgrades < 2*len(nodes)) && err == nil; upgrades++ {
 		time.Sleep(pauseBetweenUpgrades)
@@ -185,7 +187,7 @@ func startThreeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop 
 			if pid := nodes[i].pid(); pid > 0 {
 				_ = kill(pid)
 			}
-			s.stop()
+			s.Kill()
 		}
 	}
 	program, err := filepath.Abs(filepath.Join(bin, "perigee"))
@@ -201,33 +203,29 @@ func startThreeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop 
 	}
 	mesh, https := freePortOnAllIPs(), freePortOnAllIPs()
 	for i, region := range upgradeTestRegions {
-		n := perigeeNode{program, filepath.Join(dir, region)}
+		n := perigeeNode{launch.Node{Program: program, Dir: filepath.Join(dir, region)}}
 		nodes[i] = n
-		if err := os.MkdirAll(n.dir, 0o700); err != nil {
+		if err := os.MkdirAll(n.Dir, 0o700); err != nil {
 			return nodes, "", stop, err
 		}
-		set := []string{"--listen", nodeIP(i) + ":" + mesh, "--https", nodeIP(i) + ":" + https, "--http", "", "--admin-http", ""}
-		argv := []string{program, "node", "run", "--config", filepath.Join(n.dir, "node.toml")}
+		set := launch.Listeners{Mesh: nodeIP(i) + ":" + mesh, HTTPS: nodeIP(i) + ":" + https}.Flags()
+		var joining []string
 		if i == 0 {
-			if _, err := n.run(append([]string{"cluster", "init", "--region", region}, set...)...); err != nil {
+			if err := n.Init(context.Background(), region, set...); err != nil {
 				return nodes, "", stop, err
 			}
 		} else {
-			token, err := nodes[0].run("token", "create", "--region", region)
+			token, err := nodes[0].Invite(context.Background(), region)
 			if err != nil {
 				return nodes, "", stop, err
 			}
-			for l := range strings.Lines(token) {
-				if l = strings.TrimSpace(l); strings.HasPrefix(l, "pgt1_") {
-					argv = append(append(argv, "--join", l), set...)
-				}
-			}
+			joining = append(set, "--join", token)
 		}
-		out, err := os.Create(filepath.Join(n.dir, "log"))
+		out, err := os.Create(filepath.Join(n.Dir, "log"))
 		if err != nil {
 			return nodes, "", stop, err
 		}
-		s, err := startServer(region, nodeIP(i)+":"+https, out, argv...)
+		s, err := n.start(region, nodeIP(i)+":"+https, out, joining...)
 		if err != nil {
 			return nodes, "", stop, err
 		}
@@ -236,14 +234,14 @@ func startThreeNodes(bin, dir string) (nodes [3]perigeeNode, https string, stop 
 	if err := nodes[0].runUntil(30*time.Second, func(out string) bool { return strings.Contains(out, "3 alive of 3") }, "status"); err != nil {
 		return nodes, "", stop, err
 	}
-	if err := buildHello(filepath.Join(nodes[0].dir, "hello")); err != nil {
+	if err := buildHello(filepath.Join(nodes[0].Dir, "hello")); err != nil {
 		return nodes, "", stop, err
 	}
 	functions := []string{"hello"}
 	for _, region := range upgradeTestRegions {
 		for name, example := range map[string]string{region: "hello", "long-" + region: "stream"} {
 			manifest := fmt.Sprintf("name = %q\n[[route]]\nhost = %q\npath = \"/%s\"\n[placement]\npin = [%q]\n", name, host, name, region)
-			if err := buildExample(example, filepath.Join(nodes[0].dir, name), manifest); err != nil {
+			if err := buildExample(example, filepath.Join(nodes[0].Dir, name), manifest); err != nil {
 				return nodes, "", stop, err
 			}
 			functions = append(functions, name)

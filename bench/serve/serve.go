@@ -16,13 +16,14 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/launch"
 )
 
 // Node is a single Perigee node that serves plain HTTP.
 type Node struct {
-	Process   *exec.Cmd
-	Addr, dir string
-	binary    Binary
+	Process *exec.Cmd
+	Addr    string
+	cli     launch.Node
 }
 
 // Binary is a build of the perigee command. The zero value is ../bin/perigee.
@@ -39,7 +40,14 @@ func StartNode(ctx context.Context, dir, addr string) (*Node, error) {
 
 // StartNodeWithCode is like StartNode, but starts with the compiled code that SaveCode wrote to codeDir, if any.
 func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir string) (*Node, error) {
-	n := &Node{Addr: addr, dir: dir, binary: binary}
+	program, err := filepath.Abs(cmp.Or(binary.Path, "../bin/perigee"))
+	if err != nil {
+		return nil, err
+	}
+	n := &Node{Addr: addr, cli: launch.Node{Program: program, Dir: dir}}
+	if binary.Cache != "" {
+		n.cli.Env = []string{"XDG_CACHE_HOME=" + binary.Cache}
+	}
 	ip, _, err := net.SplitHostPort(addr)
 	if err != nil {
 		return nil, err
@@ -48,11 +56,7 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 	if err != nil {
 		return nil, err
 	}
-	init, err := n.command(ctx, "cluster", "init", "--region", "fra", "--listen", mesh, "--https", "", "--http", addr, "--admin-http", "")
-	if err != nil {
-		return nil, err
-	}
-	if err := Run(init); err != nil {
+	if err := n.cli.Init(ctx, "fra", launch.Listeners{Mesh: mesh, HTTP: addr}.Flags()...); err != nil {
 		return nil, err
 	}
 	if _, err := os.Stat(codeDir); err == nil {
@@ -60,9 +64,7 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 			return nil, err
 		}
 	}
-	if n.Process, err = n.command(ctx, "node", "run", "--config", "node.toml"); err != nil {
-		return nil, err
-	}
+	n.Process = n.cli.Server(ctx)
 	if err := n.Process.Start(); err != nil {
 		return nil, err
 	}
@@ -71,12 +73,12 @@ func StartNodeWithCode(ctx context.Context, binary Binary, dir, addr, codeDir st
 
 // SaveCode replaces codeDir with a copy of the node's compiled code.
 func (n *Node) SaveCode(codeDir string) error {
-	return errors.Join(os.RemoveAll(codeDir), os.CopyFS(codeDir, os.DirFS(filepath.Join(n.dir, "data", "code"))))
+	return errors.Join(os.RemoveAll(codeDir), os.CopyFS(codeDir, os.DirFS(filepath.Join(n.cli.Dir, "data", "code"))))
 }
 
 // Deploy deploys a module at http://NAME.test and waits until it is warm.
 func (n *Node) Deploy(ctx context.Context, name, wasm string) error {
-	dir := filepath.Join(n.dir, name)
+	dir := filepath.Join(n.cli.Dir, name)
 	if err := os.Mkdir(dir, 0o700); err != nil {
 		return err
 	}
@@ -94,27 +96,11 @@ func (n *Node) Deploy(ctx context.Context, name, wasm string) error {
 // settings holds the top-level keys of the manifest.
 func (n *Node) DeployDir(ctx context.Context, name, settings string) error {
 	manifest := fmt.Sprintf("name = %q\n%s\n[[route]]\nhost = %q\n", name, settings, name+".test")
-	if err := os.WriteFile(filepath.Join(n.dir, name, "perigee.toml"), []byte(manifest), 0o600); err != nil {
+	if err := os.WriteFile(filepath.Join(n.cli.Dir, name, "perigee.toml"), []byte(manifest), 0o600); err != nil {
 		return err
 	}
-	c, err := n.command(ctx, "deploy", name, "--wait", "5m", "--timeout", "5m")
-	if err != nil {
-		return err
-	}
-	return Run(c)
-}
-
-func (n *Node) command(ctx context.Context, args ...string) (*exec.Cmd, error) {
-	perigee, err := filepath.Abs(cmp.Or(n.binary.Path, "../bin/perigee"))
-	if err != nil {
-		return nil, err
-	}
-	c := exec.CommandContext(ctx, perigee, args...)
-	c.Dir, c.Env = n.dir, append(os.Environ(), "PERIGEE_HOME="+filepath.Join(n.dir, "home"))
-	if n.binary.Cache != "" {
-		c.Env = append(c.Env, "XDG_CACHE_HOME="+n.binary.Cache)
-	}
-	return c, nil
+	_, err := n.cli.Run(ctx, "deploy", name, "--wait", "5m", "--timeout", "5m")
+	return err
 }
 
 // StartWasmtime serves a component with a new instance per request, which is wasmtime's default for WASI 0.2.

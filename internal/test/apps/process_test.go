@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"context"
 	"fmt"
 	"math/rand/v2"
 	"net"
@@ -12,6 +13,8 @@ import (
 	"syscall"
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/test/launch"
 )
 
 // toolEnv makes the tools reproducible, and stops them from contacting any host but the package registry.
@@ -58,39 +61,22 @@ func startServer(t *testing.T, addr string, cmd *exec.Cmd) *server {
 	cmd.Env = append(cmd.Env, "HOST="+host, "PORT="+port)
 	cmd.Stdout, cmd.Stderr = log, log
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} // so that stop reaches its children too
-	check(t, cmd.Start())
-	exited := make(chan struct{})
-	go func() {
-		_ = cmd.Wait() // it normally ends by a signal
-		close(exited)
-	}()
+	p, err := launch.Start(cmd)
+	check(t, err)
 	s := &server{log: log.Name(), stop: sync.OnceFunc(func() {
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM)
 		select {
-		case <-exited:
+		case <-p.Exited():
 		case <-time.After(5 * time.Second):
 		}
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL)
-		waitFor(t, "the port "+addr+" to close", func() bool { return !listening(addr) })
+		waitFor(t, "the port "+addr+" to close", func() bool { return launch.Listening(addr)(context.Background()) != nil })
 	})}
 	t.Cleanup(s.stop)
-	waitFor(t, fmt.Sprint(cmd.Args, " to listen"), func() bool {
-		select {
-		case <-exited:
-			t.Fatalf("%v exited:\n%s", cmd.Args, tail(readFile(t, s.log)))
-		default:
-		}
-		return listening(addr)
-	})
-	return s
-}
-
-func listening(addr string) bool {
-	conn, err := net.Dial("tcp", addr)
-	if err == nil {
-		conn.Close()
+	if err := p.Await(t.Context(), patience, launch.Listening(addr)); err != nil {
+		t.Fatalf("%v: %v\n%s", cmd.Args, err, tail(readFile(t, s.log)))
 	}
-	return err == nil
+	return s
 }
 
 func waitFor(t *testing.T, subject string, done func() bool) {

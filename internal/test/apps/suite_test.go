@@ -2,6 +2,7 @@ package apps
 
 import (
 	"cmp"
+	"context"
 	"crypto/sha256"
 	"encoding/json"
 	"fmt"
@@ -15,6 +16,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
+	"github.com/perigee-edge/perigee/internal/test/launch"
 )
 
 // suite is the node and the tools that all apps share. Apps run one at a time, so they also share the ports.
@@ -97,13 +99,15 @@ func (s *suite) startNode(t *testing.T) {
 	s.gateway, s.reference, s.mock, s.service = addrs[0], addrs[1], addrs[2], addrs[3]
 	https, admin, mesh := addrs[4], addrs[5], addrs[6]
 	s.nodeDir = t.TempDir()
-	t.Setenv("PERIGEE_HOME", t.TempDir())
-	run(t, s.nodeDir, s.binary, "cluster", "init", "--region", "fra", "--http", s.gateway, "--https", https, "--admin-http", admin, "--listen", mesh, "--advertise", mesh)
+	t.Setenv("PERIGEE_HOME", filepath.Join(s.nodeDir, "home"))
+	node := launch.Node{Program: s.binary, Dir: s.nodeDir, Env: toolEnv}
+	listeners := launch.Listeners{Mesh: mesh, HTTPS: https, HTTP: s.gateway, Admin: admin}
+	check(t, node.Init(t.Context(), "fra", append(listeners.Flags(), "--advertise", mesh)...))
 	config, data := filepath.Join(s.nodeDir, "node.toml"), filepath.Join(s.nodeDir, "data")
 	settings := fmt.Sprintf("data_dir = %q\noutbound_allow = [%q, %q]", data, s.mock, s.service)
 	writeFile(t, config, regexp.MustCompile(`(?m)^data_dir.*`).ReplaceAllLiteralString(readFile(t, config), settings))
 	check(t, os.Symlink(enginetest.CodeDir(t), filepath.Join(data, "code")))
-	startServer(t, s.gateway, trustTestCA(s.perigee(s.nodeDir, "node", "run")))
+	startServer(t, s.gateway, trustTestCA(node.Server(context.Background())))
 	waitFor(t, "the node to be ready", func() bool {
 		resp, err := http.Get("http://" + admin + "/readyz")
 		if err != nil {

@@ -11,11 +11,9 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -23,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -100,10 +99,7 @@ func (r *bitRotTest) initCluster(ctx context.Context) error {
 	if err := os.Mkdir(good, 0o700); err != nil {
 		return err
 	}
-	init := exec.CommandContext(ctx, r.program, "cluster", "init", "--region", "fra", "--listen", mesh, "--https", r.httpsAddr, "--http", "", "--admin-http", "")
-	init.Env = append(init.Environ(), "PERIGEE_HOME="+filepath.Join(r.tempDir, "home"))
-	init.Dir, init.Stdout, init.Stderr = good, r.log, r.log
-	if err := init.Run(); err != nil {
+	if err := r.node(good).Init(ctx, "fra", launch.Listeners{Mesh: mesh, HTTPS: r.httpsAddr}.Flags()...); err != nil {
 		return fmt.Errorf("initialize the cluster: %w", err)
 	}
 	stop, err := r.startNode(ctx, good)
@@ -136,36 +132,19 @@ func (r *bitRotTest) client(dir string) *admin.Client {
 
 // startNode starts a node and waits until it responds. stop shuts it down gracefully.
 func (r *bitRotTest) startNode(ctx context.Context, dir string) (stop func() error, err error) {
-	c := exec.CommandContext(ctx, r.program, "node", "run")
-	c.Dir, c.Stdout, c.Stderr = dir, r.log, r.log
-	if err := c.Start(); err != nil {
+	p, err := launch.Start(r.node(dir).Server(ctx))
+	if err != nil {
 		return nil, err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- c.Wait() }()
-	stop = func() error {
-		_ = c.Process.Signal(syscall.SIGTERM)
-		select {
-		case err := <-ended:
-			return err
-		case <-time.After(startTimeout):
-			_ = c.Process.Kill()
-			return errors.Join(errors.New("the node did not stop"), <-ended)
-		}
+	if err := p.Await(ctx, startTimeout, responds(r.client(dir))); err != nil {
+		p.Kill()
+		return nil, err
 	}
-	for began := time.Now(); ; {
-		if _, err := r.client(dir).Status(ctx); err == nil {
-			return stop, nil
-		}
-		select {
-		case err := <-ended:
-			return nil, fmt.Errorf("the node exited unexpectedly: %w", err)
-		case <-time.After(5 * time.Millisecond):
-		}
-		if time.Since(began) > startTimeout {
-			return nil, errors.Join(fmt.Errorf("no response within %v", startTimeout), stop())
-		}
-	}
+	return func() error { return p.Stop(startTimeout) }, nil
+}
+
+func (r *bitRotTest) node(dir string) launch.Node {
+	return launch.Node{Program: r.program, Dir: dir, Log: r.log, Env: []string{"PERIGEE_HOME=" + filepath.Join(r.tempDir, "home")}}
 }
 
 // populate deploys and invokes a function.

@@ -6,12 +6,12 @@ import (
 	"fmt"
 	"io"
 	"math/rand/v2"
-	"os/exec"
 	"slices"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/launch"
 )
 
 // KillResult is the result of KillNode.
@@ -60,16 +60,12 @@ type killTest struct {
 // round starts the node, writes to it and kills it. Every fourth kill happens during startup.
 func (k *killTest) round(ctx context.Context) error {
 	began := time.Now()
-	c := exec.CommandContext(ctx, k.program, "node", "run")
-	c.Dir, c.Stdout, c.Stderr = k.dir, k.log, k.log
-	if err := c.Start(); err != nil {
+	p, err := launch.Start(k.node().Server(ctx))
+	if err != nil {
 		return err
 	}
-	ended := make(chan error, 1)
-	go func() { ended <- c.Wait() }()
 	kill := func() {
-		_ = c.Process.Kill()
-		<-ended
+		p.Kill()
 		k.KillResult.Kills++
 	}
 	if k.rng.IntN(4) == 0 && len(k.StartupTimes) > 0 {
@@ -77,20 +73,9 @@ func (k *killTest) round(ctx context.Context) error {
 		kill()
 		return nil
 	}
-	for {
-		_, err := k.operator.Status(ctx)
-		if err == nil {
-			break
-		}
-		select {
-		case err := <-ended:
-			return fmt.Errorf("the node exited unexpectedly: %w", err)
-		case <-time.After(2 * time.Millisecond):
-		}
-		if time.Since(began) > startTimeout {
-			kill()
-			return fmt.Errorf("no response within %v: %w", startTimeout, err)
-		}
+	if err := p.Await(ctx, startTimeout, responds(k.operator.Client)); err != nil {
+		p.Kill()
+		return err
 	}
 	k.StartupTimes = append(k.StartupTimes, time.Since(began))
 	if err := k.check(ctx); err != nil {

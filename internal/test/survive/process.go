@@ -9,7 +9,6 @@ import (
 	"net"
 	"net/http"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"strings"
 	"time"
@@ -18,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -47,10 +47,7 @@ func (m *nodeProcess) initCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	init := exec.CommandContext(ctx, m.program, append([]string{"cluster", "init", "--region", string(m.region)}, flags...)...)
-	init.Env = append(init.Environ(), "PERIGEE_HOME="+filepath.Join(m.dir, "home"))
-	init.Dir, init.Stdout, init.Stderr = m.dir, m.log, m.log
-	if err := init.Run(); err != nil {
+	if err := m.node().Init(ctx, string(m.region), flags...); err != nil {
 		return fmt.Errorf("initialize the cluster: %w", err)
 	}
 	key, err := identity.LoadKey(filepath.Join(m.dir, "operator.key"))
@@ -79,6 +76,10 @@ func (m *nodeProcess) join(ctx context.Context, other *nodeProcess) error {
 	person.Client = m.client()
 	m.operator = &person
 	return m.start(ctx, append([]string{"--join", token.SecretString()}, flags...)...)
+}
+
+func (m *nodeProcess) node() launch.Node {
+	return launch.Node{Program: m.program, Dir: m.dir, Log: m.log}
 }
 
 func (m *nodeProcess) dataDir() join.Dir { return join.Dir(filepath.Join(m.dir, "data")) }
@@ -114,7 +115,7 @@ func (m *nodeProcess) listenerFlags() ([]string, error) {
 			}
 		}
 	}
-	return []string{"--listen", listen, "--https", m.httpsAddr, "--http", m.httpAddr, "--admin-http", ""}, nil
+	return launch.Listeners{Mesh: listen, HTTPS: m.httpsAddr, HTTP: m.httpAddr}.Flags(), nil
 }
 
 // maxStartAttempts limits the restarts of a node that exits immediately. After a kill during an upgrade, the orphaned
@@ -124,20 +125,20 @@ const maxStartAttempts = 10
 // start runs the node and waits until it is ready.
 func (m *nodeProcess) start(ctx context.Context, flags ...string) error {
 	for tries := 1; ; tries++ {
-		c := exec.Command(m.program, append([]string{"node", "run"}, flags...)...)
-		c.Dir, c.Stdout, c.Stderr = m.dir, m.log, m.log
-		if err := c.Start(); err != nil {
+		p, err := launch.Start(m.node().Server(context.WithoutCancel(ctx), flags...))
+		if err != nil {
 			return err
 		}
-		alive, died := context.WithCancel(ctx)
-		go func() {
-			_ = c.Wait()
-			died()
-		}()
-		m.pid = c.Process.Pid
-		s, err := m.waitForStatus(alive, func(s admin.Status) bool { return s.PID == m.pid && s.Ready })
-		m.id = s.Node
-		if err == nil || alive.Err() == nil || ctx.Err() != nil || tries == maxStartAttempts {
+		m.pid = p.PID()
+		err = p.Await(ctx, waitTimeout, func(ctx context.Context) error {
+			s, err := m.operator.Status(ctx)
+			m.id = s.Node
+			if err == nil && (s.PID != m.pid || !s.Ready) {
+				return fmt.Errorf("%s has an unexpected status: %+v", m.region, s)
+			}
+			return err
+		})
+		if !errors.Is(err, launch.ErrExited) || ctx.Err() != nil || tries == maxStartAttempts {
 			return err
 		}
 		pause(ctx, 100*time.Millisecond)
@@ -229,4 +230,12 @@ func hasExited(pid int) bool {
 	_, after, _ := strings.Cut(string(b), ") ")
 	threads, _ := os.ReadDir(filepath.Join(dir, "task"))
 	return err != nil || strings.HasPrefix(after, "Z") && len(threads) <= 1
+}
+
+// responds returns a check that succeeds once a node answers on its admin socket.
+func responds(c *admin.Client) func(context.Context) error {
+	return func(ctx context.Context) error {
+		_, err := c.Status(ctx)
+		return err
+	}
 }
