@@ -11,7 +11,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/host/zoneinfo"
-	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -277,37 +276,6 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) runtime.Sp
 		Function: m.Name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
 		Limits: m.Limits, Isolation: m.Isolation, Args: m.Args,
 	}
-}
-
-// connectGuest adds a revision's variables, secrets and transports to spec.
-func (r *Replicator) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *runtime.Spec) (t guestTransports, err error) {
-	if t, err = r.newGuestTransports(rev, b); err != nil {
-		return t, err
-	}
-	ctx, cancel := context.WithTimeout(ctx, baseDownloadTimeout) // secret keys may have to be fetched from peers
-	defer cancel()
-	if spec.Env, err = r.secrets.guestEnv(ctx, &rev.Manifest); err != nil {
-		return t, err
-	}
-	if spec.Outbound, spec.Dial = t.guestRoundTripper, t.dialer(); b.Source != nil {
-		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), r.databaseFiles(&rev.Manifest)
-		if r.objectsFor != nil {
-			spec.Objects = r.objectsFor(&rev.Manifest)
-		}
-		if spec.Dial != nil {
-			spec.Resolve = t.outbound.Resolve
-		}
-	}
-	return t, nil
-}
-
-// compile compiles a revision's module or language engine.
-func (r *Replicator) compile(ctx context.Context, spec *runtime.Spec) error {
-	if spec.Program != nil {
-		return r.runtime.AdmitProgram(ctx, spec.Digest, spec.Program)
-	}
-	_, err := r.runtime.Admit(ctx, spec.Digest, spec.Wasm)
-	return err
 }
 
 // loadAsCanary loads a revision, as a canary run if it is the first time. The canary run is saved to disk and announced to
