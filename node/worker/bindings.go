@@ -2,27 +2,63 @@ package worker
 
 import (
 	"context"
+	"net/http"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/host/guestcache"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/pagefile"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/state"
 )
 
+// bindings connects guests to their secrets, their storage and the network, whichever executor runs them.
+type bindings struct {
+	view           func() *perigee.View
+	state          *state.Service
+	secrets        *Secrets
+	sql            *sqldb.Service
+	blobs          *blob.Service
+	objectsFor     func(*perigee.Manifest) mailbox.Objects
+	files          *pagefile.Service
+	queueTransport func(*perigee.Revision, http.RoundTripper) http.RoundTripper
+	egress         *egress.Egress
+	guestCache     guestcache.Cache // for the Cache API of source programs
+}
+
+func newBindings(cfg Config) *bindings {
+	return &bindings{
+		view:           cfg.Gossip.View,
+		state:          cfg.State,
+		secrets:        cfg.Secrets,
+		sql:            cfg.SQL,
+		blobs:          cfg.Blobs,
+		objectsFor:     cfg.Objects,
+		files:          cfg.Files,
+		queueTransport: cfg.queueTransport,
+		egress:         cfg.Egress,
+	}
+}
+
 // connectGuest adds a revision's variables, secrets and transports to spec.
-func (r *Replicator) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *runtime.Spec) (t guestTransports, err error) {
-	if t, err = r.newGuestTransports(rev, b); err != nil {
+func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *runtime.Spec) (t guestTransports, err error) {
+	if t, err = bs.newGuestTransports(rev, b); err != nil {
 		return t, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, baseDownloadTimeout) // secret keys may have to be fetched from peers
 	defer cancel()
-	if spec.Env, err = r.secrets.guestEnv(ctx, &rev.Manifest); err != nil {
+	if spec.Env, err = bs.secrets.guestEnv(ctx, &rev.Manifest); err != nil {
 		return t, err
 	}
 	if spec.Outbound, spec.Dial = t.guestRoundTripper, t.dialer(); b.Source != nil {
-		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), r.databaseFiles(&rev.Manifest)
-		if r.objectsFor != nil {
-			spec.Objects = r.objectsFor(&rev.Manifest)
+		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), bs.databaseFiles(&rev.Manifest)
+		if bs.objectsFor != nil {
+			spec.Objects = bs.objectsFor(&rev.Manifest)
 		}
 		if spec.Dial != nil {
 			spec.Resolve = t.outbound.Resolve

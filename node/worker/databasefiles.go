@@ -21,7 +21,7 @@ const pythonRoot = "/app/source"
 var commandTransactions = pagedb.Options{IdleTimeout: 5 * time.Minute, Timeout: -1}
 
 // databaseFiles returns the databases that a revision opens with its own SQLite, or nil. Only Python has one.
-func (r *Replicator) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
+func (bs *bindings) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
 	names := map[string]string{}
 	for name, d := range m.SQL {
 		if path.IsAbs(d.File) {
@@ -38,7 +38,7 @@ func (r *Replicator) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
 		if command {
 			options = commandTransactions
 		}
-		return fileSession{r.files.NewSession(ctx, m, options), ctx, m}
+		return fileSession{bs.files.NewSession(ctx, m, options), ctx, m}
 	}}
 }
 

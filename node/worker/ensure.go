@@ -234,7 +234,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 	spec := r.newSpec(rev, b)
 	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
-		if err := r.compile(ctx, &spec); err != nil {
+		if err := r.executor.Prepare(ctx, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
@@ -244,13 +244,13 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		h.lastRequestUnixNanos.Store(old.lastRequestUnixNanos.Load()) // a revision that is loaded ahead of expected traffic keeps its last request time
 	}
 	if to == perigee.Warm {
-		if h.transports, err = r.connectGuest(ctx, rev, b, &spec); err != nil {
+		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, &spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 		load := r.loadAsCanary
 		if again {
 			load = func(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
-				return r.runtime.Reload(ctx, rev.ID, spec)
+				return r.executor.Reload(ctx, rev.ID, spec)
 			}
 		}
 		if err := load(ctx, rev, spec); err != nil {
@@ -292,7 +292,7 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 		r.publishStatus()
 		control.Pause(ctx, HeadStart)
 	}
-	err := r.runtime.Load(ctx, rev.ID, spec)
+	err := r.executor.Load(ctx, rev.ID, spec)
 	if errors.Is(err, runtime.ErrQuarantined) {
 		r.canaries.fail(rev.ID, err.Error())
 	}

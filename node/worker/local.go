@@ -62,7 +62,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 			spending.End()
 		}
 	}()
-	if err := l.replicator.confirmOverduePrimary(ctx, h.rev); err != nil {
+	if err := l.replicator.leases.confirmOverduePrimary(ctx, h.rev); err != nil {
 		return res, l.notLoadedError(err)
 	}
 	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r)
@@ -110,14 +110,14 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
 	defer m.markAnswered()
-	used, err := l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
+	used, err := l.replicator.executor.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
 		l.replicator.markUnloaded(h)
 		if res, h, err = l.ensureLoaded(ctx, fn, rev, w); err != nil {
 			return res, err
 		}
 		m.result, m.coldStart, began = res, true, time.Now()
-		used, err = l.replicator.runtime.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
+		used, err = l.replicator.executor.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	}
 	m.finishMetering(used, err)
 	h.recordDuration(began, m.status, err)
@@ -218,7 +218,7 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 
 // Load returns a revision's in-flight requests, capacity and median request duration on this node.
 func (l *Local) Load(rev perigee.RevisionID) perigee.Load {
-	load, _ := l.replicator.runtime.Stats(rev)
+	load, _ := l.replicator.executor.Stats(rev)
 	if h := l.replicator.lookup(rev); h != nil {
 		load.Service = h.requestDuration.get(time.Now())
 	}

@@ -51,7 +51,7 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	observe := o.Lease.Record
 	o.Lease.Record = func(u mailbox.Usage) error { return errors.Join(l.recordResident(key, u), observe(u)) }
 	o.Lease.Release = func() {}
-	err = r.runtime.RunObject(ctx, rev.ID, o)
+	err = r.executor.RunObject(ctx, rev.ID, o)
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache
 		r.markUnloaded(h)
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}

@@ -112,7 +112,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.secrets.dropStaleValues(view.Desired)
+	r.bindings.secrets.dropStaleValues(view.Desired)
 	known := knownRevisions(view)
 	r.idleStats.dropRemovedFunctions(view.Desired.Functions)
 	r.canaries.dropUnknownRevisions(func(id perigee.RevisionID) bool {
@@ -127,13 +127,13 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 // for rollbacks is unloaded after unloadGracePeriod. The caller holds mu.
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
-	if load, _ := r.runtime.Stats(id); load.InFlight > 0 || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
+	if load, _ := r.executor.Stats(id); load.InFlight > 0 || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
 	held := &localRevision{rev: h.rev, replicaState: perigee.Held}
 	held.lastRequestUnixNanos.Store(h.lastRequestUnixNanos.Load())
 	r.revisions.set(id, held)
-	r.runtime.Unload(id)
+	r.executor.Unload(id)
 	h.transports.close()
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Held.String())
 }
@@ -141,7 +141,7 @@ func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision,
 // dropLocked removes a revision from this node. The caller holds mu.
 func (r *Replicator) dropLocked(id perigee.RevisionID, h *localRevision) {
 	r.revisions.set(id, nil)
-	r.runtime.Unload(id)
+	r.executor.Unload(id)
 	h.transports.close()
 	r.needsBundleGC = true
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Absent.String())

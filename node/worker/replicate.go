@@ -23,7 +23,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/host/egress"
-	"github.com/perigee-edge/perigee/internal/host/guestcache"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
@@ -38,27 +37,20 @@ import (
 
 // Replicator reconciles this node's revisions with the placement plan. It downloads, compiles and loads the assigned
 // revisions (ensure.go) and removes others once their new replicas are ready (release.go). It advertises the result in
-// the node's gossip status.
+// the node's gossip status. Running them is left to the executor, with the bindings and within the leases.
 type Replicator struct {
-	guestCache guestcache.Cache // for the Cache API of source programs
+	executor executor
+	bindings *bindings
+	leases   *residentLeases
 
 	self             func() perigee.NodeClaims
 	gossip           *gossip.Gossip
 	plans            *Plans
 	rollouts         *Rollouts
 	canaries         *Trials
-	secrets          *Secrets
 	state            *state.Service
-	confirmLead      func(ctx context.Context, function string) error // see group.Service.ConfirmLead
-	sql              *sqldb.Service
-	blobs            *blob.Service
-	objectsFor       func(*perigee.Manifest) mailbox.Objects
-	files            *pagefile.Service
-	queueTransport   func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	store            *bundle.Store
 	disk             *Disk
-	runtime          *runtime.Runtime
-	egress           *egress.Egress
 	routes           *affinity.Service
 	controlTransport func(perigee.NodeID) http.RoundTripper
 	rtt              func(perigee.NodeID) (time.Duration, bool)
@@ -81,8 +73,6 @@ type Replicator struct {
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
 	splitMeter      splitMeter      // requests of traffic splits
 	transferLimiter transferLimiter // slice transfers to peers
-
-	leases residentLeases
 
 	revisions     localRevisions // modified only while mu is held
 	statusChanged chan struct{}  // capacity 1; signals a change that has not been advertised yet
@@ -222,16 +212,38 @@ type Config struct {
 // NewReplicator returns a Replicator. Background reconciliation starts with Run.
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
-		self: cfg.Self, gossip: cfg.Gossip, plans: cfg.Plans, rollouts: cfg.Rollouts, canaries: cfg.Trials, secrets: cfg.Secrets,
-		confirmLead: func(ctx context.Context, function string) error { return cfg.State.Groups().ConfirmLead(ctx, function) },
-		state:       cfg.State, sql: cfg.SQL, files: cfg.Files, blobs: cfg.Blobs, objectsFor: cfg.Objects, queueTransport: cfg.queueTransport, store: cfg.Store, disk: cfg.Disk, runtime: cfg.Runtime, egress: cfg.Egress,
-		controlTransport: cfg.Control, rtt: cfg.RTT, routes: cfg.Routes, metrics: cfg.Metrics, log: cfg.Logger, disposable: cfg.Disposable, signGood: cfg.SignGood,
-		unloadDelay:     cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
-		foregroundLoads: newLoadQueue(minForegroundLoads), backgroundLoads: newLoadQueue(minBackgroundLoads), usage: cfg.Usage,
-		runningLoads: map[*runningLoad]time.Time{}, loadWaiters: map[perigee.RevisionID]int{},
-		replicationInProgress: map[perigee.RevisionID]bool{}, backoffs: map[perigee.RevisionID]retryBackoff{}, peerBannedUntil: map[perigee.NodeID]time.Time{},
-		pendingDeploys: map[perigee.RevisionID]pendingDeploy{}, bundleRefCounts: map[perigee.Digest]int{},
-		statusChanged: make(chan struct{}, 1), needsBundleGC: true, transferLimiter: transferLimiter{byPeer: map[perigee.NodeID]int{}},
+		executor:              wasmExecutor{cfg.Runtime},
+		bindings:              newBindings(cfg),
+		leases:                newResidentLeases(cfg),
+		self:                  cfg.Self,
+		gossip:                cfg.Gossip,
+		plans:                 cfg.Plans,
+		rollouts:              cfg.Rollouts,
+		canaries:              cfg.Trials,
+		state:                 cfg.State,
+		store:                 cfg.Store,
+		disk:                  cfg.Disk,
+		controlTransport:      cfg.Control,
+		rtt:                   cfg.RTT,
+		routes:                cfg.Routes,
+		metrics:               cfg.Metrics,
+		log:                   cfg.Logger,
+		disposable:            cfg.Disposable,
+		signGood:              cfg.SignGood,
+		unloadDelay:           cmp.Or(cfg.UnloadDelay, unloadGracePeriod),
+		foregroundLoads:       newLoadQueue(minForegroundLoads),
+		backgroundLoads:       newLoadQueue(minBackgroundLoads),
+		usage:                 cfg.Usage,
+		runningLoads:          map[*runningLoad]time.Time{},
+		loadWaiters:           map[perigee.RevisionID]int{},
+		replicationInProgress: map[perigee.RevisionID]bool{},
+		backoffs:              map[perigee.RevisionID]retryBackoff{},
+		peerBannedUntil:       map[perigee.NodeID]time.Time{},
+		pendingDeploys:        map[perigee.RevisionID]pendingDeploy{},
+		bundleRefCounts:       map[perigee.Digest]int{},
+		statusChanged:         make(chan struct{}, 1),
+		needsBundleGC:         true,
+		transferLimiter:       transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests

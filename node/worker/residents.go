@@ -5,11 +5,13 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"log/slog"
 	"net/http"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
@@ -29,14 +31,32 @@ const (
 	budgetWait = time.Second
 )
 
-// residentLeases decides how long the resident instances on this node may run. The zero value is ready to use.
+// residentLeases decides how long the resident instances on this node may run.
 type residentLeases struct {
+	self        func() perigee.NodeClaims
+	gossip      *gossip.Gossip
+	rollouts    *Rollouts
+	leads       func(function string) bool
+	confirmLead func(ctx context.Context, function string) error // see group.Service.ConfirmLead
+	log         *slog.Logger
+
 	mu         sync.Mutex // guards the fields below
 	byRevision map[perigee.RevisionID]*revisionLease
 	objects    map[perigee.RevisionID]int       // instances of Durable Objects, which package object stops
 	failures   map[string]InstanceFailure       // by function
 	clients    map[string]*clientregion.Clients // of single instances, by function
 	sockets    int                              // accepted sockets that are being served
+}
+
+func newResidentLeases(cfg Config) *residentLeases {
+	return &residentLeases{
+		self:        cfg.Self,
+		gossip:      cfg.Gossip,
+		rollouts:    cfg.Rollouts,
+		leads:       func(function string) bool { return cfg.State.Groups().Leads(function) },
+		confirmLead: func(ctx context.Context, function string) error { return cfg.State.Groups().ConfirmLead(ctx, function) },
+		log:         cfg.Logger,
+	}
 }
 
 // revisionLease is shared by the resident instances of a revision. One goroutine watches it.
@@ -84,7 +104,7 @@ func (l *Local) bindResident(ctx context.Context, fn *perigee.Function, h *local
 func (l *Local) newBinding(ctx context.Context, h *localRevision, key usage.Key, instance string) *mailbox.Binding {
 	b := &mailbox.Binding{Key: instance}
 	b.Lease = func() (mailbox.Lease, error) {
-		lease, release, err := l.replicator.leaseRevision(h.rev)
+		lease, release, err := l.replicator.leases.leaseRevision(h.rev)
 		if err != nil {
 			return mailbox.Lease{}, l.notLoadedError(err)
 		}
@@ -124,7 +144,7 @@ func (l *Local) recordResident(key usage.Key, u mailbox.Usage) error {
 
 // serveSocket runs a socket that the guest has accepted, until it is closed.
 func (l *Local) serveSocket(ctx context.Context, b *mailbox.Binding, client io.Reader, w http.ResponseWriter) {
-	t := &l.replicator.leases
+	t := l.replicator.leases
 	t.addSockets(1)
 	defer t.addSockets(-1)
 	b.Socket.Serve(ctx, client, w)
@@ -158,13 +178,12 @@ func (t *residentLeases) addSockets(n int) (total int) {
 }
 
 // leaseRevision returns a context that is done once resident instances of a revision may no longer run on this node.
-func (r *Replicator) leaseRevision(rev *perigee.Revision) (_ context.Context, release func(), _ error) {
+func (t *residentLeases) leaseRevision(rev *perigee.Revision) (_ context.Context, release func(), _ error) {
 	if isSingle(&rev.Manifest) {
-		if err := r.checkLease(rev); err != nil {
+		if err := t.checkLease(rev); err != nil {
 			return nil, nil, err
 		}
 	}
-	t := &r.leases
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	lease := t.byRevision[rev.ID]
@@ -175,7 +194,7 @@ func (r *Replicator) leaseRevision(rev *perigee.Revision) (_ context.Context, re
 		lease = &revisionLease{confirmedAt: time.Now()}
 		lease.ctx, lease.end = context.WithCancel(context.Background()) // an upgrade stops the Replicator long before the gateway
 		t.byRevision[rev.ID] = lease
-		go r.watchLease(rev, lease)
+		go t.watchLease(rev, lease)
 	}
 	lease.instances++
 	return lease.ctx, func() {
@@ -198,9 +217,9 @@ func (t *residentLeases) isLeased(id perigee.RevisionID) bool {
 }
 
 // watchLease ends a lease when its conditions no longer hold.
-func (r *Replicator) watchLease(rev *perigee.Revision, lease *revisionLease) {
+func (t *residentLeases) watchLease(rev *perigee.Revision, lease *revisionLease) {
 	defer lease.end()
-	changed, tick := r.gossip.Watch(lease.ctx), time.NewTicker(leaseCheckInterval)
+	changed, tick := t.gossip.Watch(lease.ctx), time.NewTicker(leaseCheckInterval)
 	defer tick.Stop()
 	for lease.ctx.Err() == nil {
 		var err error
@@ -208,25 +227,25 @@ func (r *Replicator) watchLease(rev *perigee.Revision, lease *revisionLease) {
 		case <-changed: // closed with the context
 		case <-tick.C:
 			began := time.Now()
-			if err = r.confirmPrimary(lease.ctx, rev); err == nil {
-				r.leases.mu.Lock()
+			if err = t.confirmPrimary(lease.ctx, rev); err == nil {
+				t.mu.Lock()
 				lease.confirmedAt = began
-				r.leases.mu.Unlock()
+				t.mu.Unlock()
 			}
 		}
 		if err == nil {
-			err = r.checkLease(rev)
+			err = t.checkLease(rev)
 		}
 		if err != nil && lease.ctx.Err() == nil {
-			r.log.Info("stopping resident instances", "function", rev.Manifest.Name, "revision", rev.ID, "cause", err)
+			t.log.Info("stopping resident instances", "function", rev.Manifest.Name, "revision", rev.ID, "cause", err)
 			return
 		}
 	}
 }
 
 // checkLease returns why resident instances of a revision may not run on this node, or nil.
-func (r *Replicator) checkLease(rev *perigee.Revision) error {
-	view, self := r.gossip.View(), r.self()
+func (t *residentLeases) checkLease(rev *perigee.Revision) error {
+	view, self := t.gossip.View(), t.self()
 	fn := view.Desired.Functions[rev.Manifest.Name]
 	if fn == nil {
 		return errors.New("the function was removed")
@@ -234,11 +253,11 @@ func (r *Replicator) checkLease(rev *perigee.Revision) error {
 	if rule, ok := placement.Allowed(fn.Policy(), self, view.Desired.Regions); !ok {
 		return fmt.Errorf("the placement excludes this node (%s)", rule)
 	}
-	mine, split := r.rollouts.On(view, fn, self.ID), r.rollouts.SplitOf(view, fn)
+	mine, split := t.rollouts.On(view, fn, self.ID), t.rollouts.SplitOf(view, fn)
 	if (mine == nil || mine.Live.ID != rev.ID) && !(split.Running() && split.Candidate == rev.ID) {
 		return errors.New("another revision is live")
 	}
-	if isSingle(&rev.Manifest) && !r.state.Groups().Leads(fn.Name) {
+	if isSingle(&rev.Manifest) && !t.leads(fn.Name) {
 		return errNotPrimary
 	}
 	return nil
@@ -246,36 +265,36 @@ func (r *Replicator) checkLease(rev *perigee.Revision) error {
 
 // confirmPrimary checks that the primary of a single instance still reaches a majority. An idle group has no heartbeats, so
 // a primary that is cut off would otherwise go on serving beside its successor.
-func (r *Replicator) confirmPrimary(ctx context.Context, rev *perigee.Revision) error {
+func (t *residentLeases) confirmPrimary(ctx context.Context, rev *perigee.Revision) error {
 	if !isSingle(&rev.Manifest) {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(ctx, primaryCheckTimeout)
 	defer cancel()
-	return r.confirmLead(ctx, rev.Manifest.Name)
+	return t.confirmLead(ctx, rev.Manifest.Name)
 }
 
 // confirmOverduePrimary holds a request back if the lease of its single instance is overdue. The process was then paused, and
 // another node may have taken over.
-func (r *Replicator) confirmOverduePrimary(ctx context.Context, rev *perigee.Revision) error {
+func (t *residentLeases) confirmOverduePrimary(ctx context.Context, rev *perigee.Revision) error {
 	if !isSingle(&rev.Manifest) {
 		return nil
 	}
-	r.leases.mu.Lock()
-	lease := r.leases.byRevision[rev.ID]
+	t.mu.Lock()
+	lease := t.byRevision[rev.ID]
 	overdue := lease != nil && time.Since(lease.confirmedAt) > leaseCheckInterval+primaryCheckTimeout
-	r.leases.mu.Unlock()
+	t.mu.Unlock()
 	if !overdue {
 		return nil
 	}
-	return r.confirmPrimary(ctx, rev)
+	return t.confirmPrimary(ctx, rev)
 }
 
 // StopResidents stops the resident instances of a node that is about to drain its gateway, which would close their sockets
 // with a less specific code. It waits briefly for the sockets to close. A request that still arrives is served by a
 // new instance.
 func (r *Replicator) StopResidents(ctx context.Context) {
-	t := &r.leases
+	t := r.leases
 	t.mu.Lock()
 	for _, lease := range t.byRevision {
 		lease.end()

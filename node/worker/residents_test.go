@@ -17,10 +17,10 @@ func TestPausedPrimaryConfirmsItsRoleBeforeItsSingleInstanceServes(t *testing.T)
 	rev := *h.rev
 	rev.Manifest.Isolation, h.rev = "single", &rev // the guest itself takes no events, and must not be reached
 	deposed := errors.New("another node leads")
-	s.rep.confirmLead = func(context.Context, string) error { return deposed }
+	s.rep.leases.confirmLead = func(context.Context, string) error { return deposed }
 	lease := &revisionLease{ctx: t.Context(), confirmedAt: time.Now().Add(time.Hour)}
 	s.rep.leases.byRevision = map[perigee.RevisionID]*revisionLease{id: lease}
-	if err := s.rep.confirmOverduePrimary(t.Context(), &rev); err != nil {
+	if err := s.rep.leases.confirmOverduePrimary(t.Context(), &rev); err != nil {
 		t.Errorf("a current lease needs no confirmation: %v", err)
 	}
 
@@ -29,8 +29,8 @@ func TestPausedPrimaryConfirmsItsRoleBeforeItsSingleInstanceServes(t *testing.T)
 	if !isNotHere(err) || !errors.Is(err, deposed) {
 		t.Errorf("a deposed primary must send the gateway elsewhere: %v", err)
 	}
-	s.rep.confirmLead = func(context.Context, string) error { return nil }
-	if err := s.rep.confirmOverduePrimary(t.Context(), &rev); err != nil {
+	s.rep.leases.confirmLead = func(context.Context, string) error { return nil }
+	if err := s.rep.leases.confirmOverduePrimary(t.Context(), &rev); err != nil {
 		t.Errorf("a primary that still leads: %v", err)
 	}
 }

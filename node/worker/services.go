@@ -14,35 +14,35 @@ import (
 type guestService struct {
 	host string // a host name, or a suffix that starts with a dot
 	// open returns the service for a revision, or nil if the revision does not have it.
-	open func(*Replicator, *perigee.Revision, *guestTransports) http.RoundTripper
+	open func(*bindings, *perigee.Revision, *guestTransports) http.RoundTripper
 }
 
 // guestServices lists all services. docs/bindings.md explains how to add one.
 var guestServices = []guestService{
-	{".state.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
-		return countedBuckets{&rev.Manifest, r.state.TransportFor(&rev.Manifest, t.outbound)}
+	{".state.internal", func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+		return countedBuckets{&rev.Manifest, bs.state.TransportFor(&rev.Manifest, t.outbound)}
 	}},
-	{sqldb.HostSuffix, func(r *Replicator, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		t := r.sql.Transport(&rev.Manifest)
+	{sqldb.HostSuffix, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		t := bs.sql.Transport(&rev.Manifest)
 		t.Trace = countSQL(rev.Manifest.Name)
 		return t
 	}},
-	{".blob.internal", func(r *Replicator, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
-		if r.blobs == nil {
+	{".blob.internal", func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		if bs.blobs == nil {
 			return nil
 		}
-		return countedBlobs{&rev.Manifest, r.blobs.Transport(&rev.Manifest)}
+		return countedBlobs{&rev.Manifest, bs.blobs.Transport(&rev.Manifest)}
 	}},
-	{".queue.internal", func(r *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
-		return r.queueTransport(rev, t.outbound)
+	{".queue.internal", func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+		return bs.queueTransport(rev, t.outbound)
 	}},
-	{"local.cache.internal", func(r *Replicator, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+	{"local.cache.internal", func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		if rev.Manifest.Source == "" {
 			return nil
 		}
-		return inProcess{r.guestCache.Handler(rev.Manifest.Name + "/" + string(rev.ID))}
+		return inProcess{bs.guestCache.Handler(rev.Manifest.Name + "/" + string(rev.ID))}
 	}},
-	{"files.assets.internal", func(_ *Replicator, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+	{"files.assets.internal", func(_ *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		if rev.Manifest.Source == "" || t.staticFiles == nil {
 			return nil
 		}
@@ -56,10 +56,10 @@ type serviceRouter struct {
 	outbound http.RoundTripper
 }
 
-func (r *Replicator) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
+func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
 	router := &serviceRouter{outbound: t.outbound}
 	for _, s := range guestServices {
-		router.services = append(router.services, s.open(r, rev, t))
+		router.services = append(router.services, s.open(bs, rev, t))
 	}
 	return router
 }

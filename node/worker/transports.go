@@ -23,8 +23,8 @@ type guestTransports struct {
 }
 
 // newGuestTransports creates the transports and the next handler that a revision's manifest requires.
-func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) (o guestTransports, err error) {
-	e, m := r.egress, &rev.Manifest
+func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) (o guestTransports, err error) {
+	e, m := bs.egress, &rev.Manifest
 	if m.Next == "" || m.Next == "files" {
 		o.staticFiles = newStaticSite(rev, b)
 		o.nextHandler = o.staticFiles
@@ -41,7 +41,7 @@ func (r *Replicator) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle)
 		o.outbound.Environment = m.Environment
 		o.outbound.SendsURLHost = !defaults.RequestHost.AppliesTo(m)                                                                // also covers modules with their own copy of package guest
 		o.outbound.GuestFiltersAddress = m.Source != "" && !strings.HasSuffix(m.Source, ".py") && bundle.CompatibilityOf(rev) != "" // JavaScript since 0.4
-		o.guestRoundTripper = withEnvironmentNames(m, r.gossip.View, r.newServiceRouter(rev, &o))
+		o.guestRoundTripper = withEnvironmentNames(m, bs.view, bs.newServiceRouter(rev, &o))
 	}
 	return o, err
 }
