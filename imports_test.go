@@ -28,7 +28,7 @@ var groups = map[string][]string{
 	"internal/cluster/defaults":     nil,
 	"internal/cluster/callgraph":    nil,
 	"internal/cluster/swarm":        nil,
-	"internal/cluster/replicastats": {"placement"},
+	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
 	"internal/cluster/routestats":   {"placement"},
 	"internal/ops/triggerset":       {"placement"},
 
@@ -76,7 +76,7 @@ var groups = map[string][]string{
 	"internal/cluster/objectaccess": {"internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
+	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
 
 	// The region of a call depends on which callers rules apply.
 	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},

@@ -15,6 +15,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/flow"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 )
@@ -124,7 +125,7 @@ func (h *http3Server) run(ctx context.Context) error {
 		select {
 		case <-h.draining:
 			for late := time.Now().Add(drainGracePeriod); h.handshakes.UnderWay() && time.Now().Before(late); {
-				sleepContext(accepting, 10*time.Millisecond) // let pending handshakes finish; new ones go to the successor
+				backoff.Sleep(accepting, 10*time.Millisecond) // let pending handshakes finish; new ones go to the successor
 			}
 			stop()
 		case <-accepting.Done():

@@ -18,6 +18,7 @@ import (
 	"github.com/quic-go/quic-go/http3"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -266,7 +267,7 @@ func TestHTTP3DrainFinishesInFlightRequests(t *testing.T) {
 		t.Fatalf("drained with a request under way: %v", err)
 	default:
 	}
-	sleepContext(t.Context(), 100*time.Millisecond)
+	backoff.Sleep(t.Context(), 100*time.Millisecond)
 	released := time.Now()
 	close(release)
 	equal(t, "the one under way", <-got, "done")

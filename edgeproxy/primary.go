@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -77,7 +78,7 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			v.proxy.metrics.retries.Inc()
 			tried, triedAt = c.Node, time.Now()
 		}
-		sleepContext(ctx, primaryPollInterval)
+		backoff.Sleep(ctx, primaryPollInterval)
 		view := v.proxy.cfg.View()
 		fn := view.Desired.Functions[v.fn.Name]
 		if ctx.Err() != nil && v.clientRequest.Context().Err() != nil {

@@ -14,6 +14,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
@@ -198,16 +199,6 @@ func (p *Proxy) Run(ctx context.Context) error {
 	return errors.Join(err, p.waitForHandlers())
 }
 
-// sleepContext sleeps for d or until ctx is canceled.
-func sleepContext(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}
-
 func (p *Proxy) waitForHandlers() error {
 	ctx, cancel := context.WithTimeoutCause(context.Background(), handlerExitTimeout, errors.New("shutdown timed out: request handlers did not return after being canceled"))
 	defer cancel()
@@ -238,7 +229,7 @@ func (p *Proxy) Drain(ctx context.Context) error {
 	// Shutdown closes idle HTTP/1 connections, which races with clients sending their next request. Wait so that active
 	// clients first get a response with "Connection: close".
 	if !p.connLimiter.Empty() {
-		sleepContext(ctx, drainGracePeriod)
+		backoff.Sleep(ctx, drainGracePeriod)
 	}
 	for _, l := range p.listeners {
 		group.Go(func() error {

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
@@ -38,7 +39,7 @@ func stopAll(t *testing.T, nodes ...*testNode) {
 	for _, n := range nodes {
 		n.stop(t)
 	}
-	sleepContext(t.Context(), 30*time.Second)
+	backoff.Sleep(t.Context(), 30*time.Second)
 }
 
 // stateOf returns one node's view of another node's state, or "" if it is not listed.
@@ -155,11 +156,11 @@ func TestWatchCoalescesViewUpdates(t *testing.T) {
 		ch := n.Watch(ctx)
 		for i := range 30 {
 			n.SetRow(func(r *perigee.Row) { r.Load.InFlight = int32(i + 1) })
-			sleepContext(ctx, 10*time.Millisecond)
+			backoff.Sleep(ctx, 10*time.Millisecond)
 		}
 		views := 0
 		var last *perigee.Observed
-		for start := time.Now(); time.Since(start) < time.Second; sleepContext(ctx, time.Millisecond) {
+		for start := time.Now(); time.Since(start) < time.Second; backoff.Sleep(ctx, time.Millisecond) {
 			n.SetRow(func(r *perigee.Row) { r.Load.InFlight++ })
 			if o := n.View().Observed; o != last {
 				views, last = views+1, o
@@ -221,7 +222,7 @@ func TestDeadNodeIsEventuallyForgotten(t *testing.T) {
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		nodes[3].stop(t)
 		rest := nodes[:3]
-		sleepContext(t.Context(), deadNodeRetention-time.Minute)
+		backoff.Sleep(t.Context(), deadNodeRetention-time.Minute)
 		for _, n := range rest {
 			if got := stateOf(n, nodes[3].self); got != perigee.NodeDead {
 				t.Errorf("%s sees %q after nine minutes, want dead", n.self, got)
@@ -231,7 +232,7 @@ func TestDeadNodeIsEventuallyForgotten(t *testing.T) {
 			return !slices.ContainsFunc(rest, func(n *testNode) bool { return stateOf(n, nodes[3].self) != "" })
 		}
 		within(t, 2*time.Minute, "it is not shown any more", gone)
-		for start := time.Now(); time.Since(start) < time.Minute; sleepContext(t.Context(), 100*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < time.Minute; backoff.Sleep(t.Context(), 100*time.Millisecond) {
 			if !gone() {
 				t.Fatal("it came back from somebody's memory")
 			}
@@ -257,7 +258,7 @@ func TestNodeLeavesGracefullyAndRejoins(t *testing.T) {
 		})
 		t.Logf("a goodbye is heard after %s", took)
 		nodes[3].stop(t)
-		sleepContext(t.Context(), 20*time.Second)
+		backoff.Sleep(t.Context(), 20*time.Second)
 		for _, n := range nodes[:3] {
 			if got := stateOf(n, nodes[3].self); got != perigee.NodeLeft {
 				t.Errorf("%s sees %q later, want left", n.self, got)
@@ -301,7 +302,7 @@ func TestPartitionedSidesConvergeAfterHealing(t *testing.T) {
 			}
 			within(t, 3*time.Second, "the side agrees", func() bool { return hasFunction(fmt.Sprintf("side%d", i), side...) && equal(side...) })
 		}
-		sleepContext(t.Context(), 3*time.Minute) // longer than memberlist remembers dead nodes
+		backoff.Sleep(t.Context(), 3*time.Minute) // longer than memberlist remembers dead nodes
 		w.net.partition(nil)
 		took := within(t, 2*time.Minute, "all agree after the heal", func() bool { return allAlive(nodes...) && equal(nodes...) })
 		t.Logf("healed after %s", took)
@@ -344,9 +345,9 @@ func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 			rev, ptr := w.deploy("operator", manifest(fmt.Sprintf("f%d", round)))
 			nodes[(round+round%2)%len(nodes)].submit(t, rev, ptr) // sometimes on the isolated node
 			acked = append(acked, rev, ptr)
-			sleepContext(t.Context(), time.Duration(1+round%4)*time.Second)
+			backoff.Sleep(t.Context(), time.Duration(1+round%4)*time.Second)
 			w.net.partition(nil)
-			sleepContext(t.Context(), time.Duration(round%3)*time.Second)
+			backoff.Sleep(t.Context(), time.Duration(round%3)*time.Second)
 		}
 		w.net.mu.Lock()
 		w.net.loss = 0
@@ -387,7 +388,7 @@ func TestFreshNodeSyncsAndRejoinsWithoutSeeds(t *testing.T) {
 		t.Logf("a fresh node has %d records after %s", len(raws)+2, took)
 		nodes = append(nodes, fresh)
 		within(t, 20*time.Second, "all see all", func() bool { return allAlive(nodes...) })
-		sleepContext(t.Context(), 2*minPeersSaveInterval)
+		backoff.Sleep(t.Context(), 2*minPeersSaveInterval)
 
 		// All nodes stop. The one that joined last restarts without seeds and finds the others through its peers file.
 		stopAll(t, nodes...)
@@ -456,7 +457,7 @@ func TestRevokedNodeIsDroppedAndRefused(t *testing.T) {
 		if _, err := nodes[3].port.Call(t.Context(), "fra-1", pathSync, nil); err == nil {
 			t.Error("a revoked node is answered")
 		}
-		for start := time.Now(); time.Since(start) < 20*time.Second; sleepContext(t.Context(), 100*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < 20*time.Second; backoff.Sleep(t.Context(), 100*time.Millisecond) {
 			for _, n := range rest {
 				if got := stateOf(n, nodes[3].self); got != "" {
 					t.Fatalf("%s shows it as %s again", n.self, got)

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Another process takes over the directory. The old one refuses further writes, and the new one finds everything that
@@ -70,7 +71,7 @@ func TestUpgradedProcessPublishesNodeStatusOnlyWhenReady(t *testing.T) {
 		nodes[1].start()
 		nodes[1].SetRow(func(r *perigee.Row) { r.Revisions = map[perigee.RevisionID]perigee.Warmth{"new": perigee.Warm} })
 		within(t, time.Minute, "it is a member again", there("old"))
-		sleepContext(t.Context(), time.Minute)
+		backoff.Sleep(t.Context(), time.Minute)
 		if !there("old")() {
 			t.Error("it spoke before its turn")
 		}

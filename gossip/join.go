@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/memberlist"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -30,11 +32,11 @@ func (g *Gossip) joinLoop(ctx context.Context, list *memberlist.Memberlist) {
 		alone := len(g.members.aliveAddrs()) <= 1
 		if g.joinPeers(ctx, list, alone) || !alone {
 			delay = joinMinBackoff
-			sleepContext(ctx, rejoinInterval)
+			backoff.Sleep(ctx, rejoinInterval)
 			continue
 		}
-		sleepContext(ctx, delay/2+rand.N(delay)) // jitter spreads out nodes that start together
-		delay = min(2*delay, joinMaxBackoff)
+		backoff.Sleep(ctx, delay/2+rand.N(delay)) // jitter spreads out nodes that start together
+		delay = backoff.Next(delay, joinMinBackoff, joinMaxBackoff)
 	}
 }
 

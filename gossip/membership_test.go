@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
@@ -38,7 +39,7 @@ func TestSlowNodeAndPacketLossCauseNoFalseDeaths(t *testing.T) {
 		w.net.mu.Unlock()
 		dead := map[[2]perigee.NodeID]bool{}
 		deaths, suspected, looks := 0, 0, 0
-		for start := time.Now(); time.Since(start) < span; sleepContext(t.Context(), 200*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < span; backoff.Sleep(t.Context(), 200*time.Millisecond) {
 			for _, n := range nodes {
 				for id, p := range n.View().Observed.Nodes {
 					pair := [2]perigee.NodeID{n.self, id}
@@ -79,7 +80,7 @@ func TestNodeThatReceivesNothingCannotGetPeersDeclaredDead(t *testing.T) {
 		w.net.loss, w.net.deaf = 0.05, deaf.self
 		w.net.mu.Unlock()
 		falseDeaths := map[[2]perigee.NodeID]bool{}
-		for start := time.Now(); time.Since(start) < time.Minute; sleepContext(t.Context(), 50*time.Millisecond) {
+		for start := time.Now(); time.Since(start) < time.Minute; backoff.Sleep(t.Context(), 50*time.Millisecond) {
 			for _, n := range others {
 				for id, p := range n.View().Observed.Nodes {
 					if p.State == perigee.NodeDead && id != deaf.self {
@@ -132,7 +133,7 @@ func TestKilledNodesAreDetectedQuickly(t *testing.T) {
 				return true
 			}))
 			t.Logf("%s is out of %d views after %s", victim.self, len(nodes), took[len(took)-1])
-			sleepContext(t.Context(), 10*time.Second)
+			backoff.Sleep(t.Context(), 10*time.Second)
 		}
 		slices.Sort(took)
 		if median := took[len(took)/2]; median > 8*time.Second { // use the median, because nodes are probed in random order and one detection may be late

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -87,7 +88,7 @@ func (g *Gossip) observeLoop(ctx context.Context) {
 		if g.nodeJoined.Swap(false) {
 			g.step(Joined{})
 		}
-		sleepContext(ctx, minObservedRefreshInterval)
+		backoff.Sleep(ctx, minObservedRefreshInterval)
 		select {
 		case <-g.wakeObserveLoop:
 		case <-aging.C:

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
@@ -137,7 +138,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 	}
 	dirty, written, told := false, time.Time{}, time.Time{}
 	for ctx.Err() == nil {
-		sleepContext(ctx, peerCheckInterval)
+		backoff.Sleep(ctx, peerCheckInterval)
 		now := time.Now()
 		news, changed := g.knownPeers.update(g.View(), now)
 		for _, id := range news {

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
 
@@ -104,11 +105,11 @@ func TestMemberListStillShowsDeadAndRemovedNodesAfterRestart(t *testing.T) {
 			}
 			return Member{Peer: &perigee.Peer{}}
 		}
-		sleepContext(t.Context(), time.Minute)
+		backoff.Sleep(t.Context(), time.Minute)
 		victim.stop(t)
 		died := time.Now()
 		within(t, 10*time.Second, "all notice", func() bool { return stateOf(first, "syd-1") == perigee.NodeDead })
-		sleepContext(t.Context(), minPeersSaveInterval+time.Second)
+		backoff.Sleep(t.Context(), minPeersSaveInterval+time.Second)
 		for i, n := range nodes {
 			n.stop(t)
 			n.conf.Logger = slog.New(slog.NewTextHandler(&log, nil))
@@ -124,17 +125,17 @@ func TestMemberListStillShowsDeadAndRemovedNodesAfterRestart(t *testing.T) {
 		if len(first.Members()) != 3 {
 			t.Errorf("%d members, want 3", len(first.Members()))
 		}
-		sleepContext(t.Context(), time.Minute)
+		backoff.Sleep(t.Context(), time.Minute)
 
 		victim = victim.again(w)
 		victim.start()
 		within(t, 20*time.Second, "it is back", func() bool { return allAlive(append(nodes, victim)...) })
-		sleepContext(t.Context(), 5*time.Second)
+		backoff.Sleep(t.Context(), 5*time.Second)
 		if err := victim.Leave(t.Context()); err != nil {
 			t.Error(err)
 		}
 		victim.stop(t)
-		sleepContext(t.Context(), deadNodeRetention+time.Minute) // longer than the View lists a dead node
+		backoff.Sleep(t.Context(), deadNodeRetention+time.Minute) // longer than the View lists a dead node
 		if m := find(first, "syd-1"); m.State != perigee.NodeLeft {
 			t.Errorf("a node that left is %q", m.State)
 		}
@@ -142,7 +143,7 @@ func TestMemberListStillShowsDeadAndRemovedNodesAfterRestart(t *testing.T) {
 			t.Errorf("two nodes logged that it came back %d times and that it left %d times:\n%s", back, left, log.b.String())
 		}
 		first.submit(t, w.sign("operator", nil, &record.Revoke{Node: "syd-1"}))
-		sleepContext(t.Context(), 5*time.Second)
+		backoff.Sleep(t.Context(), 5*time.Second)
 		if m := find(nodes[1], "syd-1"); m.ID != "" || slices.Contains(nodes[1].unconnectedAddrs(), addrOf("syd-1")) {
 			t.Errorf("a removed node is a member: %+v, or called: %v", m, nodes[1].unconnectedAddrs())
 		}
@@ -162,7 +163,7 @@ func TestSecondMachineWithCopyOfNodeDirectoryIsDetected(t *testing.T) {
 		nodes[1] = nodes[1].again(w)
 		nodes[1].start()
 		within(t, 20*time.Second, "it is back", func() bool { return allAlive(nodes...) })
-		sleepContext(t.Context(), time.Minute)
+		backoff.Sleep(t.Context(), time.Minute)
 		if twin() != "" {
 			t.Errorf("a node that started again has a twin at %s", twin())
 		}
@@ -173,7 +174,7 @@ func TestSecondMachineWithCopyOfNodeDirectoryIsDetected(t *testing.T) {
 		took := within(t, time.Minute, "others know that it runs twice", func() bool { return twin() != "" })
 		t.Logf("known after %s", took)
 		from := nodes[2].View().Observed.Nodes["wdc-1"].Incarnation
-		sleepContext(t.Context(), time.Minute)
+		backoff.Sleep(t.Context(), time.Minute)
 		if n := nodes[2].View().Observed.Nodes["wdc-1"].Incarnation - from; n > 120 {
 			t.Errorf("the two outrun each other %d times a minute", n)
 		} else {

@@ -131,13 +131,3 @@ func (g *Gossip) callablePeers(nodes map[perigee.NodeID]*perigee.Peer) []Peer {
 
 // newRand returns a random number generator for use by one goroutine.
 func newRand() *rand.Rand { return rand.New(rand.NewPCG(rand.Uint64(), rand.Uint64())) }
-
-// sleepContext sleeps for d or until ctx is done.
-func sleepContext(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-	case <-ctx.Done():
-	}
-}

@@ -20,6 +20,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // row returns a node's signed status. It is signed with the key named who.
@@ -439,7 +440,7 @@ func TestBrokenSocketIsNotReadInBusyLoop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		m := &brokenMesh{port: newNetwork().attach("a-1", perigee.NodeClaims{ID: "a-1"})}
 		tr := newMemberlistTransport(t.Context(), m, m.addr, slog.New(slog.DiscardHandler))
-		sleepContext(t.Context(), time.Second)
+		backoff.Sleep(t.Context(), time.Second)
 		if got := m.reads.Load(); got < 2 || got > 60 {
 			t.Errorf("%d reads of a broken socket in a second", got)
 		}

@@ -23,6 +23,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/vfs/simdisk"
 )
@@ -402,7 +403,7 @@ func (p *port) Call(ctx context.Context, to perigee.NodeID, path string, body []
 }
 
 func (p *port) CallAddr(ctx context.Context, to netip.AddrPort, path string, body []byte) ([]byte, error) {
-	sleepContext(ctx, p.net.delay+p.net.gateTo(p, to))
+	backoff.Sleep(ctx, p.net.delay+p.net.gateTo(p, to))
 	peer := p.net.find(p, to)
 	if peer == nil || p.isDeaf() { // unreachable: block until the caller gives up
 		<-ctx.Done()
@@ -415,7 +416,7 @@ func (p *port) CallAddr(ctx context.Context, to netip.AddrPort, path string, bod
 	r = r.WithContext(context.WithValue(ctx, peerKey{}, p.claims))
 	rec := httptest.NewRecorder()
 	h.ServeHTTP(rec, r)
-	sleepContext(ctx, p.net.delay+p.net.gateTo(p, to))
+	backoff.Sleep(ctx, p.net.delay+p.net.gateTo(p, to))
 	if p.net.find(p, to) == nil {
 		<-ctx.Done()
 		return nil, ctx.Err()
@@ -456,7 +457,7 @@ func (p *port) ReadPacket(ctx context.Context, b []byte) (int, netip.AddrPort, e
 }
 
 func (p *port) DialStream(ctx context.Context, to netip.AddrPort) (net.Conn, error) {
-	sleepContext(ctx, 2*(p.net.delay+p.net.gateTo(p, to)))
+	backoff.Sleep(ctx, 2*(p.net.delay+p.net.gateTo(p, to)))
 	peer := p.net.find(p, to)
 	if peer == nil || p.isDeaf() {
 		<-ctx.Done()
@@ -497,7 +498,7 @@ func within(t *testing.T, limit time.Duration, what string, ok func() bool) time
 		if time.Since(start) > limit {
 			t.Fatalf("not within %s: %s", limit, what)
 		}
-		sleepContext(context.Background(), 10*time.Millisecond)
+		backoff.Sleep(context.Background(), 10*time.Millisecond)
 	}
 	return time.Since(start)
 }

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/join"
 )
 
@@ -22,7 +22,7 @@ func (n *Node) watchAddress(ctx context.Context) error {
 		return nil
 	}
 	last, refused := n.advertisedAddr, false
-	for control.Pause(ctx, addressCheckInterval); ctx.Err() == nil; control.Pause(ctx, addressCheckInterval) {
+	for backoff.Sleep(ctx, addressCheckInterval); ctx.Err() == nil; backoff.Sleep(ctx, addressCheckInterval) {
 		if join.IsOwn(n.advertisedAddr.Addr()) {
 			last = n.advertisedAddr
 			continue
@@ -43,7 +43,7 @@ func (n *Node) watchAddress(ctx context.Context) error {
 			n.log.Error("failed to announce the new address: restart the node", "err", err)
 			refused = errors.Is(err, errUpgradeInContainer) // retrying would not help
 		}
-		control.Pause(ctx, addressAnnounceRetryDelay)
+		backoff.Sleep(ctx, addressAnnounceRetryDelay)
 	}
 	return nil
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
 )
@@ -144,7 +144,7 @@ func (n *Node) drain(ctx context.Context) {
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
-	control.Pause(ctx, drainPropagationDelay)
+	backoff.Sleep(ctx, drainPropagationDelay)
 	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)
 	n.objects.CloseSockets()

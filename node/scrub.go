@@ -4,7 +4,7 @@ import (
 	"context"
 	"time"
 
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -17,7 +17,7 @@ const (
 // bundle is removed from the store, and the replicator downloads it again in its next round.
 func (n *Node) scrubLoop(ctx context.Context) error {
 	for wait := firstScrubDelay; ; wait = scrubInterval {
-		control.Pause(ctx, wait)
+		backoff.Sleep(ctx, wait)
 		if ctx.Err() != nil {
 			return nil
 		}

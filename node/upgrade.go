@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -129,7 +130,7 @@ func (n *Node) Upgrade(ctx context.Context, program string) error {
 	}
 	err := n.upgrade.begin()
 	for until := time.Now().Add(predecessorExitTimeout); err != nil && time.Now().Before(until) && ctx.Err() == nil; err = n.upgrade.begin() {
-		control.Pause(ctx, 50*time.Millisecond)
+		backoff.Sleep(ctx, 50*time.Millisecond)
 	}
 	if err != nil {
 		return err
@@ -209,11 +210,11 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		if trouble == "" {
 			trouble = fmt.Sprintf("%s did not take over: %v", program, err)
 		} else {
-			control.Pause(ctx, rollbackRetryDelay)
+			backoff.Sleep(ctx, rollbackRetryDelay)
 		}
 		for s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble) {
 			n.log.Error("failed to start a process of the previous version after a failed upgrade; this process keeps serving and retries", "err", err)
-			if control.Pause(ctx, rollbackRetryDelay); ctx.Err() != nil {
+			if backoff.Sleep(ctx, rollbackRetryDelay); ctx.Err() != nil {
 				return n.exitWithoutSuccessor(ctx)
 			}
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -51,7 +52,7 @@ func (w *pipeResponse) Write(p []byte) (int, error) { return w.body.Write(p) }
 
 // awaitFeed blocks while the feeds of read replicas are stalled.
 func (w *world) awaitFeed(ctx context.Context) error {
-	for w.feedsStalled.Load() && group.Sleep(ctx, 50*time.Millisecond) {
+	for w.feedsStalled.Load() && backoff.Sleep(ctx, 50*time.Millisecond) {
 	}
 	return ctx.Err()
 }

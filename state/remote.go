@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -131,7 +132,7 @@ const maxWriteConflictBackoff = 50 * time.Millisecond
 // concurrency.
 func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
 	keys := natsKeyspace{stream: b}
-	for delay := time.Millisecond; ; delay = min(2*delay, maxWriteConflictBackoff) {
+	for delay := time.Millisecond; ; delay = backoff.Next(delay, time.Millisecond, maxWriteConflictBackoff) {
 		var current *store.Entry
 		var expected *uint64 // position of the key's latest entry
 		if op.Kind != store.OpPut || len(op.IfMatch)+len(op.IfNoneMatch) > 0 {
@@ -156,7 +157,7 @@ func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (sto
 			result.Version = e.Version
 			return result, failure, err
 		}
-		if !group.Sleep(ctx, rand.N(delay)) {
+		if !backoff.Sleep(ctx, rand.N(delay)) {
 			return result, failure, context.Cause(ctx)
 		}
 	}

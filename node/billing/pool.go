@@ -7,7 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/budget"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/usage"
 )
 
@@ -60,7 +60,7 @@ func (b *Budgets) maintainAllowance(ctx context.Context, p *localBudget) {
 		if err := b.requestAllowance(ctx, p); err != nil && ctx.Err() == nil {
 			b.Log.Debug("failed to request this node's share of a budget from the node that coordinates it", "budget", p.id.Name, "err", err)
 			p.allowance.Allow(p.fallbackAllowance)
-			control.Pause(ctx, 200*time.Millisecond)
+			backoff.Sleep(ctx, 200*time.Millisecond)
 			p.requestRefill()
 		}
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
 )
 
@@ -32,12 +33,12 @@ func (h *Hours) Run(ctx context.Context) error {
 	var handing sync.WaitGroup
 	defer handing.Wait()
 	handing.Go(func() {
-		for control.Pause(ctx, replicationInterval); ctx.Err() == nil; control.Pause(ctx, replicationInterval) {
+		for backoff.Sleep(ctx, replicationInterval); ctx.Err() == nil; backoff.Sleep(ctx, replicationInterval) {
 			h.HandOver(ctx, time.Now())
 		}
 	})
 	failed := false // log a persistent error, such as a full disk, only once
-	for control.Pause(ctx, hourlyUsageSaveInterval); ctx.Err() == nil; control.Pause(ctx, hourlyUsageSaveInterval) {
+	for backoff.Sleep(ctx, hourlyUsageSaveInterval); ctx.Err() == nil; backoff.Sleep(ctx, hourlyUsageSaveInterval) {
 		err := h.Kept.Save(time.Now())
 		if err != nil && !failed {
 			h.Log.Warn("failed to save hourly usage; it stays in memory until it can be saved", "err", err)

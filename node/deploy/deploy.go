@@ -25,6 +25,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -385,7 +386,7 @@ func (d *Deployer) awaitReplicaState(ctx context.Context, fn *perigee.Function, 
 		return p != nil && p.Revisions[fn.Live.ID] >= to
 	})
 	if !d.disposable || holder != d.self {
-		control.Pause(ctx, worker.HeadStart)
+		backoff.Sleep(ctx, worker.HeadStart)
 	}
 }
 

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
 )
 
@@ -34,7 +35,7 @@ func (d *Deployer) awaitRecordsOnReplica(ctx context.Context, fn *perigee.Functi
 		if err == nil || otherCanServe {
 			return nil
 		}
-		if control.Pause(ctx, recordsRetryDelay); ctx.Err() != nil {
+		if backoff.Sleep(ctx, recordsRetryDelay); ctx.Err() != nil {
 			return fmt.Errorf("revision %s is recorded, but its replica %s has not confirmed that, so it may not serve yet (%w): see `perigee status`", fn.Live.ID, first, err)
 		}
 	}

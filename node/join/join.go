@@ -21,7 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -62,7 +62,7 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errNodeTooSlow) && !shouldRetry(err) {
 			break
 		}
-		if control.Pause(ctx, serverBusyRetryDelay/2+rand.N(serverBusyRetryDelay)); ctx.Err() != nil {
+		if backoff.Sleep(ctx, serverBusyRetryDelay/2+rand.N(serverBusyRetryDelay)); ctx.Err() != nil {
 			break
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // LoggedIn holds the credentials that a user receives for a token.
@@ -37,7 +37,7 @@ func Login(ctx context.Context, token identity.Token) (*LoggedIn, error) {
 	}
 	in, err := loginWith(ctx, token, key)
 	for shouldRetry(err) && ctx.Err() == nil {
-		control.Pause(ctx, serverBusyRetryDelay)
+		backoff.Sleep(ctx, serverBusyRetryDelay)
 		in, err = loginWith(ctx, token, key)
 	}
 	if err != nil {

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -33,7 +33,7 @@ type Renewer struct {
 
 func (r *Renewer) Run(ctx context.Context) error {
 	for ctx.Err() == nil {
-		control.Pause(ctx, r.renewIfDue(ctx))
+		backoff.Sleep(ctx, r.renewIfDue(ctx))
 	}
 	return nil
 }

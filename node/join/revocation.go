@@ -15,7 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // ErrSuperseded means that the cluster was restored from a backup and this node belongs to the old epoch.
@@ -94,7 +94,7 @@ func (s *RevocationCheck) Run(ctx context.Context, g *gossip.Gossip) error {
 			s.lastCheckErr = err
 			s.mu.Unlock()
 		}
-		control.Pause(ctx, removalCheckInterval)
+		backoff.Sleep(ctx, removalCheckInterval)
 	}
 }
 

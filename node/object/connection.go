@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Both ends of a link between nodes send heartbeats. After this much silence:
@@ -171,7 +172,7 @@ func (c *connection) watch() {
 	defer c.body.Close()
 	defer c.end()
 	l := c.link
-	for group.Sleep(c.ctx, heartbeatInterval/2) {
+	for backoff.Sleep(c.ctx, heartbeatInterval/2) {
 		silence := c.in.silence()
 		if silence > lostAfter || silence > suspectAfter && l.service.cfg.Groups.Primary(l.function) != c.primary {
 			return

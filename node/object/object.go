@@ -11,9 +11,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -125,7 +125,7 @@ func (o *object) run() {
 			failingSince = time.Now()
 		}
 		if cause.Code == socket.CloseRestart && time.Since(failingSince) < startPatience {
-			group.Sleep(t.admitting, startRetry)
+			backoff.Sleep(t.admitting, startRetry)
 			continue
 		}
 		if cause.Code == socket.CloseRestart {
@@ -196,7 +196,7 @@ func (o *object) runInstance() *mailbox.Reset {
 			Ops: storage.Ops(), EndTurn: storage.Commit, Failed: o.observeException,
 			Lease: mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
 		})
-		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !group.Sleep(o.life, startRetry) {
+		if !errors.Is(err, runtime.ErrOverloaded) || time.Since(began) > startPatience || !backoff.Sleep(o.life, startRetry) {
 			break
 		}
 	}
@@ -220,7 +220,7 @@ func outputWait(life context.Context, err error) (context.Context, context.Cance
 	}
 	wait, cancel := context.WithCancel(context.Background())
 	stop := context.AfterFunc(life, func() {
-		group.Sleep(wait, commitWait)
+		backoff.Sleep(wait, commitWait)
 		cancel()
 	})
 	return wait, func() { stop(); cancel() }

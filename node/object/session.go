@@ -10,7 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
-	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // admissionRetry is how often a session tries again to admit calls during a handover, which may be abandoned.
@@ -115,7 +115,7 @@ func (s *session) end() {
 
 // watch ends a session with another node when its request ends, or that node has become silent.
 func (s *session) watch(ctx context.Context, in *inbound) {
-	for group.Sleep(ctx, lostAfter/5) && in.silence() < lostAfter {
+	for backoff.Sleep(ctx, lostAfter/5) && in.silence() < lostAfter {
 	}
 	s.end()
 }

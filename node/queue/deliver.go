@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -69,7 +70,7 @@ func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliv
 		return nil
 	}
 	runnerCtx = triggerset.WithDelivery(runnerCtx, &r.Delivery)
-	for began, pause := time.Now(), minOverloadBackoff; ; pause = min(2*pause, maxOverloadBackoff) {
+	for began, pause := time.Now(), minOverloadBackoff; ; pause = backoff.Next(pause, minOverloadBackoff, maxOverloadBackoff) {
 		r.Overloaded = false
 		a, err := trigger.Post(runnerCtx, c.cfg.Serve, c.function, r.Trigger.Where(), r.Trigger.Kind(), header, body)
 		if a.Status == 0 {

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
 )
 
@@ -65,7 +66,7 @@ func (s *Issuer) awaitNameServers(ctx context.Context, domain, value string) err
 		if err == nil {
 			return nil
 		}
-		if control.Pause(ctx, nameServerPollInterval); ctx.Err() != nil {
+		if backoff.Sleep(ctx, nameServerPollInterval); ctx.Err() != nil {
 			return fmt.Errorf("send the DNS challenge to the name servers of %s: %w", domain, err)
 		}
 	}

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -97,7 +98,7 @@ func (s *Issuer) Run(ctx context.Context) error {
 		return nil
 	}
 	defer s.wg.Wait()
-	control.Pause(ctx, issuerStartupDelay)
+	backoff.Sleep(ctx, issuerStartupDelay)
 	s.awaitClockCheck(ctx)
 	changed := s.gossip.Watch(ctx)
 	tick := time.NewTicker(issuerCheckInterval)
@@ -123,7 +124,7 @@ func (s *Issuer) awaitClockCheck(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, clockCheckTimeout)
 	defer cancel()
 	for ctx.Err() == nil && !s.gossip.ClockKnown() {
-		control.Pause(ctx, 100*time.Millisecond)
+		backoff.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 

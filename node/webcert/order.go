@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // certOrder is the ordering state of a name that this node is responsible for.
@@ -69,7 +70,7 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 		}
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
 		o.failures++
-		o.Error, o.NextAttempt = err.Error(), time.Now().Add(min(maxOrderBackoff, initialOrderBackoff<<min(o.failures-1, 10)))
+		o.Error, o.NextAttempt = err.Error(), time.Now().Add(backoff.After(o.failures, initialOrderBackoff, maxOrderBackoff))
 		if errors.Is(err, errCAUnreachable) {
 			o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
 		}

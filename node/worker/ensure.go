@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/host/zoneinfo"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -195,9 +195,9 @@ func (r *Replicator) recordAttempt(id perigee.RevisionID, err error) {
 		return
 	}
 	f := r.backoffs[id]
-	wait := min(initialRetryBackoff<<min(f.attempts, 6), maxRetryBackoff)
+	wait := backoff.After(f.attempts+1, initialRetryBackoff, maxRetryBackoff)
 	if errors.Is(err, runtime.ErrUnfinished) {
-		wait = min(maxRetryBackoff<<min(f.attempts, 4), maxCompileTimeoutBackoff)
+		wait = backoff.After(f.attempts+1, maxRetryBackoff, maxCompileTimeoutBackoff)
 	}
 	var refused *runtime.ErrRefused
 	if errors.As(err, &refused) || errors.Is(err, runtime.ErrQuarantined) || errors.Is(err, errCanaryFailed) {
@@ -290,7 +290,7 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 	}
 	if state, _ := r.canaries.state(rev.ID); state == perigee.Trying && !r.disposable && len(r.gossip.View().Observed.Nodes) > 1 {
 		r.publishStatus()
-		control.Pause(ctx, HeadStart)
+		backoff.Sleep(ctx, HeadStart)
 	}
 	err := r.executor.Load(ctx, rev.ID, spec)
 	if errors.Is(err, runtime.ErrQuarantined) {

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -52,7 +52,7 @@ func (r *Replicator) recordGoodRevisions(view *perigee.View, now time.Time) {
 		defer r.recordingGood.Store(false)
 		if err := r.submitGoodRevisions(r.lifetimeCtx, missing); err != nil && r.lifetimeCtx.Err() == nil {
 			r.log.Warn("failed to record the last good revision; will retry", "function", missing[0].Function, "err", err)
-			control.Pause(r.lifetimeCtx, goodRecordRetryDelay)
+			backoff.Sleep(r.lifetimeCtx, goodRecordRetryDelay)
 		}
 	}()
 }

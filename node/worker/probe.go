@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -44,7 +44,7 @@ func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 		if got = ask(rev, h); !got.retryable || r.lifetimeCtx.Err() != nil {
 			break
 		}
-		control.Pause(r.lifetimeCtx, probeRetryDelay)
+		backoff.Sleep(r.lifetimeCtx, probeRetryDelay)
 	}
 	if r.lifetimeCtx.Err() == nil {
 		r.canaries.recordProbe(rev.ID, got)

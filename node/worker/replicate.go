@@ -28,7 +28,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
@@ -266,7 +266,7 @@ func (r *Replicator) Run(ctx context.Context) error {
 		if at := r.reconcile(start, thorough); !at.IsZero() {
 			canaryDue = time.After(time.Until(at))
 		}
-		control.Pause(ctx, min(max(minReconcileInterval, (reconcileDutyCycleDivisor-1)*time.Since(start)), maxReconcileDelay))
+		backoff.Sleep(ctx, min(max(minReconcileInterval, (reconcileDutyCycleDivisor-1)*time.Since(start)), maxReconcileDelay))
 		select {
 		case <-ctx.Done():
 			return nil

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/usage"
@@ -302,6 +303,6 @@ func (r *Replicator) StopResidents(ctx context.Context) {
 	t.mu.Unlock()
 	ctx, cancel := context.WithTimeout(ctx, socketCloseWait)
 	defer cancel()
-	for t.addSockets(0) > 0 && group.Sleep(ctx, 10*time.Millisecond) {
+	for t.addSockets(0) > 0 && backoff.Sleep(ctx, 10*time.Millisecond) {
 	}
 }

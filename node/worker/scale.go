@@ -6,7 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
-	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -20,7 +20,7 @@ const (
 // Scale autoscales the functions that this node is responsible for and publishes their additional replicas, until ctx
 // is canceled.
 func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans) error {
-	control.Pause(ctx, autoscaleStartupDelay)
+	backoff.Sleep(ctx, autoscaleStartupDelay)
 	tick := time.NewTicker(autoscaleInterval)
 	defer tick.Stop()
 	scaler := placement.NewScaler(self)

@@ -14,6 +14,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats.go"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // ErrFault is returned while a bucket rejects writes because the disk is full or the bucket's files are corrupt. The
@@ -70,7 +72,7 @@ const (
 
 // repairLoop repairs faulty buckets until ctx is canceled.
 func (e *Engine) repairLoop(ctx context.Context) {
-	for wait := healthCheckInterval; sleep(ctx, wait); {
+	for wait := healthCheckInterval; backoff.Sleep(ctx, wait); {
 		wait = healthCheckInterval
 		for _, b := range e.Buckets() {
 			if b.health.needsScrub.Swap(false) {
@@ -171,15 +173,5 @@ func (l serverLogger) log(level slog.Level, format string, v []any) {
 		if b := l.engine.bucketByID(m[1]); b != nil {
 			b.health.markFaulty(m[2])
 		}
-	}
-}
-
-// sleep waits for d. It returns false if ctx is canceled first.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-time.After(d):
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }

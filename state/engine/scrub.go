@@ -10,6 +10,8 @@ import (
 	"time"
 
 	"github.com/nats-io/nats-server/v2/server"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Scrubbing runs for a thousandth of the time, within these bounds on the interval between scrubs.
@@ -24,7 +26,7 @@ const maxTombstonesPerScrub = 1_000_000
 
 // scrubLoop periodically scrubs all buckets until ctx is canceled.
 func (e *Engine) scrubLoop(ctx context.Context) {
-	for wait := minScrubInterval; sleep(ctx, wait); {
+	for wait := minScrubInterval; backoff.Sleep(ctx, wait); {
 		began := time.Now()
 		for _, b := range e.Buckets() {
 			b.scrub(ctx, began)
@@ -64,7 +66,7 @@ func (b *Bucket) verifyBlocks(ctx context.Context, now time.Time) (map[string]*t
 	var buf bytes.Buffer
 	for _, number := range numbers {
 		blk, err := b.readBlock(number, &buf)
-		if at := blk.firstCorruptOffset; blk.corruptBytes > 0 && sleep(ctx, time.Second) { // the server may be in the middle of a write
+		if at := blk.firstCorruptOffset; blk.corruptBytes > 0 && backoff.Sleep(ctx, time.Second) { // the server may be in the middle of a write
 			if blk, err = b.readBlock(number, &buf); blk.corruptBytes > 0 && blk.firstCorruptOffset == at {
 				err = fmt.Errorf("%s, byte %d: %w", b.blockPath(number), at, errCorrupt)
 			}

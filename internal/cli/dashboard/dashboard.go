@@ -24,6 +24,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/cron"
@@ -145,7 +146,7 @@ func (s *Server) Serve(ctx context.Context) error {
 	}
 	s.workers.Go(func() {
 		defer server.Close()
-		for sleep(ctx, feedIdleTimeout/2) {
+		for backoff.Sleep(ctx, feedIdleTimeout/2) {
 			s.cache.evict(time.Now())
 		}
 	})
@@ -188,14 +189,4 @@ func (s *Server) handler() http.Handler {
 	mux.HandleFunc("GET /static/", serveStatic) // public, because the sign-in page needs its style sheet
 	mux.Handle("/", s.requireSession(private))
 	return guard(mux)
-}
-
-// sleep waits for a duration and reports whether ctx is still active.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
 }

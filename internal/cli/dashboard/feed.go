@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -63,7 +64,7 @@ func follow[T any](v *visit, key string, node perigee.NodeID, stream func(contex
 		}
 		s.cache.feeds[key] = h
 		s.workers.Go(func() {
-			for ok := true; ok; ok = sleep(ctx, retryDelay) {
+			for ok := true; ok; ok = backoff.Sleep(ctx, retryDelay) {
 				f.fail(s.callNode(ctx, node, func(c Cluster) error { return stream(ctx, c, f) }))
 			}
 		})

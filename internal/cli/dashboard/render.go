@@ -13,6 +13,8 @@ import (
 	"path"
 	"strings"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 //go:embed templates static
@@ -108,7 +110,7 @@ func (s *Server) streamPage(w http.ResponseWriter, r *http.Request, load pageLoa
 			_ = encoder.Encode(sent) // Flush reports a write error
 			fmt.Fprint(w, "\n")
 		}
-		if http.NewResponseController(w).Flush() != nil || !sleep(r.Context(), renderInterval) {
+		if http.NewResponseController(w).Flush() != nil || !backoff.Sleep(r.Context(), renderInterval) {
 			return
 		}
 	}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Limits on the TCP port. Config has further limits for established tunnels.
@@ -61,7 +62,7 @@ func (l *Link) acceptTCP() {
 		case errors.Is(err, net.ErrClosed):
 			return
 		case err != nil: // probably out of file descriptors; retry shortly
-			if !l.sleepUnlessStopped(100 * time.Millisecond) {
+			if !backoff.Sleep(l.runCtx, 100*time.Millisecond) {
 				return
 			}
 			continue
@@ -87,17 +88,6 @@ func (l *Link) acceptTCP() {
 			_ = raw.Close()
 			return
 		}
-	}
-}
-
-func (l *Link) sleepUnlessStopped(d time.Duration) bool {
-	t := time.NewTimer(d)
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-l.runCtx.Done():
-		return false
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // This file moves traffic between the direct path and a detour.
@@ -203,7 +204,7 @@ func (t *routeTable) retryDirect(r *route, now time.Time) {
 			if active {
 				r.failedDialAt = now
 			}
-			r.retryBackoff = min(max(minDirectRetryDelay, 2*r.retryBackoff), maxDirectRetryDelay)
+			r.retryBackoff = backoff.Next(r.retryBackoff, minDirectRetryDelay, maxDirectRetryDelay)
 			if r.retryAt.After(time.Now()) { // unless retryDirectSoon was called meanwhile
 				r.retryAt = time.Now().Add(r.retryBackoff)
 			}

@@ -12,6 +12,7 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -74,7 +75,7 @@ func (p *fallbackTable) markUDPBlocked(addr netip.AddrPort, t *tunnel, now time.
 		return false
 	}
 	p.anyPeerUsesTCP.Store(true)
-	q.useTCP, q.udpBackoff = true, min(max(p.initialBackoff, 2*q.udpBackoff), maxUDPBackoff)
+	q.useTCP, q.udpBackoff = true, backoff.Next(q.udpBackoff, p.initialBackoff, maxUDPBackoff)
 	q.retryAt = now.Add(q.udpBackoff)
 	return true
 }
@@ -124,7 +125,7 @@ func (p *fallbackTable) recordFailedUDPRetry(addr netip.AddrPort, now time.Time)
 		p.refreshAnyPeerUsesTCP()
 		return
 	}
-	q.udpBackoff = min(2*q.udpBackoff, maxUDPBackoff)
+	q.udpBackoff = backoff.Next(q.udpBackoff, p.initialBackoff, maxUDPBackoff)
 	q.retryAt = now.Add(q.udpBackoff)
 }
 

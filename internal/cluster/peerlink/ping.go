@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // A broken path must be noticed before a request is sent into it, so nodes ping their connections. Received packets prove
@@ -184,7 +185,7 @@ func pingsBefore(a, b *conn) bool {
 func (l *Link) closeUnlessAnswered(c *conn) {
 	for end := time.Now().Add(unresponsiveGracePeriod + c.rtt()); time.Now().Before(end); {
 		l.ping(c, time.Now(), 0)
-		if !l.sleepUnlessStopped(pathTick) {
+		if !backoff.Sleep(l.runCtx, pathTick) {
 			return
 		}
 		if _, unanswered := c.pings.pending(); unanswered == 0 {

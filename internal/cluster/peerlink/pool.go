@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -175,7 +176,7 @@ func (p *connPool) recordDialResult(err error) {
 		p.backoff, p.retryAt = 0, time.Time{}
 		return
 	}
-	p.backoff = min(max(initialDialBackoff, 2*p.backoff), maxDialBackoff)
+	p.backoff = backoff.Next(p.backoff, initialDialBackoff, maxDialBackoff)
 	p.retryAt = time.Now().Add(p.backoff)
 }
 

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -254,7 +255,7 @@ func (s *schedule) restart(now time.Time, requests uint64, wait time.Duration) {
 
 // backOff schedules the next probe after twice the previous wait.
 func (s *schedule) backOff(now time.Time, requests uint64, least time.Duration) {
-	s.restart(now, requests, min(max(least, 2*s.wait), maxProbeWait))
+	s.restart(now, requests, backoff.Next(s.wait, least, maxProbeWait))
 }
 
 // hurry makes the next probe due.

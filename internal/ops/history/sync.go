@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
 )
 
@@ -44,10 +45,10 @@ func (j *Journal) Run(ctx context.Context, peer func() http.RoundTripper) error 
 		case <-ctx.Done():
 			return nil
 		case <-j.wake:
-			control.Pause(ctx, saveDelay)
+			backoff.Sleep(ctx, saveDelay)
 			save()
 		case <-next.C:
-			interval = min(2*interval, syncInterval)
+			interval = backoff.Next(interval, firstSyncInterval, syncInterval)
 			if from := peer(); from != nil {
 				if err := j.copyFrom(ctx, from); err != nil {
 					j.log.Debug("failed to copy the history from a peer", "err", err)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -108,7 +109,7 @@ func (l *Loader) Run(ctx context.Context) {
 		}
 		switch l.lastErr.Store(&err); {
 		case err != nil:
-			wait = min(2*wait, maxBackoff)
+			wait = backoff.Next(wait, checkInterval, maxBackoff)
 			l.Logger.Warn("loading a backup failed and will be retried", "err", err)
 		case waiting:
 			wait = checkInterval

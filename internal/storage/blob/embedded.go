@@ -16,8 +16,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // embedded is a Store in the function's replica group. Its arguments are valid.
@@ -50,7 +50,7 @@ func (e embedded) write(ctx context.Context, op store.Op) error {
 			return err
 		case out.Failure != store.BlobWritesPaused || time.Since(began) > maxPauseWait:
 			return e.errorOf(out.Failure)
-		case !group.Sleep(ctx, pausePollInterval):
+		case !backoff.Sleep(ctx, pausePollInterval):
 			return context.Cause(ctx)
 		}
 	}

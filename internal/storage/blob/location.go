@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // The primary refuses a request for objects that it no longer has. A service cannot do that, so a node uses one only under
@@ -123,7 +124,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 			}
 		}
 		if p.Location != "" && p.Paused && written != nil {
-			if !group.Sleep(ctx, pausePollInterval) {
+			if !backoff.Sleep(ctx, pausePollInterval) {
 				return context.Cause(ctx)
 			}
 			continue

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // A move copies all objects while the store stays in use, and then the keys that were written meanwhile. For the last few,
@@ -145,7 +146,7 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	if err := m.step(ctx, store.OpBlobMove, store.BlobOp{Step: store.BeginMove, Location: to, Epoch: m.from.Epoch, Mover: m.id}); err != nil {
 		return err
 	}
-	if m.from.Location != "" && !group.Sleep(ctx, m.cfg.Lease+m.cfg.Lease/10) {
+	if m.from.Location != "" && !backoff.Sleep(ctx, m.cfg.Lease+m.cfg.Lease/10) {
 		return context.Cause(ctx)
 	}
 	copyKeys := func(keys []string) error { return m.copyKeys(ctx, keys, resumed) }
@@ -251,7 +252,7 @@ func (m *mover) catchUp(ctx context.Context) error {
 		switch {
 		case !paused && (len(keys) <= fewChanges || round >= maxCatchUpRounds && len(keys) < maxKeys):
 			if pausedAt, err = time.Now(), step(store.PauseWrites); err == nil && m.from.Location != "" {
-				group.Sleep(ctx, time.Second) // for the writes that the service is working on
+				backoff.Sleep(ctx, time.Second) // for the writes that the service is working on
 			}
 		case len(keys) > 0:
 			if err = m.copyKeys(ctx, keys, false); err == nil {

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -200,7 +201,7 @@ func (l *readerLoop) follow(ctx context.Context, primary perigee.NodeID) error {
 	l.feedSource, l.stopFeed = primary, func() { cancel(); <-done; l.feedSource = "" }
 	go func() {
 		defer close(done)
-		for delay := time.Duration(0); Sleep(ctx, delay); {
+		for delay := time.Duration(0); backoff.Sleep(ctx, delay); {
 			began := time.Now()
 			err := l.readFeed(ctx, primary, db)
 			if _, age, ok := l.confirmedCopy(); ok && age < time.Since(began) { // this feed has worked

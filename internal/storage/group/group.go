@@ -27,6 +27,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Config holds the dependencies of a Service.
@@ -115,7 +116,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		if _, busy := s.founding.LoadOrStore(function, true); !busy {
 			break
 		}
-		if !Sleep(ctx, leaderPollInterval) {
+		if !backoff.Sleep(ctx, leaderPollInterval) {
 			return context.Cause(ctx)
 		}
 	}

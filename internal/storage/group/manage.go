@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -30,7 +31,7 @@ func (s *Service) HandOn(ctx context.Context) {
 	st.Replicas.Replan()
 	for _, g := range st.Replicas.Groups() {
 		for !s.mayStop(g) {
-			if !Sleep(ctx, leaderPollInterval) {
+			if !backoff.Sleep(ctx, leaderPollInterval) {
 				s.log.Warn("stopping while still the primary of a function's state", "function", g.Name())
 				break
 			}
@@ -137,7 +138,7 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 		} else if status.Leader != "" && g.Confirmed().After(began) {
 			return true
 		}
-		if time.Since(began) > electionWait || !Sleep(ctx, leaderPollInterval) {
+		if time.Since(began) > electionWait || !backoff.Sleep(ctx, leaderPollInterval) {
 			return ctx.Err() != nil
 		}
 	}

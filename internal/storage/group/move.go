@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // A move has two steps, so that one that fails does not take effect later. The primary first copies the state to the future
@@ -65,7 +66,7 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 			failingSince = time.Now()
 		}
 		repeat := deposed || unreachable || answered && refusal.Status == http.StatusMisdirectedRequest
-		if !repeat || time.Since(failingSince) > s.retryTimeLimit(function, &retryError{unreachable: unreachable}) || !Sleep(ctx, maxRetryPause) {
+		if !repeat || time.Since(failingSince) > s.retryTimeLimit(function, &retryError{unreachable: unreachable}) || !backoff.Sleep(ctx, maxRetryPause) {
 			if silence != nil && !unreachable {
 				return fmt.Errorf("%w; before that, %w", err, silence)
 			}
@@ -152,7 +153,7 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 		} else if time.Since(unavailableSince) > failoverWait {
 			return choice{}, fmt.Errorf("%w; the move was canceled", err)
 		}
-		if !Sleep(ctx, leaderPollInterval) {
+		if !backoff.Sleep(ctx, leaderPollInterval) {
 			return choice{}, fmt.Errorf("%w; the move was canceled", context.Cause(ctx))
 		}
 	}
@@ -233,7 +234,7 @@ func (s *Service) awaitTakeover(ctx context.Context, function string, to perigee
 		case time.Since(availableAt) > failoverWait:
 			return err
 		}
-		if !Sleep(ctx, leaderPollInterval) {
+		if !backoff.Sleep(ctx, leaderPollInterval) {
 			return context.Cause(ctx)
 		}
 	}
@@ -244,7 +245,7 @@ func (s *Service) leadsUnannounced(ctx context.Context, function string, node pe
 	ctx, cancel := context.WithTimeout(ctx, primaryDownWait)
 	defer cancel()
 	_, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/replication/"+function, nil)
-	return Sleep(ctx, maxRetryPause) && err == nil
+	return backoff.Sleep(ctx, maxRetryPause) && err == nil
 }
 
 func (s *Service) checkDestination(v *perigee.View, function string, to perigee.NodeID) error {

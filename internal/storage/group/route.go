@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -33,7 +34,7 @@ const (
 func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	function, r := c.Function, c.Request
 	var hint perigee.NodeID
-	for began, delay := time.Now(), minRetryPause; ; delay = min(2*delay, maxRetryPause) {
+	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
 		h, homeErr := Home(v, function)
 		if h == nil {
@@ -75,7 +76,7 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		if time.Since(began) >= s.retryTimeLimit(function, retry) {
 			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
 		}
-		if hint = retry.primary; !Sleep(r.Context(), delay) {
+		if hint = retry.primary; !backoff.Sleep(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
 		}
 	}
@@ -226,7 +227,7 @@ func askPrimary[T any](ctx context.Context, s *Service, function string, local f
 		if err == nil || answered && p.Status != http.StatusMisdirectedRequest {
 			return body, err
 		}
-		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !Sleep(ctx, maxRetryPause) {
+		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !backoff.Sleep(ctx, maxRetryPause) {
 			return body, err
 		}
 	}

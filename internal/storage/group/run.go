@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -266,7 +267,7 @@ func (s *Service) awaitLeadership(ctx context.Context, function string) (*replic
 		if g != nil && g.Status().Fault != nil {
 			return nil, g.Status().Fault
 		}
-		if time.Since(began) > failoverWait || !Sleep(ctx, minRetryPause) {
+		if time.Since(began) > failoverWait || !backoff.Sleep(ctx, minRetryPause) {
 			return nil, fmt.Errorf("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
 		}
 	}

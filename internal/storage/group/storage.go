@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // Storage is the state directory while this process owns it.
@@ -109,21 +110,9 @@ func LockDir(dir string) (*os.File, error) {
 func (s *Service) AwaitStorage(ctx context.Context) (*Storage, error) {
 	for began := time.Now(); ; {
 		st, err := s.Open()
-		if !errors.Is(err, ErrLocked) || s.dirReleased.Load() || time.Since(began) > lockWaitTime || !Sleep(ctx, lockPollInterval) {
+		if !errors.Is(err, ErrLocked) || s.dirReleased.Load() || time.Since(began) > lockWaitTime || !backoff.Sleep(ctx, lockPollInterval) {
 			return st, err
 		}
-	}
-}
-
-// Sleep waits for d, and returns false if ctx is canceled first.
-func Sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // During an upgrade two processes serve requests, but only one owns the state directory. The other one forwards to it
@@ -55,7 +56,7 @@ func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
 	}
 	s.resigned.Store(g.Name(), true)
 	isSelf := func(h *perigee.Home) bool { return h != nil && h.Node == s.cfg.Self.ID }
-	for isSelf(LatestHome(s.cfg.View(), g.Name())) && Sleep(ctx, leaderPollInterval) {
+	for isSelf(LatestHome(s.cfg.View(), g.Name())) && backoff.Sleep(ctx, leaderPollInterval) {
 	}
 }
 

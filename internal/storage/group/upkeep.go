@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // damagedCopyRetention is how long a damaged database is kept on a node that does not receive a replacement.
@@ -63,7 +64,7 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 
 // scrubPeriodically finds damage in pages that no request reads, while other replicas can still repair it.
 func (s *Service) scrubPeriodically(ctx context.Context) {
-	for delay := scrubInterval / 24; Sleep(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
+	for delay := scrubInterval / 24; backoff.Sleep(ctx, delay); delay = scrubInterval { // nodes that restart daily are scrubbed too
 		st := s.storage.Load()
 		if st == nil {
 			continue

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -42,11 +43,11 @@ func (s *Reader) startConversion(function string) {
 	s.groups.StartJob("convert", function, func(ctx context.Context) {
 		err := s.ConvertNow(ctx, function)
 		if errors.Is(err, ErrStandbyMayBePromoted) || errors.Is(err, engine.ErrLocked) || ctx.Err() != nil {
-			group.Sleep(ctx, postponeDelay)
+			backoff.Sleep(ctx, postponeDelay)
 		} else if s.recordConversion(function, true, err) {
 			s.cfg.Logger.Error("cannot convert state to the format of this release; retrying", "function", function, "err", err)
 		} else if err != nil {
-			group.Sleep(ctx, retryDelay)
+			backoff.Sleep(ctx, retryDelay)
 		}
 	})
 }

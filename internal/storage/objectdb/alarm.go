@@ -8,9 +8,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // An alarm stays stored while its handler runs, so the next primary repeats it. The instance deletes it in the transaction in
@@ -231,11 +231,11 @@ func (t *term) attempt(a Alarm) {
 	noSpace := t.noSpace.Load()
 	failure := t.service.runAlarm(ctx, a)
 	if failure != nil && t.noSpace.Load() != noSpace { // the retries would be used up long before an operator frees space
-		group.Sleep(t.ctx, noSpacePause)
+		backoff.Sleep(t.ctx, noSpacePause)
 		return
 	}
 	if errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
-		group.Sleep(t.ctx, alarmPause)
+		backoff.Sleep(t.ctx, alarmPause)
 		return
 	}
 	var stored store.Alarm
@@ -244,7 +244,7 @@ func (t *term) attempt(a Alarm) {
 		return
 	}
 	if err := t.propose(t.ctx, store.Op{Kind: store.OpRetryAlarm, Bucket: a.database(), Delta: a.Token}); err != nil {
-		group.Sleep(t.ctx, alarmPause)
+		backoff.Sleep(t.ctx, alarmPause)
 	} else if a.Retries == store.MaxAlarmRetries {
 		t.service.cfg.Logger.Warn("an alarm was dropped after its last retry", "function", a.Function, "namespace", a.Namespace, "object", formatID(a.ID), "err", failure)
 		if dropped := t.service.alarmDropped; dropped != nil {

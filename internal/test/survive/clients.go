@@ -15,6 +15,8 @@ import (
 
 	"github.com/quic-go/quic-go"
 	"github.com/quic-go/quic-go/http3"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
@@ -71,7 +73,7 @@ func (c *clients) run(ctx context.Context) (stop func()) {
 				wg.Go(func() {
 					for n := 0; ctx.Err() == nil; n++ {
 						c.sendRequest(ctx, caller, c.machines[n%len(c.machines)], n/len(c.machines)%2 == 1, long)
-						pause(ctx, 10*time.Millisecond)
+						backoff.Sleep(ctx, 10*time.Millisecond)
 					}
 				})
 			}

@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"os"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // StateResult is the result of KillPrimaries or CutPower.
@@ -101,7 +103,7 @@ func (t *stateTest) killPrimary(ctx context.Context) error {
 	if sleeping {
 		stop()
 		<-done
-		pause(ctx, sleepDelay)
+		backoff.Sleep(ctx, sleepDelay)
 	}
 	primary.downtime.begin()
 	defer primary.downtime.end()

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -141,7 +142,7 @@ func (m *nodeProcess) start(ctx context.Context, flags ...string) error {
 		if !errors.Is(err, launch.ErrExited) || ctx.Err() != nil || tries == maxStartAttempts {
 			return err
 		}
-		pause(ctx, 100*time.Millisecond)
+		backoff.Sleep(ctx, 100*time.Millisecond)
 	}
 }
 
@@ -165,16 +166,9 @@ func retry(ctx context.Context, try func() error) error {
 		if err == nil {
 			return nil
 		}
-		if pause(ctx, min(20*time.Millisecond+time.Since(began)/5, time.Second/4)); ctx.Err() != nil {
+		if backoff.Sleep(ctx, min(20*time.Millisecond+time.Since(began)/5, time.Second/4)); ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
-	}
-}
-
-func pause(ctx context.Context, d time.Duration) {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
 	}
 }
 
@@ -191,7 +185,7 @@ func (m *nodeProcess) upgrade(ctx context.Context, program string) error {
 		if status != http.StatusConflict && status != http.StatusServiceUnavailable || time.Since(began) > waitTimeout {
 			return err
 		}
-		pause(ctx, 20*time.Millisecond)
+		backoff.Sleep(ctx, 20*time.Millisecond)
 	}
 	s, err := m.waitForStatus(ctx, func(s admin.Status) bool { return s.Ready && (s.PID != m.pid || s.Upgrade != "") })
 	if err == nil && s.Upgrade != "" {

@@ -18,6 +18,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
@@ -151,9 +152,9 @@ func (l *stateLedger) writeUntil(ctx context.Context, nodes []*nodeProcess, kind
 			wg.Go(func() {
 				for ctx.Err() == nil {
 					if l.write(context.WithoutCancel(ctx), m, kind) != nil {
-						pause(ctx, 10*time.Millisecond)
+						backoff.Sleep(ctx, 10*time.Millisecond)
 					}
-					pause(ctx, interval)
+					backoff.Sleep(ctx, interval)
 				}
 			})
 		}

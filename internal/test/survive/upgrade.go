@@ -7,6 +7,8 @@ import (
 	"math/rand/v2"
 	"sync"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // UpgradeConfig configures an upgrade test.
@@ -204,7 +206,7 @@ func (u *upgradeTest) check(ctx context.Context, m *nodeProcess) error {
 	}
 	var there map[string]uint64
 	var why []string
-	for until := time.Now().Add(5 * time.Second); ; pause(ctx, 50*time.Millisecond) {
+	for until := time.Now().Add(5 * time.Second); ; backoff.Sleep(ctx, 50*time.Millisecond) {
 		var err error
 		if there, err = u.readStoredSequences(ctx, m.operator); err != nil {
 			return err

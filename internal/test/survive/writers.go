@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -71,7 +72,7 @@ func (u *upgradeTest) write(ctx context.Context, w writer) {
 		if err != nil && ctx.Err() == nil && !rejected {
 			fmt.Fprintf(u.Log, "write %d %v: %v\n", number, names, err)
 		}
-		pause(ctx, 20*time.Millisecond) // leave CPU time for the nodes
+		backoff.Sleep(ctx, 20*time.Millisecond) // leave CPU time for the nodes
 	}
 }
 
@@ -206,7 +207,7 @@ func (u *upgradeTest) writeJoin(ctx context.Context, number uint64) ([]string, e
 		return nil, err
 	}
 	u.recordAcked(id, tokenRedeemed)
-	pause(ctx, 500*time.Millisecond) // every member adds permanent overhead, so limit their number
+	backoff.Sleep(ctx, 500*time.Millisecond) // every member adds permanent overhead, so limit their number
 	return nil, nil
 }
 
@@ -217,7 +218,7 @@ func (u *upgradeTest) writeCertificate(ctx context.Context, number uint64) ([]st
 	if err == nil {
 		err = u.writeNode.operator.ImportCert(ctx, admin.CertImport{Host: host, Chain: chain, Key: key})
 	}
-	pause(ctx, 100*time.Millisecond) // keep the import rate realistic
+	backoff.Sleep(ctx, 100*time.Millisecond) // keep the import rate realistic
 	return []string{"certificate"}, err
 }
 
@@ -255,7 +256,7 @@ func (u *upgradeTest) writeFailedCanary(ctx context.Context, number uint64) ([]s
 		if canaryFailed(nodes, f.Live.ID) {
 			return []string{"trial"}, nil
 		}
-		pause(ctx, 50*time.Millisecond)
+		backoff.Sleep(ctx, 50*time.Millisecond)
 	}
 	return nil, ctx.Err()
 }
