@@ -1,7 +1,6 @@
 package object
 
 import (
-	"bytes"
 	"context"
 	"io"
 	"net/http"
@@ -66,9 +65,8 @@ func (l *link) connect() (*connection, error) {
 	}
 	resp, err := s.cfg.Groups.Route(call)
 	if err == nil && resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
+		err = group.ResponseError(resp)
 		resp.Body.Close()
-		err = group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
 	}
 	if err != nil {
 		if conn.cancel(); conn.out != nil {

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -59,10 +60,6 @@ const (
 
 var heartbeat = frame{Frame: mailbox.Frame{Kind: frameHeartbeat}}
 
-func appendField[T string | []byte](b []byte, field T) []byte {
-	return append(binary.AppendUvarint(b, uint64(len(field))), field...)
-}
-
 func appendFrame(b []byte, f frame) []byte {
 	kind := byte(f.Kind)
 	if f.Text {
@@ -71,32 +68,19 @@ func appendFrame(b []byte, f frame) []byte {
 	if f.Opens() && f.head.client != "" {
 		kind |= clientBit
 	}
-	b = appendField(binary.AppendVarint(binary.AppendUvarint(append(b, kind), f.channel), int64(f.Code)), f.Data)
+	b = group.AppendField(binary.AppendVarint(binary.AppendUvarint(append(b, kind), f.channel), int64(f.Code)), f.Data)
 	if h := f.head; f.Opens() {
 		for _, field := range []string{h.namespace, string(h.id[:]), h.name, h.requestID, string(h.origin)} {
-			b = appendField(b, field[:min(len(field), maxHeadField)])
+			b = group.AppendField(b, field[:min(len(field), maxHeadField)])
 		}
 		if h.client != "" {
-			b = appendField(b, string(h.client))
+			b = group.AppendField(b, string(h.client))
 		}
 	}
 	return b
 }
 
 var errMalformedFrame = errors.New("malformed frame")
-
-func readField(r *bufio.Reader, limit uint64) ([]byte, error) {
-	size, err := binary.ReadUvarint(r)
-	if err != nil {
-		return nil, err
-	}
-	if size > limit {
-		return nil, errMalformedFrame
-	}
-	b := make([]byte, size)
-	_, err = io.ReadFull(r, b)
-	return b, err
-}
 
 func readFrame(r *bufio.Reader) (f frame, err error) {
 	kind, err := r.ReadByte()
@@ -112,7 +96,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 		return f, err
 	}
 	f.Code = int(code)
-	if f.Data, err = readField(r, socket.MaxMessage); err != nil || !f.Opens() {
+	if f.Data, err = group.ReadField(r, socket.MaxMessage); err != nil || !f.Opens() {
 		return f, err
 	}
 	var fields [6][]byte
@@ -121,7 +105,7 @@ func readFrame(r *bufio.Reader) (f frame, err error) {
 		count--
 	}
 	for i := range count {
-		if fields[i], err = readField(r, maxHeadField); err != nil {
+		if fields[i], err = group.ReadField(r, maxHeadField); err != nil {
 			return f, err
 		}
 	}

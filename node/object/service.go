@@ -22,7 +22,6 @@ import (
 	"context"
 	"log/slog"
 	"maps"
-	"net/http"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -92,8 +91,8 @@ func New(c Config) *Service {
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.kind = &group.Kind{
 		PeerPath: "/objectlink", ProcessPath: "/objectlink",
-		Forward: func(_, _ *http.Request) {}, FromPeer: s.receiveLink, FromProcess: s.receiveLink,
-		NewFeatures: func(*http.Request) string { return "Durable Objects" },
+		FromPeer: s.receiveLink, FromProcess: s.receiveLink,
+		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serveLink, Expire: s.endStaleTerms,
 	}
 	c.Groups.Register(s.kind)

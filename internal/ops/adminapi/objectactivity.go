@@ -4,10 +4,8 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
-	"io"
 	"net/http"
 	"net/url"
-	"strings"
 
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -35,13 +33,9 @@ func RegisterObjectActivity(groups *group.Service, objects *object.Service) *Obj
 	oa := &ObjectActivity{groups: groups, objects: objects}
 	oa.kind = &group.Kind{
 		PeerPath: "/object-activity", ProcessPath: "/object-activity",
-		Forward:     func(_, _ *http.Request) {},
-		NewFeatures: func(*http.Request) string { return "Durable Objects" },
-		FromPeer: func(function, name string, r *http.Request) (*http.Response, error) {
-			return groups.ServeForwarded(oa.newCall(function, name, r))
-		},
-		FromProcess: func(function, name string, r *http.Request) (*http.Response, error) {
-			return groups.Route(oa.newCall(function, name, r))
+		NewFeatures: group.NewFeature("Durable Objects"),
+		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
+			return oa.newCall(function, name, r), nil
 		},
 		Serve: oa.serve,
 	}
@@ -96,8 +90,7 @@ func (oa *ObjectActivity) call(ctx context.Context, function, name string, query
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
-		return nil, group.Errorf(resp.StatusCode, "%s", strings.TrimSpace(string(text)))
+		return nil, group.ResponseError(resp)
 	}
 	if err := json.NewDecoder(resp.Body).Decode(&byNamespace); err != nil {
 		return nil, fmt.Errorf("list the active objects of %s: %w", function, err)

@@ -107,7 +107,7 @@ func (s *Service) newCall(id storeID, r *http.Request, req *request, body []byte
 }
 
 // receive decodes a call from another node or process.
-func (s *Service) receive(function, name string, r *http.Request, serve func(*group.Call) (*http.Response, error)) (*http.Response, error) {
+func (s *Service) receive(function, name string, r *http.Request) (*group.Call, error) {
 	req := &request{}
 	body, err := readMessage(r.Body, r.ContentLength)
 	if err != nil {
@@ -116,7 +116,7 @@ func (s *Service) receive(function, name string, r *http.Request, serve func(*gr
 	if err := decoder.Unmarshal(body, req); err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "invalid blob request: %v", err)
 	}
-	return serve(s.newCall(storeID{function, name}, r, req, body))
+	return s.newCall(storeID{function, name}, r, req, body), nil
 }
 
 func readMessage(body io.Reader, size int64) ([]byte, error) {

@@ -63,14 +63,9 @@ func New(c Config) *Service {
 	}
 	s.kind = &group.Kind{
 		PeerPath: "/blobs", ProcessPath: "/blobs",
-		Forward: func(to, from *http.Request) { to.Header[group.HeaderRequestID] = from.Header[group.HeaderRequestID] },
-		FromPeer: func(function, name string, r *http.Request) (*http.Response, error) {
-			return s.receive(function, name, r, c.Groups.ServeForwarded)
-		},
-		FromProcess: func(function, name string, r *http.Request) (*http.Response, error) {
-			return s.receive(function, name, r, c.Groups.Route)
-		},
-		NewFeatures: func(*http.Request) string { return "blob stores" },
+		Forward:     func(to, from *http.Request) { to.Header[group.HeaderRequestID] = from.Header[group.HeaderRequestID] },
+		Decode:      s.receive,
+		NewFeatures: group.NewFeature("blob stores"),
 		Serve:       s.servePrimary, Upkeep: s.startUpkeep, Expire: s.tick, Warnings: s.warnings,
 		Routes: map[string]group.PeerHandler{"POST /blob-locations/{function}": s.serveLocations},
 	}

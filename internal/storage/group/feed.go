@@ -237,8 +237,7 @@ func (r *reader) readFeed(ctx context.Context, primary perigee.NodeID, db *repli
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only used in a message
-		return Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+		return ResponseError(resp)
 	}
 	return db.Follow(checkedReader{resp.Body, func() error {
 		stall.Reset(feedStall)

@@ -1,7 +1,6 @@
 package group
 
 import (
-	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -76,7 +75,9 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 		Method: r.Method, Host: "perigee", Header: http.Header{}, Body: http.NoBody, Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1,
 		URL: &url.URL{Scheme: "http", Host: "perigee", Path: path, RawQuery: url.Values{"uri": {r.URL.RequestURI()}}.Encode()},
 	}).WithContext(ctx)
-	c.Kind.Forward(out, r)
+	if c.Kind.Forward != nil {
+		c.Kind.Forward(out, r)
+	}
 	if c.operation != nil {
 		out.Header.Set(headerOperation, formatOperation(c.operation))
 	}
@@ -111,8 +112,7 @@ func checkRedirect(resp *http.Response) (*http.Response, error) {
 		return resp, nil
 	}
 	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only used in a message
-	return nil, &retryError{text: string(bytes.TrimSpace(text)), primary: perigee.NodeID(resp.Header.Get(headerPrimary))}
+	return nil, &retryError{text: ResponseError(resp).Error(), primary: perigee.NodeID(resp.Header.Get(headerPrimary))}
 }
 
 // cancelingBody ends a request's context when the response body is closed.

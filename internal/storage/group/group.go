@@ -99,7 +99,12 @@ func New(c Config) *Service {
 }
 
 // Register adds a kind of storage. It must be called before any other method.
-func (s *Service) Register(k *Kind) { s.kinds = append(s.kinds, k) }
+func (s *Service) Register(k *Kind) {
+	if k.Decode != nil {
+		k.FromPeer, k.FromProcess = k.decodeFor(s.ServeForwarded), k.decodeFor(s.Route)
+	}
+	s.kinds = append(s.kinds, k)
+}
 
 // Upgrading reports whether the process that this one replaces is still running.
 func (s *Service) Upgrading() bool { return s.cfg.Upgrading != nil && s.cfg.Upgrading() }

@@ -16,8 +16,11 @@ type Kind struct {
 	// A call travels to another node as PeerPath/FUNCTION/NAME, and to the other process of an upgrade as
 	// ProcessPath/NUMBER/FUNCTION/NAME. The URL of the original request is in the parameter uri.
 	PeerPath, ProcessPath string
-	// Forward copies the headers that a call needs from the original request to the forwarded one.
+	// Forward copies the headers that a call needs from the original request to the forwarded one. It is optional.
 	Forward func(to, from *http.Request)
+	// Decode rebuilds a call that another node or process has forwarded. r has the original URL. Register derives FromPeer
+	// and FromProcess from it. A kind that handles the two differently sets them instead.
+	Decode func(function, name string, r *http.Request) (*Call, error)
 	// FromPeer decodes a call that another node has forwarded, and passes it to Service.ServeForwarded. FromProcess
 	// decodes one from the other process of an upgrade, and passes it to Service.Route. r has the original URL.
 	FromPeer, FromProcess func(function, name string, r *http.Request) (*http.Response, error)
@@ -48,6 +51,22 @@ type Kind struct {
 	Warnings func() []string
 	// CleanUp is called periodically in the background while the state directory is open. It is optional.
 	CleanUp func(context.Context, *Storage) error
+}
+
+// NewFeature returns the Kind.NewFeatures of a kind whose requests all need the same feature.
+func NewFeature(name string) func(*http.Request) string {
+	return func(*http.Request) string { return name }
+}
+
+// decodeFor returns a FromPeer or FromProcess that passes the decoded call to serve.
+func (k *Kind) decodeFor(serve func(*Call) (*http.Response, error)) func(function, name string, r *http.Request) (*http.Response, error) {
+	return func(function, name string, r *http.Request) (*http.Response, error) {
+		c, err := k.Decode(function, name, r)
+		if err != nil {
+			return nil, err
+		}
+		return serve(c)
+	}
 }
 
 // Call is a request to a function's primary. It is used for one Route or ServeForwarded.

@@ -76,3 +76,21 @@ func ErrorResponse(r *http.Request, err error) *http.Response {
 	}
 	return Respond(r, status, h, []byte(err.Error()+"\n"))
 }
+
+// ResponseError returns the status and the text of a failed response as a StatusError. It leaves the body open.
+func ResponseError(resp *http.Response) error {
+	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
+	return Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+}
+
+// SuccessfulBody takes the results of a call, and returns the body if the status is 200. Otherwise it closes the body.
+func SuccessfulBody(resp *http.Response, err error) (io.ReadCloser, error) {
+	if err != nil {
+		return nil, err
+	}
+	if resp.StatusCode == http.StatusOK {
+		return resp.Body, nil
+	}
+	defer resp.Body.Close()
+	return nil, ResponseError(resp)
+}

@@ -197,16 +197,7 @@ func (s *Service) Stream(ctx context.Context, function, path string, local func(
 		if err != nil {
 			return nil, err
 		}
-		resp, err := link.RoundTrip(r)
-		if err != nil {
-			return nil, err
-		}
-		if resp.StatusCode == http.StatusOK {
-			return resp.Body, nil
-		}
-		defer resp.Body.Close()
-		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
-		return nil, Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+		return SuccessfulBody(link.RoundTrip(r))
 	})
 }
 

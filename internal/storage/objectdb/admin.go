@@ -86,27 +86,26 @@ const (
 // Register connects the Service to the groups, which enables the commands of operators, starts the alarms of the groups that
 // this node leads, and retires deleted classes. It must be called before any other method.
 func (s *Service) Register(groups *group.Service, view func() *perigee.View) {
-	receive := func(serve func(*group.Call) (*http.Response, error)) func(string, string, *http.Request) (*http.Response, error) {
-		return func(function, operation string, r *http.Request) (*http.Response, error) {
-			if operation == operationImport {
-				return serve(&group.Call{Kind: s.kind, Function: function, Name: operation, Request: r})
-			}
-			body, err := io.ReadAll(io.LimitReader(r.Body, maxCommandBytes))
-			if err != nil {
-				return nil, err
-			}
-			return serve(s.newCall(r.Context(), function, operation, body))
-		}
-	}
 	s.groups, s.view = groups, view
 	s.kind = &group.Kind{
 		PeerPath: "/objectdb", ProcessPath: "/objectdb",
-		Forward:  func(_, _ *http.Request) {},
-		FromPeer: receive(groups.ServeForwarded), FromProcess: receive(groups.Route),
-		NewFeatures: func(*http.Request) string { return "Durable Objects" },
+		Decode:      s.receive,
+		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serve, Upkeep: s.startUpkeep, Expire: s.expire,
 	}
 	groups.Register(s.kind)
+}
+
+// receive implements group.Kind.Decode.
+func (s *Service) receive(function, operation string, r *http.Request) (*group.Call, error) {
+	if operation == operationImport {
+		return &group.Call{Kind: s.kind, Function: function, Name: operation, Request: r}, nil
+	}
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxCommandBytes))
+	if err != nil {
+		return nil, err
+	}
+	return s.newCall(r.Context(), function, operation, body), nil
 }
 
 func (s *Service) newCall(ctx context.Context, function, operation string, body []byte) *group.Call {
@@ -119,19 +118,7 @@ func (s *Service) send(ctx context.Context, function, operation string, c comman
 	if len(body) > maxCommandBytes {
 		return nil, group.Errorf(http.StatusRequestEntityTooLarge, "the command is larger than %d MiB", maxCommandBytes>>20)
 	}
-	return successfulBody(s.groups.Route(s.newCall(ctx, function, operation, body)))
-}
-
-func successfulBody(resp *http.Response, err error) (io.ReadCloser, error) {
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode == http.StatusOK {
-		return resp.Body, nil
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
-	return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+	return group.SuccessfulBody(s.groups.Route(s.newCall(ctx, function, operation, body)))
 }
 
 func decode[T any](body io.ReadCloser, err error) (result T, _ error) {
@@ -216,7 +203,7 @@ func (s *Service) ImportNamespace(ctx context.Context, function, namespace strin
 		return 0, err
 	}
 	r.ContentLength = -1
-	result, err := decode[importResult](successfulBody(s.groups.Route(&group.Call{Kind: s.kind, Function: function, Name: operationImport, Request: r})))
+	result, err := decode[importResult](group.SuccessfulBody(s.groups.Route(&group.Call{Kind: s.kind, Function: function, Name: operationImport, Request: r})))
 	if err == nil && result.Error != "" {
 		err = group.Errorf(http.StatusBadRequest, "%s", result.Error)
 	}

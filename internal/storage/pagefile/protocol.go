@@ -2,14 +2,12 @@ package pagefile
 
 import (
 	"bufio"
-	"encoding/binary"
 	"errors"
-	"fmt"
-	"io"
 	"time"
 
 	"github.com/fxamacker/cbor/v2"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 )
 
@@ -129,26 +127,22 @@ var heartbeat = []byte{0}
 
 func appendFrame(out []byte, message any) []byte {
 	data, _ := cbor.Marshal(message) // all fields can be encoded
-	return append(binary.AppendUvarint(out, uint64(len(data))), data...)
+	return group.AppendField(out, data)
 }
 
-// readFrame reads the next message. It calls alive after each frame.
+// readFrame reads the next message. It calls alive when a frame begins.
 func readFrame(in *bufio.Reader, message any, alive func()) error {
 	for {
-		size, err := binary.ReadUvarint(in)
+		if _, err := in.Peek(1); err != nil {
+			return err
+		}
+		alive()
+		data, err := group.ReadField(in, maxFrameBytes)
 		if err != nil {
 			return err
 		}
-		if size > maxFrameBytes {
-			return fmt.Errorf("a frame has %d bytes, but the limit is %d", size, maxFrameBytes)
+		if len(data) > 0 {
+			return cbor.Unmarshal(data, message)
 		}
-		if alive(); size == 0 {
-			continue
-		}
-		data := make([]byte, size)
-		if _, err := io.ReadFull(in, data); err != nil {
-			return err
-		}
-		return cbor.Unmarshal(data, message)
 	}
 }

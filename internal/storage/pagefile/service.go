@@ -54,8 +54,8 @@ func New(c Config) *Service {
 	})
 	s.kind = &group.Kind{
 		PeerPath: "/sqlfile", ProcessPath: "/sqlfile",
-		Forward: func(_, _ *http.Request) {}, FromPeer: s.receive, FromProcess: s.receive,
-		NewFeatures: func(*http.Request) string { return "SQL databases" },
+		FromPeer: s.receive, FromProcess: s.receive,
+		NewFeatures: group.NewFeature("SQL databases"),
 		Serve:       s.serve, Upkeep: s.startUpkeep,
 		Expire: func(now time.Time) { s.set.Expire(now); s.cache.expire(now) },
 	}

@@ -9,11 +9,11 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"strings"
 	"sync"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 )
 
@@ -134,11 +134,10 @@ func (s *Session) connect(f *File, b beginning) error {
 		s.attach(f, local.file)
 		return local.err
 	}
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 1<<10)) // only used in a message
 	if resp.StatusCode == http.StatusNotFound {
 		return fmt.Errorf("the primary of the state of %s has no SQL databases: upgrade that node", f.target.function)
 	}
-	return errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
+	return errors.New(cmp.Or(group.ResponseError(resp).Error(), resp.Status))
 }
 
 func (s *Session) attach(f *File, l link) {

@@ -5,7 +5,6 @@
 package sqladmin
 
 import (
-	"bytes"
 	"context"
 	"fmt"
 	"io"
@@ -61,13 +60,9 @@ func New(c Config) *Service {
 	s := &Service{cfg: c}
 	s.kind = &group.Kind{
 		PeerPath: "/sqladmin", ProcessPath: "/sqladmin",
-		Forward:     func(_, _ *http.Request) {},
-		NewFeatures: func(*http.Request) string { return "SQL databases" },
-		FromPeer: func(function, name string, r *http.Request) (*http.Response, error) {
-			return c.Groups.ServeForwarded(s.findPrimary(function, name, r))
-		},
-		FromProcess: func(function, name string, r *http.Request) (*http.Response, error) {
-			return c.Groups.Route(s.findPrimary(function, name, r))
+		NewFeatures: group.NewFeature("SQL databases"),
+		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
+			return s.findPrimary(function, name, r), nil
 		},
 		Serve: func(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
 			return group.Respond(call.Request, http.StatusOK, http.Header{}, []byte(c.Self)), g.Barrier(ctx)
@@ -92,7 +87,7 @@ func (s *Service) Do(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, err
 	}
-	answer, err := successfulBody(s.cfg.Groups.Route(s.findPrimary(c.Function, c.Database, r)))
+	answer, err := group.SuccessfulBody(s.cfg.Groups.Route(s.findPrimary(c.Function, c.Database, r)))
 	if err != nil {
 		return nil, err
 	}
@@ -113,19 +108,7 @@ func (s *Service) Do(ctx context.Context, c Command) (io.ReadCloser, error) {
 	if err != nil {
 		return nil, fmt.Errorf("the primary %s did not answer, so check the outcome with `perigee sql ls %s`: %w", primary, c.Function, err)
 	}
-	return successfulBody(resp, nil)
-}
-
-func successfulBody(resp *http.Response, err error) (io.ReadCloser, error) {
-	if err != nil {
-		return nil, err
-	}
-	if resp.StatusCode == http.StatusOK {
-		return resp.Body, nil
-	}
-	defer resp.Body.Close()
-	text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10)) // only used in a message
-	return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(text))
+	return group.SuccessfulBody(resp, nil)
 }
 
 func (s *Service) servePeer(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

@@ -52,10 +52,8 @@ func New(c Config) *Service {
 	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}}
 	s.kind = &group.Kind{
 		PeerPath: "/sql", ProcessPath: "/sql",
-		Forward:     func(_, _ *http.Request) {},
-		FromPeer:    s.receive(c.Groups.ServeForwarded),
-		FromProcess: s.receive(c.Groups.Route),
-		NewFeatures: func(*http.Request) string { return "SQL databases" },
+		Decode:      s.receive,
+		NewFeatures: group.NewFeature("SQL databases"),
 		Serve:       s.servePrimary, ServeStale: s.serveReplica, Expire: s.expire,
 	}
 	c.Groups.Register(s.kind)
@@ -87,16 +85,14 @@ func (s *Service) expire(now time.Time) {
 }
 
 // receive returns a decoder for the calls of another node or process.
-func (s *Service) receive(serve func(*group.Call) (*http.Response, error)) func(function, name string, r *http.Request) (*http.Response, error) {
-	return func(function, name string, r *http.Request) (*http.Response, error) {
-		body, err := io.ReadAll(io.LimitReader(r.Body, maxAdminRequestBytes+maxHeadBytes))
-		if err != nil {
-			return nil, err
-		}
-		c, err := decodeCall(body)
-		if err != nil {
-			return nil, group.Errorf(http.StatusBadRequest, "%v", err)
-		}
-		return serve(s.newGroupCall(r.Context(), sqlrun.Key{Function: function, Database: name}, c, body))
+func (s *Service) receive(function, name string, r *http.Request) (*group.Call, error) {
+	body, err := io.ReadAll(io.LimitReader(r.Body, maxAdminRequestBytes+maxHeadBytes))
+	if err != nil {
+		return nil, err
 	}
+	c, err := decodeCall(body)
+	if err != nil {
+		return nil, group.Errorf(http.StatusBadRequest, "%v", err)
+	}
+	return s.newGroupCall(r.Context(), sqlrun.Key{Function: function, Database: name}, c, body), nil
 }
