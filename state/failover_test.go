@@ -16,6 +16,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 )
 
 // count adds to a counter from several nodes until the returned function is called. That function checks that every
@@ -124,8 +125,8 @@ func TestResponseToCancelledAttemptIsDiscardedAndWriteAppliesOnce(t *testing.T) 
 
 func TestRetriedWriteAppliesOnce(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
-	w.change(func(_ *perigee.Desired, o *perigee.Observed) {
-		o.Nodes["ams-1"] = &perigee.Peer{NodeClaims: claims("ams-1"), State: perigee.NodeAlive, Row: perigee.Row{Full: true}}
+	w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
+		o.Nodes["ams-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("ams-1"), State: perigee.NodeAlive, Row: perigee.Row{Full: true}}
 	})
 	w.start("ams-1")
 	var responses atomic.Int64
@@ -242,7 +243,7 @@ func TestBucketsOfRemovedNodeGetNewReplicaOnAnotherNode(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	finish := w.count("ams-1")
 	w.cutOff("fra-1", true)
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
 	w.until("another primary", func() bool { return w.home().Node != "fra-1" })
 	w.copied("mad-1", "one")
 	if nodes := w.settled(GuaranteeMajority); !slices.Equal(nodes, []perigee.NodeID{"ams-1", "mad-1", "par-1"}) {
@@ -261,10 +262,10 @@ func TestStoppingNodeHandsOverLeadership(t *testing.T) {
 			}
 			w := newCluster(t, guarantee, nodes...)
 			finish := w.count(nodes[1:]...)
-			w.changePeer("fra-1", func(p *perigee.Peer) { p.Draining = true })
+			w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Draining = true })
 			w.service("fra-1").HandOn(t.Context())
 			w.restart("fra-1", func(string) { w.want("ams-1", "PUT", key, "two", 204, "") })
-			w.changePeer("fra-1", func(p *perigee.Peer) { p.Draining = false })
+			w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Draining = false })
 			w.awaitPrimary("fra-1")
 			finish()
 			w.want("fra-1", "GET", key, "", 200, "two")
@@ -372,10 +373,10 @@ func TestCorruptOnlyCopyNeverServesWrongData(t *testing.T) {
 
 func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1")
-	w.changePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
+	w.ChangePeer("ams-1", func(p *perigee.Peer) { p.Full = true })
 	w.warns("fra-1", "on ams-1 is out of disk space")
 	w.want("fra-1", "PUT", key, "two", 204, "")
-	w.changePeer("par-1", func(p *perigee.Peer) { p.Full = true })
+	w.ChangePeer("par-1", func(p *perigee.Peer) { p.Full = true })
 	w.until("writes to be refused", func() bool { status, _, _ := w.ask("fra-1", "PUT", key, "two"); return status == 507 })
 	w.want("fra-1", "DELETE", key, "", 204, "")
 }
@@ -383,7 +384,7 @@ func TestFullDisksOnMajorityRefuseWritesButAllowDeletes(t *testing.T) {
 // Removing a function does not open its remaining state to all nodes.
 func TestBucketsOfRemovedFunctionStayInaccessibleOutsideResidency(t *testing.T) {
 	w := newCluster(t, GuaranteeStandby, "fra-1", "ams-1", "wdc-1")
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 	for id, allowed := range map[perigee.NodeID]bool{"ams-1": true, "wdc-1": false} {
 		_, err := group.RequestFromPeer(t.Context(), link{w, id, "fra-1"}, "POST", "/state/log/"+function, strings.NewReader(`{"once":true}`))
 		if (err == nil) != allowed {
@@ -399,12 +400,12 @@ func TestBucketCreatedOnBothSidesOfPartitionConvergesOnOneCopy(t *testing.T) {
 	w.cutOff("fra-1", true)
 	var claims []*perigee.Home
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
-		w.change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, function) })
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Homes, function) })
 		w.must(w.node[id].Found(t.Context(), function))
 		w.want(id, "PUT", key, "from "+string(id), 204, "")
 		claims = append(claims, w.home())
 	}
-	w.claim(function, claims[0])
+	w.Claim(function, claims[0])
 	winner, loser := w.home().Node, w.View().Desired.Homes[function][1].Node
 	w.cutOff("fra-1", false)
 	w.run()

@@ -96,17 +96,17 @@ func TestChosenPrimaryStaysUntilItMayFollowItsTraffic(t *testing.T) {
 					w.t.Fatalf("moved %t: %#v", moved, r)
 				}
 
-				w.changePeer("syd-3", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", 6 })
+				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", 6 })
 				if err := w.service("syd-1").MoveAutomatically(w.t.Context(), function); err == nil || !strings.Contains(err.Error(), "syd-3 runs an earlier release") {
 					w.t.Errorf("with an old node: %v", err)
 				}
-				w.changePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 7 })
+				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 7 })
 				w.must(w.service("syd-1").MoveAutomatically(w.t.Context(), function))
-				w.changePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 6 })
+				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 6 })
 				if w.sendFromSydney(30 * time.Second) {
 					w.t.Fatal("the primary has moved although a node does not report its traffic")
 				}
-				w.changePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 7 })
+				w.ChangePeer("syd-3", func(p *perigee.Peer) { p.Manifests = 7 })
 				if !w.sendFromSydney(time.Minute) {
 					w.t.Error("the primary has not moved")
 				}
@@ -159,7 +159,7 @@ func TestPrimaryFollowsMessagesOnceTheDestinationHasLoadedTheCode(t *testing.T) 
 		load := func(nodes ...perigee.NodeID) {
 			live := w.View().Desired.Functions[function].Live.ID
 			for _, node := range nodes {
-				w.changePeer(node, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{live: perigee.Warm} })
+				w.ChangePeer(node, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{live: perigee.Warm} })
 			}
 		}
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.Isolation = "single" })

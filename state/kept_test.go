@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 )
 
 // declare changes the buckets of the function's manifest.
@@ -120,8 +121,8 @@ func TestRestoredDumpHasSameValuesAndContinuesETagSequence(t *testing.T) {
 	if err := os.Rename(dir, filepath.Join(again.dir, "mad-1")); err != nil {
 		t.Fatal(err)
 	}
-	again.change(func(_ *perigee.Desired, o *perigee.Observed) {
-		o.Nodes["mad-1"] = &perigee.Peer{NodeClaims: claims("mad-1"), State: perigee.NodeAlive}
+	again.Change(func(_ *perigee.Desired, o *perigee.Observed) {
+		o.Nodes["mad-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("mad-1"), State: perigee.NodeAlive}
 	})
 	again.start("mad-1")
 	again.run()

@@ -26,7 +26,7 @@ func TestBucketSizeAppliesFromFirstWriteUntilRolloutFails(t *testing.T) {
 
 	next := &perigee.Revision{ID: "new", Manifest: perigee.Manifest{Name: function, State: map[string]perigee.Bucket{"cart": {Size: 3000}}}}
 	w.rollout.Store(&placement.Rollout{Stage: placement.StageOne, Live: next.ID, Before: old.ID})
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions = map[string]*perigee.Function{function: {Name: function, Live: next, Kept: []*perigee.Revision{old}}}
 	})
 	put("2", http.StatusInsufficientStorage)

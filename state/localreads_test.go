@@ -273,11 +273,11 @@ func TestReadReplicasObeyHardRules(t *testing.T) {
 				fn.Placement = &perigee.Policy{Residency: []string{"eu"}, Forbid: []string{"mad"}}
 			})
 		},
-		"revoked": func(w *world) { w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["mad-1"] = true }) },
+		"revoked": func(w *world) { w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["mad-1"] = true }) },
 		"full":    func(w *world) { w.setFull("mad-1", true); time.Sleep(2 * time.Second) },
 		"stopped": func(w *world) { w.service("mad-1").Close() },
 		"removed": func(w *world) {
-			w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
+			w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = nil })
 		},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -315,7 +315,7 @@ func TestReadReplicaErasesADeletedBucket(t *testing.T) {
 		w.want("fra-1", "PUT", "old.state.internal/a", value, 204, "")
 		w.until("a copy", func() bool { return w.filesWith("mad-1", value) != nil })
 		w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.State = map[string]perigee.Bucket{"cart": {}} })
-		w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 			d.EndedPreviews = map[string]time.Time{function: time.Now().Add(time.Second)} // drops undeclared buckets at once
 		})
 		time.Sleep(30 * time.Second)
@@ -361,7 +361,7 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 		w.awaitLocal("fra-2", "lost")
 		w.cutOff("fra-1", true)
 		w.cutOff("mad-1", false)
-		w.changePeer("fra-2", func(p *perigee.Peer) { p.Draining = true }) // it takes no new replica
+		w.ChangePeer("fra-2", func(p *perigee.Peer) { p.Draining = true }) // it takes no new replica
 		if err := w.service("fra-2").Promote(w.t.Context(), function, true); err == nil {
 			w.t.Fatal("a read replica was promoted")
 		}
@@ -376,7 +376,7 @@ func TestReadReplicaIsNeverTheStandby(t *testing.T) {
 
 func TestReadsGoToAPrimaryOfAnEarlierRelease(t *testing.T) {
 	simulateLocalReads(t, func(w *world) {
-		w.changePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", 6 })
+		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", 6 })
 		time.Sleep(group.MaxStaleness + time.Second)
 		w.read("mad-1").reads("one", false)
 		if r := w.service("mad-1").Report("").ReadReplicas[function]; !strings.Contains(r.Problem, "earlier release") {

@@ -12,7 +12,7 @@ import (
 func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 	for name, interrupt := range map[string]func(w *world, to perigee.NodeID, cancel func()){
 		"the destination dies": func(w *world, to perigee.NodeID, _ func()) {
-			w.changePeer(to, func(p *perigee.Peer) { p.State = perigee.NodeDead })
+			w.ChangePeer(to, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 		},
 		"the command is interrupted": func(_ *world, _ perigee.NodeID, cancel func()) { cancel() },
 		"the primary crashes":        func(w *world, _ perigee.NodeID, cancel func()) { w.restart("fra-1", func(string) { cancel() }) },
@@ -34,7 +34,7 @@ func TestFailedStateMoveDoesNotTakeEffectLater(t *testing.T) {
 					}
 					w.cutOff("fra-1", false)
 					w.cutOff(to, false)
-					w.changePeer(to, func(p *perigee.Peer) { p.State = perigee.NodeAlive })
+					w.ChangePeer(to, func(p *perigee.Peer) { p.State = perigee.NodeAlive })
 					time.Sleep(30 * time.Second)
 					if now := w.settled(GuaranteeMajority); w.home().Node != "fra-1" || !slices.Equal(now, members) {
 						w.t.Errorf("after the command failed, the state has moved to %s and %v", w.home().Node, now)

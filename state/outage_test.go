@@ -43,7 +43,7 @@ func (w *world) awaitStatus(from perigee.NodeID, method, body string, status int
 
 func TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1", "wdc-1")
-	w.changePeer("wdc-1", func(p *perigee.Peer) { p.Full = true }) // it may send requests, but takes no replica
+	w.ChangePeer("wdc-1", func(p *perigee.Peer) { p.Full = true }) // it may send requests, but takes no replica
 	w.changeFunction(func(fn *perigee.Function) { fn.Placement = &perigee.Policy{} })
 	w.service("fra-1").HandOn(t.Context())
 	w.restart("fra-1", func(string) { w.want("wdc-1", "GET", key, "", 503, "") })
@@ -73,7 +73,7 @@ func TestReplicaThatStaysUnreachableIsReplaced(t *testing.T) {
 			before := w.settled(guarantee)
 			lost := w.home().Standby
 			w.cutOff(lost, true)
-			w.changePeer(lost, func(p *perigee.Peer) { p.State = perigee.NodeDead })
+			w.ChangePeer(lost, func(p *perigee.Peer) { p.State = perigee.NodeDead })
 			time.Sleep(50 * time.Second)
 			w.warns("fra-1", "on "+string(lost)+" is unreachable")
 			time.Sleep(30 * time.Second)
@@ -152,7 +152,7 @@ func TestBucketWithOneOrTwoReplicasMovesWhenResidencyChanges(t *testing.T) {
 func TestPrimaryWithFullDiskHandsOverAndIsReplaced(t *testing.T) {
 	w := newCluster(t, GuaranteeMajority, "fra-1", "ams-1", "par-1", "mad-1")
 	w.setFull("fra-1", true)
-	w.changePeer("fra-1", func(p *perigee.Peer) { p.Full = true })
+	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Full = true })
 	w.awaitStatus("fra-1", "PUT", "two", 204)
 	w.copied("mad-1", "two")
 	if nodes := w.settled(GuaranteeMajority); slices.Contains(nodes, "fra-1") {
@@ -162,9 +162,9 @@ func TestPrimaryWithFullDiskHandsOverAndIsReplaced(t *testing.T) {
 
 func TestNodeThatRunsOnTwoMachinesServesNoState(t *testing.T) {
 	w := newCluster(t, GuaranteeSingle, "fra-1")
-	w.changePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.7:7443" })
+	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "192.0.2.7:7443" })
 	w.want("fra-1", "PUT", key, "two", 503, "192.0.2.7:7443 runs a copy of its data directory")
-	w.changePeer("fra-1", func(p *perigee.Peer) { p.Twin = "" })
+	w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Twin = "" })
 	w.want("fra-1", "GET", key, "", 200, "one")
 }
 
@@ -206,7 +206,7 @@ func TestDataOfExpiredPreviewIsErased(t *testing.T) {
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {
 		w.until("the value to be on disk", func() bool { return w.filesWith(id, "of the preview") != nil })
 	}
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions, d.EndedPreviews = nil, map[string]time.Time{function: time.Now().Add(time.Second)}
 	})
 	for _, id := range []perigee.NodeID{"fra-1", "ams-1"} {

@@ -207,7 +207,7 @@ func TestNodeOutsideResidencyCannotAccessState(t *testing.T) {
 
 func TestFunctionCannotWriteToInternalBucketThatTracksItsSchedules(t *testing.T) {
 	w := newWorld(t, nil, "fra-1")
-	w.view.Desired.Functions[function].Live.Manifest.On = []perigee.Trigger{{Cron: "* * * * *"}}
+	w.View().Desired.Functions[function].Live.Manifest.On = []perigee.Trigger{{Cron: "* * * * *"}}
 	if err := w.node["fra-1"].Found(t.Context(), function); err != nil {
 		t.Fatal(err)
 	}

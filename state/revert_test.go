@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/need"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 )
 
 // simulate runs a test on fake time, in a world whose first node is the primary and has the value "one".
@@ -36,8 +37,8 @@ func simulate(t *testing.T, nodes []perigee.NodeID, test func(*world)) {
 func (w *world) join(nodes ...perigee.NodeID) {
 	for _, id := range nodes {
 		w.runNode(w.start(id))
-		w.change(func(_ *perigee.Desired, o *perigee.Observed) {
-			o.Nodes[id] = &perigee.Peer{NodeClaims: claims(id), State: perigee.NodeAlive}
+		w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
+			o.Nodes[id] = &perigee.Peer{NodeClaims: viewtest.Claims(id), State: perigee.NodeAlive}
 		})
 	}
 }
@@ -56,10 +57,10 @@ func (w *world) shareRecords(id perigee.NodeID, since time.Time) {
 	own, _ := w.ownViews.LoadAndDelete(id)
 	for _, h := range own.(*perigee.View).Desired.Homes[function] {
 		if h.Node == id && !h.Since.Before(since) {
-			w.claim(function, h)
+			w.Claim(function, h)
 		}
 	}
-	w.change(func(*perigee.Desired, *perigee.Observed) {})
+	w.Change(func(*perigee.Desired, *perigee.Observed) {})
 }
 
 // ownWrites returns the set-aside copies on a node that make the status critical.
@@ -226,8 +227,8 @@ func TestBucketCreatedByIsolatedNodeDoesNotReplaceDataOfMajority(t *testing.T) {
 		simulate(t, []perigee.NodeID{"fra-1", "ams-1", "par-1"}, func(w *world) {
 			w.settled(GuaranteeMajority)
 			began := time.Now()
-			w.change(func(_ *perigee.Desired, o *perigee.Observed) {
-				o.Nodes["mad-1"] = &perigee.Peer{NodeClaims: claims("mad-1"), State: perigee.NodeAlive}
+			w.Change(func(_ *perigee.Desired, o *perigee.Observed) {
+				o.Nodes["mad-1"] = &perigee.Peer{NodeClaims: viewtest.Claims("mad-1"), State: perigee.NodeAlive}
 			})
 			w.isolate("mad-1", nil)
 			lone := w.start("mad-1")

@@ -40,7 +40,7 @@ func TestBucketSettingsOfNewRevisionApplyOnlyAfterRolloutSucceeds(t *testing.T) 
 
 	next := &perigee.Revision{ID: "new", Manifest: perigee.Manifest{Name: function, State: map[string]perigee.Bucket{"cart": {}, "added": {History: 2}}}}
 	w.rollout.Store(&placement.Rollout{Stage: placement.StageStopped, Live: next.ID, Before: old.ID})
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions = map[string]*perigee.Function{function: {Name: function, Live: next, Kept: []*perigee.Revision{old}}}
 	})
 	w.until("the home has seen the new manifest", has("added", KeptHome, 2))
@@ -79,7 +79,7 @@ func TestRestoreIsAtomicAndNeverReplacesLiveState(t *testing.T) {
 	if restore("ams-1", io.EOF) == nil {
 		t.Fatal("state in use was replaced")
 	}
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Revoked["fra-1"] = true })
 	if restore("wdc-1", io.EOF) == nil {
 		t.Fatal("state was restored outside its residency")
 	}

@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"log/slog"
-	"maps"
 	"net/http"
 	"net/http/httptest"
 	"os"
@@ -24,22 +23,23 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// world is a cluster whose nodes run only the state service. They share one View.
+// world is a cluster whose nodes run only the state service. They share one View. Unlike those of storagetest, they
+// talk in memory, so that tests can use fake time and cut single links.
 type world struct {
+	*viewtest.Shared
 	t    testing.TB
 	dir  string
 	mu   sync.Mutex // guards the fields below
-	view *perigee.View
 	node map[perigee.NodeID]*Service
 	cut  map[perigee.NodeID]bool // nodes that are cut off in both directions
 	full map[perigee.NodeID]bool
 
 	rollout      atomic.Pointer[placement.Rollout]
 	loseResponse atomic.Pointer[func(*http.Request) bool]
-	watchers     []chan struct{}
 	refuseClaims atomic.Bool
 	feedsStalled atomic.Bool
 	moves        sync.Map // the reasons of the automatic moves, by time
@@ -55,16 +55,8 @@ const (
 // newWorld starts nodes, named for their regions, and a function with the bucket cart that may run in the EU.
 func newWorld(t testing.TB, buckets map[string]perigee.Bucket, nodes ...perigee.NodeID) *world {
 	w := &world{t: t, dir: t.TempDir(), node: map[perigee.NodeID]*Service{}, cut: map[perigee.NodeID]bool{}, full: map[perigee.NodeID]bool{}}
-	fn := &perigee.Function{Name: function, Live: &perigee.Revision{Manifest: perigee.Manifest{
-		Name: function, State: buckets, Placement: perigee.Policy{Residency: []string{"eu"}},
-	}}}
-	w.view = &perigee.View{
-		Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{function: fn}, Regions: perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{}, Revoked: map[perigee.NodeID]bool{}},
-		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
-	}
-	for _, id := range nodes {
-		w.view.Observed.Nodes[id] = &perigee.Peer{NodeClaims: claims(id), State: perigee.NodeAlive}
-	}
+	w.Shared = viewtest.New(perigee.Manifest{Name: function, State: buckets, Placement: perigee.Policy{Residency: []string{"eu"}}})
+	w.AddNodes(0, nodes...)
 	for _, id := range nodes {
 		w.start(id)
 	}
@@ -80,7 +72,7 @@ func (w *world) start(id perigee.NodeID) *Service {
 		socket = ""
 	}
 	s := New(Config{
-		Dir: filepath.Join(w.dir, string(id)), Socket: socket, Self: claims(id),
+		Dir: filepath.Join(w.dir, string(id)), Socket: socket, Self: viewtest.Claims(id),
 		View: func() *perigee.View {
 			if own, ok := w.ownViews.Load(id); ok {
 				return own.(*perigee.View)
@@ -94,7 +86,7 @@ func (w *world) start(id perigee.NodeID) *Service {
 		},
 		Moved:   func(_ string, at time.Time, reason string) { w.moves.Store(at, reason) },
 		Rollout: func(*perigee.View, *perigee.Function) *placement.Rollout { return w.rollout.Load() },
-		Watch:   func(ctx context.Context) <-chan struct{} { return w.watch(ctx) },
+		Watch:   w.Watch,
 		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
 		Bulk:    func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
 		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
@@ -104,11 +96,11 @@ func (w *world) start(id perigee.NodeID) *Service {
 			h := &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()}
 			if own, ok := w.ownViews.Load(id); ok {
 				d := *own.(*perigee.View).Desired
-				d.Homes = map[string][]*perigee.Home{function: withClaim(d.Homes[function], h)}
+				d.Homes = map[string][]*perigee.Home{function: viewtest.WithClaim(d.Homes[function], h)}
 				w.ownViews.Store(id, &perigee.View{Desired: &d, Observed: own.(*perigee.View).Observed})
 				return nil
 			}
-			w.claim(function, h)
+			w.Claim(function, h)
 			return nil
 		},
 		Full: func() error {
@@ -125,36 +117,6 @@ func (w *world) start(id perigee.NodeID) *Service {
 	defer w.mu.Unlock()
 	w.node[id] = s
 	return s
-}
-
-func (w *world) View() *perigee.View {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.view
-}
-
-// change replaces the View.
-func (w *world) change(f func(*perigee.Desired, *perigee.Observed)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	d, o := *w.view.Desired, *w.view.Observed
-	d.Homes, d.Revoked, o.Nodes = maps.Clone(d.Homes), maps.Clone(d.Revoked), maps.Clone(o.Nodes)
-	f(&d, &o)
-	w.view = &perigee.View{Desired: &d, Observed: &o}
-	for _, c := range w.watchers {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
-	}
-}
-
-func (w *world) watch(context.Context) <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	c := make(chan struct{}, 1)
-	w.watchers = append(w.watchers, c)
-	return c
 }
 
 // run makes all nodes follow the records until stop is called or the test ends.
@@ -206,19 +168,11 @@ func (w *world) setFull(id perigee.NodeID, full bool) {
 
 // changeFunction replaces the function's live revision and placement by changed copies.
 func (w *world) changeFunction(f func(*perigee.Function)) {
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		fn, live := *d.Functions[function], *d.Functions[function].Live
 		fn.Live = &live
 		f(&fn)
 		d.Functions = map[string]*perigee.Function{function: &fn}
-	})
-}
-
-func (w *world) changePeer(id perigee.NodeID, f func(*perigee.Peer)) {
-	w.change(func(_ *perigee.Desired, o *perigee.Observed) {
-		p := *o.Nodes[id]
-		f(&p)
-		o.Nodes[id] = &p
 	})
 }
 
@@ -299,18 +253,6 @@ func (w *world) until(what string, f func() bool) {
 	poll.Until(w.t, what, f)
 }
 
-func (w *world) claim(function string, h *perigee.Home) {
-	w.change(func(d *perigee.Desired, _ *perigee.Observed) { d.Homes[function] = withClaim(d.Homes[function], h) })
-}
-
-func withClaim(homes []*perigee.Home, h *perigee.Home) []*perigee.Home {
-	homes = append(slices.DeleteFunc(slices.Clone(homes), func(o *perigee.Home) bool { return o.Node == h.Node }), h)
-	slices.SortStableFunc(homes, func(a, b *perigee.Home) int {
-		return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
-	})
-	return homes
-}
-
 // link is the connection from one node to another.
 type link struct {
 	w        *world
@@ -336,7 +278,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	defer r.Body.Close()
 	mux := http.NewServeMux()
 	to.Handle(mux)
-	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, claims(l.from)), r.Method, r.URL.RequestURI(), checkedReader{r.Body, connected})
+	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, viewtest.Claims(l.from)), r.Method, r.URL.RequestURI(), checkedReader{r.Body, connected})
 	in.Header, in.ContentLength = r.Header, r.ContentLength
 	if strings.HasPrefix(r.URL.Path, "/state/feed/") {
 		return stream(mux, in, func() error { return cmp.Or(connected(), l.w.awaitFeed(r.Context())) })
@@ -369,11 +311,6 @@ func (w *world) ask(from perigee.NodeID, method, url, body string, header ...str
 		w.t.Fatal(err)
 	}
 	return resp.StatusCode, text.String(), resp.Header
-}
-
-func claims(id perigee.NodeID) perigee.NodeClaims {
-	region, _, _ := strings.Cut(string(id), "-")
-	return perigee.NodeClaims{ID: id, Region: perigee.Region(region)}
 }
 
 // checkedReader fails as soon as check does.

@@ -23,7 +23,7 @@ func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
 	need.Long(t) // under the race detector, repeated chunks can miss their deadline
 	t.Parallel()
 	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams", "par", "mad", "wdc")
-	w.awaitMajority()
+	w.AwaitMajority(w.function)
 	var outsider perigee.NodeID // it has no replica to read from
 	for _, id := range []perigee.NodeID{"ams", "par", "mad"} {
 		if w.node(id).state.Groups().ReplicaOf(w.View(), w.function) == nil {
@@ -37,7 +37,7 @@ func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
 	download := g.send("GET", "/first", nil)
 	defer download.Body.Close()
 
-	failover := readerFunc(func() error { w.node("fra").stop(); return nil })
+	failover := readerFunc(func() error { w.Stop("fra"); return nil })
 	if resp := g.send("PUT", "/second", io.MultiReader(unsized(data[:3*chunk]), failover, unsized(data[3*chunk:]))); resp.StatusCode != 200 {
 		t.Errorf("the upload: %s", resp.Status)
 	}
@@ -82,7 +82,7 @@ func TestDownloadHasOneVersionOrFails(t *testing.T) {
 		t.Errorf("a download of a replaced object: %d bytes, %v", len(got), err)
 	}
 
-	w.full.Store(true) // which ends the wait for downloads
+	w.DiskFull.Store(true) // which ends the wait for downloads
 	g.want("PUT", "/b", "x", 507, "no room")
 	g.want("DELETE", "/a", "", 204, "")
 	poll.Until(t, "the space to be freed", func() bool { return w.counters().Garbage == 0 })
@@ -131,12 +131,12 @@ func TestStoreIsRetiredRestoredAndErased(t *testing.T) {
 	g.want("GET", "/a", "", 200, "customer-data")
 
 	w.deploy(removed)
-	w.change(func(d *perigee.Desired) {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.EndedPreviews = map[string]time.Time{w.function: time.Now().Add(time.Second)}
 	})
 	poll.Within(t, 2*time.Minute, "the data to be erased", func() (erased bool) {
 		erased = true
-		_ = filepath.WalkDir(w.dir, func(path string, _ fs.DirEntry, _ error) error {
+		_ = filepath.WalkDir(w.Dir, func(path string, _ fs.DirEntry, _ error) error {
 			data, _ := os.ReadFile(path)
 			erased = erased && !bytes.Contains(data, []byte("customer-data"))
 			return nil

@@ -246,7 +246,7 @@ func checkMoves(t *testing.T, s seaweed) {
 			t.Errorf("after the move to %q, the nodes have %+v and the service has %q", to, c, names)
 		}
 		if to != "" { // a node that expects the embedded store passes on what it has read
-			w.node("ams").stop()
+			w.Stop("ams")
 			w.start("ams")
 			g.want("PUT", "/both/large", large, 200, md5Of(large)) // hides the key "both" from SeaweedFS's listings
 			wantWarning(w, "is in s3:media, but its manifest says embedded")

@@ -3,7 +3,6 @@ package blob_test
 import (
 	"bytes"
 	"cmp"
-	"context"
 	"crypto/md5"
 	"encoding/json"
 	"errors"
@@ -13,8 +12,6 @@ import (
 	"maps"
 	"math/rand/v2"
 	"net/http"
-	"net/http/httptest"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -26,48 +23,36 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
-	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/state"
 )
 
 // world is a cluster whose nodes run only the storage. They share one View with one function, which may run in the EU.
 type world struct {
+	*storagetest.Cluster
 	t        *testing.T
 	function string
-	dir      string
 	s3       map[string]blob.S3Config
+	nodes    sync.Map // by ID: its latest *member
 
-	mu       sync.Mutex // guards the fields below
-	view     *perigee.View
-	nodes    map[perigee.NodeID]*member
-	watchers []chan struct{}
-
-	full         atomic.Bool
 	loseResponse atomic.Pointer[func(*http.Request) bool]
 }
 
 type member struct {
 	*blob.Service
 	state *state.Service
-	mux   *http.ServeMux
-	stop  func()
 }
 
 const chunk = store.BlobChunkBytes
 
 // newWorld declares the store "files", and makes the first node the primary. Nodes are named for their regions.
 func newWorld(t *testing.T, files perigee.BlobStore, s3 map[string]blob.S3Config, nodes ...perigee.NodeID) *world {
-	w := &world{t: t, function: fmt.Sprint("shop-", rand.Uint32()), dir: t.TempDir(), s3: s3, nodes: map[perigee.NodeID]*member{}}
-	fn := &perigee.Function{Name: w.function, Live: &perigee.Revision{Manifest: perigee.Manifest{
+	w := &world{t: t, function: fmt.Sprint("shop-", rand.Uint32()), s3: s3}
+	w.Cluster = storagetest.New(t, perigee.Manifest{
 		Name: w.function, Blobs: map[string]perigee.BlobStore{"files": files}, Placement: perigee.Policy{Residency: []string{"eu"}},
-	}}}
-	w.view = &perigee.View{
-		Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{w.function: fn}, Regions: perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{}},
-		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
-	}
-	for _, id := range nodes {
-		w.view.Observed.Nodes[id] = &perigee.Peer{NodeClaims: claims(id), State: perigee.NodeAlive}
-	}
+	}, nodes...)
+	w.Logger, w.Send = slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})), w.send
 	for _, id := range nodes {
 		w.start(id)
 	}
@@ -75,86 +60,27 @@ func newWorld(t *testing.T, files perigee.BlobStore, s3 map[string]blob.S3Config
 	return w
 }
 
-func claims(id perigee.NodeID) perigee.NodeClaims {
-	return perigee.NodeClaims{ID: id, Region: perigee.Region(id)}
-}
-
-type peerKey struct{}
-
 func (w *world) start(id perigee.NodeID) {
-	log := slog.New(slog.NewTextHandler(w.t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn}))
-	full := func() error {
-		if w.full.Load() {
-			return errors.New("no room")
-		}
+	m := &member{}
+	m.state = w.Start(id, func(groups *group.Service) func() {
+		m.Service = blob.New(blob.Config{Groups: groups, Self: viewtest.Claims(id), View: w.View, Full: w.CheckSpace, S3: w.s3, Lease: 300 * time.Millisecond, Logger: w.Logger})
 		return nil
-	}
-	connect := func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} }
-	m := &member{mux: http.NewServeMux(), state: state.New(state.Config{
-		Dir: filepath.Join(w.dir, string(id)), Self: claims(id), View: w.View, Logger: log, Watch: w.watch, Control: connect, Bulk: connect, Full: full,
-		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
-			c, ok := r.Context().Value(peerKey{}).(perigee.NodeClaims)
-			return c, ok
-		},
-		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
-			w.change(func(d *perigee.Desired) {
-				homes := append(slices.Clone(d.Homes[function]), &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()})
-				slices.SortStableFunc(homes, func(a, b *perigee.Home) int { return cmp.Compare(b.Number, a.Number) })
-				d.Homes = map[string][]*perigee.Home{function: homes[:1]}
-			})
-			return nil
-		},
-	})}
-	m.Service = blob.New(blob.Config{Groups: m.state.Groups(), Self: claims(id), View: w.View, Full: full, S3: w.s3, Lease: 300 * time.Millisecond, Logger: log})
-	m.state.Handle(m.mux)
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { _ = m.state.Run(ctx) })
-	m.stop = sync.OnceFunc(func() {
-		w.mu.Lock()
-		delete(w.nodes, id)
-		w.mu.Unlock()
-		cancel()
-		running.Wait()
-		m.state.Close()
 	})
-	w.t.Cleanup(m.stop)
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.nodes[id] = m
+	w.nodes.Store(id, m)
 }
 
 func (w *world) node(id perigee.NodeID) *member {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.nodes[id]
+	m, _ := w.nodes.Load(id)
+	return m.(*member)
 }
 
-func (w *world) View() *perigee.View {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	return w.view
-}
-
-func (w *world) watch(context.Context) <-chan struct{} {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.watchers = append(w.watchers, make(chan struct{}, 1))
-	return w.watchers[len(w.watchers)-1]
-}
-
-func (w *world) change(f func(*perigee.Desired)) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	d := *w.view.Desired
-	f(&d)
-	w.view = &perigee.View{Desired: &d, Observed: w.view.Observed}
-	for _, c := range w.watchers {
-		select {
-		case c <- struct{}{}:
-		default:
-		}
+func (w *world) send(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+	resp, err := next.RoundTrip(r)
+	if lose := w.loseResponse.Load(); err == nil && lose != nil && (*lose)(r) {
+		resp.Body.Close()
+		return nil, errors.New("the response was lost")
 	}
+	return resp, err
 }
 
 // revised returns the function with a changed manifest.
@@ -166,7 +92,7 @@ func (w *world) revised(f func(*perigee.Manifest)) *perigee.Function {
 }
 
 func (w *world) deploy(fn *perigee.Function) {
-	w.change(func(d *perigee.Desired) { d.Functions = map[string]*perigee.Function{fn.Name: fn} })
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions = map[string]*perigee.Function{fn.Name: fn} })
 }
 
 func (w *world) must(err error) {
@@ -178,16 +104,6 @@ func (w *world) must(err error) {
 
 func (w *world) primary() perigee.NodeID { return group.LatestHome(w.View(), w.function).Node }
 
-func (w *world) awaitMajority() {
-	poll.NoError(w.t, time.Minute, "three voters", func() error {
-		r, err := w.node(w.primary()).state.Replication(w.t.Context(), w.function)
-		if err != nil || r.Changing || r.Guarantee != state.GuaranteeMajority {
-			return fmt.Errorf("%+v, %v", r, err)
-		}
-		return nil
-	})
-}
-
 // counters returns the primary's description of the store, or nil.
 func (w *world) counters() (s *store.BlobStore) {
 	g := w.node(w.primary()).state.Groups().ReplicaOf(w.View(), w.function)
@@ -196,30 +112,6 @@ func (w *world) counters() (s *store.BlobStore) {
 }
 
 func (w *world) store(id perigee.NodeID) blob.Store { return w.node(id).Open(w.function, "files", nil) }
-
-type link struct {
-	w        *world
-	from, to perigee.NodeID
-}
-
-func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
-	to := l.w.node(l.to)
-	if r.Body == nil {
-		r.Body = http.NoBody
-	}
-	defer r.Body.Close()
-	if to == nil || l.w.node(l.from) == nil {
-		return nil, fmt.Errorf("%s is silent", l.to)
-	}
-	in := httptest.NewRequestWithContext(context.WithValue(r.Context(), peerKey{}, claims(l.from)), r.Method, r.URL.RequestURI(), r.Body)
-	in.Header, in.ContentLength = r.Header, r.ContentLength
-	out := httptest.NewRecorder()
-	to.mux.ServeHTTP(out, in)
-	if lose := l.w.loseResponse.Load(); lose != nil && (*lose)(r) {
-		return nil, errors.New("the response was lost")
-	}
-	return out.Result(), nil
-}
 
 // guest sends requests as a guest on one node does.
 type guest struct {

@@ -6,78 +6,41 @@ import (
 	"crypto/sha256"
 	"errors"
 	"io"
-	"log/slog"
-	"maps"
-	"net/http"
-	"net/http/httptest"
 	"slices"
 	"strings"
-	"sync"
-	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/state"
 )
 
 // cluster is nodes that run only the storage, and share one View. The first one is the primary of shop.
 type cluster struct {
+	*storagetest.Cluster
 	t     *testing.T
-	view  atomic.Pointer[perigee.View]
 	nodes map[perigee.NodeID]*node
-	mu    sync.Mutex // serializes changes of the View
 }
 
 type node struct {
 	*objectdb.Service
-	state   *state.Service
-	server  *httptest.Server
-	changed chan struct{}
-	alarms  chan objectdb.Alarm
-}
-
-func claims(id perigee.NodeID) perigee.NodeClaims {
-	return perigee.NodeClaims{ID: id, Region: perigee.Region(id)}
+	state  *state.Service
+	alarms chan objectdb.Alarm
 }
 
 func newCluster(t *testing.T, found func(*state.Service) error, ids ...perigee.NodeID) *cluster {
-	c := &cluster{t: t, nodes: map[perigee.NodeID]*node{}}
-	v := &perigee.View{
-		Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{}},
-		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
-	}
-	for _, id := range ids {
-		p := &perigee.Peer{NodeClaims: claims(id), State: perigee.NodeAlive}
-		p.Manifests, v.Observed.Nodes[id] = uint32(feature.Objects), p
-	}
-	c.view.Store(v)
+	c := &cluster{Cluster: storagetest.New(t, perigee.Manifest{Name: "shop"}, ids...), t: t, nodes: map[perigee.NodeID]*node{}}
 	c.deploy(perigee.ObjectClass{})
 	for _, id := range ids {
 		c.nodes[id] = c.newNode(id)
 	}
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	for _, n := range c.nodes {
-		running.Go(func() { _ = n.state.Run(ctx) })
-	}
-	t.Cleanup(func() {
-		cancel()
-		running.Wait()
-		for _, n := range c.nodes {
-			n.Close()
-			n.state.Close()
-		}
-		for _, n := range c.nodes {
-			n.server.CloseClientConnections()
-			n.server.Close()
-		}
-	})
 	c.must(found(c.nodes[ids[0]].state))
 	return c
 }
@@ -85,77 +48,31 @@ func newCluster(t *testing.T, found func(*state.Service) error, ids ...perigee.N
 func foundEmpty(s *state.Service) error { return s.Found(context.Background(), "shop") }
 
 func (c *cluster) newNode(id perigee.NodeID) *node {
-	n, mux := &node{changed: make(chan struct{}, 1), alarms: make(chan objectdb.Alarm)}, http.NewServeMux()
-	connect := func(to perigee.NodeID) http.RoundTripper { return link{c, id, to} }
-	n.state = state.New(state.Config{
-		Dir: c.t.TempDir(), Self: claims(id), View: c.view.Load, Control: connect, Bulk: connect, Logger: slog.New(slog.DiscardHandler),
-		Watch: func(context.Context) <-chan struct{} { return n.changed },
-		Full:  func() error { return nil },
-		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
-			return claims(perigee.NodeID(r.Header.Get("From"))), true
-		},
-		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
-			c.change(func(d *perigee.Desired) {
-				d.Homes = map[string][]*perigee.Home{function: {{Node: id, Number: number, Standby: standby, Since: time.Now()}}}
-			})
-			return nil
-		},
+	n := &node{alarms: make(chan objectdb.Alarm)}
+	n.state = c.Start(id, func(groups *group.Service) func() {
+		n.Service = objectdb.New(objectdb.Config{Pages: pagedb.NewSet(pagedb.Config{Write: groups.Write}), Write: groups.Write})
+		n.Register(groups, c.View)
+		n.HandleAlarms(func(_ context.Context, a objectdb.Alarm) error {
+			select {
+			case n.alarms <- a:
+			default:
+			}
+			return objectdb.ErrNotRun
+		})
+		return n.Close
 	})
-	groups := n.state.Groups()
-	n.Service = objectdb.New(objectdb.Config{Pages: pagedb.NewSet(pagedb.Config{Write: groups.Write}), Write: groups.Write})
-	n.Register(groups, c.view.Load)
-	n.HandleAlarms(func(_ context.Context, a objectdb.Alarm) error {
-		select {
-		case n.alarms <- a:
-		default:
-		}
-		return objectdb.ErrNotRun
-	})
-	n.state.Handle(mux)
-	n.server = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		_ = http.NewResponseController(w).EnableFullDuplex()
-		mux.ServeHTTP(w, r)
-	}))
 	return n
 }
 
-type link struct {
-	*cluster
-	from, to perigee.NodeID
-}
-
-func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
-	server := l.nodes[l.to].server
-	r = r.Clone(r.Context())
-	r.URL.Host = server.Listener.Addr().String()
-	r.Header.Set("From", string(l.from))
-	return server.Client().Transport.RoundTrip(r)
-}
-
-func (c *cluster) change(edit func(*perigee.Desired)) {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	v := c.view.Load()
-	d := *v.Desired
-	edit(&d)
-	c.view.Store(&perigee.View{Desired: &d, Observed: v.Observed})
-	for n := range maps.Values(c.nodes) {
-		select {
-		case n.changed <- struct{}{}:
-		default:
-		}
-	}
-}
-
 func (c *cluster) deploy(cart perigee.ObjectClass) {
-	c.change(func(d *perigee.Desired) {
+	c.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		m := perigee.Manifest{Name: "shop", Objects: map[string]perigee.ObjectClass{"Cart": cart}}
 		d.Functions = map[string]*perigee.Function{"shop": {Name: "shop", Live: &perigee.Revision{Manifest: m}}}
 	})
 }
 
 func (c *cluster) hasStandby() bool {
-	homes := c.view.Load().Desired.Homes["shop"]
+	homes := c.View().Desired.Homes["shop"]
 	return len(homes) > 0 && homes[0].Standby != ""
 }
 
@@ -180,7 +97,7 @@ func (c *cluster) fillCart(n *node) (st *objectdb.Storage) {
 	ctx := c.t.Context()
 	poll.Until(c.t, "the object is stored", func() bool {
 		var err error
-		if st, err = n.Open(n.state.Groups().ReplicaOf(c.view.Load(), "shop"), cart, objectdb.Options{Name: "cart"}); err != nil {
+		if st, err = n.Open(n.state.Groups().ReplicaOf(c.View(), "shop"), cart, objectdb.Options{Name: "cart"}); err != nil {
 			return false
 		}
 		_, err = st.Exec(ctx, sqlapi.Statement{SQL: "CREATE TABLE IF NOT EXISTS items AS SELECT 'tea' AS name"})
@@ -261,12 +178,8 @@ func TestFirstObjectWaitsUntilAllReplicasAreUpgraded(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t, foundEmpty, "fra", "ams")
 	poll.Until(t, "the other node has a replica", c.hasStandby)
-	c.mu.Lock()
-	v := c.view.Load()
-	old := *v.Observed.Nodes["ams"]
-	old.Version, old.Manifests = "0.3.0", uint32(feature.Objects)-1
-	c.view.Store(&perigee.View{Desired: v.Desired, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"fra": v.Observed.Nodes["fra"], "ams": &old}}})
-	c.mu.Unlock()
+	v := c.View()
+	c.ChangePeer("ams", func(p *perigee.Peer) { p.Version, p.Manifests = "0.3.0", uint32(feature.Objects)-1 })
 	g := c.nodes["fra"].state.Groups().ReplicaOf(v, "shop")
 	st, err := c.nodes["fra"].Open(g, cart, objectdb.Options{})
 	c.must(err)

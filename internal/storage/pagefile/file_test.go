@@ -121,7 +121,7 @@ func TestGuestContinuesAfterAMoveAndAFailover(t *testing.T) {
 	local.expect("INSERT INTO t VALUES (3)", "")
 	remote.expect("INSERT INTO t VALUES (4); BEGIN; INSERT INTO t VALUES ('interrupted')", "")
 	w.awaitMembers(3)
-	w.node("b").stop()
+	w.Stop("b")
 	if _, err := remote.Run("COMMIT"); !errors.Is(err, pagedb.ErrAborted) && !errors.Is(err, pagedb.ErrUnknown) {
 		t.Fatalf("a commit without the primary: %v", err)
 	}
@@ -153,9 +153,6 @@ func TestNodeOfAnEarlierReleaseDoesNotJoinAGroupWithDatabases(t *testing.T) {
 	w.guestAt("a").expect("CREATE TABLE t (n)", "")
 	w.start("old")
 	w.start("b")
-	w.change(func(_ *perigee.Desired, o *perigee.Observed) {
-		o.Nodes["old"], o.Nodes["b"] = newPeer("old"), newPeer("b")
-	})
 	w.awaitMembers(2)
 	if w.primary().Status().Member("b") == nil {
 		t.Errorf("members: %v", w.primary().Status().Members)
@@ -170,7 +167,7 @@ func TestDatabaseFollowsItsDeclaration(t *testing.T) {
 	w.guestAt("a").expect("CREATE TABLE t (n)", "")
 	declare := func(sql map[string]perigee.Database, previewEnded time.Time, want string) {
 		t.Helper()
-		w.change(func(d *perigee.Desired, _ *perigee.Observed) {
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 			d.Functions = map[string]*perigee.Function{function: {Name: function, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: function, SQL: sql}}}}
 			d.EndedPreviews = map[string]time.Time{function: previewEnded}
 		})

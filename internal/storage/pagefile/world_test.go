@@ -4,12 +4,8 @@ import (
 	"context"
 	"errors"
 	"io"
-	"log/slog"
-	"maps"
 	"net/http"
-	"net/http/httptest"
 	"os"
-	"path/filepath"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -24,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/test/pagesql"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/storagetest"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -31,11 +28,9 @@ const function = "shop"
 
 // world is a cluster whose nodes run only the state service and talk HTTP over loopback. They share one View.
 type world struct {
+	*storagetest.Cluster
 	t        *testing.T
-	dir      string
 	manifest *perigee.Manifest
-	view     atomic.Pointer[perigee.View]
-	changing sync.Mutex
 	nodes    sync.Map // by ID: its latest *process
 
 	replies   atomic.Int64 // writes to the streams of files, each of which ends a round trip
@@ -43,9 +38,8 @@ type world struct {
 }
 
 type process struct {
-	state  *state.Service
-	files  *pagefile.Service
-	server *httptest.Server
+	state *state.Service
+	files *pagefile.Service
 }
 
 // newWorld makes the first node the primary.
@@ -57,18 +51,12 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
 	live := &perigee.Revision{Manifest: perigee.Manifest{Name: function, SQL: map[string]perigee.Database{"main": {}}}}
-	w := &world{t: t, dir: dir, manifest: new(live.Manifest)}
+	w := &world{t: t, manifest: new(live.Manifest)}
 	if slices.Contains(ids, "old") { // a deploy would refuse the key
 		live.Manifest.SQL = nil
 	}
-	v := &perigee.View{
-		Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{function: {Name: function, Live: live}}, Regions: perigee.BuiltinRegions(), Homes: map[string][]*perigee.Home{}},
-		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
-	}
-	for _, id := range ids {
-		v.Observed.Nodes[id] = newPeer(id)
-	}
-	w.view.Store(v)
+	w.Cluster = storagetest.New(t, live.Manifest)
+	w.Dir, w.Upgrades, w.Serve = dir, true, w.serve
 	for _, id := range ids {
 		w.start(id)
 	}
@@ -85,75 +73,28 @@ func newPeer(id perigee.NodeID) *perigee.Peer {
 	return p
 }
 
-func (w *world) change(f func(*perigee.Desired, *perigee.Observed)) {
-	w.changing.Lock()
-	defer w.changing.Unlock()
-	d, o := *w.view.Load().Desired, *w.view.Load().Observed
-	d.Homes, o.Nodes = maps.Clone(d.Homes), maps.Clone(o.Nodes)
-	f(&d, &o)
-	w.view.Store(&perigee.View{Desired: &d, Observed: &o})
-}
-
 func (w *world) node(id perigee.NodeID) *process {
 	entry, _ := w.nodes.Load(id)
 	p, _ := entry.(*process)
 	return p
 }
 
-type roundTripper func(*http.Request) (*http.Response, error)
-
-func (f roundTripper) RoundTrip(r *http.Request) (*http.Response, error) { return f(r) }
-
-func (w *world) start(id perigee.NodeID) *process {
-	link := func(to perigee.NodeID) http.RoundTripper {
-		return roundTripper(func(r *http.Request) (*http.Response, error) {
-			p := w.node(to)
-			if p == nil {
-				return nil, errors.New("the node is down")
-			}
-			r = r.Clone(r.Context())
-			r.URL.Scheme, r.URL.Host = "https", p.server.Listener.Addr().String()
-			r.Header.Set("From", string(id))
-			return p.server.Client().Transport.RoundTrip(r)
-		})
-	}
-	p, log := &process{}, slog.New(slog.DiscardHandler)
-	p.state = state.New(state.Config{
-		Dir: filepath.Join(w.dir, string(id)), Socket: filepath.Join(w.dir, string(id)+".sock"), Self: newPeer(id).NodeClaims, View: w.view.Load,
-		Watch: func(context.Context) <-chan struct{} { return nil }, Control: link, Bulk: link, Logger: log, Full: func() error { return nil },
-		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
-			return newPeer(perigee.NodeID(r.Header.Get("From"))).NodeClaims, true
-		},
-		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
-			w.change(func(d *perigee.Desired, _ *perigee.Observed) {
-				d.Homes[function] = []*perigee.Home{{Node: id, Number: number, Standby: standby, Since: time.Now()}}
-			})
-			return nil
-		},
+// start adds a node to the View and runs it. Starting it again is an upgrade.
+func (w *world) start(id perigee.NodeID) {
+	w.Change(func(_ *perigee.Desired, o *perigee.Observed) { o.Nodes[id] = newPeer(id) })
+	p := &process{}
+	p.state = w.Start(id, func(groups *group.Service) func() {
+		p.files = pagefile.New(pagefile.Config{Groups: groups, View: w.View, Logger: w.Logger})
+		return nil
 	})
-	p.files = pagefile.New(pagefile.Config{Groups: p.state.Groups(), View: w.view.Load, Logger: log})
-	mux := http.NewServeMux()
-	p.state.Handle(mux)
-	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(out http.ResponseWriter, r *http.Request) {
-		if r.URL.Query().Has("uri") {
-			out = watchedWriter{out, w}
-		}
-		mux.ServeHTTP(out, r)
-	}))
-	p.server.EnableHTTP2, p.server.Config.ErrorLog = true, slog.NewLogLogger(log.Handler(), slog.LevelError)
-	p.server.StartTLS()
-	ctx, cancel := context.WithCancel(context.Background())
-	var running sync.WaitGroup
-	running.Go(func() { _ = p.state.Run(ctx) })
-	w.t.Cleanup(func() { cancel(); running.Wait(); p.stop() })
 	w.nodes.Store(id, p)
-	return p
 }
 
-func (p *process) stop() {
-	p.state.Close()
-	p.server.Listener.Close()
-	p.server.CloseClientConnections()
+func (w *world) serve(next http.Handler, out http.ResponseWriter, r *http.Request) {
+	if r.URL.Query().Has("uri") {
+		out = watchedWriter{out, w}
+	}
+	next.ServeHTTP(out, r)
 }
 
 type watchedWriter struct {
@@ -182,7 +123,7 @@ func (w *world) must(err error) {
 
 // primary returns the group at the node that the Home record names.
 func (w *world) primary() *replica.Group {
-	v := w.view.Load()
+	v := w.View()
 	return w.node(group.LatestHome(v, function).Node).state.Groups().ReplicaOf(v, function)
 }
 

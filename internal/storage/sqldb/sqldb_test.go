@@ -90,9 +90,9 @@ func TestWriteThatNeverArrivedIsRepeated(t *testing.T) {
 // The real primary would keep the write lock of a transaction that its caller has given up.
 func TestOnlyThePrimaryDeclaresATransactionLost(t *testing.T) {
 	w := newWorld(t, "fra", "ams", "par")
-	w.awaitMajority()
+	w.AwaitMajority("shop")
 	follower := w.nodes["ams"]
-	g := follower.cfg.Groups.ReplicaOf(w.view.Load(), "shop")
+	g := follower.cfg.Groups.ReplicaOf(w.View(), "shop")
 	for _, head := range []callHead{{Token: "a", Resume: true}, {Token: "a", Close: true}} {
 		reply, err := follower.runOnPrimary(t.Context(), g, sqlrun.Key{Function: "shop", Database: "main"}, &call{callHead: head})
 		if !errors.Is(err, replica.ErrNotLeader) {
@@ -103,9 +103,9 @@ func TestOnlyThePrimaryDeclaresATransactionLost(t *testing.T) {
 
 func TestWriterThatWaitsForTheLockFollowsThePrimary(t *testing.T) {
 	w := newWorld(t, "fra", "ams", "par")
-	w.awaitMajority()
+	w.AwaitMajority("shop")
 	fra := w.nodes["fra"]
-	g := fra.cfg.Groups.ReplicaOf(w.view.Load(), "shop")
+	g := fra.cfg.Groups.ReplicaOf(w.View(), "shop")
 	holder := fra.cfg.Files.Open(g, "main", pagedb.Options{IdleTimeout: -1, Timeout: -1})
 	if err := holder.Begin(t.Context(), true); err != nil {
 		t.Fatal(err)
@@ -174,7 +174,7 @@ func TestSlowCallFromAnotherNodeGetsItsAnswer(t *testing.T) {
 
 func TestPlannedMoveFailsNoTransaction(t *testing.T) {
 	w := newWorld(t, "fra", "ams", "cdg")
-	w.awaitMajority()
+	w.AwaitMajority("shop")
 	w.request("fra").expect("INSERT INTO t VALUES (0)", "[]")
 	var acknowledged atomic.Int64
 	var stop atomic.Bool
@@ -207,7 +207,7 @@ func TestPlannedMoveFailsNoTransaction(t *testing.T) {
 
 func TestSessionReadsLocallyButNeverBehindItsBookmark(t *testing.T) {
 	w := newWorld(t, "fra", "ams", "cdg")
-	w.awaitMajority()
+	w.AwaitMajority("shop")
 	const count, replica = "SELECT count(*) FROM t", `"replica": true`
 	poll.Until(t, "a local read", func() bool {
 		_, resp := w.request("ams").run(count, replica)

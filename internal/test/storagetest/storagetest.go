@@ -1,0 +1,166 @@
+// Package storagetest runs nodes that have only their storage, for the tests of a kind of storage. They talk HTTP/2 over
+// loopback, whose streams go both ways like those between real nodes.
+package storagetest
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net/http"
+	"net/http/httptest"
+	"path/filepath"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// Cluster is a set of nodes that share one View. Set its fields before the first Start.
+type Cluster struct {
+	*viewtest.Shared
+
+	Dir      string // has a directory for each node
+	Upgrades bool   // a node may be started again while it runs; Dir must then be short enough for a Unix socket
+	Logger   *slog.Logger
+	DiskFull atomic.Bool // of all nodes; may change at any time
+
+	// Send and Serve see each request between nodes, and may fail or change it.
+	Send  func(next http.RoundTripper, r *http.Request) (*http.Response, error)
+	Serve func(next http.Handler, w http.ResponseWriter, r *http.Request)
+
+	t       testing.TB
+	running sync.Map // by ID: its latest *process
+}
+
+type process struct {
+	state  *state.Service
+	server *httptest.Server
+	stop   func()
+}
+
+// New returns a cluster with one function. The nodes are in its View, but have not been started.
+func New(t testing.TB, m perigee.Manifest, nodes ...perigee.NodeID) *Cluster {
+	c := &Cluster{
+		Shared: viewtest.New(m),
+		Dir:    t.TempDir(),
+		Logger: slog.New(slog.DiscardHandler),
+		Send:   http.RoundTripper.RoundTrip,
+		Serve:  http.Handler.ServeHTTP,
+		t:      t,
+	}
+	c.AddNodes(feature.Level, nodes...)
+	return c
+}
+
+// Start runs a node of the View until Stop or the end of the test. attach registers the kind of storage under test, and
+// returns the function that closes it, or nil.
+func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach func())) *state.Service {
+	p, mux := &process{state: state.New(c.config(id))}, http.NewServeMux()
+	detach := attach(p.state.Groups())
+	p.state.Handle(mux)
+	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.Serve(mux, w, r) }))
+	p.server.EnableHTTP2, p.server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+	p.server.StartTLS()
+	ctx, cancel := context.WithCancel(context.Background())
+	var running sync.WaitGroup
+	p.stop = sync.OnceFunc(func() {
+		c.running.CompareAndDelete(id, p)
+		cancel()
+		running.Wait()
+		if detach != nil {
+			detach()
+		}
+		p.state.Close()
+		p.server.Config.Close()
+	})
+	c.t.Cleanup(p.stop)
+	c.running.Store(id, p)
+	running.Go(func() { _ = p.state.Run(ctx) })
+	return p.state
+}
+
+func (c *Cluster) config(id perigee.NodeID) state.Config {
+	connect := func(to perigee.NodeID) http.RoundTripper { return link{c, id, to} }
+	cfg := state.Config{
+		Dir:     filepath.Join(c.Dir, string(id)),
+		Self:    c.View().Observed.Nodes[id].NodeClaims,
+		View:    c.View,
+		Watch:   c.Watch,
+		Control: connect,
+		Bulk:    connect,
+		Full:    c.CheckSpace,
+		Logger:  c.Logger,
+		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
+			return c.View().Observed.Nodes[perigee.NodeID(r.Header.Get("From"))].NodeClaims, true
+		},
+		Claim: func(_ context.Context, function string, number uint64, standby perigee.NodeID) error {
+			c.Claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()})
+			return nil
+		},
+	}
+	if c.Upgrades {
+		cfg.Socket = cfg.Dir + ".sock"
+	}
+	return cfg
+}
+
+// Stop ends a node without telling the others.
+func (c *Cluster) Stop(id perigee.NodeID) { c.process(id).stop() }
+
+// CheckSpace fails while DiskFull is set.
+func (c *Cluster) CheckSpace() error {
+	if c.DiskFull.Load() {
+		return errors.New("no room")
+	}
+	return nil
+}
+
+// AwaitMajority waits until a function's storage can fail over.
+func (c *Cluster) AwaitMajority(function string) {
+	c.t.Helper()
+	poll.NoError(c.t, time.Minute, "three voters", func() error {
+		r, err := c.process(group.LatestHome(c.View(), function).Node).state.Replication(c.t.Context(), function)
+		if err != nil || r.Changing || r.Guarantee != state.GuaranteeMajority {
+			return fmt.Errorf("%+v, %v", r, err)
+		}
+		return nil
+	})
+}
+
+func (c *Cluster) process(id perigee.NodeID) *process {
+	entry, _ := c.running.Load(id)
+	p, _ := entry.(*process)
+	return p
+}
+
+// link is the connection from one node to another.
+type link struct {
+	cluster  *Cluster
+	from, to perigee.NodeID
+}
+
+// RoundTrip implements http.RoundTripper.
+func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
+	to := l.cluster.process(l.to)
+	if to == nil || l.cluster.process(l.from) == nil {
+		if r.Body != nil {
+			r.Body.Close()
+		}
+		return nil, fmt.Errorf("%s is silent", l.to)
+	}
+	r = r.Clone(r.Context())
+	r.URL.Scheme, r.URL.Host = "https", to.server.Listener.Addr().String()
+	if r.Header == nil {
+		r.Header = http.Header{}
+	}
+	r.Header.Set("From", string(l.from))
+	return l.cluster.Send(to.server.Client().Transport, r)
+}

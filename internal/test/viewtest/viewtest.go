@@ -1,0 +1,102 @@
+// Package viewtest stands in for gossip in tests of the components that read a View.
+package viewtest
+
+import (
+	"cmp"
+	"context"
+	"maps"
+	"slices"
+	"strings"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Shared is a View that all nodes of a test see at once. It is safe for concurrent use.
+type Shared struct {
+	mu       sync.Mutex // guards the fields below
+	view     *perigee.View
+	watchers []chan struct{}
+}
+
+// New returns a View with one function and no nodes.
+func New(m perigee.Manifest) *Shared {
+	return &Shared{view: &perigee.View{
+		Desired: &perigee.Desired{
+			Functions: map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
+			Regions:   perigee.BuiltinRegions(),
+			Homes:     map[string][]*perigee.Home{},
+			Revoked:   map[perigee.NodeID]bool{},
+		},
+		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
+	}}
+}
+
+// Claims describes a node that is named for its region, such as fra or fra-1.
+func Claims(id perigee.NodeID) perigee.NodeClaims {
+	region, _, _ := strings.Cut(string(id), "-")
+	return perigee.NodeClaims{ID: id, Region: perigee.Region(region)}
+}
+
+// AddNodes adds running nodes of a feature level, which are named for their regions.
+func (s *Shared) AddNodes(level uint32, ids ...perigee.NodeID) {
+	s.Change(func(_ *perigee.Desired, o *perigee.Observed) {
+		for _, id := range ids {
+			o.Nodes[id] = &perigee.Peer{NodeClaims: Claims(id), State: perigee.NodeAlive, Row: perigee.Row{Manifests: level}}
+		}
+	})
+}
+
+// View returns the current View.
+func (s *Shared) View() *perigee.View {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.view
+}
+
+// Watch returns a channel that signals changes.
+func (s *Shared) Watch(context.Context) <-chan struct{} {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	c := make(chan struct{}, 1)
+	s.watchers = append(s.watchers, c)
+	return c
+}
+
+// Change replaces the View with an edited copy. edit may modify the maps of functions, homes, revocations and nodes.
+func (s *Shared) Change(edit func(*perigee.Desired, *perigee.Observed)) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	d, o := *s.view.Desired, *s.view.Observed
+	d.Functions, d.Homes, d.Revoked, o.Nodes = maps.Clone(d.Functions), maps.Clone(d.Homes), maps.Clone(d.Revoked), maps.Clone(o.Nodes)
+	edit(&d, &o)
+	s.view = &perigee.View{Desired: &d, Observed: &o}
+	for _, c := range s.watchers {
+		select {
+		case c <- struct{}{}:
+		default:
+		}
+	}
+}
+
+// ChangePeer replaces a node with an edited copy.
+func (s *Shared) ChangePeer(id perigee.NodeID, edit func(*perigee.Peer)) {
+	s.Change(func(_ *perigee.Desired, o *perigee.Observed) {
+		o.Nodes[id] = new(*o.Nodes[id])
+		edit(o.Nodes[id])
+	})
+}
+
+// Claim records a node's claim to be a function's primary.
+func (s *Shared) Claim(function string, h *perigee.Home) {
+	s.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Homes[function] = WithClaim(d.Homes[function], h) })
+}
+
+// WithClaim returns the latest claim of each node, with the highest number first.
+func WithClaim(homes []*perigee.Home, h *perigee.Home) []*perigee.Home {
+	homes = append(slices.DeleteFunc(slices.Clone(homes), func(o *perigee.Home) bool { return o.Node == h.Node }), h)
+	slices.SortStableFunc(homes, func(a, b *perigee.Home) int {
+		return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
+	})
+	return homes
+}
