@@ -449,7 +449,19 @@ func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 		}
 	}
 	if key == "" {
-		return nil
+		return checkStoppedNodes(m, v)
 	}
 	return bundle.ErrUnknownKey(key, old...)
+}
+
+// checkStoppedNodes rejects a manifest whose data an older node would put at risk when it returns. For example, it would
+// write to an empty store instead of a renamed one, and as the primary schedule the renamed one for deletion.
+func checkStoppedNodes(m *perigee.Manifest, v *perigee.View) error {
+	for _, p := range v.Observed.ByID() {
+		if key := bundle.UnsupportedStorageKey(m, p.Manifests); key != "" && p.Manifests > 0 && !v.Desired.Revoked[p.ID] {
+			return fmt.Errorf("the manifest key %s is not known to the earlier release on %s, which is down and could lose data when it returns: "+
+				"start that node with this release, or remove it with `perigee node rm %[2]s`", key, p.ID)
+		}
+	}
+	return nil
 }

@@ -33,3 +33,17 @@ func TestDeployWithNewManifestKeysIsRefusedUntilAllNodesAreUpgraded(t *testing.T
 		t.Errorf("all are upgraded: %v", err)
 	}
 }
+
+func TestStorageKeysWaitForStoppedNodes(t *testing.T) {
+	old := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "old"}, State: perigee.NodeDead, Row: perigee.Row{Manifests: 7}}
+	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"old": old}}}
+	for _, removed := range []bool{false, true} {
+		v.Desired.Revoked = map[perigee.NodeID]bool{"old": removed}
+		for key, d := range map[string]perigee.Database{"": {}, "stored_as": {StoredAs: "b"}, "history_size": {HistorySize: perigee.MiB}} {
+			err := checkManifestKeysSupported(&perigee.Manifest{SQL: map[string]perigee.Database{"a": d}}, v)
+			if (err != nil) != (key != "" && !removed) || err != nil && !strings.Contains(err.Error(), key) {
+				t.Errorf("%q, removed %t: %v", key, removed, err)
+			}
+		}
+	}
+}

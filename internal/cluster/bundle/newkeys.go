@@ -72,12 +72,8 @@ var manifestKeyLevels = []struct {
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 	{7, "assets (the defaults of Cloudflare Pages)", func(m *perigee.Manifest) bool { return m.Assets.Pages }},
 	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
-	{8, "stored_as", func(m *perigee.Manifest) bool {
-		return storename.AnyRenamed(m.State) || storename.AnyRenamed(m.SQL) || storename.AnyRenamed(m.Blobs)
-	}},
-	{8, "sql.*.history or history_size", func(m *perigee.Manifest) bool {
-		return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.History != 0 || d.HistorySize != 0 })
-	}},
+	{8, storedAsManifestKey, renamesStore},
+	{8, historyManifestKey, limitsHistory},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
 }
 
@@ -100,6 +96,29 @@ func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
 	}
 	if !defaults.IsProvidedAt(m.Compatibility, level) {
 		return fmt.Sprintf("compatibility = %q", m.Compatibility)
+	}
+	return ""
+}
+
+const (
+	storedAsManifestKey = "stored_as"
+	historyManifestKey  = "sql.*.history or history_size"
+)
+
+func renamesStore(m *perigee.Manifest) bool {
+	return storename.AnyRenamed(m.State) || storename.AnyRenamed(m.SQL) || storename.AnyRenamed(m.Blobs)
+}
+
+func limitsHistory(m *perigee.Manifest) bool {
+	return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.History != 0 || d.HistorySize != 0 })
+}
+
+// UnsupportedStorageKey is UnsupportedManifestKey for the keys that a node cannot ignore without losing data.
+func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
+	for _, k := range manifestKeyLevels {
+		if (k.key == storedAsManifestKey || k.key == historyManifestKey) && k.level > level && k.used(m) {
+			return k.key
+		}
 	}
 	return ""
 }
