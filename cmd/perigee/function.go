@@ -2,12 +2,14 @@ package main
 
 import (
 	"fmt"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -144,10 +146,12 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if _, _, err := p.Function(cmd.Context(), args[0]); err != nil {
+			fn, _, err := p.Function(cmd.Context(), args[0])
+			if err != nil {
 				return err
 			}
-			if err := confirmOutage(cmd, "removing "+args[0]+" stops it from serving, and deletes its code and secrets"); err != nil {
+			warning := "removing " + args[0] + " stops it from serving, and deletes its code and secrets" + storechange.Removal(&fn.Live.Manifest, time.Now())
+			if err := confirmOutage(cmd, warning); err != nil {
 				return err
 			}
 			ack, err := p.Remove(cmd.Context(), args[0])

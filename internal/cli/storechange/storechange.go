@@ -48,6 +48,7 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 		_, primarySilent := s.Missing[s.Homes[live.Name].Node]
 		unknown := err != nil || primarySilent || s.Homes[live.Name].Trouble != "" || s.NATS != ""
 		for _, change := range changes {
+			change.effect += change.renameAdvice(s)
 			if k, _ := Find(s, change.kind, change.stored); k.HasData() {
 				warnings = append(warnings, k.Describe()+" "+change.effect)
 			} else if unknown {
@@ -56,6 +57,27 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 		}
 	}
 	return append(warnings, queueWarnings(ctx, c, live, next, deleted)...)
+}
+
+// Removal continues a sentence about removing a function with the fate of its data on the nodes, if it has any.
+func Removal(m *perigee.Manifest, now time.Time) string {
+	var tables []string
+	for _, s := range storesOf(m) {
+		if s.external == "" {
+			tables = append(tables, s.table())
+		}
+	}
+	if slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Line() != "" }) {
+		tables = append(tables, "its queues")
+	}
+	if len(tables) == 0 {
+		return ""
+	}
+	fate := "will be deleted on " + now.Add(retention).UTC().Format(time.DateOnly) + ", unless you deploy it again"
+	if m.Environment.IsPreview() {
+		fate = "is deleted with the preview"
+	}
+	return "; the data in " + strings.Join(tables, ", ") + " " + fate
 }
 
 // Find returns the entry of a store on its primary, or else on a replica.
@@ -108,7 +130,8 @@ func storesOf(m *perigee.Manifest) (list []store) {
 // change is what happens to a store.
 type change struct {
 	store
-	effect string // continues a sentence about the store
+	effect string  // continues a sentence about the store
+	added  []store // the new stores that may be meant as its new name
 }
 
 func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
@@ -116,7 +139,7 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 	for _, s := range before {
 		if slices.ContainsFunc(after, s.sameData) {
 			if effect := lowerLimit(s, live, next); effect != "" {
-				changes = append(changes, change{s, effect})
+				changes = append(changes, change{store: s, effect: effect})
 			}
 			continue
 		}
@@ -126,19 +149,29 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 		} else if s.kind == state.KindObjects && !slices.Contains(objectaccess.DeletedNamespaces(next), s.stored) {
 			fate = "its objects would be unreachable, but not deleted"
 		}
-		effect := "is not used by this revision, and " + fate
-		var added []string
+		c := change{store: s, effect: "is not used by this revision, and " + fate}
 		for _, other := range after {
 			if other.kind == s.kind && s.kind != state.KindObjects && other.external == s.external && !slices.ContainsFunc(before, other.sameData) {
-				added = append(added, other.table())
+				c.added = append(c.added, other)
 			}
 		}
-		if len(added) > 0 {
-			effect += fmt.Sprintf("; to rename it with its data, set stored_as = %q under %s in perigee.toml", s.stored, strings.Join(added, " or "))
-		}
-		changes = append(changes, change{s, effect})
+		changes = append(changes, c)
 	}
 	return changes
+}
+
+// renameAdvice leaves out the stores that get their own data back, as in a rollback, because stored_as would drop that.
+func (c change) renameAdvice(s admin.State) string {
+	var tables []string
+	for _, other := range c.added {
+		if k, _ := Find(s, other.kind, other.stored); !k.HasData() {
+			tables = append(tables, other.table())
+		}
+	}
+	if len(tables) == 0 {
+		return ""
+	}
+	return fmt.Sprintf("; to rename it with its data, set stored_as = %q under %s in perigee.toml", c.stored, strings.Join(tables, " or "))
 }
 
 // lowerLimit describes a change of settings that deletes some of a store's data, or returns "".
@@ -148,6 +181,9 @@ func lowerLimit(s store, live, next *perigee.Manifest) string {
 		was, is := live.State[s.name], storename.Index(next.State)[s.stored]
 		if is.TTL != 0 && (was.TTL == 0 || is.TTL < was.TTL) {
 			return fmt.Sprintf("gets a shorter ttl, so the rollout deletes its values that are older than %v", is.TTL)
+		}
+		if is.History < was.History {
+			return fmt.Sprintf("gets a shorter history, so each key keeps only %s", display.Plural(is.History, "earlier value"))
 		}
 	case state.KindSQL:
 		was, is := live.SQL[s.name], storename.Index(next.SQL)[s.stored]

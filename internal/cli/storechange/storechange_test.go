@@ -33,7 +33,7 @@ func (c cluster) Queues(context.Context, string) ([]queue.Status, error) {
 func newManifest() *perigee.Manifest {
 	return &perigee.Manifest{
 		Name:    "shop",
-		State:   map[string]perigee.Bucket{"a": {}, "empty": {}},
+		State:   map[string]perigee.Bucket{"a": {History: 5}, "empty": {}},
 		SQL:     map[string]perigee.Database{"a": {}},
 		Blobs:   map[string]perigee.BlobStore{"a": {}},
 		Objects: map[string]perigee.ObjectClass{"Room": {Namespace: "a"}},
@@ -58,6 +58,7 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 		{func(m m) { m.SQL["a"] = perigee.Database{History: defaultHistory / 2} }, "database a .* earlier versions .*"},
 		{func(m m) { m.State["a"] = perigee.Bucket{Store: perigee.StoreNATS} }, "bucket a .* 2030-01-31"},
 		{func(m m) { m.State["a"] = perigee.Bucket{TTL: defaultHistory} }, "bucket a .* shorter ttl.*"},
+		{func(m m) { m.State["a"] = perigee.Bucket{History: 1} }, "bucket a .* only 1 earlier value"},
 		{func(m m) { m.Blobs = nil }, "blob store a .* 2030-01-31"},
 		{func(m m) { m.Objects["Room"] = perigee.ObjectClass{Namespace: "a", Deleted: true} }, "object namespace a .* 2030-01-31"},
 		{func(m m) { m.On = nil }, `queue jobs of shop \(3 messages\) .* 2030-01-31`},
@@ -67,6 +68,29 @@ func TestWarningsNameTheDataThatIsLost(t *testing.T) {
 		c.change(next)
 		if got := strings.Join(Warnings(t.Context(), cluster{}, newManifest(), next, now), "\n"); !regexp.MustCompile("^" + c.want + "$").MatchString(got) {
 			t.Errorf("case %d: %q, want %s", i, got, c.want)
+		}
+	}
+}
+
+func TestRenameIsNotAdvisedOverStoreWithData(t *testing.T) {
+	s, _ := cluster{}.State(t.Context(), "shop")
+	mistake := newManifest()
+	mistake.SQL = map[string]perigee.Database{"b": {}}
+	if advice := compare(mistake, newManifest(), "")[0].renameAdvice(s); advice != "" {
+		t.Errorf("the rollback advises %q", advice)
+	}
+}
+
+func TestRemovalNamesTheStoresAndTheirDeletionDate(t *testing.T) {
+	now, preview := time.Date(2030, 1, 1, 0, 0, 0, 0, time.UTC), newManifest()
+	preview.Environment = perigee.Environment{Of: "shop", Name: "preview", Branch: "a"}
+	for want, m := range map[string]*perigee.Manifest{
+		`\[sql.a\].* its queues .* 2030-01-31`: newManifest(),
+		"with the preview$":                    preview,
+		"^$":                                   {State: map[string]perigee.Bucket{"a": {Store: perigee.StoreNATS}}},
+	} {
+		if got := Removal(m, now); !regexp.MustCompile(want).MatchString(got) {
+			t.Errorf("%q, want %s", got, want)
 		}
 	}
 }
