@@ -66,4 +66,14 @@ func TestStoresAreRenamedWithTheirData(t *testing.T) {
 	if _, _, err := deployAs(ctx, f.Operator(), s.function); !strings.Contains(fmt.Sprint(err), "sql.orders.stored_as") {
 		t.Errorf("deploy: %v", err)
 	}
+
+	t.Log("a removed function has only the stored name, and the error says where to find it")
+	_, err = f.Operator().Remove(ctx, "shop")
+	noError(t, err)
+	eventually(t, time.Minute, "the new name is unknown", func() error {
+		if _, err := s.db.Bookmark(ctx, ""); !strings.Contains(fmt.Sprint(err), "`perigee sql ls` shows") {
+			return fmt.Errorf("bookmark: %v", err)
+		}
+		return nil
+	})
 }

@@ -21,6 +21,9 @@ func (c *Client) SQL(ctx context.Context, method, function, database, operation 
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode == http.StatusNotFound && !strings.Contains(resp.Header.Get("Content-Type"), "json") { // the route is missing
+		if operation == "history" {
+			return nil, fmt.Errorf("%s runs a release without undo points: upgrade that node", c.name)
+		}
 		return nil, fmt.Errorf("%s runs a release without SQL databases: upgrade all nodes first", c.name)
 	}
 	return nil, c.responseError(resp)
