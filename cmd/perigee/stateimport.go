@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"net/http"
@@ -28,6 +29,7 @@ const (
 
 func newStateImport(t *clusterTarget) *cobra.Command {
 	var keepExpired, internal bool
+	var undoPath string
 	c := &cobra.Command{
 		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactArgs("FUNCTION", "BUCKET"),
 		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
@@ -35,6 +37,8 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			"the first invalid record; the records before it have been written.\n\n" +
 			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have\n" +
 			"already expired according to their \"modified\" field and the bucket's TTL are skipped.\n\n" +
+			"With --undo-file, import first saves each value that it overwrites. Importing that file undoes the import.\n" +
+			"On a terminal, this is the default for a bucket with data, unless the function has hard placement rules.\n\n" +
 			"If BUCKET names a blob store, the input is a tar archive, and each file becomes an object with a new upload\n" +
 			"time. If it names a class of Durable Objects, the input is an export of the same namespace, and replaces\n" +
 			"the objects that it contains. For a SQL database, use `perigee sql import`.",
@@ -50,7 +54,9 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			kind, stored := "", args[1]
 			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil { // the bucket request explains any error
 				kind, stored = findStore(&fn.Live.Manifest, args[1])
-				warnOfOverwriting(cmd, p, &fn.Live.Manifest, kind, stored)
+				if undoPath, err = announceOverwriting(cmd, p, fn.Function, kind, stored, undoPath); err != nil {
+					return err
+				}
 				switch kind {
 				case state.KindSQL:
 					return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", args[1], args[0])
@@ -81,17 +87,18 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 				expired++
 				return true
 			}
-			n, err := importKeys(cmd.InOrStdin(), display.NewProgress(cmd.ErrOrStderr()), skip, func(e state.Exported) error {
-				r := remote.KeyRequest(http.MethodPut, e.Key, "", bytes.NewReader(e.Data()))
-				if e.Type != "" {
-					r.Header.Set("Content-Type", e.Type)
+			send := func(r *http.Request) (*http.Response, error) { return p.Bucket(cmd.Context(), args[0], args[1], r) }
+			var undo *undoFile
+			if undoPath != "" {
+				if undo, err = createUndoFile(undoPath, send); err != nil {
+					return err
 				}
-				resp, err := p.Bucket(cmd.Context(), args[0], args[1], r)
-				if err != nil {
-					return fmt.Errorf("write %q: %w", e.Key, err)
-				}
-				return resp.Body.Close()
-			})
+				fmt.Fprintf(cmd.ErrOrStderr(), "saving the earlier values in %s: import that file to undo this import, and delete it when you no longer need it\n", undoPath)
+			}
+			n, err := importKeys(cmd.InOrStdin(), display.NewProgress(cmd.ErrOrStderr()), skip, func(e importRecord) error { return writeRecord(send, undo, e) })
+			if undo != nil {
+				err = errors.Join(err, undo.close())
+			}
 			if err != nil {
 				return fmt.Errorf("after %s: %w", display.Plural(n, "key"), err)
 			}
@@ -106,6 +113,7 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&keepExpired, "keep-expired", false, "also import records that have already expired")
+	c.Flags().StringVar(&undoPath, "undo-file", "", "save the earlier values of a bucket in this new `FILE`; empty saves none")
 	c.Flags().BoolVar(&internal, "internal", false, "allow a bucket whose name starts with _, for example to recover queued messages that a promotion set aside")
 	return c
 }
@@ -131,15 +139,54 @@ func findStore(m *perigee.Manifest, name string) (kind, stored string) {
 	return "", name
 }
 
-// warnOfOverwriting announces an import into a store that has data. It cannot ask, because the data is on standard input.
-func warnOfOverwriting(cmd *cobra.Command, p *admin.Person, m *perigee.Manifest, kind, stored string) {
-	if namespace, ok := objectaccess.Namespace(m, stored); ok && kind == state.KindObjects {
+// announceOverwriting returns the path of the undo file, or else warns if the store has data. It cannot ask, because the data
+// is on standard input. A script gets no file by default, because nobody would know of that copy of the data.
+func announceOverwriting(cmd *cobra.Command, p *admin.Person, fn *perigee.Function, kind, stored, undoPath string) (string, error) {
+	switch {
+	case kind == state.KindSQL, kind == "" && undoPath != "":
+		return undoPath, nil
+	case undoPath != "":
+		return "", usageErrorf("--undo-file works only for a bucket: save this store with `perigee state export` first")
+	}
+	if namespace, ok := objectaccess.Namespace(&fn.Live.Manifest, stored); ok && kind == state.KindObjects {
 		stored = namespace
 	}
-	s, _ := p.State(cmd.Context(), m.Name) // the import explains a failure
-	if k, ok := storechange.Find(s, kind, stored); ok && kind != state.KindSQL && k.HasData() {
+	s, _ := p.State(cmd.Context(), fn.Name) // the import explains a failure
+	k, found := storechange.Find(s, kind, stored)
+	if found && !k.HasData() {
+		return "", nil
+	}
+	if kind == "" && !cmd.Flags().Changed("undo-file") && display.NewProgress(cmd.ErrOrStderr()).IsTerminal {
+		if path, err := defaultUndoPath(fn, stored, time.Now()); err != nil {
+			return "", undoFileError(err)
+		} else if path != "" {
+			return path, nil
+		}
+	}
+	if found {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the import overwrites entries with the same names in %s, and only an earlier `perigee state export` can undo that\n", k.Describe())
 	}
+	return "", nil
+}
+
+// writeRecord applies a record to a bucket. undo may be nil.
+func writeRecord(send func(*http.Request) (*http.Response, error), undo *undoFile, e importRecord) error {
+	if undo != nil {
+		if err := undo.save(e.Key); err != nil {
+			return fmt.Errorf("save the earlier value of %q: %w", e.Key, err)
+		}
+	}
+	r := remote.KeyRequest(http.MethodPut, e.Key, "", bytes.NewReader(e.Data()))
+	if e.Deleted {
+		r = remote.KeyRequest(http.MethodDelete, e.Key, "", nil)
+	} else if e.Type != "" {
+		r.Header.Set("Content-Type", e.Type)
+	}
+	resp, err := send(r)
+	if err != nil {
+		return fmt.Errorf("write %q: %w", e.Key, err)
+	}
+	return resp.Body.Close()
 }
 
 // bucketTTL returns the TTL that is in effect for a bucket, or zero.
@@ -155,7 +202,7 @@ func bucketTTL(ctx context.Context, p *admin.Person, function, bucket string) (t
 
 // importKeys calls put concurrently for the records of an export and returns how many were written. If a key is
 // repeated, the later record wins.
-func importKeys(from io.Reader, show *display.Progress, skip func(state.Exported) bool, put func(state.Exported) error) (written int, err error) {
+func importKeys(from io.Reader, show *display.Progress, skip func(state.Exported) bool, put func(importRecord) error) (written int, err error) {
 	defer show.ClearPending()
 	in, err := newImportReader(from)
 	if err != nil {
@@ -180,7 +227,7 @@ func importKeys(from io.Reader, show *display.Progress, skip func(state.Exported
 			return written, nil
 		case invalid != nil:
 			return written, invalid
-		case skip(e):
+		case skip(e.Exported):
 			continue
 		}
 		if keys[e.Key] || len(keys) == importConcurrency {

@@ -26,6 +26,12 @@ type importReader struct {
 	line    int          // the line on which unread begins
 }
 
+// importRecord is a record of an export or of an undoFile.
+type importRecord struct {
+	state.Exported
+	Deleted bool
+}
+
 func newImportReader(from io.Reader) (*importReader, error) {
 	text := bufio.NewReader(from)
 	switch mark, _ := text.Peek(3); {
@@ -40,7 +46,7 @@ func newImportReader(from io.Reader) (*importReader, error) {
 }
 
 // next returns the next record, or io.EOF.
-func (r *importReader) next() (e state.Exported, err error) {
+func (r *importReader) next() (e importRecord, err error) {
 	var raw json.RawMessage
 	start := r.decoder.InputOffset()
 	r.input.N = maxImportRecord
@@ -67,7 +73,7 @@ func (r *importReader) next() (e state.Exported, err error) {
 var jsonEscape = regexp.MustCompile(`(?i)\\ud[89ab]..\\ud[c-f]..|(\\ud[89a-f]..)|\\.`)
 
 // parseImportRecord rejects everything that encoding/json would silently replace or drop.
-func parseImportRecord(raw []byte) (e state.Exported, err error) {
+func parseImportRecord(raw []byte) (e importRecord, err error) {
 	if !utf8.Valid(raw) {
 		return e, errors.New(`invalid UTF-8: save the file as UTF-8, and use "base64" for binary values`)
 	}
@@ -85,12 +91,12 @@ func parseImportRecord(raw []byte) (e state.Exported, err error) {
 	if open, _ := d.Token(); open != json.Delim('{') {
 		return e, errors.New(`expected an object such as {"key": "anna", "value": "tea"}`)
 	}
-	fields := map[string]any{"key": &e.Key, "value": &e.Value, "base64": &e.Base64, "type": &e.Type, "etag": &e.ETag, "modified": &e.Modified}
+	fields := map[string]any{"key": &e.Key, "value": &e.Value, "base64": &e.Base64, "type": &e.Type, "etag": &e.ETag, "modified": &e.Modified, "deleted": &e.Deleted}
 	for d.More() {
 		token, _ := d.Token() // raw is valid JSON
 		name := strings.ToLower(fmt.Sprint(token))
 		if fields[name] == nil {
-			return e, fmt.Errorf("unknown or repeated field %.40q: the fields are key, value, base64, type, etag and modified", token)
+			return e, fmt.Errorf("unknown or repeated field %.40q: the fields are key, value, base64, type, etag, modified and deleted", token)
 		}
 		if err := d.Decode(fields[name]); err != nil {
 			return e, fmt.Errorf("invalid field %q: %w", name, err)
@@ -100,7 +106,9 @@ func parseImportRecord(raw []byte) (e state.Exported, err error) {
 	switch {
 	case e.Key == "" || len(e.Key) > state.MaxKey:
 		return e, fmt.Errorf(`"key" must have 1 to %d bytes`, state.MaxKey)
-	case (e.Value == nil) == (e.Base64 == nil):
+	case e.Deleted && (e.Value != nil || e.Base64 != nil):
+		return e, errors.New(`a record with "deleted" cannot have a value`)
+	case !e.Deleted && (e.Value == nil) == (e.Base64 == nil):
 		return e, errors.New(`exactly one of "value" and "base64" must be a string`)
 	case strings.ContainsFunc(e.Type, func(c rune) bool { return c != '\t' && unicode.IsControl(c) }):
 		return e, errors.New(`"type" contains a control character`)

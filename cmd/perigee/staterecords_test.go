@@ -40,6 +40,7 @@ func TestStateImportParsesJSONLinesAndNamesLineOfInvalidEntry(t *testing.T) {
 		"{\"key\":\"M\xfcller\",\"value\":\"1\"}": "invalid UTF-8",
 		`{"value":"a"}`:                           `"key" must`,
 		`{"key":"k","value":"a`:                   "invalid JSON",
+		`{"key":"k","value":"","deleted":true}`:   "cannot have a value",
 		`null`:                                    "expected an object",
 	} {
 		if _, err := second(text); err == nil || !strings.HasPrefix(err.Error(), "line 4: ") || !strings.Contains(err.Error(), want) {

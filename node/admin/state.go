@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"io/fs"
 	"net/http"
 	"net/url"
 	"slices"
@@ -146,8 +147,18 @@ func (c *Client) asGuest(ctx context.Context, path string, r *http.Request) (*ht
 	if json.Unmarshal(text, &e) == nil && e.Error != "" {
 		text = []byte(e.Error)
 	}
-	return nil, errors.New(cmp.Or(strings.TrimSpace(string(text)), resp.Status))
+	message := cmp.Or(strings.TrimSpace(string(text)), resp.Status)
+	if resp.StatusCode == http.StatusNotFound && e.Error == "" {
+		return nil, missingError(message)
+	}
+	return nil, errors.New(message)
 }
+
+// missingError is a store's answer for a key that has no value. It matches fs.ErrNotExist.
+type missingError string
+
+func (e missingError) Error() string        { return string(e) }
+func (e missingError) Is(target error) bool { return target == fs.ErrNotExist }
 
 // ExportBucket streams one node's copy of a bucket, with one JSON line (state.Exported) per key.
 func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser, error) {
