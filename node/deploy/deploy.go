@@ -456,11 +456,19 @@ func checkManifestKeysSupported(m *perigee.Manifest, v *perigee.View) error {
 
 // checkStoppedNodes rejects a manifest whose data an older node would put at risk when it returns. For example, it would
 // write to an empty store instead of a renamed one, and as the primary schedule the renamed one for deletion.
+//
+// A restart forgets the releases of stopped nodes. Those only stop a function from adding a key, so that the usual deploys
+// go on during an outage.
 func checkStoppedNodes(m *perigee.Manifest, v *perigee.View) error {
 	for _, p := range v.Observed.ByID() {
-		if key := bundle.UnsupportedStorageKey(m, p.Manifests); key != "" && p.Manifests > 0 && !v.Desired.Revoked[p.ID] {
-			return fmt.Errorf("the manifest key %s is not known to the earlier release on %s, which is down and could lose data when it returns: "+
-				"start that node with this release, or remove it with `perigee node rm %[2]s`", key, p.ID)
+		key := bundle.UnsupportedStorageKey(m, p.Manifests)
+		if key == "" || v.Desired.Revoked[p.ID] {
+			continue
+		}
+		fn := v.Desired.Functions[m.Name]
+		if p.Manifests > 0 || fn != nil && bundle.UnsupportedStorageKey(&fn.Live.Manifest, 0) != key {
+			return fmt.Errorf("%s is down, and could lose data if it returns with a release that does not know the manifest key %s: "+
+				"start that node with this release, or remove it with `perigee node rm %[1]s`", p.ID, key)
 		}
 	}
 	return nil

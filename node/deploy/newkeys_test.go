@@ -47,3 +47,19 @@ func TestStorageKeysWaitForStoppedNodes(t *testing.T) {
 		}
 	}
 }
+
+func TestStoppedNodeOfUnknownReleaseBlocksOnlyTheFirstRename(t *testing.T) {
+	fn := &perigee.Function{Live: &perigee.Revision{}}
+	v := &perigee.View{
+		Desired:  &perigee.Desired{Functions: map[string]*perigee.Function{"shop": fn}},
+		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{"down": {State: perigee.NodeDead}}},
+	}
+	m := &perigee.Manifest{Name: "shop", SQL: map[string]perigee.Database{"a": {StoredAs: "b"}}}
+	if checkManifestKeysSupported(m, v) == nil {
+		t.Error("the rename was accepted")
+	}
+	fn.Live.Manifest = *m
+	if err := checkManifestKeysSupported(m, v); err != nil {
+		t.Errorf("redeploy: %v", err)
+	}
+}
