@@ -21,18 +21,27 @@ const (
 	maxLogBytesPerRequest = 64 << 10
 	logBytesPerSecond     = rate.Limit(256 << 10)
 	logBurstBytes         = 1 << 20
+	// logLineOverhead is about what the node's log adds to each line: the time, level, node, function, revision and request ID.
+	logLineOverhead = 160
 )
 
 // LogRate limits the log bytes per second of all requests to a function and counts dropped lines. It is safe for
 // concurrent use.
 type LogRate struct {
 	limiter      *rate.Limiter
-	droppedLines atomic.Int64 // dropped lines that have not been reported yet
+	notices      *rate.Limiter // lets some reports of dropped lines pass while limiter is exhausted
+	droppedLines atomic.Int64  // dropped lines that have not been reported yet
 }
 
 // NewLogRate returns a log rate limiter for one function.
 func NewLogRate() *LogRate {
-	return &LogRate{limiter: rate.NewLimiter(logBytesPerSecond, logBurstBytes)}
+	return &LogRate{limiter: rate.NewLimiter(logBytesPerSecond, logBurstBytes), notices: rate.NewLimiter(1, 1)}
+}
+
+// allow charges a line with its size in the node's log, which escapes some characters.
+func (r *LogRate) allow(now time.Time, text string) bool {
+	escapes := strings.Count(text, `"`) + strings.Count(text, `\`) + strings.Count(text, "\t")
+	return r.limiter.AllowN(now, logLineOverhead+len(text)+escapes)
 }
 
 // RequestID is the header that passes the request ID from the gateway to the guest.
@@ -101,7 +110,7 @@ func (l *Log) Line(level slog.Level, msg []byte) {
 		return
 	}
 	now := time.Now()
-	if len(text) > l.remainingBytes || !l.rate.limiter.AllowN(now, len(text)) {
+	if len(text) > l.remainingBytes || !l.rate.allow(now, text) {
 		l.Dropped.Add(int64(len(text)))
 		l.rate.droppedLines.Add(1)
 		return
@@ -129,7 +138,7 @@ func (l *Log) reportDropped() {
 	}
 	text := fmt.Sprintf("dropped %d lines: the log limits are %d KiB per request and %d KiB per second per function", n, maxLogBytesPerRequest>>10, int(logBytesPerSecond)>>10)
 	now := time.Now()
-	if !l.rate.limiter.AllowN(now, len(text)) {
+	if !l.rate.allow(now, text) && !l.rate.notices.AllowN(now, 1) {
 		l.rate.droppedLines.Add(n)
 		return
 	}

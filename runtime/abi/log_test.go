@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -125,5 +126,23 @@ func TestGuestLogRateLimitAppliesAcrossRequests(t *testing.T) {
 	}
 	if out.Len() > 3<<20 || dropped.Load() == 0 {
 		t.Errorf("%d bytes were logged, %d dropped", out.Len(), dropped.Load())
+	}
+}
+
+func TestGuestLogRateLimitCountsWholeLines(t *testing.T) {
+	for _, text := range []string{"x", strings.Repeat(`"`, 1000)} {
+		synctest.Test(t, func(t *testing.T) {
+			var out bytes.Buffer
+			l := abi.NewLog(slog.New(slog.NewTextHandler(&out, nil)), abi.NewLogRate(), new(atomic.Int64))
+			for range 500 {
+				for range 50 {
+					l.Line(slog.LevelInfo, []byte(text))
+				}
+				l.Renew()
+			}
+			if reported := strings.Contains(out.String(), "dropped"); out.Len() > 1<<20 || !reported {
+				t.Errorf("lines of %d bytes: %d bytes were logged at once; loss reported: %v", len(text), out.Len(), reported)
+			}
+		})
 	}
 }
