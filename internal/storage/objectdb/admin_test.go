@@ -210,3 +210,16 @@ func TestRestoredBackupRunsItsAlarmsWithoutACall(t *testing.T) {
 		t.Errorf("details = %+v, %v", d, err)
 	}
 }
+
+func TestEndedPreviewKeepsNoGoroutineAndCanReturn(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, foundEmpty, "fra")
+	n := c.nodes["fra"]
+	c.fillCart(n).Close()
+	c.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+		d.Functions, d.EndedPreviews = nil, map[string]time.Time{"shop": time.Now().Add(time.Millisecond)}
+	})
+	poll.Until(t, "the term has ended", func() bool { return n.Terms() == 0 })
+	c.deploy(perigee.ObjectClass{})
+	c.fillCart(n).Close()
+}

@@ -29,6 +29,10 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 	if err != nil {
 		return next // the replica reports its own faults
 	}
+	if _, ended := v.Desired.EndedPreviews[g.Name()]; ended && v.Desired.Functions[g.Name()] == nil && len(summary.Namespaces) == 0 {
+		s.endUnusedTerm(g)
+		return next
+	}
 	t, err := s.termOf(g)
 	if err != nil || t.isReadOnly() {
 		return next
@@ -50,6 +54,15 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 		}
 	})
 	return now // check again on the next pass whether the job succeeded
+}
+
+// endUnusedTerm ends the goroutine of a group's term, unless an object is open. The next use starts another one.
+func (s *Service) endUnusedTerm(g *replica.Group) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if t := s.terms[g]; t != nil && len(t.open) == 0 {
+		t.end(errTermEnded)
+	}
 }
 
 // runsAlarms reports whether the live revision has a class for a namespace. The alarms of any other one wait until it has.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -48,11 +49,13 @@ type Group struct {
 	abstention   abstention
 	holds        holds
 
-	signal chan struct{} // has a value when there are tasks
-	done   chan struct{} // closed when the goroutine has ended
+	signal      chan struct{} // has a value when there are tasks
+	done        chan struct{} // closed when the replica has stopped
+	unwatchHost func() bool   // cancels the task that stops the replica with its Host
 
 	mu      sync.Mutex // guards the fields below
 	tasks   []func()
+	parked  bool                     // there is no goroutine, and the next task starts one
 	watches map[string]chan struct{} // by bucket; closed at the next write
 	changed chan struct{}            // closed when the leader changes
 	summary *Summary
@@ -85,7 +88,7 @@ type Group struct {
 	leadership
 }
 
-// disposition is what happens to a replica's files when its goroutine ends.
+// disposition is what happens to a replica's files when it stops.
 type disposition int
 
 const (
@@ -111,10 +114,17 @@ func (h *Host) start(name string, db *store.DB, state persistentState) {
 	h.mu.Lock()
 	h.groups[name] = g
 	h.mu.Unlock()
-	if !h.spawn(g.run) {
+	if !h.begin() {
 		db.Close()
 		close(g.done)
+		return
 	}
+	g.unwatchHost = context.AfterFunc(h.ctx, func() { g.enqueue(func() { g.endWith(keepFiles) }) })
+	go func() {
+		g.wake()
+		g.guarded(g.restart)
+		g.run()
+	}()
 }
 
 // Name returns the name of the database.
@@ -124,6 +134,10 @@ func (g *Group) Name() string { return g.name }
 func (g *Group) enqueue(task func()) {
 	g.mu.Lock()
 	g.tasks = append(g.tasks, task)
+	if g.parked {
+		g.parked = false
+		go g.run()
+	}
 	g.mu.Unlock()
 	select {
 	case g.signal <- struct{}{}:
@@ -157,10 +171,8 @@ func (g *Group) endWith(d disposition) {
 	}
 }
 
+// run is the group's goroutine. It returns when the replica has stopped, or sleeps and has no tasks.
 func (g *Group) run() {
-	defer g.finish()
-	g.wake()
-	g.guarded(g.restart)
 	for g.disposition == running {
 		if g.node != nil {
 			g.guarded(g.advance)
@@ -170,6 +182,9 @@ func (g *Group) run() {
 			tick = g.ticker.C
 		}
 		if g.disposition != running {
+			break
+		}
+		if tick == nil && g.park() {
 			return
 		}
 		select {
@@ -187,6 +202,17 @@ func (g *Group) run() {
 			}
 		}
 	}
+	g.unwatchHost()
+	g.finish()
+	g.host.work.Done()
+}
+
+// park reports whether there are no tasks. The calling goroutine then no longer owns the group.
+func (g *Group) park() bool {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.parked = len(g.tasks) == 0
+	return g.parked
 }
 
 // guarded runs f and treats an error or a panic as a fault of this group alone. The Raft library panics when its

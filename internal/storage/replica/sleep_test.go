@@ -5,6 +5,7 @@ import (
 	"path/filepath"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -161,4 +162,24 @@ func TestDelayedLeaderMessagesDoNotMarkReplicaUpToDate(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestSleepingGroupHasNoGoroutine(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		for _, value := range []string{"1", "2"} {
+			c.put("k", value)
+			c.expect("k", value)
+			time.Sleep(20 * time.Second)
+			synctest.Wait()
+			for name := range strings.SplitSeq("abc", "") {
+				g := c.group(name)
+				g.mu.Lock()
+				if !g.parked {
+					c.t.Errorf("the replica on %s still has a goroutine", name)
+				}
+				g.mu.Unlock()
+			}
+		}
+	})
 }
