@@ -123,7 +123,7 @@ func (l *Link) dialDirect(key poolKey, peer perigee.NodeID, rtt time.Duration) (
 		go func() {
 			defer close(watched)
 			defer cancel()
-			l.routes.awaitDetour(ctx, peer, max(dialDoubtDelay, 2*rtt), settled)
+			l.routes.awaitDetour(ctx, peer, max(dialDoubtDelay, 2*rtt)+l.starvation.slack(), settled)
 		}()
 		q, err := l.connect(ctx, addr, conf, quicConf, rtt)
 		if err == nil || isHandshakeRejection(err) {
@@ -206,7 +206,7 @@ func (t *routeTable) retryDirect(r *route, now time.Time) {
 			}
 			r.retryBackoff = backoff.Next(r.retryBackoff, minDirectRetryDelay, maxDirectRetryDelay)
 			if r.retryAt.After(time.Now()) { // unless retryDirectSoon was called meanwhile
-				r.retryAt = time.Now().Add(r.retryBackoff)
+				r.retryAt = time.Now().Add(r.retryBackoff + l.starvation.slack())
 			}
 		}
 		t.mu.Unlock()

@@ -182,7 +182,7 @@ func (l *Link) connect(ctx context.Context, addr netip.AddrPort, conf *tls.Confi
 	q, on, err := raceTransports(ctx, first, second, map[transportKind]dialFunc{
 		overUDP: func(ctx context.Context) (*quic.Conn, error) { return l.connectUDP(ctx, addr, conf, quicConf) },
 		overTCP: func(ctx context.Context) (*quic.Conn, error) { return l.connectTCP(ctx, addr, conf, quicConf) },
-	}, max(tcpFallbackDelay, 2*rtt))
+	}, max(tcpFallbackDelay, 2*rtt)+l.starvation.slack())
 	switch {
 	case err != nil:
 		return nil, err
@@ -245,7 +245,7 @@ func (l *Link) tunnelTo(ctx context.Context, addr netip.AddrPort) (*tunnel, erro
 }
 
 func (l *Link) dialPendingTunnel(o *tunnelDial, addr netip.AddrPort) {
-	ctx, cancel := context.WithTimeout(l.runCtx, l.cfg.DialTimeout)
+	ctx, cancel := context.WithTimeout(l.runCtx, l.cfg.DialTimeout+l.starvation.slack())
 	defer cancel()
 	o.tunnel, o.err = openTunnel(ctx, l.tunnelSocket, addr, l.cfg.Identity.PeerClientTLS(ALPNControl, "", l.cfg.Allow))
 	if o.err == nil {

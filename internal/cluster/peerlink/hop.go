@@ -299,7 +299,7 @@ func (l *Link) retireIfSilent(c *conn, seen uint64) {
 // closeIfSilent closes the connection after a delay if its received packet count still equals seen.
 func (l *Link) closeIfSilent(c *conn, seen uint64, after time.Duration) {
 	l.spawn(func() {
-		grace := time.NewTimer(after)
+		grace := time.NewTimer(after + l.starvation.slack())
 		defer grace.Stop()
 		select {
 		case <-grace.C:

@@ -25,13 +25,15 @@ type Link struct {
 	log     *slog.Logger
 	metrics *Metrics
 
-	udpTransport       *quic.Transport   // carries QUIC over the UDP socket
-	tcpTransport       *quic.Transport   // carries QUIC through TCP tunnels
-	tunnelSocket       *tunnelPacketConn // packet connection underlying tcpTransport
-	relayTransport     *quic.Transport   // carries QUIC through relays
-	relaySocket        *relayPacketConn  // packet connection underlying relayTransport
-	relays             *relayNet
-	routes             *routeTable
+	udpTransport   *quic.Transport   // carries QUIC over the UDP socket
+	tcpTransport   *quic.Transport   // carries QUIC through TCP tunnels
+	tunnelSocket   *tunnelPacketConn // packet connection underlying tcpTransport
+	relayTransport *quic.Transport   // carries QUIC through relays
+	relaySocket    *relayPacketConn  // packet connection underlying relayTransport
+	relays         *relayNet
+	routes         *routeTable
+
+	starvation         starvation
 	conns              *connRegistry
 	windows            *flow.Budget // memory for the receive windows of lanes
 	reclaims           rate.Sometimes

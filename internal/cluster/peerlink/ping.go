@@ -125,7 +125,8 @@ func (l *Link) watchPathsLoop() {
 		select {
 		case <-l.runCtx.Done():
 			return
-		case <-tick.C:
+		case due := <-tick.C:
+			l.starvation.observe(time.Since(due))
 		}
 		now, conns := time.Now(), l.conns.snapshot()
 		l.relays.maintain(now)
@@ -167,7 +168,7 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 		if *budget--; *budget < 0 && unanswered == 0 {
 			continue
 		}
-		if w.conn.overdue(now) {
+		if w.conn.overdue(now.Add(-l.starvation.slack())) {
 			l.routes.doubt(w.conn.claims.ID, since)
 		}
 		l.ping(w.conn, now, interval)
@@ -183,7 +184,7 @@ func pingsBefore(a, b *conn) bool {
 
 // closeUnlessAnswered closes a connection that answers no ping within unresponsiveGracePeriod plus a round trip.
 func (l *Link) closeUnlessAnswered(c *conn) {
-	for end := time.Now().Add(unresponsiveGracePeriod + c.rtt()); time.Now().Before(end); {
+	for end := time.Now().Add(unresponsiveGracePeriod + c.rtt() + l.starvation.slack()); time.Now().Before(end); {
 		l.ping(c, time.Now(), 0)
 		if !backoff.Sleep(l.runCtx, pathTick) {
 			return

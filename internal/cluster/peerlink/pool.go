@@ -131,6 +131,9 @@ func (l *Link) dialForPool(p *connPool) {
 	}
 	p.mu.Lock()
 	p.recordDialResult(err)
+	if err != nil {
+		p.retryAt = p.retryAt.Add(l.starvation.slack())
+	}
 	close(p.dialDone)
 	p.dialDone = nil
 	p.mu.Unlock()
@@ -235,7 +238,7 @@ func (l *Link) dialWith(key poolKey, rtt time.Duration, fixedWindows bool, conne
 	if rtt > 0 {
 		limit = min(limit, 3*rtt+time.Second)
 	}
-	ctx, cancel := context.WithTimeout(l.runCtx, limit)
+	ctx, cancel := context.WithTimeout(l.runCtx, limit+2*l.starvation.slack()) // the fallbacks start later, and also take longer
 	defer cancel()
 	began := time.Now()
 	q, err := connect(ctx, addr, l.cfg.Identity.PeerClientTLS(key.proto.alpn(), key.node, l.cfg.Allow))

@@ -46,9 +46,10 @@ type routeTable struct {
 // route is the state of a peer whose direct path is or was in doubt, or that sends packets through a relay.
 type route struct {
 	peer     perigee.NodeID
-	active   bool      // new connections and membership packets take the detour
-	since    time.Time // when active last changed
-	lastUsed time.Time // last packet other than a probe
+	active   bool          // new connections and membership packets take the detour
+	since    time.Time     // when active last changed
+	lastUsed time.Time     // last packet other than a probe
+	slack    time.Duration // starvation.slack at the last tick
 
 	// The direct path.
 	doubtSince   time.Time // when it fell silent; zero if it is not in doubt
@@ -106,7 +107,7 @@ func (t *routeTable) with(peer perigee.NodeID, f func(*route)) {
 
 // relayWorks reports whether the chosen relay answers its probes.
 func (r *route) relayWorks(now time.Time) bool {
-	late := !r.pendingSince.IsZero() && now.Sub(r.pendingSince) > r.rtt+r.rtt/2+pathTick/2
+	late := !r.pendingSince.IsZero() && now.Sub(r.pendingSince) > r.rtt+r.rtt/2+pathTick/2+r.slack
 	return r.via != "" && !late && now.Sub(r.answeredAt) < routeLifetime
 }
 
@@ -187,7 +188,7 @@ func (t *routeTable) recordAnswer(r *route, via perigee.NodeID, process processI
 	switch {
 	case via == r.via && r.relayWorks(now):
 		r.rtt = min(rtt, r.rtt+(rtt-r.rtt)/16) // rises slowly, so that a burst of traffic does not change the relay
-	case !r.relayWorks(now) || rtt < r.rtt-r.rtt/16-time.Millisecond || via == r.peer && rtt < r.rtt+r.rtt/16:
+	case !r.relayWorks(now) || rtt < r.rtt-r.rtt/16-time.Millisecond-r.slack || via == r.peer && rtt < r.rtt+r.rtt/16:
 		if r.active && via != r.via {
 			t.link.log.Info("changed the relay to a peer", "peer", string(r.peer), "relay", string(via), "rtt", rtt)
 		}
@@ -227,14 +228,15 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for peer, r := range t.byPeer {
-		if now.Sub(r.doubtRenewed) > doubtLifetime {
+		r.slack = t.link.starvation.slack()
+		if now.Sub(r.doubtRenewed) > doubtLifetime+r.slack {
 			r.doubtSince = time.Time{}
 		}
 		inDoubt, unused := !r.doubtSince.IsZero(), now.Sub(r.lastUsed) > t.link.cfg.UnusedTimeout
 		switch {
 		case r.active && (unused || now.Sub(r.answeredAt) > routeLifetime):
 			t.endDetour(r, "ended the detour to a peer, because it is unused or no relay reaches the peer")
-		case !r.active && inDoubt && r.proven(now) && now.Sub(r.provenAt) >= directHeadStart && now.Sub(r.doubtSince) >= minDirectSilence:
+		case !r.active && inDoubt && r.proven(now) && now.Sub(r.provenAt) >= directHeadStart+r.slack && now.Sub(r.doubtSince) >= minDirectSilence:
 			t.startDetour(r, now)
 		}
 		if r.active || inDoubt && r.proven(now) {
@@ -262,7 +264,7 @@ func (t *routeTable) probe(r *route, now time.Time) {
 		interval = time.Second
 	}
 	switch {
-	case now.Sub(r.searchedAt) >= interval-pathTick/2:
+	case now.Sub(r.searchedAt) >= interval-pathTick/2+r.slack:
 		t.search(r, now)
 	case r.via != "" && (now.Sub(r.lastUsed) < time.Second || now.Sub(r.probedAt) >= time.Second || !r.pendingSince.IsZero()):
 		t.sendProbe(r, r.via, now)
