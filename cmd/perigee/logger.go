@@ -7,7 +7,34 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee/configs"
+	"github.com/perigee-edge/perigee/internal/sys/logqueue"
 )
+
+// newQueuedLogger returns a logger that never waits for w. The caller calls flush before the process exits.
+func newQueuedLogger(w io.Writer, cfg configs.Node) (log *slog.Logger, flush func()) {
+	direct := newLogger(w, cfg)
+	queue := logqueue.New(w, func(lines int) {
+		direct.Error("dropped log lines because the reader of the log is too slow", "lines", lines)
+	})
+	return slog.New(sheddingHandler{newLogger(queue, cfg).Handler(), queue}), queue.Flush
+}
+
+// sheddingHandler drops the output of functions before it fills the queue, which leaves room for the node's own messages.
+type sheddingHandler struct {
+	slog.Handler
+	queue *logqueue.Queue
+}
+
+func (h sheddingHandler) WithAttrs(attrs []slog.Attr) slog.Handler {
+	return sheddingHandler{h.Handler.WithAttrs(attrs), h.queue}
+}
+
+func (h sheddingHandler) Handle(ctx context.Context, r slog.Record) error {
+	if r.Message == "guest" && h.queue.Shed() {
+		return nil
+	}
+	return h.Handler.Handle(ctx, r)
+}
 
 func newLogger(w io.Writer, cfg configs.Node) *slog.Logger {
 	var level slog.Level

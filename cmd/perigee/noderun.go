@@ -63,7 +63,8 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			if id != "" {
 				cfg.ID = id
 			}
-			logger := newLogger(cmd.ErrOrStderr(), cfg)
+			logger, flushLog := newQueuedLogger(cmd.ErrOrStderr(), cfg)
+			defer flushLog()
 			slog.SetDefault(logger)
 			r := nodeRunner{configPath: path, cfg: cfg, stdout: cmd.OutOrStdout(), log: logger}
 			if check {
