@@ -55,6 +55,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		MeshCAExpires:       n.membership.MeshEnd(),
 		GeoDatabaseErrors:   n.geoLocator.Problems(),
 		QueueWarnings:       n.queue.Warnings(),
+		WriteOverloads:      n.state.Groups().Overloads(now),
 		LockedDatabases:     n.files.Set().Contended(now),
 		ObjectFailures:      n.objects.Failures(),
 		InstanceFailures:    n.replicator.InstanceFailures(),

@@ -89,7 +89,7 @@ func (s *Service) doBatch(function, bucket string, r *http.Request) (*http.Respo
 	}
 	r.Header.Set("Content-Type", commandMediaType)
 	setBody(r, c.Encode())
-	resp, err := s.route(function, bucket, r)
+	resp, err := s.admitAndRoute(function, bucket, r)
 	if err != nil || resp.StatusCode != http.StatusOK {
 		return resp, err
 	}

@@ -26,6 +26,19 @@ func (s *Service) peerRoutes() map[string]group.PeerHandler {
 	}
 }
 
+// admitAndRoute is route for a request that has not been attempted yet. Deletions are always admitted, because they are cheap and
+// acknowledge the messages of queues.
+func (s *Service) admitAndRoute(function, bucket string, r *http.Request) (*http.Response, error) {
+	if !isRead(r) && r.Method != http.MethodDelete {
+		done, err := s.groups.Admit(r.Context(), group.PendingWrite{Function: function, Stores: "buckets and queues", Bytes: len(bodyOf(r))})
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+	}
+	return s.route(function, bucket, r)
+}
+
 // route sends a prepared request to the primary.
 func (s *Service) route(function, bucket string, r *http.Request) (*http.Response, error) {
 	return s.groups.Route(s.newCall(function, bucket, r))

@@ -57,7 +57,7 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 	if isBatch(r) {
 		return s.doBatch(function, bucket, r)
 	}
-	return s.route(function, bucket, r)
+	return s.admitAndRoute(function, bucket, r)
 }
 
 func isRead(r *http.Request) bool { return r.Method == http.MethodGet || r.Method == http.MethodHead }

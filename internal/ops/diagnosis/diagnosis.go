@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -89,6 +90,7 @@ type Local struct {
 
 	// Functions that run here
 	QueueWarnings    []queue.Warning
+	WriteOverloads   []group.Overload
 	LockedDatabases  []pagedb.Contention
 	ObjectFailures   []object.Failure
 	InstanceFailures []worker.InstanceFailure

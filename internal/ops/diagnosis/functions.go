@@ -21,6 +21,16 @@ func (s *Snapshot) lockedDatabaseWarnings() (out []admin.Problem) {
 	return out
 }
 
+// refusedWriteWarnings names the functions whose excess writes this node has recently refused.
+func (s *Snapshot) refusedWriteWarnings() (out []admin.Problem) {
+	for _, o := range s.WriteOverloads {
+		out = append(out, functionProblem(admin.ProblemWritesRefused, admin.SeverityWarning, o.Function, "perigee state ls", fmt.Sprintf(
+			"writes to the %s of %s were refused in the last minute, because they arrived faster than the replicas stored them: write less, or check the disks, CPUs and network of the replicas",
+			o.Stores, o.Function)))
+	}
+	return out
+}
+
 // failingObjectWarnings explains why callers of the objects on this node have recently seen errors, and which alarms were lost.
 func (s *Snapshot) failingObjectWarnings() (out []admin.Problem) {
 	for _, f := range s.ObjectFailures {

@@ -63,6 +63,13 @@ var decoder, _ = cbor.DecOptions{UTF8: cbor.UTF8DecodeInvalid}.DecMode() // the 
 
 // call sends a request to the primary, and repeats it during a failover.
 func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, error) {
+	if op := req.Op; op != nil && len(op.Value) > 0 {
+		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: id.function, Stores: "blob stores", Bytes: len(op.Value), Continues: op.Blob.Offset > 0})
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+	}
 	if req.isBulky() {
 		release, err := s.sending.acquire(ctx, id.function)
 		if err != nil {
@@ -96,7 +103,7 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, e
 }
 
 // isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.
-func (req *request) isBulky() bool { return req.Op != nil && len(req.Op.Value) > 16<<10 }
+func (req *request) isBulky() bool { return req.Op != nil && len(req.Op.Value) > group.LargeWriteBytes }
 
 type requestKey struct{}
 

@@ -8,6 +8,7 @@
 //
 // The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
 // read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.
+// Writes beyond the capacity of a group wait or are refused before they are sent (admission.go).
 //
 // Nodes talk HTTP to each other (peers.go), and so do the two processes of an upgrade, over a Unix socket (upgrade.go).
 // The paths, the headers and the layout of Home.Number (home.go) are shared with released versions. Data in the format
@@ -79,6 +80,7 @@ type Service struct {
 	moves            sync.Map // by function: a pointer to the destination of the move that this node is carrying out
 	resigned         sync.Map // the functions with a single instance that Release has left to another primary
 	sockets          openSockets
+	admission        admission
 
 	storage              atomic.Pointer[Storage] // nil until the directory is open
 	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)

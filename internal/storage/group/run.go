@@ -71,6 +71,9 @@ type reconciler struct {
 }
 
 func (r *reconciler) reconcile(now time.Time, ticked bool) {
+	if ticked {
+		r.admission.expire(now)
+	}
 	if now.Before(r.nextOpenAttemptAt) {
 		return
 	}

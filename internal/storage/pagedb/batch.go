@@ -98,7 +98,9 @@ func (d *database) flush(b *batch) {
 		}
 		d.mu.Unlock()
 		for i, f := range finished {
-			if i > 0 {
+			if cause := finished[0].err; i > 0 && store.IsObject(d.name) && errors.Is(cause, ErrAborted) {
+				f.err = cause // the object is reset with the error that it sees first
+			} else if i > 0 {
 				f.err = aborted(replica.ErrNotLeader)
 			}
 			for _, release := range f.holds {

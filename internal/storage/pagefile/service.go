@@ -68,6 +68,14 @@ func (s *Service) Set() *pagedb.Set { return s.set }
 
 // write implements pagedb.Config.Write.
 func (s *Service) write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
+	// The write lock limits the commits of a SQL database, but any number of objects can commit at once.
+	if op := &c.Ops[0]; op.Pages != nil && store.IsObject(op.Bucket) {
+		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: g.Name(), Stores: "Durable Objects", Bytes: len(op.Pages.Diff), Continues: op.Pages.Staged > 0})
+		if err != nil {
+			return store.Result{}, err
+		}
+		defer done()
+	}
 	result, err := s.cfg.Groups.Write(ctx, g, c, needsSpace)
 	if p, ok := errors.AsType[*group.StatusError](err); ok && p.Status == http.StatusInsufficientStorage {
 		err = fmt.Errorf("%w: %v", pagedb.ErrFull, err)

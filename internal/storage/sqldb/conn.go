@@ -253,6 +253,15 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	if err := group.Allows(s.cfg.View(), c.key.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
+	// Small writes wait for the write lock at the primary. Large ones would pile up on their way there. A call within a
+	// transaction must not wait behind those that need its lock.
+	if len(body) > group.LargeWriteBytes && message.Write && !message.Resume && !message.Repeated {
+		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: c.key.Function, Stores: "SQL databases", Bytes: len(body)})
+		if err != nil {
+			return nil, err
+		}
+		defer done()
+	}
 	// A primary that stops in the middle of a response must not be waited for until its connection times out.
 	ctx, cancel := context.WithTimeout(ctx, 2*message.timeLimit())
 	defer cancel()
