@@ -27,6 +27,7 @@ type outcome struct {
 	times     []time.Duration // of the successful requests
 	failed    int
 	lastError error
+	errors    []error
 }
 
 // offer sends a load through all gateways in turn, and waits for the responses.
@@ -42,6 +43,7 @@ func (s *site) offer(ctx context.Context, l load) (o outcome) {
 			defer mu.Unlock()
 			if err != nil {
 				o.failed, o.lastError = o.failed+1, err
+				o.errors = append(o.errors, err)
 			} else {
 				o.times = append(o.times, took)
 			}

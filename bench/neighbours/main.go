@@ -38,6 +38,7 @@ func allRows() []row {
 	return slices.Concat(
 		cpuRows(),
 		waitingRows(),
+		writeRows(),
 	)
 }
 

@@ -17,6 +17,38 @@ export class Busy extends DurableObject {
     await callOrigin(this.env, wait);
     return compute(steps);
   }
+
+  async write() {
+    await this.ctx.storage.put('value', megabyte());
+  }
+}
+
+// The contents vary, because only the changes to a page are replicated.
+function megabyte() {
+  const bytes = new Uint8Array(1e6);
+  crypto.getRandomValues(bytes.subarray(0, 1024));
+  for (let filled = 1024; filled < bytes.length; filled *= 2) bytes.copyWithin(filled, 0, filled);
+  return bytes;
+}
+
+const writers = {
+  bucket: (env, key) => env.VALUES.put(key, megabyte()),
+  blob: (env, key) => env.FILES.put(key, megabyte()),
+  object: (env, key) => env.BUSY.get(env.BUSY.idFromName(key)).write(),
+  sql: (env, key) =>
+    env.DB.batch([
+      env.DB.prepare('CREATE TABLE IF NOT EXISTS files (name TEXT PRIMARY KEY, data BLOB)'),
+      env.DB.prepare('REPLACE INTO files VALUES (?, ?)').bind(key, megabyte()),
+    ]),
+};
+
+async function write(env, kind) {
+  try {
+    await writers[kind](env, String(Math.floor(Math.random() * 200)));
+    return new Response('written');
+  } catch (error) {
+    return new Response(String(error), { status: 500 });
+  }
 }
 
 async function hash(steps) {
@@ -32,6 +64,7 @@ export default {
     const { pathname, searchParams } = new URL(request.url);
     const wait = Number(searchParams.get('wait'));
     const steps = Number(searchParams.get('work'));
+    if (pathname === '/write') return write(env, searchParams.get('to'));
     if (pathname === '/background') {
       ctx.waitUntil(callOrigin(env, wait).then(() => compute(steps)));
     } else if (pathname === '/object') {
