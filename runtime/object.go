@@ -28,6 +28,9 @@ const (
 	concurrentObjectStarts = 4
 	// objectStartTime is how long an instance counts as starting at most, so that a few busy ones cannot stall all others.
 	objectStartTime = time.Second
+	// objectStartWait is how long an object waits for its turn to start. Its callers would otherwise time out, without learning
+	// whether their calls have run.
+	objectStartWait = 10 * time.Second
 )
 
 // residentObject is the part of a resident that only the instance of a Durable Object has.
@@ -87,7 +90,8 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	if !rev.takesEvents || rev.program == nil {
 		return nil, &GuestError{Kind: GuestNoResponse, Detail: "Durable Objects need a JavaScript program that was built by this release"}
 	}
-	done, err := acquireObjectStart(ctx, rev.objectStarts)
+	_, sockets := o.Mailbox.Channels()
+	done, err := acquireObjectStart(ctx, rev.objectStarts, sockets > 0)
 	if err != nil {
 		return nil, err
 	}
@@ -103,11 +107,19 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	return s, nil
 }
 
-// acquireObjectStart waits until another instance may start. done is idempotent.
-func acquireObjectStart(ctx context.Context, starts chan struct{}) (done func(), _ error) {
+var errObjectStartWait = fmt.Errorf("%w: the call has not run, because too many objects of this function are waiting to start: try again later", ErrOverloaded)
+
+// acquireObjectStart waits until another instance may start. done is idempotent. An object with sockets waits without a limit,
+// because a failure would close them.
+func acquireObjectStart(ctx context.Context, starts chan struct{}, hasSockets bool) (done func(), _ error) {
+	if !hasSockets {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeoutCause(ctx, objectStartWait, errObjectStartWait)
+		defer cancel()
+	}
 	release, err := acquireSemaphore(ctx, starts)
 	if err != nil {
-		return nil, err
+		return nil, context.Cause(ctx)
 	}
 	release = sync.OnceFunc(release)
 	timer := time.AfterFunc(objectStartTime, release)

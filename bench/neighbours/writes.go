@@ -82,5 +82,5 @@ func (s *site) capacity(ctx context.Context, l load) (float64, error) {
 // isDefiniteRefusal reports whether an error says that the write had no effect.
 func isDefiniteRefusal(err error) bool {
 	text := err.Error()
-	return strings.Contains(text, "nothing was written") || strings.Contains(text, "database is locked")
+	return strings.Contains(text, "nothing was written") || strings.Contains(text, "database is locked") || strings.Contains(text, "the call has not run")
 }
