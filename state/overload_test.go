@@ -8,16 +8,14 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 func TestWriteBehindBacklogIsNotSentWhileOtherRequestsPass(t *testing.T) {
-	w := newCluster(t, GuaranteeSingle, "a")
-	s, large := w.service("a"), strings.Repeat("x", 2*group.LargeWriteBytes)
-	w.changeFunction(func(fn *perigee.Function) { fn.Live.Manifest.State = map[string]perigee.Bucket{"b": {}} })
+	w := newCluster(t, GuaranteeSingle, "fra-1")
+	s, large := w.service("fra-1"), strings.Repeat("x", 2*group.LargeWriteBytes)
 	do := func(ctx context.Context, method, body string) int {
-		resp, _ := s.Do(function, "b", httptest.NewRequestWithContext(ctx, method, "http://b.state.internal/overload", strings.NewReader(body)))
+		resp, _ := s.Do(function, "cart", httptest.NewRequestWithContext(ctx, method, "http://cart.state.internal/overload", strings.NewReader(body)))
 		defer resp.Body.Close()
 		return resp.StatusCode
 	}
