@@ -15,6 +15,7 @@ const (
 	// repeated with every report, so it must be strict.
 	minDifference     = 0.25
 	significantErrors = 4.5
+	maxRunProbability = 1e-7
 )
 
 // counts sums the round trips of some requests. The zero value is empty.
@@ -93,6 +94,12 @@ func (c counts) difference(o counts) float64 {
 	if c.requests == 0 || o.requests == 0 {
 		return 0
 	}
+	standardError := math.Sqrt(max(c.variance(), o.variance()) * (1/c.requests + 1/o.requests))
+	return c.distance(o) / max(minDifference, significantErrors*standardError)
+}
+
+// distance returns the Euclidean distance between the means.
+func (c counts) distance(o counts) float64 {
 	sum := 0.0
 	for to := range c.steps {
 		sum += math.Pow(c.mean(to)-o.mean(to), 2)
@@ -102,30 +109,50 @@ func (c counts) difference(o counts) float64 {
 			sum += math.Pow(o.mean(to), 2)
 		}
 	}
-	standardError := math.Sqrt(max(c.variance(), o.variance()) * (1/c.requests + 1/o.requests))
-	return math.Sqrt(sum) / max(minDifference, significantErrors*standardError)
+	return math.Sqrt(sum)
 }
 
 // estimate averages over many requests, so that a random mix has a steady mean. It starts afresh when the latest block of
 // requests clearly differs, so that it still follows a change quickly. Time alone changes nothing.
-type estimate struct{ earlier, block counts }
+type estimate struct {
+	earlier, block counts
+
+	run       counts // the latest requests that all made the same round trips
+	beforeRun counts
+}
 
 func (e *estimate) add(c counts) {
+	e.run.add(c)
 	e.block.add(c)
+	if e.run.variance() > 1e-6 {
+		e.run, e.beforeRun = counts{}, e.counts()
+	}
 	switch {
+	case e.runIsChange():
+		*e = estimate{earlier: e.run}
 	case e.earlier.requests < minRequests:
 		e.limit(maxMemory)
 	case e.block.requests >= min(minBlock, e.earlier.requests) && e.block.difference(e.earlier) > 1:
-		*e = estimate{earlier: e.block}
+		e.earlier, e.block = e.block, counts{}
 		e.earlier.limit(minRequests) // the block may have begun before the change
 	case e.block.requests >= maxBlock:
 		e.limit(maxMemory)
 	}
 }
 
+// runIsChange finds a change in the middle of a block, which looks like noise to the comparison of blocks. By Cantelli's
+// inequality, a request is d away from the mean with a probability of at most variance / (variance + d²).
+func (e *estimate) runIsChange() bool {
+	if e.run.requests < minBlock || e.beforeRun.requests < minRequests {
+		return false
+	}
+	d, variance := e.run.distance(e.beforeRun), e.beforeRun.variance()
+	return d > minDifference && math.Pow(variance/(variance+d*d), e.run.requests) < maxRunProbability
+}
+
 // limit ends the block, and reduces the weight to that of so many requests.
 func (e *estimate) limit(requests float64) {
-	*e = estimate{earlier: e.counts()}
+	e.earlier, e.block = e.counts(), counts{}
 	e.earlier.limit(requests)
 }
 

@@ -141,3 +141,16 @@ func TestRandomMixNearThresholdDoesNotFlap(t *testing.T) {
 		}
 	}
 }
+
+func TestChangeIsFollowedWhereverItFallsInABlock(t *testing.T) {
+	for before := minRequests; before < 3*maxBlock; before++ {
+		s := &site{class: visitor}
+		for range before {
+			s.repeat(1, "GET /", 5)
+		}
+		for range 2 * minBlock {
+			s.repeat(1, "GET /", 0)
+		}
+		s.expect(t, "GET /", "GET /", 0)
+	}
+}
