@@ -25,7 +25,7 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 func (n *Node) initRouteProfiles(mux *http.ServeMux) {
 	n.routeProfiles = affinity.New(affinity.Config{
 		Self: n.ID(), View: n.View, Control: n.meshLink.Control, PeerOf: control.PeerOf, RTT: n.meshLink.RTT,
-		Connect: n.egress.ConnectLatency, Logger: n.log,
+		Connect: n.egress.ConnectLatency, File: n.cfg.Dir.Path("routes.json"), Logger: n.log,
 	})
 	n.routeProfiles.Handle(mux)
 	n.plans.Profile = n.routeProfiles.Profile

@@ -18,6 +18,8 @@ const (
 	learningPeriod = 3 * busyInterval
 	// minRebuildInterval keeps the reports of many nodes from each causing a new profile.
 	minRebuildInterval = 250 * time.Millisecond
+	// collectorLifetime is how long a collector waits for a report, so that requests which are hours apart add up.
+	collectorLifetime = 24 * time.Hour
 )
 
 // collector builds the profile of one function. It is safe for concurrent use.
@@ -48,7 +50,7 @@ func newCollector(function string, now time.Time) *collector {
 func (c *collector) isUnused(now time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return now.Sub(c.askedAt) > forgetAfter
+	return now.Sub(c.askedAt) > collectorLifetime
 }
 
 // receive adds a node's report and returns the current profile. callee returns the profile of another function, or nil.
@@ -77,10 +79,32 @@ func (c *collector) receive(v *perigee.View, fn *perigee.Function, from perigee.
 	if r.Primary != "" && r.Primary == c.primary {
 		c.toPrimary[from] = r.PrimaryRTT
 	}
-	if c.profile == nil || now.Sub(c.builtAt) >= minRebuildInterval {
+	if r.Earlier != nil {
+		c.adopt(r.Earlier, now)
+	}
+	if c.profile == nil || r.Earlier != nil || now.Sub(c.builtAt) >= minRebuildInterval {
 		c.rebuild(v, fn, callee, now)
 	}
-	return answer{Profile: c.profile, Collector: c.id, Learning: now.Sub(c.createdAt) < learningPeriod}
+	return answer{Profile: c.profile, Collector: c.id, Learning: r.Earlier == nil && now.Sub(c.createdAt) < learningPeriod}
+}
+
+// adopt fills the gaps in this collector's knowledge from the profile of its predecessor. The distances apply until probes
+// replace them.
+func (c *collector) adopt(p *placement.Profile, now time.Time) {
+	c.learner.Adopt(p.Routes, now)
+	for to, distances := range p.Distances {
+		if !strings.HasPrefix(to, "host:") {
+			continue
+		}
+		for id, rtt := range distances {
+			if d := c.distance(to, id); d != nil && d.measuredAt.IsZero() {
+				d.rtt, d.measuredAt = max(rtt, placement.Unreachable), now
+			}
+		}
+	}
+	if now.Sub(c.createdAt) < learningPeriod {
+		c.profile = p // the next profile settles against the one that gateways use
+	}
 }
 
 func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(string) *placement.Profile, now time.Time) {

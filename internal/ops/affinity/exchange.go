@@ -26,7 +26,7 @@ const (
 )
 
 // maxFunctionsPerExchange keeps requests and responses below control.MaxAnswer.
-const maxFunctionsPerExchange = 32
+const maxFunctionsPerExchange = 16
 
 // report is what a node has measured since its last one.
 type report struct {
@@ -35,6 +35,8 @@ type report struct {
 	Primary    perigee.NodeID           `json:"primary,omitempty"`    // set if PrimaryRTT is known
 	PrimaryRTT time.Duration            `json:"primary_rtt,omitempty"`
 	IsCallee   bool                     `json:"is_callee,omitempty"` // the profile of a calling function depends on this one
+
+	Earlier *placement.Profile `json:"earlier,omitempty"` // from the previous collector
 }
 
 type answer struct {
@@ -162,7 +164,7 @@ func (s *Service) exchange(ctx context.Context, to perigee.NodeID, all []*functi
 			return err
 		}
 		for _, f := range functions {
-			s.accept(f, answers[f.name])
+			s.accept(f, answers[f.name], reports[f.name].Earlier != nil)
 		}
 	}
 	return nil
@@ -171,7 +173,10 @@ func (s *Service) exchange(ctx context.Context, to perigee.NodeID, all []*functi
 func (s *Service) takeReport(v *perigee.View, f *function) report {
 	f.mu.Lock()
 	r := report{Samples: f.batch.Take(), Handshakes: f.handshakes, IsCallee: f.isCallee.Load()}
-	f.handshakes = nil
+	if f.handOver {
+		r.Earlier = f.current.Load().profile
+	}
+	f.handshakes, f.handOver = nil, false
 	f.mu.Unlock()
 	if primary := primaryOf(v, f.name); primary != "" {
 		if rtt, ok := s.cfg.RTT(primary); ok {
@@ -188,15 +193,19 @@ func primaryOf(v *perigee.View, function string) perigee.NodeID {
 	return ""
 }
 
-func (s *Service) accept(f *function, a answer) {
+// accept installs an answer. That of a new collector counts only once the collector has got this node's profile.
+func (s *Service) accept(f *function, a answer, handedOver bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	t := f.current.Load()
-	if a.Profile == nil || a.Learning && t.profile != nil && t.collector != a.Collector && len(t.profile.Routes) > 0 {
-		return
+	switch isNew := t.collector != a.Collector; {
+	case a.Profile == nil:
+	case isNew && t.hasTrips && !handedOver:
+		f.handOver = true
+	case isNew && a.Learning && t.profile != nil && len(t.profile.Routes) > 0:
+	default:
+		s.install(f, a.Profile, a.Collector, s.cfg.View())
 	}
-	f.answeredAt = time.Now()
-	s.install(f, a.Profile, a.Collector, s.cfg.View())
 }
 
 // answerReports passes each report to the function's collector. This node collects for any function that it may measure,
@@ -217,6 +226,9 @@ func (s *Service) answerReports(from perigee.NodeID, reports map[string]report) 
 		s.mu.Unlock()
 		if !mayMeasure(v, fn, from) {
 			r.Samples, r.Handshakes = nil, nil
+		}
+		if !inResidency(v, fn, from) {
+			r.Earlier = nil
 		}
 		a := c.receive(v, fn, from, r, s.calleeProfile, now)
 		a.Profile = visibleTo(v, fn, from, a.Profile)

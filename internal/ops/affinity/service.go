@@ -6,9 +6,9 @@
 // function, which send nothing. The collector learns the routes (collector.go) and has the allowed nodes measure their
 // distances (probe.go).
 //
-// None of this is gossiped or stored, because gossip reaches every node and a profile contains paths and host names. A
-// node outside the function's residency gets only an anonymous profile. If the collector fails, the next one learns the
-// profile again within seconds, and the other nodes keep the old one meanwhile.
+// None of this is gossiped, because gossip reaches every node and a profile contains paths and host names. A node outside
+// the function's residency gets only an anonymous profile. The others keep the profile while the function is idle, save
+// it for their next start (saved.go), and hand it to each new collector.
 //
 // Run owns all goroutines.
 package affinity
@@ -18,6 +18,7 @@ import (
 	"log/slog"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -38,8 +39,9 @@ const (
 	idleAfter    = time.Minute
 	idleInterval = 30 * time.Second
 
-	forgetAfter   = 10 * time.Minute // without a request
-	maxProfileAge = 2 * time.Minute  // without an answer from a collector
+	// After dormantAfter without a request, a node stops exchanging. It keeps a profile with round trips until forgetAfter.
+	dormantAfter = 10 * time.Minute
+	forgetAfter  = 7 * 24 * time.Hour
 )
 
 // Config holds the dependencies of a Service.
@@ -54,6 +56,7 @@ type Config struct {
 	// of the handshake.
 	Connect func(ctx context.Context, address string) (time.Duration, error)
 
+	File   string // keeps the profiles across restarts; "" = none
 	Logger *slog.Logger
 }
 
@@ -61,6 +64,7 @@ type Config struct {
 type Service struct {
 	cfg       Config
 	functions sync.Map // *function by name
+	file      profileFile
 
 	mu         sync.Mutex // guards collectors
 	collectors map[string]*collector
@@ -78,8 +82,9 @@ type function struct {
 	handshakes map[string]time.Duration
 	revision   perigee.RevisionID
 	exchanging bool
+	handOver   bool // the collector has changed, so the next report includes the profile
 
-	eagerUntil, usedAt, sentAt, answeredAt time.Time
+	eagerUntil, usedAt, sentAt time.Time
 }
 
 // routeTable is a profile, prepared for routing. It is immutable.
@@ -87,6 +92,8 @@ type routeTable struct {
 	profile   *placement.Profile
 	collector uint64           // the source of profile
 	desired   *perigee.Desired // for which costs was computed
+	nodes     int              // how many were known then
+	hasTrips  bool             // profile has names and round trips, so it is worth keeping
 	routes    *routestats.Matcher
 	costs     []placement.RouteCost // nil unless a route follows its data
 	other     placement.RouteCost   // for the requests that match no route
@@ -103,15 +110,19 @@ func Measures(fn *perigee.Function) bool {
 	return (len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs) > 0 || strings.Contains(m.Next, ":")) && fn.Policy().Near == ""
 }
 
-// use returns the state of a function, and keeps its profile up to date for a while.
-func (s *Service) use(name string) *function {
+func (s *Service) function(name string) *function {
 	found, ok := s.functions.Load(name)
 	if !ok {
 		f := &function{name: name, usedAt: time.Now()}
 		f.current.Store(&routeTable{})
 		found, _ = s.functions.LoadOrStore(name, f)
 	}
-	f := found.(*function)
+	return found.(*function)
+}
+
+// use returns the state of a function, and keeps its profile up to date for a while.
+func (s *Service) use(name string) *function {
+	f := s.function(name)
 	if !f.used.Load() {
 		f.used.Store(true)
 	}
@@ -173,6 +184,7 @@ func (s *Service) Profile(name string) *placement.Profile {
 
 // Run exchanges samples and profiles until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
+	s.load(s.cfg.View(), time.Now())
 	var running sync.WaitGroup
 	defer running.Wait()
 	tick := time.NewTicker(tickInterval)
@@ -180,6 +192,7 @@ func (s *Service) Run(ctx context.Context) error {
 	for {
 		select {
 		case <-ctx.Done():
+			s.save(s.cfg.View(), time.Now())
 			return nil
 		case <-tick.C:
 		}
@@ -201,6 +214,9 @@ func (s *Service) Run(ctx context.Context) error {
 				running.Go(func() { s.runProbes(ctx, c, probes) })
 			}
 		}
+		if s.saveIsDue(v, now) {
+			s.save(v, now)
+		}
 	}
 }
 
@@ -216,24 +232,23 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 			}
 			f.usedAt = now
 		}
-		fn := v.Desired.Functions[f.name]
-		if fn == nil || !Measures(fn) || now.Sub(f.usedAt) > forgetAfter {
+		fn, t, dormant := v.Desired.Functions[f.name], f.current.Load(), now.Sub(f.usedAt) > dormantAfter
+		if fn == nil || !Measures(fn) || dormant && !t.hasTrips || now.Sub(f.usedAt) > forgetAfter {
 			s.functions.Delete(f.name)
 			return true
 		}
-		switch t := f.current.Load(); {
-		case t.profile == nil:
-		case now.Sub(f.answeredAt) > maxProfileAge:
-			f.current.Store(&routeTable{})
-		case t.desired != v.Desired: // the primary or the rules may have changed
+		if t.profile != nil && (t.desired != v.Desired || t.nodes != len(v.Observed.Nodes)) { // the primary or the rules may have changed
 			s.install(f, t.profile, t.collector, v)
+		}
+		if dormant {
+			return true
 		}
 		if f.revision != fn.Live.ID {
 			f.revision, f.eagerUntil = fn.Live.ID, now.Add(eagerPeriod)
 		}
 		interval := busyInterval
 		switch {
-		case now.Before(f.eagerUntil):
+		case now.Before(f.eagerUntil), f.handOver:
 			interval = 0
 		case now.Sub(f.usedAt) > idleAfter:
 			interval = idleInterval
@@ -253,9 +268,10 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 	if fn == nil {
 		return
 	}
-	t := &routeTable{profile: visibleTo(v, fn, s.cfg.Self, p), collector: collector, desired: v.Desired}
+	t := &routeTable{profile: visibleTo(v, fn, s.cfg.Self, p), collector: collector, desired: v.Desired, nodes: len(v.Observed.Nodes)}
 	if inResidency(v, fn, s.cfg.Self) {
 		t.routes, t.costs, t.anchors = routestats.NewMatcher(p.Routes), p.Costs(fn, v), p.Anchors(fn, v)
+		t.hasTrips = slices.ContainsFunc(p.Routes, func(r placement.RouteProfile) bool { return len(r.Trips) > 0 })
 	}
 	f.current.Store(t)
 }

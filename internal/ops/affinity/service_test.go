@@ -9,6 +9,7 @@ import (
 	"maps"
 	"net/http"
 	"net/http/httptest"
+	"path/filepath"
 	"strings"
 	"sync"
 	"testing"
@@ -38,6 +39,8 @@ type world struct {
 	t        *testing.T
 	services map[perigee.NodeID]*Service
 	muxes    map[perigee.NodeID]*http.ServeMux
+	dir      string
+	stop     func()
 
 	mu       sync.Mutex // guards the fields below
 	view     *perigee.View
@@ -55,25 +58,35 @@ func simulate(t *testing.T, policy perigee.Policy, test func(*world)) {
 			view: &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}},
 		}
 		w.deploy("one", policy)
-		for _, id := range []perigee.NodeID{fra, wdc, syd} {
-			w.addNode(id)
-		}
-		ctx, cancel := context.WithCancel(t.Context())
-		var running sync.WaitGroup
-		defer running.Wait()
-		defer cancel()
-		for _, s := range w.services {
-			running.Go(func() { _ = s.Run(ctx) })
-		}
+		w.dir = t.TempDir()
+		w.start()
+		defer func() { w.stop() }()
 		test(w)
 	})
+}
+
+// start runs a new Service on each node.
+func (w *world) start() {
+	for _, id := range []perigee.NodeID{fra, wdc, syd} {
+		w.addNode(id)
+	}
+	ctx, cancel := context.WithCancel(w.t.Context())
+	var running sync.WaitGroup
+	for _, s := range w.services {
+		running.Go(func() { _ = s.Run(ctx) })
+	}
+	w.stop = func() {
+		cancel()
+		running.Wait()
+	}
+	synctest.Wait()
 }
 
 func (w *world) addNode(id perigee.NodeID) {
 	n := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: perigee.Region(id[:3])}, State: perigee.NodeAlive}
 	n.Manifests, w.view.Observed.Nodes[id] = feature.Level, n
 	w.services[id], w.muxes[id] = New(Config{
-		Self: id, View: w.currentView, Logger: slog.New(slog.DiscardHandler),
+		Self: id, File: filepath.Join(w.dir, string(id)), View: w.currentView, Logger: slog.New(slog.DiscardHandler),
 		Control: func(to perigee.NodeID) http.RoundTripper { return link{w, id, to} },
 		PeerOf: func(r *http.Request) (perigee.NodeClaims, bool) {
 			return perigee.NodeClaims{ID: perigee.NodeID(r.Header.Get(headerTestsPeer))}, true
