@@ -71,7 +71,9 @@ func (n *Node) Run(ctx context.Context) error {
 	scrub := start("scrub", n.scrubLoop)
 	disk := start("disk", n.disk.Run)
 	near := start("near", worker.NewNear(n.Claims, n.gossip, n.egress, n.log).Run)
-	scale := start("scale", func(ctx context.Context) error { return worker.Scale(ctx, n.ID(), n.gossip, n.plans) })
+	scale := start("scale", func(ctx context.Context) error {
+		return worker.ScaleWithHistory(ctx, n.ID(), n.gossip, n.plans, n.cfg.Dir.Path("demand.json"), n.log)
+	})
 	places := start("geo", n.geoLocator.Run)
 	traffic := start("traffic", n.traffic.Run)
 	issue := start("issuer", n.certIssuer.Run)

@@ -49,6 +49,7 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 	calls.divideByRoute(fn, v)
 	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, skipDelays: true}
 	d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
+	d.assumeDemand(v, d.now)
 	return d
 }
 

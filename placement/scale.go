@@ -1,6 +1,7 @@
 package placement
 
 import (
+	"maps"
 	"slices"
 	"time"
 
@@ -22,6 +23,7 @@ type Scaler struct {
 	self      perigee.NodeID
 	functions map[string]*scalingState
 	rtts      *rttCache
+	restored  map[string]map[perigee.Region]PastDemand // see Restore
 
 	routableNodes          []perigee.NodeID // the routable nodes when coordinatedFunctions was computed
 	desired                *perigee.Desired // the desired state when coordinatedFunctions was computed
@@ -35,6 +37,11 @@ type scalingState struct {
 	replicaMoveTokens  float64 // token bucket that limits moves
 	lastRefill         time.Time
 	lostCoordinationAt time.Time // when another node became coordinator; zero while this node is
+
+	past       map[perigee.Region]PastDemand
+	recordedAt time.Time // when past was updated
+	reviewedAt time.Time // when the replicas were compared with past
+	activeAt   time.Time // the last traffic, or when this node took over
 
 	reachedSteadyState bool     // the last round left nothing to do
 	lastPlanner        *Planner // planner used in the last round
@@ -60,31 +67,47 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 	s.updateCoordinatedFunctions(v, pl)
 	calls := CallsOf(v, func(name string) bool { return s.coordinatedFunctions[name] })
 	at := &draftBuffers{policies: map[string]*compiledPolicy{}}
+	// Only one replica is placed for past demand in each step, so that nodes report their memory before it is overbooked.
+	placed := false
 	for name := range s.coordinatedFunctions {
 		f := s.functions[name]
-		if f == nil && calls[name] == nil && !s.functionsScaledByPeers[name] {
+		if f == nil && s.restored[name] == nil && calls[name] == nil && !s.functionsScaledByPeers[name] {
 			continue
 		}
 		if f == nil {
-			f = &scalingState{replicaMoveTokens: replicaMoveBurst, lastRefill: now}
+			f = &scalingState{replicaMoveTokens: replicaMoveBurst, lastRefill: now, recordedAt: now, activeAt: now}
 			f.adoptReplicas(pl.onDemandReplicas[name], now)
+			f.assumeDemand(v, now)
+			maps.Copy(f.past, s.restored[name])
 			s.functions[name] = f
 		}
 		f.lostCoordinationAt = time.Time{}
-		c := calls[name]
-		if c == nil {
-			c = &Calls{}
-		} else {
-			c.profile = fleet.profileOf(name)
+		c, reviewInterval := &Calls{}, idleReviewInterval
+		if calls[name] != nil {
+			c, reviewInterval, f.activeAt = calls[name], busyReviewInterval, now
 		}
+		if now.Sub(f.activeAt) < idleReviewInterval {
+			c.profile = fleet.profileOf(name)
+		} else { // asking for the profile of an idle function would keep the nodes exchanging it
+			c.profile = f.traffic.profile
+		}
+		f.recordDemand(c.Rates, now)
+		review := !placed && now.Sub(f.reviewedAt) >= reviewInterval
 		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, buffers: at, now: now}
-		if !f.reachedSteadyState || f.lastPlanner != pl || !f.traffic.equal(c) {
+		if review || !f.reachedSteadyState || f.lastPlanner != pl && f.needsReplanning(c, v) || !f.traffic.equal(c) {
 			f.lastPlanner, f.traffic = pl, c
 			c.divideByRoute(d.fn, v)
 			d.run()
+			if review && d.mayMove() {
+				placed = d.placeForPastDemand()
+				if !placed {
+					f.reviewedAt = now
+				}
+			}
 			f.reachedSteadyState = d.replicaChanges == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemandReplicas, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
 		}
 	}
+	s.restored = nil
 	out := map[string][]perigee.Optional{}
 	for name, f := range s.functions {
 		switch {
@@ -92,7 +115,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			delete(s.functions, name)
 			continue
 		case s.coordinatedFunctions[name]:
-			if len(f.onDemandReplicas) == 0 && calls[name] == nil && !s.functionsScaledByPeers[name] {
+			if len(f.onDemandReplicas)+len(f.past) == 0 && calls[name] == nil && !s.functionsScaledByPeers[name] {
 				delete(s.functions, name)
 				continue
 			}
@@ -136,6 +159,15 @@ func (s *Scaler) updateCoordinatedFunctions(v *perigee.View, pl *Planner) {
 			s.coordinatedFunctions[name] = true
 		}
 	}
+}
+
+// needsReplanning reports whether a change in the cluster cannot wait for the next review. Idle functions keep their state
+// for a day, so there may be many of them.
+func (f *scalingState) needsReplanning(c *Calls, v *perigee.View) bool {
+	return len(c.Rates) > 0 || slices.ContainsFunc(f.onDemandReplicas, func(r onDemandReplica) bool {
+		n := v.Observed.Nodes[r.Node]
+		return n == nil || !n.Routable()
+	})
 }
 
 // adoptReplicas takes over the replicas that the previous coordinator chose.

@@ -219,7 +219,7 @@ func (d *scalingRound) dropWorstReplica() bool {
 		if alone {
 			limit = minLatencyGainToKeepMoved
 		}
-		if saves >= limit {
+		if saves >= limit || d.servesPastDemand(i) {
 			c.lowGainSince = time.Time{}
 			continue
 		}

@@ -143,7 +143,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	}
 	for _, o := range s.Offers[:min(len(s.Offers), 3)] {
 		fmt.Fprintf(w, "One more replica, %s in %s, would save callers %d ms of total latency per second; autoscaling "+
-			"adds one at %d ms or more.\n", o.Node, o.Region, o.Gain, placement.EnterGain)
+			"adds one at %d ms or more, or for repeated requests to a small function.\n", o.Node, o.Region, o.Gain, placement.EnterGain)
 	}
 	if err := explainRoutes(w, routes); err != nil {
 		return err

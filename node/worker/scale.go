@@ -2,10 +2,12 @@ package worker
 
 import (
 	"context"
+	"log/slog"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -15,19 +17,45 @@ const (
 
 	// autoscaleStartupDelay delays autoscaling after startup, until the peers' traffic reports have arrived.
 	autoscaleStartupDelay = 5 * time.Second
+
+	demandSaveInterval = time.Minute
 )
 
 // Scale autoscales the functions that this node is responsible for and publishes their additional replicas, until ctx
 // is canceled.
 func Scale(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans) error {
+	return scale(ctx, placement.NewScaler(self), g, plans, func() {})
+}
+
+// ScaleWithHistory is like Scale, and keeps the past demand in a file so that it survives a restart.
+func ScaleWithHistory(ctx context.Context, self perigee.NodeID, g *gossip.Gossip, plans *Plans, file string, log *slog.Logger) error {
+	history, err := atomicfile.LoadMap[map[perigee.Region]placement.PastDemand](file)
+	if err != nil {
+		log.Warn("failed to read the past demand; it will be learned again", "file", file, "err", err)
+	}
+	scaler := placement.NewScaler(self)
+	scaler.Restore(history)
+	return scale(ctx, scaler, g, plans, func() {
+		if err := atomicfile.SaveMap(file, scaler.History()); err != nil {
+			log.Warn("failed to save the past demand", "err", err)
+		}
+	})
+}
+
+func scale(ctx context.Context, scaler *placement.Scaler, g *gossip.Gossip, plans *Plans, save func()) error {
 	backoff.Sleep(ctx, autoscaleStartupDelay)
 	tick := time.NewTicker(autoscaleInterval)
 	defer tick.Stop()
-	scaler := placement.NewScaler(self)
+	saving := time.NewTicker(demandSaveInterval)
+	defer saving.Stop()
+	defer save()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
+		case <-saving.C:
+			save()
+			continue
 		case <-tick.C:
 		}
 		v := g.View()

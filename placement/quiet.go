@@ -1,0 +1,179 @@
+package placement
+
+import (
+	"maps"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// A function with a request every few minutes never saves enough latency per second for an on-demand replica. The scaler
+// therefore also places replicas by the demand of hours, wherever that costs next to nothing: the replicas that every
+// function has anyway, and further ones of a small function on nodes with spare memory.
+const (
+	pastDemandWindow = 6 * time.Hour  // time constant of PastDemand.Requests
+	pastDemandExpiry = 24 * time.Hour // without a request from the region
+
+	// minRegularRequests makes a region regular with its third request, although the reported rates are rounded.
+	minRegularRequests = 2.3
+	// reportedRateWindow is the time over which perigee.Traffic spreads a request.
+	reportedRateWindow = time.Minute
+
+	// These gains are in seconds, summed over the past requests.
+	minPastGainToAdd  = 0.025
+	minPastGainToKeep = 0.0002
+	// minPastGainShareToMove keeps a replica from alternating between regions with similar demand.
+	minPastGainShareToMove = 0.5
+
+	maxSmallBundle = 16 * perigee.MiB
+	// A node has memory to spare while it has this much for each loaded revision.
+	memoryPerRevisionToAdd  = 16 * perigee.MiB
+	memoryPerRevisionToKeep = 8 * perigee.MiB
+
+	// The past demand is reviewed at these intervals while a function has traffic, and while it has none.
+	busyReviewInterval = 5 * time.Second
+	idleReviewInterval = time.Minute
+)
+
+// PastDemand is the traffic of recent hours that one function had from one entry region.
+type PastDemand struct {
+	Requests float64   `json:"requests"` // decayed until Last
+	Last     time.Time `json:"last"`     // when the region last had traffic
+	Regular  bool      `json:"regular"`  // the region has had enough requests to attract a replica
+}
+
+func (p PastDemand) requestsAt(now time.Time) float64 {
+	return p.Requests * math.Exp(-float64(max(0, now.Sub(p.Last)))/float64(pastDemandWindow))
+}
+
+// History returns the past demand of the functions that the Scaler coordinates.
+func (s *Scaler) History() map[string]map[perigee.Region]PastDemand {
+	out := map[string]map[perigee.Region]PastDemand{}
+	maps.Copy(out, s.restored)
+	for name, f := range s.functions {
+		if len(f.past) > 0 {
+			out[name] = maps.Clone(f.past)
+		}
+	}
+	return out
+}
+
+// Restore continues from the History of an earlier process. Call it before the first Step.
+func (s *Scaler) Restore(history map[string]map[perigee.Region]PastDemand) { s.restored = history }
+
+// assumeDemand stands in for the history of the previous coordinator. It keeps the adopted replicas, and adds none.
+func (f *scalingState) assumeDemand(v *perigee.View, now time.Time) {
+	f.past = map[perigee.Region]PastDemand{}
+	for _, r := range f.onDemandReplicas {
+		if n := v.Observed.Nodes[r.Node]; n != nil {
+			f.past[n.Region] = PastDemand{Requests: 1, Last: now}
+		}
+	}
+}
+
+// recordDemand adds the traffic since the previous call.
+func (f *scalingState) recordDemand(rates map[perigee.Region]float64, now time.Time) {
+	elapsed := max(0, min(now.Sub(f.recordedAt), reportedRateWindow))
+	f.recordedAt = now
+	maps.DeleteFunc(f.past, func(_ perigee.Region, p PastDemand) bool { return now.Sub(p.Last) > pastDemandExpiry })
+	for region, rate := range rates {
+		p := f.past[region]
+		p.Requests, p.Last = p.requestsAt(now)+rate*elapsed.Seconds(), now
+		p.Regular = p.Regular || p.Requests+rate*reportedRateWindow.Seconds() >= minRegularRequests
+		f.past[region] = p
+	}
+}
+
+// pastTraffic returns the past requests as if they had arrived in one second. It returns nil if there are none, or if the
+// function does not simply run near its clients and data.
+func (d *scalingRound) pastTraffic(onlyRegular bool) *Calls {
+	policy := d.fn.Policy()
+	if len(policy.Prefer) > 0 || d.fn.Live.Manifest.Isolation == "single" || slices.Contains(slices.Collect(maps.Values(policy.Warm)), 0) {
+		return nil
+	}
+	c := &Calls{Rates: map[perigee.Region]float64{}, profile: d.traffic.profile}
+	for region, p := range d.past {
+		if p.Regular || !onlyRegular {
+			c.Rates[region] = p.requestsAt(d.now) + d.traffic.Rates[region]*reportedRateWindow.Seconds()
+		}
+	}
+	if len(c.Rates) == 0 {
+		return nil
+	}
+	c.divideByRoute(d.fn, d.view)
+	return c
+}
+
+// placeForPastDemand adds or moves the one replica that saves the past requests the most, and reports whether there was
+// one. It never does so at the expense of the current traffic, which would move the replica back.
+func (d *scalingRound) placeForPastDemand() bool {
+	past := d.pastTraffic(true)
+	if past == nil || len(d.onDemandReplicas)+len(d.minimumReplicas) >= MaxOptional {
+		return false
+	}
+	var best []perigee.Optional
+	before, most := past.totalLatency(d.replicas, d.rtts), 0.0
+	try := func(list []perigee.Optional, minGain float64) {
+		sites := replicaLocations(d.draftWithOnDemandReplicas(list))
+		if len(sites) > len(d.replicas) && !d.isSmall() {
+			return
+		}
+		surplus := before - past.totalLatency(sites, d.rtts) - minGain
+		if surplus > most && d.traffic.totalLatency(sites, d.rtts)-d.totalLatency < minLatencyGainToKeepMoved {
+			best, most = list, surplus
+		}
+	}
+	for _, s := range d.bestNodePerRegion {
+		if before-past.totalLatency(append(slices.Clip(d.replicas), s), d.rtts) <= minPastGainToAdd || !d.hasRoom(s.id, memoryPerRevisionToAdd) {
+			continue
+		}
+		one := perigee.Optional{Node: s.id}
+		try(append(d.replicaList(), one), minPastGainToAdd)
+		for _, o := range d.minimumReplicas {
+			try(append(d.replicaList(), o, one), minPastGainToAdd)
+		}
+		try(append(append(d.replicaList(), d.minimumReplicas...), one), minPastGainToAdd)
+		for i, r := range d.onDemandReplicas {
+			if d.now.Sub(r.addedAt) >= minReplicaAge {
+				try(slices.Replace(d.replicaList(), i, i+1, one), minPastGainToAdd+minPastGainShareToMove*before)
+			}
+		}
+	}
+	for i, o := range best {
+		if i == len(d.onDemandReplicas) {
+			d.onDemandReplicas = append(d.onDemandReplicas, onDemandReplica{})
+		}
+		if d.onDemandReplicas[i].Node != o.Node {
+			d.onDemandReplicas[i] = onDemandReplica{Optional: o, addedAt: d.now}
+		}
+	}
+	return best != nil && d.recordMove()
+}
+
+// servesPastDemand reports whether the i-th on-demand replica is cheap, and useful to the past requests.
+func (d *scalingRound) servesPastDemand(i int) bool {
+	past := d.pastTraffic(false)
+	if past == nil || !d.hasRoom(d.onDemandReplicas[i].Node, memoryPerRevisionToKeep) {
+		return false
+	}
+	without := replicaLocations(d.draftWithOnDemandReplicas(slices.Delete(d.replicaList(), i, i+1)))
+	if len(without) < len(d.replicas) && !d.isSmall() {
+		return false
+	}
+	return past.totalLatency(without, d.rtts)-past.totalLatency(d.replicas, d.rtts) >= minPastGainToKeep
+}
+
+func (d *scalingRound) isSmall() bool { return d.fn.Live.Size > 0 && d.fn.Live.Size <= maxSmallBundle }
+
+// hasRoom reports whether a node has disk space, and the given memory for each of its loaded revisions and one more.
+func (d *scalingRound) hasRoom(id perigee.NodeID, perRevision perigee.Bytes) bool {
+	n, needed := d.view.Observed.Nodes[id], perRevision
+	for _, warmth := range n.Revisions {
+		if warmth == perigee.Warm {
+			needed += perRevision
+		}
+	}
+	return !n.Full && needed <= n.Memory
+}
