@@ -18,6 +18,12 @@ func (meta *requestMeta) contextForGuest(ctx context.Context, fn *perigee.Functi
 	return clientregion.With(ctx, meta.clientRegion)
 }
 
+// isCallFree reports whether the rules of called functions are known not to matter for the request. During a rollout, it
+// may reach either revision.
+func (v *requestState) isCallFree() bool {
+	return v.proxy.cfg.CallFree != nil && v.rollout == nil && v.proxy.cfg.CallFree(v.fn, v.clientRequest)
+}
+
 // ambiguousClientError refuses a call for which it is unknown which callers rules apply.
 func ambiguousClientError(function string) *errorResponse {
 	return &errorResponse{

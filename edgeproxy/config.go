@@ -59,6 +59,9 @@ type Config struct {
 	// ClassCost is like RouteCost, but also gets the request's class. If it is set, RouteCost is not used.
 	ClassCost func(fn *perigee.Function, method, path string, class placement.RouteClass) *placement.RouteCost
 
+	// CallFree supplies placement.Demand.CallFree for a request. It may be nil, and must not block.
+	CallFree func(fn *perigee.Function, r *http.Request) bool
+
 	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
 	// not block, and may be nil.
 	CountSplit func(s *placement.Split, toCandidate, failed bool)

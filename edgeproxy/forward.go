@@ -33,7 +33,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		now := time.Now()
 		random := rand.Float64()
 		candidates := v.candidateStorage[:0]
-		if demand.Tried == nil {
+		if demand.Tried == nil && !demand.CallFree {
 			candidates = v.candidateStorage[:v.pickCachedCandidates(now, random, v.candidateStorage[:])]
 		}
 		if len(candidates) == 0 {
@@ -100,7 +100,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 
 // placementInput returns the input for placement.Route.
 func (v *requestState) placementInput() placement.Demand {
-	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.meta.clientRegion, Steer: v.regionSteering, Rollout: v.rollout, Tried: v.nodesWithRejectedRevision()}
+	return placement.Demand{Function: v.fn, Entry: v.proxy.cfg.Self, Caller: v.meta.clientRegion, Steer: v.regionSteering, Rollout: v.rollout, Tried: v.nodesWithRejectedRevision(), CallFree: v.isCallFree()}
 }
 
 // rootCause returns the underlying cause of a failed attempt. Client errors and timeouts take precedence over the

@@ -34,7 +34,7 @@ func (p *Profile) Anchors(fn *perigee.Function, v *perigee.View) (anchors []map[
 		}
 		anchors[i] = map[perigee.Region]perigee.Region{}
 		for from := range r.Rates {
-			outranked, best := outrankedNodes(fn, from, v), time.Duration(-1)
+			outranked, best := outrankedNodes(fn, from, false, v), time.Duration(-1)
 			for _, n := range nodes {
 				if d := m.rtts.between(from, n.Region) + cost.On(n.ID); !outranked[n.ID] && (best < 0 || d < best) {
 					anchors[i][from], best = n.Region, d

@@ -18,7 +18,8 @@ type calleeRules []calleeRule
 
 type calleeRule struct {
 	hardRules
-	owner string // the function that has the rule
+	owner  string // the function that has the rule
+	callee string // the function whose calls it restricts, which may only share a host with owner
 }
 
 // calleeRulesOf returns the rules that restrict the calls of fn's live revision. Either argument may be nil.
@@ -26,9 +27,9 @@ func calleeRulesOf(fn *perigee.Function, d *perigee.Desired) (rules calleeRules)
 	if d == nil || fn == nil || fn.Live == nil {
 		return nil
 	}
-	addResidency := func(of *perigee.Function) {
+	addResidency := func(of *perigee.Function, callee string) {
 		if of != nil && len(of.Policy().Residency) > 0 {
-			rules = append(rules, calleeRule{compileHardRules(&perigee.Policy{Residency: of.Policy().Residency}, d.Regions, nil), of.Name})
+			rules = append(rules, calleeRule{compileHardRules(&perigee.Policy{Residency: of.Policy().Residency}, d.Regions, nil), of.Name, callee})
 		}
 	}
 	for _, name := range callgraph.Requested(&fn.Live.Manifest) {
@@ -36,11 +37,11 @@ func calleeRulesOf(fn *perigee.Function, d *perigee.Desired) (rules calleeRules)
 		if callee == nil || !callee.Live.Manifest.AllowsCaller(fn.Name) {
 			continue
 		}
-		addResidency(callee)
+		addResidency(callee, name)
 		if routes := callee.Routes(d.Domain); len(routes) > 0 { // the call is a request to this host; see Terminates
 			for neighbour := range d.At(routes[0].Host) {
 				if neighbour.Name != name {
-					addResidency(d.Functions[neighbour.Name])
+					addResidency(d.Functions[neighbour.Name], name)
 				}
 			}
 		}
@@ -48,11 +49,25 @@ func calleeRulesOf(fn *perigee.Function, d *perigee.Desired) (rules calleeRules)
 	for _, name := range callgraph.StateOwners(&fn.Live.Manifest) {
 		if owner := d.Functions[name]; owner != nil {
 			if r := compileHardRules(owner.Policy(), d.Regions, nil); !r.isEmpty() {
-				rules = append(rules, calleeRule{r, name})
+				rules = append(rules, calleeRule{r, name, name})
 			}
 		}
 	}
 	return rules
+}
+
+// RestrictingCallees returns the functions that a request must not call if it is to run wherever fn may. It returns nil if
+// fn binds an object class of one of them, because calls to objects are not traced.
+func RestrictingCallees(fn *perigee.Function, d *perigee.Desired) (names []string) {
+	for _, rule := range calleeRulesOf(fn, d) {
+		names = append(names, rule.callee)
+	}
+	for _, class := range fn.Live.Manifest.Objects {
+		if slices.Contains(names, class.Function) {
+			return nil
+		}
+	}
+	return names
 }
 
 // refusalSet has one byte for each of the calleeRules, which is 1 if the rule refuses a node's calls.
@@ -162,7 +177,10 @@ func ConflictsWithCallees(fn *perigee.Function, v *perigee.View) bool {
 // callers rule. It disregards load and d.Tried, so that no retry, probe or hedge goes to such a node. d.Caller is not
 // defaulted, and an empty entry region stands for requests from anywhere.
 func avoidedForRequest(d Demand, entry perigee.Region, v *perigee.View) map[perigee.NodeID]string {
-	rules := calleeRulesOf(d.Function, v.Desired)
+	var rules calleeRules
+	if !d.CallFree {
+		rules = calleeRulesOf(d.Function, v.Desired)
+	}
 	if d.Rollout != nil {
 		rules = append(rules, calleeRulesOf(d.Rollout.fallbackFunction, v.Desired)...)
 	}
@@ -288,4 +306,9 @@ func (d *planDraft) placeReplicasForCallees(groups []map[perigee.NodeID]bool) {
 			h.warm = true
 		}
 	}
+}
+
+// displacesReplicaForCallees reports whether a replica on s would use up max before any replica can make the calls.
+func (d *planDraft) displacesReplicaForCallees(s *eligibleNode) bool {
+	return s.avoided && !s.selected && len(d.replicas)+1 == d.policy.Max && !slices.ContainsFunc(d.replicas, func(h *replica) bool { return !h.avoided })
 }

@@ -40,6 +40,7 @@ func TestRouteAvoidsNodesThatCalleesRefuse(t *testing.T) {
 		want      string
 	}{
 		{name: "a resident callee", fra: "warm", callees: residingIn("eu"), want: "fra-1"},
+		{name: "a page without the call", fra: "warm", callees: residingIn("eu"), demand: Demand{CallFree: true}, want: "wdc-1 fra-1 syd-1"},
 		{name: "a download is better than a refusal", callees: residingIn("eu"), want: "fra-1"},
 		{name: "no retry elsewhere", fra: "warm", callees: residingIn("eu"), demand: Demand{Tried: map[perigee.NodeID]bool{"fra-1": true}}},
 		{name: "the callee's region is down", fra: "dead", callees: residingIn("eu"), want: "wdc-1 syd-1"},
@@ -89,6 +90,21 @@ func TestPlanFollowsCalleesOnceAllNodesAreUpgraded(t *testing.T) {
 	check("a node runs an earlier release", &perigee.View{Desired: resident.Desired, Observed: &perigee.Observed{Nodes: nodes}}, "syd-1", "syd-2")
 	check("it is upgraded", resident, "ams-1", "fra-1")
 	check("the residency is removed", v, "syd-1", "syd-2")
+}
+
+func TestOnlyCallFreePagesGetReplicasOutsideTheResidencyOfACallee(t *testing.T) {
+	for share, maxReplicas := range map[float64]int{0: 0, 0.9: 0, 0.95: 2, 1: 1} {
+		v, fn := shopCluster(t, perigee.Policy{Max: maxReplicas})
+		maps.Copy(v.Observed.Nodes, cluster(t, "ams-1").Observed.Nodes)
+		v = withCallees(v, fn, residingIn("eu")...)
+		fleet := NewFleet(v).WithProfiles(func(string) *Profile { return (&Profile{CallFreeShare: share}).Anonymous() })
+		coordinator := fleet.planner.scalingCoordinator(hashName(fn.Name))
+		coordinator.Optional = NewScaler(coordinator.ID).Step(v, fleet, noon)
+		got := NewFleet(v).Plan(fn).Holders
+		if slices.Contains(got, "syd-1") != (share > 0 && maxReplicas != 1) || !slices.Contains(got, "fra-1") && !slices.Contains(got, "ams-1") {
+			t.Errorf("share %v: replicas %v", share, got)
+		}
+	}
 }
 
 func TestCallDistancesApplyTheCallersRulesOfTheClients(t *testing.T) {

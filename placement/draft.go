@@ -39,7 +39,7 @@ type eligibleNode struct {
 	preferListIndex         int32 // index of the first matching prefer entry, or len(prefer) if none matches
 	nearTargetLatencyBucket int8  // latency to the near target on a log2 scale; 0 if under 1 ms or there is no target
 	selected                bool
-	avoided                 bool // gets no requests, because a called function would refuse its calls
+	avoided                 bool // gets only call-free requests, because a called function would refuse its calls
 }
 
 // replica is an eligible node that was selected for the plan.
@@ -168,7 +168,7 @@ func (d *planDraft) placeOnDemandReplicas(list []perigee.Optional) {
 	for _, o := range list {
 		at, found := slices.BinarySearchFunc(d.nodes, o.Node, func(s eligibleNode, id perigee.NodeID) int { return cmp.Compare(s.ID, id) })
 		switch {
-		case !found || d.nodes[at].avoided:
+		case !found || d.displacesReplicaForCallees(&d.nodes[at]):
 			d.skippedOnDemandReplica = true
 		case d.nodes[at].selected:
 			for _, h := range d.replicas {

@@ -16,6 +16,7 @@ type flow struct {
 
 	// outranked holds the nodes that the router would pass over for the flow, because of a callers rule, a callee or prefer.
 	outranked map[perigee.NodeID]bool
+	callFree  bool // see Demand.CallFree
 }
 
 // latencyOn returns the network time of one of the flow's requests on a replica.
@@ -57,13 +58,14 @@ func (c *Calls) allFlows() []flow {
 // which also count the requests that run on nodes of earlier releases.
 func (c *Calls) divideByRoute(fn *perigee.Function, v *perigee.View) {
 	c.flows = nil
+	defer c.separateCallFree(fn, v)
 	costs := c.profile.Costs(fn, v)
 	if costs == nil {
 		return
 	}
 	var flows []flow
 	for _, whole := range c.allFlows() {
-		rest, outranked := whole, outrankedNodes(fn, whole.from, v)
+		rest, outranked := whole, outrankedNodes(fn, whole.from, false, v)
 		for i, share := range c.profile.sharesIn(whole.from) {
 			if costs[i].FollowsData() && share > 0 {
 				flows = append(flows, flow{from: whole.from, rate: share * whole.rate, cost: &costs[i], outranked: outranked})
@@ -73,6 +75,26 @@ func (c *Calls) divideByRoute(fn *perigee.Function, v *perigee.View) {
 		if rest.rate > 0 {
 			flows = append(flows, rest)
 		}
+	}
+	c.flows = flows
+}
+
+func (c *Calls) hasCallFreeRequests() bool { return c.profile != nil && c.profile.CallFreeShare > 0 }
+
+// separateCallFree splits off the part of each flow that the rules of called functions do not restrict.
+func (c *Calls) separateCallFree(fn *perigee.Function, v *perigee.View) {
+	if !c.hasCallFreeRequests() {
+		return
+	}
+	var flows []flow
+	for _, rest := range c.allFlows() {
+		free := rest
+		free.rate, free.callFree = rest.rate*min(1, c.profile.CallFreeShare), true
+		if free.outranked != nil {
+			free.outranked = outrankedNodes(fn, free.from, true, v)
+		}
+		rest.rate -= free.rate
+		flows = append(flows, rest, free)
 	}
 	c.flows = flows
 }
@@ -99,8 +121,8 @@ func (p *Profile) sharesIn(region perigee.Region) []float64 {
 }
 
 // outrankedNodes returns the nodes that get no requests from a region while the others have capacity.
-func outrankedNodes(fn *perigee.Function, from perigee.Region, v *perigee.View) map[perigee.NodeID]bool {
-	p, avoided := fn.Policy(), avoidedForRequest(Demand{Function: fn, Caller: from}, from, v)
+func outrankedNodes(fn *perigee.Function, from perigee.Region, callFree bool, v *perigee.View) map[perigee.NodeID]bool {
+	p, avoided := fn.Policy(), avoidedForRequest(Demand{Function: fn, Caller: from, CallFree: callFree}, from, v)
 	if len(p.Prefer)+len(p.Callers)+len(avoided) == 0 {
 		return nil
 	}

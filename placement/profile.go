@@ -19,6 +19,11 @@ type Profile struct {
 	Distances map[string]map[perigee.NodeID]time.Duration `json:"distances,omitempty"`
 	// Primary is the node to which the distances of OwnState were measured.
 	Primary perigee.NodeID `json:"primary,omitempty"`
+
+	// CallFreePages has the sorted hashes of the pages that are known to call none of the RestrictingCallees.
+	CallFreePages []uint64 `json:"call_free_pages,omitempty"`
+	// CallFreeShare is their share of the requests, from 0 to 1.
+	CallFreeShare float64 `json:"call_free_share,omitempty"`
 }
 
 // RouteProfile describes the requests with one method and path pattern. If they differ by class, the route has one
@@ -164,6 +169,7 @@ func (p *Profile) Anonymous() *Profile {
 		return nil
 	}
 	out := &Profile{Routes: []RouteProfile{}, Distances: map[string]map[perigee.NodeID]time.Duration{}, Primary: p.Primary}
+	out.CallFreeShare = p.CallFreeShare
 	names := map[string]string{OwnState: OwnState}
 	for i, r := range p.Routes {
 		hidden := RouteProfile{Name: "route " + strconv.Itoa(i+1), Rates: r.Rates}

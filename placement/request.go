@@ -36,7 +36,7 @@ func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeReques
 		caller = r.entryRegion
 	}
 	r.rules.addCallerRules(caller)
-	r.avoided = avoidedForRequest(Demand{Function: d.Function, Entry: d.Entry, Caller: caller, Steer: d.Steer, Rollout: d.Rollout}, r.entryRegion, v)
+	r.avoided = avoidedForRequest(Demand{Function: d.Function, Entry: d.Entry, Caller: caller, Steer: d.Steer, Rollout: d.Rollout, CallFree: d.CallFree}, r.entryRegion, v)
 	if d.Steer.Mode != SteerNone {
 		r.steeredLocation = perigee.Term{Place: d.Steer.Place}
 	}

@@ -14,6 +14,7 @@ type Demand struct {
 	Steer    Steer
 	Rollout  *Rollout                // which nodes run the live revision; nil means all
 	Tried    map[perigee.NodeID]bool // nodes to skip because they refused this request or did not respond
+	CallFree bool                    // the request is known to call none of the RestrictingCallees
 }
 
 // Steer is a client's request to run in a particular location. The caller must check that the manifest permits

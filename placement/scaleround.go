@@ -114,16 +114,16 @@ func (d *scalingRound) recomputePlan() {
 	best := map[int32]*eligibleNode{}
 	for i := range dr.nodes {
 		s := &dr.nodes[i]
-		if s.avoided || s.selected && !filler[s] {
+		if s.avoided && !d.traffic.hasCallFreeRequests() || s.selected && !filler[s] {
 			continue
 		}
-		if b := best[s.region]; b == nil || d.prefersNode(dr, s, b) {
+		if b := best[s.region]; b == nil || b.avoided && !s.avoided || b.avoided == s.avoided && d.prefersNode(dr, s, b) {
 			best[s.region] = s
 		}
 	}
 	d.bestNodePerRegion = d.bestNodePerRegion[:0]
 	for _, s := range best {
-		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{id: s.ID, region: s.Region, nearTargetRTT: dr.nearTarget.rttFrom(s.Peer)})
+		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{id: s.ID, region: s.Region, nearTargetRTT: dr.nearTarget.rttFrom(s.Peer), avoided: s.avoided})
 	}
 	slices.SortFunc(d.bestNodePerRegion, func(a, b replicaLocation) int { return cmp.Compare(a.region, b.region) })
 }

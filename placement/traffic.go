@@ -124,7 +124,7 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 			nearest[i] += from[i].cost.worst
 		}
 		for k := range sites {
-			if sites[k].avoided {
+			if sites[k].avoided && !from[i].callFree {
 				continue
 			}
 			rtt := from[i].latencyOn(&sites[k], w)

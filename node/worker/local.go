@@ -89,7 +89,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if other != nil {
 		m.replaceNotFound = other.find
 	}
-	ctx, trace := l.replicator.traceRoundTrips(ctx, fn)
+	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r)
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.Meter(func() runtime.Usage {
@@ -99,7 +99,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
 		m.finishMetering(m.readUsage(), nil)
 		l.countResponse(h, false)
-		l.replicator.recordRoundTrips(fn, r, trace, m.status, nil)
+		l.replicator.recordRoundTrips(fn, rev, r, trace, m.status, nil)
 		return res, nil
 	}
 	if isSingle(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
@@ -121,7 +121,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	m.finishMetering(used, err)
 	h.recordDuration(began, m.status, err)
-	l.replicator.recordRoundTrips(fn, r, trace, m.status, err)
+	l.replicator.recordRoundTrips(fn, rev, r, trace, m.status, err)
 	guest := (*runtime.GuestError)(nil)
 	if errors.As(err, &guest) {
 		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)

@@ -15,26 +15,38 @@ import (
 )
 
 // traceRoundTrips starts to count the round trips of a request. The trace is nil if they are not measured.
-func (r *Replicator) traceRoundTrips(ctx context.Context, fn *perigee.Function) (context.Context, *roundtrip.Trace) {
-	if r.routes == nil || !affinity.Measures(fn) {
+func (r *Replicator) traceRoundTrips(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, req *http.Request) (context.Context, *roundtrip.Trace) {
+	if r.routes == nil || !affinity.HasProfile(fn) {
 		return ctx, nil
 	}
-	trace := &roundtrip.Trace{}
+	var onCallee func(string)
+	if affinity.LogsCalls(fn) {
+		page := routestats.PageOf(rev, req)
+		onCallee = func(name string) { r.routes.RecordCalls(fn.Name, page, routestats.PageCalls{Callees: []string{name}}) }
+	}
+	trace := roundtrip.NewTrace(onCallee)
 	return roundtrip.With(ctx, trace), trace
 }
 
 // recordRoundTrips reports a request's trace, however the request ended.
-func (r *Replicator) recordRoundTrips(fn *perigee.Function, req *http.Request, trace *roundtrip.Trace, status int, err error) {
+func (r *Replicator) recordRoundTrips(fn *perigee.Function, rev perigee.RevisionID, req *http.Request, trace *roundtrip.Trace, status int, err error) {
 	if trace == nil {
 		return
 	}
 	steps, handshakes := trace.Finish()
+	partial := err != nil || status >= http.StatusBadRequest || req.Context().Err() != nil
+	if !partial && affinity.LogsCalls(fn) {
+		r.routes.RecordCalls(fn.Name, routestats.PageOf(rev, req), routestats.PageCalls{Requests: 1})
+	}
+	if !affinity.Measures(fn) {
+		return
+	}
 	r.routes.Record(fn.Name, routestats.Request{
 		Method:  req.Method,
 		Path:    req.URL.Path,
 		Class:   routestats.ClassOf(req, perigee.Region(req.Header.Get(edgeproxy.HeaderEntryRegion))),
 		Steps:   steps,
-		Partial: err != nil || status >= http.StatusBadRequest || req.Context().Err() != nil,
+		Partial: partial,
 	}, handshakes)
 }
 

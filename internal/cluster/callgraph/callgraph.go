@@ -16,6 +16,17 @@ func MakesCalls(m *perigee.Manifest) bool {
 	return len(m.Objects) > 0 || isFunction(m.Next) || slices.ContainsFunc(m.Outbound, isFunction)
 }
 
+// UsesOthers reports whether a revision can send requests to a function or query another function's database. It is cheap
+// enough for every request.
+func UsesOthers(m *perigee.Manifest) bool {
+	for _, d := range m.SQL {
+		if d.Function != "" {
+			return true
+		}
+	}
+	return isFunction(m.Next) || slices.ContainsFunc(m.Outbound, isFunction)
+}
+
 func isFunction(origin string) bool { return strings.HasPrefix(origin, functionPrefix) }
 
 // Requested returns the functions to which a revision may send requests. Service bindings are among them.

@@ -30,7 +30,12 @@ type Trace struct {
 	steps        []destinationSet
 	connects     map[string]time.Duration
 	finished     bool
+	onCallee     func(name string)
 }
+
+// NewTrace returns a Trace that reports each called function as the call begins, even after Finish. onCallee must not use
+// the Trace.
+func NewTrace(onCallee func(name string)) *Trace { return &Trace{onCallee: onCallee} }
 
 // Host returns the name of the destination at "host:port". The names have the syntax of placement.near.
 func Host(address string) string { return "host:" + address }
@@ -72,6 +77,9 @@ func (t *Trace) Begin(destination string) Call {
 	defer t.mu.Unlock()
 	i := slices.Index(t.destinations, destination)
 	if i < 0 {
+		if name, ok := strings.CutPrefix(destination, Function("")); ok && t.onCallee != nil {
+			t.onCallee(name)
+		}
 		if i = len(t.destinations); i == maxDestinations {
 			return Call{}
 		}

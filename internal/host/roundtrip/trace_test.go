@@ -70,3 +70,14 @@ func TestPooledConnectionCountsForCurrentRequest(t *testing.T) {
 	}
 	expectSteps(t, second, map[string]int{"db": 3})
 }
+
+func TestBackgroundCallsToFunctionsAreReported(t *testing.T) {
+	got := ""
+	trace := NewTrace(func(name string) { got += name })
+	trace.Begin(Host("db:5432"))
+	trace.Finish()
+	trace.Begin(Function("audit"))
+	if got != "audit" {
+		t.Errorf("reported %q", got)
+	}
+}

@@ -30,6 +30,7 @@ type collector struct {
 
 	mu         sync.Mutex // guards the fields below
 	learner    routestats.Learner
+	calls      routestats.CallLog
 	revision   perigee.RevisionID
 	hosts      map[string]map[perigee.NodeID]*distance // by destination
 	primary    perigee.NodeID
@@ -63,7 +64,9 @@ func (c *collector) receive(v *perigee.View, fn *perigee.Function, from perigee.
 	if c.revision != fn.Live.ID { // the routes stay where they are until the new code behaves differently
 		c.revision = fn.Live.ID
 		c.learner.Reconsider()
+		c.calls = nil
 	}
+	c.calls.Merge(r.Calls)
 	if len(r.Samples) > 0 {
 		c.sampledAt = now
 		c.learner.Add(r.Samples, now)
@@ -124,6 +127,7 @@ func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(s
 	if len(c.hosts) >= maxHosts {
 		maps.DeleteFunc(c.hosts, func(to string, _ map[perigee.NodeID]*distance) bool { return !slices.Contains(used, to) })
 	}
+	p.CallFreePages, p.CallFreeShare = c.calls.FreeOf(placement.RestrictingCallees(fn, v.Desired))
 	p.Settle(c.profile)
 	c.profile, c.builtAt = p, now
 }

@@ -30,6 +30,7 @@ const maxFunctionsPerExchange = 16
 
 // report is what a node has measured since its last one.
 type report struct {
+	Calls      routestats.CallLog       `json:"calls,omitempty"`
 	Samples    []routestats.Sample      `json:"samples,omitempty"`
 	Handshakes map[string]time.Duration `json:"handshakes,omitempty"` // the fastest with each destination
 	Primary    perigee.NodeID           `json:"primary,omitempty"`    // set if PrimaryRTT is known
@@ -176,6 +177,7 @@ func (s *Service) takeReport(v *perigee.View, f *function) report {
 	if f.handOver {
 		r.Earlier = f.current.Load().profile
 	}
+	r.Calls, f.calls = f.calls, nil
 	f.handshakes, f.handOver = nil, false
 	f.mu.Unlock()
 	if primary := primaryOf(v, f.name); primary != "" {
@@ -225,7 +227,7 @@ func (s *Service) answerReports(from perigee.NodeID, reports map[string]report) 
 		}
 		s.mu.Unlock()
 		if !mayMeasure(v, fn, from) {
-			r.Samples, r.Handshakes = nil, nil
+			r.Samples, r.Handshakes, r.Calls = nil, nil, nil
 		}
 		if !inResidency(v, fn, from) {
 			r.Earlier = nil

@@ -204,7 +204,7 @@ func (c *collector) noteProbe(id perigee.NodeID, hosts []string, found map[strin
 func (s *Service) probe(ctx context.Context, from perigee.NodeID, ask probeRequest) map[string]time.Duration {
 	v, found := s.cfg.View(), map[string]time.Duration{}
 	fn := v.Desired.Functions[ask.Function]
-	if !mayMeasure(v, fn, s.cfg.Self) || !mayMeasure(v, fn, from) {
+	if !mayMeasure(v, fn, s.cfg.Self) || !mayMeasure(v, fn, from) || !Measures(fn) {
 		return found
 	}
 	var (

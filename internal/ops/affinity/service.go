@@ -79,6 +79,7 @@ type function struct {
 
 	mu         sync.Mutex // guards the fields below
 	batch      routestats.Batch
+	calls      routestats.CallLog
 	handshakes map[string]time.Duration
 	revision   perigee.RevisionID
 	exchanging bool
@@ -176,7 +177,7 @@ func (s *Service) Anchor(fn *perigee.Function, method, path string, class placem
 // Profile returns the latest profile of a function that this node has, or nil. It does not block. Later calls return
 // newer ones.
 func (s *Service) Profile(name string) *placement.Profile {
-	if fn := s.cfg.View().Desired.Functions[name]; fn == nil || !Measures(fn) {
+	if fn := s.cfg.View().Desired.Functions[name]; fn == nil || !HasProfile(fn) {
 		return nil
 	}
 	return s.use(name).current.Load().profile
@@ -233,7 +234,7 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 			f.usedAt = now
 		}
 		fn, t, dormant := v.Desired.Functions[f.name], f.current.Load(), now.Sub(f.usedAt) > dormantAfter
-		if fn == nil || !Measures(fn) || dormant && !t.hasTrips || now.Sub(f.usedAt) > forgetAfter {
+		if fn == nil || !HasProfile(fn) || dormant && !t.hasTrips || now.Sub(f.usedAt) > forgetAfter {
 			s.functions.Delete(f.name)
 			return true
 		}
@@ -290,7 +291,7 @@ func (s *Service) activeCollectors(v *perigee.View, now time.Time) map[string]*c
 // to run the function.
 func mayMeasure(v *perigee.View, fn *perigee.Function, id perigee.NodeID) bool {
 	n := v.Observed.Nodes[id]
-	if fn == nil || n == nil || v.Desired.Revoked[id] || !Measures(fn) {
+	if fn == nil || n == nil || v.Desired.Revoked[id] || !HasProfile(fn) {
 		return false
 	}
 	_, ok := placement.Allowed(fn.Policy(), n.NodeClaims, v.Desired.Regions)
