@@ -14,7 +14,7 @@ const (
 
 // connectionStatePattern matches SQL whose effect lasts beyond its call. If a program's text has none, its events share one
 // connection. A transaction there is still safe, because the host then runs one event at a time (package sqldb).
-var connectionStatePattern = regexp.MustCompile(`(?im)(^|[;'"\x60]|\\n)\s*(begin|savepoint|pragma\s+\w+)\b|\b(last_insert_rowid|(total_)?changes)\(\)|\bcreate\s+temp`)
+var connectionStatePattern = regexp.MustCompile(`(?im)(^|[;'"\x60]|\\[nt]|\*/)\s*(begin|savepoint|pragma\s+\w+)\b|\b(last_insert_rowid|(total_)?changes)\(\)|\bcreate\s+temp`)
 
 func (p *Program) hasModule(module string) bool {
 	return p.moduleSizes[embeddedNamespace+":"+module] > 0

@@ -15,6 +15,7 @@ func TestOnlyProgramsThatCouldShareATransactionTrackEvents(t *testing.T) {
 		{"begin", Options{}, false},
 		{"begin", Options{Shared: true}, true},
 		{"SELECT 1; SAVEPOINT a", Options{Single: true}, true},
+		{"/* checkout */ BEGIN", Options{Single: true}, true},
 		{"SELECT last_insert_rowid()", Options{Single: true}, true},
 		{"SELECT begins FROM shows", Options{Single: true}, false},
 	} {
@@ -23,7 +24,7 @@ func TestOnlyProgramsThatCouldShareATransactionTrackEvents(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if p.hasModule(eventTrackingModule) != c.tracks || feature.EventConnections.InLevel(p.FeatureLevel) != c.options.Single {
+		if p.hasModule(eventTrackingModule) != c.tracks || feature.EventConnections.InLevel(p.FeatureLevel) != (c.tracks && c.options.Single) {
 			t.Errorf("%+v: tracking %t, level %d", c, p.hasModule(eventTrackingModule), p.FeatureLevel)
 		}
 	}

@@ -100,7 +100,8 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if program.hasModule(argon2Module) {
 		program.FeatureLevel = uint32(feature.Argon2)
 	}
-	if program.hasModule(d1Module) && program.hasModule(residentModule) {
+	// Earlier nodes fail every query once an instance has named 256 connections, and cannot close one.
+	if program.hasModule(eventTrackingModule) && program.hasModule(residentModule) {
 		program.FeatureLevel = uint32(feature.EventConnections)
 	}
 	if p.mainFile != "" {

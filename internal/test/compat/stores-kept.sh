@@ -30,7 +30,8 @@ during_writes() {
 	touch stop; wait "$writer"
 }
 
-deploy_all() { local function; for function in "${FUNCTIONS[@]}"; do retry cli "$1" deploy "$function" --rollout all --timeout 9m; done; }
+deploy() { retry cli "$1" deploy "$2" --rollout all --timeout 9m; } # NODE DIRECTORY
+deploy_all() { local function; for function in "${FUNCTIONS[@]}"; do deploy "$1" "$function"; done; }
 dump_at() { cli "$1" sql export "$2" main - --dump --at "$3"; }
 has_rung_since() { local rings; rings=$(call "$1" shop '/rings?key=clock') && [ "$rings" -gt "$2" ]; }
 
@@ -106,11 +107,16 @@ check_commands "$old" fra; check_commands "$NEW" lon
 step "ams, the primary, is killed during writes and starts with the new binary"
 during_writes ams upgrade_after KILL ams
 check_on ams two-new-primary
-step "the unchanged projects can be deployed while lon is old"
-deploy_all ams; check_on lon two-old-primary
+step "while lon is old, only a Worker that has both objects and D1 transactions cannot be deployed"
+if cli ams deploy shop --rollout all --timeout 9m > out 2>&1; then fail "shop was deployed, but lon cannot keep its transactions apart"; fi
+grep -q 'lon-1.*upgrade there first' out || fail "the refusal does not name lon-1: $(tail -3 out)"
+cp -r shop plain-shop; grep -Ev "exec\('(BEGIN|COMMIT)'\)" shop/index.js > plain-shop/index.js
+deploy ams plain-shop; deploy ams ledger; check_on lon two-old-primary
 step "lon, the primary, is stopped during writes and starts with the new binary"
 during_writes lon upgrade_after TERM lon
 check_on lon new; check_undo lon "$BOOKMARK"
+step "the refused project can now be deployed unchanged"
+deploy ams shop; everywhere must_write upgraded; everywhere expect "" lost
 
 step "the new binary restores the old backup on three nodes, with its bundles, history and alarms"
 end_all; PIDS=()
