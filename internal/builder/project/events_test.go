@@ -46,6 +46,7 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 	always := checks{eventSession.rollbackKeepsOtherWrites, eventSession.abandonedTransactionEnds}
 	attributed := append(checks{eventSession.readsStayOutside, eventSession.transactionsTakeTurns, eventSession.outboundLimitGrows}, always...)
 	script := append(checks{eventSession.messagesStayApart, eventSession.backgroundWorkKeepsItsTransaction, eventSession.leftOverWorkStaysApart}, attributed...)
+	script = append(script, eventSession.timeoutJoinsOnlyItsTransaction)
 	for _, c := range []struct {
 		name, dir, isolation string
 		paths                map[string]checks
@@ -227,6 +228,14 @@ func (s eventSession) backgroundWorkKeepsItsTransaction() {
 	time.Sleep(1200 * time.Millisecond) // longer than an abandoned transaction lasts
 	proceed()
 	poll.Until(s.t, "the commit", func() bool { return <-s.start(listRows) == "[paid]" })
+}
+
+func (s eventSession) timeoutJoinsOnlyItsTransaction() {
+	s.do("BEGIN|timeout|INSERT INTO t VALUES ('declined')|resume|ROLLBACK", "ok")
+	first := s.start("timeout|" + paid + "|" + declined + "|resume")
+	s.awaitWait()()
+	s.finishWrite(first, paid)
+	s.do(listRows, "[paid]")
 }
 
 func (s eventSession) leftOverWorkStaysApart() {

@@ -85,7 +85,7 @@ export class Connection {
 
     // A read does not wait for the writes of other events that a transaction holds up.
     const overtakes = isRead && own.calls === 0 && this.#holder?.hasLock() === true;
-    if (!isRead && statements.some((s) => mayBegin.test(s.sql))) own.queue ??= new Queue();
+    if (!isRead && statements.some((s) => mayBegin.test(s.sql))) own.expectTransaction();
     if (!own.queue) return own.count(this.#queue.add(isRead, post, overtakes));
     return own.count(own.queue.add(isRead, () => (own.inTransaction ? post() : this.#queue.add(isRead, post, overtakes))));
   }
@@ -117,6 +117,11 @@ class EventConnection {
     });
   }
 
+  expectTransaction(): void {
+    this.queue ??= new Queue();
+    if (instance.resident) this.event.noteTransaction(this);
+  }
+
   hasLock(): boolean {
     return this.inTransaction && !this.closed;
   }
@@ -143,6 +148,7 @@ class EventConnection {
       return await call;
     } finally {
       this.calls--;
+      if (this.calls === 0 && !this.inTransaction) this.event.transactions?.delete(this);
       this.closeWhenIdle();
     }
   }
