@@ -45,6 +45,9 @@ const (
 	admissionsPerOldestPick = 16
 
 	maxWaitersPerSlot = 64 // maximum queued requests per slot
+	// minQueueCapacity is about as many new instances as a small node starts within Burst. Such a node has only a few
+	// slots, and fewest when it is busy.
+	minQueueCapacity = 4096
 )
 
 // Limiter holds a node's concurrency limit and queues. Create one with New.
@@ -110,7 +113,7 @@ func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 			return nil
 		}
 	}
-	if l.queuedRequests >= maxWaitersPerSlot*l.Limit() {
+	if l.queuedRequests >= l.queueCapacity() {
 		l.shedOldest()
 	}
 	w := &Waiter{flow: f, Patience: Patience, queuedAt: now, noFailover: alone}
@@ -125,6 +128,8 @@ func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	l.queuedRequests++
 	return w
 }
+
+func (l *Limiter) queueCapacity() int { return max(minQueueCapacity, maxWaitersPerSlot*l.Limit()) }
 
 // GiveUp removes a waiter from its queue and reports whether it was still queued.
 func (l *Limiter) GiveUp(w *Waiter) bool {

@@ -211,11 +211,11 @@ func TestFunctionWithLongestQueueLosesRequestsWhenTooManyWait(t *testing.T) {
 	first := enter(l, greedy, at(0))
 	second := enter(l, greedy, at(0))
 	mine := enter(l, modest, at(0))
-	for l.Waiting() < maxWaitersPerSlot*l.Limit() {
+	for l.Waiting() < l.queueCapacity() {
 		enter(l, greedy, at(0))
 	}
 	newest := enter(l, greedy, at(0))
-	if !first.is(false) || len(second.said)+len(mine.said)+len(newest.said) > 0 || l.Waiting() != maxWaitersPerSlot*l.Limit() {
+	if !first.is(false) || len(second.said)+len(mine.said)+len(newest.said) > 0 || l.Waiting() != l.queueCapacity() {
 		t.Errorf("shed %v, %v, %v, %v; %d wait", first.said, second.said, mine.said, newest.said, l.Waiting())
 	}
 }
@@ -272,5 +272,24 @@ func TestFunctionCountsAsCongestedOnlyIfItsRequestsQueuedRecently(t *testing.T) 
 	}
 	if _, yes := f.Crowded(time.Second, at(2*time.Second)); yes {
 		t.Error("that was long ago")
+	}
+}
+
+func TestSmallNodeAdmitsBurstOfThousandsThatOnlyWait(t *testing.T) {
+	const burst = 3000
+	l, f, admitted := New(2, 64), &Flow{}, 0
+	fill(t, l, f)
+	for range burst {
+		l.Enter(f, true, at(0)).Decide = func(ok bool) {
+			if ok {
+				admitted++
+			}
+		}
+	}
+	for elapsed := time.Duration(0); l.Waiting() > 0; elapsed += time.Millisecond {
+		l.Pause(f, at(elapsed))
+	}
+	if admitted != burst {
+		t.Errorf("%d of %d requests were admitted", admitted, burst)
 	}
 }
