@@ -190,6 +190,25 @@ func TestInstancesThatAllNeedToGrowLoseOnlyOne(t *testing.T) {
 	})
 }
 
+func TestClaimGetsMemoryOfInstancesThatBeginToWaitJustBeforeItIsQueued(t *testing.T) {
+	withBudget(t, func(s *budgetTest) {
+		m, _ := s.load("a")
+		computed := make(chan struct{})
+		s.fill(m, func(ctx context.Context, i *Instance) {
+			<-computed
+			s.wait(ctx, i)
+		})
+		defer s.finish()
+		close(computed)
+		synctest.Wait()
+		i, err := m.acquire(true, func(c claim) bool { return c.wait(nil) })
+		if err != nil {
+			s.Fatal(err)
+		}
+		i.End(false)
+	})
+}
+
 func TestFurtherInstancesOfBusyModuleShareFlatImage(t *testing.T) {
 	s := newSharingTest(t)
 	m, want := s.load("a")

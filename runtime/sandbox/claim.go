@@ -165,14 +165,15 @@ func (b *memoryBudget) markOwed() {
 // caller holds mu.
 func (c *claim) patience() time.Duration {
 	a := c.account
+	expected := a.running > 0 || len(a.budget.unmeasured) > 0 // Instances may have begun to wait since reclaim.
 	switch {
 	case c.bytes > a.limit:
 		return 0
-	case c.kind == wakeClaim, c.kind == growClaim && a.running > 0:
+	case c.kind == wakeClaim, c.kind == growClaim && expected:
 		return continueWait
 	case c.owed:
 		return owedWait
-	case c.kind == admitClaim && a.running > 0:
+	case c.kind == admitClaim && expected:
 		return admitWait
 	}
 	return 0

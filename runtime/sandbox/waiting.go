@@ -98,7 +98,6 @@ func (b *memoryBudget) suspendOne() bool {
 	for i = range b.unmeasured {
 		break
 	}
-	delete(b.unmeasured, i)
 	b.mu.Unlock()
 	if i == nil {
 		return false
@@ -108,6 +107,9 @@ func (b *memoryBudget) suspendOne() bool {
 	if i.waiting {
 		i.suspend()
 	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	delete(b.unmeasured, i) // Until now, queued claims had to expect its memory.
 	return true
 }
 
