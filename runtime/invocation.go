@@ -380,7 +380,7 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	if denied != "" {
 		guest.Kind, guest.Detail = GuestMemory, denied+"; then: "+guest.Detail
 	}
-	if strings.HasSuffix(denied, sandbox.ErrMemory.Error()) {
+	if q.lackedNodeMemory() {
 		guest.Limit = LimitNodeMemory
 	}
 	for _, more := range []string{when, crashDetail(q.exchange.Log)} {

@@ -161,6 +161,10 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
 	}
 	q.noteCostlyPath()
+	if q.lackedNodeMemory() { // JavaScript and Python survive that, and usually answer with 500
+		rev.countMemoryRefusal()
+		rev.logger.Warn("guest was denied memory", "reason", q.instance.Denied())
+	}
 	if names := q.exchange.Answer.Dropped(); len(names) > 0 {
 		rev.logger.Warn("response headers dropped", "headers", names)
 	}

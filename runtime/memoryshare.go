@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"errors"
+	"strings"
 
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
@@ -52,6 +53,11 @@ func (r *Runtime) dropOversizedResident(rev *revision) bool {
 		}
 	}
 	return oldest != nil && oldest.drop()
+}
+
+// lackedNodeMemory reports whether the node's budget has kept the guest's memory from growing.
+func (q *invocation) lackedNodeMemory() bool {
+	return strings.HasSuffix(q.instance.Denied(), sandbox.ErrMemory.Error())
 }
 
 // preempt ends the request and its background work. Any goroutine may call it.

@@ -49,3 +49,17 @@ func TestFunctionAboveItsShareLosesRequestToOneBelow(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestDeniedGrowthCountsAsRefusalEvenIfGuestSurvives(t *testing.T) {
+	r := open(t, runtime.Config{MemoryBudget: 16 * perigee.MiB})
+	var m Module
+	m.Memory(1, 0)
+	handler(&m, Const(14*16), 0x40, 0, 0x1a, Const64(1)) // asks for 14 MiB, and ignores the result
+	load(t, r, "grows", m.Bytes(), perigee.Limits{})
+	if _, err := r.Invoke(t.Context(), "grows", httptest.NewRecorder(), get("/"), nil); err != nil {
+		t.Fatal(err)
+	}
+	if use := r.MemoryUse(); len(use) != 1 || use[0].LastRefusal.IsZero() {
+		t.Errorf("no refusal is reported: %+v", use)
+	}
+}
