@@ -212,7 +212,14 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		}
 		r.unmapIdleRevisions()
 	}
-	if i, err = r.getInstance(ctx, rev, true); err != nil {
+	i, err = r.getInstance(ctx, rev, true)
+	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.TakingTurns() {
+		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
+			return nil, err
+		}
+		i, err = rev.module.WaitLong(ctx) // It keeps its CPU slot, which bounds the number of such requests.
+	}
+	if err != nil {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
 	}
 	if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {

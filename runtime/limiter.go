@@ -42,8 +42,7 @@ func newCPULimiter(m *Metrics) *cpuLimiter {
 // the cause of ctx.
 func (l *cpuLimiter) acquire(ctx context.Context, function string, to http.ResponseWriter) error {
 	began := time.Now()
-	lone, ok := to.(Lone)
-	alone := ok && lone.Alone()
+	alone := isAlone(to)
 	l.mu.Lock()
 	w := l.limiter.Enter(l.flowLocked(function), alone, began)
 	if w == nil {
@@ -153,6 +152,11 @@ type Accepter interface {
 type Lone interface {
 	// Alone reports whether only this node can serve the request, in which case it may be queued for longer.
 	Alone() bool
+}
+
+func isAlone(w http.ResponseWriter) bool {
+	lone, ok := w.(Lone)
+	return ok && lone.Alone()
 }
 
 // acknowledgeRequest acknowledges a request to its sender. It returns an error if the sender has canceled the request.

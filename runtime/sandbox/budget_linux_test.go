@@ -209,6 +209,30 @@ func TestClaimGetsMemoryOfInstancesThatBeginToWaitJustBeforeItIsQueued(t *testin
 	})
 }
 
+func TestWaitLongOutlastsInstancesThatWakeTogether(t *testing.T) {
+	withBudget(t, func(s *budgetTest) {
+		m, _ := s.load("a")
+		s.fill(m, func(ctx context.Context, i *Instance) {
+			s.wait(ctx, i)
+			time.Sleep(admitWait / 4)
+		})
+		defer s.requests.Wait()
+		if m.TakingTurns() {
+			s.Error("instances that only wait are said to take turns")
+		}
+		close(s.wake)
+		synctest.Wait()
+		if !m.TakingTurns() || s.request(m, s.compute) != nil {
+			s.Error("want the instances to take turns for longer than Wait waits")
+		}
+		i, err := m.WaitLong(s.Context())
+		if err != nil {
+			s.Fatal(err)
+		}
+		i.End(false)
+	})
+}
+
 func TestFurtherInstancesOfBusyModuleShareFlatImage(t *testing.T) {
 	s := newSharingTest(t)
 	m, want := s.load("a")

@@ -11,6 +11,7 @@ type claim struct {
 	instance *Instance // nil only for a hostClaim
 	kind     claimKind
 	bytes    int64
+	patient  bool // an admitClaim whose request cannot move to another node
 
 	// These are set while the claim is queued.
 	queuedAt time.Time
@@ -169,7 +170,7 @@ func (c *claim) patience() time.Duration {
 	switch {
 	case c.bytes > a.limit:
 		return 0
-	case c.kind == wakeClaim, c.kind == growClaim && expected:
+	case c.kind == wakeClaim, c.kind == growClaim && expected, c.patient && expected:
 		return continueWait
 	case c.owed:
 		return owedWait

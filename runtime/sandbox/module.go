@@ -170,6 +170,23 @@ func (m *Module) Wait(ctx context.Context, pooled bool) (*Instance, error) {
 	return m.acquire(pooled, func(c claim) bool { return c.acquire(ctx.Done()) })
 }
 
+// WaitLong is like Wait for a pooled instance, but waits as long as a guest that has started.
+func (m *Module) WaitLong(ctx context.Context) (*Instance, error) {
+	return m.acquire(true, func(c claim) bool {
+		c.patient = true
+		return c.acquire(ctx.Done())
+	})
+}
+
+// TakingTurns reports whether instances of the module wait for the memory of its running ones, as they do for a moment
+// when many wake at once. No new instance starts meanwhile.
+func (m *Module) TakingTurns() bool {
+	a := m.memoryAccount
+	a.budget.mu.Lock()
+	defer a.budget.mu.Unlock()
+	return a.blocked > 0 && a.running > 0
+}
+
 func (m *Module) acquire(pooled bool, reserve func(claim) bool) (*Instance, error) {
 	if !pooled {
 		return m.newInstance(false, reserve)
