@@ -177,10 +177,7 @@ func ConflictsWithCallees(fn *perigee.Function, v *perigee.View) bool {
 // callers rule. It disregards load and d.Tried, so that no retry, probe or hedge goes to such a node. d.Caller is not
 // defaulted, and an empty entry region stands for requests from anywhere.
 func avoidedForRequest(d Demand, entry perigee.Region, v *perigee.View) map[perigee.NodeID]string {
-	var rules calleeRules
-	if !d.CallFree {
-		rules = calleeRulesOf(d.Function, v.Desired)
-	}
+	rules := calleeRulesOf(d.Function, v.Desired)
 	if d.Rollout != nil {
 		rules = append(rules, calleeRulesOf(d.Rollout.fallbackFunction, v.Desired)...)
 	}
@@ -194,7 +191,11 @@ func avoidedForRequest(d Demand, entry perigee.Region, v *perigee.View) map[peri
 	} else {
 		forgetful = nil
 	}
-	out := rules.avoided(nodes, nearestNode(nodes, d.Entry, entry, v.Desired.Regions))
+	nearest := nearestNode(nodes, d.Entry, entry, v.Desired.Regions)
+	if d.CallFree { // The page may yet make a call, so it keeps those that the nearest node can make.
+		rules = slices.DeleteFunc(rules, func(r calleeRule) bool { return nearest == nil || r.excludingRule(nearest.NodeClaims) != notExcluded })
+	}
+	out := rules.avoided(nodes, nearest)
 	maps.Copy(out, forgetful)
 	return out
 }

@@ -41,6 +41,7 @@ func TestRouteAvoidsNodesThatCalleesRefuse(t *testing.T) {
 	}{
 		{name: "a resident callee", fra: "warm", callees: residingIn("eu"), want: "fra-1"},
 		{name: "a page without the call", fra: "warm", callees: residingIn("eu"), demand: Demand{CallFree: true}, want: "wdc-1 fra-1 syd-1"},
+		{name: "such a page does not move out", fra: "warm", callees: residingIn("wdc"), demand: Demand{CallFree: true}, want: "wdc-1"},
 		{name: "a download is better than a refusal", callees: residingIn("eu"), want: "fra-1"},
 		{name: "no retry elsewhere", fra: "warm", callees: residingIn("eu"), demand: Demand{Tried: map[perigee.NodeID]bool{"fra-1": true}}},
 		{name: "the callee's region is down", fra: "dead", callees: residingIn("eu"), want: "wdc-1 syd-1"},
