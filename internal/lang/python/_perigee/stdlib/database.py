@@ -156,7 +156,8 @@ class Connection(sqlite.Connection):
     # The requests of a resident instance may share a connection, but a transaction belongs to the one that began it.
     _claimed = False  # a statement has run since the last commit() or rollback()
     _event: events.Event | None = None  # that of the latest statement
-    _task: Any = None  # likewise
+    _task: Any = None  # the task of that statement
+    _changes_before = 0  # total_changes when the connection was claimed
 
     def __init__(self, database: Any, *args: Any, **options: Any) -> None:
         uri_is_positional = len(args) > sqlite.URI_POSITION
@@ -216,6 +217,8 @@ class Connection(sqlite.Connection):
                 raise operational_error(_sqlite3.SQLITE_ABORT, 'the transaction was rolled back when its request ended: call rollback(), and start it again')
             event.connections.add(self)
             self._task = events.current_task()
+        if not self._claimed:
+            self._changes_before = self.total_changes
         self._claimed, self._event = True, event
 
     def _release(self) -> None:
@@ -233,7 +236,8 @@ class Connection(sqlite.Connection):
             self._claimed = False
             event.rolled_back.add(self)
             roll_back(self)
-            if self.autocommit is not False:  # In that mode, a mere query leaves a transaction open.
+            # Without autocommit, a mere query leaves a transaction open.
+            if self.autocommit is not False or self.total_changes != self._changes_before:
                 print('a database transaction was still open at the end of the request, so it was rolled back: call commit() to keep its changes', file=sys.stderr)
 
     def backup(self, target: Any, **options: Any) -> None:
