@@ -36,6 +36,7 @@ const (
 type scope struct {
 	example           Request
 	anyClient, anyURL bool
+	anyRoute          bool // does not affect includes; see ejection.covers
 }
 
 func (s *scope) includes(r Request) bool {
@@ -45,6 +46,7 @@ func (s *scope) includes(r Request) bool {
 func (s *scope) widen(r Request) {
 	s.anyClient = s.anyClient || r.Client != s.example.Client
 	s.anyURL = s.anyURL || r.URL != s.example.URL
+	s.anyRoute = s.anyRoute || r.Route != s.example.Route
 }
 
 // recentFailures holds a replica's latest outcomes.
@@ -138,13 +140,13 @@ func (c *comparison) avoids(r *replica) bool {
 func (c *comparison) isAbandoned(now time.Time) bool { return now.Sub(c.activeAt) > failureMaxAge }
 
 // joinComparison assigns a request to one side of the comparison, if there is one that includes it.
-func (t *Tracker) joinComparison(p *Plan, now time.Time, chance float64) bool {
+func (t *Tracker) joinComparison(p *Plan, now time.Time, chance float64) {
 	if t.comparison != nil && t.comparison.isAbandoned(now) {
 		t.comparison = nil
 	}
 	c := t.comparison
 	if c == nil || !c.includes(p.request) {
-		return false
+		return
 	}
 	share := shareAfterFailure
 	if c.ownSuccesses > 0 {
@@ -158,7 +160,6 @@ func (t *Tracker) joinComparison(p *Plan, now time.Time, chance float64) bool {
 		p.ticket = &ticket{request: p.request, sentAt: now, share: share, toSuspect: p.toSuspect}
 		c.tickets = append(c.tickets, p.ticket)
 	}
-	return true
 }
 
 // settleTicket passes a result to the request's comparison. It reports whether that ejected the suspect.

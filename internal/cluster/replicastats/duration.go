@@ -21,12 +21,6 @@ const (
 
 	minSampleWait   = time.Second           // first wait before a replica without traffic is probed
 	unknownDuration = 10 * time.Millisecond // the estimate for all nodes until a request has finished
-
-	// A slow function may be much faster on a more distant node, such as one beside its database. At most one request
-	// per scoutInterval, and one in requestsPerScout, finds out.
-	minDurationToScout = 200 * time.Millisecond
-	scoutInterval      = 15 * time.Second
-	requestsPerScout   = 50
 )
 
 // durationWindow holds a replica's latest request durations.
@@ -129,8 +123,7 @@ func (t *Tracker) durationFor(r *replica, p *Plan, now time.Time) (d, discount t
 	switch {
 	case !p.measured || p.comparison != nil || t.typical.value == 0:
 	case r != nil && !r.nextSample.isDue(now, t.requests):
-	case p.scout && (r == nil || now.Sub(r.lastResult) > sampleMaxAge),
-		r != nil && r.durations.fastProbes > 0 && !r.durations.isKnown(now):
+	case r != nil && r.durations.fastProbes > 0 && !r.durations.isKnown(now):
 		d = min(d, t.typical.fastest/2+1)
 	default:
 		d = min(d, t.typical.fastest)
@@ -138,23 +131,17 @@ func (t *Tracker) durationFor(r *replica, p *Plan, now time.Time) (d, discount t
 	return d, estimate - d
 }
 
-// claimScout reports whether a request may try a replica whose duration is unknown.
-func (t *Tracker) claimScout(now time.Time) bool {
-	first := t.nextScout.at.IsZero()
-	if t.typical.fastest < minDurationToScout || !t.nextScout.isDue(now, t.requests) {
-		return false
-	}
-	t.nextScout = schedule{at: now.Add(scoutInterval), request: t.requests + requestsPerScout}
-	return !first
-}
-
 func (t *Tracker) recordDuration(r *replica, p *Plan, res Result, now time.Time) {
 	w, expected := &r.durations, t.estimate(r, now)
 	if p.refreshes != r {
 		r.nextSample.restart(now, t.requests, minSampleWait)
 	}
-	// A quick failure says nothing about the speed of a replica, but a long wait does, however it ended.
-	if res.Duration <= 0 || res.Outcome != Succeeded && (t.typical.value == 0 || res.Duration < 2*expected) {
+	if res.Outcome == Succeeded && (res.Status <= t.bestStatus || now.Sub(t.bestStatusAt) > forgetAfter) {
+		t.bestStatus, t.bestStatusAt = res.Status, now
+	}
+	answered := res.Outcome == Succeeded && res.Status == t.bestStatus
+	// A quick failure or refusal says nothing about the speed of a replica, but a long wait does, however it ended.
+	if res.Duration <= 0 || !answered && (t.typical.value == 0 || res.Duration < 2*expected) {
 		return
 	}
 	keep := windowSize

@@ -58,13 +58,6 @@ func TestMixOfFastAndSlowRequestsStaysOnNearestReplica(t *testing.T) {
 	})
 }
 
-func TestTrafficMovesToDistantReplicaThatIsMuchFaster(t *testing.T) {
-	w := newWorld(1, 1300*ms, 0, 250*ms)
-	w.nodes["b"].took = fixed(20 * ms)
-	w.run(10, 25)
-	expectShare(t, "afterwards", w.run(10, 120), "b", 0.97)
-}
-
 func TestSlowReplicaIsUsedAgainAfterItsLatencySamplesExpire(t *testing.T) {
 	w := newWorld(1, 15*ms, 0, 91*ms)
 	w.run(10, 5)
@@ -86,5 +79,17 @@ func TestSuccessfulRequestAllocatesNothing(t *testing.T) {
 	})
 	if allocations > 0 {
 		t.Errorf("%v allocations per request", allocations)
+	}
+}
+
+func TestQuickRefusalsDoNotMakeAReplicaLookFast(t *testing.T) {
+	for _, status := range []Status{Redirected, Refused} {
+		w := newWorld(1, time.Second, 0, 2*ms)
+		w.run(10, 10)
+		for range 20 {
+			plan := w.Plan(Request{}, w.now, 0.5)
+			w.Record(&plan, Result{Node: "b", Outcome: Succeeded, Status: status, Duration: ms}, w.now)
+		}
+		expectShare(t, "after the refusals", w.run(10, 10), "a", 1)
 	}
 }

@@ -54,6 +54,11 @@ func (r *replica) isEjected(now time.Time) bool {
 	return r.ejection != nil && now.Sub(r.ejection.confirmedAt) < ejectionMaxAge
 }
 
+// covers reports whether the ejection applies to a request. While only one route has failed, the others stay.
+func (e *ejection) covers(r Request) bool {
+	return e.failing.anyRoute || r.Route == e.failing.example.Route
+}
+
 // Ejections returns the ejected replicas, oldest first.
 func (t *Tracker) Ejections(now time.Time) (out []Ejection) {
 	for _, r := range t.ejected {
@@ -89,7 +94,7 @@ func (e *ejection) postponeProbe(now time.Time, requests uint64) {
 func (t *Tracker) claimProbe(request Request, now time.Time) (_ *replica, suitable bool) {
 	for _, r := range t.ejected {
 		e := r.ejection
-		if !r.isEjected(now) || !e.nextProbe.isDue(now, t.requests) {
+		if !r.isEjected(now) || !e.covers(request) || !e.nextProbe.isDue(now, t.requests) {
 			continue
 		}
 		suitable = request.Safe && (e.failing.anyURL || request.URL == e.failing.example.URL) &&
@@ -107,6 +112,10 @@ func bitOf(hash uint64) uint64 { return 1 << (hash % 64) }
 // recordProbe records the outcome of a request to an ejected replica. After a success, the next probe follows at once.
 func (t *Tracker) recordProbe(r *replica, p *Plan, res Result, now time.Time) Change {
 	e := r.ejection
+	if !e.covers(p.request) {
+		e.failing.anyRoute = res.Outcome == Failed
+		return Unchanged
+	}
 	if res.Outcome == Failed {
 		if t.failingURLs&bitOf(p.request.URL) == 0 {
 			e.successes, e.confirmedAt, e.Cause = 0, now, res.Cause

@@ -13,7 +13,7 @@ func TestFailingReplicaIsAvoidedUntilItRecovers(t *testing.T) {
 		"own replica":    {[]time.Duration{0, 91 * ms}, func(*world) Request { return Request{Safe: true} }},
 		"equal replicas": {[]time.Duration{13 * ms, 13 * ms}, func(*world) Request { return Request{Safe: true} }},
 		"only POST":      {[]time.Duration{13 * ms, 91 * ms}, func(*world) Request { return Request{} }},
-		"many clients":   {[]time.Duration{0, 91 * ms}, func(w *world) Request { return Request{w.rand.Uint64(), w.rand.Uint64(), true} }},
+		"many clients":   {[]time.Duration{0, 91 * ms}, func(w *world) Request { return Request{Client: w.rand.Uint64(), URL: w.rand.Uint64(), Safe: true} }},
 	} {
 		t.Run(name, func(t *testing.T) {
 			eachSeed(t, func(t *testing.T, seed uint64) {
@@ -158,4 +158,18 @@ func TestReplicaExcludedForFailuresBecomesEligibleAgainAfterIdlePeriod(t *testin
 	w.expectEjected(t, "a")
 	w.pass(ejectionMaxAge + time.Second)
 	w.expectEjected(t)
+}
+
+func TestEjectionForOneRouteSparesTheOthersUntilTheyFailToo(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newWorld(seed, 20*ms, 0, 250*ms)
+		w.request = func() Request { return Request{URL: w.rand.Uint64(), Route: w.rand.Uint64N(2), Safe: true} }
+		w.nodes["a"].fails = func(r Request) bool { return r.Route == 0 }
+		w.run(10, 60)
+		c := w.run(10, 60)
+		expectFailed(t, "one route of two", c, 0.02)
+		expectShare(t, "one route of two", c, "a", 0.4)
+		w.nodes["a"].fails = always
+		expectFailed(t, "both routes", w.run(10, 60), 0.02)
+	})
 }

@@ -1,10 +1,10 @@
 // Package replicastats is a gateway's memory of how the replicas of one revision perform. It estimates their request
 // durations (duration.go), compares a replica that fails with its peers (comparison.go), and ejects it until it has
-// recovered (ejection.go).
+// recovered (ejection.go). For each class of similar requests, it chooses the region by measured results (class.go).
 //
-// The results are only inputs to placement.Route, so they never override a hard rule. They come from the responses that
-// the gateway relays anyway, so workers of any release take part. No request is ever sent twice: a probe is an ordinary
-// client request that is routed to a replica whose estimate needs refreshing.
+// The results are only inputs to placement.Route or choices among its candidates, so they never override a hard rule.
+// They come from the responses that the gateway relays anyway, so workers of any release take part. No request is ever
+// sent twice: a probe is an ordinary client request that is routed to a replica whose estimate needs refreshing.
 //
 // The package does no I/O. The caller provides the time, random numbers and locking.
 package replicastats
@@ -23,8 +23,9 @@ type Tracker struct {
 	replicas map[perigee.NodeID]*replica
 	requests uint64 // calls of Plan
 
-	typical   typicalDuration
-	nextScout schedule // when to try a replica whose duration is unknown
+	typical      typicalDuration
+	bestStatus   Status // among recent responses; only its durations are compared
+	bestStatusAt time.Time
 
 	comparison *comparison // nil unless a replica is under suspicion
 	excuse     excuse
@@ -49,8 +50,8 @@ type replica struct {
 
 // Request identifies a request well enough to recognize similar ones.
 type Request struct {
-	Client, URL uint64 // hash values
-	Safe        bool   // the method is read-only, so a failed probe costs the client little
+	Client, URL, Route uint64 // hash values
+	Safe               bool   // the method is read-only, so a failed probe costs the client little
 }
 
 // Plan is the part that one request plays in the measurements. The zero value plays none: the request avoids ejected
@@ -65,12 +66,17 @@ type Plan struct {
 	toSuspect  bool
 	ticket     *ticket // nil if the comparison does not count the request
 
-	scout     bool     // the request may try a replica whose duration is unknown
 	refreshes *replica // the replica that got the request only to refresh its duration
 }
 
 // ProbesEjected reports whether the request was meant to test an ejected replica.
 func (p *Plan) ProbesEjected() bool { return p.probe != nil }
+
+// TestsSuspect reports whether a comparison has assigned the request to the replica under suspicion.
+func (p *Plan) TestsSuspect() bool { return p.toSuspect }
+
+// Request returns the request for which the plan was made.
+func (p *Plan) Request() Request { return p.request }
 
 // Cancel takes the place of Tracker.Record for a request that was sent nowhere.
 func (p *Plan) Cancel() {
@@ -93,6 +99,7 @@ const (
 type Result struct {
 	Node     perigee.NodeID
 	Outcome  Outcome
+	Status   Status
 	Cause    string        // why it failed, for operators
 	Duration time.Duration // time on the node until the response header; 0 if it says nothing about the node
 	Diverted bool          // the node was not the first candidate, as after a hedge
@@ -114,8 +121,9 @@ const (
 func (t *Tracker) Plan(r Request, now time.Time, chance float64) Plan {
 	t.requests++
 	p := Plan{request: r, measured: true}
-	if p.probe, p.suitable = t.claimProbe(r, now); p.probe == nil && !t.joinComparison(&p, now, chance) {
-		p.scout = t.claimScout(now)
+	p.probe, p.suitable = t.claimProbe(r, now)
+	if p.probe == nil {
+		t.joinComparison(&p, now, chance)
 	}
 	return p
 }
@@ -128,7 +136,7 @@ func (t *Tracker) Fill(f *placement.Fact, id perigee.NodeID, p *Plan, now time.T
 	case r == nil:
 	case r == p.probe, c != nil && p.toSuspect && r == c.suspect:
 		f.Probe = true
-	case r.isEjected(now):
+	case r.isEjected(now) && (!p.measured || r.ejection.covers(p.request)):
 		markEjected(f, now)
 	case c != nil && !p.toSuspect:
 		f.Failing = c.avoids(r)
@@ -139,7 +147,7 @@ func (t *Tracker) Fill(f *placement.Fact, id perigee.NodeID, p *Plan, now time.T
 func (t *Tracker) Avoid(f *placement.Fact, id perigee.NodeID, request Request, now time.Time) {
 	switch r, c := t.replicas[id], t.comparison; {
 	case r == nil:
-	case r.isEjected(now):
+	case r.isEjected(now) && r.ejection.covers(request):
 		markEjected(f, now)
 	case c != nil && r == c.suspect && c.includes(request) && !c.isAbandoned(now):
 		f.Failing = true

@@ -1,0 +1,147 @@
+package replicastats
+
+import (
+	"math/rand/v2"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// classWorld is a gateway in syd that may also use fra. Each node has the name of its region.
+type classWorld struct {
+	Class
+	rand    *rand.Rand
+	now     time.Time
+	options []Option
+	client  func() uint64
+	respond func(region perigee.Region, client uint64) (time.Duration, Status)
+}
+
+func newClassWorld(seed uint64, proposesMove bool) *classWorld {
+	w := &classWorld{rand: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(1e9, 0)}
+	w.client, w.options = w.rand.Uint64, []Option{{Region: "syd", Ready: true}, {Region: "fra", Way: 250 * ms, Ready: true}}
+	if proposesMove {
+		w.options[0].Data = 1250 * ms
+	}
+	return w
+}
+
+func (w *classWorld) set(syd, fra time.Duration, inFra Status) {
+	w.respond = func(region perigee.Region, _ uint64) (time.Duration, Status) {
+		if region == "fra" {
+			return fra, inFra
+		}
+		return syd, Answered
+	}
+}
+
+func (w *classWorld) run(requests int) tally {
+	c := tally{requests: requests, ran: map[perigee.NodeID]int{}}
+	for range requests {
+		w.now = w.now.Add(100 * ms)
+		client := w.client()
+		choice := w.Choose(w.options, Request{Client: client, Safe: true}, w.now, w.rand.Float64())
+		region := w.options[choice.Index].Region
+		took, status := w.respond(region, client)
+		w.Record(choice, Response{Node: perigee.NodeID(region), Region: region, Status: status, Time: took}, w.now)
+		c.ran[perigee.NodeID(region)]++
+	}
+	return c
+}
+
+func TestHarmfulMoveIsUndoneAndRemembered(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		for status, took := range map[Status]time.Duration{Answered: 2000 * ms, Redirected: 260 * ms, Refused: 260 * ms, Unanswered: 260 * ms} {
+			w := newClassWorld(seed, true)
+			w.set(1000*ms, took, status)
+			w.run(20)
+			expectShare(t, "after 20 requests", w.run(1000), "syd", 0.99)
+			if named := len(w.Refusals(w.now)) == 1; named != (status == Redirected || status == Refused) {
+				t.Errorf("status class %d: refusals are %+v", status, w.Refusals(w.now))
+			}
+		}
+	})
+}
+
+func TestMoveIsUndoneWhenItBecomesHarmfulAndRepeatedAfterRecovery(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		for status, took := range map[Status]time.Duration{Answered: 3000 * ms, Refused: 255 * ms} {
+			w := newClassWorld(seed, true)
+			w.set(1250*ms, 260*ms, Answered)
+			expectShare(t, "at first", w.run(1000), "fra", 0.99)
+			w.set(1250*ms, took, status)
+			w.run(20)
+			expectShare(t, "while it is harmful", w.run(200), "syd", 0.98)
+			w.set(1250*ms, 260*ms, Answered)
+			w.run(300)
+			expectShare(t, "after the recovery", w.run(200), "fra", 0.98)
+		}
+	})
+}
+
+func TestTrialFindsGainThatCountsCannotSee(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newClassWorld(seed, false)
+		w.set(1250*ms, 260*ms, Answered)
+		w.run(50)
+		expectShare(t, "behind a CDN", w.run(1000), "fra", 0.99)
+	})
+}
+
+func TestExplorationBacksOffAfterOneRefusal(t *testing.T) {
+	w := newClassWorld(1, false)
+	w.set(1250*ms, 260*ms, Refused)
+	if got := w.run(backOffAfterFailure).ran["fra"]; got != 1 {
+		t.Errorf("%d requests were refused, want 1", got)
+	}
+}
+
+func TestSlowdownEverywhereMovesNothing(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newClassWorld(seed, true)
+		w.set(1250*ms, 260*ms, Answered)
+		w.run(500)
+		w.set(4250*ms, 3260*ms, Answered)
+		expectShare(t, "with a slow database", w.run(1000), "fra", 0.95)
+	})
+}
+
+func TestOneClientCannotMoveTheOthers(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		for _, status := range []Status{Answered, Refused} {
+			w := newClassWorld(seed, false)
+			w.client = func() uint64 { return uint64(max(0, w.rand.IntN(100)-80)) }
+			w.respond = func(region perigee.Region, client uint64) (time.Duration, Status) {
+				switch {
+				case region == "fra":
+					return 300 * ms, Answered
+				case client == 0:
+					return 5000 * ms, status
+				}
+				return 10 * ms, Answered
+			}
+			for range 300 {
+				w.run(10)
+				if got := w.Measured().Region; got != "syd" {
+					t.Fatalf("the requests moved to %s", got)
+				}
+			}
+		}
+	})
+}
+
+func TestBurstSendsOneRequestToAnUntriedRegion(t *testing.T) {
+	w := newClassWorld(1, true)
+	w.set(1250*ms, 260*ms, Answered)
+	w.run(resultsBeforeTrial)
+	probes := 0
+	for range 1000 {
+		if w.Choose(w.options, Request{Client: w.client()}, w.now, 0).Probe {
+			probes++
+		}
+	}
+	if probes != 1 {
+		t.Errorf("%d probes, want 1", probes)
+	}
+}

@@ -1,0 +1,213 @@
+package replicastats
+
+import (
+	"math"
+	"time"
+)
+
+// A trial assigns requests at random to the current region or to a challenger, so that bad requests and a database that
+// is slow for everybody affect both sides alike. It continues only while the challenger may be better. Most trials
+// therefore end after one request.
+
+const (
+	// Results that each side needs before the requests return to the nearest region, and before they go elsewhere.
+	minResultsToReturn = 4
+	minResultsToLeave  = 6
+	maxTrialRequests   = 4 * windowSize
+	maxResultWait      = 2 * time.Minute // a stream may never end
+
+	// Any region but the nearest must be faster by this fraction and this time, which prevents flapping.
+	gainToLeave = 0.1
+	minGain     = 2.0 // ms
+
+	// A gain must amount to so many standard errors. A trial is judged after every result, so two would be too few.
+	errorsToReturn = 3.0
+	errorsToLeave  = 3.5
+
+	// Thresholds for summary.evidenceOfWorseMix.
+	weakEvidence   = 4
+	strongEvidence = 12
+
+	// The current region's mix of statuses must be so much worse for a trial to continue with a slower challenger.
+	excessToReturn = 0.06
+	excessToLeave  = 0.5
+)
+
+type trial struct {
+	challenger *region
+	isReturn   bool // the challenger is the nearest region
+	entries    []*entry
+	counted    int     // entries count in the order in which they were sent, or quick results would come first
+	diverted   int     // entries that went to the challenger
+	own, other summary // of the challenger and the current region
+}
+
+// entry is one request in a trial.
+type entry struct {
+	sample
+	client       uint64
+	sentAt       time.Time
+	toChallenger bool
+	done, valid  bool
+}
+
+// join assigns a request to a side. It returns nil if the trial must wait for results first, so that a burst of requests
+// does not go to a region about which little is known.
+func (t *trial) join(client uint64, now time.Time, chance float64) *entry {
+	if len(t.entries) == maxTrialRequests || len(t.entries)-t.counted > 4*int(t.own.n) {
+		return nil
+	}
+	share := 0.5
+	switch others := len(t.entries) - t.diverted; {
+	case t.diverted == 0, t.diverted < others:
+		share = 0.8
+	case t.diverted > others:
+		share = 0.2
+	}
+	e := &entry{client: client, sentAt: now, toChallenger: chance < share}
+	if e.toChallenger {
+		t.diverted++
+	}
+	t.entries = append(t.entries, e)
+	return e
+}
+
+func (t *trial) isStuck(now time.Time) bool {
+	return t.counted < len(t.entries) && now.Sub(t.entries[t.counted].sentAt) > maxResultWait
+}
+
+type verdict uint8
+
+const (
+	undecided verdict = iota
+	challengerWins
+	challengerLoses
+	challengerFails // it loses by its mix of statuses
+)
+
+// judge counts the results that have arrived. current has the latest results of the current region.
+func (t *trial) judge(current summary) verdict {
+	for ; t.counted < len(t.entries) && t.entries[t.counted].done; t.counted++ {
+		switch e := t.entries[t.counted]; {
+		case e.valid && e.toChallenger:
+			t.own.add(e.sample)
+		case e.valid:
+			t.other.add(e.sample)
+		case e.toChallenger && t.own.n == 0 && t.diverted > 1: // the first request may have been a cold start
+			return challengerLoses
+		}
+	}
+	switch worse, _ := t.own.evidenceOfWorseMix(current); {
+	case t.own.n == 0 && t.counted < maxTrialRequests:
+		return undecided
+	case worse >= weakEvidence && (!t.isReturn || t.own.n > 1):
+		return challengerFails
+	}
+	// A few results can miss a route's rare slow or refused requests, so earlier ones count too.
+	past := t.challenger.results.all()
+	switch {
+	case t.answersMore() || t.isFaster(past, current):
+		return challengerWins
+	case t.counted < maxTrialRequests && t.mayWin(past, current):
+		return undecided
+	}
+	return challengerLoses
+}
+
+func (t *trial) answersMore() bool {
+	needed := float64(strongEvidence)
+	if t.isReturn && t.counted == maxTrialRequests {
+		needed = weakEvidence
+	}
+	evidence, _ := t.other.evidenceOfWorseMix(t.own)
+	return evidence >= needed && t.holdsWithoutBusiestClient(hasBetterMix)
+}
+
+func (t *trial) isFaster(past, current summary) bool {
+	results, standardErrors := float64(minResultsToLeave), errorsToLeave
+	switch {
+	case t.isReturn && t.counted == maxTrialRequests: // the move has failed to show a gain
+		standardErrors = 0
+	case t.isReturn:
+		results, standardErrors = minResultsToReturn, errorsToReturn
+	case current.share(Redirected) > rareFailureRate && current.share(Redirected) < 1: // further refusals are hard to see
+		results *= 4
+	}
+	if min(t.own.n, t.other.n) < results || t.own.mean() >= t.target(t.other) {
+		return false
+	}
+	ownError := t.deviation(past, current) / math.Sqrt(t.own.n)
+	otherError := max(t.other.deviation(), current.deviation()) / math.Sqrt(t.other.n)
+	return t.other.mean()-t.own.mean() >= standardErrors*math.Hypot(ownError, otherError) &&
+		t.hasNoWorseMix(past, current) && t.holdsWithoutBusiestClient(hasLowerMean)
+}
+
+// target returns the mean time that the challenger must beat.
+func (t *trial) target(current summary) float64 {
+	if t.isReturn {
+		return current.mean()
+	}
+	return current.mean()*(1-gainToLeave) - minGain
+}
+
+// deviation estimates that of the challenger's times. At first, they are assumed to vary like the current region's.
+func (t *trial) deviation(past, current summary) float64 {
+	d := max(t.own.deviation(), past.deviation())
+	if past.n < windowSize/4 {
+		d = max(d, current.deviation()*min(1, t.own.mean()/max(1, current.mean())))
+	}
+	return d
+}
+
+// mayWin reports whether the trial deserves more requests. Only the nearest region gets the benefit of the doubt.
+func (t *trial) mayWin(past, current summary) bool {
+	excess, doubt := excessToLeave, 0.0
+	if t.isReturn {
+		excess, doubt = excessToReturn, 1.5
+	}
+	if current.excess(t.own) >= excessToLeave || min(current.excess(t.own), current.excess(past)) >= excess {
+		return true
+	}
+	d, target := t.deviation(past, current), t.target(current)+doubt*current.deviation()/math.Sqrt(max(1, current.n))
+	return t.own.mean() < target || past.mean()-doubt*d/math.Sqrt(past.n) < target && t.own.mean()-(doubt+0.5)*d/math.Sqrt(t.own.n) < target
+}
+
+// hasNoWorseMix reports whether the challenger may win by its speed. If it had a worse mix before, it needs so many
+// results that its former rate would have shown.
+func (t *trial) hasNoWorseMix(past, current summary) bool {
+	if worse, _ := past.evidenceOfWorseMix(current); worse >= weakEvidence {
+		if improved, _ := past.evidenceOfWorseMix(t.own); improved < 2*weakEvidence {
+			return false
+		}
+	}
+	if t.isReturn { // differences that chance explains must not keep the requests away
+		worse, _ := t.own.evidenceOfWorseMix(t.other)
+		return worse < 1
+	}
+	return t.own.excess(t.other) == 0 || t.own.excess(current) == 0
+}
+
+func hasBetterMix(own, other summary) bool { return other.excess(own) > 0 }
+func hasLowerMean(own, other summary) bool { return own.mean() < other.mean() }
+
+// holdsWithoutBusiestClient reports whether the remaining clients gain too, if there are any.
+func (t *trial) holdsWithoutBusiestClient(gains func(own, other summary) bool) bool {
+	requests, busiest := map[uint64]int{}, uint64(0)
+	for _, e := range t.entries[:t.counted] {
+		requests[e.client]++
+		if requests[e.client] > requests[busiest] {
+			busiest = e.client
+		}
+	}
+	var own, other summary
+	for _, e := range t.entries[:t.counted] {
+		switch {
+		case !e.valid || e.client == busiest:
+		case e.toChallenger:
+			own.add(e.sample)
+		default:
+			other.add(e.sample)
+		}
+	}
+	return len(requests) == 1 || own.n > 0 && other.n > 0 && gains(own, other)
+}
