@@ -28,7 +28,7 @@ func (p *Proxy) Ejected() (out []placement.EjectedReplica) {
 // ejectedReplicas returns the ejections in s that still matter: the revision serves, and the node has it and is in
 // service.
 func (p *Proxy) ejectedReplicas(view *perigee.View, fn *perigee.Function, s *revisionStats, now time.Time) (out []placement.EjectedReplica) {
-	for _, e := range s.ejections(now) {
+	for _, e := range s.withRefusals(s.ejections(now), now) {
 		node := view.Observed.Nodes[e.Node]
 		if node != nil && node.Routable() && node.Revisions[s.revision] > perigee.Absent && p.rollout(view, fn).Function(fn).Live.ID == s.revision {
 			out = append(out, placement.EjectedReplica{Function: fn.Name, Node: e.Node, Since: e.Since, Cause: e.Text()})
@@ -41,6 +41,20 @@ func (s *revisionStats) ejections(now time.Time) []replicastats.Ejection {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.tracker.Ejections(now)
+}
+
+// withRefusals adds the replicas that a class of requests avoids, once for each node.
+func (s *revisionStats) withRefusals(list []replicastats.Ejection, now time.Time) []replicastats.Ejection {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, c := range s.classes {
+		for _, e := range c.Refusals(now) {
+			if !slices.ContainsFunc(list, func(o replicastats.Ejection) bool { return o.Node == e.Node }) {
+				list = append(list, e)
+			}
+		}
+	}
+	return list
 }
 
 // reportChange logs and counts a change that a request to node has caused.

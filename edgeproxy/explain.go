@@ -33,16 +33,78 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks Wi
 	now := time.Now()
 	view := p.cfg.View()
 	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), functionRouting: p.functionRouting.getOrCreate(fn, view.Desired.Functions)}
+	v.clientRequest, v.regionSteering = r, steer
 	v.findRouteCost(r)
 	v.useStats()
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
 	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
 	if len(report.Candidates) > 0 {
 		report.Candidates[0].Reason = v.reasonWithData((*placement.Candidate)(&report.Candidates[0]))
+		v.explainRegion(&report, now)
 	}
 	report.Hedge, report.Split = v.planHedge(report.Candidates, now), p.splitOf(view, fn)
 	report.Ejected = p.ejectedReplicas(view, fn, v.measurement.stats, now)
 	return report, nil
+}
+
+// explainRegion reorders the candidates of a report as chooseRegion would.
+func (v *requestState) explainRegion(report *placement.RouteReport, now time.Time) {
+	candidates := make([]placement.Candidate, len(report.Candidates))
+	for i, c := range report.Candidates {
+		candidates[i] = placement.Candidate(c)
+	}
+	var list optionList
+	options, key := list.fill(v, candidates, now), v.classKey(report.Caller)
+	s := v.measurement.stats
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	class := s.classes[key]
+	if class == nil || !v.hasClass() {
+		return
+	}
+	list.apply(v, class.Follow(options, now), candidates)
+	for i, c := range candidates {
+		report.Candidates[i] = placement.Ranked(c)
+	}
+	if result, ok := class.result(key); ok {
+		report.Result = &result
+		result.Route = "" // the report may leave the residency
+	}
+}
+
+// RouteResults returns what this gateway has measured for the routes of a function's live revision, in no particular
+// order. The results name paths and hosts, so they must stay within the function's residency.
+func (p *Proxy) RouteResults(function string) (out []placement.RouteResult) {
+	r := (*p.functionRouting.table.Load())[function]
+	if r == nil || r.liveStats.Load() == nil {
+		return nil
+	}
+	s := r.liveStats.Load()
+	inUse := map[perigee.Region]bool{} // results from other regions are out of date
+	for _, n := range p.cfg.View().Observed.Nodes {
+		inUse[n.Region] = inUse[n.Region] || n.Routable() && n.Revisions[s.revision] > perigee.Absent
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for key, class := range s.classes {
+		if result, ok := class.result(key); ok && inUse[result.Runs] {
+			out = append(out, result)
+		}
+	}
+	return out
+}
+
+func (c *requestClass) result(key classKey) (placement.RouteResult, bool) {
+	m := c.Measured()
+	return placement.RouteResult{
+		Route:       c.label,
+		Host:        key.host,
+		Credentials: key.credentials,
+		Runs:        m.Region,
+		Requests:    m.Requests,
+		Median:      m.Median,
+		Nearest:     m.Nearest,
+	}, m.Requests > 0 && key.route != ""
 }
 
 // planHedge returns when and where a request to the best candidate would be hedged, or nil if it would not be.

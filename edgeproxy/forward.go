@@ -34,7 +34,11 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		random := rand.Float64()
 		candidates := v.candidateStorage[:0]
 		if demand.Tried == nil && !demand.CallFree {
-			candidates = v.candidateStorage[:v.pickCachedCandidates(now, random, v.candidateStorage[:])]
+			room := v.candidateStorage[:]
+			if n := min(len(v.view.Observed.Nodes), placement.MaxCandidates); n > len(room) && v.routeCost.Sequential() {
+				room = make([]placement.Candidate, n) // chooseRegion may pick any of them
+			}
+			candidates = room[:v.pickCachedCandidates(now, random, room)]
 		}
 		if len(candidates) == 0 {
 			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, random)
@@ -59,7 +63,10 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		}
 		v.warmUpLocally(candidates)
 		candidates[0].Reason = v.reasonWithData(&candidates[0])
-		v.measurement.routed(candidates, now)
+		ranked := v.chooseRegion(candidates, now)
+		if ranked {
+			v.measurement.routed(candidates, now)
+		}
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
 		if err == nil && v.response.replaying.Load() {
 			err = errReplay

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -83,7 +84,7 @@ func (r *routingState) allowHedge() bool {
 
 // hedgeCandidate returns the node for a hedged request, or nil if the request must not be hedged.
 func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
-	if v.upgrade != nil || !mayHedge(v.clientRequest, v.body) {
+	if v.upgrade != nil || v.measurement.region.Probe || !mayHedge(v.clientRequest, v.body) {
 		return nil
 	}
 	return v.firstIdleCandidate(others, now)
@@ -153,7 +154,7 @@ var errHedgeLost = errors.New("hedged request canceled: another node responded f
 
 // raceWithHedge sends first and, after the delay, the attempt returned by second unless that is nil. The winner is the
 // first attempt to get a response, or first if both fail. The loser has finished on return, and is nil if no hedge was
-// sent.
+// sent. A redirect or an error status of the hedge wins only if first fails, since its node may be refused by an origin.
 func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second func() *hopAttempt) (winner, loser *hopAttempt) {
 	var (
 		mu    sync.Mutex // guards won, over and late until ended is closed
@@ -175,7 +176,7 @@ func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second fun
 		late.send(hops)
 		mu.Lock()
 		defer mu.Unlock()
-		if won == nil && late.err == nil {
+		if won == nil && late.err == nil && replicastats.StatusOf(late.resp.StatusCode) == replicastats.Answered {
 			won = late
 			first.cancel(errHedgeLost)
 		}
@@ -193,7 +194,7 @@ func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second fun
 	if !timer.Stop() {
 		<-ended
 	}
-	if won != nil && won == late {
+	if late != nil && (won == late || won == nil && late.err == nil) {
 		return late, first
 	}
 	return first, late

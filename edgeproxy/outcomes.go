@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -27,6 +28,8 @@ type revisionStats struct {
 	mu      sync.Mutex // guards the fields below
 	tracker replicastats.Tracker
 	routes  map[routeKey]*replicastats.Tracker // durations by route; see routeTracker
+	classes map[classKey]*requestClass
+	sweptAt time.Time // when idle classes were last removed
 }
 
 // statsIn returns the statistics in slot, after replacing those of another revision.
@@ -50,6 +53,7 @@ type measurement struct {
 
 	route     *replicastats.Tracker // if not nil, it has the durations, and stats.tracker only the failures
 	routePlan replicastats.Plan
+	region    regionChoice
 
 	live        *revisionStats       // for a split's candidate: the statistics of the live revision, if any
 	liveRequest replicastats.Request // the request as live identifies it
@@ -89,7 +93,12 @@ func (v *requestState) beginMeasurement() {
 
 func (v *requestState) identify(seed maphash.Seed) replicastats.Request {
 	r := v.clientRequest
+	route, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/") // stands in for a route that was not learned
+	if v.routeCost != nil && v.routeCost.Route != "" {
+		route = v.routeCost.Route
+	}
 	return replicastats.Request{
+		Route:  maphash.String(seed, route),
 		Client: maphash.String(seed, v.meta.clientIP),
 		URL:    maphash.Comparable(seed, [...]string{r.Method, r.URL.Path, r.URL.RawQuery}),
 		Safe:   v.upgrade == nil && (r.Method == http.MethodGet || r.Method == http.MethodHead),
@@ -140,18 +149,20 @@ func (m *measurement) cancel() {
 // request counts.
 func (v *requestState) endMeasurement(first *placement.Candidate, node perigee.NodeID, err error) {
 	m, now := &v.measurement, time.Now()
-	res := replicastats.Result{Node: node, Diverted: node != first.Node}
+	res := replicastats.Result{Node: node, Status: replicastats.StatusOf(v.response.status), Diverted: node != first.Node}
 	res.Outcome, res.Cause = v.outcomeOf(err)
 	if !res.Diverted {
 		res.Duration = v.durationOn(first, now)
 	}
 	if res.Outcome == replicastats.Failed {
+		res.Status = replicastats.Unanswered
 		p := v.view.Observed.Nodes[node]
 		res.Canary = p != nil && p.Trials[v.revisionOn(node)] == perigee.Trying
 	}
 	v.probedEjected = v.probedEjected || m.plan.ProbesEjected() && first.Reason == placement.ReasonProbe
 	change := replicastats.Unchanged
 	m.stats.mu.Lock()
+	v.recordRegion(first, res, err, now)
 	if m.route != nil {
 		m.route.RecordDuration(&m.routePlan, withoutDataTime(res, first), now)
 		res.Duration = 0

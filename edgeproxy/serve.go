@@ -51,7 +51,7 @@ type requestState struct {
 	redirectToHTTPS bool              // redirect plain HTTP to HTTPS
 	mustDrainBody   bool              // net/http will not drain the body; see discardUnreadBody
 
-	routeCost *placement.RouteCost // nil unless one of the routes of fn follows its data
+	routeCost *placement.RouteCost // nil unless one of the routes of fn makes several round trips
 
 	mayRelaxSteering bool // regionSteering becomes a preference if no node there can take the request
 

@@ -24,6 +24,7 @@ type RouteReport struct {
 	Split      *Split         `json:"split,omitempty"`   // the function's traffic split, if any; the entry node fills it in
 
 	Ejected []EjectedReplica `json:"ejected,omitempty"` // the entry node fills it in
+	Result  *RouteResult     `json:"result,omitempty"`  // what the entry node has measured for such requests, if anything
 }
 
 // EjectedReplica is a replica that gets only probes from an entry node, because it failed more often than its peers.

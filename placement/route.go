@@ -179,3 +179,11 @@ func (c *eligibilityCounts) remainingTriesWithoutBundle() int {
 
 // onlyOneNodeAllowed reports whether the hard rules exclude all nodes but one.
 func (c *eligibilityCounts) onlyOneNodeAllowed() bool { return c.allowed == 1 && c.excluded > 0 }
+
+// EquallyPreferred reports whether the prefer setting of fn gives two nodes the same rank.
+func EquallyPreferred(fn *perigee.Function, v *perigee.View, a, b perigee.NodeID) bool {
+	var terms [8]perigee.Term
+	prefer, _, _ := parseTerms(fn.Policy().Prefer, terms[:0])
+	p, q := v.Observed.Nodes[a], v.Observed.Nodes[b]
+	return p != nil && q != nil && preferListIndex(prefer, p.NodeClaims, v.Desired.Regions) == preferListIndex(prefer, q.NodeClaims, v.Desired.Regions)
+}

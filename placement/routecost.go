@@ -21,9 +21,15 @@ const (
 // It is immutable.
 type RouteCost struct {
 	Route string
+	Label string                           // Route with its class, as in RoutePlacement.Route
 	times map[perigee.NodeID]time.Duration // nil unless the route follows its data
 	worst time.Duration
+
+	sequential bool
 }
+
+// Sequential reports whether the route makes several round trips, even if they seem equally long from every node.
+func (c *RouteCost) Sequential() bool { return c != nil && c.sequential }
 
 // FollowsData reports whether the route's data affects where it runs.
 func (c *RouteCost) FollowsData() bool { return c != nil && c.times != nil }
@@ -40,7 +46,7 @@ func (c *RouteCost) On(id perigee.NodeID) time.Duration {
 }
 
 // Costs returns the cost of each of p.Routes. It returns nil if p is nil, if the policy has a near setting, or if no
-// route follows its data.
+// route makes several round trips.
 func (p *Profile) Costs(fn *perigee.Function, v *perigee.View) []RouteCost {
 	if p == nil || fn.Policy().Near != "" {
 		return nil
@@ -49,7 +55,7 @@ func (p *Profile) Costs(fn *perigee.Function, v *perigee.View) []RouteCost {
 	costs := make([]RouteCost, len(p.Routes))
 	for i := range p.Routes {
 		costs[i] = m.costOf(&p.Routes[i])
-		follows = follows || costs[i].FollowsData()
+		follows = follows || costs[i].Sequential()
 	}
 	if !follows {
 		return nil
@@ -131,10 +137,11 @@ func (m *distanceModel) dataTime(r *RouteProfile, n *perigee.Peer) (least, most 
 }
 
 func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
-	c := RouteCost{Route: r.Name}
+	c := RouteCost{Route: r.Name, Label: r.label()}
 	if !r.Sequential() {
 		return c
 	}
+	c.sequential = true
 	times, best := make(map[perigee.NodeID]time.Duration, len(m.view.Observed.Nodes)), time.Duration(-1)
 	for id, n := range m.view.Observed.Nodes {
 		_, d := m.dataTime(r, n)

@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// RoutePlacement explains where the requests of one route and entry region run. Its times cover only the network: the
+// RoutePlacement predicts where the requests of one route and entry region run. Its times cover only the network: the
 // way to the node and the round trips to the data.
 type RoutePlacement struct {
 	Route string         `json:"route"`
@@ -27,6 +27,32 @@ type RoutePlacement struct {
 	// an estimate, because excluded nodes measure nothing.
 	Rule     string        `json:"rule,omitempty"`
 	RuleCost time.Duration `json:"rule_cost,omitempty"`
+
+	// Results holds what the gateways have measured. It takes precedence over Runs, Time and Saved.
+	Results []RouteResult `json:"results,omitempty"`
+}
+
+// RouteResult describes the latest requests of one route and host at a gateway. Its times cover the whole request.
+type RouteResult struct {
+	Route       string         `json:"route,omitempty"`
+	Host        string         `json:"host,omitempty"`        // empty for hosts that are not told apart
+	Credentials bool           `json:"credentials,omitempty"` // as in RouteClass
+	Runs        perigee.Region `json:"runs"`
+	Requests    int            `json:"requests"` // the number on which Median is based
+	Median      time.Duration  `json:"median"`
+	Nearest     time.Duration  `json:"nearest,omitempty"` // the median on the nearest replica; 0 if it is unknown
+}
+
+// Saved returns how much faster the requests are than on the nearest replica, or 0.
+func (r RouteResult) Saved() time.Duration { return max(0, r.Nearest-r.Median) }
+
+// Clients tells the results of one route apart, for example "shop.example.com, credentials".
+func (r RouteResult) Clients() string {
+	host := cmp.Or(r.Host, "other hosts")
+	if r.Credentials {
+		return host + ", credentials"
+	}
+	return host
 }
 
 // minRuleCost is the least cost of a hard rule that is reported.

@@ -1,0 +1,200 @@
+package edgeproxy
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"math/rand/v2"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
+	"github.com/perigee-edge/perigee/internal/cluster/routestats"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+const (
+	// Beyond maxClasses, further hosts share their classes, of which there may be as many again.
+	maxClasses = 256
+	// A class that was unused for classIdleTime is removed if the room is needed.
+	classIdleTime = 10 * time.Minute
+)
+
+// classKey identifies requests whose results can be compared. Each gateway has its own, which separates entry regions.
+type classKey struct {
+	route, host string
+	credentials bool
+	callFree    bool           // such requests have more candidates
+	client      perigee.Region // empty unless the hard rules depend on it
+}
+
+type requestClass struct {
+	replicastats.Class
+	usedAt time.Time
+	label  string // of the counts that its latest request used
+}
+
+// class returns the class for a key, or nil if there is no room. The caller holds s.mu.
+func (s *revisionStats) class(key classKey, now time.Time) *requestClass {
+	if c := s.classes[key]; c != nil {
+		return c
+	}
+	if len(s.classes) >= maxClasses && now.Sub(s.sweptAt) > time.Minute {
+		s.sweptAt = now
+		maps.DeleteFunc(s.classes, func(_ classKey, c *requestClass) bool { return now.Sub(c.usedAt) > classIdleTime })
+	}
+	if len(s.classes) >= maxClasses {
+		key.host = ""
+	}
+	if s.classes[key] == nil && len(s.classes) < 2*maxClasses {
+		if s.classes == nil {
+			s.classes = map[classKey]*requestClass{}
+		}
+		key.host = strings.Clone(key.host)
+		s.classes[key] = &requestClass{}
+	}
+	return s.classes[key]
+}
+
+// regionChoice is a request's part in the results of its class.
+type regionChoice struct {
+	replicastats.Choice
+	class  *requestClass // nil if the result does not count
+	sentAt time.Time
+}
+
+// hasClass reports whether the results of the request can depend on its region, and the gateway may choose that.
+func (v *requestState) hasClass() bool {
+	m := &v.fn.Live.Manifest
+	return (v.routeCost != nil || len(m.Outbound) > 0 || m.Next != "") && v.regionSteering.Mode == placement.SteerNone
+}
+
+func (v *requestState) classKey(client perigee.Region) classKey {
+	counted := routestats.ClassOf(v.clientRequest, v.proxy.cfg.Region)
+	key := classKey{host: counted.Host, credentials: counted.Credentials, callFree: v.isCallFree()}
+	if v.routeCost != nil {
+		key.route = v.routeCost.Route
+	}
+	if client != v.proxy.cfg.Region && v.dependsOnClientRegion() {
+		key.client = client
+	}
+	return key
+}
+
+// chooseRegion moves the candidate that the request's class chooses to the front. It only reorders the candidates, so
+// the hard rules hold. It reports whether the ranking has decided between the first two.
+func (v *requestState) chooseRegion(candidates []placement.Candidate, now time.Time) (ranked bool) {
+	m := &v.measurement
+	if !v.hasClass() || m.plan.ProbesEjected() || m.plan.TestsSuspect() {
+		return true
+	}
+	var list optionList
+	options := list.fill(v, candidates, now)
+	key := v.classKey(v.meta.clientRegion)
+	// The candidate of a split follows the live revision, so that both are judged in the same region.
+	s := m.stats
+	if m.live != nil {
+		s = m.live
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	class := s.class(key, now)
+	if class == nil {
+		return true
+	}
+	class.usedAt = now
+	if v.routeCost != nil {
+		class.label = v.routeCost.Label
+	}
+	m.region = regionChoice{class: class, sentAt: now}
+	switch {
+	case v.attempts > 0 || v.onCandidate() || v.upgrade != nil:
+		m.region = regionChoice{Choice: class.Follow(options, now)}
+	case v.routeCost.Sequential():
+		m.region.Choice = class.Choose(options, m.plan.Request(), now, rand.Float64())
+	default:
+		m.region.Choice = class.Guard(options, now)
+	}
+	list.apply(v, m.region.Choice, candidates)
+	return m.region.Index == 0 && (!m.region.Decided || len(candidates) > 1 && candidates[0].Region == candidates[1].Region)
+}
+
+// optionList holds the candidates among which a class may choose: the first, and the warm ones that prefer ranks with it.
+type optionList struct {
+	options   [placement.MaxCandidates]replicastats.Option
+	candidate [placement.MaxCandidates]int // the index of each option among the candidates
+}
+
+func (l *optionList) fill(v *requestState, candidates []placement.Candidate, now time.Time) []replicastats.Option {
+	n := 0
+	for i := range candidates {
+		c := &candidates[i]
+		if i > 0 && (!c.Warm || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node)) {
+			continue
+		}
+		f := v.nodeStats(c.Node, now)
+		works := (i == 0 || c.Score.Penalty < c.Score.Total) && !f.Failing && !f.EjectedUntil.After(now)
+		l.candidate[n] = i
+		l.options[n] = replicastats.Option{
+			Region: c.Region,
+			Way:    c.Score.Way,
+			Data:   c.Score.Target,
+			Ready:  works && c.Score.Wait == 0,
+			Full:   works && c.Score.Wait > 0,
+		}
+		n++
+	}
+	return l.options[:n]
+}
+
+// apply moves the chosen candidate to the front, and gives the reason.
+func (l *optionList) apply(v *requestState, choice replicastats.Choice, candidates []placement.Candidate) {
+	i := l.candidate[choice.Index]
+	chosen := candidates[i]
+	switch {
+	case choice.Probe:
+		chosen.Reason = placement.ReasonProbe
+	case choice.Moved && chosen.Reason == placement.ReasonLessLoaded:
+		chosen.Reason = placement.ReasonNearData
+	case i == 0 || v.attempts > 0:
+	case !choice.Decided:
+		chosen.Reason = placement.ReasonHealthier
+	case choice.Moved:
+		chosen.Reason = placement.ReasonNearData
+	case chosen.Node == v.proxy.cfg.Self:
+		chosen.Reason = placement.ReasonLocalWarm
+	default:
+		chosen.Reason = placement.ReasonNearestWarm
+	}
+	if i > 0 {
+		copy(candidates[1:i+1], candidates[:i])
+		for k := range candidates {
+			candidates[k].Reason, candidates[k].Score.Chance = placement.ReasonNext, 0
+		}
+		chosen.Score.Chance = 1
+	}
+	candidates[0] = chosen
+}
+
+// recordRegion adds an attempt to the results of its class. The time runs to the end of the response, because a function
+// may send its header before it makes its calls. The caller holds the lock of the statistics.
+func (v *requestState) recordRegion(first *placement.Candidate, res replicastats.Result, err error, now time.Time) {
+	choice := v.measurement.region
+	v.measurement.region = regionChoice{}
+	if choice.class == nil {
+		return
+	}
+	status, known := res.Status, res.Outcome != replicastats.Unknown
+	if errors.Is(err, errClientGone) || errors.Is(err, context.Canceled) && v.clientRequest.Context().Err() != nil {
+		known = true
+		if !v.response.headerWritten() {
+			status = replicastats.Unanswered
+		}
+	}
+	if !known || res.Diverted || res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0 {
+		choice.class.Finish(choice.Choice, now)
+		return
+	}
+	choice.class.Record(choice.Choice, replicastats.Response{Node: first.Node, Region: first.Region, Status: status, Time: now.Sub(choice.sentAt)}, now)
+}
