@@ -274,6 +274,9 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 		if best.Reason == placement.ReasonNearData {
 			fmt.Fprintf(w, "\nNETWORK includes the route's round trips to its data. To see them: perigee explain placement %s\n", e.Function)
 		}
+		if m := e.Result; m != nil {
+			fmt.Fprintf(w, "\nThe table shows predictions. Measured in %s: %s, the median of the last %d.\n", m.Runs, display.MillisRounded(m.Median), m.Requests)
+		}
 		for _, x := range e.Ejected {
 			fmt.Fprintf(w, "\n%s is ejected: %s.\nIt gets only probes until it recovers. To find the cause: perigee logs %s --node %[1]s\n", x.Node, x.Cause, x.Function)
 		}

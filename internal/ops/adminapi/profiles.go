@@ -27,7 +27,9 @@ func (api *Routing) serveRoutes(r *http.Request) (any, error) {
 	out := admin.Routes{Measured: affinity.Measures(fn), Routes: profiles[name].Explain(fn, v)}
 	if err := api.Access.CheckResidency(name); err != nil && len(out.Routes) > 0 {
 		out.Hidden = err.Error()
+		return out, nil
 	}
+	api.addResults(r.Context(), v, name, out.Routes)
 	return out, nil
 }
 

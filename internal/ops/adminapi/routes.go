@@ -115,6 +115,7 @@ func (api *API) routes() []adminRoute {
 // HandlePeers registers the routes through which the handlers of other nodes reach this one.
 func (api *API) HandlePeers(mux *http.ServeMux) {
 	mux.Handle("GET /explain", control.MembersOnly(api.Routing.serveNodeExplain))
+	mux.Handle("GET /route-results", control.MembersOnly(api.Routing.serveNodeResults))
 	mux.Handle("GET /startup/{function}", control.MembersOnly(api.Startups.serveNodeStartup))
 	mux.Handle("GET /usage", control.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)

@@ -1,0 +1,81 @@
+package adminapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// resultsTimeout limits the wait for a gateway's results. Without them, its routes show only the prediction.
+const resultsTimeout = 2 * time.Second
+
+// addResults asks the gateways in the routes' entry regions what they have measured.
+func (api *Routing) addResults(ctx context.Context, v *perigee.View, function string, routes []placement.RoutePlacement) {
+	ctx, cancel := context.WithTimeout(ctx, resultsTimeout)
+	defer cancel()
+	nodes := v.Observed.ByID()
+	results := make([][]placement.RouteResult, len(nodes))
+	var asking sync.WaitGroup
+	for i, n := range nodes {
+		if n.State == perigee.NodeAlive && slices.ContainsFunc(routes, func(r placement.RoutePlacement) bool { return r.From == n.Region }) {
+			asking.Go(func() { results[i] = api.resultsOf(ctx, n.ID, function) })
+		}
+	}
+	asking.Wait()
+	for i := range routes {
+		r := &routes[i]
+		for k, n := range nodes {
+			for _, result := range results[k] {
+				if n.Region == r.From && result.Route == r.Route {
+					r.Results = append(r.Results, result)
+				}
+			}
+		}
+		// Of the gateways that agree on a region, the one with the most requests speaks for all.
+		slices.SortFunc(r.Results, func(a, b placement.RouteResult) int {
+			return cmp.Or(cmp.Compare(a.Clients(), b.Clients()), cmp.Compare(a.Runs, b.Runs), b.Requests-a.Requests)
+		})
+		r.Results = slices.CompactFunc(r.Results, func(a, b placement.RouteResult) bool { return a.Clients() == b.Clients() && a.Runs == b.Runs })
+	}
+}
+
+// resultsOf returns nil if the node does not answer, or runs a release that measures nothing.
+func (api *Routing) resultsOf(ctx context.Context, id perigee.NodeID, function string) (out []placement.RouteResult) {
+	if id == api.ID() {
+		return api.Gateway.RouteResults(function)
+	}
+	resp, err := control.Get(ctx, api.Control(id), "/route-results?function="+url.QueryEscape(function))
+	if err == nil {
+		defer resp.Body.Close()
+		err = json.NewDecoder(io.LimitReader(resp.Body, control.MaxAnswer)).Decode(&out)
+	}
+	if err != nil {
+		api.Log.Debug("failed to read route results", "peer", id, "err", err)
+		return nil
+	}
+	return out
+}
+
+// serveNodeResults handles GET /route-results on the control connection. The results name paths and hosts, so only
+// nodes within the function's residency get them.
+func (api *Routing) serveNodeResults(w http.ResponseWriter, r *http.Request) {
+	var out []placement.RouteResult
+	d := api.View().Desired
+	peer, known := control.PeerOf(r)
+	if fn := d.Functions[r.URL.Query().Get("function")]; fn != nil && known {
+		if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, peer, d.Regions); ok {
+			out = api.Gateway.RouteResults(fn.Name)
+		}
+	}
+	control.WriteJSON(w, http.StatusOK, out)
+}
