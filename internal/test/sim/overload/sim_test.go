@@ -28,7 +28,8 @@ func TestSingleNodeQueuesBurstsInsteadOfRefusing(t *testing.T) {
 	if r := Run(Config{Seed: 1, Kind: HeavyTailed, Limit: ProductionSingleNode, Load: 0.8}); r.Goodput < 0.99 || r.Refused > 0 {
 		t.Errorf("%+v", r)
 	}
-	if r := Run(Config{Seed: 1, Kind: HeavyTailed, Limit: ProductionSingleNode, Load: 3}); r.Goodput < 0.8 || r.P99 > overload.Burst {
+	const longest = overload.Burst + 500*time.Millisecond // the wait, and then the request itself
+	if r := Run(Config{Seed: 1, Kind: HeavyTailed, Limit: ProductionSingleNode, Load: 3}); r.Goodput < 0.8 || r.P99 > longest {
 		t.Errorf("too much: %+v", r)
 	}
 }
