@@ -1,7 +1,6 @@
 package edgeproxy
 
 import (
-	"context"
 	"errors"
 	"maps"
 	"math/rand/v2"
@@ -186,7 +185,7 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 		return
 	}
 	status, known := res.Status, res.Outcome != replicastats.Unknown
-	if errors.Is(err, errClientGone) || errors.Is(err, context.Canceled) && v.clientRequest.Context().Err() != nil {
+	if errors.Is(err, errClientGone) {
 		known = true
 		if !v.response.headerWritten() {
 			status = replicastats.Unanswered

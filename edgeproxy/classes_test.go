@@ -97,10 +97,10 @@ func TestRequestCountsWhenItsClientClosesTheConnection(t *testing.T) {
 	ctx, giveUp := context.WithCancel(t.Context())
 	defer giveUp()
 	w, local := newWorld("syd-1", "fra-1"), newLocal(nil)
-	local.handler = func(ctx context.Context, _ http.ResponseWriter, _ *http.Request) (Result, error) {
+	local.handler = func(ctx context.Context, rw http.ResponseWriter, _ *http.Request) (Result, error) {
 		giveUp()
 		<-ctx.Done()
-		time.Sleep(10 * time.Millisecond) // a guest takes a moment to stop
+		_ = http.NewResponseController(rw).SetReadDeadline(expiredDeadline) // as the runtime does to stop a guest
 		return Result{Start: StartWarm}, ctx.Err()
 	}
 	p := newProxy(t, w, "syd-1", local, newHops(), withoutLog, withQueries(w, 0))

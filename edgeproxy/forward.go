@@ -118,6 +118,9 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 		if v.timedOutOnBody(ctx, err) {
 			return errBodyStalled
 		}
+		if errors.Is(err, context.Canceled) { // the disconnect came first, and stopping the guest aborted the reads
+			return errClientGone
+		}
 		return err
 	}
 	if gone && v.body != nil && v.stallGuard.readDeadliner != nil {
