@@ -66,16 +66,24 @@ func (api *Routing) resultsOf(ctx context.Context, id perigee.NodeID, function s
 	return out
 }
 
-// serveNodeResults handles GET /route-results on the control connection. The results name paths and hosts, so only
-// nodes within the function's residency get them.
+// serveNodeResults handles GET /route-results on the control connection.
 func (api *Routing) serveNodeResults(w http.ResponseWriter, r *http.Request) {
 	var out []placement.RouteResult
-	d := api.View().Desired
-	peer, known := control.PeerOf(r)
-	if fn := d.Functions[r.URL.Query().Get("function")]; fn != nil && known {
-		if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, peer, d.Regions); ok {
-			out = api.Gateway.RouteResults(fn.Name)
-		}
+	if peer, known := control.PeerOf(r); known {
+		out = resultsFor(peer, api.View().Desired, r.URL.Query().Get("function"), api.Gateway.RouteResults)
 	}
 	control.WriteJSON(w, http.StatusOK, out)
+}
+
+// resultsFor returns the results that a peer may see. They name paths and hosts, so only members within the function's
+// residency get them.
+func resultsFor(peer perigee.NodeClaims, d *perigee.Desired, function string, read func(string) []placement.RouteResult) []placement.RouteResult {
+	fn := d.Functions[function]
+	if fn == nil || d.Revoked[peer.ID] {
+		return nil
+	}
+	if _, ok := placement.Allowed(&perigee.Policy{Residency: fn.Policy().Residency}, peer, d.Regions); !ok {
+		return nil
+	}
+	return read(function)
 }
