@@ -38,6 +38,8 @@ type region struct {
 	notBefore int // it is not explored until Class.results reaches this
 	refusal   *refusal
 	refusedOn perigee.NodeID // the node of its latest redirect or refusal
+	baseline  summary        // its best results as the current region
+	fault     *fault
 }
 
 // Option is a replica that the hard rules and the preferences allow for a request.
@@ -107,6 +109,9 @@ func (c *Class) Choose(options []Option, r Request, now time.Time, chance float6
 	}
 	if c.trial == nil && c.results >= c.nextTrial {
 		c.beginTrial(options, r.Safe)
+	}
+	if c.trial == nil {
+		c.beginRecheck(options, now)
 	}
 	t := c.trial
 	if t == nil || len(t.entries) > 0 && t.entries[len(t.entries)-1].client == r.Client && now.Sub(c.clientChangeAt) < clientActiveTime {
@@ -205,6 +210,7 @@ func (c *Class) followProposal(options []Option, now time.Time) {
 
 func (c *Class) moveTo(r *region) {
 	c.current, c.trial, c.usual = r, nil, summary{}
+	r.fault = nil
 	c.spacing, c.nextTrial = minSpacing, c.results+resultsBeforeTrial
 }
 
@@ -243,8 +249,21 @@ func (c *Class) beginTrial(options []Option, safe bool) {
 
 func (c *Class) endTrial(v verdict, now time.Time) {
 	t, loser := c.trial, c.trial.challenger
+	if f := t.challenger.fault; f != nil {
+		f.postpone(now, c.results)
+	}
+	if t.isRecheck && v != challengerWins { // the ordinary trials keep their schedule
+		c.trial = nil
+		return
+	}
 	if v == challengerWins {
 		loser = c.current
+		if loser.hasDegraded(t) {
+			c.noteFault(loser, now)
+		}
+		if t.challenger.fault != nil { // a relapse must be noticed at once
+			c.nextAlarm = 0
+		}
 		loser.noteRefusals(t.other, t.own, now)
 		t.challenger.refusal = nil
 		t.challenger.results.keep(min(int(t.own.n), windowSize))
@@ -282,6 +301,9 @@ func (c *Class) Record(choice Choice, res Response, now time.Time) {
 	}
 	c.last = r
 	c.watchForRefusals(r, res, now)
+	if r == c.current {
+		r.updateBaseline()
+	}
 	if r == c.current && c.trial == nil {
 		c.watchForChange(s)
 	}
@@ -304,7 +326,7 @@ func (c *Class) Finish(choice Choice, now time.Time) {
 
 // watchForChange makes a trial due if the current region has become much worse.
 func (c *Class) watchForChange(s sample) {
-	slow := float64(s.millis) > 1.5*c.usual.mean()+2*c.usual.deviation()+minGainToExplore
+	slow := float64(s.millis) > c.usual.slowAbove()
 	if c.usual.n == 0 || !slow && c.usual.share(s.status) > 2*rareFailureRate {
 		c.unusualRun = 0
 		return

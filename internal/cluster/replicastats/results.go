@@ -102,6 +102,9 @@ func (s summary) deviation() float64 {
 	return math.Sqrt(max(0, s.squares-s.sum*s.mean()) / max(1, s.n-1))
 }
 
+// slowAbove returns the time above which a result is much slower than these.
+func (s summary) slowAbove() float64 { return 1.5*s.mean() + 2*s.deviation() + minGainToExplore }
+
 // share returns the fraction of the results that have this status or a worse one.
 func (s summary) share(status Status) float64 { return s.atLeast[status] / max(1, s.n) }
 

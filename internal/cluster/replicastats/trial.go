@@ -36,6 +36,7 @@ const (
 type trial struct {
 	challenger *region
 	isReturn   bool // the challenger is the nearest region
+	isRecheck  bool // see recheck.go
 	entries    []*entry
 	counted    int     // entries count in the order in which they were sent, or quick results would come first
 	diverted   int     // entries that went to the challenger
@@ -152,6 +153,9 @@ func (t *trial) target(current summary) float64 {
 
 // deviation estimates that of the challenger's times. At first, they are assumed to vary like the current region's.
 func (t *trial) deviation(past, current summary) float64 {
+	if t.challenger.fault != nil { // the step from the fault to the recovery is not noise
+		past = t.challenger.baseline
+	}
 	d := max(t.own.deviation(), past.deviation())
 	if past.n < windowSize/4 {
 		d = max(d, current.deviation()*min(1, t.own.mean()/max(1, current.mean())))

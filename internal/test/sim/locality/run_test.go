@@ -8,3 +8,10 @@ func TestChosenRegionsAreCloseToTheOracle(t *testing.T) {
 		t.Errorf("%+v", f)
 	}
 }
+
+// In this workload, one request in five makes 60 round trips, so a few quick results can look like a recovery.
+func TestRareSlowRequestsDoNotMakeARouteFlap(t *testing.T) {
+	if f := Run(120, 1); f.MostChanges > 2 {
+		t.Errorf("%+v", f)
+	}
+}

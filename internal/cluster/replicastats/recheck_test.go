@@ -1,0 +1,70 @@
+package replicastats
+
+import (
+	"testing"
+	"time"
+)
+
+// runFor sends one request a second.
+func (w *classWorld) runFor(d time.Duration) (inFra int) {
+	for range d / time.Second {
+		w.now = w.now.Add(900 * ms)
+		inFra += w.run(1).ran["fra"]
+	}
+	return inFra
+}
+
+func TestRouteReturnsWithin30SecondsOfARecovery(t *testing.T) {
+	nearData := func(w *classWorld) { w.set(1250*ms, 260*ms, Answered) }
+	for name, c := range map[string]struct {
+		proposesMove   bool
+		healthy, fault func(*classWorld)
+	}{
+		"slow":     {true, nearData, func(w *classWorld) { w.set(1250*ms, 9000*ms, Answered) }},
+		"refusing": {true, nearData, func(w *classWorld) { w.set(1250*ms, 255*ms, Refused) }},
+		"failing":  {true, nearData, func(w *classWorld) { w.set(1250*ms, 255*ms, Unanswered) }},
+		"absent":   {false, nearData, func(w *classWorld) { w.options = w.options[:1] }},
+		"nearest is slow": {
+			false,
+			func(w *classWorld) { w.set(10*ms, 300*ms, Answered) },
+			func(w *classWorld) { w.set(3000*ms, 300*ms, Answered) },
+		},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachSeed(t, func(t *testing.T, seed uint64) {
+				w := newClassWorld(seed, c.proposesMove)
+				c.healthy(w)
+				w.run(1500)
+				home, options := w.Measured().Region, w.options
+				for _, length := range []time.Duration{2 * time.Minute, 9 * time.Minute, 100 * time.Second} {
+					c.fault(w)
+					w.runFor(length)
+					if w.Measured().Region == home {
+						t.Fatalf("the route stayed in %s during a fault of %v", home, length)
+					}
+					w.options = options
+					c.healthy(w)
+					w.runFor(30 * time.Second)
+					if got := w.Measured().Region; got != home {
+						t.Fatalf("after a fault of %v, the route runs in %s, want %s", length, got, home)
+					}
+					w.runFor(time.Minute)
+				}
+			})
+		})
+	}
+}
+
+func TestRechecksOfALastingFaultBecomeRare(t *testing.T) {
+	w := newClassWorld(1, true)
+	w.set(1250*ms, 260*ms, Answered)
+	w.run(1500)
+	w.set(1250*ms, 255*ms, Refused)
+	if got := w.runFor(10 * time.Minute); got > 65 {
+		t.Errorf("%d of the first 600 requests were refused", got)
+	}
+	w.runFor(3 * time.Hour)
+	if got := w.runFor(time.Hour); got > 36 {
+		t.Errorf("%d of 3600 requests were refused after three hours", got)
+	}
+}
