@@ -57,7 +57,7 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 		// These send what the programs of release 0.4 do.
 		{"single-untracked", "js", "single", map[string]checks{"/": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"objects-untracked", "js", "request", map[string]checks{"/object": always, "/rpc": append(checks{eventSession.ambiguousBeginFails}, always...)}},
-		{"python", "python", "single", map[string]checks{"/": append(checks{eventSession.takenConnectionFails, eventSession.outboundLimitGrows}, always...)}},
+		{"python", "python", "single", map[string]checks{"/": append(checks{eventSession.takenConnectionFails, eventSession.transactionEndsWithLastTask, eventSession.outboundLimitGrows}, always...)}},
 		{"go", "go", "single", map[string]checks{"/": attributed, "/tx": attributed}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -257,4 +257,15 @@ func (s eventSession) takenConnectionFails() {
 	c.send("BEGIN|" + paid).expect("ok")
 	s.do("DELETE FROM t", "another request has a transaction open")
 	c.send("COMMIT|" + listRows).expect("[paid]")
+}
+
+// The first wait lets the request end before the transaction begins.
+func (s eventSession) transactionEndsWithLastTask() {
+	for _, steps := range []string{"INSERT INTO t VALUES ('abandoned')|wait", paid + "|wait|COMMIT"} {
+		s.do("task|wait|BEGIN|"+steps, "ok")
+		s.awaitWait()()
+		s.awaitWait()()
+		s.write("DELETE FROM t WHERE 0")
+	}
+	s.do(listRows, "[paid]")
 }

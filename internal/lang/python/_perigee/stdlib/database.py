@@ -215,7 +215,7 @@ class Connection(sqlite.Connection):
         if event := events.current.get():
             if self in event.rolled_back:
                 raise operational_error(_sqlite3.SQLITE_ABORT, 'the transaction was rolled back when its request ended: call rollback(), and start it again')
-            event.connections.add(self)
+            event.use(self)
             self._task = events.current_task()
         if not self._claimed:
             self._changes_before = self.total_changes
@@ -225,10 +225,16 @@ class Connection(sqlite.Connection):
         if self.autocommit is not True:  # In that mode, commit() and rollback() do nothing.
             self._claimed = False
 
+    def _is_open_for(self, event: events.Event) -> bool:
+        try:
+            return self._event is event and self._claimed and bool(self.in_transaction)
+        except _sqlite3.ProgrammingError:  # The connection is closed.
+            return False
+
     def _abandon(self, event: events.Event) -> None:
         """Rolls back the transaction that an event has left open, unless one of its tasks is still working on it."""
         with contextlib.suppress(_sqlite3.ProgrammingError):  # The connection is closed.
-            if self._event is not event or not self._claimed or not self.in_transaction:
+            if not self._is_open_for(event):
                 return
             if self._task and not self._task.done() and self._task is not events.current_task():
                 self._task.add_done_callback(lambda _: self._abandon(event))
