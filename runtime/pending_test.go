@@ -118,6 +118,17 @@ func TestTimersKeepASingleJavaScriptInstance(t *testing.T) {
 	newResidentFixture(t, 0).checkTimersKeepSingleInstance(javaScriptSpec(t, pendingScript, source.Options{Single: true}))
 }
 
+func TestStoppedJavaScriptInstanceLogsItsLostTimeouts(t *testing.T) {
+	f := newResidentFixture(t, 0)
+	spec := javaScriptSpec(t, `export default () => { setTimeout(() => {}, 3_600_000); return new Response('1') }`, source.Options{Single: true})
+	spec.Isolation = "single"
+	f.loadSpec("a", spec)
+	f.expect("a", "key", "/", "1")
+	f.loadSpec("b", spec)
+	f.expect("b", "key", "/", "1")
+	f.awaitLine("the instance is ending before its pending timeouts are due")
+}
+
 func TestTimersKeepASingleGoInstance(t *testing.T) {
 	need.Long(t)
 	wasm := testguest(t)

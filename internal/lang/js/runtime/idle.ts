@@ -16,14 +16,21 @@ export const busyChecks = new Set<() => boolean>([() => Exchange.anyActive()]);
 /** The handles of the sockets that do not keep a one-off command running. */
 export const unreferencedSockets = new Set<unknown>();
 
-/** Call this when the response has ended. The request continues while a fetch or a short timeout is pending, or working() is true. */
-export function keepAliveUntilIdle(working?: () => boolean): void {
+/**
+ * Call this when the response has ended. The request continues while a fetch or a short timeout is pending, or working() is true.
+ * onLostTimeouts is called if later timeouts remain then.
+ */
+export function keepAliveUntilIdle(working?: () => boolean, onLostTimeouts?: () => void): void {
   if (!instance.event || instance.resident) return;
   const horizon = now() + timerHorizon;
   waitUntil(new Promise<void>((resolve) => {
     const check = (): void => {
-      if (working?.() || hasTimeoutBefore(horizon) || [...busyChecks].some((busy) => busy())) createTimer(check, pollInterval, [], false).referenced = false;
-      else resolve();
+      if (working?.() || hasTimeoutBefore(horizon) || [...busyChecks].some((busy) => busy())) {
+        createTimer(check, pollInterval, [], false).referenced = false;
+        return;
+      }
+      if (onLostTimeouts && hasTimeoutBefore(Infinity)) onLostTimeouts();
+      resolve();
     };
     createTimer(check, 0, [], false).referenced = false;
   }));

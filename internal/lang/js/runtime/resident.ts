@@ -32,11 +32,15 @@ residency.serve = (event) => {
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
     if (kind !== Kind.Stop) return;
     instance.resident = undefined;
-    keepAliveUntilIdle(owesCloseEvent); // also for the work that close listeners have begun
+    keepAliveUntilIdle(owesCloseEvent, warnOfLostTimeouts); // also for the work that close listeners have begun
     stopped.resolve();
   }));
   return true;
 };
+
+function warnOfLostTimeouts(): void {
+  console.warn('the instance is ending before its pending timeouts are due: use a queue for work that must happen, and clear the other timeouts');
+}
 
 function isResident(): boolean {
   try {
