@@ -110,13 +110,20 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 }
 
 func (p *Project) bundleJavaScript() (*source.Program, error) {
+	var omitted []*source.MissingClassError
 	for {
 		program, err := source.Bundle(p.Dir, cmp.Or(p.entryFile, p.Manifest.Source), p.bundlerOptions())
+		for _, missing := range omitted {
+			if err == nil && program.UsesExport(missing.Class) {
+				return nil, missing
+			}
+		}
 		missing, ok := errors.AsType[*source.MissingClassError](err)
 		if !ok || !p.isLeftoverClass(missing.Class) {
 			return program, err
 		}
 		p.warn("the migration of the class %s is ignored, because %s does not export it and nothing binds it", missing.Class, missing.File)
+		omitted = append(omitted, missing)
 		delete(p.Manifest.Objects, missing.Class)
 		delete(p.jsRuntimeConfig.Namespaces, missing.Class)
 	}

@@ -28,6 +28,11 @@ func (e *MissingClassError) Error() string {
 		"with a migration in the Wrangler file or under [objects] in perigee.toml", e.File, e.Class)
 }
 
+// UsesExport reports whether the program appears to reach a class through ctx.exports, which needs no binding.
+func (p *Program) UsesExport(class string) bool {
+	return regexp.MustCompile(`\.exports\.` + regexp.QuoteMeta(class) + `\b`).Match(p.Files[scriptName])
+}
+
 var missingExportPattern = regexp.MustCompile(`^No matching export in "(.*)" for import "(.*)"$`)
 
 // missingClassError explains the failure of the statement from importClasses. It returns nil for other problems.
