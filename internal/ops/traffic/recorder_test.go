@@ -49,7 +49,8 @@ func TestObserveDoesNotAllocate(t *testing.T) {
 			r.Observe(s)
 		}
 	}
-	if n := testing.AllocsPerRun(5, observe); n > 0 {
+	// The count covers the whole process and is rounded down, so many runs hide the strays of other goroutines.
+	if n := testing.AllocsPerRun(30, observe); n > 0 {
 		t.Errorf("%v allocations", n)
 	}
 }
