@@ -63,6 +63,7 @@ with_stores() { # features added in ddfab048
 	until_ok 60 curl -sf -m 20 -H 'Host: shop.perigee.internal' "http://$NET.5:8080/remind?key=lobby&ms=86400000" || true
 	echo 'CREATE TABLE later (a);' > "$WORK/shop/migrations/0002_later.sql"
 	j "sql migrations ls" sql migrations ls shop main "$WORK/shop/migrations"; j "sql migrations apply" sql migrations apply shop main "$WORK/shop/migrations"
+	j "state ls" state ls shop # before the history is erased, which removes its keys
 	j "sql ls" sql ls; j "sql exec" sql exec shop main "INSERT INTO items VALUES ('b') RETURNING key"
 	echo 'SELECT key FROM items;' | j "sql shell" sql shell shop main
 	j "sql export" sql export shop main "$WORK/main.sqlite3"
@@ -74,13 +75,12 @@ with_stores() { # features added in ddfab048
 	j "objects export" objects export shop Room lobby "$WORK/lobby.sqlite3"; j "objects rm" objects rm shop Room lobby
 	# The command run has no JSON of its own. Programs see its output, its exit status and its entries in the history.
 	q run shop node task.js 3 | sed 's/^/run: prints /' || echo "run: exits with $?"
-	j history history; j "show with stores" show shop; j "state ls" state ls shop; j backup backup "$WORK/b3"
+	j history history; j "show with stores" show shop; j backup backup "$WORK/b3"
 }
 j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https $NET.5:8443 --admin-http $NET.5:9443 --listen $NET.5:7443 --advertise $NET.5:7443 > "$WORK/init"
 SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # the scratch directory's path may be too long for a socket
 trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
 { echo "admin_socket = \"$SOCKET\""; grep -v '^admin_socket' "$N/node.toml"; } > "$N/new.toml" && mv "$N/new.toml" "$N/node.toml"
-share_code "$P" "$N"
 start "$P" "$N" # not in the pipe below: its process id would be lost
 {
 	cat "$WORK/init"
