@@ -20,6 +20,8 @@ walk | sed 's/^ //' | sort -u > "$T/cli.txt"
 
 N=$WORK/n; mkdir -p "$N" "$WORK/f"
 cp "$HERE/testdata/fn/env.wasm" "$WORK/f/f.wasm"
+# A unique custom section makes the node compile the module despite its cache, so that the compiler's metrics have samples.
+printf '\0\x15\x14%020d' "$(date +%s%N)" >> "$WORK/f/f.wasm"
 printf 'name = "f"\nwasm = "f.wasm"\nsecrets = ["API_KEY"]\n[placement]\nprefer = ["fra"]\nwarm = { fra = 1 }\n[[route]]\nhost = "www.example.org"\n[env]\nA = "1"\n' > "$WORK/f/perigee.toml"
 keys() { # NAME: prints every key path of the JSON on standard input, with [] for list indexes
 	jq -r --arg n "$1" '[paths | map(if type == "number" then "[]" else . end) | join(".")] | unique[] | $n + ": " + .' 2>/dev/null || echo "$1: no JSON"
@@ -81,6 +83,7 @@ j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https
 SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # the scratch directory's path may be too long for a socket
 trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
 { echo "admin_socket = \"$SOCKET\""; grep -v '^admin_socket' "$N/node.toml"; } > "$N/new.toml" && mv "$N/new.toml" "$N/node.toml"
+share_code "$P" "$N"
 start "$P" "$N" # not in the pipe below: its process id would be lost
 {
 	cat "$WORK/init"
