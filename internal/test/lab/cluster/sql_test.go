@@ -15,12 +15,10 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
-	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
 // TestDatabasesAndBlobsNeverReachNodeOutsideResidency is TestStateNeverReachesNodeOutsideResidency for the other kinds of data.
 func TestDatabasesAndBlobsNeverReachNodeOutsideResidency(t *testing.T) {
-	need.Benchmark(t)
 	s := begin(t, "fra", "ams", "wdc")
 	ctx, fra, ams, wdc := t.Context(), s.member("fra"), s.member("ams"), s.member("wdc")
 	s.deploy(fra, "shop", "hi", "placement.residency = ['eu']\n[sql.main]\n[blob.files]")
