@@ -42,8 +42,9 @@ type Manifest struct {
 
 	Compatibility string `toml:"compatibility" json:"compatibility,omitempty"` // release whose defaults apply, such as "0.3"; a deploy fills it in; "" in revisions from before 0.5
 
-	Replication string `toml:"replication" json:"replication,omitempty"` // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
-	Reads       string `toml:"reads" json:"reads,omitempty"`             // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
+	Replication string `toml:"replication" json:"replication,omitempty"`   // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
+	Reads       string `toml:"reads" json:"reads,omitempty"`               // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
+	ReadsCookie bool   `toml:"reads_cookie" json:"reads_cookie,omitempty"` // with local reads, a cookie lets each browser see its own writes
 
 	Release  string   `toml:"release" json:"release,omitempty"` // command that each deploy runs before its revision serves; "" = none
 	Args     []string `toml:"args" json:"args,omitempty"`       // command-line arguments of a module, after its name

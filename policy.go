@@ -23,6 +23,8 @@ type Policy struct {
 	Max       int            `toml:"max" json:"max,omitempty"`               // maximum number of replicas; 0 = no explicit limit
 
 	OnUnsatisfiable string `toml:"on_unsatisfiable" json:"on_unsatisfiable,omitempty"` // OnReject, the default, or OnDegrade
+
+	PinExempt []string `toml:"pin_exempt" json:"pin_exempt,omitempty"` // responses that a gateway outside Pin may serve: ExemptFiles, ExemptCache
 }
 
 // Values of Policy.Survive. A replica must remain after the loss of any one node, zone or region, respectively.
@@ -30,6 +32,12 @@ const (
 	SurviveNode   = "node"
 	SurviveZone   = "zone"
 	SurviveRegion = "region"
+)
+
+// Values of Policy.PinExempt. Residency, Forbid and Callers still apply to these responses.
+const (
+	ExemptFiles = "files" // static files that the function's code does not guard
+	ExemptCache = "cache" // cached responses
 )
 
 // Values of Policy.OnUnsatisfiable, which applies when the cluster cannot currently satisfy a deploy's policy.

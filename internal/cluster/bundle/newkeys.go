@@ -74,6 +74,16 @@ var manifestKeyLevels = []struct {
 	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
 	{8, storedAsManifestKey, renamesStore},
 	{8, historyManifestKey, limitsHistory},
+	{8, "reads_cookie", func(m *perigee.Manifest) bool { return m.ReadsCookie }},
+	{8, "sql.*.reads", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), func(d perigee.Database) bool { return d.Reads != "" })
+	}},
+	{8, "blob.*.reads, function or allowed_functions", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(slices.Collect(maps.Values(m.Blobs)), func(b perigee.BlobStore) bool {
+			return b.Reads != "" || b.Function != "" || b.AllowedFunctions != nil
+		})
+	}},
+	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
 }
 

@@ -27,6 +27,10 @@ var (
 	PagesResponses    = add("0.4", hasAssets, "The static files of a Pages project have the headers and redirects of Pages", "They have those of a Worker's assets")
 	RequestHost       = add("0.4", isModule, "Go's HTTP client sends `Request.Host`, which a reverse proxy copies from its client", "It sends the URL's host")
 	Psycopg2Refused   = add("0.4", isPython, "A file that imports psycopg2 fails the deploy", "The import fails when it runs")
+
+	SnapshotReads  = add("0.5", hasDatabases, "`BEGIN DEFERRED` and Go's `ReadOnly` transactions read a snapshot and block no writer", "They take the write lock")
+	RequestProof   = add("0.5", hasStorage, "One proof of leadership serves a request's reads until its next input", "Each read of a bucket or a blob has its own")
+	WideLocalReads = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Python and Go", "They read at the primary")
 )
 
 // Change is a default that a release has changed.
@@ -72,3 +76,6 @@ func isModule(m *perigee.Manifest) bool     { return m.Source == "" }
 func isPython(m *perigee.Manifest) bool     { return strings.HasSuffix(m.Source, ".py") }
 func isJavaScript(m *perigee.Manifest) bool { return !isModule(m) && !isPython(m) }
 func hasAssets(m *perigee.Manifest) bool    { return !m.Assets.IsZero() }
+func hasDatabases(m *perigee.Manifest) bool { return len(m.SQL) > 0 }
+func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len(m.Blobs) > 0 }
+func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
