@@ -48,10 +48,17 @@ func (i *Instance) refillFuel(ctx context.Context, left int64) int64 {
 		i.awaitTimeSlice(ctx)
 		i.timeSliceStart = time.Now()
 		i.timeSliceCount++
+		if i.onTimeSlice != nil {
+			i.onTimeSlice()
+		}
 	}
 	i.fuelGranted += more - left
 	return more
 }
+
+// OnTimeSlice has f called on the guest's goroutine whenever the guest has computed for another time slice, until End.
+// f may panic to abort the guest.
+func (i *Instance) OnTimeSlice(f func()) { i.onTimeSlice = f }
 
 // awaitTimeSlice ends the guest's time slice, if it holds one, and waits for the next. It aborts a canceled guest.
 func (i *Instance) awaitTimeSlice(ctx context.Context) {

@@ -55,6 +55,7 @@ type Instance struct {
 	timeSliceCount        int             // time slices received so far
 	blockedTime           time.Duration   // time blocked in host functions or the scheduler
 	schedulerWaitTime     time.Duration   // the part of blockedTime spent in the scheduler
+	onTimeSlice           func()          // may be nil
 }
 
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
@@ -158,7 +159,7 @@ func (i *Instance) End(clean bool) {
 	if m.options.Isolation == Request {
 		spare += i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)
 	}
-	i.ctx = nil
+	i.ctx, i.onTimeSlice = nil, nil
 	m.memoryAccount.leave(i, spare)
 	m.pool.put(i)
 }
