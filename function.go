@@ -124,6 +124,10 @@ type Limits struct {
 	Concurrency int      `toml:"concurrency" json:"concurrency"` // concurrent requests per node; 0 = automatic
 
 	Rate RateLimit `toml:"rate" json:"rate,omitzero"` // rate limit per client on each gateway
+
+	// ExplicitTimeout is set if the author wrote a Timeout that equals DefaultTimeout. From compatibility 0.5, only an
+	// explicit timeout limits how long a function may keep its client waiting.
+	ExplicitTimeout bool `toml:"-" json:"explicit_timeout,omitempty"`
 }
 
 // RateLimit limits the request rate per key on each gateway. The zero RateLimit sets no limit.

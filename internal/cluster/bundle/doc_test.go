@@ -36,6 +36,7 @@ func TestDocListsEveryManifestKey(t *testing.T) {
 			m, err := ParseManifest("f.toml", []byte(fmt.Sprintf("%s%s = %s\n", head, key, value)))
 			want := DefaultManifest()
 			want.Name, want.Wasm = "a", "a.wasm"
+			want.Limits.ExplicitTimeout = key == "limits.timeout"
 			zeroValue := value == "0" || value == "false"
 			if key == "startup_hooks" { // an optional key, for which nil means true
 				want.StartupHooks, zeroValue = new(true), true

@@ -82,6 +82,7 @@ func applyTable(m *perigee.Manifest, table perigee.Manifest, doc *strict.Doc, pr
 		m.Routes = nil
 	}
 	overlay(reflect.ValueOf(m).Elem(), reflect.ValueOf(table), doc, prefix)
+	noteExplicitTimeout(m, doc, prefix)
 	if doc.Has(prefix + "on") {
 		m.On = slices.Clone(m.On)
 		for i := range m.On {

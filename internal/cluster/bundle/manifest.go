@@ -71,12 +71,20 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 	if m.Source != "" && m.Wasm == "" {
 		m.Wasm = m.Source // earlier releases require Wasm to be set in records
 	}
+	noteExplicitTimeout(&m, doc, "")
 	for i := range m.On {
 		if t := &m.On[i]; t.Retry == 0 && doc.Has(fmt.Sprintf("on[%d].retry", i)) {
 			t.Retry = perigee.NoRetry
 		}
 	}
 	return &m, doc, nil
+}
+
+// noteExplicitTimeout tells a timeout that the table with this prefix spells out from the default.
+func noteExplicitTimeout(m *perigee.Manifest, doc *strict.Doc, prefix string) {
+	if doc.Has(prefix + "limits.timeout") {
+		m.Limits.ExplicitTimeout = m.Limits.Timeout == perigee.DefaultTimeout
+	}
 }
 
 // ParsePlacement decodes and validates the [placement] table of a full or partial manifest. It also returns the

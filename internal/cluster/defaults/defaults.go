@@ -31,6 +31,8 @@ var (
 	SnapshotReads  = add("0.5", hasDatabases, "`BEGIN DEFERRED` and Go's `ReadOnly` transactions read a snapshot and block no writer", "They take the write lock")
 	RequestProof   = add("0.5", hasStorage, "One proof of leadership serves a request's reads until its next input", "Each read of a bucket or a blob has its own")
 	WideLocalReads = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Python and Go", "They read at the primary")
+
+	PatientTimeout = add("0.5", hasDefaultTimeout, "Without `limits.timeout`, a request may wait for as long as its client stays, and compute for 30 seconds of CPU time", "It ends after 30 seconds without data")
 )
 
 // Change is a default that a release has changed.
@@ -69,6 +71,17 @@ func Select(m *perigee.Manifest, release string) {
 	if !RoutesFollowData.AppliesTo(m) {
 		m.Placement.Near = cmp.Or(m.Placement.Near, perigee.NearClient)
 	}
+	if !PatientTimeout.AppliesTo(m) { // it makes no difference, and earlier releases do not report it
+		m.Limits.ExplicitTimeout = false
+	}
+}
+
+// IsPatient reports whether a function's timeout counts only computing and stalled clients, and not the time that the
+// function waits while it has a client.
+func IsPatient(m *perigee.Manifest) bool { return hasDefaultTimeout(m) && PatientTimeout.AppliesTo(m) }
+
+func hasDefaultTimeout(m *perigee.Manifest) bool {
+	return m.Limits.Timeout == perigee.DefaultTimeout && !m.Limits.ExplicitTimeout
 }
 
 func anyFunction(*perigee.Manifest) bool    { return true }
