@@ -21,6 +21,13 @@ const (
 	DefaultTimeout     = 30 * time.Second
 )
 
+// A client on another node sends a sign of life every HeartbeatInterval; see File.KeepAlive. SilenceTimeout is below
+// DefaultLockTimeout, so that a writer which arrives after that node's death still gets the lock.
+const (
+	HeartbeatInterval = time.Second
+	SilenceTimeout    = 4 * time.Second
+)
+
 // Options holds the limits of a File's transactions. Zero means the default, and a negative duration means no limit.
 type Options struct {
 	MaxSize     int64         // bytes of the database; the default is its stored limit, if it has one
@@ -52,6 +59,7 @@ type File struct {
 
 	mu sync.Mutex // guards the fields below against the timer
 	transaction
+	heardAt   time.Time // see KeepAlive
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
 	last      *database // of the latest transaction
 	bookmark  Bookmark
@@ -131,6 +139,14 @@ func (f *File) Touch() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	f.usedAt = time.Now()
+}
+
+// KeepAlive notes a sign of life from the file's client. After the first call, a client that is silent for SilenceTimeout
+// loses the write lock to a waiting writer, whatever its other limits are. Any goroutine may call it.
+func (f *File) KeepAlive() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.heardAt = time.Now()
 }
 
 // TimedOut reports whether a time limit has ended the transaction. SQLite does not notice that while its cache has all the

@@ -3,7 +3,8 @@
 //
 // Each database has one write lock, at the primary. A commit joins a batch in memory and releases the lock, and one batch
 // at a time is proposed to the group. The next writer builds on the unconfirmed pages, so no answer may leave before
-// File.Wait has returned. Readers see only committed pages, and never block the writer.
+// File.Wait has returned, or File.ConfirmReading for the transaction's Reading. Readers see only committed pages, and never
+// block the writer.
 //
 // A batch belongs to one Raft term and is never forwarded. It has no timeout, so it cannot be applied after its failure
 // was reported, except by the next leader. Each database with unconfirmed batches has one goroutine, which ends with them
@@ -40,6 +41,8 @@ const PageSize = store.PageSize
 var (
 	// ErrBusy means that another transaction has the write lock, or has written since this one began.
 	ErrBusy = errors.New("the database is locked")
+	// ErrOutdated is ErrBusy for a reader that wants to write, although another transaction has committed since its snapshot.
+	ErrOutdated = fmt.Errorf("%w", ErrBusy)
 	// ErrFull means that a write exceeds a size limit or the space on a disk.
 	ErrFull = errors.New("the database is full")
 	// ErrReadOnly is returned for a write to a copy.

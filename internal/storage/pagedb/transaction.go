@@ -223,7 +223,7 @@ func (f *File) Reserve() error {
 	d.mu.Unlock()
 	if !latest {
 		<-d.lock
-		return ErrBusy
+		return ErrOutdated
 	}
 	hold, err := d.holdLeadership()
 	if errors.Is(err, replica.ErrNotLeader) {
@@ -237,6 +237,10 @@ func (f *File) Reserve() error {
 			f.fail(err)
 			return err
 		}
+	}
+	if f.hasReceipt() && (d.isCommitting(f.receipt) || f.view.HasReceipt(f.receipt)) {
+		f.fail(ErrRepeated)
+		return ErrRepeated
 	}
 	f.lockedPages = f.pages
 	f.checkDeadlines()
@@ -331,6 +335,14 @@ func (f *File) checkDeadlines() {
 		left := limit - time.Since(f.usedAt)
 		if left <= 0 && f.db.waiters.Load() > 0 {
 			f.fail(fmt.Errorf("%w: it was idle for %v while another one waited for the write lock", ErrTimeout, limit))
+			return
+		}
+		next = min(next, max(left, waiterCheckInterval))
+	}
+	if !f.heardAt.IsZero() && f.hold != nil {
+		left := SilenceTimeout - time.Since(f.heardAt)
+		if left <= 0 && f.db.waiters.Load() > 0 {
+			f.fail(fmt.Errorf("%w: its node was silent for %v while another one waited for the write lock", ErrTimeout, SilenceTimeout))
 			return
 		}
 		next = min(next, max(left, waiterCheckInterval))

@@ -37,8 +37,9 @@ type Statement struct {
 type Response struct {
 	Results     []Result       `json:"results,omitempty"`
 	Error       *Error         `json:"error,omitempty"`
-	Transaction bool           `json:"transaction"`       // a transaction is open
-	Pragmas     map[string]int `json:"pragmas,omitempty"` // the settings that differ from their defaults
+	Transaction bool           `json:"transaction"`        // a transaction is open
+	Snapshot    bool           `json:"snapshot,omitempty"` // that transaction does not have the write lock
+	Pragmas     map[string]int `json:"pragmas,omitempty"`  // the settings that differ from their defaults
 	Bookmark    string         `json:"bookmark,omitempty"`
 	Size        int64          `json:"size"`    // of the database, in bytes
 	Primary     bool           `json:"primary"` // false if a replica has answered
@@ -143,6 +144,8 @@ const (
 	CodeMisuse    = 21
 	CodeAuth      = 23
 	CodeRange     = 25
+
+	CodeBusySnapshot = 517
 )
 
 // Errorf returns an Error with a result code, which may be an extended one.
@@ -166,6 +169,6 @@ var codeNames = []string{
 
 // extendedNames has the extended codes that a program can act on.
 var extendedNames = map[int]string{
-	257: "MISSING_COLLSEQ", 267: "VTAB", 516: "ROLLBACK", 275: "CHECK", 787: "FOREIGNKEY", 1043: "FUNCTION", 1299: "NOTNULL",
+	257: "MISSING_COLLSEQ", 267: "VTAB", 516: "ROLLBACK", 517: "SNAPSHOT", 275: "CHECK", 787: "FOREIGNKEY", 1043: "FUNCTION", 1299: "NOTNULL",
 	1555: "PRIMARYKEY", 1811: "TRIGGER", 2067: "UNIQUE", 2323: "VTAB", 2579: "ROWID", 2835: "PINNED", 3091: "DATATYPE",
 }

@@ -12,12 +12,14 @@ func TestStatementsAreClassifiedWithoutRunningThem(t *testing.T) {
 	for sql, want := range map[string]Traits{
 		"/* insert */ select 'a; delete' -- ; drop":                                    {Verb: "SELECT", Count: 1},
 		`WITH a AS (SELECT replace(x, "update", 1)) SELECT * FROM a`:                   {Verb: "WITH", Count: 1},
-		"WITH a AS (SELECT 1) REPLACE INTO t SELECT 1":                                 {Verb: "WITH", Count: 1, Writes: true},
-		"CREATE TRIGGER t AFTER DELETE ON a BEGIN SELECT CASE WHEN 1 THEN 2 END; END;": {Verb: "CREATE", Count: 1, Writes: true},
-		"CREATE TABLE trigger(a);; END":                                                {Verb: "CREATE", Count: 2, Writes: true, Controls: true, Commits: true},
+		"WITH a AS (SELECT 1) REPLACE INTO t SELECT 1":                                 {Verb: "WITH", Count: 1, Writes: true, Locks: true},
+		"CREATE TRIGGER t AFTER DELETE ON a BEGIN SELECT CASE WHEN 1 THEN 2 END; END;": {Verb: "CREATE", Count: 1, Writes: true, Locks: true},
+		"CREATE TABLE trigger(a);; END":                                                {Verb: "CREATE", Count: 2, Writes: true, Locks: true, Controls: true, Commits: true},
+		"begin deferred; SELECT 1":                                                     {Verb: "BEGIN", Count: 2, Writes: true, Controls: true, Defers: true},
+		"DELETE FROM a; BEGIN DEFERRED":                                                {Verb: "DELETE", Count: 2, Writes: true, Controls: true, Defers: true, Locks: true},
 		"rollback to a":                                                                {Verb: "ROLLBACK", Count: 1, Controls: true, Partial: true},
 		"PRAGMA user_version":                                                          {Verb: "PRAGMA", Count: 1, Pragma: true},
-		"PRAGMA user_version=1":                                                        {Verb: "PRAGMA", Count: 1, Pragma: true, Writes: true},
+		"PRAGMA user_version=1":                                                        {Verb: "PRAGMA", Count: 1, Pragma: true, Writes: true, Locks: true},
 	} {
 		var got Traits
 		if got.Add(sql); got != want {

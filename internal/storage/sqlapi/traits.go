@@ -15,6 +15,8 @@ type Traits struct {
 	Commits  bool   // it contains COMMIT, END or RELEASE
 	Partial  bool   // it contains ROLLBACK TO
 	Pragma   bool
+	Defers   bool // it contains BEGIN DEFERRED
+	Locks    bool // it needs the write lock for another reason than that
 }
 
 // Traits returns the combined traits of the statements.
@@ -33,7 +35,7 @@ func (t Traits) OnlyBegins() bool {
 // Add adds the statements of a script.
 func (t *Traits) Add(script string) {
 	var verb, previous, beforePrevious string
-	position, inTrigger := 0, false
+	position, inTrigger, lockedBefore := 0, false, false
 	for token := range tokens(script) {
 		is := func(keyword string) bool { return strings.EqualFold(token, keyword) }
 		switch position++; {
@@ -42,16 +44,18 @@ func (t *Traits) Add(script string) {
 				position, inTrigger = 0, false
 			}
 		case position == 1:
-			verb = strings.ToUpper(token)
+			verb, lockedBefore = strings.ToUpper(token), t.Locks
 			t.addVerb(verb)
 		case verb == "CREATE" && startsTrigger(previous, token):
 			inTrigger = true
+		case verb == "BEGIN" && position == 2 && is("DEFERRED"):
+			t.Defers, t.Locks = true, lockedBefore
 		case verb == "ROLLBACK" && is("TO"):
 			t.Partial = true
 		case verb == "WITH" && (is("INSERT") || is("UPDATE") || is("DELETE") || is("INTO")),
 			verb == "PRAGMA" && (is("optimize") || is("incremental_vacuum")),
 			verb == "PRAGMA" && (token == "=" || token == "(") && (strings.EqualFold(previous, "user_version") || strings.EqualFold(previous, "application_id")):
-			t.Writes = true
+			t.Writes, t.Locks = true, true
 		}
 		previous, beforePrevious = token, previous
 	}
@@ -69,9 +73,9 @@ func (t *Traits) addVerb(verb string) {
 	case "ROLLBACK":
 		t.Controls = true
 	case "BEGIN", "SAVEPOINT":
-		t.Controls, t.Writes = true, true
+		t.Controls, t.Writes, t.Locks = true, true, true
 	case "INSERT", "REPLACE", "UPDATE", "DELETE", "CREATE", "DROP", "ALTER", "ANALYZE", "REINDEX", "VACUUM":
-		t.Writes = true
+		t.Writes, t.Locks = true, true
 	}
 }
 

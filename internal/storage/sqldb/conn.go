@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -29,13 +30,14 @@ const (
 // Conn is a connection to a database. Its methods are safe for concurrent use. Reads outside a transaction run
 // concurrently, and all other calls one at a time.
 type Conn struct {
-	service *Service
-	key     sqlrun.Key
-	admin   bool
-	maxSize int64
-	undo    pagedb.Undo
-	guest   *guestRun              // nil for an operator
-	isolate func() scope.Isolation // set if several events share the connection; see runUnattributed
+	service   *Service
+	key       sqlrun.Key
+	admin     bool
+	maxSize   int64
+	undo      pagedb.Undo
+	snapshots bool                   // see sqlrun.Call
+	guest     *guestRun              // nil for an operator
+	isolate   func() scope.Isolation // set if several events share the connection; see runUnattributed
 
 	turn sync.RWMutex // held during a call; guards the fields below
 	// token is set while the primary holds the session.
@@ -46,6 +48,9 @@ type Conn struct {
 	state         sqlrun.State
 	usedAt        time.Time // the end of the latest call that ran alone
 	isolated      *isolatedTransaction
+	heartbeats    *heartbeats
+	unconfirmed   *unconfirmedReading // of the open transaction
+	history       uint64              // pagedb.Reading.History of the open transaction, if it is known
 }
 
 // Connect opens a connection with the limits for operators, given the stored name of a database. It contacts no other node.
@@ -53,6 +58,7 @@ func (s *Service) Connect(function, database string) *Conn {
 	c := &Conn{service: s, key: sqlrun.Key{Function: function, Database: database}, admin: true}
 	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
 		c.maxSize = int64(storename.Index(fn.Live.Manifest.SQL)[database].Size)
+		c.snapshots = defaults.SnapshotReads.AppliesTo(&fn.Live.Manifest)
 	}
 	return c
 }
@@ -101,6 +107,7 @@ func (c *Conn) hasSession() bool {
 
 // release has the primary end the session. It does not wait, because the primary also ends an idle session by itself.
 func (c *Conn) release() {
+	c.keepAlive("")
 	if c.token == "" {
 		return
 	}
@@ -131,9 +138,24 @@ func (c *Conn) run(ctx context.Context, request *sqlapi.Request, traits sqlapi.T
 
 // runAlone executes a request while the caller holds the turn.
 func (c *Conn) runAlone(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
-	if r := c.checkTransaction(request, traits); r != nil {
-		return r
+	if !c.inTransaction { // the gate keeps the reading of a transaction that was released
+		c.unconfirmed, c.history = nil, 0
 	}
+	r := c.checkTransaction(request, traits)
+	if r == nil {
+		r = c.deliver(ctx, request, traits, body)
+	}
+	if c.inTransaction {
+		c.keepAlive(c.token)
+	} else {
+		c.keepAlive("")
+	}
+	c.noteReading(r, traits)
+	return r
+}
+
+// deliver sends a request, and updates the connection from the reply.
+func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
 	if request.Pragmas != nil && !c.inTransaction {
 		c.state.Pragmas = maps.Clone(request.Pragmas)
 	}
@@ -143,6 +165,12 @@ func (c *Conn) runAlone(ctx context.Context, request *sqlapi.Request, traits sql
 			head.Token = rand.Text()
 		}
 		head.MayCommit = traits.Commits || head.Write && !traits.OnlyBegins() && (!c.inTransaction || traits.Controls && traits.Count > 1)
+		if head.MayCommit {
+			if r := c.awaitOtherReadings(ctx, traits); r != nil {
+				return r
+			}
+		}
+		c.keepAlive(head.Token)
 		send := c.send
 		if head.MayCommit && head.Write && len(body) <= maxRepeatedBytes && (!head.Resume || c.inTransaction && endsTransaction(traits)) {
 			send = c.sendWithReceipt
@@ -216,6 +244,8 @@ func (c *Conn) emptyReply() *reply {
 // send delivers a call and accounts for it. If there is no answer, the reply explains that.
 func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
 	head.Admin, head.MaxSize, head.Undo = c.admin, c.maxSize, c.undo
+	head.Snapshots, head.Watched = c.snapshots, head.Token != ""
+	head.Gated = c.guest != nil && c.guest.scope.Gated && !c.admin
 	if deadline, ok := ctx.Deadline(); ok {
 		head.Timeout = max(1, time.Until(deadline))
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
@@ -25,6 +26,7 @@ const (
 type guestRun struct {
 	scope   *scope.Scope
 	sockets bool
+	gate    outputGate
 
 	mu          sync.Mutex // guards the fields below
 	connections map[connectionKey]*guestConn
@@ -59,7 +61,9 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 		return nil
 	}
 	g, _ := sc.Resource(guestRunKey{}, func() scope.Resource {
-		return &guestRun{scope: sc, sockets: t.sockets, connections: map[connectionKey]*guestConn{}}
+		g := &guestRun{scope: sc, sockets: t.sockets, connections: map[connectionKey]*guestConn{}}
+		sc.SetGate(&g.gate)
+		return g
 	}).(*guestRun)
 	if g == nil {
 		return nil
@@ -74,6 +78,7 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 		}
 		admin := ctx.Value(commandKey{}) != nil && perigee.DepthFrom(ctx) == 0 && owner.Function == t.manifest.Name
 		c = &guestConn{Conn: &Conn{service: t.service, key: owner.Key, maxSize: owner.maxSize, guest: g, admin: admin}}
+		c.snapshots = defaults.SnapshotReads.AppliesTo(t.manifest)
 		if name == "" {
 			c.isolate = sc.Isolate
 		} else {

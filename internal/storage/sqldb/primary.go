@@ -34,6 +34,10 @@ type session struct {
 	key    sqlrun.Key
 	file   *pagedb.File
 	expiry *time.Timer // set while the session is held
+
+	confirmed bool   // the reads of the file's latest transaction are confirmed
+	unwatch   func() // see Service.watch; may be nil
+	unhold    func() // see replica.Group.Hold; set during a snapshot
 }
 
 func (s *session) close() {
@@ -41,6 +45,25 @@ func (s *session) close() {
 		s.expiry.Stop()
 	}
 	s.Close()
+	if s.unwatch != nil {
+		s.unwatch()
+	}
+	s.allowHandover()
+}
+
+// delayHandover lets a snapshot finish before a planned handover, as the write lock does for other transactions.
+func (s *session) delayHandover() (err error) {
+	if s.unhold == nil {
+		s.unhold, err = s.file.Group().Hold()
+	}
+	return err
+}
+
+func (s *session) allowHandover() {
+	if s.unhold != nil {
+		s.unhold()
+		s.unhold = nil
+	}
 }
 
 // servePrimary implements group.Kind.Serve. It returns an error only if the call had no effect.
@@ -88,6 +111,12 @@ func respond(r *http.Request, body []byte, err error) (*http.Response, error) {
 
 // runOnPrimary runs a call, waits until its answer may leave, and returns the encoded reply.
 func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) ([]byte, error) {
+	switch {
+	case c.Heartbeat != "":
+		return s.receiveHeartbeat(key, c.Heartbeat), nil
+	case c.Verify != nil:
+		return s.verify(ctx, g, key, c)
+	}
 	ses := s.takeHeld(key, c.Token)
 	if ses != nil && (c.Close || !c.Resume || ses.file.Group() != g || ses.file.TimedOut()) {
 		ses.close()
@@ -110,27 +139,20 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	case ses == nil:
 		file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
 		ses = &session{Session: s.pool.NewSession(key, file), key: key, file: file}
+		if c.Snapshots && c.Write && c.request.Traits().Defers {
+			if err := ses.delayHandover(); err != nil {
+				return nil, err
+			}
+		}
+		s.watch(c, ses)
 	}
 	ses.file.SetReceipt(c.Receipt)
 	wasOpen, status := ses.InTransaction(), g.Status()
-	leading := leadership{status.Group, status.Term}
 	out := runWithTimeout(ctx, ses.Session, c)
 	head := replyHead{NeedsWrite: out.NeedsWrite, RolledBack: wasOpen && out.Discarded && !out.Committed}
-
-	wait, cancel := context.WithTimeout(ctx, c.timeLimit())
-	defer cancel()
-	var err error
-	switch {
-	case out.NeedsWrite:
-	case !out.Committed && (out.Cause != nil || out.Discarded && out.Error != nil):
-		out.Results, err = nil, out.Cause
-	case out.Error == nil && ses.InTransaction() && c.request.Traits().OnlyBegins(): // the answer reveals nothing
-	case c.Confirmed == leading && g.Reads():
-		err = ses.file.Wait(wait)
-	default:
-		if err = ses.file.Confirm(wait); err == nil {
-			head.Confirmed = leading
-		}
+	err := ses.confirm(ctx, c, leadership{status.Group, status.Term}, out, &head)
+	if !ses.InTransaction() {
+		ses.allowHandover()
 	}
 	if err != nil {
 		ses.close()
@@ -158,12 +180,49 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	}
 	if ses.HoldsConnection() && c.Token != "" && ctx.Err() == nil {
 		head.Held, head.Transaction = true, ses.InTransaction()
+		head.Snapshot = head.Transaction && !ses.Locked()
 		s.hold(c, ses)
 	} else {
 		head.RolledBack = head.RolledBack || ses.InTransaction()
 		ses.close()
 	}
 	return s.encodeReply(head, out, bookmark, true), nil
+}
+
+// confirm waits until the outcome of a call may leave, or tells a caller with an output gate to ask later. leading is the
+// leadership from before the call.
+func (s *session) confirm(ctx context.Context, c *call, leading leadership, out *sqlrun.Outcome, head *replyHead) (err error) {
+	if out.Began || out.Committed {
+		s.confirmed = false
+	}
+	head.Restarted = out.Began
+	switch {
+	case out.NeedsWrite:
+		return nil
+	case !out.Committed && (out.Cause != nil || out.Discarded && out.Error != nil):
+		out.Results = nil
+		return out.Cause
+	case out.Error == nil && s.InTransaction() && c.request.Traits().OnlyBegins(): // the answer reveals nothing
+		return nil
+	}
+	g := s.file.Group()
+	proved := (s.confirmed || c.Confirmed == leading) && g.Reads()
+	if s.Locked() && !out.Committed {
+		head.Reading = s.file.Reading()
+		if c.Gated && (head.Reading.Pending || !proved && !g.LeadsAlone()) {
+			head.Unconfirmed = true
+			return nil
+		}
+	}
+	ctx, cancel := context.WithTimeout(ctx, c.timeLimit())
+	defer cancel()
+	if proved {
+		err = s.file.Wait(ctx)
+	} else if err = s.file.Confirm(ctx); err == nil {
+		head.Confirmed = leading
+	}
+	s.confirmed, head.Settled = err == nil, err == nil
+	return err
 }
 
 // transactionLost is the reply to a call whose session no longer exists.
@@ -197,7 +256,7 @@ func (c *callHead) timeLimit() time.Duration {
 func runWithTimeout(ctx context.Context, ses *sqlrun.Session, c *call) *sqlrun.Outcome {
 	ctx, cancel := context.WithTimeout(ctx, min(cmp.Or(c.Timeout, c.timeLimit()), c.timeLimit()))
 	defer cancel()
-	return ses.Run(ctx, &sqlrun.Call{Request: c.request, State: c.State, Write: c.Write, Admin: c.Admin, Fuel: c.Fuel})
+	return ses.Run(ctx, &sqlrun.Call{Request: c.request, State: c.State, Write: c.Write, Admin: c.Admin, Fuel: c.Fuel, Snapshots: c.Snapshots})
 }
 
 func (s *Service) encodeReply(head replyHead, out *sqlrun.Outcome, bookmark string, primary bool) []byte {
@@ -209,7 +268,7 @@ func (s *Service) encodeReply(head replyHead, out *sqlrun.Outcome, bookmark stri
 		return encodeHead(head)
 	}
 	resp := sqlapi.Response{
-		Results: out.Results, Error: out.Error, Transaction: head.Transaction, Pragmas: out.State.Pragmas,
+		Results: out.Results, Error: out.Error, Transaction: head.Transaction, Snapshot: head.Snapshot, Pragmas: out.State.Pragmas,
 		Bookmark: bookmark, Size: out.Size, Primary: primary, Region: string(s.cfg.Self.Region),
 	}
 	return resp.AppendJSON(encodeHead(head))

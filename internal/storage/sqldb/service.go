@@ -8,8 +8,10 @@
 // A call that cannot commit is simply repeated during a failover. One that can commit needs a receipt for that; see
 // receipt.go.
 //
+// If a guest's Scope is Gated, its output waits for replication instead of its statements; see unconfirmed.go.
+//
 // Between nodes, a call is POST /sql/FUNCTION/DATABASE. Both bodies are a line of JSON (callHead or replyHead), followed by
-// the JSON of package sqlapi. The service's goroutines end with the calls that start them.
+// the JSON of package sqlapi. The service's goroutines end with the calls or the transactions that start them.
 package sqldb
 
 import (
@@ -43,13 +45,14 @@ type Service struct {
 	kind *group.Kind
 	pool *sqlrun.Pool
 
-	mu   sync.Mutex          // guards held
-	held map[string]*session // by token; a session is absent while a call uses it
+	mu      sync.Mutex          // guards the maps
+	held    map[string]*session // by token; a session is absent while a call uses it
+	watched map[string]*session // by token; the sessions that expect heartbeats
 }
 
 // New returns a Service, and registers it with the groups. It starts nothing.
 func New(c Config) *Service {
-	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}}
+	s := &Service{cfg: c, pool: sqlrun.NewPool(c.Pool), held: map[string]*session{}, watched: map[string]*session{}}
 	s.kind = &group.Kind{
 		PeerPath: "/sql", ProcessPath: "/sql",
 		Decode:      s.receive,

@@ -46,6 +46,15 @@ type callHead struct {
 	MaxSize int64         `json:"max_size,omitempty"`
 	// Confirmed is the leadership that the caller has just seen confirmed. While it lasts, reads need no Barrier.
 	Confirmed leadership `json:"confirmed,omitzero"`
+
+	// A primary of release 0.4 ignores the remaining fields, and takes Verify and Heartbeat for empty reads.
+
+	Snapshots bool `json:"snapshots,omitempty"` // see sqlrun.Call
+	Gated     bool `json:"gated,omitempty"`     // the caller accepts an Unconfirmed reply; see unconfirmed.go
+	Watched   bool `json:"watched,omitempty"`   // the caller sends heartbeats for Token; see heartbeat.go
+
+	Verify    *pagedb.Reading `json:"verify,omitempty"`    // instead of statements: confirm it
+	Heartbeat string          `json:"heartbeat,omitempty"` // instead of statements: the caller with this token is alive
 }
 
 // leadership identifies one term of a primary.
@@ -59,6 +68,7 @@ type replyHead struct {
 	State       sqlrun.State `json:"state"`
 	Held        bool         `json:"held,omitempty"`
 	Transaction bool         `json:"transaction,omitempty"`
+	Snapshot    bool         `json:"snapshot,omitempty"`
 	RolledBack  bool         `json:"rolled_back,omitempty"` // the service has ended a transaction that the caller had open
 	NeedsWrite  bool         `json:"needs_write,omitempty"` // nothing happened; repeat the call with Write
 	Refused     string       `json:"refused,omitempty"`     // why nothing happened, after the response had begun; repeat the call
@@ -69,6 +79,11 @@ type replyHead struct {
 	Fuel      int64         `json:"fuel,omitempty"`
 	Computed  time.Duration `json:"computed,omitempty"`
 	Confirmed leadership    `json:"confirmed,omitzero"` // set if this call has confirmed it
+
+	Reading     pagedb.Reading `json:"reading,omitzero"`      // of a transaction that has the write lock
+	Unconfirmed bool           `json:"unconfirmed,omitempty"` // the reply depends on Reading, which the caller must Verify
+	Settled     bool           `json:"settled,omitempty"`     // everything that the session has read, or Verify, is confirmed
+	Restarted   bool           `json:"restarted,omitempty"`   // the call has begun another transaction, and Settled is about that one
 }
 
 // call is a decoded call. It travels in the context, so that a primary on the caller's node does not decode it again.
@@ -140,5 +155,5 @@ func failure(e *sqlapi.Error) *reply {
 	case sqlapi.Limit:
 		status = http.StatusRequestEntityTooLarge
 	}
-	return &reply{replyHead{Failed: true, Reason: e.Reason}, status, (&sqlapi.Response{Error: e}).AppendJSON(nil)}
+	return &reply{replyHead: replyHead{Failed: true, Reason: e.Reason}, status: status, body: (&sqlapi.Response{Error: e}).AppendJSON(nil)}
 }

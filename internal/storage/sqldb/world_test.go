@@ -19,7 +19,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/storagetest"
@@ -36,6 +38,9 @@ type world struct {
 
 	loseResponse atomic.Bool // of the next SQL call between nodes
 	loseRequest  atomic.Bool // likewise
+
+	drop         atomic.Pointer[func(*http.Request) bool] // selects the requests between nodes that are lost
+	nextProposal atomic.Pointer[func() error]             // runs before the next commit is proposed, which an error replaces
 }
 
 type node struct {
@@ -90,13 +95,24 @@ func (w *world) awaitReplicas() {
 func (w *world) newNode(id perigee.NodeID) *node {
 	n := &node{}
 	n.state = w.Start(id, func(groups *group.Service) func() {
-		n.Service = New(Config{Self: viewtest.Claims(id), View: w.View, Groups: groups, Files: pagedb.NewSet(pagedb.Config{Write: groups.Write})})
+		write := func(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
+			if before := w.nextProposal.Swap(nil); before != nil {
+				if err := (*before)(); err != nil {
+					return store.Result{}, err
+				}
+			}
+			return groups.Write(ctx, g, c, needsSpace)
+		}
+		n.Service = New(Config{Self: viewtest.Claims(id), View: w.View, Groups: groups, Files: pagedb.NewSet(pagedb.Config{Write: write})})
 		return n.Close
 	})
 	return n
 }
 
 func (w *world) send(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+	if drop := w.drop.Load(); drop != nil && (*drop)(r) {
+		return nil, errors.New("the node is silent")
+	}
 	hasStatements := false // calls that close a session run in the background
 	if strings.HasPrefix(r.URL.Path, "/sql/") {
 		body, _ := io.ReadAll(r.Body)

@@ -68,6 +68,7 @@ type prepared struct {
 	length        int           // of its text
 	verb          string
 	needsLock     bool
+	defers        bool // it is BEGIN DEFERRED
 	changesRows   bool
 	changesSchema bool
 	cached        bool
@@ -143,6 +144,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 		}
 	}
 	p.stmt, p.verb, p.needsLock = stmt, traits.Verb, traits.Writes || !stmt.ReadOnly()
+	p.defers = traits.Defers
 	switch p.verb {
 	case "INSERT", "REPLACE", "UPDATE", "DELETE", "WITH":
 		p.changesRows = !stmt.ReadOnly()

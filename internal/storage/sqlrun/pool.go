@@ -42,6 +42,7 @@ type Pool struct {
 	idle       []*conn    // least recently used first
 	open       int
 	byFunction map[string]int
+	snapshots  map[string]int // by function; see run.reserveSnapshot
 	memory     int64
 	changed    chan struct{} // closed when a connection is returned; nil if nobody waits
 }
@@ -49,7 +50,7 @@ type Pool struct {
 // NewPool returns an empty Pool.
 func NewPool(c Config) *Pool {
 	c.Connections, c.Memory = cmp.Or(c.Connections, 128), cmp.Or(c.Memory, 512<<20)
-	return &Pool{cfg: c, byFunction: map[string]int{}}
+	return &Pool{cfg: c, byFunction: map[string]int{}, snapshots: map[string]int{}}
 }
 
 // Stats returns the number of connections and their memory in bytes.
@@ -125,10 +126,14 @@ func (p *Pool) tryTake(key Key) (*conn, <-chan struct{}) {
 			return &conn{pool: p, key: key, reserved: minMemoryGrant}, nil
 		}
 	}
+	return nil, p.nextChangeLocked()
+}
+
+func (p *Pool) nextChangeLocked() <-chan struct{} {
 	if p.changed == nil {
 		p.changed = make(chan struct{})
 	}
-	return nil, p.changed
+	return p.changed
 }
 
 func anyConn(*conn) bool { return true }

@@ -26,6 +26,8 @@ type run struct {
 	resultBytes    int
 	totalAtStart   int64 // the connection's total changes before the call
 	hasChangedRows bool  // a statement of this call has set the connection's changes()
+	unstarted      bool  // the call leaves a deferred transaction that has neither read nor written
+	snapshotEnded  bool  // the file still has the snapshot of a transaction that has ended
 }
 
 // guarded is the only way into SQLite. It turns a trap into an error, and reports whether a transaction is left open.
@@ -74,6 +76,7 @@ func (r *run) guarded() (inTransaction bool) {
 		return false
 	}
 	inTransaction = !c.sqlite.GetAutocommit()
+	r.unstarted = inTransaction && !r.locked && !c.hasRead()
 	if c.defersForeignKeys && !inTransaction { // SQLite keeps it for the next transaction, which may be another client's
 		r.internal("PRAGMA defer_foreign_keys = 0")
 		c.defersForeignKeys = false
@@ -116,7 +119,7 @@ func (r *run) statements() {
 		traits = r.call.Traits()
 	}
 	// Reads share a snapshot anyway. D1 runs pragmas in a transaction, where some have no effect.
-	wrap := r.call.Atomic && !traits.Controls && traits.Verb != "VACUUM" && (r.locked || traits.Pragma)
+	wrap := r.call.Atomic && !traits.Controls && traits.Verb != "VACUUM" && (r.locked || nested || traits.Pragma)
 	switch {
 	case traits.Controls && !r.call.D1:
 		r.out.Error = sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "an atomic call cannot begin or end a transaction")
@@ -198,6 +201,9 @@ func (r *run) script(s *sqlapi.Statement) {
 		if at += skipped; token == "" {
 			break
 		}
+		if r.snapshotEnded && !r.restart(false) {
+			break
+		}
 		start := at
 		p, err := r.conn.prepare(s.SQL[at:])
 		if err != nil {
@@ -232,8 +238,10 @@ func (r *run) statement(p *prepared, params []json.RawMessage, named map[string]
 	if p.stmt == nil {
 		return params
 	}
-	if rest = r.bind(p.stmt, params, named, last); r.ok() && (!p.needsLock || r.lock()) {
+	if rest = r.bind(p.stmt, params, named, last); r.ok() && (!r.needsLock(p) || r.lock()) {
+		inSnapshot := !r.locked && !c.sqlite.GetAutocommit()
 		r.step(p)
+		r.snapshotEnded = inSnapshot && !r.out.Discarded && c.sqlite.GetAutocommit()
 	}
 	if r.out.Discarded {
 		return nil
@@ -252,14 +260,22 @@ func (r *run) lock() bool {
 	case r.locked:
 	case !r.call.Write:
 		r.out.NeedsWrite = true
+	case r.call.Snapshots && !r.conn.sqlite.GetAutocommit():
+		r.upgrade()
 	default: // an earlier statement of this call has committed
-		r.stopMeter()
-		r.end()
-		r.out.Discarded = !r.begin(true)
-		r.startMeter()
-		r.pool.grantMemory(r.conn)
+		r.restart(true)
 	}
 	return r.locked
+}
+
+// restart begins another transaction of the file, and reports whether it has succeeded.
+func (r *run) restart(write bool) bool {
+	r.stopMeter()
+	r.end()
+	r.out.Discarded, r.snapshotEnded = !r.begin(write), false
+	r.startMeter()
+	r.pool.grantMemory(r.conn)
+	return !r.out.Discarded
 }
 
 func (r *run) step(p *prepared) {

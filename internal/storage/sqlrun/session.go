@@ -6,7 +6,7 @@
 //
 // A Session is a connection as a client sees it. It borrows a SQLite connection from the Pool for each call, and keeps it
 // only for an open transaction or temporary tables. The Session takes the write lock before it enters SQLite, so SQLite never
-// waits, and every BEGIN is immediate.
+// waits, and every BEGIN is immediate. The exception is in snapshot.go.
 //
 // The package starts no goroutines, apart from the timers of hardstop.go.
 package sqlrun
@@ -23,6 +23,7 @@ import (
 // File is the part of pagedb.File that SQLite needs.
 type File interface {
 	Begin(ctx context.Context, write bool) error
+	Reserve() error
 	Pages() uint32
 	ReadPage(number uint32, page []byte) error
 	WritePage(number uint32, page []byte) error
@@ -41,6 +42,9 @@ type Session struct {
 	conn   *conn // nil between calls, unless the Session holds it
 	active bool  // the file is between Begin and End
 	locked bool  // the file has the write lock
+
+	inTransaction bool // SQLite has a transaction open; the file is inactive until a deferred one has read or written
+	snapshotPlace bool // see run.reserveSnapshot
 }
 
 // Key identifies a database.
@@ -61,6 +65,8 @@ type Call struct {
 	Write bool  // the call may take the write lock
 	Admin bool  // VACUUM is allowed, and scratch files may be as large as a database
 	Fuel  int64 // 0 = no limit
+	// Snapshots makes BEGIN DEFERRED take no lock.
+	Snapshots bool
 
 	// Object applies the rules of Durable Objects to the statements: no transactions, no temporary tables, and no tables
 	// whose names start with ReservedPrefix.
@@ -89,6 +95,7 @@ type Outcome struct {
 	Cause error
 	// NeedsWrite says that the call had no effect, and must be repeated with Write.
 	NeedsWrite bool
+	Began      bool // the call has begun a transaction of the file, so an earlier confirmation does not cover it
 	Committed  bool // the call has handed a commit to the file
 	Discarded  bool // the connection is gone, and so is an open transaction
 
@@ -104,7 +111,10 @@ func (p *Pool) NewSession(key Key, file File) *Session {
 }
 
 // InTransaction reports whether a transaction is open.
-func (s *Session) InTransaction() bool { return s.active }
+func (s *Session) InTransaction() bool { return s.active || s.inTransaction }
+
+// Locked reports whether the open transaction has the write lock.
+func (s *Session) Locked() bool { return s.locked }
 
 // HoldsConnection reports whether the next call must use this Session, because it has a transaction or temporary tables.
 func (s *Session) HoldsConnection() bool { return s.conn != nil }
@@ -115,7 +125,15 @@ func (s *Session) Run(ctx context.Context, c *Call) *Outcome {
 	if r.out.Error = checkSettings(c.State.Pragmas); r.out.Error != nil {
 		return r.out
 	}
-	if !s.active && !r.begin(c.Write) {
+	write := c.Write && !s.inTransaction
+	if write && c.opensSnapshot() {
+		if r.out.Error = r.reserveSnapshot(); r.out.Error != nil {
+			return r.out
+		}
+		write = false
+	}
+	defer s.releaseSnapshot()
+	if !s.active && !r.begin(write) {
 		return r.out
 	}
 	if s.conn == nil {
@@ -124,11 +142,13 @@ func (s *Session) Run(ctx context.Context, c *Call) *Outcome {
 			return r.out
 		}
 	}
-	inTransaction := r.guarded()
+	s.inTransaction = r.guarded()
 	switch {
 	case r.out.Discarded:
 		s.Close()
-	case inTransaction:
+	case s.inTransaction && r.unstarted: // its snapshot is that of its first read
+		s.end()
+	case s.inTransaction:
 	case s.conn.hasTemporary:
 		s.end()
 	default:
@@ -145,7 +165,9 @@ func (s *Session) Close() {
 		s.pool.discard(s.conn)
 		s.conn = nil
 	}
+	s.inTransaction = false
 	s.end()
+	s.releaseSnapshot()
 }
 
 func (s *Session) end() {
@@ -159,7 +181,7 @@ func (r *run) begin(write bool) bool {
 		r.out.Cause, r.out.Error = err, FileError(err)
 		return false
 	}
-	r.active, r.locked = true, write
+	r.active, r.locked, r.out.Began = true, write, true
 	return true
 }
 
@@ -168,6 +190,8 @@ func FileError(err error) *sqlapi.Error {
 	switch {
 	case errors.Is(err, pagedb.ErrUnknown):
 		return sqlapi.Errorf(sqlapi.CodeIOErr, sqlapi.UnknownOutcome, "%v", err)
+	case errors.Is(err, pagedb.ErrOutdated):
+		return sqlapi.Errorf(sqlapi.CodeBusySnapshot, "", "database is locked")
 	case errors.Is(err, pagedb.ErrBusy):
 		return sqlapi.Errorf(sqlapi.CodeBusy, "", "database is locked")
 	case errors.Is(err, pagedb.ErrFull):

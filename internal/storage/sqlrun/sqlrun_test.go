@@ -36,6 +36,7 @@ func (f *memoryFile) Truncate(pages uint32) error          { f.pages = f.pages[:
 func (f *memoryFile) Commit() error                        { f.committed, f.locked = slices.Clone(f.pages), false; return nil }
 func (f *memoryFile) Rollback()                            { f.pages, f.locked = slices.Clone(f.committed), false }
 func (f *memoryFile) End()                                 { f.pages, f.locked = nil, false }
+func (f *memoryFile) Reserve() error                       { f.locked = true; return nil }
 func (f *memoryFile) Touch()                               {}
 
 func (f *memoryFile) WritePage(n uint32, page []byte) error {
@@ -372,4 +373,30 @@ func FuzzSQL(f *testing.F) {
 			t.Errorf("%q: invalid JSON: %s", sql, body)
 		}
 	})
+}
+
+func TestSnapshotsLeaveConnectionsToWriters(t *testing.T) {
+	pool := NewPool(Config{Connections: 8, TempDir: t.TempDir()})
+	defer pool.Expire(time.Now(), func(string) bool { return false })
+	run := func(ctx context.Context, sql string) (*Session, *sqlapi.Error) {
+		s := pool.NewSession(Key{"shop", "main"}, &memoryFile{})
+		t.Cleanup(s.Close)
+		return s, s.Run(ctx, &Call{Request: &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: sql}}}, Write: true, Snapshots: true}).Error
+	}
+	first, err := run(t.Context(), "BEGIN DEFERRED")
+	if err != nil {
+		t.Fatal(err)
+	}
+	short, cancel := context.WithTimeout(t.Context(), 10*time.Millisecond)
+	defer cancel()
+	if _, err := run(short, "BEGIN DEFERRED"); err == nil || !strings.Contains(err.Message, "deferred transactions") {
+		t.Errorf("a snapshot has asked for the last connection: %v", err)
+	}
+	if _, err := run(t.Context(), "CREATE TABLE t(n)"); err != nil {
+		t.Errorf("the writer: %v", err)
+	}
+	first.Close()
+	if _, err := run(t.Context(), "BEGIN DEFERRED"); err != nil {
+		t.Errorf("after the first snapshot: %v", err)
+	}
 }

@@ -19,7 +19,10 @@ type Scope struct {
 	// Isolate is set before a resident instance runs, and is nil for any other. It keeps further events from starting, or
 	// returns nil if several are running already.
 	Isolate func() Isolation
+	// Gated is set before the guest runs, if all of its output is preceded by AwaitOutput.
+	Gated bool
 
+	gate        atomic.Pointer[Gate]
 	inputs      atomic.Uint64
 	limit, used atomic.Int64 // the guest's fuel, as of its last Settle
 	owedFuel    atomic.Int64
