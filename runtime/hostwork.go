@@ -41,3 +41,16 @@ func (q *invocation) settleHostWork() {
 		q.instance.AddFuel(q.scope.Settle(int64(min(q.rev.fuelLimit, 1<<62)), int64(q.instance.Fuel()-q.earlierFuel)))
 	}
 }
+
+// awaitOutput waits until what services have told the guest is certain. Outbound requests wait in their transport.
+func (q *invocation) awaitOutput() error { return q.scope.AwaitOutput(q.ctx) }
+
+// beforeOutput is awaitOutput for a host function. It aborts the guest after an error.
+func (q *invocation) beforeOutput() {
+	if !q.scope.HoldsOutput() {
+		return
+	}
+	var err error
+	q.exchange.Await(func() { err = q.awaitOutput() })
+	q.exchange.Must(err)
+}

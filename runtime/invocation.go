@@ -78,6 +78,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Take:    i.Take,
 	}
 	q.exchange.Answer.Take = i.Take
+	q.exchange.BeforeOutput, q.exchange.Answer.BeforeSend = q.beforeOutput, q.awaitOutput
 	if rev.program != nil {
 		q.exchange.Log.Translate = rev.program.Places
 	}
@@ -124,6 +125,7 @@ func (c countingBody) Read(p []byte) (int, error) {
 // bindContext returns the context for the guest's calls.
 func (q *invocation) bindContext(ctx context.Context) context.Context {
 	if q.rev.outboundTransport != nil {
+		q.scope.Gated = q.rev.command == nil && !q.preparingImage
 		ctx = scope.With(ctx, &q.scope)
 		q.scope.Settle(int64(min(q.rev.fuelLimit, 1<<62)), 0)
 	}
@@ -164,6 +166,9 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	err = q.exchange.Answer.Finish()
 	var guest *GuestError
 	q.instanceReusable = !errors.As(err, &guest) // a client disconnect does not prevent reuse
+	if i.Shared() && q.awaitOutput() != nil {    // A later request would find the lost data in its memory.
+		q.instanceReusable = false
+	}
 	if err != nil {
 		q.exchange.Note(err)
 		return q.classifyError(ctx, err, "")
@@ -283,6 +288,7 @@ const connectFuelInBytes = 16 << 10
 // connect opens a connection for the guest.
 func (q *invocation) connect(address string) *socket.Socket {
 	q.chargeFuel(connectFuelInBytes)
+	q.beforeOutput()
 	if q.shared != nil && q.rev.dial != nil {
 		return q.shared.sockets.Open(q.shared.pool.Context(context.WithoutCancel(q.ctx)), address) // A pool may connect for a later request.
 	}
@@ -299,6 +305,7 @@ func (q *invocation) connect(address string) *socket.Socket {
 func (q *invocation) requestSockets() *socket.Set {
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.dial, q.instance.Take)
+		q.sockets.BeforeWrite = q.beforeOutput
 	}
 	return q.sockets
 }

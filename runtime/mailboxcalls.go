@@ -60,7 +60,16 @@ const maxMailboxCall = 256 << 10
 
 func (q *invocation) newMailboxCalls() *mailboxCalls {
 	host := hostcall.Host{Context: context.Background(), Charge: func(int) {}} // The descriptor charges for the bytes.
-	return &mailboxCalls{session: hostcall.NewSession(host, mailbox.Ops(func(context.Context) *mailbox.Mailbox { return q.mailbox }))}
+	ops := mailbox.Ops(func(context.Context) *mailbox.Mailbox { return q.mailbox })
+	for name, op := range ops {
+		if mailbox.IsOutput(name) {
+			ops[name] = func(c *hostcall.Call) (any, error) {
+				q.beforeOutput()
+				return op(c)
+			}
+		}
+	}
+	return &mailboxCalls{session: hostcall.NewSession(host, ops)}
 }
 
 func (c *mailboxCalls) Write(p []byte) (int, error) {

@@ -68,6 +68,10 @@ func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) 
 func (s *serviceRouter) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL != nil && !strings.HasSuffix(r.URL.Host, sqldb.HostSuffix) {
 		defer sqldb.Invalidate(r.Context())
+		var err error
+		if r, err = gateRequest(r); err != nil {
+			return nil, err
+		}
 	}
 	for i, service := range s.services {
 		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {

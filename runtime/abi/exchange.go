@@ -57,6 +57,9 @@ type Exchange struct {
 	// Take reserves memory for host-side buffers and reports whether it succeeded. If nil, there is no budget.
 	Take func(bytes int64) bool
 
+	// BeforeOutput waits until the guest may send data to others, or aborts it. It must be called outside Await, and may be nil.
+	BeforeOutput func()
+
 	err error // the first error passed to Note
 }
 

@@ -39,6 +39,16 @@ type Answer struct {
 
 	// Take reserves memory for a buffered body and reports whether it succeeded. If nil, there is no budget.
 	Take func(bytes int64) bool
+
+	// BeforeSend precedes all that is sent to the client, which an error prevents. It may block, and may be nil.
+	BeforeSend func() error
+}
+
+func (a *Answer) awaitSend() error {
+	if a.BeforeSend == nil {
+		return nil
+	}
+	return a.BeforeSend()
 }
 
 // NewAnswer returns a response that writes to w, for a request with the given method.
@@ -162,6 +172,9 @@ func (a *Answer) Finish() error {
 	if a.discardWrites {
 		return nil
 	}
+	if err := a.awaitSend(); err != nil {
+		return err
+	}
 	a.bufferWholeBody = false
 	if !a.headersSent && a.trailer.Len() == 0 {
 		if err := a.sendHeaders(a.bytesWritten, a.body); err != nil {
@@ -210,6 +223,9 @@ func (a *Answer) sendBody(p []byte) error {
 	if len(p) == 0 || a.loseIfGone() {
 		return nil
 	}
+	if err := a.awaitSend(); err != nil {
+		return err
+	}
 	if a.contentLength >= 0 && a.bytesWritten > a.contentLength {
 		return &GuestError{Kind: BadResponse, Detail: fmt.Sprintf("body is longer than Content-Length %d", a.contentLength)}
 	}
@@ -238,6 +254,9 @@ func (a *Answer) sendEarlyHints() {
 func (a *Answer) sendHeaders(total int64, start []byte) error {
 	if a.headersSent || a.loseIfGone() {
 		return nil
+	}
+	if err := a.awaitSend(); err != nil {
+		return err
 	}
 	declared := a.declaredLength()
 	out := a.w.Header()

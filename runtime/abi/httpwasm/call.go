@@ -120,6 +120,12 @@ func (c *Call) runNextHandler(ctx context.Context, next http.Handler) (panicValu
 	}
 	c.setBodyForNextHandler(r)
 	w := c.Answer.Next()
+	if c.Answer.BeforeSend != nil {
+		c.Await(func() { err = c.Answer.BeforeSend() })
+	}
+	if err != nil {
+		return nil, err
+	}
 	c.Await(func() {
 		next.ServeHTTP(w, r)
 		served = true

@@ -48,6 +48,9 @@ func (LimitError) Limited() bool { return true }
 
 // Set holds the sockets of one request. It must be used from the goroutine that runs the guest.
 type Set struct {
+	// BeforeWrite is called on the guest's goroutine before data is queued. It may block or abort the guest, and may be nil.
+	BeforeWrite func()
+
 	dial            Dialer
 	reserveMemory   func(bytes int64) bool
 	stateChanged    chan struct{} // signaled when a socket's state changes
@@ -285,6 +288,9 @@ func (s *Socket) Read(p []byte) (int, error) {
 
 // Write buffers as much of p as fits, or fails with ErrAgain or a network error.
 func (s *Socket) Write(p []byte) (int, error) {
+	if s.set.BeforeWrite != nil {
+		s.set.BeforeWrite()
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {

@@ -18,6 +18,9 @@ var outboundOps = map[string]bool{
 // objectOps returns the operations that the instance of a Durable Object has besides or in place of hostOpTables.
 func objectOps(o *mailbox.Object) hostcall.Ops {
 	ops := maps.Clone(o.Ops)
+	for name, op := range ops { // the object's storage must not keep what it has read from a lost commit
+		ops[name] = asOutput(op)
+	}
 	for name, confirm := range outboundOps {
 		for _, table := range hostOpTables {
 			if op := table[name]; op != nil {

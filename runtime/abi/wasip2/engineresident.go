@@ -34,7 +34,22 @@ func mailboxOps() hostcall.Ops {
 			return op(call)
 		}
 	}
+	for name, op := range ops {
+		if mailbox.IsOutput(name) {
+			ops[name] = asOutput(op)
+		}
+	}
 	return ops
+}
+
+// asOutput returns an operation that first calls Exchange.BeforeOutput.
+func asOutput(op func(*hostcall.Call) (any, error)) func(*hostcall.Call) (any, error) {
+	return func(call *hostcall.Call) (any, error) {
+		if c, ok := call.Context().Value(callContextKey{}).(*Call); ok && c.BeforeOutput != nil {
+			c.BeforeOutput()
+		}
+		return op(call)
+	}
 }
 
 // mailboxOf returns the mailbox of the request that a host call belongs to, or nil.
