@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/host/sqlfile"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
@@ -33,7 +34,7 @@ func (bs *bindings) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
 	if len(names) == 0 || !strings.HasSuffix(m.Source, ".py") {
 		return nil
 	}
-	return &sqlfile.Databases{Names: names, Code: sqliteCode, Connect: func(ctx context.Context, command bool) sqlfile.Session {
+	return &sqlfile.Databases{Names: names, Snapshots: defaults.SnapshotReads.AppliesTo(m), Code: sqliteCode, Connect: func(ctx context.Context, command bool) sqlfile.Session {
 		var options pagedb.Options
 		if command {
 			options = commandTransactions

@@ -35,7 +35,8 @@ type Databases struct {
 	Connect func(ctx context.Context, command bool) Session
 	Code    func(error) Code // classifies the errors of a Session and its files
 
-	ReadOnly bool // refuses all writes, as after FS.BeginWarmUp
+	Snapshots bool // see Snapshot
+	ReadOnly  bool // refuses all writes, as after FS.BeginWarmUp
 }
 
 // Session is the access of one request, command or startup to the databases.
@@ -85,6 +86,7 @@ const (
 	Read     Intent = iota
 	Deferred        // may write later; takes the write lock unless another connection of the guest holds it
 	Write
+	Snapshot // within BEGIN DEFERRED; Read with Databases.Snapshots, and otherwise Deferred
 )
 
 // Guest is the request that uses an FS.
@@ -119,6 +121,9 @@ func New(d *Databases, g Guest) *FS { return &FS{databases: d, guest: g, warming
 
 // SetIntent applies to the transactions that begin from now on. They wait for the write lock for at least timeout.
 func (f *FS) SetIntent(intent Intent, timeout time.Duration) {
+	if intent == Snapshot && f.databases.Snapshots {
+		intent = Read
+	}
 	f.intent, f.lockTimeout = intent, timeout
 }
 

@@ -19,7 +19,7 @@ from typing import Any
 from .. import events, host, stdlib
 from . import sqlite
 
-READ, DEFERRED, WRITE = range(3)  # sqlfile.Intent
+READ, DEFERRED, WRITE, SNAPSHOT = range(4)  # sqlfile.Intent
 ERROR_NAMES = {1: 'SQLITE_ERROR', 4: 'SQLITE_ABORT', 5: 'SQLITE_BUSY', 8: 'SQLITE_READONLY', 10: 'SQLITE_IOERR', 13: 'SQLITE_FULL'}
 # SQLite takes a failed read for a corrupt file.
 FILE_ERRORS = _sqlite3.SQLITE_PERM, _sqlite3.SQLITE_IOERR, _sqlite3.SQLITE_FULL, _sqlite3.SQLITE_CANTOPEN, _sqlite3.SQLITE_CORRUPT
@@ -34,6 +34,7 @@ READING = re.compile(
     rf'{SPACE}(?:select|values|explain|with(?!.*\b(?:insert|update|delete|replace\s+into)\b)'
     r'|pragma(?!.*(?:(?:user_version|application_id|auto_vacuum)\s*[=(]|optimize|incremental_vacuum)))\b', FLAGS)
 PRAGMA = re.compile(rf'{SPACE}pragma\b', FLAGS)
+BEGIN_DEFERRED = re.compile(rf'{SPACE}begin\b{SPACE}deferred\b', FLAGS)
 
 # Matches an assignment to a pragma that must keep its value, and the tokens that could hide one.
 FIXED_PRAGMA = re.compile(
@@ -108,8 +109,12 @@ class Cursor(BaseCursor):  # type: ignore[misc]
             startup_connections.add(connection)
         if self._interrupted:
             self._interrupted = False
+        if is_script or not connection.in_transaction:
+            connection._deferred = bool(BEGIN_DEFERRED.match(sql))
         if is_script or not READING.match(sql):
             announce(WRITE, connection._timeout)
+        elif connection._deferred:
+            announce(SNAPSHOT, connection._timeout)
         else:
             announce(DEFERRED if connection.in_transaction else READ, connection._timeout)
         if 'pragma' in sql.lower() if is_script else PRAGMA.match(sql):
@@ -153,6 +158,7 @@ class Connection(sqlite.Connection):
     __module__ = 'sqlite3'
     _replicated = False
     _timeout = 5
+    _deferred = False  # the transaction began with an explicit BEGIN DEFERRED
     # The requests of a resident instance may share a connection, but a transaction belongs to the one that began it.
     _claimed = False  # a statement has run since the last commit() or rollback()
     _event: events.Event | None = None  # that of the latest statement
