@@ -115,7 +115,8 @@ func (d *database) flush(b *batch) {
 
 // propose commits a batch, in several parts if it is large.
 func (d *database) propose(b *batch) error {
-	p := parts{database: d, batch: b}
+	p, earlier := parts{database: d, batch: b}, staging{database: d}
+	defer earlier.drain()
 	for staged := 0; ; staged++ {
 		diff, stored, err := p.next()
 		if err != nil {
@@ -138,20 +139,32 @@ func (d *database) propose(b *batch) error {
 				err = d.group.View(func(tx *store.Tx) error { stored = databaseIn(tx, d.name); return nil })
 			}
 		}
+		if err == nil && large {
+			err = earlier.add(op, b.pages > stored.Pages)
+		}
+		if err == nil && (!large || op.Pages.Reset) { // the later parts are compared with the database that Reset creates
+			err = earlier.finish()
+		}
 		if err != nil {
 			return aborted(err)
 		}
-		switch err := d.send(op, large && b.pages > stored.Pages); {
-		case !large && errors.Is(err, errInLog) && errors.Is(err, replica.ErrDiskFull):
-			return unknownOutcome{replica.ErrDiskFull}
-		case !large && errors.Is(err, errInLog):
-			return ErrUnknown
-		case err != nil:
-			return aborted(err)
-		case !large:
-			return nil
+		if !large {
+			return d.publish(op)
 		}
 	}
+}
+
+// publish sends the last operation of a batch.
+func (d *database) publish(op store.Op) error {
+	switch err := d.send(op, false); {
+	case errors.Is(err, errInLog) && errors.Is(err, replica.ErrDiskFull):
+		return unknownOutcome{replica.ErrDiskFull}
+	case errors.Is(err, errInLog):
+		return ErrUnknown
+	case err != nil:
+		return aborted(err)
+	}
+	return nil
 }
 
 // errInLog marks the failure of a command that the next leader may still apply.

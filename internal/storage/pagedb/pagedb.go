@@ -8,7 +8,7 @@
 //
 // A batch belongs to one Raft term and is never forwarded. It has no timeout, so it cannot be applied after its failure
 // was reported, except by the next leader. Each database with unconfirmed batches has one goroutine, which ends with them
-// or with the leadership.
+// or with the leadership, and one for each part of a large batch that is in flight.
 //
 // File.Confirm also proves that the node still leads, which a writer's own commit does at no extra cost. A batch contains
 // the old bytes of each page XOR the new ones. Only the primary runs SQL, so random() and SQLite versions cannot make

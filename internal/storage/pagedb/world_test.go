@@ -27,6 +27,7 @@ type world struct {
 
 	full      atomic.Bool
 	room      atomic.Int64 // 0 = no limit
+	roundTrip atomic.Int64 // the time.Duration by which each confirmation is delayed
 	outdated  []string
 	intercept atomic.Pointer[func(*store.Command) error] // runs before each proposal, which an error replaces
 }
@@ -61,7 +62,9 @@ func newWorld(t *testing.T, dir string) *world {
 					return store.Result{}, err
 				}
 			}
-			return g.Propose(ctx, c)
+			result, err := g.Propose(ctx, c)
+			time.Sleep(time.Duration(w.roundTrip.Load()))
+			return result, err
 		},
 		WithoutUndo: func() []string { return w.outdated },
 		CheckRoom: func(_ replica.Status, size int64) error {

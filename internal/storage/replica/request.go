@@ -84,7 +84,17 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 		g.wake()
 		g.proposals, g.writers[id] = append(g.proposals, &pb.Entry{Data: data}), append(g.writers[id], answer)
 	})
+	if queued, ok := ctx.Value(queuedKey{}).(func()); ok {
+		queued()
+	}
 	return g.await(ctx, answer)
+}
+
+type queuedKey struct{}
+
+// WhenQueued returns a context with which Propose calls queued as soon as no later proposal can overtake the command.
+func WhenQueued(ctx context.Context, queued func()) context.Context {
+	return context.WithValue(ctx, queuedKey{}, queued)
 }
 
 // Barrier returns once View reflects every write that was acknowledged before the call. It works only on the leader, and

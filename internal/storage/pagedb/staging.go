@@ -1,0 +1,87 @@
+package pagedb
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// maxPartsInFlight is what Raft sends to a member without an acknowledgement. Config.Write may admit fewer.
+const maxPartsInFlight = 16
+
+// staging proposes the parts of a large batch without waiting for each. The store applies a part only directly after its
+// predecessor, so one that is refused makes the later ones fail without effect, and they can all be sent again.
+type staging struct {
+	*database
+	inFlight []*stagedPart // oldest first
+}
+
+type stagedPart struct {
+	op         store.Op
+	needsSpace bool
+	done       chan struct{}
+	applied    bool // valid once done is closed
+}
+
+// add returns once a part has its place in the log, or has failed to get one.
+func (s *staging) add(op store.Op, needsSpace bool) error {
+	for len(s.inFlight) == maxPartsInFlight || len(s.inFlight) > 0 && s.inFlight[0].isDone() {
+		oldest := s.inFlight[0]
+		<-oldest.done
+		if oldest.applied {
+			s.inFlight[0], s.inFlight = nil, s.inFlight[1:]
+		} else if err := s.finish(); err != nil {
+			return err
+		}
+	}
+	op.Bucket = s.name
+	p, queued := &stagedPart{op: op, needsSpace: needsSpace, done: make(chan struct{})}, make(chan struct{})
+	s.inFlight = append(s.inFlight, p)
+	go func() {
+		defer close(p.done)
+		ctx := replica.WhenQueued(context.Background(), sync.OnceFunc(func() { close(queued) }))
+		c := &store.Command{ID: store.NewRequestID(time.Now()), Term: s.term, Ops: []store.Op{op}}
+		result, err := s.set.cfg.Write(ctx, s.group, c, needsSpace)
+		p.applied = err == nil && result.Failure == store.Succeeded
+	}()
+	select {
+	case <-queued:
+	case <-p.done:
+	}
+	return nil
+}
+
+func (p *stagedPart) isDone() bool {
+	select {
+	case <-p.done:
+		return true
+	default:
+		return false
+	}
+}
+
+// finish returns once all parts are applied. It repeats the failed ones singly, which also tells why they fail.
+func (s *staging) finish() error {
+	for _, p := range s.drain() {
+		if p.applied {
+			continue
+		}
+		if err := s.send(p.op, p.needsSpace); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// drain waits for the parts in flight and returns them. None may outlast its batch, or it could join the parts of another.
+func (s *staging) drain() []*stagedPart {
+	parts := s.inFlight
+	s.inFlight = nil
+	for _, p := range parts {
+		<-p.done
+	}
+	return parts
+}
