@@ -146,7 +146,11 @@ func (f *File) Touch() {
 func (f *File) KeepAlive() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
+	first := f.heardAt.IsZero()
 	f.heardAt = time.Now()
+	if first {
+		f.checkDeadlines()
+	}
 }
 
 // TimedOut reports whether a time limit has ended the transaction. SQLite does not notice that while its cache has all the

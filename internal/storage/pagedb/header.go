@@ -81,3 +81,6 @@ func emptyDatabase() []byte {
 	copy(page[headerBytes:], "\x0d\x00\x00\x00\x00\x10\x00") // a leaf of a table, whose cells would start at its end
 	return page
 }
+
+// ChangeCounter returns the field of page 0 that SQLite raises with each commit.
+func ChangeCounter(header []byte) uint32 { return field(header, offsetChangeCounter) }

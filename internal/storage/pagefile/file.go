@@ -43,6 +43,8 @@ type File struct {
 	locked    bool      // the transaction has the write lock
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
 	unsettled bool      // the transaction may have read writes that are not committed yet
+	counter   uint32    // the change counter in the header, as the transaction has read or committed it
+	written   uint32    // the same as it has written it; SQLite raises it for a commit, but not for a rollback
 	changes   int       // Session.changes when the transaction began
 	leaseEnds time.Time // zero unless the link has a snapshot that a reader may use again
 }
@@ -66,6 +68,7 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 		}
 	}
 	f.active, f.locked, f.unsettled, f.changes = true, write, write, s.changes
+	f.counter, f.written = 0, 0
 	if !write {
 		f.noteConfirmed()
 	}
@@ -148,12 +151,25 @@ func (f *File) Reserve() error {
 
 // Read fills page, which has pagedb.PageSize bytes.
 func (f *File) Read(number uint32, page []byte) error {
-	return f.do(func() error { return f.link.read(number, page) })
+	return f.do(func() error {
+		err := f.link.read(number, page)
+		if err == nil && number == 0 && f.written == f.counter {
+			f.counter = pagedb.ChangeCounter(page)
+			f.written = f.counter
+		}
+		return err
+	})
 }
 
 // Write replaces a page. If the primary is elsewhere, a later call reports the error.
 func (f *File) Write(number uint32, page []byte) error {
-	return f.do(func() error { f.leaseEnds = time.Time{}; return f.link.write(number, page) })
+	return f.do(func() error {
+		f.leaseEnds = time.Time{}
+		if number == 0 && len(page) == pagedb.PageSize {
+			f.written = pagedb.ChangeCounter(page)
+		}
+		return f.link.write(number, page)
+	})
 }
 
 // Truncate sets the number of pages. Like Write, it may leave an error to a later call.
@@ -168,8 +184,10 @@ func (f *File) Commit() error {
 		if err == nil && f.unsettled {
 			f.unsettled = false
 			f.noteConfirmed()
+		} else if f.unsettled && f.written == f.counter && f.session.err == nil {
+			f.session.err = err // this is a rollback, whose errors SQLite does not report
 		}
-		f.locked = false
+		f.locked, f.counter = false, f.written
 		f.session.changes++
 		return err
 	})

@@ -72,10 +72,15 @@ func serveStream(r *http.Request, f *primaryFile, b beginning, err error) *http.
 	go func() {
 		defer f.close()
 		s, in := &stream{primaryFile: f, out: out}, bufio.NewReaderSize(r.Body, 32<<10)
+		alive := func() {}
+		if b.Watched {
+			alive = f.file.KeepAlive
+		}
+		alive()
 		err := s.send(s.describe(b, err))
 		for err == nil {
 			var next request
-			if err = readFrame(in, &next, func() {}); err == nil {
+			if err = readFrame(in, &next, alive); err == nil {
 				err = s.send(s.execute(r.Context(), &next))
 			}
 		}

@@ -43,6 +43,8 @@ type beginning struct {
 	// History and Version describe the client's cache.
 	History uint64 `json:"history,omitempty" cbor:"3,keyasint,omitempty"`
 	Version uint64 `json:"version,omitempty" cbor:"4,keyasint,omitempty"`
+	// Watched says that the client sends signs of life for as long as the stream lasts. See pagedb.File.KeepAlive.
+	Watched bool `json:"watched,omitempty" cbor:"10,keyasint,omitempty"`
 }
 
 type operation uint8

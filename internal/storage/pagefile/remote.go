@@ -84,6 +84,14 @@ func (b *requestBody) abandon() {
 	}
 }
 
+// sendHeartbeats runs until the stream ends. A pipe keeps its writes apart from those of requests.
+func (b *requestBody) sendHeartbeats() {
+	for err := error(nil); err == nil; {
+		time.Sleep(pagedb.HeartbeatInterval)
+		_, err = b.writer.Write(heartbeat)
+	}
+}
+
 // start takes over a stream whose response has begun, and reads the reply to its opening.
 func (f *remoteFile) start(body io.ReadCloser, from position) error {
 	close(f.out.answered)

@@ -103,6 +103,8 @@ func (s *Session) Close() error {
 func (s *Session) connect(f *File, b beginning) error {
 	from := s.service.cache.positionOf(f.target)
 	b.History, b.Version = from.history, from.version
+	// The default limit frees the lock of a dead node soon enough.
+	b.Watched = f.options.IdleTimeout < 0 || f.options.IdleTimeout > pagedb.DefaultIdleTimeout
 	local := &localOpening{opening: opening{f.options, b}}
 	// A longer wait would outlast the routing of the call, so File.Begin repeats it.
 	if t := f.options.LockTimeout; t < 0 || t > pagedb.DefaultLockTimeout {
@@ -123,6 +125,9 @@ func (s *Session) connect(f *File, b beginning) error {
 	resp, err := s.service.cfg.Groups.Route(call)
 	if err == nil && resp.StatusCode == http.StatusOK {
 		s.attach(f, remote)
+		if b.Watched {
+			go remote.out.sendHeartbeats()
+		}
 		return remote.start(resp.Body, from)
 	}
 	defer cancel(nil)

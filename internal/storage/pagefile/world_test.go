@@ -35,6 +35,7 @@ type world struct {
 
 	replies   atomic.Int64 // writes to the streams of files, each of which ends a round trip
 	loseReply atomic.Bool  // the next one breaks its stream
+	silent    atomic.Bool  // the primary receives nothing more on any stream
 }
 
 type process struct {
@@ -92,9 +93,23 @@ func (w *world) start(id perigee.NodeID) {
 
 func (w *world) serve(next http.Handler, out http.ResponseWriter, r *http.Request) {
 	if r.URL.Query().Has("uri") {
-		out = watchedWriter{out, w}
+		out, r.Body = watchedWriter{out, w}, watchedBody{r.Body, w}
 	}
 	next.ServeHTTP(out, r)
+}
+
+type watchedBody struct {
+	io.ReadCloser
+	world *world
+}
+
+func (b watchedBody) Read(p []byte) (int, error) {
+	for {
+		n, err := b.ReadCloser.Read(p)
+		if err != nil || !b.world.silent.Load() {
+			return n, err
+		}
+	}
 }
 
 type watchedWriter struct {
