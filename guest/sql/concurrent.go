@@ -5,6 +5,7 @@ import (
 	"runtime"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -14,9 +15,7 @@ var writerPlaces = make(chan struct{}, 12)
 
 // awaitPlace waits until a query may be sent.
 func (c *conn) awaitPlace(ctx context.Context, query string) (release func(), err error) {
-	const read = "SELECT"
-	query = strings.TrimSpace(query)
-	if c.inTransaction || len(query) >= len(read) && strings.EqualFold(query[:len(read)], read) {
+	if !c.mayWaitForLock(strings.TrimSpace(query)) {
 		return func() {}, nil
 	}
 	release = func() { <-writerPlaces }
@@ -33,6 +32,19 @@ func (c *conn) awaitPlace(ctx context.Context, query string) (release func(), er
 	}
 }
 
+const beginDeferred = "BEGIN DEFERRED"
+
+func (c *conn) mayWaitForLock(query string) bool {
+	is := func(verb string) bool { return len(query) >= len(verb) && strings.EqualFold(query[:len(verb)], verb) }
+	if c.inTransaction {
+		return c.inSnapshot && !is("SELECT") && !is("COMMIT") && !is("ROLLBACK")
+	}
+	return !is("SELECT") && !(hasSnapshots.Load() && is(beginDeferred))
+}
+
+// hasSnapshots is set once the node has begun a snapshot. For a function with the defaults of 0.4, it takes the lock instead.
+var hasSnapshots atomic.Bool
+
 // After db.Exec("BEGIN"), database/sql returns the connection to its pool, where another request of a resident instance would
 // join the transaction. The driver therefore parks it, until the goroutine that began it sends its next statement.
 var parked struct {
@@ -46,9 +58,10 @@ const parkedLifetime = 10 * time.Minute
 type transactionOwner struct{ database, goroutine string }
 
 type parkedTransaction struct {
-	name    string
-	pragmas map[string]int
-	since   time.Time
+	name     string
+	snapshot bool
+	pragmas  map[string]int
+	since    time.Time
 }
 
 // noteOwner is called after a query of the program, which may have begun a transaction.
@@ -70,7 +83,7 @@ func (c *conn) park() {
 	if parked.transactions == nil {
 		parked.transactions = map[transactionOwner]parkedTransaction{}
 	}
-	parked.transactions[owner] = parkedTransaction{c.name, c.pragmas, time.Now()}
+	parked.transactions[owner] = parkedTransaction{c.name, c.inSnapshot, c.pragmas, time.Now()}
 	c.name, c.inTransaction = newConnectionName(), false
 }
 
@@ -85,6 +98,7 @@ func (c *conn) unpark() {
 	for owner, t := range parked.transactions {
 		if owner == caller {
 			c.name, c.pragmas, c.inTransaction, c.owner = t.name, t.pragmas, true, owner.goroutine
+			c.inSnapshot = t.snapshot
 		}
 		if owner == caller || time.Since(t.since) > parkedLifetime {
 			delete(parked.transactions, owner)

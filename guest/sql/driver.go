@@ -85,6 +85,7 @@ type conn struct {
 	driver         Driver
 	database, name string
 	inTransaction  bool
+	inSnapshot     bool   // the transaction does not have the write lock
 	owner          string // see noteOwner
 	discard        bool   // the connection's state on the node is unknown, or its transaction was lost
 }
@@ -123,9 +124,14 @@ func (c *conn) Prepare(query string) (driver.Stmt, error) { return &statement{c,
 // Begin implements driver.Conn.
 func (c *conn) Begin() (driver.Tx, error) { return c.BeginTx(context.Background(), driver.TxOptions{}) }
 
-// BeginTx implements driver.ConnBeginTx. Transactions are serializable, which satisfies every isolation level.
-func (c *conn) BeginTx(ctx context.Context, _ driver.TxOptions) (driver.Tx, error) {
-	if _, err := c.run(ctx, "BEGIN", nil, false); err != nil {
+// BeginTx implements driver.ConnBeginTx. Transactions are serializable, which satisfies every isolation level. One that
+// is ReadOnly reads a snapshot instead of taking the write lock.
+func (c *conn) BeginTx(ctx context.Context, o driver.TxOptions) (driver.Tx, error) {
+	begin := "BEGIN"
+	if o.ReadOnly {
+		begin = beginDeferred
+	}
+	if _, err := c.run(ctx, begin, nil, false); err != nil {
 		return nil, err
 	}
 	return transaction{c}, nil
@@ -220,7 +226,10 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 		return nil, fmt.Errorf("sql %s: %w", c.database, err)
 	}
 	if reached {
-		c.inTransaction, c.pragmas = answer.Transaction, answer.Pragmas
+		c.inTransaction, c.inSnapshot, c.pragmas = answer.Transaction, answer.Snapshot, answer.Pragmas
+	}
+	if answer.Snapshot {
+		hasSnapshots.Store(true)
 	}
 	if e := answer.Error; e != nil {
 		c.discard = c.discard || e.Reason == "transaction_lost" || e.Reason == "unknown_outcome"

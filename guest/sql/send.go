@@ -31,6 +31,7 @@ type response struct {
 	Results     []result       `json:"results"`
 	Error       *Error         `json:"error"`
 	Transaction bool           `json:"transaction"`
+	Snapshot    bool           `json:"snapshot"`
 	Pragmas     map[string]int `json:"pragmas"`
 }
 

@@ -64,6 +64,23 @@ func TestConnectionSendsItsTransactionAndPragmas(t *testing.T) {
 	}
 }
 
+func TestReadOnlyTransactionIsDeferredAndWaitsForNoWriter(t *testing.T) {
+	const snapshot = `{"transaction": true, "snapshot": true}`
+	db, s := open(t, "main", snapshot, snapshot, "{}")
+	tx, err := db.BeginTx(t.Context(), &sql.TxOptions{ReadOnly: true})
+	if err != nil {
+		t.Fatal(err)
+	}
+	for range cap(writerPlaces) {
+		writerPlaces <- struct{}{}
+		defer func() { <-writerPlaces }()
+	}
+	_, err = tx.Exec("SELECT 1")
+	if err = errors.Join(err, tx.Commit()); err != nil || !strings.Contains(s.calls[0], `"BEGIN DEFERRED"`) {
+		t.Errorf("%q, %v", s.calls, err)
+	}
+}
+
 func TestValuesSurviveEncoding(t *testing.T) {
 	var o options
 	for _, want := range []driver.Value{nil, int64(math.MaxInt64), 2.0, 1e-300, math.Inf(1), "", "<é\x00\"", "\xff", []byte{}, []byte{0xff}} {

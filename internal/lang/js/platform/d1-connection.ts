@@ -34,6 +34,7 @@ export interface Answer {
   results: Result[];
   error?: Failure;
   transaction: boolean;
+  snapshot?: boolean;
   pragmas?: Record<string, number>;
   bookmark?: string;
   size: number;
@@ -76,7 +77,7 @@ export class Connection {
     const post = async (): Promise<Answer> => {
       const answer: Answer = JSON.parse(await transport.callService(this.#url, JSON.stringify(own ? own.describe(body()) : body())));
       own?.update(statements, answer);
-      if (answer.transaction) this.#holder = own;
+      if (answer.transaction && !answer.snapshot) this.#holder = own;
       else if (this.#holder === own || (!own?.queue && answer.results[0]?.changed)) this.#holder = undefined;
       done(answer);
       return answer;
@@ -87,7 +88,9 @@ export class Connection {
     const overtakes = isRead && own.calls === 0 && this.#holder?.hasLock() === true;
     if (!isRead && statements.some((s) => mayBegin.test(s.sql))) own.expectTransaction();
     if (!own.queue) return own.count(this.#queue.add(isRead, post, overtakes));
-    return own.count(own.queue.add(isRead, () => (own.inTransaction ? post() : this.#queue.add(isRead, post, overtakes))));
+    // The first write of a snapshot may have to wait for the lock, like one outside a transaction.
+    const mayWait = (): boolean => own.inSnapshot && !isRead && !statements.every((s) => endsTransaction.test(s.sql));
+    return own.count(own.queue.add(isRead, () => (own.inTransaction && !mayWait() ? post() : this.#queue.add(isRead, post, overtakes))));
   }
 
   #connectionOf(event: EventScope): EventConnection {
@@ -102,6 +105,8 @@ class EventConnection {
   queue: Queue | undefined;
   /** Stays set if the host ends the transaction, so that its remaining statements fail instead of committing alone. */
   inTransaction = false;
+  /** The transaction does not have the write lock. */
+  inSnapshot = false;
   calls = 0;
   private closed = false;
   private hasTemporary = false;
@@ -136,6 +141,7 @@ class EventConnection {
       if (statements.length === 1 && endsTransaction.test(statements[0].sql)) this.inTransaction = false;
     } else {
       this.inTransaction = answer.transaction;
+      this.inSnapshot = answer.snapshot === true;
       this.pragmas = answer.pragmas;
       this.closed = false;
     }
