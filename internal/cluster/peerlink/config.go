@@ -79,11 +79,12 @@ type Config struct {
 	IdleTimeout time.Duration
 
 	// KeepAlive is the interval at which the dialing side pings an idle connection. The default of 5 s fits three pings
-	// into IdleTimeout. Pings stop after UnusedTimeout, so an unused link sends no traffic.
+	// into IdleTimeout.
 	KeepAlive time.Duration
 
 	// UnusedTimeout closes a connection that has had no streams for this long. The default of 5 min trades a few
 	// keep-alive packets against the round trip needed to reconnect. Joining nodes and admin clients get a tenth of it.
+	// One connection for requests to each recently used peer stays open for a day.
 	UnusedTimeout time.Duration
 
 	// UDPRetryInterval is the delay before retrying UDP after a fallback to TCP. It doubles after each failure, up to one

@@ -27,8 +27,8 @@
 //	perigee-relay/1    mutual TLS between nodes; a leg, which carries relayed packets as datagrams
 //
 // Only the side that dialed a connection sends requests on it. Connections are opened on demand, and either side closes
-// one that has had no streams for Config.UnusedTimeout. Only the dialer sends keep-alives, so an untrusted client
-// cannot make a node keep a connection alive.
+// one that has had no streams for Config.UnusedTimeout, except for one peer connection to each recently used node
+// (standby.go). Only the dialer sends keep-alives, so an untrusted client cannot make a node keep a connection alive.
 //
 // # Flow control and lanes
 //

@@ -327,8 +327,10 @@ func (l *Link) closeIdleLoop() {
 		case <-l.runCtx.Done():
 			return
 		case now := <-tick.C:
-			for _, c := range l.conns.snapshot() {
-				l.closeConnIfIdle(c, now, every)
+			conns := l.conns.snapshot()
+			standby := standbyConns(conns)
+			for _, c := range conns {
+				l.closeConnIfIdle(c, standby[c], now, every)
 			}
 			l.evictEmptyPools()
 			l.closeIdleTunnels(now)
@@ -337,7 +339,7 @@ func (l *Link) closeIdleLoop() {
 	}
 }
 
-func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
+func (l *Link) closeConnIfIdle(c *conn, standby bool, now time.Time, every time.Duration) {
 	if c.lanes != nil {
 		c.lanes.closeIdle(now)
 	}
@@ -351,6 +353,8 @@ func (l *Link) closeConnIfIdle(c *conn, now time.Time, every time.Duration) {
 		return
 	case c.retired.Load():
 		limit = every
+	case standby:
+		limit = max(limit, standbyTimeout)
 	case !c.proto.betweenNodes():
 		limit /= 10
 	}

@@ -263,23 +263,56 @@ func TestKeepAliveDetectsDeadPeer(t *testing.T) {
 	})
 }
 
-func TestUnusedConnectionsAreClosed(t *testing.T) {
+func TestUnusedConnectionsAreClosedExceptOneForRequests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
 		a, b := w.pair(t, accepting)
 		if code, _ := hopCode(t, a, "b"); code != "" {
 			t.Fatal(code)
 		}
+		for _, proto := range []protocol{protoPeer, protoControl} {
+			p := a.poolFor(poolKey{proto: proto, node: "b"})
+			p.dialDone = make(chan struct{})
+			a.spawn(func() { a.dialForPool(p) })
+		}
+		expectConns := func(when string, want int) {
+			t.Helper()
+			if out, in := len(a.conns.connsToNode("b")), len(b.conns.connsToNode("a")); out != want || in != want {
+				t.Errorf("%s: %d outbound and %d inbound connections, want %d", when, out, in, want)
+			}
+		}
 		time.Sleep(4 * time.Minute)
-		if !a.Connected("b") {
-			t.Error("closed before its time")
+		expectConns("after 4 minutes", 3)
+		time.Sleep(7 * time.Minute)
+		expectConns("after 11 minutes", 1)
+		if code, took := hopCode(t, a, "b"); code != "" || took >= 3*oneWay {
+			t.Errorf("hop: %q after %v, want one round trip", code, took)
 		}
-		time.Sleep(2 * time.Minute)
-		if a.Connected("b") || b.Connected("a") {
-			t.Error("unused connection is kept")
-		}
+		time.Sleep(standbyTimeout + time.Minute)
+		expectConns("after a day", 0)
 		if code, _ := hopCode(t, a, "b"); code != "" {
 			t.Error(code)
+		}
+	})
+}
+
+func TestStandbyConnectionsAreDirectAndBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		a, _ := newWorld(t).pair(t, accepting)
+		if code, _ := hopCode(t, a, "b"); code != "" {
+			t.Fatal(code)
+		}
+		open := a.conns.connsToNode("b")[0].quicConn
+		conns := make([]*conn, 2*maxStandbyPeers)
+		for i := range conns { // the most recently used comes first
+			conns[i] = &conn{quicConn: open, proto: protoPeer, outbound: true, relayed: i == 0, claims: perigee.NodeClaims{ID: perigee.NodeID(rune('a' + i))}}
+			conns[i].lastUse.Store(int64(-i))
+		}
+		standby := standbyConns(conns)
+		for i, c := range conns {
+			if want := i > 0 && i <= maxStandbyPeers; standby[c] != want {
+				t.Errorf("connection %d is kept: %t, want %t", i, standby[c], want)
+			}
 		}
 	})
 }
