@@ -9,7 +9,8 @@ import (
 )
 
 // Class chooses the region for similar requests at one gateway. Counted round trips propose a region, and the requests go
-// there at once. Trials (trial.go) then compare it with the nearest region, and with others that could be faster.
+// there at once, on probation (probation.go). Trials (trial.go) then keep comparing it with the nearest region, and with
+// others that could be faster.
 //
 // The zero value is ready. For each request, call Choose, Follow or Guard, and then Record.
 type Class struct {
@@ -17,14 +18,14 @@ type Class struct {
 	current, nearest, proposed *region
 	last, repeated             *region // of the latest result, and of the latest two in a row
 
+	probation *probation
 	trial     *trial
 	results   int // the clock for trials, so that their share does not depend on the request rate
 	nextTrial int
 	spacing   int // results between trials, for each request that the last trial diverted
 
-	usual      summary // the current region's results when the last trial ended
-	unusualRun int     // consecutive results that were much worse
-	nextAlarm  int
+	learningSince int       // results when the prediction or the current region's results last changed
+	heldUntil     time.Time // until then, only the nearest region and rechecks get trials
 
 	lastClient     uint64
 	clientChangeAt time.Time
@@ -34,12 +35,16 @@ type Class struct {
 type region struct {
 	name      perigee.Region
 	results   history
-	triedAt   int // Class.results at the end of its last trial; 0 if it had none
-	notBefore int // it is not explored until Class.results reaches this
+	record    record
+	lostTo    *region // the region that last proved better than this one
+	triedAt   int     // Class.results at the end of its last trial; 0 if it had none
+	notBefore int     // it is not explored until Class.results reaches this
 	refusal   *refusal
 	refusedOn perigee.NodeID // the node of its latest redirect or refusal
-	baseline  summary        // its best results as the current region
-	fault     *fault
+
+	fault       *fault
+	recoveredAt time.Time // when its last fault ended
+	relapses    int       // of that fault
 }
 
 // Option is a replica that the hard rules and the preferences allow for a request.
@@ -48,6 +53,7 @@ type Option struct {
 	Way, Data time.Duration // the round trip to the replica, and the predicted network time from there to the data
 	Ready     bool          // it has a free slot and has not failed recently
 	Full      bool          // it would be ready if it had a free slot
+	Cold      bool          // it must load the code first, so it is not proposed or explored, but keeps any role that it has
 }
 
 // Choice is the option that a request should use.
@@ -57,8 +63,9 @@ type Choice struct {
 	Moved   bool // that region is not the nearest
 	Probe   bool // the request goes there only for a trial
 
-	trial *trial
-	entry *entry
+	probation *probation
+	trial     *trial
+	entry     *entry
 }
 
 // Response is the result of a request as its client saw it.
@@ -67,6 +74,8 @@ type Response struct {
 	Region perigee.Region
 	Status Status
 	Time   time.Duration // until the response ended or the client gave up, including the way
+
+	Abandoned bool // the client gave up, so the request would have taken longer than Time
 }
 
 const (
@@ -74,7 +83,7 @@ const (
 
 	resultsBeforeTrial = 3
 	minSpacing         = 8
-	learningResults    = 1000
+	spacingGrowth      = 5
 	maxSpacing         = 200 // trials then divert 0.5% of the requests
 
 	// A region that no count proposes is explored only if the way there leaves room for this gain.
@@ -84,8 +93,10 @@ const (
 	resultsToExploreUnsafe = 100
 	backOffAfterFailure    = 2000 // results
 
-	// So many unusual results in a row start a trial ahead of time, at most once in maxSpacing results.
-	alarmRun = 5
+	// After learningResults without a change, a route is settled. If a trial moves it then, it stays for holdTime, unless
+	// the nearest region is better or something changes.
+	learningResults = 800
+	holdTime        = time.Hour
 
 	// While several clients are active, none takes part in a trial twice in a row.
 	clientActiveTime = 10 * time.Second
@@ -94,21 +105,25 @@ const (
 // Choose picks an option for a request of a route with several round trips. The options are ranked, best first, and
 // there is at least one. chance is a random number in [0, 1).
 func (c *Class) Choose(options []Option, r Request, now time.Time, chance float64) Choice {
-	c.findNearest(options)
+	c.findNearest(options, true)
 	c.followProposal(options, now)
 	if r.Client != c.lastClient && c.results > 0 {
 		c.clientChangeAt = now
 	}
 	c.lastClient = r.Client
+	c.updateProbation(options, now)
 	choice := c.Follow(options, now)
 	if !choice.Decided {
 		return choice
+	}
+	if nearest := readyIn(options, c.nearest); c.probation != nil && nearest >= 0 {
+		return c.probation.assign(choice, nearest, now)
 	}
 	if t := c.trial; t != nil && (t.isStuck(now) || readyIn(options, t.challenger) < 0) {
 		c.endTrial(challengerLoses, now)
 	}
 	if c.trial == nil && c.results >= c.nextTrial {
-		c.beginTrial(options, r.Safe)
+		c.beginTrial(options, r.Safe, now)
 	}
 	if c.trial == nil {
 		c.beginRecheck(options, now)
@@ -135,14 +150,18 @@ func (c *Class) Follow(options []Option, now time.Time) Choice {
 // Guard is like Choose for a request that gains nothing near its data. It explores nothing, and keeps to the ranking
 // unless that leads to a region which refuses the requests.
 func (c *Class) Guard(options []Option, now time.Time) Choice {
-	c.findNearest(options)
-	c.current, c.proposed, c.trial = nil, nil, nil
+	c.findNearest(options, false) // without trials, a cold replica would have no results to compare with
+	c.current, c.proposed, c.trial, c.probation = nil, nil, nil, nil
 	return c.avoidRefusals(options, now)
 }
 
 // readyIn returns the index of the best ready option in a region, or -1.
 func readyIn(options []Option, r *region) int {
 	return slices.IndexFunc(options, func(o Option) bool { return r != nil && o.Ready && o.Region == r.name })
+}
+
+func isOffered(options []Option, r *region) bool {
+	return r != nil && slices.ContainsFunc(options, func(o Option) bool { return o.Region == r.name })
 }
 
 func (c *Class) find(name perigee.Region) *region {
@@ -171,35 +190,47 @@ func (c *Class) region(name perigee.Region) *region {
 }
 
 // cheapest returns the region with the lowest cost. The previous one has a small advantage, so that jitter changes nothing.
-func (c *Class) cheapest(options []Option, previous *region, cost func(Option) time.Duration) *region {
+func (c *Class) cheapest(options []Option, previous *region, mayBeCold bool, cost func(Option) time.Duration) *region {
 	best, least := 0, time.Duration(0)
 	for i, o := range options {
-		d := cost(o)
-		if previous != nil && o.Region == previous.name {
+		d, isPrevious := cost(o), previous != nil && o.Region == previous.name
+		if isPrevious {
 			d -= d/20 + time.Millisecond
 		}
-		if i == 0 || d < least {
+		if i == 0 || d < least && (!o.Cold || mayBeCold || isPrevious) {
 			best, least = i, d
 		}
 	}
 	return c.region(options[best].Region)
 }
 
-func (c *Class) findNearest(options []Option) {
-	c.nearest = c.cheapest(options, c.nearest, func(o Option) time.Duration { return o.Way })
+func (c *Class) findNearest(options []Option, mayBeCold bool) {
+	c.nearest = c.cheapest(options, c.nearest, mayBeCold, func(o Option) time.Duration { return o.Way })
 }
 
 // followProposal moves the requests when the prediction changes. If a trial has overruled the previous prediction, the
 // new one must win a trial first.
 func (c *Class) followProposal(options []Option, now time.Time) {
 	previous := c.proposed
-	c.proposed = c.cheapest(options, previous, func(o Option) time.Duration { return o.Way + o.Data })
-	gone := c.current == nil || !slices.ContainsFunc(options, func(o Option) bool { return o.Region == c.current.name })
+	c.proposed = c.cheapest(options, previous, false, func(o Option) time.Duration { return o.Way + o.Data })
+	gone := !isOffered(options, c.current)
+	if !gone && c.proposed == previous {
+		return
+	}
+	c.resumeLearning()
+	if gone && c.current != nil {
+		c.noteFault(now)
+	}
+	if c.proposed != previous && previous != c.nearest && isOffered(options, previous) { // the data has moved
+		previous.lostTo = nil
+	}
+	// A region that lost is proposed again whenever its replica returns, as during a deploy.
+	undone := !gone && c.proposed != c.nearest && c.proposed.lostTo == c.current
 	switch {
-	case !gone && c.proposed == previous:
-	case (gone || c.current == previous) && !c.proposed.isRefusing(now):
+	case (gone || c.current == previous) && !undone && !c.proposed.isRefusing(now):
 		c.moveTo(c.proposed)
 		c.current.results.keep(0) // they date from before the change
+		c.current.record, c.current.fault = record{}, nil
 		c.nearest.triedAt = 0
 	case gone:
 		c.moveTo(c.nearest)
@@ -209,13 +240,16 @@ func (c *Class) followProposal(options []Option, now time.Time) {
 }
 
 func (c *Class) moveTo(r *region) {
-	c.current, c.trial, c.usual = r, nil, summary{}
-	r.fault = nil
+	c.current, c.trial, c.probation = r, nil, nil
 	c.spacing, c.nextTrial = minSpacing, c.results+resultsBeforeTrial
 }
 
+func (c *Class) isSettled() bool { return c.results-c.learningSince >= learningResults }
+
+func (c *Class) resumeLearning() { c.learningSince, c.heldUntil = c.results, time.Time{} }
+
 // beginTrial starts a trial with the region that has waited longest for one, if any deserves it.
-func (c *Class) beginTrial(options []Option, safe bool) {
+func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 	current := c.current.results.all()
 	if current.n < resultsBeforeTrial {
 		return
@@ -229,11 +263,13 @@ func (c *Class) beginTrial(options []Option, safe bool) {
 		}
 		r := c.region(o.Region)
 		waited := c.results - r.triedAt + 1
-		mayGain := millis(o.Way)+minGainToExplore < current.mean()*(1-gainToLeave) || current.share(Refused) >= excessToLeave
+		mayGain := millis(o.Way)+minGainToExplore < current.mean()*(1-gainToLeave) || current.share(NotFound) >= excessToLeave
 		switch {
+		case r != c.nearest && now.Before(c.heldUntil):
+			continue
 		case r == c.nearest, r == c.proposed:
 			waited *= 2
-		case !mayExplore || !mayGain || c.results < r.notBefore:
+		case o.Cold || !mayExplore || !mayGain || c.results < r.notBefore:
 			continue
 		}
 		if waited > longest {
@@ -244,39 +280,49 @@ func (c *Class) beginTrial(options []Option, safe bool) {
 		c.nextTrial = c.results + minSpacing
 		return
 	}
-	c.trial = &trial{challenger: challenger, isReturn: challenger == c.nearest}
+	age := min(1, float64(c.results-c.learningSince)/learningResults)
+	c.trial = &trial{challenger: challenger, isReturn: challenger == c.nearest, minResults: age * minResultsToUnsettle}
 }
 
 func (c *Class) endTrial(v verdict, now time.Time) {
 	t, loser := c.trial, c.trial.challenger
 	if f := t.challenger.fault; f != nil {
-		f.postpone(now, c.results)
+		f.postpone(t.lastSentAt(now), c.results)
 	}
-	if t.isRecheck && v != challengerWins { // the ordinary trials keep their schedule
+	switch {
+	case v == challengerWins, v == challengerRecovers:
+		loser = c.current
+		c.replaceCurrent(v, now)
+	case t.isRecheck: // the ordinary trials keep their schedule
 		c.trial = nil
 		return
-	}
-	if v == challengerWins {
-		loser = c.current
-		if loser.hasDegraded(t) {
-			c.noteFault(loser, now)
-		}
-		if t.challenger.fault != nil { // a relapse must be noticed at once
-			c.nextAlarm = 0
-		}
-		loser.noteRefusals(t.other, t.own, now)
-		t.challenger.refusal = nil
-		t.challenger.results.keep(min(int(t.own.n), windowSize))
-		c.moveTo(t.challenger)
-		c.nextTrial = c.results + 2*minSpacing
-	} else {
+	default:
 		c.trial, c.nextTrial = nil, c.results+c.waitAfter(t)
-		c.nextAlarm = max(c.nextAlarm, c.results+minSpacing*(t.diverted-1))
 	}
 	if v == challengerFails || loser.isRefusing(now) {
 		loser.notBefore = c.results + backOffAfterFailure
 	}
-	loser.triedAt, c.usual = c.results, c.current.results.all()
+	loser.triedAt = c.results
+}
+
+// replaceCurrent gives the requests to the trial's challenger.
+func (c *Class) replaceCurrent(v verdict, now time.Time) {
+	t, winner, loser := c.trial, c.trial.challenger, c.current
+	switch {
+	case v == challengerRecovers:
+		winner.recover(now)
+	case loser.record.pendingDiffers(): // the trial was quicker than the record
+		c.noteFault(now)
+	}
+	if c.isSettled() {
+		c.heldUntil = now.Add(holdTime)
+	}
+	loser.noteRefusals(t.other, t.own, now)
+	winner.refusal, winner.fault, winner.lostTo = nil, nil, nil
+	winner.results.keep(min(int(t.own.n), windowSize))
+	loser.lostTo, c.nearest.lostTo = winner, winner
+	c.moveTo(winner)
+	c.nextTrial = c.results + 2*minSpacing
 }
 
 // waitAfter returns the number of results between a trial that changed nothing and the next one.
@@ -284,8 +330,8 @@ func (c *Class) waitAfter(t *trial) int {
 	if t.challenger.triedAt == 0 && !t.isReturn { // other regions may be untried too
 		return minSpacing * max(1, t.diverted)
 	}
-	c.spacing = min(5*c.spacing, maxSpacing)
-	if c.results < learningResults { // one long trial must not end the learning
+	c.spacing = min(spacingGrowth*c.spacing, maxSpacing)
+	if !c.isSettled() { // one long trial must not end the learning
 		return max(c.spacing, 4*t.diverted)
 	}
 	return c.spacing * max(1, t.diverted)
@@ -293,7 +339,7 @@ func (c *Class) waitAfter(t *trial) int {
 
 // Record learns from the result of a request.
 func (c *Class) Record(choice Choice, res Response, now time.Time) {
-	r, s := c.region(res.Region), sample{millis: float32(millis(res.Time)), status: res.Status}
+	r, s := c.region(res.Region), sample{millis: float32(millis(res.Time)), status: res.Status, abandoned: res.Abandoned}
 	r.results.add(s)
 	c.results++
 	if r == c.last {
@@ -301,42 +347,70 @@ func (c *Class) Record(choice Choice, res Response, now time.Time) {
 	}
 	c.last = r
 	c.watchForRefusals(r, res, now)
-	if r == c.current {
-		r.updateBaseline()
-	}
-	if r == c.current && c.trial == nil {
-		c.watchForChange(s)
+	c.watchForChange(r, s, now)
+	if choice.probation != nil && choice.probation == c.probation {
+		c.recordProbation(r, s, now)
 	}
 	if e := choice.entry; e != nil {
 		e.sample, e.valid = s, true
 	}
-	c.Finish(choice, now)
+	c.finishEntry(choice, now)
 }
 
 // Finish takes the place of Record if the result says nothing about the region, as after a cold start.
 func (c *Class) Finish(choice Choice, now time.Time) {
+	if choice.probation != nil {
+		choice.probation.refund(choice)
+	}
+	c.finishEntry(choice, now)
+}
+
+func (c *Class) finishEntry(choice Choice, now time.Time) {
 	if choice.entry == nil || choice.trial != c.trial {
 		return
 	}
 	choice.entry.done = true
-	if v := c.trial.judge(c.current.results.all()); v != undecided {
+	if v := c.trial.judge(c.current); v != undecided {
 		c.endTrial(v, now)
 	}
 }
 
-// watchForChange makes a trial due if the current region has become much worse.
-func (c *Class) watchForChange(s sample) {
-	slow := float64(s.millis) > c.usual.slowAbove()
-	if c.usual.n == 0 || !slow && c.usual.share(s.status) > 2*rareFailureRate {
-		c.unusualRun = 0
-		return
+// watchForChange adds a result to the record of its region, and makes a trial due if the current one has become much worse.
+func (c *Class) watchForChange(r *region, s sample, now time.Time) {
+	if f := r.fault; f != nil {
+		f.during.count(s, f.before.isUnusual(s))
+		if r == c.current && f.during.n > maxRecord { // it has kept the requests anyway
+			r.fault = nil
+		}
 	}
-	c.unusualRun++
-	if c.unusualRun >= alarmRun && c.results >= c.nextAlarm {
-		c.current.results.keep(alarmRun)
-		c.moveTo(c.current)
-		c.nextTrial, c.nextAlarm, c.nearest.triedAt = c.results, c.results+maxSpacing, 0
+	switch changed := r.record.add(s); {
+	case changed && r == c.current:
+		c.noteFault(now)
+		r.results.keep(min(int(r.record.usual.n), windowSize))
+		c.resumeLearning()
+		c.trial, c.spacing, c.nextTrial, c.nearest.triedAt = nil, minSpacing, c.results, 0
+	case changed:
+		r.record.restart()
 	}
+}
+
+// Successor returns the Class for the next revision. It keeps the region and the outcome of the comparisons with it, but
+// none of the results.
+func (c *Class) Successor() (next Class) {
+	same := func(r *region) *region {
+		if r == nil {
+			return nil
+		}
+		return next.region(r.name)
+	}
+	next.current, next.nearest, next.proposed = same(c.current), same(c.nearest), same(c.proposed)
+	for _, r := range c.regions {
+		if r.lostTo != nil && r.lostTo == c.current {
+			same(r).lostTo = next.current
+		}
+	}
+	next.moveTo(next.current)
+	return next
 }
 
 // Measured describes the latest results of a Class.
@@ -353,5 +427,7 @@ func (c *Class) Measured() Measured {
 	if r == nil {
 		return Measured{}
 	}
-	return Measured{Region: r.name, Requests: min(r.results.added, windowSize), Median: r.results.median(), Nearest: c.nearest.results.median()}
+	median, requests := r.results.median()
+	nearest, _ := c.nearest.results.median()
+	return Measured{Region: r.name, Requests: requests, Median: median, Nearest: nearest}
 }

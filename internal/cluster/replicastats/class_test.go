@@ -80,6 +80,49 @@ func TestMoveIsUndoneWhenItBecomesHarmfulAndRepeatedAfterRecovery(t *testing.T) 
 	})
 }
 
+func TestUndoneMoveIsNotRepeatedAfterADeploy(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newClassWorld(seed, true)
+		w.set(1000*ms, 2000*ms, Answered)
+		w.run(100)
+		w.Class = w.Successor()
+		both := w.options
+		w.options = both[:1] // the new revision reaches Frankfurt later
+		w.run(2)
+		w.options = both
+		for range 100 {
+			w.run(1)
+			if got := w.Measured().Region; got != "syd" {
+				t.Fatalf("the requests moved to %s", got)
+			}
+		}
+		w.Class = w.Successor()
+		w.set(1000*ms, 260*ms, Answered)
+		w.run(30)
+		expectShare(t, "with a revision that gains in Frankfurt", w.run(200), "fra", 0.98)
+	})
+}
+
+func TestLuckyStartIsNotMistakenForAChange(t *testing.T) {
+	quick, slow := sample{millis: 100}, sample{millis: 2000}
+	for _, c := range []struct {
+		quickResults int
+		changed      bool
+	}{{12, false}, {400, true}} {
+		var r record
+		for range c.quickResults {
+			r.add(quick)
+		}
+		changed := false
+		for i := 0; i < 200 && !changed; i++ {
+			changed = r.add([]sample{slow, quick, quick}[i%3])
+		}
+		if changed != c.changed {
+			t.Errorf("a third of the results are slow after %d quick ones: changed is %t", c.quickResults, changed)
+		}
+	}
+}
+
 func TestTrialFindsGainThatCountsCannotSee(t *testing.T) {
 	eachSeed(t, func(t *testing.T, seed uint64) {
 		w := newClassWorld(seed, false)

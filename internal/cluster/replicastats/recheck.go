@@ -1,65 +1,86 @@
 package replicastats
 
-import "time"
+import (
+	"math"
+	"time"
+)
 
 // Ordinary trials are spaced by requests, which is too slow for a region that worked well until a fault. Such a region
 // gets additional trials by the clock. A region that never worked well gets none, since they would only harm requests.
 
 const (
-	resultsPerBaseline = 16 // how often the current region's baseline is updated
+	resultsForBaseline = 32 // a region must have had so many results before a fault
 
 	// The wait between rechecks is at least the fault's age divided by this, because the change may be permanent. It
 	// exceeds maxProbeWait after ten minutes.
 	faultAgePerWait = 50
+
+	// The requests return after so many usual results in a row that the fault would produce them with a probability of
+	// at most luckyRecovery. Each relapse doubles the number.
+	minResultsToRecover = 4
+	maxResultsToRecover = 16
+	maxRelapses         = 3
 )
 
-// fault marks a region that lost its requests because it became worse.
+// fault marks a region whose results became much worse while it had the requests.
 type fault struct {
+	before      summary // the region's results until then
+	during      tallied
 	since       time.Time
+	relapses    int
 	nextRecheck schedule
 }
 
-// updateBaseline keeps the best full window of results that the region has had. Quick refusals are no improvement.
-func (r *region) updateBaseline() {
-	if r.results.added < windowSize || r.results.added%resultsPerBaseline != 0 {
-		return
-	}
-	latest := r.results.all()
-	worse, _ := latest.evidenceOfWorseMix(r.baseline)
-	better, _ := r.baseline.evidenceOfWorseMix(latest)
-	if r.baseline.n == 0 || better >= weakEvidence || worse < weakEvidence && latest.mean() < r.baseline.mean() {
-		r.baseline = latest
-	}
-}
-
-// hasDegraded reports whether the current region did much worse in a trial than in its baseline. A higher mean is not
-// enough: the baseline may have missed a route's rare slow requests, and so would rechecks, which makes the route flap.
-func (r *region) hasDegraded(t *trial) bool {
-	slow, limit := 0.0, r.baseline.slowAbove()
-	for _, e := range t.entries[:t.counted] {
-		if e.valid && !e.toChallenger && float64(e.millis) > limit {
-			slow++
+// noteFault marks the current region, and makes the pending results of its record the usual ones.
+func (c *Class) noteFault(now time.Time) {
+	r := c.current
+	if r.fault == nil && r.record.usual.n >= resultsForBaseline {
+		r.fault = &fault{before: r.record.usual.summary, during: r.record.pending, since: now}
+		if now.Sub(r.recoveredAt) < relapseTime {
+			r.fault.relapses = min(r.relapses+1, maxRelapses)
 		}
+		r.fault.postpone(now, c.results)
 	}
-	worse, _ := t.other.evidenceOfWorseMix(r.baseline)
-	return r.baseline.n > 0 && (worse >= strongEvidence || slow > t.other.n/2)
-}
-
-func (c *Class) noteFault(r *region, now time.Time) {
-	r.fault = &fault{since: now}
-	r.fault.postpone(now, c.results)
+	r.record.restart()
 }
 
 func (f *fault) postpone(now time.Time, results int) {
 	f.nextRecheck.restart(now, uint64(results), max(maxProbeWait, now.Sub(f.since)/faultAgePerWait))
 }
 
+// resultsToRecover returns the number of consecutive usual results that end the fault.
+func (f *fault) resultsToRecover() int {
+	needed := minResultsToRecover
+	if f.during.unusual > 0 { // otherwise the region was only absent
+		needed = int(math.Ceil(math.Log(luckyRecovery) / math.Log(1-f.during.unusual/(f.during.n+1))))
+	}
+	return min(max(needed, minResultsToRecover), maxResultsToRecover) << f.relapses
+}
+
+// wasBetter reports whether the region deserves the requests once the fault has ended.
+func (f *fault) wasBetter(current summary) bool {
+	worse, _ := f.before.evidenceOfWorseMix(current)
+	better, _ := current.evidenceOfWorseMix(f.before)
+	return better >= strongEvidence || worse < strongEvidence && f.before.mean() < current.mean()
+}
+
 // beginRecheck starts a trial with a region whose fault may have ended, if one is due.
 func (c *Class) beginRecheck(options []Option, now time.Time) {
 	for _, r := range c.regions {
-		if r.fault != nil && r.fault.nextRecheck.isDue(now, uint64(c.results)) && readyIn(options, r) >= 0 {
+		f := r.fault
+		if f == nil || r == c.current || !f.nextRecheck.isDue(now, uint64(c.results)) || readyIn(options, r) < 0 {
+			continue
+		}
+		if f.wasBetter(c.current.results.all()) {
 			c.trial = &trial{challenger: r, isReturn: r == c.nearest, isRecheck: true}
 			return
 		}
+		f.postpone(now, c.results)
 	}
+}
+
+// recover continues a region's record from before its fault.
+func (r *region) recover(now time.Time) {
+	r.record = record{usual: tallied{summary: r.fault.before}}
+	r.recoveredAt, r.relapses, r.fault = now, r.fault.relapses, nil
 }

@@ -3,6 +3,8 @@ package replicastats
 import (
 	"testing"
 	"time"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // runFor sends one request a second.
@@ -53,6 +55,30 @@ func TestRouteReturnsWithin30SecondsOfARecovery(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestRouteReturnsToARegionThatWasPartlySlow(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newClassWorld(seed, true)
+		w.set(1250*ms, 260*ms, Answered)
+		w.run(1500)
+		healthy := w.respond
+		w.respond = func(region perigee.Region, client uint64) (time.Duration, Status) {
+			if region == "fra" && w.rand.IntN(2) == 0 {
+				return 9000 * ms, Answered
+			}
+			return healthy(region, client)
+		}
+		w.runFor(3 * time.Minute)
+		if got := w.Measured().Region; got != "syd" {
+			t.Fatalf("the route stayed in %s during the fault", got)
+		}
+		w.respond = healthy
+		w.runFor(30 * time.Second)
+		if got := w.Measured().Region; got != "fra" {
+			t.Errorf("the route runs in %s 30 s after the recovery", got)
+		}
+	})
 }
 
 func TestRechecksOfALastingFaultBecomeRare(t *testing.T) {

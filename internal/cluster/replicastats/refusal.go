@@ -37,7 +37,7 @@ func (c *Class) avoidRefusals(options []Option, now time.Time) Choice {
 
 // watchForRefusals takes note of a result that was added to r.
 func (c *Class) watchForRefusals(r *region, res Response, now time.Time) {
-	refused := res.Status == Redirected || res.Status == Refused
+	refused := res.Status != Answered && res.Status != Unanswered
 	if refused {
 		r.refusedOn = res.Node
 	}

@@ -14,7 +14,8 @@ type Status uint8
 const (
 	Answered   Status = iota // 1xx, 2xx and 304
 	Redirected               // the other 3xx, as to a login page
-	Refused                  // 4xx
+	NotFound                 // 404 and 410, which scanners get everywhere, and which would hide a few refusals
+	Refused                  // the other 4xx
 	Unanswered               // 5xx, a crash, a timeout, or a client that gave up waiting
 )
 
@@ -23,6 +24,8 @@ func StatusOf(code int) Status {
 	switch {
 	case code >= http.StatusInternalServerError:
 		return Unanswered
+	case code == http.StatusNotFound, code == http.StatusGone:
+		return NotFound
 	case code >= http.StatusBadRequest:
 		return Refused
 	case code >= http.StatusMultipleChoices && code != http.StatusNotModified:
@@ -33,8 +36,9 @@ func StatusOf(code int) Status {
 
 // sample is the result of one request.
 type sample struct {
-	millis float32
-	status Status
+	millis    float32
+	status    Status
+	abandoned bool
 }
 
 func millis(d time.Duration) float64 { return float64(d) / float64(time.Millisecond) }
@@ -69,17 +73,20 @@ func (h *history) keep(n int) {
 	}
 }
 
-// median returns 0 if there are no results.
-func (h *history) median() time.Duration {
+// median returns the median time and the number of results behind it. It leaves out abandoned requests, whose time is
+// only a lower bound.
+func (h *history) median() (time.Duration, int) {
 	var times []float32
 	for _, s := range h.samples[:min(h.added, windowSize)] {
-		times = append(times, s.millis)
+		if !s.abandoned {
+			times = append(times, s.millis)
+		}
 	}
 	if len(times) == 0 {
-		return 0
+		return 0, 0
 	}
 	slices.Sort(times)
-	return time.Duration(float64(times[len(times)/2]) * float64(time.Millisecond))
+	return time.Duration(float64(times[len(times)/2]) * float64(time.Millisecond)), len(times)
 }
 
 // summary describes a set of results. Times are in milliseconds.
@@ -96,14 +103,31 @@ func (s *summary) add(r sample) {
 	}
 }
 
+func (s *summary) merge(o summary) {
+	s.n, s.sum, s.squares = s.n+o.n, s.sum+o.sum, s.squares+o.squares
+	for status := range s.atLeast {
+		s.atLeast[status] += o.atLeast[status]
+	}
+}
+
+// scale changes the weight of the results.
+func (s *summary) scale(factor float64) {
+	s.n, s.sum, s.squares = factor*s.n, factor*s.sum, factor*s.squares
+	for status := range s.atLeast {
+		s.atLeast[status] *= factor
+	}
+}
+
 func (s summary) mean() float64 { return s.sum / max(1, s.n) }
 
 func (s summary) deviation() float64 {
 	return math.Sqrt(max(0, s.squares-s.sum*s.mean()) / max(1, s.n-1))
 }
 
-// slowAbove returns the time above which a result is much slower than these.
-func (s summary) slowAbove() float64 { return 1.5*s.mean() + 2*s.deviation() + minGainToExplore }
+// isUnusual reports whether a result is much slower than these, or has a status that is rare among them.
+func (s summary) isUnusual(r sample) bool {
+	return s.share(r.status) <= rareFailureRate || float64(r.millis) > 1.5*s.mean()+2*s.deviation()+minGainToExplore
+}
 
 // share returns the fraction of the results that have this status or a worse one.
 func (s summary) share(status Status) float64 { return s.atLeast[status] / max(1, s.n) }
@@ -116,6 +140,16 @@ func (s summary) excess(o summary) (most float64) {
 	return most
 }
 
+// failsTwiceAsOften reports whether some statuses are at least twice as frequent as in o, and not negligible.
+func (s summary) failsTwiceAsOften(o summary) bool {
+	for status := Redirected; status <= Unanswered; status++ {
+		if s.share(status) >= max(negligibleShare, 2*o.share(status)) {
+			return true
+		}
+	}
+	return false
+}
+
 // evidenceOfWorseMix returns the G statistic for the claim that the mix of statuses is worse than that of o, and the
 // status from which it is. Equal mixes exceed 4 in about one test of 40, and 10 in one of 1,000.
 func (s summary) evidenceOfWorseMix(o summary) (evidence float64, from Status) {
@@ -124,15 +158,20 @@ func (s summary) evidenceOfWorseMix(o summary) (evidence float64, from Status) {
 		if s.share(status) <= o.share(status) {
 			continue
 		}
-		if g := 2 * (logLikelihood(a, s.n) + logLikelihood(b, o.n) - logLikelihood(a+b, s.n+o.n)); g >= evidence {
+		if g := gStatistic(a, s.n, b, o.n); g >= evidence {
 			evidence, from = g, status
 		}
 	}
 	return evidence, from
 }
 
+// gStatistic returns the evidence that a of m and b of n are different shares.
+func gStatistic(a, m, b, n float64) float64 {
+	return 2 * (logLikelihood(a, m) + logLikelihood(b, n) - logLikelihood(a+b, m+n))
+}
+
 func logLikelihood(k, n float64) float64 {
-	if k == 0 || k == n {
+	if k <= 0 || k >= n {
 		return 0
 	}
 	return k*math.Log(k/n) + (n-k)*math.Log(1-k/n)

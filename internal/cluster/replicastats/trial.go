@@ -13,8 +13,11 @@ const (
 	// Results that each side needs before the requests return to the nearest region, and before they go elsewhere.
 	minResultsToReturn = 4
 	minResultsToLeave  = 6
-	maxTrialRequests   = 4 * windowSize
-	maxResultWait      = 2 * time.Minute // a stream may never end
+	// The longer nothing has changed, the more results a move needs. A settled route needs so many, which would show a few
+	// percent of refused or slow requests.
+	minResultsToUnsettle = windowSize
+	maxTrialRequests     = 4 * windowSize
+	maxResultWait        = 2 * time.Minute // a stream may never end
 
 	// Any region but the nearest must be faster by this fraction and this time, which prevents flapping.
 	gainToLeave = 0.1
@@ -31,12 +34,16 @@ const (
 	// The current region's mix of statuses must be so much worse for a trial to continue with a slower challenger.
 	excessToReturn = 0.06
 	excessToLeave  = 0.5
+	// negligibleShare is the share of bad statuses below which no trial continues for their sake.
+	negligibleShare = 0.02
 )
 
 type trial struct {
 	challenger *region
-	isReturn   bool // the challenger is the nearest region
-	isRecheck  bool // see recheck.go
+	isReturn   bool    // the challenger is the nearest region
+	isRecheck  bool    // see recheck.go
+	minResults float64 // on each side, for any win but a recovery
+	usualRun   int     // the challenger's latest results in a row that were usual before its fault
 	entries    []*entry
 	counted    int     // entries count in the order in which they were sent, or quick results would come first
 	diverted   int     // entries that went to the challenger
@@ -60,6 +67,8 @@ func (t *trial) join(client uint64, now time.Time, chance float64) *entry {
 	}
 	share := 0.5
 	switch others := len(t.entries) - t.diverted; {
+	case t.isRecheck || t.usualRun > 0:
+		share = 0.95
 	case t.diverted == 0, t.diverted < others:
 		share = 0.8
 	case t.diverted > others:
@@ -73,6 +82,14 @@ func (t *trial) join(client uint64, now time.Time, chance float64) *entry {
 	return e
 }
 
+// lastSentAt returns when the latest request joined, or now if none has.
+func (t *trial) lastSentAt(now time.Time) time.Time {
+	if len(t.entries) == 0 {
+		return now
+	}
+	return t.entries[len(t.entries)-1].sentAt
+}
+
 func (t *trial) isStuck(now time.Time) bool {
 	return t.counted < len(t.entries) && now.Sub(t.entries[t.counted].sentAt) > maxResultWait
 }
@@ -82,32 +99,41 @@ type verdict uint8
 const (
 	undecided verdict = iota
 	challengerWins
+	challengerRecovers // it wins because its fault has ended
 	challengerLoses
 	challengerFails // it loses by its mix of statuses
 )
 
-// judge counts the results that have arrived. current has the latest results of the current region.
-func (t *trial) judge(current summary) verdict {
+// judge counts the results that have arrived.
+func (t *trial) judge(incumbent *region) verdict {
+	f := t.challenger.fault
 	for ; t.counted < len(t.entries) && t.entries[t.counted].done; t.counted++ {
 		switch e := t.entries[t.counted]; {
 		case e.valid && e.toChallenger:
 			t.own.add(e.sample)
+			t.usualRun++
+			if f == nil || f.before.isUnusual(e.sample) {
+				t.usualRun = 0
+			}
 		case e.valid:
 			t.other.add(e.sample)
 		case e.toChallenger && t.own.n == 0 && t.diverted > 1: // the first request may have been a cold start
 			return challengerLoses
 		}
 	}
-	switch worse, _ := t.own.evidenceOfWorseMix(current); {
-	case t.own.n == 0 && t.counted < maxTrialRequests:
-		return undecided
-	case worse >= weakEvidence && (!t.isReturn || t.own.n > 1):
-		return challengerFails
-	}
 	// A few results can miss a route's rare slow or refused requests, so earlier ones count too.
-	past := t.challenger.results.all()
-	switch {
-	case t.answersMore() || t.isFaster(past, current):
+	past, current := t.challenger.record.all(), incumbent.record.all()
+	recovering := t.usualRun > 0 && f != nil && f.wasBetter(incumbent.results.all())
+	switch worse, status := t.own.evidenceOfWorseMix(current); {
+	case recovering && t.usualRun >= f.resultsToRecover():
+		return challengerRecovers
+	case (recovering || t.own.n == 0) && t.counted < maxTrialRequests:
+		return undecided
+	case worse >= strongEvidence, worse >= weakEvidence && current.share(status) <= rareFailureRate && (!t.isReturn || t.own.n > 1):
+		return challengerFails
+	case t.isRecheck:
+		return challengerLoses
+	case min(t.own.n, t.other.n) >= t.minResults && (t.answersMore(past, current) || t.isFaster(past, current)):
 		return challengerWins
 	case t.counted < maxTrialRequests && t.mayWin(past, current):
 		return undecided
@@ -115,13 +141,14 @@ func (t *trial) judge(current summary) verdict {
 	return challengerLoses
 }
 
-func (t *trial) answersMore() bool {
+func (t *trial) answersMore(past, current summary) bool {
 	needed := float64(strongEvidence)
-	if t.isReturn && t.counted == maxTrialRequests {
+	if overall, _ := current.evidenceOfWorseMix(past); t.isReturn && overall >= strongEvidence { // the trial need only agree
 		needed = weakEvidence
 	}
 	evidence, _ := t.other.evidenceOfWorseMix(t.own)
-	return evidence >= needed && t.holdsWithoutBusiestClient(hasBetterMix)
+	agreement, _ := current.evidenceOfWorseMix(t.own) // the current region may only have been unlucky during the trial
+	return evidence >= needed && agreement >= needed && t.holdsWithoutBusiestClient(hasBetterMix)
 }
 
 func (t *trial) isFaster(past, current summary) bool {
@@ -153,9 +180,6 @@ func (t *trial) target(current summary) float64 {
 
 // deviation estimates that of the challenger's times. At first, they are assumed to vary like the current region's.
 func (t *trial) deviation(past, current summary) float64 {
-	if t.challenger.fault != nil { // the step from the fault to the recovery is not noise
-		past = t.challenger.baseline
-	}
 	d := max(t.own.deviation(), past.deviation())
 	if past.n < windowSize/4 {
 		d = max(d, current.deviation()*min(1, t.own.mean()/max(1, current.mean())))
@@ -170,6 +194,10 @@ func (t *trial) mayWin(past, current summary) bool {
 		excess, doubt = excessToReturn, 1.5
 	}
 	if current.excess(t.own) >= excessToLeave || min(current.excess(t.own), current.excess(past)) >= excess {
+		return true
+	}
+	evidence, _ := current.evidenceOfWorseMix(past)
+	if (t.isReturn || evidence >= weakEvidence) && current.failsTwiceAsOften(past) && current.failsTwiceAsOften(t.own) {
 		return true
 	}
 	d, target := t.deviation(past, current), t.target(current)+doubt*current.deviation()/math.Sqrt(max(1, current.n))

@@ -4,14 +4,16 @@ import "testing"
 
 func TestChosenRegionsAreCloseToTheOracle(t *testing.T) {
 	f := Run(0, 60)
-	if f.Worse > 0 || f.OracleMedian > 1.05 || f.OracleP95 > 1.25 || f.UndoMedian > 20 || f.ComparedPercent >= 1 || f.AddedPercent > 2 {
+	if f.Worse > 0 || f.OracleMedian > 1.05 || f.OracleP95 > 1.25 || f.MostChanges > 1 || f.UndoP95 > 20 || f.ComparedPercent >= 1 || f.AddedPercent > 2 {
 		t.Errorf("%+v", f)
 	}
 }
 
-// In this workload, one request in five makes 60 round trips, so a few quick results can look like a recovery.
+// In these workloads only some requests are slow or refused, so a few good results can look like a gain or a recovery.
 func TestRareSlowRequestsDoNotMakeARouteFlap(t *testing.T) {
-	if f := Run(120, 1); f.MostChanges > 2 {
-		t.Errorf("%+v", f)
+	for _, seed := range []uint64{120, 181, 1155, 1176, 1419, 1662, 1823} {
+		if f := Run(seed, 1); f.MostChanges > 1 {
+			t.Errorf("seed %d: %+v", seed, f)
+		}
 	}
 }

@@ -8,6 +8,7 @@ package locality
 import (
 	"math"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"time"
 
@@ -145,9 +146,9 @@ func (w *workload) respond(c *class, s *site, r *rand.Rand) replicastats.Respons
 	res := replicastats.Response{Node: perigee.NodeID(s.region), Region: s.region, Time: s.way + work}
 	switch {
 	case notFound:
-		res.Status, res.Time = replicastats.Refused, s.way+time.Millisecond
+		res.Status, res.Time = replicastats.StatusOf(http.StatusNotFound), s.way+time.Millisecond
 	case calls && refused:
-		res.Status, res.Time = replicastats.Refused, s.way+s.toData
+		res.Status, res.Time = replicastats.StatusOf(http.StatusForbidden), s.way+s.toData
 	case calls:
 		res.Time += time.Duration(c.trips) * s.toData
 	}

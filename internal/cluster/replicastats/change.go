@@ -1,0 +1,78 @@
+package replicastats
+
+import "math"
+
+const (
+	maxRecord        = 512 // results that a record represents
+	minRecordToJudge = 8
+
+	// A change adds at least this share of unusual results.
+	minChangeShare = 0.3
+	// minUnusualShare is assumed even if no unusual result has been seen. Five in a row then prove a change.
+	minUnusualShare = 0.02
+	// evidenceOfChange is a likelihood ratio. Without a change, it is reached at most once in so many results.
+	evidenceOfChange = 100_000
+)
+
+// record summarizes a region's results since they last became much worse. A window would forget a route's rare slow or
+// refused requests, and the route would flap. It finds a change with Page's CUSUM test, which does not need the bad
+// results to be consecutive.
+type record struct {
+	usual       tallied
+	pending     tallied // the results since logEvidence was last 0, with which a change would have begun
+	logEvidence float64
+}
+
+// tallied is a summary that also counts the results which were unusual when they arrived.
+type tallied struct {
+	summary
+	unusual float64
+}
+
+func (t *tallied) count(s sample, unusual bool) {
+	t.add(s)
+	if unusual {
+		t.unusual++
+	}
+}
+
+// add reports whether the results have changed. The caller must then call restart.
+func (r *record) add(s sample) (changed bool) {
+	unusual := r.usual.n >= minRecordToJudge && r.usual.isUnusual(s)
+	r.pending.count(s, unusual)
+	before := min(0.5, max(minUnusualShare, (r.usual.unusual+1)/(r.usual.n+2)))
+	after := before + minChangeShare
+	if unusual {
+		r.logEvidence += math.Log(after / before)
+	} else {
+		r.logEvidence += math.Log((1 - after) / (1 - before))
+	}
+	suspected := r.logEvidence >= math.Log(evidenceOfChange)
+	if suspected && r.pendingDiffers() {
+		return true
+	}
+	if r.logEvidence <= 0 || suspected && r.pending.n >= r.usual.n { // in the second case, the usual results were too few
+		kept := min(1, (maxRecord-1)/max(1, r.usual.n))
+		r.usual.scale(kept)
+		r.usual.merge(r.pending.summary)
+		r.usual.unusual = kept*r.usual.unusual + r.pending.unusual
+		r.pending, r.logEvidence = tallied{}, 0
+	}
+	return false
+}
+
+// pendingDiffers reports whether the pending results are worse than the usual ones. Unlike the CUSUM test, it allows for
+// the usual ones having been lucky.
+func (r *record) pendingDiffers() bool {
+	u, p := r.usual, r.pending
+	return p.unusual*u.n > u.unusual*p.n && gStatistic(p.unusual, p.n, u.unusual, u.n) >= 2*math.Log(evidenceOfChange)
+}
+
+// restart forgets the results before the pending ones.
+func (r *record) restart() { *r = record{usual: tallied{summary: r.pending.summary}} }
+
+func (r *record) all() summary {
+	s := r.usual.summary
+	s.merge(r.pending.summary)
+	return s
+}

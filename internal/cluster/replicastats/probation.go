@@ -1,0 +1,127 @@
+package replicastats
+
+import (
+	"math"
+	"time"
+)
+
+// A proposed move takes effect at once, but on probation: it gets a few requests to show that it beats the nearest region.
+// The burden of proof is on the move, so neither noise nor slow responses can prolong a harmful one. A move that fails to
+// convince can still win a trial.
+
+const (
+	probationRequests = 16
+
+	resultsToCompare = 3 // on each side
+	errorsToConfirm  = 3.0
+	errorsToReject   = 2.0
+	// One result in the nearest region confirms a move if the gain is within this factor of the predicted one.
+	predictionTolerance = 1.5
+)
+
+type probation struct {
+	nearest      *region
+	gain         float64 // predicted, in milliseconds
+	sent, probes int     // requests to the current region and to the nearest one
+	sentAt       time.Time
+	own, other   summary // of the current region and the nearest one
+}
+
+// updateProbation starts a probation if the current region has not beaten the nearest one, and ends one that is stuck.
+func (c *Class) updateProbation(options []Option, now time.Time) {
+	own, nearest := readyIn(options, c.current), readyIn(options, c.nearest)
+	switch p := c.probation; {
+	case c.current == c.nearest || c.nearest.lostTo == c.current:
+		c.probation = nil
+	case own < 0 || nearest < 0:
+	case p == nil || p.nearest != c.nearest:
+		gain := options[nearest].Way + options[nearest].Data - options[own].Way - options[own].Data
+		c.probation, c.trial = &probation{nearest: c.nearest, gain: millis(gain)}, nil
+	case p.sent >= probationRequests && now.Sub(p.sentAt) > maxResultWait:
+		c.endProbation(false, now)
+	}
+}
+
+// assign takes a choice of the current region, and the index of the nearest option.
+func (p *probation) assign(choice Choice, nearest int, now time.Time) Choice {
+	switch {
+	case p.sent >= probationRequests:
+		choice = Choice{Index: nearest, Decided: true}
+	case p.own.n >= resultsToCompare && p.probes <= int(p.other.n) && p.sent >= resultsToCompare+p.probes:
+		choice.Index, choice.Probe = nearest, true
+		p.probes++
+	default:
+		p.sent, p.sentAt = p.sent+1, now
+	}
+	choice.probation = p
+	return choice
+}
+
+// refund takes back a request whose result says nothing about its region.
+func (p *probation) refund(choice Choice) {
+	switch {
+	case choice.Probe:
+		p.probes--
+	case choice.Moved:
+		p.sent--
+	}
+}
+
+func (c *Class) recordProbation(r *region, s sample, now time.Time) {
+	p := c.probation
+	if r == c.current {
+		p.own.add(s)
+	} else {
+		p.other.add(s)
+	}
+	switch {
+	case p.own.n < resultsToCompare || p.other.n == 0:
+	case p.matchesPrediction() || p.isClearlyBetter():
+		c.endProbation(true, now)
+	case p.isClearlyWorse() || p.own.n >= probationRequests && p.other.n >= 2*resultsToCompare:
+		c.endProbation(false, now)
+	}
+}
+
+func (p *probation) matchesPrediction() bool {
+	gain := p.other.mean() - p.own.mean()
+	return p.other.n == 1 && p.own.excess(p.other) == 0 && gain > errorsToConfirm*p.own.deviation() &&
+		gain > p.gain/predictionTolerance && gain < p.gain*predictionTolerance
+}
+
+func (p *probation) isClearlyBetter() bool {
+	worse, _ := p.own.evidenceOfWorseMix(p.other)
+	better, _ := p.other.evidenceOfWorseMix(p.own)
+	return worse < 1 && (better >= strongEvidence || p.gainInErrors() >= errorsToConfirm)
+}
+
+func (p *probation) isClearlyWorse() bool {
+	if worse, _ := p.own.evidenceOfWorseMix(p.other); worse >= weakEvidence {
+		return worse >= strongEvidence // the refusal is reported only then
+	}
+	return p.other.excess(p.own) == 0 && p.gainInErrors() <= -errorsToReject
+}
+
+// gainInErrors returns the measured gain in standard errors, or 0 if there are too few results.
+func (p *probation) gainInErrors() float64 {
+	if p.other.n < resultsToCompare {
+		return 0
+	}
+	ownError, otherError := p.own.deviation()/math.Sqrt(p.own.n), max(p.own.deviation(), p.other.deviation())/math.Sqrt(p.other.n)
+	return (p.other.mean() - p.own.mean()) / max(0.1, math.Hypot(ownError, otherError))
+}
+
+func (c *Class) endProbation(confirmed bool, now time.Time) {
+	p, loser := c.probation, c.nearest
+	if !confirmed {
+		loser = c.current
+		loser.noteRefusals(p.own, p.other, now)
+		c.moveTo(c.nearest)
+	}
+	c.probation, c.nextTrial = nil, c.results+2*minSpacing
+	loser.triedAt, loser.lostTo = c.results, c.current
+	if confirmed {
+		c.spacing *= spacingGrowth
+		c.nextTrial = c.results + c.spacing
+	}
+}
