@@ -56,6 +56,17 @@ func (s *revisionStats) class(key classKey, now time.Time) *requestClass {
 	return s.classes[key]
 }
 
+// successorClasses returns the classes with which the next revision begins, so that a deploy moves no route.
+func (s *revisionStats) successorClasses() map[classKey]*requestClass {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	next := map[classKey]*requestClass{}
+	for key, c := range s.classes {
+		next[key] = &requestClass{Class: c.Successor(), usedAt: c.usedAt, label: c.label}
+	}
+	return next
+}
+
 // regionChoice is a request's part in the results of its class.
 type regionChoice struct {
 	replicastats.Choice
@@ -119,7 +130,8 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, now time.T
 	return m.region.Index == 0 && (!m.region.Decided || len(candidates) > 1 && candidates[0].Region == candidates[1].Region)
 }
 
-// optionList holds the candidates among which a class may choose: the first, and the warm ones that prefer ranks with it.
+// optionList holds the candidates among which a class may choose: the first, and the replicas that prefer ranks with it.
+// Cold ones count too, or a replica that has lost its traffic would drop out of the comparison when it unloads the code.
 type optionList struct {
 	options   [placement.MaxCandidates]replicastats.Option
 	candidate [placement.MaxCandidates]int // the index of each option among the candidates
@@ -129,7 +141,7 @@ func (l *optionList) fill(v *requestState, candidates []placement.Candidate, now
 	n := 0
 	for i := range candidates {
 		c := &candidates[i]
-		if i > 0 && (!c.Warm || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node)) {
+		if i > 0 && (!c.Warm && !v.hasBundle(c.Node) || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node)) {
 			continue
 		}
 		f := v.nodeStats(c.Node, now)
@@ -141,10 +153,16 @@ func (l *optionList) fill(v *requestState, candidates []placement.Candidate, now
 			Data:   c.Score.Target,
 			Ready:  works && c.Score.Wait == 0,
 			Full:   works && c.Score.Wait > 0,
+			Cold:   !c.Warm,
 		}
 		n++
 	}
 	return l.options[:n]
+}
+
+func (v *requestState) hasBundle(id perigee.NodeID) bool {
+	n := v.view.Observed.Nodes[id]
+	return n != nil && n.Revisions[v.revisionOn(id)] > perigee.Absent
 }
 
 // apply moves the chosen candidate to the front, and gives the reason.
@@ -161,6 +179,8 @@ func (l *optionList) apply(v *requestState, choice replicastats.Choice, candidat
 		chosen.Reason = placement.ReasonHealthier
 	case choice.Moved:
 		chosen.Reason = placement.ReasonNearData
+	case !chosen.Warm:
+		chosen.Reason = placement.ReasonColdSooner
 	case chosen.Node == v.proxy.cfg.Self:
 		chosen.Reason = placement.ReasonLocalWarm
 	default:
@@ -185,7 +205,8 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 		return
 	}
 	status, known := res.Status, res.Outcome != replicastats.Unknown
-	if errors.Is(err, errClientGone) {
+	abandoned := errors.Is(err, errClientGone)
+	if abandoned {
 		known = true
 		if !v.response.headerWritten() {
 			status = replicastats.Unanswered
@@ -195,5 +216,11 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 		choice.class.Finish(choice.Choice, now)
 		return
 	}
-	choice.class.Record(choice.Choice, replicastats.Response{Node: first.Node, Region: first.Region, Status: status, Time: now.Sub(choice.sentAt)}, now)
+	choice.class.Record(choice.Choice, replicastats.Response{
+		Node:      first.Node,
+		Region:    first.Region,
+		Status:    status,
+		Time:      now.Sub(choice.sentAt),
+		Abandoned: abandoned,
+	}, now)
 }

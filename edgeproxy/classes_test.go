@@ -94,24 +94,96 @@ func TestAbandonedRequestsUndoAMove(t *testing.T) {
 }
 
 func TestRequestCountsWhenItsClientClosesTheConnection(t *testing.T) {
-	ctx, giveUp := context.WithCancel(t.Context())
-	defer giveUp()
-	w, local := newWorld("syd-1", "fra-1"), newLocal(nil)
+	giveUp := make(chan context.CancelFunc, 1)
+	w, local := newWorld("syd-1"), newLocal(nil)
+	w.change(func(m *perigee.Manifest) { m.Outbound = []string{"https://api.example.com"} })
 	local.handler = func(ctx context.Context, rw http.ResponseWriter, _ *http.Request) (Result, error) {
-		giveUp()
+		(<-giveUp)()
 		<-ctx.Done()
 		_ = http.NewResponseController(rw).SetReadDeadline(expiredDeadline) // as the runtime does to stop a guest
 		return Result{Start: StartWarm}, ctx.Err()
 	}
-	p := newProxy(t, w, "syd-1", local, newHops(), withoutLog, withQueries(w, 0))
+	p := newProxy(t, w, "syd-1", local, newHops(), withoutLog)
 	server := httptest.NewServer(p)
-	r, _ := http.NewRequestWithContext(ctx, "GET", server.URL, nil)
-	r.Host = testHost
-	if resp, err := server.Client().Do(r); err == nil {
-		resp.Body.Close()
+	for range 2 { // a class without a chosen region reports one after two results there
+		ctx, cancel := context.WithCancel(t.Context())
+		giveUp <- cancel
+		r, _ := http.NewRequestWithContext(ctx, "GET", server.URL, nil)
+		r.Host = testHost
+		if resp, err := server.Client().Do(r); err == nil {
+			resp.Body.Close()
+		}
 	}
-	server.Close() // waits for the handler
-	equal(t, "classes with results", len(p.RouteResults("hello")), 1)
+	server.Close() // waits for the handlers
+	class := (*p.functionRouting.table.Load())["hello"].liveStats.Load().classes[classKey{host: testHost}]
+	equal(t, "region with results", class.Measured().Region, "syd")
+}
+
+func TestAbandonedRequestsStayOutOfTheMedian(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("syd-1", "fra-1")
+		p := newProxy(t, w, "syd-1", localAfter(oneSecond), newHops().on("fra-1", respondsAfter(300*time.Millisecond, 200)), withoutLog, withQueries(w, 250*time.Millisecond))
+		abandon := func() {
+			ctx, cancel := context.WithCancel(t.Context())
+			defer time.AfterFunc(time.Millisecond, cancel).Stop()
+			send(p, request("GET", "/", nil).WithContext(ctx))
+		}
+		abandon()
+		abandon()
+		equal(t, "results before any response", len(p.RouteResults("hello")), 0)
+		send(p, request("GET", "/", nil))
+		got := p.RouteResults("hello")[0]
+		equal(t, "requests", got.Requests, 1)
+		equal(t, "median", got.Median, 300*time.Millisecond)
+	})
+}
+
+func TestColdNearestReplicaStaysInTheComparison(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w, hops := newWorld("syd-1", "fra-1"), newHops().on("fra-1", respondsAfter(300*time.Millisecond, 200))
+		p := newProxy(t, w, "syd-1", localAfter(oneSecond), hops, withoutLog, withQueries(w, 250*time.Millisecond))
+		sendFor(p, time.Minute, nil)
+		w.changeNode("syd-1", func(n *perigee.Peer) { n.Revisions = map[perigee.RevisionID]perigee.Warmth{testRev: perigee.Held} })
+		hops.on("fra-1", respondsAfter(3*time.Second, 200))
+		sendFor(p, time.Minute, nil)
+		if got := sendFor(p, time.Minute, nil); got[200] > got[204]/4 {
+			t.Errorf("requests in Sydney (204) and in Frankfurt (200), which has become slow: %v", got)
+		}
+	})
+}
+
+func TestDeployKeepsARouteWhereItMeasuredBest(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("syd-1", "fra-1")
+		p := newProxy(t, w, "syd-1", localAfter(oneSecond), newHops().on("fra-1", respondsAfter(3*time.Second, 200)), withoutLog, withQueries(w, 250*time.Millisecond))
+		sendFor(p, time.Minute, nil)
+		for _, id := range []perigee.NodeID{"syd-1", "fra-1"} {
+			w.changeNode(id, func(n *perigee.Peer) { n.Revisions = map[perigee.RevisionID]perigee.Warmth{"next": perigee.Warm} })
+		}
+		fn := *w.view.Load().Desired.Functions["hello"]
+		fn.Live, fn.History = &perigee.Revision{ID: "next", Manifest: fn.Live.Manifest}, []perigee.RevisionID{"next"}
+		w.set(w.view.Load().Observed.Nodes, &fn)
+		rec, _ := send(p, request("GET", "/", nil))
+		equal(t, "status of the first request, 204 in Sydney", rec.Code, 204)
+		equal(t, "results of the new revision", p.RouteResults("hello")[0].Requests, 1)
+	})
+}
+
+func TestRouteNamesLeaveAGatewayOutsideTheResidency(t *testing.T) {
+	for residency, want := range map[string]int{"syd": 1, "fra": 0} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld("syd-1", "fra-1")
+			p := newProxy(t, w, "syd-1", localAfter(oneSecond), newHops().on("fra-1", respondsAfter(300*time.Millisecond, 200)), withoutLog, withQueries(w, 250*time.Millisecond))
+			go func() { _ = p.Run(t.Context()) }()
+			sendFor(p, 10*time.Second, nil)
+			w.change(func(m *perigee.Manifest) { m.Placement.Residency = []string{residency} })
+			time.Sleep(routeResidencyInterval)
+			synctest.Wait()
+			s := (*p.functionRouting.table.Load())["hello"].liveStats.Load()
+			equal(t, "classes with residency "+residency, len(s.classes), want)
+			equal(t, "trackers with residency "+residency, len(s.routes), want)
+		})
+	}
 }
 
 func TestExplorationKeepsToThePlacementRules(t *testing.T) {

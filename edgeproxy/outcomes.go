@@ -19,8 +19,8 @@ import (
 // maxTimedBodyBytes is the largest request body whose duration is recorded. With a larger one, it depends on the client.
 const maxTimedBodyBytes = 64 << 10
 
-// revisionStats is what this gateway has learned about the replicas of one revision. A new revision starts afresh, so
-// that its canary trial gets traffic even on a node where the previous revision failed.
+// revisionStats is what this gateway has learned about the replicas of one revision. A new revision starts without
+// results, so that its canary trial gets traffic even on a node where the previous revision failed.
 type revisionStats struct {
 	revision perigee.RevisionID
 	seed     maphash.Seed
@@ -39,7 +39,11 @@ func statsIn(slot *atomic.Pointer[revisionStats], rev perigee.RevisionID) *revis
 		if old != nil && old.revision == rev {
 			return old
 		}
-		slot.CompareAndSwap(old, &revisionStats{revision: rev, seed: maphash.MakeSeed()})
+		next := &revisionStats{revision: rev, seed: maphash.MakeSeed()}
+		if old != nil {
+			next.classes = old.successorClasses()
+		}
+		slot.CompareAndSwap(old, next)
 	}
 }
 

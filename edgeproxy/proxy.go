@@ -160,6 +160,7 @@ func (p *Proxy) Run(ctx context.Context) error {
 		group.Go(func() error { return p.certs.deleteExpired(failed) })
 		group.Go(func() error { return p.certs.enforceResidency(failed) })
 	}
+	group.Go(func() error { return p.enforceRouteResidency(failed) })
 	defer context.AfterFunc(ctx, p.cancelLifetime)()
 	for _, l := range p.listeners {
 		l.server.BaseContext = func(net.Listener) context.Context { return ctx }

@@ -1,9 +1,12 @@
 package edgeproxy
 
 import (
+	"context"
+	"maps"
 	"net/http"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
@@ -11,6 +14,9 @@ import (
 
 // maxRouteTrackers is twice the number of routes that a function can have at one time.
 const maxRouteTrackers = 128
+
+// routeResidencyInterval bounds how long a node remembers route names after a residency has excluded it.
+const routeResidencyInterval = 5 * time.Second
 
 // routeKey identifies durations that can be compared with each other.
 type routeKey struct {
@@ -42,6 +48,58 @@ func (s *revisionStats) routeTracker(c *placement.RouteCost) *replicastats.Track
 		s.routes[key] = t
 	}
 	return t
+}
+
+// enforceRouteResidency calls forgetExcludedRoutes until ctx is canceled. It does not wait for a change of the View,
+// because requests can bring a name back for a moment after one.
+func (p *Proxy) enforceRouteResidency(ctx context.Context) error {
+	tick := time.NewTicker(routeResidencyInterval)
+	defer tick.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return nil
+		case now := <-tick.C:
+			p.forgetExcludedRoutes(p.cfg.View(), now)
+		}
+	}
+}
+
+// forgetExcludedRoutes drops the route names of functions that were removed, or whose residency excludes this node.
+func (p *Proxy) forgetExcludedRoutes(view *perigee.View, now time.Time) {
+	for name, r := range *p.functionRouting.table.Load() {
+		if !p.mayKnowRoutes(view, view.Desired.Functions[name]) {
+			r.liveStats.Load().forgetRoutes(now)
+			r.splitStats.Load().forgetRoutes(now)
+		}
+	}
+}
+
+func (p *Proxy) mayKnowRoutes(view *perigee.View, fn *perigee.Function) bool {
+	self := view.Observed.Nodes[p.cfg.Self]
+	if fn == nil || self == nil || view.Desired.Revoked[p.cfg.Self] {
+		return false
+	}
+	residency := fn.Policy().Residency
+	if len(residency) == 0 {
+		return true
+	}
+	_, ok := placement.Allowed(&perigee.Policy{Residency: residency}, self.NodeClaims, view.Desired.Regions)
+	return ok
+}
+
+// forgetRoutes drops everything that is stored under the name of a route, or of a host that this node no longer gets
+// requests for. s may be nil.
+func (s *revisionStats) forgetRoutes(now time.Time) {
+	if s == nil {
+		return
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.routes = nil
+	maps.DeleteFunc(s.classes, func(key classKey, c *requestClass) bool {
+		return key.route != "" || now.Sub(c.usedAt) > routeResidencyInterval
+	})
 }
 
 // withoutDataTime subtracts the network time that a candidate's score already includes. What remains is the time that
