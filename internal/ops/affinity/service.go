@@ -241,6 +241,9 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 		if t.profile != nil && (t.desired != v.Desired || t.nodes != len(v.Observed.Nodes)) { // the primary or the rules may have changed
 			s.install(f, t.profile, t.collector, v)
 		}
+		if !inResidency(v, fn, s.cfg.Self) { // what has not been reported yet has names too
+			f.batch, f.handshakes = routestats.Batch{}, nil
+		}
 		if dormant {
 			return true
 		}

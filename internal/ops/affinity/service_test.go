@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
+	"reflect"
 	"strings"
 	"sync"
 	"testing"
@@ -267,6 +268,21 @@ func TestNarrowerResidencyRemovesNames(t *testing.T) {
 			if p := s.Profile("shop"); collectors > 0 || p.Routes[0].Name != "route 1" {
 				w.t.Errorf("%s has %d collectors and the profile %+v", id, collectors, p)
 			}
+		}
+	})
+}
+
+func TestNarrowerResidencyDropsUnreportedRequests(t *testing.T) {
+	simulate(t, perigee.Policy{}, func(w *world) {
+		w.traffic(10*time.Second, 5, fra)
+		w.deploy("one", perigee.Policy{Residency: []string{"syd"}})
+		w.changeNode(syd, func(n *perigee.Peer) { n.State = perigee.NodeDead }) // so there is no collector
+		w.services[fra].Record("shop", request(http.MethodGet, "/patients", "fra", map[string]int{database: 5}), nil)
+		time.Sleep(time.Minute)
+		synctest.Wait()
+		f, _ := w.services[fra].functions.Load("shop")
+		if got := f.(*function).batch; !reflect.DeepEqual(got, routestats.Batch{}) {
+			w.t.Errorf("%s still has %+v", fra, got)
 		}
 	})
 }
