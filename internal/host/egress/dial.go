@@ -102,7 +102,7 @@ func (t *Transport) dial(ctx context.Context, guard *Guard, network, address str
 	}
 	roundtrip.From(ctx).Connected(roundtrip.Host(address), handshake)
 	t.egress.metrics.openConns.Inc()
-	return &slotReleasingConn{Conn: conn, onClose: sync.OnceFunc(func() {
+	return &slotReleasingConn{Conn: conn, handshake: handshake, onClose: sync.OnceFunc(func() {
 		t.egress.connSlots.release(t)
 		t.egress.metrics.openConns.Dec()
 	})}, nil
@@ -131,13 +131,13 @@ func (e *Egress) resolveHost(ctx context.Context, host string) ([]netip.Addr, er
 }
 
 // acquireConnSlot waits for a slot within the function's share. If none is free, it closes idle connections, except those
-// of functions that have fewer.
+// of active functions that have fewer.
 func (t *Transport) acquireConnSlot(ctx context.Context) error {
 	slots := t.egress.connSlots
 	if slots.take(t) {
 		return nil
 	}
-	for _, holder := range slots.largeHolders(t) {
+	for _, holder := range slots.holdersToEvict(t) {
 		holder.Close()
 	}
 	if !slots.wait(ctx, t) {
@@ -157,6 +157,8 @@ func (g *Guard) dialAddresses(ctx context.Context, network string, addrs []netip
 		d := net.Dialer{
 			Control:  g.dialControl,
 			Deadline: dialAttemptDeadline(ctx, len(addrs)-i),
+
+			KeepAliveConfig: keepAlive,
 		}
 		if isProbe {
 			d.Control = g.probeControl
@@ -194,7 +196,8 @@ func dialAttemptDeadline(ctx context.Context, left int) time.Time {
 // slotReleasingConn releases its connection slot when closed.
 type slotReleasingConn struct {
 	net.Conn
-	onClose func()
+	handshake time.Duration
+	onClose   func()
 }
 
 func (c *slotReleasingConn) Close() error {

@@ -95,6 +95,7 @@ type Egress struct {
 	metrics      *Metrics
 	requestSlots *slots
 	connSlots    *slots
+	createdAt    time.Time
 }
 
 // New returns an Egress. It starts nothing.
@@ -105,7 +106,7 @@ func New(c Config) (*Egress, error) {
 	}
 	e := &Egress{
 		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.withDefaults(),
-		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics,
+		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics, createdAt: time.Now(),
 	}
 	e.publicGuard = Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true}
 	if e.resolver == nil {

@@ -91,9 +91,11 @@ func (s *slots) heldBy(t *Transport) int {
 	return s.held[t]
 }
 
-// largeHolders returns t and the transports that hold at least as many slots.
-func (s *slots) largeHolders(t *Transport) []*Transport {
+// holdersToEvict returns t, the transports that hold at least as many slots, and the quiet ones.
+func (s *slots) holdersToEvict(t *Transport) []*Transport {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return slices.DeleteFunc(slices.Collect(maps.Keys(s.held)), func(other *Transport) bool { return s.held[other] < s.held[t] })
+	return slices.DeleteFunc(slices.Collect(maps.Keys(s.held)), func(other *Transport) bool {
+		return s.held[other] < s.held[t] && !other.isQuiet()
+	})
 }

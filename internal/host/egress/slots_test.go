@@ -66,3 +66,24 @@ func TestLimitsFollowMemoryAndFileDescriptors(t *testing.T) {
 		}
 	}
 }
+
+func TestIdleConnectionsOfQuietFunctionsGiveWay(t *testing.T) {
+	e, o := loopback(t, serve(t, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if r.URL.Path == "/open" {
+			w.(http.Flusher).Flush()
+			<-r.Context().Done()
+		}
+	})), Limits{MaxNodeConns: 16})
+	for range 10 {
+		if _, err := get(t, newTransport(t, e, o), o); err != nil {
+			t.Fatal(err)
+		}
+	}
+	e.createdAt = e.createdAt.Add(-quietTransportAge)
+	busy := newTransport(t, e, o)
+	for n := range 12 {
+		if _, err := get(t, busy, o+"/open"); err != nil {
+			t.Fatalf("call %d: %v", n, err)
+		}
+	}
+}

@@ -42,6 +42,7 @@ type Transport struct {
 	http              *http.Transport
 	cleartextHTTP2    *http.Transport // for cleartext HTTP/2
 	lastDenialLogUnix atomic.Int64    // when a denied request was last logged, in Unix seconds
+	lastRequest       atomic.Int64    // when the last HTTP request began, as a time.Duration since Egress.createdAt
 }
 
 // Transport returns a transport restricted to the origins in a function's outbound list. It fails if an entry is
@@ -69,7 +70,7 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 		TLSHandshakeTimeout:    e.limits.TLSTimeout,
 		DisableCompression:     true,
 		MaxIdleConnsPerHost:    maxIdleConnsPerHost,
-		IdleConnTimeout:        60 * time.Second,
+		IdleConnTimeout:        idleConnTimeout,
 		ResponseHeaderTimeout:  e.limits.HeaderTimeout,
 		ExpectContinueTimeout:  time.Second,
 		MaxResponseHeaderBytes: e.limits.MaxHeaderBytes,
@@ -80,7 +81,7 @@ func (e *Egress) newTransport(function string, rules []origin.Rule) *Transport {
 	return t
 }
 
-// Close closes idle connections. In-flight requests continue, and their connections close after one idle minute.
+// Close closes idle connections. In-flight requests continue, and their connections close after idleConnTimeout.
 func (t *Transport) Close() {
 	t.http.CloseIdleConnections()
 	t.cleartextHTTP2.CloseIdleConnections()
@@ -128,9 +129,9 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		resp, err = t.callFunction(o.Host, out)
 	case o.Scheme == origin.HTTP2, o.Scheme == "http" && isGRPC(out.Header):
 		out.URL.Scheme = "http"
-		resp, err = t.cleartextHTTP2.RoundTrip(out)
+		resp, err = t.roundTripPooled(t.cleartextHTTP2, out)
 	default:
-		resp, err = t.http.RoundTrip(out)
+		resp, err = t.roundTripPooled(t.http, out)
 	}
 	if err == nil && resp.StatusCode == http.StatusSwitchingProtocols {
 		if up != nil {
