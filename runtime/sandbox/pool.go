@@ -11,7 +11,8 @@ const idleTimeout = 10 * time.Second
 
 // lastInstanceIdleTimeout replaces idleTimeout for the last instance of a program. A new instance of a language engine
 // costs several times as much as a short request, and on a node with many functions, most are called less often than
-// every ten seconds. The instance still gives way when memory or mappings are needed.
+// every ten seconds. A shared instance also holds connections, which take several round trips to open again. The
+// instance still gives way when memory or mappings are needed.
 const lastInstanceIdleTimeout = 5 * time.Minute
 
 // instancePool holds a module's reusable instances. It grows to the peak concurrency and shrinks as instances stay idle.

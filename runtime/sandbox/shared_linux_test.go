@@ -213,3 +213,22 @@ func TestInstancesCopyTheirImageWhenMappingsRunOut(t *testing.T) {
 		t.Error("the copy was kept although mappings are available again")
 	}
 }
+
+func TestLastSharedInstanceStaysForItsConnections(t *testing.T) {
+	s := newSharingTest(t)
+	m, err := s.engine.Load(t.Context(), s.module, Options{Isolation: Shared})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer m.Close()
+	i, err := m.Get()
+	if err != nil {
+		t.Fatal(err)
+	}
+	m.pool.put(i)
+	m.pool.timer.Stop()
+	i.idleSince = time.Now().Add(-lastInstanceIdleTimeout + time.Minute)
+	if m.pool.evictExpired(); len(m.pool.instances) != 1 {
+		t.Error("the instance was discarded early")
+	}
+}
