@@ -125,7 +125,7 @@
 //	refused  |  accepted? interim* response data* end?
 //
 // With flag 8, the worker cannot have started while the requester has sent nothing after the request frame. The requester
-// either sends up to 64 KiB of the body immediately, or waits for accepted; see [Link.RoundTripHop]. With flag 4 it also
+// either sends the start of the body immediately, or waits for accepted; see [Link.RoundTripHop]. With flag 4 it also
 // waits for an interim frame with status 100, which may arrive between data frames. Hop-by-hop headers are not forwarded.
 //
 // A worker that closes a peer connection ends the reason with "; unstarted from stream N". No request on a stream from

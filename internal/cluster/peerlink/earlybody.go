@@ -12,6 +12,14 @@ import (
 // repeat this much.
 const maxEarlyBodyBytes = 64 << 10
 
+// earlyBodyLimit returns maxEarlyBodyBytes, or more if the request's body says that it can repeat more.
+func earlyBodyLimit(r *http.Request) int64 {
+	if b, ok := r.Body.(interface{ RepeatableBytes() int64 }); ok {
+		return max(b.RepeatableBytes(), maxEarlyBodyBytes)
+	}
+	return maxEarlyBodyBytes
+}
+
 var errWithdrawn = errors.New("the request was withdrawn")
 
 // startPermission says whether a worker could start a request. With flagRequireConfirm, it can once anything has followed
@@ -50,30 +58,30 @@ func (x *clientStream) withdraw() bool {
 }
 
 // sendEarly starts sending a copy of the body, as it arrives and without waiting for the worker's decision. Close accepted
-// when the worker accepts.
-func (x *clientStream) sendEarly(r *http.Request, accepted <-chan struct{}) error {
+// when the worker accepts, and otherwise close the copy, which is returned.
+func (x *clientStream) sendEarly(r *http.Request, accepted <-chan struct{}) (io.Closer, error) {
 	body, err := r.GetBody()
 	if err != nil {
-		return err
+		return nil, err
 	}
 	_ = x.stream.SetWriteDeadline(time.Time{}) // the accept timeout must not break the body; never fails
 	early := *r
-	early.Body = &earlyBody{ReadCloser: body, x: x, accepted: accepted, limited: r.ContentLength <= 0}
+	early.Body = &earlyBody{ReadCloser: body, x: x, accepted: accepted, limited: r.ContentLength <= 0, remaining: earlyBodyLimit(r)}
 	x.sendBody(&early)
-	return nil
+	return body, nil
 }
 
 // earlyBody is a request body that is read before the worker has accepted.
 type earlyBody struct {
 	io.ReadCloser
-	x        *clientStream
-	accepted <-chan struct{}
-	limited  bool // the length is unknown, so reading pauses at maxEarlyBodyBytes until the worker accepts
-	read     int
+	x         *clientStream
+	accepted  <-chan struct{}
+	limited   bool  // the length is unknown, so reading pauses at the limit until the worker accepts
+	remaining int64 // bytes until that limit
 }
 
 func (b *earlyBody) Read(p []byte) (int, error) {
-	if b.limited && b.read == maxEarlyBodyBytes {
+	if b.limited && b.remaining == 0 {
 		select {
 		case <-b.accepted:
 			b.limited = false
@@ -82,10 +90,10 @@ func (b *earlyBody) Read(p []byte) (int, error) {
 		}
 	}
 	if b.limited {
-		p = p[:min(len(p), maxEarlyBodyBytes-b.read)]
+		p = p[:min(int64(len(p)), b.remaining)]
 	}
 	n, err := b.ReadCloser.Read(p)
-	b.read += n
+	b.remaining -= int64(n)
 	if !b.x.permitStart(false) {
 		return 0, errWithdrawn
 	}

@@ -50,11 +50,19 @@ func (r *lateReader) Read(p []byte) (int, error) {
 	return n, err
 }
 
+type repeatableBody struct {
+	io.ReadCloser
+	bytes int64
+}
+
+func (b repeatableBody) RepeatableBytes() int64 { return b.bytes }
+
 // post describes a request to node b.
 type post struct {
 	method, path, body string
 	delay              time.Duration // of the body after the head
 	chunked            bool
+	repeatable         int64 // if set, the result of the body's RepeatableBytes
 	read               atomic.Int64
 }
 
@@ -66,6 +74,9 @@ func (p *post) send(t *testing.T, a *Link) (perigee.RefuseCode, time.Duration) {
 			return io.NopCloser(&lateReader{strings.NewReader(p.body), p.delay, &p.read}), nil
 		}
 		r.Body, _ = r.GetBody()
+		if p.repeatable > 0 {
+			r.Body = repeatableBody{r.Body, p.repeatable}
+		}
 	}
 	if p.chunked {
 		r.ContentLength = -1
@@ -126,6 +137,22 @@ func TestRefusedRequestReadsNoMoreBodyThanCanBeResent(t *testing.T) {
 		declared.expect(t, a, perigee.RefusedUnreachable, 300*time.Millisecond)
 		if chunked.read.Load() != maxEarlyBodyBytes || declared.read.Load() != 0 {
 			t.Errorf("read %d bytes of a chunked body and %d of a large one", chunked.read.Load(), declared.read.Load())
+		}
+	})
+}
+
+func TestLargerBodyIsSentEarlyAsFarAsItCanBeRepeated(t *testing.T) {
+	connected(t, 2, func(t *testing.T, _ *lossyWorld, a, _ *Link) {
+		const limit = 100 << 10
+		body := strings.Repeat("x", 1<<20)
+		declared := &post{path: "/refuse", body: body[:limit], repeatable: limit}
+		chunked := &post{path: "/refuse", body: body, repeatable: limit, chunked: true}
+		for _, p := range []*post{declared, chunked} {
+			(&post{body: "{}"}).expect(t, a, "", 0) // ends the doubt after a late refusal
+			p.expect(t, a, perigee.RefusedOverloaded, 0)
+			if p.read.Load() != limit {
+				t.Errorf("chunked %v: read %d bytes before the refusal, want %d", p.chunked, p.read.Load(), limit)
+			}
 		}
 	})
 }

@@ -35,6 +35,9 @@ const unresponsiveGracePeriod = time.Second
 // be running.
 //
 // If r has GetBody and declares at most 64 KiB, a copy of its body follows the head immediately, which saves a round trip.
+// If r.Body has a method RepeatableBytes() int64, that raises the limit. A copy that the worker does not accept is closed
+// before the next is made. Its Close must not block, and may be called twice.
+//
 // Otherwise, and while the peer is in doubt, the exchange has two steps: the body is sent only after the worker accepts,
 // and the worker starts only then. With "Expect: 100-continue", the body is sent only once the handler reads it.
 //
@@ -132,7 +135,7 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 }
 
 // send offers the request on one connection.
-func (h *hop) send(c *conn) (*clientStream, error) {
+func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	l, r, ctx := h.link, h.request, h.request.Context()
 	head, inDoubt := *h.head, c.inDoubt.Load()
 	if inDoubt && h.current && !h.idempotent && !hasBody(r) { // an empty body allows two steps
@@ -144,14 +147,20 @@ func (h *hop) send(c *conn) (*clientStream, error) {
 		return nil, h.classifySendFailure(c, seen, err)
 	}
 	var accepted chan struct{} // nil unless the body is sent early
-	if hasBody(r) && r.GetBody != nil && r.ContentLength <= maxEarlyBodyBytes && head.flags&flagExpectContinue == 0 && h.current && !inDoubt {
+	if hasBody(r) && r.GetBody != nil && r.ContentLength <= earlyBodyLimit(r) && head.flags&flagExpectContinue == 0 && h.current && !inDoubt {
 		if h.idempotent {
 			x.permitStart(true) // the body of a WebSocket begins only after the response
 		}
 		accepted = make(chan struct{})
-		if err := x.sendEarly(r, accepted); err != nil {
+		bodyCopy, err := x.sendEarly(r, accepted)
+		if err != nil {
 			return nil, x.fail(err)
 		}
+		defer func() {
+			if failure != nil {
+				_ = bodyCopy.Close() // before the body is offered again
+			}
+		}()
 	}
 	late := x.awaitReply(sent.Add(wait), wait)
 	if late {

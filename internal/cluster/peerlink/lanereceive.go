@@ -140,6 +140,9 @@ func (l *Link) laneConfig(common bool, account *flow.Account) *quic.Config {
 	conf.MaxIncomingUniStreams = maxLaneStreams
 	conf.InitialStreamReceiveWindow = 4 * initialLaneWindow // only a lane that has grown before can use this much
 	conf.InitialConnectionReceiveWindow, conf.MaxConnectionReceiveWindow = initialLaneWindow, maxWindow
+	if account.Grow(preferredLaneWindow - initialLaneWindow) {
+		conf.InitialConnectionReceiveWindow = preferredLaneWindow
+	}
 	conf.AllowConnectionWindowIncrease = func(_ *quic.Conn, delta uint64) bool {
 		if !account.Grow(int64(delta)) {
 			l.reclaimLanes()

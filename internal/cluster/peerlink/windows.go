@@ -26,7 +26,12 @@ const (
 	maxWindow = 16 << 20
 
 	initialLaneWindow = 512 << 10 // reserved from Config.WindowBudget, as is its growth
-	noConnWindow      = quicvarint.Max / 2
+
+	// preferredLaneWindow replaces initialLaneWindow while the budget has room. It lets a body of 1 MiB pass in one round
+	// trip, although quic-go withholds up to a quarter of a window's credit.
+	preferredLaneWindow = 3 * initialLaneWindow
+
+	noConnWindow = quicvarint.Max / 2
 )
 
 // clientQUICConfig configures outbound connections, on which the peer may not open streams. The stream windows grow on
