@@ -64,13 +64,13 @@ func (p *Proxy) passThroughIfExcluded(conn net.Conn, host string, read []byte) b
 	return true
 }
 
-// passThrough tunnels a connection to the nearest gateway that accepts it. No client data is sent before a gateway has
-// accepted.
+// passThrough tunnels a connection to the nearest gateway that accepts it. Only the ClientHello is sent before a
+// gateway has accepted.
 func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []byte) (outcome string) {
 	ctx, cancel := context.WithCancel(p.lifetimeCtx)
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
-	x := &passthroughBody{conn: conn, peeked: read}
+	x := &passthroughBody{conn: conn}
 	x.markActive()
 	gateways := placement.Terminators(v, p.ownCertificateClaims(v), host, p.cfg.Hops.RTT)
 	gateways = gateways[:min(len(gateways), maxPassthroughAttempts)]
@@ -79,8 +79,10 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		if i == len(gateways)-1 && p.cfg.WithPatience != nil {
 			ctx = p.cfg.WithPatience(ctx)
 		}
+		offer := newPassthroughOffer(ctx, x, read)
+		// A ClientHello is safe to repeat. An idempotent method lets the mesh give up on a silent gateway.
 		r := (&http.Request{
-			Method: http.MethodPost, URL: &url.URL{Path: "/"}, Host: host, ContentLength: -1, Body: x,
+			Method: http.MethodPut, URL: &url.URL{Path: "/"}, Host: host, ContentLength: -1, Body: offer.original, GetBody: offer.newCopy,
 			Header: http.Header{headerHopPassthrough: {conn.RemoteAddr().String()}},
 		}).WithContext(ctx)
 		late := time.AfterFunc(headerTimeout, cancel) // no client waits longer for a handshake
@@ -93,6 +95,7 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 		if err != nil {
 			return passthroughBroken
 		}
+		offer.accept()
 		p.metrics.openPassthroughs.Inc()
 		defer p.metrics.openPassthroughs.Dec()
 		return p.relayPassthrough(x, resp.Body, cancel)
@@ -163,7 +166,6 @@ func (p *Proxy) cancelWhenIdle(x *passthroughBody, cancel context.CancelFunc, do
 // passthroughBody presents the data from a client connection as a request body.
 type passthroughBody struct {
 	conn            net.Conn
-	peeked          []byte       // bytes consumed while reading the ClientHello
 	lastActiveNanos atomic.Int64 // time of the last activity, in Unix nanoseconds
 	clientClosed    atomic.Bool  // the client has stopped sending
 	timedOut        atomic.Bool  // the idle timeout expired
@@ -171,13 +173,8 @@ type passthroughBody struct {
 
 func (x *passthroughBody) markActive() { x.lastActiveNanos.Store(time.Now().UnixNano()) }
 
-// Read returns the peeked ClientHello bytes, followed by the rest of the client's data.
+// Read returns the client's data that follows the ClientHello.
 func (x *passthroughBody) Read(b []byte) (int, error) {
-	if len(x.peeked) > 0 {
-		n := copy(b, x.peeked)
-		x.peeked = x.peeked[n:]
-		return n, nil
-	}
 	n, err := x.conn.Read(b)
 	if x.markActive(); err != nil {
 		x.clientClosed.Store(true)
