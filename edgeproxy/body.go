@@ -11,14 +11,15 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/flow"
 )
 
 // maxReplayBufferBytes is the number of request body bytes buffered for a retry on another node. It must cover what
-// the mesh sends before a peer accepts.
+// the mesh sends before a peer accepts. See earlyupload.go for larger bodies.
 const maxReplayBufferBytes = 64 << 10
 
 // replayableBody is a request body that can be sent again on a retry. Each attempt reads it from the start through
-// its own attemptBodyReader. Data read by earlier attempts is buffered up to maxReplayBufferBytes.
+// its own attemptBodyReader. Data read by earlier attempts is buffered up to replayLimit.
 type replayableBody struct {
 	src         io.Reader // the client's request body; the HTTP server closes it
 	stallGuard  *stallGuard
@@ -36,8 +37,12 @@ type replayableBody struct {
 
 	minBytesPerSecond int64 // minimum bytes per second until the response begins; negative disables the check
 
-	bufferMu     sync.Mutex // guards replayBuffer; never held while src is read
-	replayBuffer []byte     // nil once it has been discarded
+	earlyLimit atomic.Int64 // raises the size of the replay buffer until a peer accepts; otherwise 0
+
+	bufferMu     sync.Mutex         // guards the next three fields; never held while src is read
+	replayBuffer []byte             // nil once it has been discarded
+	reservation  *flow.Account      // pays for a replay buffer above maxReplayBufferBytes; may be nil
+	frontReader  *attemptBodyReader // the last one to read src
 
 	mu          sync.Mutex // held while src is read; guards the rest
 	timeInReads time.Duration
@@ -86,7 +91,7 @@ func (b *replayableBody) state() bodyState {
 		return bodyFailed
 	case b.bytesRead.Load() == 0:
 		return bodyUnread
-	case b.bytesRead.Load() <= maxReplayBufferBytes:
+	case b.bytesRead.Load() <= b.replayLimit():
 		return bodyBuffered
 	}
 	return bodyTooLargeToReplay
@@ -143,6 +148,7 @@ func (v *attemptBodyReader) Read(p []byte) (int, error) {
 	if v.off != b.bytesRead.Load() {
 		return 0, errBodyNotReplayable
 	}
+	b.setFrontReader(v)
 	n, err := b.readLocked(p)
 	v.off += int64(n)
 	if err == io.EOF && v.trailer != nil {
@@ -189,7 +195,7 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 		b.beforeFirstRead = nil
 	}
 	// A read that began before the response may belong to a refused attempt, and the current attempt needs its data.
-	began, keep := time.Now(), b.bufferingForReplay.Load()
+	began, keep, limit := time.Now(), b.bufferingForReplay.Load(), b.replayLimit()
 	if !b.stallGuard.beforeRead(b.bytesRead.Load() == 0, b.readTimeout()) {
 		return 0, os.ErrDeadlineExceeded
 	}
@@ -198,7 +204,8 @@ func (b *replayableBody) readLocked(p []byte) (int, error) {
 	b.timeInReads += time.Since(began)
 	b.frameBudget.Refund(n)
 	b.bufferMu.Lock()
-	if size := b.bytesRead.Add(int64(n)); size <= maxReplayBufferBytes && keep {
+	size := b.bytesRead.Add(int64(n))
+	if keep && size <= max(limit, b.replayLimit()) && size == int64(len(b.replayBuffer)+n) {
 		b.replayBuffer = append(b.replayBuffer, p[:n]...)
 	} else {
 		b.replayBuffer = nil

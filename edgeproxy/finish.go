@@ -109,6 +109,7 @@ func (v *requestState) cleanUpAndLog() {
 	if !v.body.atEOF() {
 		v.stallGuard.setFinalReadDeadline(lingerTimeout)
 	}
+	v.body.releaseReservation()
 	v.response.releaseEncoder()
 	v.stallGuard.extendWriteDeadline() // covers net/http's final flush
 	p, elapsed := v.proxy, time.Since(v.startedAt)

@@ -329,7 +329,10 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	}
 	ctx = noDeadlineContext{ctx} // the worker gets the timeout in a header and enforces it itself
 	if cfg.WithAccepted != nil {
-		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) { tr.markAccepted(l, time.Now()) })
+		ctx = cfg.WithAccepted(ctx, func(l perigee.Load) {
+			tr.markAccepted(l, time.Now())
+			v.body.endEarlyUpload()
+		})
 	}
 	if v.isLastCandidate && cfg.WithPatience != nil {
 		ctx = cfg.WithPatience(ctx)
@@ -340,6 +343,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	v.setAttemptBody(f.request)
 	f.request.GetBody = nil
 	if f.request.Body != http.NoBody && v.maySendBodyEarly(c.Node) {
+		v.beginEarlyUpload()
 		original := f.request.Body
 		f.request.GetBody = func() (io.ReadCloser, error) {
 			if v.upgrade != nil {
@@ -355,7 +359,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	return f
 }
 
-// maySendBodyEarly reports whether the mesh may send a small body before the peer accepts, which it does for requests
+// maySendBodyEarly reports whether the mesh may send a body before the peer accepts, which it does for requests
 // that have GetBody. That saves a round trip, but the request cannot fail over if the peer has just crashed. It is not
 // worth the risk for a suspected peer, or for a trigger, which no client waits for.
 func (v *requestState) maySendBodyEarly(id perigee.NodeID) bool {

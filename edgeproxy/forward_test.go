@@ -90,7 +90,7 @@ func TestRequestBodyIsResentToNextNodeAfterRefusal(t *testing.T) {
 
 // The nearest node fails in every possible way, for each kind of request.
 func TestRequestFailsOverOnlyIfUnstartedOrRepeatable(t *testing.T) {
-	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxReplayBufferBytes+1000)
+	small, large := strings.Repeat("s", 1000), strings.Repeat("l", maxEarlyUploadBytes+1000)
 	for _, c := range []struct {
 		name   string
 		fail   func(*http.Request) (*http.Response, perigee.Load, error)

@@ -27,6 +27,7 @@ type Proxy struct {
 	functionRouting *routingTable
 	buffers         *bufferPool
 	uploadWindows   *flow.Budget
+	earlyUploads    *flow.Budget
 
 	rateLimiter   *rateLimiter
 	encoders      *encoderPool   // nil if compression is disabled
@@ -70,6 +71,7 @@ func New(cfg Config) (*Proxy, error) {
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
 	p.uploadWindows = flow.NewBudget(uploadWindowBudget)
+	p.earlyUploads = flow.NewBudget(earlyUploadBudget)
 	if !cfg.DisableCompression {
 		p.encoders = newEncoderPool()
 	}
