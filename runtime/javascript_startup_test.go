@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/lang/engine/enginetest"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -180,6 +181,23 @@ func TestWarmAdviceMeasuresThePagesThatWereRequested(t *testing.T) {
 		advice, err := r.WarmAdvice(t.Context(), "f", true)
 		if err != nil || !regexp.MustCompile(tt.want).MatchString(advice) || sent != strings.Count(tt.paths, "/network") {
 			t.Errorf("%s: got %q, %v and %d outbound requests; want a match of %s", tt.paths, advice, err, sent, tt.want)
+		}
+	}
+}
+
+func TestStartupFailureHasACauseAndAPlace(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	for _, tt := range []struct{ code, cause, place string }{
+		{"\nnew Headers({ 'a b': 1 })", "invalid header name", "at lib.js:2:1"},
+		{"Promise.reject(new Error('other'));\nthrow { code: 5 }", "code:5", "at the top-level code of lib.js"},
+		{"await 0; throw undefined", "undefined", "at the top-level code of lib.js"},
+	} {
+		files := map[string]string{"app.js": "import './lib.js'; export default () => new Response();", "lib.js": tt.code}
+		spec := javaScriptProjectSpec(t, "app.js", files, source.Options{})
+		spec.Program.Places = engine.SourceMapper(spec.Program.Files)
+		err := r.Load(t.Context(), "f", spec)
+		if err == nil || !strings.Contains(err.Error(), tt.cause) || !strings.Contains(err.Error(), tt.place) {
+			t.Errorf("%q: got %v, want an error with %q and %q", tt.code, err, tt.cause, tt.place)
 		}
 	}
 }

@@ -75,8 +75,9 @@ func (q *invocation) startupError(err error, output []string) error {
 		return err
 	}
 	detail := guest.Detail
+	var places []string
 	if again := slices.IndexFunc(output, func(line string) bool { return strings.HasPrefix(line, "Additionally, some promises") }); again > 0 {
-		output = output[:again] // the engine repeats the error as an unhandled rejection
+		output, places = output[:again], describeRejection(output[again-1], output[again+1:])
 	}
 	if guest.Kind == GuestDeadline {
 		output = append(slices.Clip(output), detail) // the output does not say why the start ended
@@ -84,7 +85,35 @@ func (q *invocation) startupError(err error, output []string) error {
 	if len(output) > 0 {
 		detail = strings.Join(output, "\n")
 	}
-	return &ErrRefused{Rule: "start", Detail: detail}
+	if q.component != nil && q.component.Startup().PendingModule != "" && !slices.ContainsFunc(places, isFrame) {
+		places = append(places, framePrefix+"the top-level code of "+q.component.Startup().PendingModule)
+	}
+	return &ErrRefused{Rule: "start", Detail: strings.Join(append([]string{detail}, places...), "\n")}
+}
+
+const (
+	framePrefix      = "    at "
+	maxStartupFrames = 10
+)
+
+func isFrame(line string) bool { return strings.HasPrefix(line, framePrefix) }
+
+// describeRejection returns what the JavaScript engine's summary of a startup error lacks: the program's stack frames, and
+// the contents of a thrown object. The engine prints those when it repeats the error as an unhandled rejection.
+func describeRejection(summary string, report []string) (lines []string) {
+	for _, line := range report {
+		if value, ok := strings.CutPrefix(line, "Promise rejected but never handled: "); ok {
+			lines = nil // The program may have left other rejections. The one that ends its start is the last.
+			if strings.HasSuffix(summary, "[object Object]") {
+				lines = []string{"the thrown value is " + value}
+			}
+		}
+		_, place, found := strings.Cut(line, "@")
+		if found && strings.HasPrefix(line, "  ") && !strings.HasPrefix(place, "perigee:") && !strings.HasPrefix(place, "source.js") && len(lines) < maxStartupFrames {
+			lines = append(lines, framePrefix+place)
+		}
+	}
+	return lines
 }
 
 // compiledModuleFor returns the compileRecord of a revision's module. It fetches a language engine into spec.Wasm only

@@ -114,7 +114,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
 	}
 	program.Notes = append(program.Notes, p.hookMatches.warnings()...)
-	return program, program.adaptToEngine(p)
+	return program, program.adaptToEngine(p, name)
 }
 
 // bundleUntilComplete repeats the build until its result asks for no further module. Each build can only add some.
@@ -154,6 +154,8 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 // nodeTimersModule makes the global timer functions return objects, as every Node.js program may expect.
 const nodeTimersModule = "js/node/timers.ts"
 
+const entryModuleName = "perigee:entry"
+
 // entryModule returns the module that loads the runtime, the optional modules and the program, in that order.
 func entryModule(file string, optional []string, o Options) string {
 	var b strings.Builder
@@ -174,7 +176,7 @@ func entryModule(file string, optional []string, o Options) string {
 func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 	dir := p.dir
 	r := esbuild.Build(esbuild.BuildOptions{
-		Stdin:         &esbuild.StdinOptions{Contents: entry, ResolveDir: dir, Sourcefile: "perigee:entry", Loader: esbuild.LoaderJS},
+		Stdin:         &esbuild.StdinOptions{Contents: entry, ResolveDir: dir, Sourcefile: entryModuleName, Loader: esbuild.LoaderJS},
 		AbsWorkingDir: dir, Outfile: filepath.Join(dir, scriptName), Metafile: true,
 		Bundle: true, Format: esbuild.FormatESModule, Platform: esbuild.PlatformBrowser, Target: esbuild.ES2022,
 		Conditions: []string{"workerd", "worker", "module"}, MainFields: []string{"browser", "module", "main"},
@@ -223,13 +225,13 @@ func defaultDefines() map[string]string {
 
 // adaptToEngine rewrites the script for the features that the engine lacks. It has to be the last step, because it may
 // remove the comments that tell the modules of a script apart.
-func (p *Program) adaptToEngine(r *resolver) error {
+func (p *Program) adaptToEngine(r *resolver, entryFile string) error {
 	p.unadaptedScript = p.Files[scriptName]
 	script, err := restoreNames(r.linkCommonJS(p.unadaptedScript, p.moduleSizes), p.Files[sourceMapName])
 	if err != nil {
 		return err
 	}
-	script, places, err := lowerAwait(script, p.Files[sourceMapName])
+	script, places, err := lowerAwait(p.announceModules(script, entryFile), p.Files[sourceMapName])
 	if err != nil {
 		return err
 	}

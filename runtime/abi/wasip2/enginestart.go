@@ -22,6 +22,7 @@ type Startup struct {
 	DiscardedPreload string // why the program has to be started again without its optional startup work
 	RandomWarmUpPath string // the first warm-up path that generated random values, if it is known
 	PendingWarmUp    string // the path of a warm-up request that has not finished
+	PendingModule    string // the source file whose top-level code has not finished, if it is known
 
 	Warnings []string // problems to show to the person who deploys
 }
@@ -55,6 +56,13 @@ func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
 	}
 	c.usedRandom, c.inTopLevel = false, call.String(0) == "runtime"
 	return !c.config.SkipWarmUp, nil
+}
+
+// beginModule implements start.module(file), which precedes the top-level code of a file. "" follows the last one.
+func beginModule(c *Call, call *hostcall.Call) (any, error) {
+	file := call.String(0)
+	c.startup.PendingModule = strings.ToValidUTF8(file[:min(len(file), maxStartWarningBytes)], "")
+	return nil, nil
 }
 
 // Limits for start.warn. A program has at most 16 warm-up paths.

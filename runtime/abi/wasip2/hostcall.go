@@ -41,6 +41,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.close":        closeFetch,
 	"start.lingers":     declareBackgroundWork,
 	"start.phase":       endStartPhase,
+	"start.module":      beginModule,
 	"start.warn":        addStartWarning,
 	"start.settings":    startSettings,
 	"start.preload":     describePreload,

@@ -65,7 +65,7 @@ const started = Promise.withResolvers<Handler>();
 export const whenStarted: Promise<unknown> = started.promise;
 
 let handler: Handler = async (...args) => {
-  if (!instance.deferred) throw new Error('the program has not finished starting: a top-level await never completed');
+  if (!instance.deferred) throw new Error(`the program has not finished starting: a top-level await${instance.loading ? ` in ${instance.loading}` : ''} never completed`);
   return (await started.promise)(...args);
 };
 

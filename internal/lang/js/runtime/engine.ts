@@ -32,6 +32,8 @@ export const instance: {
   resident?: { onDisconnect(ctx: object, callback: () => void): (() => void) | undefined };
   /** Set in a Durable Object, which stays awake until the promise has settled. */
   keepRunning?: (promise: unknown) => void;
+  /** The file whose top-level code is running. */
+  loading?: string;
   /** The exports of the entry module. */
   program?: Record<string, unknown>;
   /** Set once the program has a handler. */

@@ -6,10 +6,11 @@ import { findHandler, type Program } from '../platform/entry.ts';
 import { settleTimers } from '../web/timers.ts';
 import { setHandler } from './dispatch.ts';
 import { instance } from './engine.ts';
-import { finishStartup } from './startup.ts';
+import { finishStartup, noteLoading } from './startup.ts';
 
 /** Connects the program's handler to the engine. The handler serves the paths in warm during startup. */
 export async function run(program: Program, file: string, warm: string[]): Promise<void> {
+  noteLoading('');
   instance.program = program;
   await settleTimers(); // a server may start to listen in one
   const handler = await findHandler(program, file);

@@ -1,5 +1,5 @@
 // Startup: everything that runs before the snapshot from which each request begins.
-import { hasHost, host } from '../host.ts';
+import { hasHost, host, prepare } from '../host.ts';
 import { define } from '../web/define.ts';
 import { Headers } from '../web/headers.ts';
 import { incomingRequest } from '../web/request.ts';
@@ -20,6 +20,20 @@ endPhase('runtime');
 // one for every request, and use it only for that request. Others check the host of a request, or cache its response. The
 // bundler makes them ask here first (internal/builder/source/libraries.go).
 define(globalThis, { perigeeIsWarmUp: (): boolean => instance.warming === true });
+
+let announceModule = hasHost ? prepare('start.module', false) : undefined;
+
+/** The bundler calls this before the top-level code of each file (internal/builder/source/loading.go). "" follows the last. */
+export function noteLoading(file: string): void {
+  instance.loading = file;
+  try {
+    announceModule?.(file);
+  } catch {
+    announceModule = undefined; // Earlier releases lack the operation.
+  }
+}
+
+define(globalThis, { perigeeLoading: noteLoading });
 
 /** Reports a problem of the startup to the person who deploys. Other hosts and earlier releases only log it. */
 function warn(message: string): void {
