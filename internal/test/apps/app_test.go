@@ -16,7 +16,7 @@ import (
 
 // app is the content of an app.toml. Entry and Files are relative to Project.
 type app struct {
-	Reference string            `toml:"reference"` // workerd, node, node-main (Entry is the main module), deno, cpython, or none for Perigee's own APIs
+	Reference string            `toml:"reference"` // workerd, workerd-next (a release newer than Miniflare's), node, node-main (Entry is the main module), deno, cpython, or none for Perigee's own APIs
 	Serve     string            `toml:"serve"`     // for cpython: the arguments of `python -m`
 	Quick     bool              `toml:"quick"`     // whether the app is in the subset that CI runs
 	Build     string            `toml:"build"`     // shell command, run after `npm ci` whenever a file has changed
@@ -28,6 +28,7 @@ type app struct {
 	Miniflare string            `toml:"miniflare"` // additional options for workerd, as JSON
 	Service   string            `toml:"service"`   // Node.js script that listens on $PORT; the app finds it at $SERVICE
 	Refused   string            `toml:"refused"`   // if set, the deploy must fail with a message that contains this text
+	Missing   string            `toml:"missing"`   // if set, responses are lists of names, and this page lists those that Perigee lacks
 	Warm      []string          `toml:"warm"`      // paths; if set, the app is compared a second time with this warm-up, except in the quick subset
 	Requests  []request         `toml:"request"`
 

@@ -164,7 +164,9 @@ func (s *suite) replay(t *testing.T, a *app, requests []request, want []string) 
 		t.Run(cmp.Or(r.name, r.method()+strings.ReplaceAll(r.Path, "/", " ")), func(t *testing.T) {
 			got, err := c.observe(r)
 			check(t, err)
-			if !r.perigeeOnly && got != want[i] {
+			if a.Missing != "" {
+				checkMissingNames(t, a.Missing, want[i], got)
+			} else if !r.perigeeOnly && got != want[i] {
 				t.Error(difference(want[i], got))
 			}
 			c.printLatency(t, r, "perigee")
@@ -228,8 +230,8 @@ func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
 		env = append(env, name+"="+value)
 	}
 	switch a.Reference {
-	case "workerd":
-		options, err := json.Marshal(map[string]any{"entry": a.Entry, "files": a.Files, "env": a.Env, "miniflare": json.RawMessage(cmp.Or(a.Miniflare, "{}"))})
+	case "workerd", "workerd-next":
+		options, err := json.Marshal(map[string]any{"runtime": a.Reference, "entry": a.Entry, "files": a.Files, "env": a.Env, "miniflare": json.RawMessage(cmp.Or(a.Miniflare, "{}"))})
 		check(t, err)
 		return command(a.projectDir(), nil, "node", s.tool("workerd.mjs"), string(options))
 	case "node":
@@ -244,7 +246,7 @@ func (s *suite) referenceCommand(t *testing.T, a *app) *exec.Cmd {
 		env = append(env, "DENO_DIR="+filepath.Join(dir, "cache"), "DENO_SERVE_ADDRESS=tcp:"+s.reference)
 		return command(a.projectDir(), env, filepath.Join(dir, "node_modules/.bin/deno"), "run", "--allow-env", "--allow-read=.", "--allow-net=127.0.0.1", a.Entry)
 	}
-	t.Fatalf("invalid reference %q: expected workerd, node, node-main, deno, cpython or none", a.Reference)
+	t.Fatalf("invalid reference %q: expected workerd, workerd-next, node, node-main, deno, cpython or none", a.Reference)
 	return nil
 }
 

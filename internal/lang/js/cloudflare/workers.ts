@@ -6,6 +6,7 @@ import type { Context } from '../runtime/dispatch.ts';
 import { env, type Env } from '../runtime/env.ts';
 
 export { DurableObject, loopback as exports, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub } from '../rpc/classes.ts';
+export { tracing } from '../platform/tracing.ts';
 export { env, waitUntil };
 
 export class WorkerEntrypoint {
@@ -25,3 +26,8 @@ export const WorkflowEntrypoint = unsupported('Workflows');
 export const withEnv = unsupported('withEnv');
 export const withExports = unsupported('withExports');
 export const withEnvAndExports = unsupported('withEnvAndExports');
+
+// A program can import these, and test whether they exist. Using one throws an error with its name.
+export const abortIsolate = undefined;
+export const cache = undefined;
+export const restore = undefined;

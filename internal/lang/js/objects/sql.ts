@@ -96,6 +96,10 @@ class Cursor {
     throw new Error(`Expected exactly one result from SQL query, but got ${left === 0 ? 'no' : 'multiple'} results.`);
   }
 
+  close(): void {
+    this.#position = this.#rows.length;
+  }
+
   /** Shares its position with the cursor. */
   raw(): IterableIterator<Value[]> {
     return Iterator.from<Value[]>({ next: () => (this.#position < this.#rows.length ? { done: false, value: this.#values() } : { done: true, value: undefined }) });

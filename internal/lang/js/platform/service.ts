@@ -41,9 +41,13 @@ function remoteMember(binding: Binding, member: string): unknown {
   return Object.setPrototypeOf(method, RpcProperty.prototype);
 }
 
+function connect(): never {
+  throw new TypeError('Perigee does not support connect() on a service binding: use a WebSocket');
+}
+
 bind('service', (binding) => {
   const fetcher: Perigee.Fetcher = { fetch: async (input, init) => fetchService(binding, new Request(input, init)) };
-  Object.setPrototypeOf(fetcher, ServiceStub.prototype);
+  Object.setPrototypeOf(Object.defineProperty(fetcher, 'connect', { value: connect }), ServiceStub.prototype);
   return new Proxy(fetcher, {
     get(target, key) {
       const isLocal = typeof key === 'symbol' || key in target || key === 'then' || key === 'toJSON';

@@ -51,6 +51,9 @@ for (const level of ['debug', 'error', 'info', 'log', 'trace', 'warn'] as const)
   console[level] = (...args: unknown[]) => print(...format(args));
 }
 
+// These only have an effect while a debugger is attached.
+Object.assign(console, { profile() {}, profileEnd() {}, timeStamp() {} });
+
 /** Writes an uncaught exception to the log, in a form that the host recognizes even if the program has replaced the console. */
 export function logException(thrown: unknown): void {
   const text = thrown instanceof Error ? formatError(thrown) : describe(printable(thrown));

@@ -82,6 +82,34 @@ for (const name of ['addEventListener', 'removeEventListener'] as const) {
   });
 }
 
+for (const [value, name] of ['NONE', 'CAPTURING_PHASE', 'AT_TARGET', 'BUBBLING_PHASE'].entries()) {
+  Object.defineProperty(Event.prototype, name, { value, enumerable: true });
+}
+
+// The engine has no cancelBubble, and does not tell whether an event was stopped.
+const stoppedEvents = new WeakSet<Event>();
+
+for (const name of ['stopPropagation', 'stopImmediatePropagation'] as const) {
+  const method = Event.prototype[name];
+  define(Event.prototype, {
+    [name](this: Event) {
+      method.call(this);
+      stoppedEvents.add(this);
+    },
+  });
+}
+
+Object.defineProperty(Event.prototype, 'cancelBubble', {
+  get(this: Event) {
+    return stoppedEvents.has(this);
+  },
+  set(this: Event, value: unknown) {
+    if (value) this.stopPropagation();
+  },
+  enumerable: true,
+  configurable: true,
+});
+
 /** The engine's class requires the second argument. */
 class CustomEvent extends Event {
   readonly #detail: unknown;

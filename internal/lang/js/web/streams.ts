@@ -83,6 +83,13 @@ class FixedLengthStream extends TransformStream<unknown, Uint8Array> {
 
 defineInterfaces({ TextEncoderStream, TextDecoderStream, IdentityTransformStream, FixedLengthStream });
 
+/** An extension of Workers. */
+define(ReadableStreamBYOBReader.prototype, {
+  readAtLeast(this: ReadableStreamBYOBReader, min: number, view: Uint8Array<ArrayBuffer>) {
+    return (this.read as (view: unknown, options: { min: number }) => Promise<unknown>)(view, { min });
+  },
+});
+
 define(Blob.prototype, {
   stream(this: Blob) {
     return toStream(() => toSource(this));

@@ -131,8 +131,10 @@ export class WebSocket extends EventTarget {
 }
 
 for (const [name, value] of Object.entries(readyStates)) {
-  for (const target of [WebSocket, WebSocket.prototype]) Object.defineProperty(target, name, { value, enumerable: true });
-  Object.defineProperty(WebSocket, `READY_STATE_${name}`, { value, enumerable: true }); // Workers
+  for (const target of [WebSocket, WebSocket.prototype]) {
+    Object.defineProperty(target, name, { value, enumerable: true });
+    Object.defineProperty(target, `READY_STATE_${name}`, { value, enumerable: true }); // Workers
+  }
 }
 
 for (const type of ['open', 'message', 'error', 'close']) {

@@ -1,9 +1,10 @@
 // Bundles the app in the current folder as Wrangler does, and serves it with workerd on $HOST:$PORT.
-import { builtinModules } from 'node:module';
+import { builtinModules, createRequire } from 'node:module';
 import { build } from 'esbuild';
 import { Miniflare } from 'miniflare';
 
-const { entry, files, env, miniflare } = JSON.parse(process.argv[2]);
+const { runtime, entry, files, env, miniflare } = JSON.parse(process.argv[2]);
+if (runtime !== 'workerd') process.env.MINIFLARE_WORKERD_PATH = createRequire(import.meta.url)(runtime).default;
 
 // workerd provides the Node.js modules, but only to `import`.
 const nodeModules = {
