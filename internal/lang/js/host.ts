@@ -4,6 +4,15 @@
 /** Byte strings are passed as they are, and other objects as JSON. */
 export type HostValue = string | number | boolean | null | undefined | object;
 
+/** One byte string that is passed in parts, so that the program needs no memory to join them. */
+export class ByteParts {
+  readonly length: number;
+
+  constructor(readonly parts: Uint8Array[]) {
+    this.length = parts.reduce((size, part) => size + part.length, 0);
+  }
+}
+
 /** An error from a host operation. */
 export interface HostError extends Error {
   code: string;
@@ -50,14 +59,14 @@ export function host(...values: HostValue[]): unknown {
   let size = 0;
   for (let i = 0; i < values.length; i++) {
     const value = values[i];
-    let payload: Uint8Array;
+    let payload: Uint8Array | ByteParts;
     if (typeof value === 'number') {
       tags[i] = Tag.Number;
       size += Size.Header + Size.Number;
       continue;
     } else if (typeof value === 'string') {
       tags[i] = Tag.String;
-      payload = encoder.encode(value);
+      payload = encodeText(value);
     } else if (typeof value === 'boolean') {
       tags[i] = Tag.Bool;
       payload = value ? trueBytes : falseBytes;
@@ -67,6 +76,9 @@ export function host(...values: HostValue[]): unknown {
     } else if (isBytes(value)) {
       tags[i] = Tag.Bytes;
       payload = viewOf(value);
+    } else if (value instanceof ByteParts) {
+      tags[i] = Tag.Bytes;
+      payload = value;
     } else {
       tags[i] = Tag.JSON;
       payload = encoder.encode(JSON.stringify(value));
@@ -74,8 +86,15 @@ export function host(...values: HostValue[]): unknown {
     values[i] = payload;
     size += Size.Header + payload.length;
   }
-  send(tags, values as (Uint8Array | number)[], size);
+  send(tags, values as (Uint8Array | ByteParts | number)[], size);
   return receive();
+}
+
+/** Returns a text as UTF-8. The engine's encoder returns too few bytes if it runs out of memory. */
+export function encodeText(text: string): Uint8Array {
+  const bytes = encoder.encode(text);
+  if (bytes.length < text.length) throw new RangeError(`out of memory for a text of ${text.length} characters: raise limits.memory`);
+  return bytes;
 }
 
 /** Prepares an operation that takes one string. The returned function costs a fraction of a call to host(). */
@@ -144,7 +163,7 @@ export function concatBytes(parts: Uint8Array[]): Uint8Array {
   return result;
 }
 
-function send(tags: Tag[], payloads: (Uint8Array | number)[], size: number): void {
+function send(tags: Tag[], payloads: (Uint8Array | ByteParts | number)[], size: number): void {
   // A header and a number are never split, so a frame that nearly fills the window also counts as large.
   const lastStart = Size.Window - Size.Header - Size.Number;
   if (size > lastStart) call(Step.Begin, address, Math.min(size, 0x7fffffff) | 0);
@@ -154,7 +173,7 @@ function send(tags: Tag[], payloads: (Uint8Array | number)[], size: number): voi
       call(Step.Append, address, used | 0);
       used = 0;
     }
-    let payload = payloads[i];
+    const payload = payloads[i];
     windowView.setUint32(used, ((typeof payload === 'number' ? Size.Number : payload.length) << 3) | tags[i], true);
     used += Size.Header;
     if (typeof payload === 'number') {
@@ -162,21 +181,27 @@ function send(tags: Tag[], payloads: (Uint8Array | number)[], size: number): voi
       used += Size.Number;
       continue;
     }
-    if (payload.length > Size.Window - used) {
-      const { buffer, byteOffset, length } = payload;
-      let sent = 0;
-      for (let room = Size.Window - used; length - sent > room; room = Size.Window) {
-        windowBytes.set(new Uint8Array(buffer, byteOffset + sent, room), used);
-        call(Step.Append, address, Size.Window);
-        sent += room;
-        used = 0;
-      }
-      payload = new Uint8Array(buffer, byteOffset + sent, length - sent);
-    }
-    windowBytes.set(payload, used);
-    used += payload.length;
+    if (payload instanceof ByteParts) for (const part of payload.parts) used = write(part, used);
+    else used = write(payload, used);
   }
   call(Step.Call, address, used | 0); // The import reads its arguments as int32 without converting them.
+}
+
+/** Appends bytes to the window, which is sent whenever it is full, and returns how much of it is used then. */
+function write(bytes: Uint8Array, used: number): number {
+  if (bytes.length > Size.Window - used) {
+    const { buffer, byteOffset, length } = bytes;
+    let sent = 0;
+    for (let room = Size.Window - used; length - sent > room; room = Size.Window) {
+      windowBytes.set(new Uint8Array(buffer, byteOffset + sent, room), used);
+      call(Step.Append, address, Size.Window);
+      sent += room;
+      used = 0;
+    }
+    bytes = new Uint8Array(buffer, byteOffset + sent, length - sent);
+  }
+  windowBytes.set(bytes, used);
+  return used + bytes.length;
 }
 
 function receive(): unknown {

@@ -11,25 +11,39 @@ const errors = [TypeError, RangeError, SyntaxError, ReferenceError, URIError, Ev
 const { getPrototypeOf, prototype: objectPrototype } = Object;
 const { isArray, prototype: arrayPrototype } = Array;
 
+/** Only texts of at least this length are offered to attach. */
+const longText = 1 << 16;
+/** A value that JSON can represent is left to it, which is much faster, unless it has a text of this length. */
+const maxPlainText = 4 << 20;
+
 const enum Format { Plain = '1', Typed = '2' }
 
 export interface EncodeOptions {
   /** Describes a function or an object that is not plain data as JSON, or returns undefined. */
   replace?(this: void, object: object): unknown;
+  /** Represents the contents of a byte string or a long text by a number, or returns undefined to have them in the JSON. */
+  attach?(this: void, contents: Uint8Array | string): number | undefined;
   /** Copies the instances of the program's classes as plain objects. */
   instances?: boolean;
 }
 
 /** Returns a value as text. It throws a DataCloneError for what cannot be copied. */
 export function encode(value: unknown, options: EncodeOptions = {}): string {
-  return isPlain(value, undefined) ? Format.Plain + JSON.stringify(value) : Format.Typed + JSON.stringify(represent(value, new Map(), options));
+  return isPlain(value, undefined, options.attach ? maxPlainText : Infinity) ? Format.Plain + JSON.stringify(value) : Format.Typed + JSON.stringify(represent(value, new Map(), options));
 }
 
-/** Reverses encode. revive gets the descriptions that replace has returned. */
-export function decode<Description = unknown>(text: string, revive?: (description: Description) => unknown): unknown {
+export interface DecodeOptions {
+  /** Gets the descriptions that replace has returned. */
+  revive(this: void, description: never): unknown;
+  /** The contents for each number that attach has returned. */
+  attached?: (ArrayBuffer | string)[];
+}
+
+/** Reverses encode. */
+export function decode(text: string, options?: DecodeOptions): unknown {
   const format = text[0] as Format;
   if (format === Format.Plain) return JSON.parse(text.slice(1));
-  if (format === Format.Typed) return restore(JSON.parse(text.slice(1)), [], revive as Revive);
+  if (format === Format.Typed) return restore(JSON.parse(text.slice(1)), [], options);
   throw cloneError('Could not deserialize a value that a newer release has written: deploy the function with that release');
 }
 
@@ -38,9 +52,10 @@ export const deserialize = (encoded: unknown): unknown => restore(encoded, [], u
 
 const cloneError = (message: string) => new DOMException(message, 'DataCloneError');
 
-/** Reports whether JSON keeps all of a value. */
-function isPlain(value: unknown, seen: Set<object> | undefined): boolean {
-  if (typeof value !== 'object') return typeof value === 'string' || typeof value === 'boolean' || (Number.isFinite(value) && !Object.is(value, -0));
+/** Reports whether JSON keeps all of a value, and its texts are shorter than a limit. */
+function isPlain(value: unknown, seen: Set<object> | undefined, limit: number): boolean {
+  if (typeof value === 'string') return value.length < limit;
+  if (typeof value !== 'object') return typeof value === 'boolean' || (Number.isFinite(value) && !Object.is(value, -0));
   if (value === null) return true;
   const list = isArray(value);
   if (getPrototypeOf(value) !== (list ? arrayPrototype : objectPrototype) || typeof (value as { toJSON?: unknown }).toJSON === 'function' || seen?.has(value)) return false;
@@ -49,9 +64,9 @@ function isPlain(value: unknown, seen: Set<object> | undefined): boolean {
   if (list && items.length !== value.length) return false;
   for (let i = 0; i < items.length; i++) {
     const item = items[i];
-    if (typeof item === 'string') continue;
+    if (typeof item === 'string' && item.length < limit) continue;
     if (typeof item === 'object') seen ??= new Set([value]);
-    if (!isPlain(item, seen)) return false;
+    if (!isPlain(item, seen, limit)) return false;
   }
   return true;
 }
@@ -59,7 +74,11 @@ function isPlain(value: unknown, seen: Set<object> | undefined): boolean {
 /** options is undefined for serialize. */
 function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOptions | undefined): unknown {
   if (Object.is(value, -0)) return ['number', '-0'];
-  if (value === null || typeof value === 'string' || typeof value === 'boolean' || Number.isFinite(value)) return value;
+  if (typeof value === 'string') {
+    const attached = value.length >= longText ? options?.attach?.(value) : undefined;
+    return attached === undefined ? value : ['Attached', attached];
+  }
+  if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
   if (value === undefined || typeof value === 'number' || typeof value === 'bigint') return [typeof value, String(value)];
   if (typeof value === 'symbol') throw cloneError(`${String(value)} could not be cloned.`);
   if (seen.has(value)) return ['ref', seen.get(value)];
@@ -75,7 +94,8 @@ function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOp
     if (value instanceof Error) return options ? ['Error', [String(value.name), String(value.message)], errorProperties(value).map(all), value instanceof DOMException] : ['Error', [value.name, value.message]];
     if (value instanceof Map) return ['Map', Array.from(value, all)];
     if (value instanceof Set) return ['Set', all(value)];
-    if (isBytes(value)) return [Reflect.get(value, Symbol.toStringTag), viewOf(value).toBase64()];
+    if (isBytes(value)) return [Reflect.get(value, Symbol.toStringTag), contentsOf(viewOf(value), options)];
+    if (options?.attach && prototype === Blob.prototype) return ['Blob', contentsOf(bytesOfBlob(value as Blob), options), (value as Blob).type];
     if (options && (value instanceof String || value instanceof Number || value instanceof Boolean || value instanceof BigInt)) return ['Boxed', represent(value.valueOf(), seen, options)];
   }
   const description = options?.replace?.(value);
@@ -85,6 +105,31 @@ function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOp
   throw cloneError(`Could not serialize object of type "${getPrototypeOf(value)?.constructor?.name}": only data can be sent, not functions, streams or RPC stubs`);
 }
 
+const contentsOf = (bytes: Uint8Array, options: EncodeOptions | undefined): string | number => options?.attach?.(bytes) ?? bytes.toBase64();
+
+/**
+ * Reads a Blob at once, because a call copies its arguments before it returns. The engine resolves the promise of
+ * arrayBuffer() synchronously, and resolving a promise looks up `then` on its value.
+ */
+function bytesOfBlob(blob: Blob): Uint8Array {
+  let bytes: Uint8Array | undefined;
+  // oxlint-disable-next-line no-thenable
+  Object.defineProperty(ArrayBuffer.prototype, 'then', {
+    get(this: ArrayBuffer) {
+      bytes = new Uint8Array(this);
+      return undefined;
+    },
+    configurable: true,
+  });
+  try {
+    void blob.arrayBuffer();
+  } finally {
+    Reflect.deleteProperty(ArrayBuffer.prototype, 'then');
+  }
+  if (!bytes) throw cloneError('Could not read the Blob: send the result of its arrayBuffer() instead');
+  return bytes;
+}
+
 function errorProperties(error: Error): [string, unknown][] {
   const list: [string, unknown][] = Object.entries(error).filter(([key]) => key !== 'stack' && key !== 'cause');
   if (typeof error.stack === 'string') list.push(['stack', error.stack]);
@@ -92,12 +137,10 @@ function errorProperties(error: Error): [string, unknown][] {
   return list;
 }
 
-type Revive = ((description: unknown) => unknown) | undefined;
-
-function restore(encoded: unknown, seen: unknown[], revive: Revive): unknown {
+function restore(encoded: unknown, seen: unknown[], options: DecodeOptions | undefined): unknown {
   if (!isArray(encoded)) return encoded;
   const [type, contents] = encoded;
-  const inner = (item: unknown) => restore(item, seen, revive);
+  const inner = (item: unknown) => restore(item, seen, options);
   // An object is registered before its contents are decoded, because they may refer to it.
   const register = <T>(object: T, add?: (object: T, item: unknown[]) => void, items: unknown[][] = contents): T => {
     seen.push(object);
@@ -122,11 +165,17 @@ function restore(encoded: unknown, seen: unknown[], revive: Revive): unknown {
     case 'Map': return register(new Map(), (map, [key, value]) => map.set(inner(key), inner(value)));
     case 'Object': return register({}, define);
     case 'Boxed': return register(Object(inner(contents)));
-    case 'ArrayBuffer': return register(bufferOf(contents));
+    case 'ArrayBuffer': return register(restoreBuffer(contents, options));
+    case 'Blob': return register(new Blob([restoreBuffer(contents, options)], { type: encoded[2] }));
+    case 'Attached': return options!.attached![contents];
   }
-  if (type === 'Host' && revive) return register(revive(contents));
+  if (type === 'Host' && options) return register(options.revive(contents as never));
   if (!Object.hasOwn(views, type)) throw cloneError(`Could not deserialize a value of type "${type}"`);
-  return register(Reflect.construct(views[type as keyof typeof views], [bufferOf(contents)]));
+  return register(Reflect.construct(views[type as keyof typeof views], [restoreBuffer(contents, options)]));
+}
+
+function restoreBuffer(contents: string | number, options: DecodeOptions | undefined): ArrayBuffer {
+  return typeof contents === 'string' ? bufferOf(contents) : (options!.attached![contents] as ArrayBuffer);
 }
 
 function newError(name: string, message: string): Error {

@@ -5,18 +5,24 @@ import { decode, encode } from '../platform/clone.ts';
 import { openChannel, type Channel, type Message, type Target } from '../runtime/channel.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
 import { ignore } from '../web/source.ts';
+import { maxInlineBytes } from './attachments.ts';
 import { callMain, Session, type Main } from './session.ts';
 import { callable, dispose, Member, Result } from './stub.ts';
 
 const byReference = Symbol('by reference');
+let inlineBytes = 0;
 const onlyData = {
   replace(): never {
     throw byReference;
+  },
+  attach(contents: Uint8Array | string): undefined {
+    if ((inlineBytes += contents.length) > maxInlineBytes) throw byReference;
   },
 };
 
 /** Returns "" if the value needs a Session, which also reports the values that cannot be sent at all. */
 function encodeData(value: unknown): string {
+  inlineBytes = 0;
   try {
     return encode(value, onlyData);
   } catch {

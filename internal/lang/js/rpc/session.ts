@@ -2,13 +2,16 @@
 // A session that passes stubs or streams stays open for their calls, in both directions, until all are disposed.
 //
 // A text message is a Head as JSON, then a line break and a value from platform/clone.ts. A binary message answers a
-// call with a Uint8Array: the call's ID as a little-endian uint32, then the bytes. Deployed programs contain their side of
-// the protocol and call each other, so it may be extended but never changed.
-import { decode, encode } from '../platform/clone.ts';
+// call with a Uint8Array: the call's ID as a little-endian uint32, then the bytes. With the ID 0, it is a message
+// with attachments (attachments.ts). Deployed programs contain their side of the protocol and call each other, so it may be
+// extended but never changed.
+import { ByteParts, concatBytes } from '../host.ts';
+import { decode, encode, type DecodeOptions } from '../platform/clone.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { logException } from '../runtime/console.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
 import type { Bytes } from '../web/source.ts';
+import { Attachments, unpack } from './attachments.ts';
 import { dispose, disposeOf, follow, handlerOf, isPlainObject, Result, Stub, type Remote } from './stub.ts';
 import { describe, revive, type Description } from './values.ts';
 
@@ -32,9 +35,13 @@ type Head = [op: Op, id: number, target?: number, path?: string[]];
 const mainObject = 0;
 const firstCall = 1;
 const idSize = 4;
+/** The value of a copy that follows a message with attachments. It makes an earlier release fail the call with this text. */
+const upgradeNotice = '2["attachment: deploy both functions again to pass more than 4 MiB"]';
+
+type Attached = DecodeOptions['attached'];
 
 interface Link {
-  send(message: Message, last: boolean): unknown;
+  send(message: Message | ByteParts, last: boolean): unknown;
   close(): void;
 }
 
@@ -70,7 +77,8 @@ export class Session implements Receiver {
     if (this.ended) return result.reject(this.endError());
     const id = ++this.lastId;
     try {
-      this.send([Op.Call, id, target, path], args && this.encode(args));
+      if (args) this.sendValue([Op.Call, id, target, path], args);
+      else this.send([Op.Call, id, target, path]);
     } catch (error) {
       this.use(0);
       return result.reject(error);
@@ -101,17 +109,27 @@ export class Session implements Receiver {
     if (data[0] === '=') {
       this.settle(firstCall, Op.Return, data.slice(1));
     } else if (typeof data === 'string') {
-      const at = data.indexOf('\n');
-      const head = JSON.parse(data.slice(0, at)) as Head;
-      const id = head[1];
-      if (head[0] === Op.Call) this.answer(id, head[2]!, head[3]!, data.slice(at + 1));
-      else if (head[0] === Op.Finish) delete this.answers[id];
-      else if (head[0] === Op.Release) this.unexport(id);
-      else this.settle(id, head[0], data.slice(at + 1), head[2]);
+      if (!data.endsWith(upgradeNotice)) this.receiveText(data);
     } else {
-      this.settle(new DataView(data.buffer, data.byteOffset).getUint32(0, true), Op.Return, data.slice(idSize));
+      const id = new DataView(data.buffer, data.byteOffset).getUint32(0, true);
+      if (id === 0) {
+        const { text, attached } = unpack(data);
+        this.receiveText(text, attached);
+      } else {
+        this.settle(id, Op.Return, new Uint8Array(data.copyWithin(0, idSize).buffer.transfer(data.length - idSize)));
+      }
     }
     if (last && this.uses > 0) this.abandon();
+  }
+
+  private receiveText(text: string, attached?: Attached): void {
+    const at = text.indexOf('\n');
+    const head = JSON.parse(text.slice(0, at)) as Head;
+    const id = head[1];
+    if (head[0] === Op.Call) this.answer(id, head[2]!, head[3]!, text.slice(at + 1), attached);
+    else if (head[0] === Op.Finish) delete this.answers[id];
+    else if (head[0] === Op.Release) this.unexport(id);
+    else this.settle(id, head[0], text.slice(at + 1), head[2], attached);
   }
 
   close(error: Error | undefined): void {
@@ -135,8 +153,12 @@ export class Session implements Receiver {
   }
 
   private send(head: Head, value = '', last = false): void {
+    this.transmit(`${JSON.stringify(head)}\n${value}`, last);
+  }
+
+  private transmit(message: Message | ByteParts, last: boolean): void {
     if (this.ended) return;
-    this.link.send(`${JSON.stringify(head)}\n${value}`, last);
+    this.link.send(message, last);
     if (last) this.ended = true;
   }
 
@@ -146,12 +168,12 @@ export class Session implements Receiver {
     this.link.close();
   }
 
-  private settle(id: number, op: Op, content: string | Bytes, disposer?: number): void {
+  private settle(id: number, op: Op, content: string | Bytes, disposer?: number, attached?: Attached): void {
     const { result } = this.questions[id]!;
     delete this.questions[id];
     const stubs = disposer ? [new Stub(this.import(disposer))] : [];
     try {
-      const value = typeof content === 'string' ? this.decode(content, stubs) : content;
+      const value = typeof content === 'string' ? this.decode(content, stubs, attached) : content;
       if (op === Op.Throw) throw Object.assign(value as Error, { remote: true });
       if (typeof value === 'object' && value !== null) {
         Object.defineProperty(value, dispose, { value: () => stubs.forEach((stub) => stub.dispose()), configurable: true, writable: true });
@@ -164,12 +186,12 @@ export class Session implements Receiver {
     if (!this.ended) this.send([Op.Finish, id]);
   }
 
-  private answer(id: number, target: number, path: string[], text: string): void {
+  private answer(id: number, target: number, path: string[], text: string, attached: Attached): void {
     const stubs: Stub[] = [];
     let outcome: Promise<unknown>;
     this.uses++;
     try {
-      const args = text ? (this.decode(text, stubs) as unknown[]) : undefined;
+      const args = text ? (this.decode(text, stubs, attached) as unknown[]) : undefined;
       if (target < 0) outcome = this.answers[-target]!.then((value) => follow(value, path, args));
       else outcome = Promise.resolve(target === mainObject ? this.main!.invoke(path, args) : follow(this.exports!.get(target), path, args));
     } catch (error) {
@@ -196,16 +218,12 @@ export class Session implements Receiver {
 
   private reply(id: number, value: unknown, last: boolean): void {
     if (value instanceof Uint8Array && Object.getPrototypeOf(value) === Uint8Array.prototype) {
-      const message = new Uint8Array(idSize + value.length);
-      new DataView(message.buffer).setUint32(0, id, true);
-      message.set(value, idSize);
+      const message = new ByteParts([new Uint8Array(Uint32Array.of(id).buffer), value]);
       if (!this.ended) this.link.send(message, last && !this.exports);
       return;
     }
     const returned: Stub[] = [];
-    const text = this.encode(value, returned);
-    const head: Head = isPlainObject(value) && dispose in value ? [Op.Return, id, this.export(value)] : [Op.Return, id];
-    this.send(head, text, last && !this.exports);
+    this.sendValue([Op.Return, id], value, last, returned);
     for (let i = 0; i < returned.length; i++) returned[i].dispose(); // the caller owns them now
     if (this.ended && this.exports) this.abandon();
   }
@@ -215,24 +233,32 @@ export class Session implements Receiver {
     this.send([Op.Throw, id], encodeError(error), last && !this.exports);
   }
 
-  /** Exports what a value passes by reference, and adds the stubs that it contains to the list. */
-  private encode(value: unknown, stubs?: Stub[]): string {
+  /** Sends a value, and exports what it passes by reference. The stubs that it contains are added to the list. */
+  private sendValue(head: Head, value: unknown, last = false, stubs?: Stub[]): void {
     const before = this.lastId;
+    const attachments = new Attachments();
     const replace = (object: object): unknown => {
       const handler = handlerOf(object);
       if (handler instanceof Stub) stubs?.push(handler);
       return describe(object, (exported) => this.export(exported));
     };
     try {
-      return encode(value, { replace });
+      const text = encode(value, { replace, attach: (contents) => attachments.add(contents) });
+      if (head[0] === Op.Return && isPlainObject(value) && dispose in value) head.push(this.export(value));
+      const message = attachments.pack(`${JSON.stringify(head)}\n${text}`);
+      last &&= !this.exports;
+      // Elsewhere the notice could end a session that is still needed, because the channel limits its unread bytes.
+      const needsNotice = typeof message !== 'string' && (last || (head[0] === Op.Call && head[2] === mainObject));
+      this.transmit(message, last && !needsNotice);
+      if (needsNotice) this.send(head, upgradeNotice, last);
     } catch (error) {
       for (let id = before + 1; id <= this.lastId; id++) this.unexport(id);
       throw error;
     }
   }
 
-  private decode(text: string, stubs: Stub[]): unknown {
-    return decode(text, (description: Description) => revive(description, (id) => this.import(id), stubs));
+  private decode(text: string, stubs: Stub[], attached: Attached): unknown {
+    return decode(text, { revive: (description: Description) => revive(description, (id) => this.import(id), stubs), attached });
   }
 
   export(value: unknown): number {
@@ -279,7 +305,7 @@ function encodeError(error: unknown): string {
 }
 
 /** Calls the object at the other end of the link that open returns for the first message. */
-export function callMain(open: (first: Message, receiver: Receiver) => Link, path: string[], args: unknown[] | undefined): Result {
+export function callMain(open: (first: Message | ByteParts, receiver: Receiver) => Link, path: string[], args: unknown[] | undefined): Result {
   let link: Link | undefined;
   const session: Session = new Session({
     send: (message, last) => (link ? link.send(message, last) : (link = open(message, session))),
@@ -292,7 +318,10 @@ export function callMain(open: (first: Message, receiver: Receiver) => Link, pat
 export function localStub(target: unknown): object {
   if (typeof target !== 'function' && (typeof target !== 'object' || target === null)) throw new TypeError('RpcStub can only wrap objects and functions.');
   const linkTo = (other: () => Session): Link => ({
-    send: (message) => queueMicrotask(() => other().message(message, false)),
+    send(message) {
+      const copy = message instanceof ByteParts ? (concatBytes(message.parts) as Bytes) : message;
+      queueMicrotask(() => other().message(copy, false));
+    },
     close: () => queueMicrotask(() => other().close(undefined)),
   });
   const caller: Session = new Session(linkTo(() => callee));

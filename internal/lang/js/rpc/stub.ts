@@ -1,6 +1,6 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
-import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget } from './classes.ts';
+import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub } from './classes.ts';
 
 /** The bundler's translation of `using` falls back to the same symbol. */
 export const dispose: symbol = Symbol.dispose ?? Symbol.for('Symbol.dispose');
@@ -182,7 +182,7 @@ export function follow(value: unknown, path: string[], args: unknown[] | undefin
     owner = value;
     value = memberOf(owner, path[i]);
   }
-  if (typeof value === 'function') return args ? Reflect.apply(value, owner, args) : isTarget(owner) ? value.bind(owner) : value;
+  if (typeof value === 'function') return args ? Reflect.apply(value, owner, args) : isTarget(owner) || owner instanceof ServiceStub ? value.bind(owner) : value;
   if (args) throw new TypeError(path.length === 0 ? 'The RPC receiver is not a function.' : `"${path.join('.')}" is not a function.`);
   return value;
 }
@@ -192,6 +192,8 @@ const isTarget = (value: unknown): value is object => value instanceof DurableOb
 export const isPlainObject = (value: unknown): value is object => typeof value === 'object' && value !== null && Object.getPrototypeOf(value) === Object.prototype;
 
 function memberOf(owner: unknown, name: string): unknown {
+  // The stub of an object or a service forwards every name.
+  if (owner instanceof ServiceStub && !(name in Object.prototype)) return Reflect.get(owner, name);
   const exposed = isTarget(owner) ? isExposed(owner, name) : (typeof owner === 'function' || isPlainObject(owner)) && Object.hasOwn(owner, name);
   if (!exposed) throw notImplemented(name);
   return (owner as Record<string, unknown>)[name];

@@ -6,7 +6,7 @@ import { Headers } from '../web/headers.ts';
 import { Request } from '../web/request.ts';
 import { Response } from '../web/response.ts';
 import { ignore, toSource, toStream, type Bytes, type Source } from '../web/source.ts';
-import { RpcTarget } from './classes.ts';
+import { RpcTarget, ServiceStub } from './classes.ts';
 import { dispose, handlerOf, Result, Stub, type Remote } from './stub.ts';
 
 type Fields = [string, string][];
@@ -28,7 +28,7 @@ export function describe(value: object, add: Export): Description | undefined {
   const handler = handlerOf(value);
   if (handler instanceof Stub) return ['stub', add(handler.duplicate().proxy())];
   if (handler) throw cannotSerialize(handler instanceof Result ? 'RpcPromise' : 'RpcProperty');
-  if (typeof value === 'function' || value instanceof RpcTarget) return ['stub', add(value)];
+  if (typeof value === 'function' || value instanceof RpcTarget || value instanceof ServiceStub) return ['stub', add(value)];
   if ((value as object) instanceof Headers) return ['headers', [...(value as Headers)] as Fields];
   return describeMessage(value, add) ?? describeStream(value, add);
 }

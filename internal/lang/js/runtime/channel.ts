@@ -1,6 +1,6 @@
 // A channel carries ordered messages between a caller and one instance of a Durable Object. The host's side is
 // internal/host/mailbox/channel.go.
-import { host, prepare } from '../host.ts';
+import { host, prepare, type ByteParts } from '../host.ts';
 import type { Bytes } from '../web/source.ts';
 import { abnormalClose, forget, Kind, listen, Written } from './mailbox.ts';
 
@@ -44,7 +44,7 @@ export class Channel {
   }
 
   /** Returns false if the channel has ended, or if the sender should await writable(). */
-  send(data: Message, last = false): boolean {
+  send(data: Message | ByteParts, last = false): boolean {
     if (!this.open) return false;
     const written = typeof data === 'string' ? sendText(`${this.handle}${last ? '.' : ' '}${data}`) : host<number>('channel.send', this.handle, data, false, last);
     if (last && written !== Written.Closed) this.release();
@@ -97,7 +97,7 @@ function closeError(data: string): Error | undefined {
 }
 
 /** Begins an RPC call, or with isFetch a request. */
-export function openChannel({ className, id, name = '' }: Target, first: Message, receiver: Receiver, isFetch = false): Channel {
+export function openChannel({ className, id, name = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
   const isSimple = typeof first === 'string' && !name.includes('\n');
   const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, typeof first === 'string', isFetch);
   return new Channel(handle, receiver);

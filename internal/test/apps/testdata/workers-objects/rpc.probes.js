@@ -94,7 +94,7 @@ export default {
   'large values': async () => [(await callee().same('x'.repeat(2 << 20))).length, (await callee().same(new Uint8Array(1 << 20))).length],
   'values that cannot be sent': () => Promise.all([
     errorName(() => callee().echo(new Point())), errorName(() => callee().instance()), errorName(() => callee().echo(Symbol('s'))),
-    errorName(() => callee().echo(Promise.resolve())), errorName(() => callee().echo(callee())), errorName(() => callee().echo(callee().echo())),
+    errorName(() => callee().echo(Promise.resolve())), errorName(() => callee().echo(callee().echo())),
   ]),
   async 'calls keep their order'() {
     const stub = callee();
