@@ -60,7 +60,7 @@ export class Exchange implements Source {
 
   /** Reports whether the program is waiting for any server. */
   static anyActive(): boolean {
-    return [...open].some((exchange) => exchange.waits.size > 0);
+    return open.size > 0 && [...open].some((exchange) => exchange.waits.size > 0);
   }
 
   /** Fails the exchanges of an earlier request, which the host has canceled. */

@@ -5,7 +5,7 @@ Object.assign(globalThis, {
   process: {
     env: { NODE_ENV: 'production', ...variables },
     cwd: () => '/',
-    nextTick: (callback: (...args: unknown[]) => void, ...args: unknown[]) => queueMicrotask(() => callback(...args)),
+    nextTick: (callback: (...args: unknown[]) => void, ...args: unknown[]) => queueMicrotask(() => Reflect.apply(callback, undefined, args)),
     emitWarning: (warning: unknown) => console.warn(String(warning)),
   },
 });

@@ -77,7 +77,7 @@ function watchClient(res: ServerResponse, socket: Socket, ctx: Context): { gone:
 }
 
 function readRequest(req: IncomingMessage, request: Request): void {
-  const [, host, target] = /^\w+:\/\/([^/]*)(.*)/.exec(request.url)!;
+  const { 1: host, 2: target } = /^\w+:\/\/([^/]*)(.*)/.exec(request.url)!;
   req.method = request.method;
   req.url = target;
   receive(req, request);

@@ -15,7 +15,16 @@ export const transmit = Symbol('transmit');
 /** These describe one connection. The node sets them for its own connections. */
 const hopByHop = new Set(['connection', 'expect', 'keep-alive', 'transfer-encoding']);
 
+/** The lowercase form of common names, which need no validation. Both steps are slow in the engine. */
+const commonNames = new Map<string, string>();
+for (const name of ['Cache-Control', 'Content-Encoding', 'Content-Length', 'Content-Type', 'ETag', 'Last-Modified', 'Location', 'Set-Cookie', 'Transfer-Encoding', 'Vary', 'X-Powered-By']) {
+  commonNames.set(name, name.toLowerCase()).set(name.toLowerCase(), name.toLowerCase());
+}
+
+const keyOf = (name: string): string => commonNames.get(name) ?? name.toLowerCase();
+
 export function validateHeaderName(name: string): void {
+  if (commonNames.has(name)) return;
   if (typeof name !== 'string' || !/^[\^`\w\-!#$%&'*+.|~]+$/.test(name)) {
     throw codedError('ERR_INVALID_HTTP_TOKEN', `Header name must be a valid HTTP token ["${name}"]`, TypeError);
   }
@@ -64,7 +73,7 @@ export abstract class OutgoingMessage extends Stream {
     checkHeadersUnsent(this, 'set');
     validateHeaderName(name);
     validateHeaderValue(name, value);
-    this[headers].set(name.toLowerCase(), [name, value]);
+    this[headers].set(keyOf(name), [name, value]);
     return this;
   }
 
@@ -80,15 +89,15 @@ export abstract class OutgoingMessage extends Stream {
 
   removeHeader(name: string): void {
     checkHeadersUnsent(this, 'remove');
-    this[headers].delete(name.toLowerCase());
+    this[headers].delete(keyOf(name));
   }
 
   hasHeader(name: string): boolean {
-    return this[headers].has(name.toLowerCase());
+    return this[headers].has(keyOf(name));
   }
 
   getHeader(name: string): HeaderValue | undefined {
-    return this[headers].get(name.toLowerCase())?.[1];
+    return this[headers].get(keyOf(name))?.[1];
   }
 
   getHeaders(): Record<string, HeaderValue> {
@@ -125,7 +134,8 @@ export abstract class OutgoingMessage extends Stream {
 
   end(...args: unknown[]): this {
     const callback = args.find((arg) => typeof arg === 'function') as Callback | undefined;
-    const [chunk, encoding] = args.map((arg) => (arg === callback ? undefined : arg));
+    const chunk = args[0] === callback ? undefined : args[0];
+    const encoding = args[1] === callback ? undefined : args[1];
     if (this.finished || this.destroyed) {
       if (chunk) rejectWrite(this, callback);
       else if (callback) process.nextTick(callback);
@@ -195,12 +205,12 @@ export function setHeaderList(message: OutgoingMessage, list: HeaderList): void 
 /** Returns the end-to-end headers of a message, for a Request or Response. */
 export function headerPairs(message: OutgoingMessage): [string, string][] {
   const pairs: [string, string][] = [];
-  for (const [name, [, value]] of message[headers]) {
-    if (hopByHop.has(name)) continue;
+  message[headers].forEach(({ 1: value }, name) => { // An iterator costs more than the rest of the loop.
+    if (hopByHop.has(name)) return;
     if (!Array.isArray(value)) pairs.push([name, String(value)]);
     else if (name === 'cookie') pairs.push([name, value.join('; ')]);
     else for (const item of value) pairs.push([name, String(item)]);
-  }
+  });
   return pairs;
 }
 

@@ -7,7 +7,7 @@ const captureRejectionSymbol = Symbol.for('nodejs.rejection');
 const capturesRejections = Symbol('capturing');
 const { emit } = Base.prototype;
 
-type Emitter = Base & { [capturesRejections]?: boolean };
+type Emitter = Base & { [capturesRejections]?: boolean; _events?: Record<string | symbol, unknown> };
 
 /** The package's constructor takes no options. This is not a class, because programs inherit with EventEmitter.call(this). */
 function EventEmitter(this: Emitter, options?: { captureRejections?: boolean }) {
@@ -24,7 +24,13 @@ Object.defineProperty(EventEmitter, 'name', { value: 'EventEmitter' }); // The b
 Object.assign(EventEmitter, { EventEmitter, errorMonitor, captureRejectionSymbol });
 
 Base.prototype.emit = function (this: Emitter, name: string | symbol, ...args: unknown[]) {
-  if (name === 'error') emit.call(this, errorMonitor, ...args);
+  if (name === 'error') {
+    emit.call(this, errorMonitor, ...args);
+  } else if (!this[capturesRejections]) { // Most events have one listener or none, and the package copies the arguments twice.
+    const listener = this._events?.[name];
+    if (listener === undefined) return false;
+    if (typeof listener === 'function') return (Reflect.apply(listener, this, args), true);
+  }
   if (!this[capturesRejections] || !this.listenerCount(name)) return emit.call(this, name, ...args);
   for (const listener of this.rawListeners(name)) {
     const result = Reflect.apply(listener, this, args) as PromiseLike<unknown> | undefined;
