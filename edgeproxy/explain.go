@@ -53,6 +53,12 @@ func (v *requestState) explainRegion(report *placement.RouteReport, now time.Tim
 	for i, c := range report.Candidates {
 		candidates[i] = placement.Candidate(c)
 	}
+	if v.stayAtPrimary(candidates, now) {
+		for i, c := range candidates {
+			report.Candidates[i] = placement.Ranked(c)
+		}
+		return
+	}
 	var list optionList
 	options, key := list.fill(v, candidates, now), v.classKey(report.Caller)
 	s := v.measurement.stats
@@ -110,7 +116,7 @@ func (c *requestClass) result(key classKey) (placement.RouteResult, bool) {
 // planHedge returns when and where a request to the best candidate would be hedged, or nil if it would not be.
 func (v *requestState) planHedge(list []placement.Ranked, now time.Time) *placement.Hedge {
 	hedgeDelay, known := v.functionRouting.hedgeDelay()
-	if !known || len(list) < 2 || list[0].Node == v.proxy.cfg.Self {
+	if !known || len(list) < 2 || v.routeCost.StaysAt() != "" || list[0].Node == v.proxy.cfg.Self {
 		return nil
 	}
 	others := make([]placement.Candidate, len(list)-1)

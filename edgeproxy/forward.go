@@ -35,7 +35,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		candidates := v.candidateStorage[:0]
 		if demand.Tried == nil && !demand.CallFree {
 			room := v.candidateStorage[:]
-			if n := min(len(v.view.Observed.Nodes), placement.MaxCandidates); n > len(room) && v.routeCost.Sequential() {
+			if n := min(len(v.view.Observed.Nodes), placement.MaxCandidates); n > len(room) && (v.routeCost.Sequential() || v.routeCost.StaysAt() != "") {
 				room = make([]placement.Candidate, n) // chooseRegion may pick any of them
 			}
 			candidates = room[:v.pickCachedCandidates(now, random, room)]
@@ -63,8 +63,8 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		}
 		v.warmUpLocally(candidates)
 		candidates[0].Reason = v.reasonWithData(&candidates[0])
-		ranked := v.chooseRegion(candidates, now)
-		if ranked {
+		stays := v.stayAtPrimary(candidates, now)
+		if !stays && v.chooseRegion(candidates, now) {
 			v.measurement.routed(candidates, now)
 		}
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
@@ -91,6 +91,9 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			switch hop.Code {
 			case perigee.RefusedOverloaded:
 				v.lastOverload = hop
+				if stays { // on another node, the request would only keep the lock for longer
+					return err
+				}
 			case perigee.RefusedNotAllowed:
 				excluded = true
 			}

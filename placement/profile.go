@@ -36,6 +36,8 @@ type RouteProfile struct {
 	Class    RouteClass `json:"class,omitzero"`     // zero for the requests whose class has no entry
 	Requests float64    `json:"requests,omitempty"` // how many requests Trips represents
 	Variance float64    `json:"variance,omitempty"` // of one request's round trips, summed over Trips
+
+	WriteLocks float64 `json:"write_locks,omitempty"` // the share of the requests that have a write transaction, from 0 to 1
 }
 
 // RouteClass identifies the requests of a route that are counted together.
@@ -76,6 +78,9 @@ const minRoundTripsToFollow = 1.25
 
 // minRoundTripsToStay is the number below which a route stops following its data.
 const minRoundTripsToStay = 1.05
+
+// A route stays at the primary from minWriteLocksToStay on, and until its share falls below half of that.
+const minWriteLocksToStay = 0.2
 
 // Sequential reports whether the route makes enough round trips to be faster near its data.
 func (r *RouteProfile) Sequential() bool { return r.roundTrips() >= minRoundTripsToFollow }
@@ -134,6 +139,9 @@ func (p *Profile) Settle(old *Profile) {
 func (r *RouteProfile) settle(old *RouteProfile) {
 	measured, standardError := r.roundTrips(), math.Sqrt(r.Variance/max(1, r.Requests-1))
 	noise := 3 * standardError
+	if old.WriteLocks >= minWriteLocksToStay && r.WriteLocks >= minWriteLocksToStay/2 || math.Abs(r.WriteLocks-old.WriteLocks) < minWriteLocksToStay/4 {
+		r.WriteLocks = old.WriteLocks
+	}
 	for i := range r.Trips {
 		t := &r.Trips[i]
 		if whole := math.Round(t.Count); whole > 0 && math.Abs(t.Count-whole) < minCountChange/2 && r.Variance < 1 {

@@ -26,6 +26,16 @@ type RouteCost struct {
 	worst time.Duration
 
 	sequential bool
+	primary    perigee.NodeID // see StaysAt
+}
+
+// StaysAt returns the function's primary if the route has write transactions, and otherwise "". On any other node, they would
+// keep the write lock for several round trips, and so delay every writer.
+func (c *RouteCost) StaysAt() perigee.NodeID {
+	if c == nil {
+		return ""
+	}
+	return c.primary
 }
 
 // Sequential reports whether the route makes several round trips, even if they seem equally long from every node.
@@ -55,7 +65,7 @@ func (p *Profile) Costs(fn *perigee.Function, v *perigee.View) []RouteCost {
 	costs := make([]RouteCost, len(p.Routes))
 	for i := range p.Routes {
 		costs[i] = m.costOf(&p.Routes[i])
-		follows = follows || costs[i].Sequential()
+		follows = follows || costs[i].Sequential() || costs[i].StaysAt() != ""
 	}
 	if !follows {
 		return nil
@@ -138,6 +148,9 @@ func (m *distanceModel) dataTime(r *RouteProfile, n *perigee.Peer) (least, most 
 
 func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 	c := RouteCost{Route: r.Name, Label: r.label()}
+	if r.WriteLocks >= minWriteLocksToStay && m.primary != nil {
+		c.primary = m.primary.ID
+	}
 	if !r.Sequential() {
 		return c
 	}

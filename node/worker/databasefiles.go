@@ -68,23 +68,32 @@ func (s fileSession) Open(name string) (sqlfile.File, error) {
 		return nil, err
 	}
 	owner := cmp.Or(s.manifest.SQL[name].Function, s.manifest.Name)
-	return countedFile{f, func() func() { return countSQL(s.manifest.Name)(s.ctx, owner) }}, nil
+	return countedFile{
+		File:   f,
+		count:  func() func() { return countSQL(s.manifest.Name)(s.ctx, owner) },
+		locked: func() { noteWriteLock(s.manifest.Name)(s.ctx, owner) },
+	}, nil
 }
 
 // countedFile counts the beginning and the commit of a transaction as round trips, so that routes move to the primary.
 type countedFile struct {
 	*pagefile.File
-	count func() (done func())
+	count  func() (done func())
+	locked func()
 }
 
 // Begin implements sqlfile.File.
 func (f countedFile) Begin(write bool) (uint32, error) {
+	if write {
+		f.locked()
+	}
 	defer f.count()()
 	return f.File.Begin(write)
 }
 
 // Commit implements sqlfile.File.
 func (f countedFile) Commit() error {
+	f.locked()
 	defer f.count()()
 	return f.File.Commit()
 }

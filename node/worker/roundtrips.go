@@ -34,6 +34,9 @@ func (r *Replicator) recordRoundTrips(fn *perigee.Function, rev perigee.Revision
 		return
 	}
 	steps, handshakes := trace.Finish()
+	if steps != nil && trace.WriteLocked() {
+		steps[routestats.WriteLock] = 1
+	}
 	partial := err != nil || status >= http.StatusBadRequest || req.Context().Err() != nil
 	if !partial && affinity.LogsCalls(fn) {
 		r.routes.RecordCalls(fn.Name, routestats.PageOf(rev, req), routestats.PageCalls{Requests: 1})
@@ -60,6 +63,15 @@ func countSQL(self string) func(ctx context.Context, owner string) (done func())
 		}
 		call := roundtrip.From(ctx).Begin(destination)
 		return func() { call.End(1) }
+	}
+}
+
+// noteWriteLock returns the function that reports a write transaction of self on the database of owner.
+func noteWriteLock(self string) func(ctx context.Context, owner string) {
+	return func(ctx context.Context, owner string) {
+		if owner == self {
+			roundtrip.From(ctx).NoteWriteLock()
+		}
 	}
 }
 

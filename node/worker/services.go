@@ -24,7 +24,7 @@ var guestServices = []guestService{
 	}},
 	{sqldb.HostSuffix, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		t := bs.sql.Transport(&rev.Manifest)
-		t.Trace = countSQL(rev.Manifest.Name)
+		t.Trace, t.Locked = countSQL(rev.Manifest.Name), noteWriteLock(rev.Manifest.Name)
 		return t
 	}},
 	{".blob.internal", func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {

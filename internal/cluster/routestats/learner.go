@@ -210,6 +210,7 @@ func mostUsedDestinations(entries []entry) []string {
 			}
 		}
 	}
+	delete(use, WriteLock)
 	names := slices.SortedFunc(maps.Keys(use), func(a, b string) int { return cmp.Or(cmp.Compare(use[b], use[a]), cmp.Compare(a, b)) })
 	return names[:min(len(names), MaxDestinations)]
 }

@@ -25,6 +25,9 @@ const (
 	minCount = 0.05 // mean round trips to a destination that are reported
 )
 
+// WriteLock is not a destination. As a key of Request.Steps, with the value 1, it marks a request with a write transaction.
+const WriteLock = "write-lock"
+
 // routeStats counts the requests of one route, for each class.
 type routeStats struct {
 	classes map[placement.RouteClass]*classStats
@@ -81,6 +84,10 @@ func (r *routeStats) adopt(p *placement.RouteProfile, now time.Time) {
 	for _, t := range p.Trips {
 		known.steps[strings.Join(t.To, " ")] += n * t.Count
 		known.squares += n * t.Count * t.Count
+	}
+	if p.WriteLocks > 0 {
+		known.steps[WriteLock] = n * p.WriteLocks
+		known.squares += n * p.WriteLocks * p.WriteLocks
 	}
 	for from, rate := range p.Rates {
 		key, isWhole := p.Class, p.Class == placement.RouteClass{}
@@ -200,6 +207,7 @@ func commonTrips(entries []entry) counts {
 
 func (e *entry) profile(destinations []string) placement.RouteProfile {
 	r := placement.RouteProfile{Name: e.route, Class: e.class, Rates: e.rates, Requests: e.counts.requests, Variance: e.counts.variance()}
+	r.WriteLocks = e.counts.mean(WriteLock)
 	for _, set := range slices.Sorted(maps.Keys(e.counts.steps)) {
 		to := slices.DeleteFunc(strings.Fields(set), func(name string) bool { return !slices.Contains(destinations, name) })
 		if len(to) > 0 && e.counts.mean(set) >= minCount {

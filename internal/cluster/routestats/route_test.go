@@ -154,3 +154,20 @@ func TestChangeIsFollowedWhereverItFallsInABlock(t *testing.T) {
 		s.expect(t, "GET /", "GET /", 0)
 	}
 }
+
+func TestWriteTransactionsAreAShareOfTheRouteAndNoDestination(t *testing.T) {
+	s := &site{class: visitor}
+	for range 50 {
+		s.batch.Add(Request{Method: "POST", Path: "/checkout", Class: visitor, Steps: map[string]int{"state": 4, WriteLock: 1}}, nil)
+		s.request("POST /checkout", 4)
+	}
+	s.report()
+	successor := &site{now: s.now, class: visitor}
+	successor.learner.Adopt(s.routes, s.now)
+	successor.report()
+	for _, s := range []*site{s, successor} {
+		if r := s.routes[0]; r.WriteLocks != 0.5 || len(r.Trips) != 1 || r.Trips[0].Count != 4 {
+			t.Errorf("%+v", r)
+		}
+	}
+}

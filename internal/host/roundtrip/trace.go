@@ -30,6 +30,7 @@ type Trace struct {
 	steps        []destinationSet
 	connects     map[string]time.Duration
 	finished     bool
+	locked       bool
 	onCallee     func(name string)
 }
 
@@ -118,6 +119,26 @@ func (t *Trace) Connected(destination string, took time.Duration) {
 		t.connects = map[string]time.Duration{}
 	}
 	t.connects[destination] = took
+}
+
+// NoteWriteLock records that the request has kept the write lock of its function's database across round trips.
+func (t *Trace) NoteWriteLock() {
+	if t == nil {
+		return
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.locked = t.locked || !t.finished
+}
+
+// WriteLocked reports whether NoteWriteLock was called before Finish.
+func (t *Trace) WriteLocked() bool {
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.locked
 }
 
 // Finish ends the trace, so that background work does not count. It returns the number of steps for each set of

@@ -30,6 +30,8 @@ type Transport struct {
 
 	// Trace is called before a call that needs the primary of a function, and its result afterwards. It is optional.
 	Trace func(ctx context.Context, function string) (done func())
+	// Locked is called after a call that has left a transaction with the write lock of a function's database. It is optional.
+	Locked func(ctx context.Context, function string)
 }
 
 // Transport returns the Transport of a revision.
@@ -109,6 +111,9 @@ func (t *Transport) serve(r *http.Request) *reply {
 		defer t.Trace(ctx, owner.Function)()
 	}
 	answer := conn.run(ctx, &request, traits, body)
+	if t.Locked != nil && answer.Transaction && !answer.Snapshot {
+		t.Locked(ctx, owner.Function)
+	}
 	if s.cfg.Observe != nil {
 		outcome := "ok"
 		if answer.Failed {

@@ -1,0 +1,49 @@
+package edgeproxy
+
+import (
+	"net/http"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// withTransactions puts the primary on fra-1, and gives the route write transactions.
+func withTransactions(w *world) func(*Config) {
+	w.setPrimary("fra-1")
+	p := placement.Profile{Routes: []placement.RouteProfile{{
+		Name: "GET /", WriteLocks: 1, Trips: []placement.RoundTrips{{To: []string{placement.OwnState}, Count: 2}},
+	}}}
+	costs := p.Costs(w.view.Load().Desired.Functions["hello"], w.view.Load())
+	return func(cfg *Config) {
+		cfg.RouteCost = func(*perigee.Function, string, string) *placement.RouteCost { return &costs[0] }
+	}
+}
+
+func TestRouteWithWriteTransactionsStaysAtThePrimary(t *testing.T) {
+	for name, tt := range map[string]struct {
+		primary func(*http.Request) (*http.Response, perigee.Load, error)
+		forbid  []string
+		want    int
+	}{
+		"slow":       {primary: respondsAfter(2*time.Second, 200), want: 200},
+		"overloaded": {primary: refuses("fra-1", perigee.RefusedOverloaded), want: 503},
+		"forbidden":  {primary: respondsAfter(0, 200), forbid: []string{"fra"}, want: 204},
+	} {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := newWorld("syd-1", "fra-1")
+				w.change(func(m *perigee.Manifest) { m.Placement.Forbid = tt.forbid })
+				local := localAfter(func(*http.Request) time.Duration { return time.Millisecond })
+				p := newProxy(t, w, "syd-1", local, newHops().on("fra-1", tt.primary), withoutLog, withTransactions(w))
+				if got := sendFor(p, 3*time.Minute, nil); len(got) != 1 || got[tt.want] == 0 {
+					t.Errorf("statuses = %v, want only %d", got, tt.want)
+				}
+				report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", Wish{}, request("GET", "/", nil))
+				equal(t, "explain names the primary", report.Candidates[0].Node == "fra-1", tt.forbid == nil)
+			})
+		})
+	}
+}
