@@ -173,6 +173,12 @@ func (p *process) exited() bool {
 	}
 }
 
+// Command returns a command that runs the lab's binary in the node's directory, for a caller that needs its input and output as
+// streams. It runs outside the node's network, so it is only for commands that use the admin socket.
+func (n *Node) Command(ctx context.Context, args ...string) *exec.Cmd {
+	return n.command(ctx, n.lab.cfg.Binary, args)
+}
+
 // Running reports whether the background process is running.
 func (n *Node) Running() bool { return n.PID() != 0 }
 
