@@ -104,7 +104,7 @@ var libraryUsers = map[string][]string{
 	"github.com/tetratelabs/wazero":        {"runtime"},
 	"github.com/coder/websocket":           {"internal/host/socket"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
-	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/host"},
+	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/host", "internal/storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
 	"github.com/klauspost/compress":        {"edgeproxy", "internal/lang/engine", "internal/host"},

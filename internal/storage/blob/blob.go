@@ -98,7 +98,7 @@ type PutOptions struct {
 	Metadata
 	OnlyIf Conditions
 
-	original *Object // of a copy, which keeps its entity tag and time if it can
+	original *Object // of a copy, which keeps its entity tag and time
 }
 
 // ListOptions select a page of a listing.

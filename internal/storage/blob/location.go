@@ -101,14 +101,16 @@ func (l *located) knownPlace() *place {
 }
 
 // at returns the implementation for a location, if the function's placement allows it.
-func (l *located) at(location string) (Store, error) {
-	if location == "" {
+func (l *located) at(p *place) (Store, error) {
+	if p.Location == "" {
 		return embedded{located: l}, nil
 	}
-	if err := l.checkRegion(location, l.policy); err != nil {
+	if err := l.checkRegion(p.Location, l.policy); err != nil {
 		return nil, unavailable("blob store %s: %v", l.name, err)
 	}
-	return l.services[location].open(l.storeID), nil
+	s := l.services[p.Location].open(l.storeID)
+	s.moved = p.Epoch > 0
+	return s, nil
 }
 
 // run calls attempt where the objects are. It calls it again if they have moved, unless it has changed something.
@@ -129,7 +131,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 			}
 			continue
 		}
-		s, err := l.at(p.Location)
+		s, err := l.at(p)
 		if err != nil {
 			return err
 		}

@@ -19,6 +19,7 @@ import (
 type s3Store struct {
 	*s3Service
 	prefix string
+	moved  bool // some objects may have come from another location, with their times and entity tags
 }
 
 // maxS3NameBytes is S3's limit on the name of an object.
@@ -38,18 +39,28 @@ func (s s3Store) Head(ctx context.Context, key string) (*Object, error) {
 	if err != nil {
 		return nil, err
 	}
-	info, err := s.client.StatObject(ctx, s.cfg.Bucket, name, minio.StatObjectOptions{})
-	if err := s.result(ctx, err); err != nil || isFolder(info) {
+	var info minio.ObjectInfo
+	err = s.do(ctx, func() (err error) {
+		info, err = s.client.StatObject(ctx, s.cfg.Bucket, name, minio.StatObjectOptions{})
+		return err
+	})
+	if err != nil || isFolder(info) {
 		return nil, cmp.Or[error](err, ErrNotFound)
 	}
 	return describe(key, info), nil
 }
 
-func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (*Object, io.ReadCloser, error) {
+func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (_ *Object, _ io.ReadCloser, err error) {
 	name, err := s.nameOf(key)
 	if err != nil {
 		return nil, nil, err
 	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer func() {
+		if err != nil {
+			cancel()
+		}
+	}()
 	if isConditional(o.OnlyIf) { // S3's own conditions have other rules, and their failures do not describe the object
 		if object, err := s.Head(ctx, key); err != nil || !holds(o.OnlyIf, object) {
 			return object, nil, cmp.Or[error](err, ErrPrecondition)
@@ -59,8 +70,8 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (*Object, io
 	if o.Range != nil {
 		options.Set("Range", o.Range.header())
 	}
-	body, info, h, err := s.client.GetObject(ctx, s.cfg.Bucket, name, options)
-	if err = s.result(ctx, err); errors.Is(err, ErrRange) {
+	body, info, h, err := s.getObject(ctx, name, options)
+	if errors.Is(err, ErrRange) {
 		object, err := s.Head(ctx, key)
 		return object, nil, cmp.Or[error](err, ErrRange)
 	} else if err != nil {
@@ -89,7 +100,15 @@ func (s s3Store) Get(ctx context.Context, key string, o GetOptions) (*Object, io
 		body.Close()
 		return object, nil, err
 	}
-	return object, body, nil
+	return object, &s3Download{store: s, ctx: ctx, cancel: cancel, name: name, etag: object.Version, left: wanted, body: body}, nil
+}
+
+func (s s3Store) getObject(ctx context.Context, name string, o minio.GetObjectOptions) (body io.ReadCloser, info minio.ObjectInfo, h http.Header, err error) {
+	err = s.do(ctx, func() (err error) {
+		body, info, h, err = s.client.GetObject(ctx, s.cfg.Bucket, name, o)
+		return err
+	})
+	return body, info, h, err
 }
 
 // isFolder recognizes the response of a service that is built on a file system to the name of a directory.
@@ -116,21 +135,29 @@ func (s s3Store) Delete(ctx context.Context, keys ...string) error {
 		}
 		objects = append(objects, minio.ObjectInfo{Key: name})
 	}
-	if len(objects) == 1 {
-		if err := s.result(ctx, s.client.RemoveObject(ctx, s.cfg.Bucket, objects[0].Key, minio.RemoveObjectOptions{})); !errors.Is(err, ErrNotFound) {
-			return err
-		}
+	if len(objects) != 1 {
+		return s.do(ctx, func() error { return s.removeObjects(ctx, objects) })
+	}
+	err := s.do(ctx, func() error {
+		return s.client.RemoveObject(ctx, s.cfg.Bucket, objects[0].Key, minio.RemoveObjectOptions{})
+	})
+	if errors.Is(err, ErrNotFound) {
 		return nil
 	}
+	return err
+}
+
+func (s s3Store) removeObjects(ctx context.Context, objects []minio.ObjectInfo) error {
 	results, err := s.client.RemoveObjectsWithIter(ctx, s.cfg.Bucket, slices.Values(objects), minio.RemoveObjectsOptions{})
-	if err == nil {
-		for r := range results {
-			if minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
-				err = cmp.Or(err, r.Err)
-			}
+	if err != nil {
+		return err
+	}
+	for r := range results {
+		if minio.ToErrorResponse(r.Err).Code != minio.NoSuchKey {
+			err = cmp.Or(err, r.Err)
 		}
 	}
-	return s.result(ctx, cmp.Or(err, ctx.Err()))
+	return cmp.Or(err, ctx.Err())
 }
 
 const s3Cursor = "s"
@@ -156,9 +183,10 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 	var listed minio.ListBucketV2Result
 	done := make(chan error, 1)
 	go func() { // this method of the library takes no context
-		var err error
-		listed, err = s.client.ListObjectsV2(s.cfg.Bucket, prefix, after, token, o.Delimiter, cmp.Or(o.Limit, maxKeys))
-		done <- err
+		done <- repeat(ctx, isTransient, func() (err error) {
+			listed, err = s.client.ListObjectsV2(s.cfg.Bucket, prefix, after, token, o.Delimiter, cmp.Or(o.Limit, maxKeys))
+			return err
+		})
 	}()
 	select {
 	case err := <-done:
@@ -182,8 +210,11 @@ func (s s3Store) List(ctx context.Context, o ListOptions) (*Page, error) {
 			page.Prefixes = append(page.Prefixes, folder+"/")
 		}
 	}
-	if o.HTTP || o.Custom {
-		return page, s.addMetadata(ctx, page)
+	switch {
+	case o.HTTP || o.Custom:
+		return page, completePage(ctx, page, func(ctx context.Context, o *Object) (*Object, error) { return headOrNil(ctx, s, o.Key) })
+	case s.moved:
+		return page, completePage(ctx, page, s.withOriginal)
 	}
 	return page, nil
 }
@@ -194,12 +225,12 @@ func (s s3Store) keyOf(name string) (string, bool) {
 	return key, ours && ok
 }
 
-// addMetadata reads what a listing in S3 lacks.
-func (s s3Store) addMetadata(ctx context.Context, page *Page) error {
+// completePage adds what a listing in S3 lacks. complete returns nil for an object that is gone.
+func completePage(ctx context.Context, page *Page, complete func(context.Context, *Object) (*Object, error)) error {
 	heads, ctx := errgroup.WithContext(ctx)
 	heads.SetLimit(16)
 	for i, o := range page.Objects {
-		heads.Go(func() (err error) { page.Objects[i], err = headOrNil(ctx, s, o.Key); return err })
+		heads.Go(func() (err error) { page.Objects[i], err = complete(ctx, o); return err })
 	}
 	err := heads.Wait()
 	page.Objects = slices.DeleteFunc(page.Objects, func(o *Object) bool { return o == nil })

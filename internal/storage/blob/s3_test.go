@@ -196,6 +196,8 @@ func checkMoves(t *testing.T, s seaweed) {
 	g, large := guest{t, w, "ams"}, noise(1, 3*chunk)
 	g.want("PUT", "/large", large, 200, "", options(`{"customMetadata":{"Owner":"zoë"}}`)...)
 	g.want("PUT", "/both", "file", 200, "")
+	_, h := g.want("GET", "/large", "", 200, large)
+	uploaded := described(g, h).Uploaded
 	for _, to := range []string{"s3:media", ""} {
 		var moved atomic.Bool
 		var writers sync.WaitGroup
@@ -241,6 +243,16 @@ func checkMoves(t *testing.T, s seaweed) {
 		w.must(err)
 		if _, h := g.want("GET", "/large", "", 200, large); described(g, h).Custom["Owner"] != "zoë" || described(g, h).ETag != md5Of(large) {
 			t.Errorf("after the move to %q: %+v", to, described(g, h))
+		}
+		for range 2 { // the second listing uses what the first has read
+			files := w.node("ams").Open(w.function, "files", nil)
+			page, err := files.List(t.Context(), blob.ListOptions{Prefix: "large"})
+			w.must(err)
+			head, err := files.Head(t.Context(), "large")
+			w.must(err)
+			if page.Objects[0].Uploaded != uploaded || head.Uploaded != uploaded {
+				t.Errorf("after the move to %q, the time %d is listed as %d and described as %d", to, uploaded, page.Objects[0].Uploaded, head.Uploaded)
+			}
 		}
 		if c, names := w.counters(), s.names(t, "perigee/"+w.function+"/"); c.Location != to || (c.Objects == 0) != (to != "") || (len(names) == 0) != (to == "") {
 			t.Errorf("after the move to %q, the nodes have %+v and the service has %q", to, c, names)

@@ -76,6 +76,7 @@ type extras struct {
 	Custom    map[string]string `json:"customMetadata,omitempty"`
 	Checksums map[string]string `json:"checksums,omitempty"`
 	Untyped   bool              `json:"untyped,omitempty"` // the Content-Type is only the client library's default
+	Original  *original         `json:"original,omitempty"`
 }
 
 var (
@@ -84,7 +85,8 @@ var (
 	md5ETag    = regexp.MustCompile(`^[0-9a-f]{32}$`)
 )
 
-func putOptionsOf(m Metadata) minio.PutObjectOptions {
+func putOptionsOf(p PutOptions) minio.PutObjectOptions {
+	m := p.Metadata
 	o := minio.PutObjectOptions{
 		ContentType: m.HTTP.ContentType, ContentLanguage: m.HTTP.ContentLanguage, ContentDisposition: m.HTTP.ContentDisposition,
 		ContentEncoding: m.HTTP.ContentEncoding, CacheControl: m.HTTP.CacheControl, UserMetadata: map[string]string{}, DisableContentSha256: true,
@@ -92,7 +94,10 @@ func putOptionsOf(m Metadata) minio.PutObjectOptions {
 	if m.HTTP.CacheExpiry != 0 {
 		o.Expires = time.UnixMilli(m.HTTP.CacheExpiry)
 	}
-	rest := extras{map[string]string{}, m.Checksums, m.HTTP.ContentType == ""}
+	rest := extras{Custom: map[string]string{}, Checksums: m.Checksums, Untyped: m.HTTP.ContentType == ""}
+	if p.original != nil {
+		rest.Original = &original{p.original.ETag, p.original.Uploaded}
+	}
 	for name, value := range m.Custom {
 		if name != "perigee" && plainName.MatchString(name) && plainValue.MatchString(value) {
 			o.UserMetadata[userMetadataPrefix+name] = value
@@ -106,7 +111,7 @@ func putOptionsOf(m Metadata) minio.PutObjectOptions {
 	return o
 }
 
-// describe converts the response to a HEAD or GET, or an entry of a listing.
+// describe converts the response to a HEAD or GET, or an entry of a listing. Version is the service's own entity tag.
 func describe(key string, info minio.ObjectInfo) *Object {
 	etag := strings.Trim(info.ETag, `"`)
 	o := &Object{Key: key, Size: info.Size, ETag: etag, Version: etag, Uploaded: info.LastModified.Truncate(time.Second).UnixMilli()}
@@ -131,6 +136,9 @@ func describe(key string, info minio.ObjectInfo) *Object {
 		delete(o.Custom, "perigee")
 		maps.Copy(o.Custom, rest.Custom)
 		maps.Copy(o.Checksums, rest.Checksums)
+		if rest.Original != nil {
+			o.ETag, o.Uploaded = rest.Original.ETag, rest.Original.Uploaded
+		}
 		if rest.Untyped {
 			o.HTTP.ContentType = ""
 		}

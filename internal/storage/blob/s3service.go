@@ -13,6 +13,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
@@ -37,11 +38,13 @@ const recheckInterval = time.Minute
 
 // s3Service is the connection to a service, and what this node knows about its health.
 type s3Service struct {
-	name string
-	cfg  S3Config
-	// client repeats a request after a transient failure. once does not, which streams and conditional writes need.
-	client, once *minio.Core
-	invalid      error // set instead of the clients
+	name    string
+	cfg     S3Config
+	client  *minio.Core // it repeats no request; see s3retry.go
+	invalid error       // set instead of client
+
+	spools    *spoolSpace
+	originals *lru.Cache[listedVersion, original]
 
 	verified atomic.Bool // the service has passed check
 
@@ -51,8 +54,8 @@ type s3Service struct {
 	checkedAt time.Time
 }
 
-func newS3Service(name string, c S3Config) *s3Service {
-	s := &s3Service{name: name, cfg: c}
+func newS3Service(name string, c S3Config, spools *spoolSpace) *s3Service {
+	s := &s3Service{name: name, cfg: c, spools: spools, originals: newOriginals()}
 	if s.cfg.Prefix = strings.Trim(c.Prefix, "/"); s.cfg.Prefix != "" {
 		s.cfg.Prefix += "/"
 	}
@@ -63,22 +66,19 @@ func newS3Service(name string, c S3Config) *s3Service {
 	}
 	options := minio.Options{
 		Creds: credentials.NewFileAWSCredentials(c.Credentials, "default"), Secure: u.Scheme == "https", Region: cmp.Or(c.SigningRegion, "us-east-1"),
-		Transport: &http.Transport{
-			DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 10 * time.Second, ResponseHeaderTimeout: time.Minute,
+		Transport: impatientTransport{&http.Transport{
+			DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 5 * time.Second,
 			MaxIdleConnsPerHost: 32, IdleConnTimeout: 15 * time.Second, DisableCompression: true,
-		},
-		MaxRetries: 3,
+		}},
+		MaxRetries: 1,
 	}
-	if s.client, s.invalid = minio.NewCore(u.Host, new(options)); s.invalid == nil {
-		options.MaxRetries = 1
-		s.once, s.invalid = minio.NewCore(u.Host, &options)
-	}
+	s.client, s.invalid = minio.NewCore(u.Host, &options)
 	return s
 }
 
 // open returns a store. The names of functions and stores have no slash, so no two stores overlap.
 func (s *s3Service) open(id storeID) s3Store {
-	return s3Store{s, s.cfg.Prefix + id.function + "/" + id.name + "/"}
+	return s3Store{s3Service: s, prefix: s.cfg.Prefix + id.function + "/" + id.name + "/"}
 }
 
 // result translates the outcome of a request, and remembers whether the service works.
@@ -130,7 +130,7 @@ func (s *s3Service) check(ctx context.Context) error {
 	if errors.Is(err, context.Canceled) {
 		return err
 	} else if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
-		err = errors.New("it does not answer in time")
+		err = errS3Unresponsive
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -143,10 +143,14 @@ func (s *s3Service) check(ctx context.Context) error {
 
 func (s *s3Service) tryConditionalWrites(ctx context.Context) error {
 	key := s.cfg.Prefix + "_check-" + newToken() // no function's name has an underscore
-	put := func(set func(*minio.PutObjectOptions, string), etag string) (minio.UploadInfo, error) {
+	put := func(set func(*minio.PutObjectOptions, string), etag string) (info minio.UploadInfo, err error) {
 		o := minio.PutObjectOptions{DisableContentSha256: true}
 		set(&o, etag)
-		return s.once.PutObject(ctx, s.cfg.Bucket, key, strings.NewReader("check"), 5, "", "", o)
+		err = repeat(ctx, isThrottled, func() error {
+			info, err = s.client.PutObject(ctx, s.cfg.Bucket, key, strings.NewReader("check"), 5, "", "", o)
+			return err
+		})
+		return info, err
 	}
 	ifMatch, ifNoneMatch := (*minio.PutObjectOptions).SetMatchETag, (*minio.PutObjectOptions).SetMatchETagExcept
 	first, err := put(ifNoneMatch, "*")
@@ -156,7 +160,7 @@ func (s *s3Service) tryConditionalWrites(ctx context.Context) error {
 	_, errExists := put(ifNoneMatch, "*")
 	_, errOther := put(ifMatch, strings.Repeat("0", 32))
 	_, errSame := put(ifMatch, first.ETag)
-	errRemove := s.client.RemoveObject(ctx, s.cfg.Bucket, key, minio.RemoveObjectOptions{})
+	errRemove := repeat(ctx, isTransient, func() error { return s.client.RemoveObject(ctx, s.cfg.Bucket, key, minio.RemoveObjectOptions{}) })
 	for _, err := range []error{errExists, errOther} {
 		if err == nil {
 			return errors.New("it ignores If-Match or If-None-Match in writes: use a service or a version with conditional writes")

@@ -21,7 +21,7 @@ func TestServiceThatHangsIsCheckedAndReported(t *testing.T) {
 	if err := os.WriteFile(credentials, []byte("[default]\naws_access_key_id = test\naws_secret_access_key = test\n"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	s := newS3Service("media", S3Config{Endpoint: "http://" + silent.Addr().String(), Bucket: "media", Credentials: credentials})
+	s := newS3Service("media", S3Config{Endpoint: "http://" + silent.Addr().String(), Bucket: "media", Credentials: credentials}, nil)
 	s.verified.Store(true)
 	briefly := func() context.Context {
 		ctx, cancel := context.WithTimeout(t.Context(), 20*time.Millisecond)

@@ -12,7 +12,6 @@ import (
 	"net/http"
 	"slices"
 	"strings"
-	"sync/atomic"
 	"time"
 
 	"github.com/minio/minio-go/v7"
@@ -21,7 +20,7 @@ import (
 // S3 needs the length of a request in advance. A body of unknown length is therefore read in parts of s3PartBytes.
 const (
 	s3PartBytes     = minPartBytes + 1 // so that a part of exactly the minimum is seen to end
-	s3BufferedBytes = 256 << 10        // a smaller body is kept, so that its request can be repeated
+	s3BufferedBytes = 256 << 10        // a smaller body is kept in memory, and a larger one in a spool
 	s3MaxPutBytes   = 5 << 30
 )
 
@@ -30,46 +29,40 @@ var errLengthRequired = &Error{http.StatusLengthRequired, codeLengthRequired,
 
 // s3Body is the body of one request.
 type s3Body struct {
-	data []byte    // all of it, unless there is a stream
-	size int64     // of the stream
-	rest io.Reader // nil if data has everything
-	err  atomic.Pointer[error]
+	data []byte // all of it, unless there is a stream
+	size int64  // of the stream
+	rest *spool // nil if data has everything
+
+	release func()
 }
 
-// newS3Body decides how to send a body. If whole is false, it has read only the first part of a body that needs several
+// newBody decides how to send a body, which the caller must release. If whole is false, it has read only the first part of a body that needs several
 // requests.
-func newS3Body(body io.Reader, size int64) (b *s3Body, whole bool, err error) {
+func (s s3Store) newBody(body io.Reader, size int64) (b *s3Body, whole bool, err error) {
 	if size > s3BufferedBytes && size <= s3MaxPutBytes {
-		return &s3Body{size: size, rest: body}, true, nil
+		file, release := s.spools.create(size)
+		return &s3Body{size: size, rest: &spool{source: body, file: file}, release: release}, true, nil
 	}
-	b = &s3Body{}
+	b = &s3Body{release: func() {}}
 	b.data, whole, err = readUpTo(body, s3PartBytes, size, nil)
 	return b, whole, err
 }
 
-// Read remembers the client's error, which is no failure of the service.
-func (b *s3Body) Read(p []byte) (int, error) {
-	n, err := b.rest.Read(p)
-	if err != nil && err != io.EOF {
-		b.err.Store(&err)
+// send makes a request with the body, and repeats it after the errors that repeatable accepts.
+func (s s3Store) send(ctx context.Context, b *s3Body, repeatable func(error) bool, request func(body io.Reader, size int64, md5 string) error) error {
+	if b.rest == nil {
+		sum := md5.Sum(b.data)
+		return s.result(ctx, repeat(ctx, repeatable, func() error {
+			return request(bytes.NewReader(b.data), int64(len(b.data)), base64.StdEncoding.EncodeToString(sum[:]))
+		}))
 	}
-	return n, err
-}
-
-// send makes a request with the body.
-func (s s3Store) send(ctx context.Context, b *s3Body, repeatable bool, request func(c *minio.Core, body io.Reader, size int64, md5 string) error) error {
-	if b.rest != nil {
-		err := request(s.once, b, b.size, "")
-		if cause := b.err.Load(); err != nil && cause != nil {
-			return *cause
-		}
-		return s.result(ctx, err)
+	err := repeat(ctx, func(err error) bool { return repeatable(err) && b.rest.canRepeat() }, func() error {
+		return request(&spoolReader{spool: b.rest}, b.size, "")
+	})
+	if cause := b.rest.err.Load(); err != nil && cause != nil {
+		return *cause
 	}
-	client, sum := s.once, md5.Sum(b.data)
-	if repeatable {
-		client = s.client
-	}
-	return s.result(ctx, request(client, bytes.NewReader(b.data), int64(len(b.data)), base64.StdEncoding.EncodeToString(sum[:])))
+	return s.result(ctx, err)
 }
 
 func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64, o PutOptions) (*Object, error) {
@@ -78,35 +71,40 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 		return nil, err
 	}
 	conditional := isConditional(o.OnlyIf)
+	repeatable := isTransient
+	if conditional { // a repetition would fail because of the first attempt
+		repeatable = isThrottled
+	}
 	if conditional && !s.verified.Load() {
 		if err := s.check(ctx); err != nil {
 			return nil, err
 		}
 	}
-	b, whole, err := newS3Body(body, size)
+	b, whole, err := s.newBody(body, size)
+	defer b.release()
 	switch {
 	case err != nil:
 		return nil, err
 	case !whole && conditional:
 		return nil, errLengthRequired
 	case !whole:
-		return s.putInParts(ctx, key, b.data, body, o.Metadata)
+		return s.putInParts(ctx, key, b.data, body, o)
 	}
 	for attempt := 1; ; attempt++ {
-		options := putOptionsOf(o.Metadata)
+		options := putOptionsOf(o)
 		exact, err := s.setConditions(ctx, key, o.OnlyIf, &options)
 		if err != nil {
 			return nil, err
 		}
 		var info minio.UploadInfo
-		err = s.send(ctx, b, !conditional, func(c *minio.Core, body io.Reader, size int64, md5 string) (err error) {
-			info, err = c.PutObject(ctx, s.cfg.Bucket, name, body, size, md5, "", options)
+		err = s.send(ctx, b, repeatable, func(body io.Reader, size int64, md5 string) (err error) {
+			info, err = s.client.PutObject(ctx, s.cfg.Bucket, name, body, size, md5, "", options)
 			return err
 		})
 		switch refused := errors.Is(err, ErrPrecondition) || errors.Is(err, ErrNotFound); {
 		case refused && exact:
 			return nil, ErrPrecondition
-		case refused && (b.rest != nil || attempt == 5):
+		case refused && (b.rest != nil && !b.rest.canRepeat() || attempt == 5):
 			return nil, unavailable("nothing was written, because %.80q changed during the upload: upload it again", key)
 		case refused:
 			continue
@@ -132,7 +130,7 @@ func (s s3Store) setConditions(ctx context.Context, key string, c Conditions, o 
 	case single && slices.Contains(c.NotMatch, "*"):
 		o.SetMatchETagExcept("*")
 		return true, nil
-	case single && len(c.Match) == 1 && md5ETag.MatchString(c.Match[0]):
+	case single && len(c.Match) == 1 && md5ETag.MatchString(c.Match[0]) && !s.moved:
 		o.SetMatchETag(c.Match[0])
 		return true, nil
 	}
@@ -145,13 +143,13 @@ func (s s3Store) setConditions(ctx context.Context, key string, c Conditions, o 
 	case current == nil:
 		o.SetMatchETagExcept("*")
 	default:
-		o.SetMatchETag(current.ETag)
+		o.SetMatchETag(current.Version)
 	}
 	return false, nil
 }
 
-func (s s3Store) putInParts(ctx context.Context, key string, data []byte, rest io.Reader, m Metadata) (_ *Object, err error) {
-	id, err := s.CreateUpload(ctx, key, m)
+func (s s3Store) putInParts(ctx context.Context, key string, data []byte, rest io.Reader, o PutOptions) (_ *Object, err error) {
+	id, err := s.createUpload(ctx, key, o)
 	if err != nil {
 		return nil, err
 	}
@@ -180,16 +178,24 @@ func (s s3Store) putInParts(ctx context.Context, key string, data []byte, rest i
 }
 
 func (s s3Store) CreateUpload(ctx context.Context, key string, m Metadata) (string, error) {
+	return s.createUpload(ctx, key, PutOptions{Metadata: m})
+}
+
+func (s s3Store) createUpload(ctx context.Context, key string, o PutOptions) (id string, err error) {
 	name, err := s.nameOf(key)
 	if err != nil {
 		return "", err
 	}
-	id, err := s.client.NewMultipartUpload(ctx, s.cfg.Bucket, name, putOptionsOf(m))
-	return id, s.result(ctx, err)
+	err = s.do(ctx, func() (err error) {
+		id, err = s.client.NewMultipartUpload(ctx, s.cfg.Bucket, name, putOptionsOf(o))
+		return err
+	})
+	return id, err
 }
 
 func (s s3Store) PutPart(ctx context.Context, key, id string, number int, body io.Reader, size int64) (Part, error) {
-	b, whole, err := newS3Body(body, size)
+	b, whole, err := s.newBody(body, size)
+	defer b.release()
 	if err != nil || !whole {
 		return Part{}, cmp.Or[error](err, errLengthRequired)
 	}
@@ -209,8 +215,8 @@ func (s s3Store) sendPart(ctx context.Context, key, id string, number int, b *s3
 	if err != nil {
 		return part, err
 	}
-	err = s.send(ctx, b, true, func(c *minio.Core, body io.Reader, size int64, md5 string) error {
-		stored, err := c.PutObjectPart(ctx, s.cfg.Bucket, name, id, number, body, size, minio.PutObjectPartOptions{Md5Base64: md5, DisableContentSha256: true})
+	err = s.send(ctx, b, isTransient, func(body io.Reader, size int64, md5 string) error {
+		stored, err := s.client.PutObjectPart(ctx, s.cfg.Bucket, name, id, number, body, size, minio.PutObjectPartOptions{Md5Base64: md5, DisableContentSha256: true})
 		part = Part{number, stored.ETag}
 		return err
 	})
@@ -226,12 +232,16 @@ func (s s3Store) CompleteUpload(ctx context.Context, key, id string, parts []Par
 	for _, p := range parts {
 		list = append(list, minio.CompletePart{PartNumber: p.Number, ETag: p.ETag})
 	}
-	info, err := s.once.CompleteMultipartUpload(ctx, s.cfg.Bucket, name, id, list, minio.PutObjectOptions{})
+	var info minio.UploadInfo
+	err = repeat(ctx, isThrottled, func() (err error) { // the upload no longer exists after an attempt that had its effect
+		info, err = s.client.CompleteMultipartUpload(ctx, s.cfg.Bucket, name, id, list, minio.PutObjectOptions{})
+		return err
+	})
 	if err := s.result(ctx, err); err != nil {
 		return nil, err
 	}
 	object, err := s.Head(ctx, key) // the response has neither the size nor the metadata
-	if err != nil || object.ETag != strings.Trim(info.ETag, `"`) {
+	if err != nil || object.Version != strings.Trim(info.ETag, `"`) {
 		return nil, unavailable("the upload of %.80q is complete, but the object was replaced or could not be read back", key)
 	}
 	return object, nil
@@ -240,7 +250,7 @@ func (s s3Store) CompleteUpload(ctx context.Context, key, id string, parts []Par
 func (s s3Store) AbortUpload(ctx context.Context, key, id string) error {
 	name, err := s.uploadName(key, id)
 	if err == nil {
-		err = s.result(ctx, s.client.AbortMultipartUpload(ctx, s.cfg.Bucket, name, id))
+		err = s.do(ctx, func() error { return s.client.AbortMultipartUpload(ctx, s.cfg.Bucket, name, id) })
 	}
 	if errors.Is(err, ErrNoSuchUpload) {
 		return nil
@@ -250,6 +260,10 @@ func (s s3Store) AbortUpload(ctx context.Context, key, id string) error {
 
 // unfinishedUploads returns up to 1,000 multipart uploads.
 func (s s3Store) unfinishedUploads(ctx context.Context) ([]minio.ObjectMultipartInfo, error) {
-	listed, err := s.client.ListMultipartUploads(ctx, s.cfg.Bucket, s.prefix, "", "", "", maxKeys)
-	return slices.DeleteFunc(listed.Uploads, func(u minio.ObjectMultipartInfo) bool { return !strings.HasPrefix(u.Key, s.prefix) }), s.result(ctx, err)
+	var listed minio.ListMultipartUploadsResult
+	err := s.do(ctx, func() (err error) {
+		listed, err = s.client.ListMultipartUploads(ctx, s.cfg.Bucket, s.prefix, "", "", "", maxKeys)
+		return err
+	})
+	return slices.DeleteFunc(listed.Uploads, func(u minio.ObjectMultipartInfo) bool { return !strings.HasPrefix(u.Key, s.prefix) }), err
 }

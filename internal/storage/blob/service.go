@@ -26,7 +26,8 @@ type Config struct {
 	View   func() *perigee.View
 	Full   func() error // returns an error while the disk is too full for new data; optional
 
-	S3 map[string]S3Config // by name
+	S3      map[string]S3Config // by name
+	TempDir string              // directory for the copies of uploads to S3; default os.TempDir()
 	// EmbedAll keeps the stores on the nodes whose manifests select a service. It is for development.
 	EmbedAll bool
 	// Lease is how long a node uses an S3 location without asking the primary again. All nodes must agree. Default 15 s.
@@ -58,8 +59,9 @@ func New(c Config) *Service {
 		cfg: c, log: cmp.Or(c.Logger, slog.Default()), services: map[string]*s3Service{},
 		sending: limiter{slots: 2 * chunksInFlight}, proposing: limiter{slots: chunksInFlight},
 	}
+	spools := newSpoolSpace(c.TempDir, c.Full)
 	for name, config := range c.S3 {
-		s.services[s3Scheme+name] = newS3Service(name, config)
+		s.services[s3Scheme+name] = newS3Service(name, config, spools)
 	}
 	s.kind = &group.Kind{
 		PeerPath: "/blobs", ProcessPath: "/blobs",
