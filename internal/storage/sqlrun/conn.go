@@ -131,6 +131,11 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	c.run.out.Fuel += int64(len(text)) * fuelPerSQLByte
 	c.run.stepping = true
 	stmt, tail, err := c.sqlite.Prepare(text)
+	if errors.Is(err, sqlite3.ERROR) {
+		if change := sqlapi.ParseLimitedChange(text); change != nil {
+			return p, c.prepareLimited(p, change)
+		}
+	}
 	if err != nil || stmt == nil {
 		return p, err
 	}
