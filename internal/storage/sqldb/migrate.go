@@ -17,7 +17,7 @@ import (
 
 // AppliedMigrations lists the migrations that a table records. table may be "" for the default.
 func (s *Service) AppliedMigrations(ctx context.Context, function, database, table string) ([]sqlapi.AppliedMigration, error) {
-	m := newMigrator(ctx, s.Connect(function, database), table)
+	m := s.newMigrator(ctx, function, database, table)
 	defer m.conn.Close()
 	return m.applied()
 }
@@ -25,14 +25,14 @@ func (s *Service) AppliedMigrations(ctx context.Context, function, database, tab
 // Migrate applies the migrations that the table does not record yet, in one transaction. Foreign keys are off meanwhile,
 // because rebuilding a table would otherwise delete the rows that refer to it. They are checked before the commit.
 func (s *Service) Migrate(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := newMigrator(ctx, s.Connect(function, database), table)
+	m := s.newMigrator(ctx, function, database, table)
 	defer m.conn.Close()
 	return m.migrate(all)
 }
 
 // MigrateWithoutUndo is Migrate for a disk that cannot hold the earlier version. It ends the database's history.
 func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, table string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := newMigrator(ctx, s.Connect(function, database), table)
+	m := s.newMigrator(ctx, function, database, table)
 	defer m.conn.Close()
 	m.conn.undo = pagedb.UndoNever
 	return m.migrate(all)
@@ -40,22 +40,24 @@ func (s *Service) MigrateWithoutUndo(ctx context.Context, function, database, ta
 
 // MigrateRevision is Migrate for a revision that is not live yet, and whose size limit applies.
 func (s *Service) MigrateRevision(ctx context.Context, manifest *perigee.Manifest, database string, all []sqlapi.Migration) (sqlapi.MigrationReport, error) {
-	m := newMigrator(ctx, s.Connect(manifest.Name, storename.Of(manifest.SQL, database)), manifest.SQL[database].MigrationsTable)
+	m := s.newMigrator(ctx, manifest.Name, storename.Of(manifest.SQL, database), manifest.SQL[database].MigrationsTable)
 	defer m.conn.Close()
 	m.conn.maxSize = int64(manifest.SQL[database].Size)
 	return m.migrate(all)
 }
 
 type migrator struct {
-	ctx   context.Context
-	conn  *Conn
-	table string
+	ctx     context.Context
+	service *Service
+	conn    *Conn
+	table   string
 }
 
-func newMigrator(ctx context.Context, conn *Conn, table string) *migrator {
+func (s *Service) newMigrator(ctx context.Context, function, database, table string) *migrator {
+	conn := s.Connect(function, database)
 	conn.state.Pragmas = map[string]int{"foreign_keys": 0}
 	conn.undo = pagedb.UndoAssured
-	return &migrator{ctx, conn, cmp.Or(table, sqlapi.DefaultMigrationsTable)}
+	return &migrator{ctx, s, conn, cmp.Or(table, sqlapi.DefaultMigrationsTable)}
 }
 
 func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationReport, err error) {
@@ -71,7 +73,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		return report, err
 	}
 	// The table is that of Wrangler.
-	if _, err := m.query(`CREATE TABLE IF NOT EXISTS ` + quoteName(m.table) + `(
+	if _, err := m.query(`CREATE TABLE IF NOT EXISTS ` + sqlapi.QuoteName(m.table) + `(
 		id         INTEGER PRIMARY KEY AUTOINCREMENT,
 		name       TEXT UNIQUE,
 		applied_at TIMESTAMP DEFAULT CURRENT_TIMESTAMP NOT NULL
@@ -85,7 +87,7 @@ func (m *migrator) migrate(all []sqlapi.Migration) (report sqlapi.MigrationRepor
 		}
 		names = append(names, migration.Name)
 	}
-	if err := m.checkForeignKeys(); err != nil {
+	if err := m.checkForeignKeys(pending); err != nil {
 		return report, fmt.Errorf("after %s: %w", strings.Join(names, ", "), err)
 	}
 	if _, err := m.query("COMMIT"); err != nil {
@@ -118,7 +120,7 @@ func (m *migrator) applied() (list []sqlapi.AppliedMigration, err error) {
 	if err != nil || len(rows) == 0 {
 		return nil, err
 	}
-	if rows, err = m.query("SELECT m.name, m.applied_at FROM " + quoteName(m.table) + " AS m ORDER BY m.rowid"); err != nil {
+	if rows, err = m.query("SELECT m.name, m.applied_at FROM " + sqlapi.QuoteName(m.table) + " AS m ORDER BY m.rowid"); err != nil {
 		return nil, fmt.Errorf("read the migrations table %s: %w", m.table, err)
 	}
 	for _, row := range rows {
@@ -158,28 +160,6 @@ func (m *migrator) apply(migration sqlapi.Migration) error {
 	if resp := m.conn.Run(m.ctx, &sqlapi.Request{Statements: []sqlapi.Statement{{SQL: string(script)}}}); resp.Error != nil {
 		return failAt(max(resp.Error.Start, resp.Error.Offset), resp.Error)
 	}
-	_, err := m.query("INSERT INTO "+quoteName(m.table)+" (name) VALUES (?)", migration.Name)
+	_, err := m.query("INSERT INTO "+sqlapi.QuoteName(m.table)+" (name) VALUES (?)", migration.Name)
 	return err
 }
-
-// checkForeignKeys skips a table whose key names no unique column, because SQLite cannot check it and D1 accepts it.
-func (m *migrator) checkForeignKeys() error {
-	const check = `SELECT "table", parent FROM pragma_foreign_key_check`
-	isMismatch := func(err error) bool { return err != nil && strings.Contains(err.Error(), "foreign key mismatch") }
-	rows, err := m.query(check + " LIMIT 1")
-	if isMismatch(err) {
-		var tables [][]any
-		tables, err = m.query("SELECT name FROM sqlite_schema WHERE type = 'table'")
-		for i := 0; i < len(tables) && err == nil && len(rows) == 0; i++ {
-			if rows, err = m.query(check+"(?) LIMIT 1", fmt.Sprint(tables[i][0])); isMismatch(err) {
-				err = nil
-			}
-		}
-	}
-	if err == nil && len(rows) > 0 {
-		err = fmt.Errorf("FOREIGN KEY constraint failed: rows of %v refer to missing rows of %v; ON DELETE actions do not run during migrations, so delete or update those rows explicitly", rows[0][0], rows[0][1])
-	}
-	return err
-}
-
-func quoteName(name string) string { return `"` + strings.ReplaceAll(name, `"`, `""`) + `"` }
