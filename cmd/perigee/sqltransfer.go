@@ -57,6 +57,12 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if converted.Orphans > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: a foreign key has no parent row in %s: PRAGMA foreign_key_check lists them\n", display.Plural(converted.Orphans, "row"))
 	}
+	for _, problem := range converted.Unsupported {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", problem)
+	}
+	if len(converted.Unsupported) > 0 {
+		fmt.Fprintln(cmd.ErrOrStderr(), "hint: the nodes have FTS5, R-Tree and SQLite's own functions; only Python can add functions. Change or drop the rest with sqlite3 before the import, because a virtual table cannot be dropped without its module")
+	}
 	if err := confirmChange(cmd, &db, fmt.Sprintf("the import replaces all tables of %s", db)); err != nil {
 		return err
 	}

@@ -28,6 +28,8 @@ const (
 type Converted struct {
 	Tables  int
 	Orphans int // rows whose foreign keys have no parent row
+	// Unsupported describes the virtual tables and the triggers that need a module or a function that the nodes lack.
+	Unsupported []string
 }
 
 // Convert writes a database with the page size of Perigee to the new file to. The source is a SQLite file, which may be
@@ -195,5 +197,8 @@ func check(c *sqlite3.Conn) (result Converted, err error) {
 	_ = eachRow(c, "PRAGMA foreign_key_check", func(*sqlite3.Stmt) error { result.Orphans++; return nil })
 	err = eachRow(c, `SELECT 1 FROM pragma_table_list WHERE type IN ('table', 'virtual') AND name NOT LIKE 'sqlite\_%' ESCAPE '\'`,
 		func(*sqlite3.Stmt) error { result.Tables++; return nil })
+	if err == nil {
+		result.Unsupported, err = unsupported(c)
+	}
 	return result, err
 }

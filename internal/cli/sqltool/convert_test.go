@@ -6,6 +6,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"reflect"
 	"slices"
 	"strings"
 	"testing"
@@ -61,7 +62,7 @@ func checkImport(t *testing.T, path, input string, want []string) {
 	must(t, err)
 	file, err := os.ReadFile(to)
 	must(t, err)
-	if !bytes.Equal(file[16:20], []byte{0x10, 0, 1, 1}) || result != (Converted{Tables: 5}) {
+	if !bytes.Equal(file[16:20], []byte{0x10, 0, 1, 1}) || !reflect.DeepEqual(result, Converted{Tables: 5}) {
 		t.Errorf("page size and journal mode %x, result %+v", file[16:20], result)
 	}
 	if got := contents(t, to); !slices.Equal(got, want) {
@@ -101,7 +102,7 @@ func TestImportAcceptsRowsBeforeTheirParentsAndCountsOrphans(t *testing.T) {
 	const export = "PRAGMA defer_foreign_keys=TRUE;\nCREATE TABLE c (p REFERENCES p);\nINSERT INTO \"c\" VALUES(1);\nINSERT INTO \"c\" VALUES(2);\n" +
 		"CREATE TABLE p (id INTEGER PRIMARY KEY, t);\nINSERT INTO \"p\" (\"id\",\"t\") VALUES(1,replace('a\\nb','\\n',char(10)));"
 	result, err := Convert(t.Context(), "", strings.NewReader(export), filepath.Join(t.TempDir(), "db"))
-	if err != nil || result != (Converted{Tables: 2, Orphans: 1}) {
+	if err != nil || !reflect.DeepEqual(result, Converted{Tables: 2, Orphans: 1}) {
 		t.Errorf("%+v, %v", result, err)
 	}
 }
@@ -156,4 +157,21 @@ func FuzzSplitterAgreesWithSQLite(f *testing.F) {
 			return nil
 		}))
 	})
+}
+
+func TestImportNamesWhatTheNodesLack(t *testing.T) {
+	const dump = `CREATE TABLE notes(body); CREATE TABLE tags(name); CREATE TABLE plain(x);
+		CREATE TRIGGER added AFTER INSERT ON notes BEGIN INSERT INTO search VALUES (new.body); END;
+		CREATE TRIGGER renamed AFTER UPDATE OF name ON tags BEGIN SELECT slugify(new.name); END;
+		PRAGMA writable_schema = ON;
+		INSERT INTO sqlite_schema VALUES ('table', 'search', 'search', 0, 'CREATE VIRTUAL TABLE search USING fts4(body)');`
+	result, err := Convert(t.Context(), "", strings.NewReader(dump), filepath.Join(t.TempDir(), "converted"))
+	want := []string{
+		"the table notes cannot be written (no such module: fts4)",
+		"the table search cannot be read (no such module: fts4)",
+		"the table tags cannot be written (no such function: slugify)",
+	}
+	if err != nil || !slices.Equal(result.Unsupported, want) {
+		t.Errorf("got %q, %v", result.Unsupported, err)
+	}
 }
