@@ -21,28 +21,30 @@ func newSQLMigrations(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("migrations", "List and apply the SQL migrations of a database", newSQLMigrationsLs(t), newSQLMigrationsApply(t))
 }
 
-const migrationsDirHelp = "DIR has the *.sql files. The default is the directory that the project in the current directory declares for\n" +
-	"the database."
+const migrationsDirHelp = "DIR has the *.sql files, or folders with a migration.sql. The default is the directory that the project in the\n" +
+	"current directory declares for the database."
 
 // localMigrations reads the directory in args[2], or that of the current project. It returns nil if there is neither.
 func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, error) {
-	var dir string
 	if len(args) > 2 {
-		dir = args[2]
-	} else if p, err := project.Load(".", project.Options{Environment: t.environment}); errors.Is(err, fs.ErrNotExist) {
+		dir := os.DirFS(args[2])
+		list, err := sqlapi.ReadMigrations(dir, sqlapi.DefaultPattern(dir))
+		if err != nil {
+			return nil, fmt.Errorf("read the migrations in %s: %w", args[2], err)
+		}
+		return list, nil
+	}
+	p, err := project.Load(".", project.Options{Environment: t.environment})
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	} else if err != nil {
 		return nil, err
-	} else if name := storename.Declared(p.Manifest.SQL, args[1]); p.Manifest.Name != args[0] || p.MigrationsDir(name) == "" { // another function's migrations must not be applied
+	}
+	name := storename.Declared(p.Manifest.SQL, args[1])
+	if p.Manifest.Name != args[0] || p.MigrationsDir(name) == "" { // another function's migrations must not be applied
 		return nil, nil
-	} else {
-		dir = p.MigrationsDir(name)
 	}
-	list, err := sqlapi.ReadMigrations(os.DirFS(dir))
-	if err != nil {
-		return nil, fmt.Errorf("read the migrations in %s: %w", dir, err)
-	}
-	return list, nil
+	return p.Migrations(name)
 }
 
 func migrationsArgs(cmd *cobra.Command, args []string) error {

@@ -47,7 +47,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 	}
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		dir, _ := fs.Sub(b.Migrations, name) // the name is a valid path
-		all, err := sqlapi.ReadMigrations(dir)
+		all, err := sqlapi.ReadMigrations(dir, sqlapi.AllFiles)
 		if errors.Is(err, fs.ErrNotExist) || m.SQL[name].Function != "" {
 			continue
 		}

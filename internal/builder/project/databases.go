@@ -2,11 +2,8 @@ package project
 
 import (
 	"cmp"
-	"errors"
 	"fmt"
-	"io/fs"
 	"maps"
-	"os"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -16,11 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
-
-// defaultMigrationsDir is Wrangler's.
-const defaultMigrationsDir = "migrations"
 
 // databaseIDPattern matches the random UUIDs that Cloudflare assigns, but not the placeholders that templates share.
 var databaseIDPattern = regexp.MustCompile(`^[0-9a-f]{8}-[0-9a-f]{4}-4[0-9a-f]{3}-[89ab][0-9a-f]{3}-[0-9a-f]{12}$`)
@@ -33,7 +26,7 @@ func isRealDatabaseID(id string) bool {
 func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 	m := p.Manifest
 	byID, idOf := map[string]string{}, map[string]string{}
-	p.migrationDirs = map[string]string{}
+	p.wranglerMigrations = map[string]migrationFiles{}
 	for _, d1 := range c.D1Databases {
 		if slices.Contains(m.Wrangler.Ignore, d1.Binding) {
 			continue
@@ -62,11 +55,8 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		}
 		if d.Function == "" {
 			d.MigrationsTable = cmp.Or(d.MigrationsTable, d1.MigrationsTable)
-			if dir := p.wranglerMigrationsDir(c, d1); d.Migrations == "" && isDir(p.realDir, dir) {
-				d.Migrations = manifestPath(dir, defaultMigrationsDir)
-				p.migrationDirs[name] = dir
-			} else if d.Migrations == "" && d1.MigrationsDir != "" {
-				p.warn("%s: the migrations_dir of %s, %s, does not exist, so no migrations are applied", c.File, d1.Binding, dir)
+			if err := p.applyWranglerMigrations(c, d1, name, &d); err != nil {
+				return err
 			}
 		}
 		if m.SQL == nil {
@@ -76,16 +66,6 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: d1.Binding, Type: bindD1, Resource: name})
 	}
 	return nil
-}
-
-// wranglerMigrationsDir returns the directory relative to Dir. A build that generates the configuration may copy the path
-// unchanged, and Wrangler applies migrations from the original.
-func (p *Project) wranglerMigrationsDir(c *wrangler.Config, d1 wrangler.D1Database) string {
-	written := cmp.Or(d1.MigrationsDir, defaultMigrationsDir)
-	if dir := p.relativeToProject(c.File, written); isDir(p.realDir, dir) || filepath.IsAbs(written) {
-		return dir
-	}
-	return filepath.Clean(written)
 }
 
 // bindDatabases puts the databases that have no binding yet on env. bind adds a binding under the conventional name.
@@ -111,47 +91,4 @@ func prismaWarnings(inputs []string) []string {
 		return []string{fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: use Drizzle, Kysely or plain SQL", filepath.Base(inputs[i]))}
 	}
 	return nil
-}
-
-// MigrationsDir returns the directory with the migrations of a database, or "" if it has none.
-func (p *Project) MigrationsDir(database string) string {
-	if dir := cmp.Or(p.migrationDirs[database], p.Manifest.SQL[database].Migrations); dir != "" {
-		return filepath.Join(p.realDir, dir)
-	}
-	return ""
-}
-
-// migrationIgnoreRules keeps the migrations out of the static files.
-func (p *Project) migrationIgnoreRules() (rules string) {
-	for name := range p.Manifest.SQL {
-		if dir := p.MigrationsDir(name); dir != "" {
-			rules += bundle.IgnoreMigrations(filepath.Join(p.realDir, p.staticDir), dir)
-		}
-	}
-	return rules
-}
-
-// addMigrations adds the migrations of all databases to an archive.
-func (p *Project) addMigrations(archive *bundle.Archive) (*bundle.Archive, error) {
-	files := map[string][]byte{}
-	for _, name := range slices.Sorted(maps.Keys(p.Manifest.SQL)) {
-		dir := p.MigrationsDir(name)
-		if dir == "" {
-			continue
-		}
-		list, err := sqlapi.ReadMigrations(os.DirFS(dir))
-		if errors.Is(err, fs.ErrNotExist) && !exists(dir) {
-			return nil, fmt.Errorf("sql.%s.migrations: the directory %s does not exist: create it, or correct the path", name, dir)
-		} else if err != nil {
-			return nil, fmt.Errorf("read the migrations in %s: %w", dir, err)
-		}
-		for _, migration := range list {
-			files[name+"/"+migration.Name] = []byte(migration.SQL)
-			p.Inputs = append(p.Inputs, filepath.Join(dir, migration.Name))
-		}
-		if nested, _ := fs.Glob(os.DirFS(dir), "*/*.sql"); len(nested) > 0 { // the pattern is valid
-			archive.Notes = append(archive.Notes, fmt.Sprintf("%s is not applied, because only the .sql files directly in %s are migrations", nested[0], dir))
-		}
-	}
-	return archive.WithMigrations(files)
 }

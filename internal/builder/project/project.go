@@ -56,10 +56,10 @@ type Project struct {
 	jsRuntimeConfig     runtimeConfig
 	webSocketBinaryType string // the default in a Worker; "" for other programs
 	warnings            []string
-	migrationDirs       map[string]string // by database: Wrangler's directory, relative to Dir, which the manifest cannot always name
-	r2Stores            []string          // the blob stores that stand for Wrangler's R2 buckets
-	workersKVBuckets    []string          // the buckets that stand for Wrangler's KV namespaces
-	migratedClasses     []string          // the classes of Durable Objects that only Wrangler's migrations declare
+	wranglerMigrations  map[string]migrationFiles // by database; the manifest cannot always name the directory
+	r2Stores            []string                  // the blob stores that stand for Wrangler's R2 buckets
+	workersKVBuckets    []string                  // the buckets that stand for Wrangler's KV namespaces
+	migratedClasses     []string                  // the classes of Durable Objects that only Wrangler's migrations declare
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key

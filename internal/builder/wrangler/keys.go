@@ -55,7 +55,7 @@ var knownKeys = strict.Table{
 	"secrets":               strict.Table{"required": strict.Accepted},
 	"secrets_store_secrets": strict.Table{"binding store_id secret_name": strict.Accepted},
 	"kv_namespaces":         strict.Table{"binding id preview_id remote": strict.Accepted},
-	"d1_databases":          strict.Table{"binding database_name database_id preview_database_id migrations_dir migrations_table database_internal_env remote": strict.Accepted},
+	"d1_databases":          strict.Table{"binding database_name database_id preview_database_id migrations_dir migrations_pattern migrations_table database_internal_env remote": strict.Accepted},
 	"r2_buckets":            strict.Table{"binding bucket_name preview_bucket_name jurisdiction remote": strict.Accepted},
 	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
 	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},

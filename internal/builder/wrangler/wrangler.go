@@ -75,11 +75,12 @@ type Binding struct{ Binding, ID string }
 
 // D1Database is a binding to a SQL database.
 type D1Database struct {
-	Binding         string
-	Name            string `json:"database_name"`
-	ID              string `json:"database_id"`
-	MigrationsDir   string `json:"migrations_dir"`
-	MigrationsTable string `json:"migrations_table"`
+	Binding           string
+	Name              string `json:"database_name"`
+	ID                string `json:"database_id"`
+	MigrationsDir     string `json:"migrations_dir"`
+	MigrationsPattern string `json:"migrations_pattern"` // starts with MigrationsDir
+	MigrationsTable   string `json:"migrations_table"`
 }
 
 // R2Bucket is a binding to a blob store.

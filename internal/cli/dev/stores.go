@@ -21,7 +21,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
-	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
@@ -84,7 +83,7 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 	for name, declared := range m.SQL {
 		db := sqltool.Database{Client: k.client, Function: m.Name, Name: name}
 		if declared.Function == "" && k.loadFile(k.file(m.Name, state.KindSQL, storename.Of(m.SQL, name)), func(f *os.File) error { return loadDatabase(ctx, db, f.Name()) }) && p.MigrationsDir(name) != "" {
-			if err := migrate(ctx, db, p.MigrationsDir(name)); err != nil { // the deploy has only migrated the empty database
+			if err := migrate(ctx, db, p); err != nil { // the deploy has only migrated the empty database
 				fmt.Fprintf(k.stderr, "migrate the saved %s: %v\n", db, err)
 			}
 		}
@@ -137,8 +136,8 @@ func loadDatabase(ctx context.Context, db sqltool.Database, path string) error {
 	})
 }
 
-func migrate(ctx context.Context, db sqltool.Database, dir string) error {
-	all, err := sqlapi.ReadMigrations(os.DirFS(dir))
+func migrate(ctx context.Context, db sqltool.Database, p *project.Project) error {
+	all, err := p.Migrations(db.Name)
 	if len(all) > 0 {
 		_, err = db.Migrate(ctx, all)
 	} else if errors.Is(err, fs.ErrNotExist) {

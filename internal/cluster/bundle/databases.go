@@ -131,7 +131,7 @@ func IgnoreMigrations(files, migrations string) string {
 	case err != nil || !filepath.IsLocal(rel):
 		return ""
 	case rel == ".":
-		return "\n/*.sql"
+		return "\n/*.sql\n/*/migration.sql"
 	}
 	return "\n/" + globSpecials.Replace(filepath.ToSlash(rel)) + "/"
 }

@@ -28,9 +28,10 @@ var (
 	RequestHost       = add("0.4", isModule, "Go's HTTP client sends `Request.Host`, which a reverse proxy copies from its client", "It sends the URL's host")
 	Psycopg2Refused   = add("0.4", isPython, "A file that imports psycopg2 fails the deploy", "The import fails when it runs")
 
-	SnapshotReads  = add("0.5", hasDatabases, "`BEGIN DEFERRED` and Go's `ReadOnly` transactions read a snapshot and block no writer", "They take the write lock")
-	RequestProof   = add("0.5", hasStorage, "One proof of leadership serves a request's reads until its next input", "Each read of a bucket or a blob has its own")
-	WideLocalReads = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Python and Go", "They read at the primary")
+	SnapshotReads    = add("0.5", hasDatabases, "`BEGIN DEFERRED` and Go's `ReadOnly` transactions read a snapshot and block no writer", "They take the write lock")
+	RequestProof     = add("0.5", hasStorage, "One proof of leadership serves a request's reads until its next input", "Each read of a bucket or a blob has its own")
+	WideLocalReads   = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Python and Go", "They read at the primary")
+	NestedMigrations = add("0.5", hasMigrations, "Migrations may be in folders, as Drizzle and Prisma write them, and Wrangler's `migrations_pattern` applies", "Only the `.sql` files directly in the directory are migrations")
 
 	PatientTimeout = add("0.5", hasDefaultTimeout, "Without `limits.timeout`, a request may wait for as long as its client stays, and compute for 30 seconds of CPU time", "It ends after 30 seconds without data")
 )
@@ -92,3 +93,12 @@ func hasAssets(m *perigee.Manifest) bool    { return !m.Assets.IsZero() }
 func hasDatabases(m *perigee.Manifest) bool { return len(m.SQL) > 0 }
 func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len(m.Blobs) > 0 }
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
+
+func hasMigrations(m *perigee.Manifest) bool {
+	for _, d := range m.SQL {
+		if d.Migrations != "" {
+			return true
+		}
+	}
+	return false
+}

@@ -9,6 +9,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"github.com/bmatcuk/doublestar/v4"
+
 	"github.com/perigee-edge/perigee"
 )
 
@@ -33,27 +35,48 @@ type MigrationReport struct {
 	Before  string   `json:"before,omitempty"` // the bookmark from before them; "" if the database was empty
 }
 
-// ReadMigrations reads the *.sql files at the top of a directory. They are ordered by their leading numbers, then by name.
-func ReadMigrations(dir fs.FS) ([]Migration, error) {
-	entries, err := fs.ReadDir(dir, ".")
+// Patterns for ReadMigrations.
+const (
+	FlatMigrations   = "*.sql"
+	FolderMigrations = "*/migration.sql" // as Drizzle 1.0 and Prisma write them
+	AllFiles         = "**"
+)
+
+// DefaultPattern returns FolderMigrations for a directory without FlatMigrations.
+func DefaultPattern(dir fs.FS) string {
+	if flat, err := ReadMigrations(dir, FlatMigrations); err != nil || len(flat) > 0 {
+		return FlatMigrations
+	}
+	return FolderMigrations
+}
+
+// ReadMigrations reads the files that match a glob pattern, except hidden ones. Their paths are their names. They are
+// ordered by each part of the path: by its leading number, then by its text.
+func ReadMigrations(dir fs.FS, pattern string) ([]Migration, error) {
+	if _, err := fs.ReadDir(dir, "."); err != nil {
+		return nil, err
+	}
+	names, err := doublestar.Glob(dir, pattern, doublestar.WithFilesOnly(), doublestar.WithFailOnIOErrors())
 	if err != nil {
 		return nil, err
 	}
 	var list []Migration
-	for _, e := range entries {
-		if e.IsDir() || !strings.HasSuffix(e.Name(), ".sql") || strings.HasPrefix(e.Name(), ".") {
+	for _, name := range names {
+		if strings.Contains("/"+name, "/.") {
 			continue
 		}
-		text, err := fs.ReadFile(dir, e.Name())
+		text, err := fs.ReadFile(dir, name)
 		if err != nil {
 			return nil, err
 		}
 		if !utf8.Valid(text) || slices.Contains(text, 0) {
-			return nil, fmt.Errorf("%s is not UTF-8 text: save it with that encoding", e.Name())
+			return nil, fmt.Errorf("%s is not UTF-8 text: save it with that encoding", name)
 		}
-		list = append(list, Migration{e.Name(), strings.TrimPrefix(string(text), "\ufeff")})
+		list = append(list, Migration{name, strings.TrimPrefix(string(text), "\ufeff")})
 	}
-	slices.SortFunc(list, func(a, b Migration) int { return compareNames(a.Name, b.Name) })
+	slices.SortFunc(list, func(a, b Migration) int {
+		return slices.CompareFunc(strings.Split(a.Name, "/"), strings.Split(b.Name, "/"), compareNames)
+	})
 	return list, nil
 }
 

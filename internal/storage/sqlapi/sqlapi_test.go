@@ -45,11 +45,25 @@ func FuzzValuesSurviveEncoding(f *testing.F) {
 
 func TestMigrationsAreOrderedByNumber(t *testing.T) {
 	dir := fstest.MapFS{"10_c.sql": {}, "seed.sql": {}, "9_b.sql": {}, "0001_a.sql": {Data: []byte("\ufeffSELECT 1;\r\n")}, "meta/x.sql": {}, "README.md": {}}
-	got, err := ReadMigrations(dir)
+	got, err := ReadMigrations(dir, FlatMigrations)
 	if want := []Migration{{"0001_a.sql", "SELECT 1;\r\n"}, {Name: "9_b.sql"}, {Name: "10_c.sql"}, {Name: "seed.sql"}}; err != nil || !reflect.DeepEqual(got, want) {
 		t.Errorf("got %q, %v", got, err)
 	}
-	if _, err := ReadMigrations(fstest.MapFS{"1.sql": {Data: []byte("\xff\xfeS\x00")}}); err == nil {
+	if _, err := ReadMigrations(fstest.MapFS{"1.sql": {Data: []byte("\xff\xfeS\x00")}}, FlatMigrations); err == nil {
 		t.Error("UTF-16 was accepted")
 	}
+}
+
+func FuzzLimitedChange(f *testing.F) {
+	f.Add("WITH x AS (SELECT 1) UPDATE OR IGNORE main.t AS a SET n = ? WHERE n RETURNING ?5, ? ORDER BY n LIMIT ?;")
+	f.Add("DELETE FROM t LIMIT 1 WHERE 1")
+	f.Fuzz(func(t *testing.T, sql string) {
+		change := ParseLimitedChange(sql)
+		if change == nil {
+			return
+		}
+		if rewritten := change.Subquery("rowid"); len(rewritten) < len(change.head)+len(change.limit) || change.limit == "" {
+			t.Errorf("%q became %q", sql, rewritten)
+		}
+	})
 }
