@@ -120,7 +120,7 @@ func (tr *sqlTrial) runClient(ctx context.Context, client int, r *rand.Rand, cho
 		write := func(sql string) bool {
 			return tr.transact(conn, f, id, "BEGIN IMMEDIATE;"+sql+appendID+sqlObserve+"COMMIT")
 		}
-		switch choice := r.IntN(12); {
+		switch choice := r.IntN(15); {
 		case !created:
 			created = write(sqlSchema)
 		case n == largeAt:
@@ -133,6 +133,22 @@ func (tr *sqlTrial) runClient(ctx context.Context, client int, r *rand.Rand, cho
 			tr.transact(conn, f, "", "BEGIN IMMEDIATE;"+sqlObserve+"DELETE FROM log; ROLLBACK")
 		case choice == 5: // begins as a reader
 			tr.transact(conn, f, id, strings.TrimSuffix(appendID, ";")+" RETURNING position, id, 0")
+		case choice == 12 || choice == 13:
+			tr.readAndConfirmLater(conn, f, r, choose)
+		case choice == 14: // a snapshot that others overtake, and that then tries to write
+			pause := time.Duration(r.IntN(3)) * 300 * time.Millisecond
+			tr.judge(id, "a deferred transaction", func() (string, error) {
+				first, err := conn.Run("BEGIN DEFERRED;" + sqlObserve)
+				time.Sleep(pause)
+				if again, _ := conn.Run(sqlObserve); err == nil && again != "" && again != first {
+					err = fmt.Errorf("the snapshot has changed from %q to %q", first, again)
+				}
+				if err != nil {
+					return finish(conn, f, "", err)
+				}
+				row, err := conn.Run(fmt.Sprintf("INSERT INTO log (position, id) VALUES (%s + 1, '%s');", strings.Fields(first)[0], id) + sqlObserve + "COMMIT")
+				return finish(conn, f, row, err)
+			})
 		case choice == 6:
 			write("SAVEPOINT s; DELETE FROM log; DROP TABLE total; ROLLBACK TO s; RELEASE s;")
 		case choice == 7:
@@ -147,24 +163,65 @@ func (tr *sqlTrial) runClient(ctx context.Context, client int, r *rand.Rand, cho
 
 // isExpected reports whether faults explain an error.
 func isExpected(err error) bool {
-	expected := []error{replica.ErrNotLeader, store.ErrClosed, pagedb.ErrAborted, pagedb.ErrUnknown, pagedb.ErrBusy, context.DeadlineExceeded}
+	expected := []error{replica.ErrNotLeader, store.ErrClosed, pagedb.ErrAborted, pagedb.ErrUnknown, pagedb.ErrBusy, pagedb.ErrReadingLost, context.DeadlineExceeded}
 	return slices.ContainsFunc(expected, func(target error) bool { return errors.Is(err, target) })
 }
 
 // transact runs a transaction that appends id, unless that is "", and reports whether it was acknowledged.
 func (tr *sqlTrial) transact(conn *pagesql.Conn, f *pagedb.File, id, sql string) bool {
-	tr.mu.Lock()
-	latest := tr.latest
-	tr.mu.Unlock()
-	row, err := conn.Run(sql)
+	return tr.judge(id, sql, func() (string, error) {
+		row, err := conn.Run(sql)
+		return finish(conn, f, row, err)
+	})
+}
+
+// readAndConfirmLater reads under the write lock without waiting, as a guest with an output gate does. It confirms that after the
+// rollback, with whichever node it finds then.
+func (tr *sqlTrial) readAndConfirmLater(conn *pagesql.Conn, f *pagedb.File, r *rand.Rand, choose func(*rand.Rand) *replica.Group) {
+	tr.judge("", "a read that is confirmed later", func() (string, error) {
+		if err := f.Begin(context.Background(), true); err != nil {
+			return "", err
+		}
+		reading := f.Reading()
+		conn.File = begunFile{pagesql.Direct{File: f}}
+		row, err := conn.Run(sqlObserve)
+		f.End()
+		time.Sleep(time.Duration(r.IntN(3)*r.IntN(3)) * time.Second)
+		g := choose(r)
+		if g == nil {
+			return "", replica.ErrNotLeader
+		}
+		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+		defer cancel()
+		return row, cmp.Or(tr.set.Open(g, "main", pagedb.Options{}).ConfirmReading(ctx, reading), err)
+	})
+}
+
+// begunFile is a file whose transaction is already running, and outlasts those of SQLite.
+type begunFile struct{ pagesql.Direct }
+
+func (f begunFile) Begin(bool) (uint32, error) { return f.Pages(), nil }
+func (begunFile) End() error                   { return nil }
+
+// finish ends a transaction whose last statement had a result, and confirms it.
+func finish(conn *pagesql.Conn, f *pagedb.File, row string, err error) (string, error) {
 	if conn.InTransaction() {
 		_, _ = conn.Run("ROLLBACK") // the first error is the one that matters
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 	defer cancel()
+	return row, cmp.Or(f.Confirm(ctx), err)
+}
+
+// judge is transact for a function that runs and confirms the transaction. sql describes it.
+func (tr *sqlTrial) judge(id, sql string, run func() (row string, err error)) bool {
+	tr.mu.Lock()
+	latest := tr.latest
+	tr.mu.Unlock()
+	row, err := run()
 	var position, drift int
 	var seen string
-	switch err = cmp.Or(f.Confirm(ctx), err); {
+	switch {
 	case errors.Is(err, pagedb.ErrUnknown):
 		tr.record("unknown", nil)
 	case isExpected(err):
