@@ -35,6 +35,17 @@ func requestHeaders(c *Call, _ *hostcall.Call) (any, error) {
 	return headerList(h), nil
 }
 
+// hasRequestHeader implements http.hasHeader(name), which spares a program the loading of all headers.
+func hasRequestHeader(c *Call, call *hostcall.Call) (any, error) {
+	wanted := call.String(0)
+	for name := range c.Request.Header {
+		if strings.EqualFold(name, wanted) {
+			return true, nil
+		}
+	}
+	return false, nil
+}
+
 // requestBodyLength implements http.length(). It returns null if the length of the request body is unknown.
 func requestBodyLength(c *Call, _ *hostcall.Call) (any, error) {
 	if n := c.Request.ContentLength; n >= 0 {

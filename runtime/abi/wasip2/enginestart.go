@@ -93,7 +93,8 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Command []string `json:"command,omitempty"`
 		Watch   bool     `json:"watch"` // the node has start.outlives, http.gone and http.watch
 		Single  bool     `json:"single,omitempty"`
-	}{c.config.Shared, c.config.Command, true, c.config.Single}, nil
+		Peek    bool     `json:"peek"` // the node has http.hasHeader
+	}{c.config.Shared, c.config.Command, true, c.config.Single, true}, nil
 }
 
 // requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.

@@ -21,6 +21,7 @@ var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.headers":      requestHeaders,
+	"http.hasHeader":    hasRequestHeader,
 	"http.text":         readSmallRequestBody,
 	"http.length":       requestBodyLength,
 	"http.respond":      respond,

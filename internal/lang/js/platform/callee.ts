@@ -1,6 +1,6 @@
 // Receives calls from the service bindings of other functions.
 import { notImplemented } from '../rpc/classes.ts';
-import type { Context, Handler } from '../runtime/dispatch.ts';
+import { rareHeader, type Context, type Handler } from '../runtime/dispatch.ts';
 import { env } from '../runtime/env.ts';
 import { deserialize, serialize } from './clone.ts';
 import { config } from './config.ts';
@@ -21,7 +21,7 @@ export interface ServiceCall {
 const reserved = ['fetch', 'scheduled', 'queue', 'connect', 'email', 'tail'];
 
 adapters.callee = (next, program) => (request, env, ctx) => {
-  const header = request.headers.get(serviceHeader);
+  const header = rareHeader(request, serviceHeader);
   if (!header) return config.private && !request.headers.has('perigee-trigger') ? notFound() : next(request, env, ctx);
   const { entrypoint = 'default', props = {}, origin, member }: ServiceCall = JSON.parse(decodeURIComponent(header));
   ctx.props = props;

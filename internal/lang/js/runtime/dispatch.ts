@@ -1,9 +1,9 @@
 // Passes the engine's fetch event to the program's handler, and sends the response.
-import { host } from '../host.ts';
+import { host, prepare } from '../host.ts';
 import { clientHeaders } from '../platform/client-headers.ts';
 import { state } from '../web/define.ts';
 import { HeaderList, type Headers } from '../web/headers.ts';
-import { incomingRequest } from '../web/request.ts';
+import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
 import { Response as WebResponse } from '../web/response.ts';
 import { resumeTimers } from '../web/timers.ts';
 import { waitUntil } from './background.ts';
@@ -116,6 +116,14 @@ if (nodeSettings) host('start.prime');
 addEventListener('fetch', (event) => listener(event as FetchEvent));
 
 const requestHeaders = (): Headers => clientHeaders(transport.requestHeaders());
+
+const hasHeader = prepare<boolean>('http.hasHeader');
+
+/** Is like request.headers.get, for a header that clients' requests rarely have. It does not load the others then. */
+export function rareHeader(request: Request, name: string): string | null {
+  const isUnloaded = (request as unknown as WebRequest)[state]?.headers === requestHeaders;
+  return isUnloaded && nodeSettings?.peek && instance.event && !hasHeader(name) ? null : request.headers.get(name);
+}
 
 /** Serves a request. A synchronous handler needs no promise, each of which costs a tenth of a short request. */
 export function dispatch(serve: Handler, url: string, method: string, headers = requestHeaders, to: Responder = transport): Response | Promise<Response> {
