@@ -3,7 +3,11 @@ package runtime_test
 import (
 	"context"
 	"errors"
+	"io"
+	"net"
 	"net/http"
+	"sync"
+	"sync/atomic"
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
@@ -19,22 +23,47 @@ type closedGate struct{}
 func (closedGate) Holds() bool                 { return true }
 func (closedGate) Await(context.Context) error { return errLostRead }
 
-func TestResponseIsWithheldAfterALostRead(t *testing.T) {
+type tcpPipe struct{ net.Conn }
+
+func (tcpPipe) RemoteAddr() net.Addr { return &net.TCPAddr{IP: net.IPv4(192, 0, 2, 1), Port: 1} }
+
+// closingGate is a service that leaves the guest with a lost read.
+var closingGate = roundTripperFunc(func(req *http.Request) (*http.Response, error) {
+	if s := scope.From(req.Context()); s.Gated {
+		s.SetGate(closedGate{})
+	}
+	return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
+})
+
+func TestOutputIsWithheldAfterALostRead(t *testing.T) {
 	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
-	spec := javaScriptSpec(t, `export default async () => {
+	spec := javaScriptSpec(t, `import { connect } from 'cloudflare:sockets';
+	export default async (request) => {
+		const socket = request.url.endsWith('socket') && connect('db.example:1');
+		await socket?.opened;
 		await fetch('http://main.sql.internal/run');
-		return new Response('unconfirmed');
+		if (socket) await socket.writable.getWriter().write(new Uint8Array(1));
+		return new Response(request.url.endsWith('stream') ? new Blob(['x'.repeat(100000)]).stream() : 'unconfirmed');
 	}`, source.Options{})
-	spec.Outbound = roundTripperFunc(func(req *http.Request) (*http.Response, error) {
-		if s := scope.From(req.Context()); s.Gated {
-			s.SetGate(closedGate{})
-		}
-		return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
-	})
+	var received atomic.Int64
+	var peers sync.WaitGroup
+	spec.Outbound = closingGate
+	spec.Dial = func(context.Context, string) (net.Conn, error) {
+		guest, peer := net.Pipe()
+		peers.Go(func() {
+			n, _ := io.Copy(io.Discard, peer)
+			received.Add(n)
+		})
+		return tcpPipe{guest}, nil
+	}
 	if err := r.Load(t.Context(), "js", spec); err != nil {
 		t.Fatal(err)
 	}
-	if _, used, err := invoke(t, r, "js", get("/")); !errors.Is(err, errLostRead) || used.Sent {
-		t.Errorf("usage = %+v, error = %v", used, err)
+	for _, path := range []string{"/", "/stream", "/socket"} {
+		_, used, err := invoke(t, r, "js", get(path))
+		peers.Wait()
+		if !errors.Is(err, errLostRead) || used.Sent || received.Load() > 0 {
+			t.Errorf("%s: %v, usage %+v, and %d bytes on the socket", path, err, used, received.Load())
+		}
 	}
 }
