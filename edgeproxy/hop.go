@@ -294,9 +294,10 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	a.Accept()
 	a.wroteHeader = true
 	h := a.w.Header()
-	lifetime, replay := h[cache.TargetedField], h[headerReplay]
+	lifetime, replay, replayRule := h[cache.TargetedField], h[headerReplay], h[headerReplayCache]
 	dropInternalHeaders(h)
 	setOrDelete(h, headerReplay, replay)
+	setOrDelete(h, headerReplayCache, replayRule)
 	setOrDelete(h, cache.TargetedField, lifetime)
 	if a.result.Start != "" {
 		h[headerHopStartKind] = []string{a.result.Start}

@@ -5,7 +5,9 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/placement"
@@ -35,21 +37,93 @@ func (v *requestState) tryWithReplays(ctx context.Context) error {
 	if v.needsPrimary() {
 		return v.tryPrimary(ctx)
 	}
-	err := v.tryCandidates(ctx)
+	remembered := &v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions).replays
+	mayRemember := v.regionSteering == (placement.Steer{}) && v.rollout == nil && !v.isTrigger()
+	var known rememberedReplay
+	var found bool
+	if mayRemember {
+		known, found = remembered.find(v, time.Now())
+	}
+	var err error
+	if found {
+		err = v.tryRememberedReplay(ctx, remembered, known)
+	} else {
+		err = v.tryCandidates(ctx)
+	}
 	for replays := 0; err == errReplay; replays++ {
-		target := strings.Join(v.response.Header()[headerReplay], ", ")
+		target, ruleText := strings.Join(v.response.Header()[headerReplay], ", "), strings.Join(v.response.Header()[headerReplayCache], ", ")
+		// Only the decision of a first run says where requests belong that arrive at this gateway.
+		isFirstRun := v.meta.replayedFrom == "" && v.receipt.Revision == v.fn.Live.ID
 		v.meta.replayedFrom, v.attempts = v.receipt.Region, 1
 		v.response.discardHeaders()
 		v.resetReceipt()
 		if err = v.steerReplay(target, replays); err != nil {
 			return err
 		}
+		rule, ruleErr := v.checkReplayRule(ruleText)
+		if ruleErr != nil {
+			return ruleErr
+		}
 		err = v.tryCandidates(ctx)
+		if rule != nil && mayRemember && isFirstRun && err == nil && v.response.status < http.StatusInternalServerError {
+			now := time.Now()
+			remembered.remember(rememberedReplay{
+				key:     v.replayKeyFor(rule.pattern, rule.selector),
+				target:  strings.Clone(target),
+				from:    v.meta.replayedFrom,
+				expires: now.Add(rule.maxAge),
+			}, rule.selector, now)
+		}
 		if refusal, ok := errors.AsType[*placementRefusalError](err); ok && v.regionSteering.Mode == placement.SteerForce {
 			return v.replayRefused(refusal.Refusal)
 		}
 	}
 	return err
+}
+
+// tryRememberedReplay sends the request where the function has sent similar ones, and forgets that target unless it works.
+// If no node there takes the request, it is routed as usual, so that the function decides again.
+func (v *requestState) tryRememberedReplay(ctx context.Context, remembered *replayCache, known rememberedReplay) error {
+	err := v.steerReplay(known.target, 0)
+	if err == nil {
+		v.meta.replayedFrom = known.from
+		err = v.tryCandidates(ctx)
+	}
+	if err == nil && v.response.status < http.StatusInternalServerError || errors.Is(err, errClientGone) || v.body.err() != nil {
+		return err
+	}
+	remembered.forget(known.key)
+	if _, refused := errors.AsType[*placementRefusalError](err); !refused {
+		return err
+	}
+	v.meta.replayedFrom, v.regionSteering, v.mayRelaxSteering, v.attempts = "", placement.Steer{}, false, min(v.attempts, 1)
+	return v.tryCandidates(ctx)
+}
+
+// checkReplayRule parses the value of headerReplayCache. The rule is nil if there is none, or if it does not apply to a path
+// with dot segments.
+func (v *requestState) checkReplayRule(text string) (*replayRule, error) {
+	if text == "" {
+		return nil, nil
+	}
+	rule, err := parseReplayRule(text)
+	if err == nil {
+		path := v.clientRequest.URL.EscapedPath()
+		patterns := replayPatterns(path)
+		switch {
+		case slices.Contains(patterns, rule.pattern):
+			return &rule, nil
+		case len(patterns) == 1:
+			return nil, nil
+		}
+		err = fmt.Errorf("%q does not cover the request's path %q", truncateForDisplay(rule.pattern), truncateForDisplay(path))
+	}
+	return nil, &replayError{errorResponse{
+		status:     http.StatusBadGateway,
+		causeLabel: "replay",
+		message:    fmt.Sprintf("The function %q asked for a replay, but its header %s is invalid: %v.", v.fn.Name, headerReplayCache, err),
+		remedy:     `Use a value such as "/orders/*; max-age=60".`,
+	}}
 }
 
 // steerReplay directs the next attempt to the target of a replay, after earlier replays of the same request.

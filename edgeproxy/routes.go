@@ -38,6 +38,7 @@ type routingState struct {
 	liveStats       atomic.Pointer[revisionStats]
 	splitStats      atomic.Pointer[revisionStats] // for the new revision in a traffic split
 	calleeRules     atomic.Pointer[calleeRuleCheck]
+	replays         replayCache
 	requestCount    atomic.Uint64 // requests routed by this node
 
 	mu           sync.Mutex // guards the fields below

@@ -153,6 +153,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	// header from the response of another function, whose goroutine may still read the map.
 	if o.Scheme != origin.Function {
 		delete(resp.Header, "Perigee-Replay")
+		delete(resp.Header, "Perigee-Replay-Cache")
 	}
 	resp.Request = r
 	resp.Body = &limitedResponseBody{ReadCloser: resp.Body, remainingBytes: t.egress.limits.MaxResponseBytes, metrics: t.egress.metrics, release: release}
