@@ -44,6 +44,7 @@ type cacheFill struct {
 	sentHeader            http.Header
 	executionInfoAtHeader executionInfo
 	pendingEntry          *cache.Entry // cache entry whose body is still being received, or nil
+	isPublicFile          bool         // the worker has marked the response as one
 	uncacheableReason     string       // reason why the response is not cacheable
 
 	// These fields are set before entryReady is closed.
@@ -157,6 +158,9 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 	v.receipt = Receipt{Entry: of.receipt.Entry, Reason: ReasonRefused, ID: of.meta.id}
 	v.stallGuard.idleCtx = quiet
 	v.response = responseWriter{w: f, request: v, stallGuard: &v.stallGuard, metrics: p.metrics, onHeader: f.saveGatewayCacheControl}
+	if q.forPublicFile {
+		v.fileFill = f
+	}
 	f.upstreamRequest = v
 	leave := p.cacheFillGate.leave
 	if !p.cacheFillGate.enter() { // the proxy is shutting down
@@ -269,6 +273,8 @@ func (f *cacheFill) checkCacheable(x cache.Exchange) (*cache.Entry, string) {
 		return nil, "revision"
 	case a.contentLength > f.responseCache.store.MaxBody():
 		return nil, "too-large"
+	case f.upstreamRequest.fileFill != nil:
+		return f.judgePublicFile(x)
 	}
 	return f.rules.Judge(x)
 }

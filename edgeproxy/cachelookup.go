@@ -59,7 +59,8 @@ type cacheLookup struct {
 	rules               cache.Rules
 	meta                requestMeta
 	forwardsAllHeaders  bool // all client headers are forwarded to the function
-	functionAllowedHere bool // the placement rules allow the function on this node for this client
+	functionAllowedHere bool // the placement rules allow the function's responses on this node for this client
+	forPublicFile       bool // see pinexempt.go
 }
 
 // conditionalHeaders lists the headers of conditional and range requests.
@@ -131,9 +132,7 @@ func isSafeMethod(method string) bool {
 func (v *requestState) newCacheLookup() *cacheLookup {
 	m := &v.fn.Live.Manifest.Cache
 	q := &cacheLookup{
-		key: cache.Key{
-			Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.meta.scheme, Host: v.host, Port: portOf(v.clientRequest.Host), Target: v.outRequest.URL.RequestURI(),
-		},
+		key:                 v.cacheKey(),
 		requestCacheControl: cache.ParseControl(v.clientRequest.Header["Cache-Control"]),
 		rules:               cache.Rules{Cookies: m.Cookies, Heuristics: m.Heuristics},
 		meta:                v.meta, forwardsAllHeaders: slices.Contains(m.Headers, "*"),
@@ -176,8 +175,14 @@ func (v *requestState) newCacheLookup() *cacheLookup {
 		delete(q.header, "Cookie")
 	}
 	q.meta.addGuestHeaders(q.header, "", q.host())
-	_, q.functionAllowedHere = placement.AllowedFrom(v.fn.Policy(), v.meta.clientRegion, v.proxy.ownCertificateClaims(v.view), v.view.Desired.Regions)
+	q.functionAllowedHere = v.mayServeHere(perigee.ExemptCache)
 	return q
+}
+
+func (v *requestState) cacheKey() cache.Key {
+	return cache.Key{
+		Function: v.fn.Name, Revision: v.fn.Live.ID, Scheme: v.meta.scheme, Host: v.host, Port: portOf(v.clientRequest.Host), Target: v.outRequest.URL.RequestURI(),
+	}
 }
 
 // host returns the Host header to send to the function.
@@ -192,7 +197,7 @@ func (q *cacheLookup) host() string {
 func (v *requestState) bypassReason(q *cacheLookup) string {
 	in := v.clientRequest.Header
 	switch {
-	case !q.functionAllowedHere: // responses are cached only where the function may run
+	case !q.functionAllowedHere: // responses are cached only where the function may run, apart from pin_exempt
 		return "placement"
 	case v.regionSteering.Mode == placement.SteerForce:
 		return "steer"
@@ -250,23 +255,12 @@ func (v *requestState) serveCached(e *cache.Entry, result string, s cache.Status
 	s.TTL, s.HasTTL = e.Left(now), true
 	v.setCacheStatus(result, s)
 	if s.Hit {
-		cfg := &v.proxy.cfg
-		v.runLocation = servedFromCache
-		v.receipt.Region, v.receipt.Node, v.receipt.Revision, v.receipt.Reason = cfg.Region, cfg.Self, v.fn.Live.ID, ReasonCached
+		v.markServedFromCache()
 	}
 	h := v.response.Header()
 	e.WriteHead(h, now)
 	if e.Status == http.StatusOK && isConditional(v.clientRequest.Header) {
-		if _, ok := h["Content-Type"]; !ok {
-			h["Content-Type"] = nil // disable content type sniffing
-		}
-		modified, _ := http.ParseTime(h.Get("Last-Modified")) // zero if missing or invalid
-		r := v.clientRequest
-		if value := r.Header.Get("Range"); value != "" && !strings.HasPrefix(value, "bytes=") { // ignore unknown range units
-			r = r.Clone(r.Context())
-			r.Header.Del("Range")
-		}
-		http.ServeContent(&v.response, r, "", modified, bytes.NewReader(e.Body))
+		v.serveContent(v.clientRequest, bytes.NewReader(e.Body))
 		return nil
 	}
 	h["Content-Length"] = []string{strconv.Itoa(len(e.Body))}
@@ -275,6 +269,26 @@ func (v *requestState) serveCached(e *cache.Entry, result string, s cache.Status
 		return errClientGone
 	}
 	return nil
+}
+
+func (v *requestState) markServedFromCache() {
+	cfg := &v.proxy.cfg
+	v.runLocation = servedFromCache
+	v.receipt.Region, v.receipt.Node, v.receipt.Revision, v.receipt.Reason = cfg.Region, cfg.Self, v.fn.Live.ID, ReasonCached
+}
+
+// serveContent sends a cached body whose headers are set, and honours r's conditions and ranges.
+func (v *requestState) serveContent(r *http.Request, content *bytes.Reader) {
+	h := v.response.Header()
+	if _, ok := h["Content-Type"]; !ok {
+		h["Content-Type"] = nil // disable content type sniffing
+	}
+	modified, _ := http.ParseTime(h.Get("Last-Modified"))                                   // zero if missing or invalid
+	if value := r.Header.Get("Range"); value != "" && !strings.HasPrefix(value, "bytes=") { // ignore unknown range units
+		r = r.Clone(r.Context())
+		r.Header.Del("Range")
+	}
+	http.ServeContent(&v.response, r, "", modified, content)
 }
 
 // portOf returns the port in a Host header, or "".

@@ -215,6 +215,8 @@ type Result struct {
 	StartTook time.Duration
 	// Exception is the uncaught exception behind a response with status 500, or "".
 	Exception string
+	// PublicFile means that the response is a static file that every client gets for this URL, without the code running.
+	PublicFile bool
 }
 
 // The values of Result.Start.

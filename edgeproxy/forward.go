@@ -473,6 +473,9 @@ func (v *requestState) relayPeerResponse(node perigee.NodeID, resp *http.Respons
 		return err
 	}
 	tr.recordResponse()
+	if len(resp.Header[headerHopPublicFile]) > 0 {
+		v.notePublicFile(resp.StatusCode)
+	}
 	announceTrailer(resp)
 	copyHeader(v.response.Header(), resp)
 	if v.upgrade != nil && resp.StatusCode == http.StatusOK && resp.Header.Get(headerHopUpgrade) == protocolWebSocket {

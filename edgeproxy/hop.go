@@ -310,6 +310,9 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		h[headerHopFuel] = []string{fuel}
 	}
 	h[headerHopRunTime] = []string{strconv.FormatInt(time.Since(a.startedAt).Microseconds(), 10)}
+	if a.result.PublicFile {
+		h[headerHopPublicFile] = []string{"1"}
+	}
 	if a.result.Exception != "" {
 		h[headerHopException] = []string{url.PathEscape(a.result.Exception)}
 	}

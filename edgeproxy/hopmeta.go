@@ -35,14 +35,15 @@ const (
 	headerHopAuthorized      = "Perigee-Hop-Authorized"
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
 
-	headerHopStartKind = "Perigee-Hop-Start"
-	headerHopFuel      = "Perigee-Hop-Fuel"
-	headerHopRunTime   = "Perigee-Hop-Run" // microseconds until the response header was written
-	headerHopRefused   = "Perigee-Hop-Refused"
-	headerHopFault     = "Perigee-Hop-Fault"
-	headerHopDetail    = "Perigee-Hop-Detail"
-	headerHopException = "Perigee-Hop-Exception"
-	headerHopLimit     = "Perigee-Hop-Limit"
+	headerHopStartKind  = "Perigee-Hop-Start"
+	headerHopFuel       = "Perigee-Hop-Fuel"
+	headerHopRunTime    = "Perigee-Hop-Run" // microseconds until the response header was written
+	headerHopPublicFile = "Perigee-Hop-File"
+	headerHopRefused    = "Perigee-Hop-Refused"
+	headerHopFault      = "Perigee-Hop-Fault"
+	headerHopDetail     = "Perigee-Hop-Detail"
+	headerHopException  = "Perigee-Hop-Exception"
+	headerHopLimit      = "Perigee-Hop-Limit"
 )
 
 // faultInternal means that the worker node failed, rather than the guest.

@@ -1,10 +1,10 @@
 package edgeproxy
 
 import (
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/placement"
 )
 
 // Purges are replicated records rather than messages, so that a gateway that was offline does not miss them.
@@ -25,12 +25,9 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	d, self, now := v.Desired, p.ownCertificateClaims(v), time.Now()
 	for function := range c.store.Functions() {
 		fn := d.Functions[function]
-		if fn != nil && fn.Live.Manifest.Cache.Enabled {
-			if _, ok := placement.Allowed(fn.Policy(), self, d.Regions); ok {
-				continue
-			}
+		if fn == nil || !mayKeepResponses(fn, self, d.Regions) || c.lostExemption(fn) {
+			c.store.Purge(perigee.PurgeMatch{Function: function}, now)
 		}
-		c.store.Purge(perigee.PurgeMatch{Function: function}, now)
 	}
 	obeyed := map[perigee.Digest]bool{}
 	for function, list := range d.Purges {
@@ -47,4 +44,15 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	}
 	c.appliedPurges = obeyed
 	c.lastPurgedState.Store(d)
+}
+
+// lostExemption reports whether an entry has left the function's pin_exempt since purges were last applied.
+func (c *responseCache) lostExemption(fn *perigee.Function) bool {
+	before := c.lastPurgedState.Load()
+	if before == nil || before.Functions[fn.Name] == nil {
+		return false
+	}
+	return slices.ContainsFunc(before.Functions[fn.Name].Policy().PinExempt, func(kind string) bool {
+		return !slices.Contains(fn.Policy().PinExempt, kind)
+	})
 }

@@ -60,7 +60,8 @@ type requestState struct {
 	receipt             Receipt
 	timing              serverTiming
 	earlyHints          *earlyHintsRelay
-	cacheResult         string // cache result; empty if the cache was not consulted
+	fileFill            *cacheFill // set if this request fetches a public file for the cache
+	cacheResult         string     // cache result; empty if the cache was not consulted
 	receiptLevel        string
 	runLocation         int
 	attempts            int
@@ -387,9 +388,12 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		}
 	}
 	for again := true; again; again = v.split != nil && v.fallBackToLive() {
-		if v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled {
+		switch {
+		case v.servePublicFile():
+			v.err = nil
+		case v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled:
 			v.err = v.serveWithCache(ctx)
-		} else {
+		default:
 			v.err = v.forward(ctx)
 		}
 	}

@@ -56,6 +56,7 @@ func formatPolicy(p *perigee.Policy) (out []string) {
 	}
 	list("residency", p.Residency)
 	list("pin", p.Pin)
+	list("pin_exempt", p.PinExempt)
 	list("forbid", p.Forbid)
 	if len(p.Callers) > 0 {
 		var rules []string

@@ -84,6 +84,7 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 	f.BoolVar(&ch.useManifest, "manifest", false, "restore the rules from the live revision's manifest")
 	f.StringSliceVar(&ch.rules.Residency, "residency", nil, "keep the code, secrets and TLS keys within these `PLACES`")
 	f.StringSliceVar(&ch.rules.Pin, "pin", nil, "run only in these `PLACES`, with a replica in each")
+	f.StringSliceVar(&ch.rules.PinExempt, "pin-exempt", nil, "`KINDS` of responses that gateways outside the pin may serve: files, cache")
 	f.StringSliceVar(&ch.rules.Forbid, "forbid", nil, "never run in these `PLACES`")
 	f.StringArrayVar(&ch.callerRuleFlags, "callers", nil, "`FROM=RUN` rule: requests from FROM run only in RUN; both are comma-separated places (repeatable)")
 	f.StringSliceVar(&ch.rules.Prefer, "prefer", nil, "prefer these `PLACES`, in order")
@@ -189,6 +190,11 @@ func (ch *placementChange) applyFlag(p *perigee.Policy, key string) bool {
 		p.Residency = k.Residency
 	case "pin":
 		p.Pin = k.Pin
+		if len(p.Pin) == 0 {
+			p.PinExempt = k.PinExempt
+		}
+	case "pin-exempt":
+		p.PinExempt = k.PinExempt
 	case "forbid":
 		p.Forbid = k.Forbid
 	case "callers":

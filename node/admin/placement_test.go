@@ -22,3 +22,11 @@ func TestDefaultNearOfEarlierReleaseIsNoChangeOfPlacement(t *testing.T) {
 		t.Error("a real change went unnoticed")
 	}
 }
+
+func TestRollbackDoesNotRestoreAnExemptionFromThePin(t *testing.T) {
+	live := &perigee.Function{Live: &perigee.Revision{Manifest: perigee.Manifest{Placement: perigee.Policy{Pin: []string{"fra"}}}}}
+	kept := placementOverrideToKeep(live, &perigee.Policy{Pin: []string{"fra"}, PinExempt: []string{perigee.ExemptCache}})
+	if kept == nil || len(kept.PinExempt) > 0 {
+		t.Errorf("the override is %+v, want the pin without exemptions", kept)
+	}
+}

@@ -58,6 +58,11 @@ func (s *staticSite) hasFile(r *http.Request) bool {
 	return false
 }
 
+// hasFileForEveryClient is like hasFile, but false if the program would handle the URL for a request with other headers.
+func (s *staticSite) hasFileForEveryClient(r *http.Request) bool {
+	return s.hasFile(&http.Request{Method: http.MethodGet, URL: r.URL, Host: r.Host})
+}
+
 // ServeHTTP serves the file that the path names.
 func (s *staticSite) ServeHTTP(w http.ResponseWriter, r *http.Request) { s.serve(w, r, r.URL.Path) }
 

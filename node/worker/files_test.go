@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
 var siteMade = time.Date(2026, 3, 4, 5, 6, 7, 89, time.UTC)
@@ -220,5 +221,20 @@ func TestSiteMissingFileIsNotCacheable(t *testing.T) {
 	}
 	if resp := askSite(h, "GET", "/b.js"); resp.StatusCode != 404 || resp.Header.Get("Cache-Control") != "" {
 		t.Errorf("no file: %d %v", resp.StatusCode, resp.Header)
+	}
+}
+
+func TestFallbackForNavigationsIsNotAFileForEveryClient(t *testing.T) {
+	s := packedSite(t, perigee.Manifest{}, map[string]string{"index.html": "app", "site.css": "p{}"})
+	var err error
+	if s.router, err = assets.New(s.files, perigee.Assets{NotFoundHandling: "single-page-application"}); err != nil {
+		t.Fatal(err)
+	}
+	for path, want := range map[string]bool{"/site.css": true, "/api/orders": false} {
+		r := httptest.NewRequest("GET", path, nil)
+		r.Header.Set("Sec-Fetch-Mode", "navigate")
+		if !s.hasFile(r) || s.hasFileForEveryClient(r) != want {
+			t.Errorf("%s: a file for this request: %v, for every client: %v", path, s.hasFile(r), s.hasFileForEveryClient(r))
+		}
 	}
 }

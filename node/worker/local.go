@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -44,6 +45,16 @@ func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		return other.serve()
 	}
 	return res, err
+}
+
+// exemptsFiles reports whether gateways may keep the files that a revision serves now. During a traffic split, a response
+// may hold a file of the other revision.
+func (l *Local) exemptsFiles(fn *perigee.Function, rev perigee.RevisionID) bool {
+	if !slices.Contains(fn.Policy().PinExempt, perigee.ExemptFiles) {
+		return false
+	}
+	current := l.replicator.gossip.View().Desired.Functions[fn.Name]
+	return current != nil && current.Split == nil && current.Live.ID == rev
 }
 
 // invoke runs one revision. If other is set, it discards a 404 response that the other revision can replace.
@@ -92,6 +103,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r)
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
+		m.result.PublicFile = l.exemptsFiles(fn, rev) && h.transports.staticFiles.hasFileForEveryClient(asked)
 		m.Meter(func() runtime.Usage {
 			return runtime.Usage{Start: runtime.StartReset, Wall: time.Since(began), Final: true}
 		})

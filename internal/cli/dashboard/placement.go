@@ -97,7 +97,7 @@ func (v *visit) Loses(code perigee.Region) bool {
 
 // rulesOf lists the rules that differ from their defaults, by their keys in the manifest.
 func rulesOf(p *perigee.Policy) []rule {
-	rules := []rule{{"residency", join(p.Residency)}, {"pin", join(p.Pin)}, {"forbid", join(p.Forbid)}}
+	rules := []rule{{"residency", join(p.Residency)}, {"pin", join(p.Pin)}, {"pin_exempt", join(p.PinExempt)}, {"forbid", join(p.Forbid)}}
 	for _, c := range p.Callers {
 		rules = append(rules, rule{"callers", "from " + join(c.From) + " run in " + join(c.Run)})
 	}

@@ -232,6 +232,8 @@ func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 		{"near nothing", func(m *M) { m.Placement.Near = "fn:" }, "placement.near", "empty"},
 		{"near elsewhere", func(m *M) { m.Placement.Near = "db" }, "placement.near", `expected "client"`},
 		{"survive zone", func(m *M) { m.Placement.Survive = "zone" }, "", ""},
+		{"exemption without a pin", func(m *M) { m.Placement.Pin, m.Placement.PinExempt = nil, []string{"files"} }, "placement.pin_exempt", "no pin"},
+		{"exemption unknown", func(m *M) { m.Placement.Pin, m.Placement.PinExempt = []string{"fra"}, []string{"code"} }, "placement.pin_exempt", `use "files"`},
 		{"survive unknown", func(m *M) { m.Placement.Survive = "moon" }, "placement.survive", `use "node"`},
 		{"degrade", func(m *M) { m.Placement.OnUnsatisfiable = "degrade" }, "", ""},
 		{"on_unsatisfiable unknown", func(m *M) { m.Placement.OnUnsatisfiable = "x" }, "placement.on_unsatisfiable", `use "reject"`},

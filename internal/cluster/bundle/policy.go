@@ -15,6 +15,7 @@ import (
 func (c *manifestChecker) checkPlacement(p *perigee.Policy) {
 	c.checkPlacementTerms("placement.residency", p.Residency)
 	c.checkPlacementTerms("placement.pin", p.Pin)
+	c.checkPinExempt(p)
 	c.checkPlacementTerms("placement.forbid", p.Forbid)
 	c.checkPlacementTerms("placement.prefer", p.Prefer)
 	c.checkWarmReplicaCounts(p.Warm)
@@ -27,6 +28,24 @@ func (c *manifestChecker) checkPlacement(p *perigee.Policy) {
 	}
 	c.checkOneOf("placement.survive", p.Survive, perigee.SurviveNode, perigee.SurviveZone, perigee.SurviveRegion)
 	c.checkOneOf("placement.on_unsatisfiable", p.OnUnsatisfiable, perigee.OnReject, perigee.OnDegrade)
+}
+
+func (c *manifestChecker) checkPinExempt(p *perigee.Policy) {
+	const key = "placement.pin_exempt"
+	if len(p.PinExempt) > 0 && len(p.Pin) == 0 {
+		c.addProblem(key, "there is no pin to be exempt from: set placement.pin, or remove this key")
+	}
+	kinds := []string{perigee.ExemptFiles, perigee.ExemptCache}
+	for i, kind := range p.PinExempt {
+		switch {
+		case !slices.Contains(kinds, kind):
+			c.addProblem(key, "%s is not a valid value: use %s%s", quote(kind), formatChoices(kinds), didYouMean(kind, kinds))
+			return
+		case slices.Index(p.PinExempt, kind) < i:
+			c.addProblem(key, "%q is named twice: remove one", kind)
+			return
+		}
+	}
 }
 
 // checkCallerRules checks the caller rules. An empty from would match nothing, and an empty run would forbid

@@ -141,7 +141,8 @@ func (s Scope) AllowsBudget(account, function string) bool {
 }
 
 // AllowsPlacement reports whether the scope matches every entry of the policy's residency, or every entry of its pin.
-// It compares names only, so the result does not depend on the region catalogue.
+// A pin with exemptions does not count, because it lets responses be stored elsewhere. It compares names only, so the
+// result does not depend on the region catalogue.
 func (s Scope) AllowsPlacement(p *perigee.Policy) bool {
 	within := func(list []string) bool {
 		for _, place := range list {
@@ -151,7 +152,7 @@ func (s Scope) AllowsPlacement(p *perigee.Policy) bool {
 		}
 		return len(list) > 0
 	}
-	return len(s.Placements) == 0 || within(p.Residency) || within(p.Pin)
+	return len(s.Placements) == 0 || within(p.Residency) || within(p.Pin) && len(p.PinExempt) == 0
 }
 
 // AllowsFunction reports whether the scope covers a function's name.

@@ -130,7 +130,8 @@ func describePolicy(p *perigee.Policy) string {
 		limit = strconv.Itoa(p.Max)
 	}
 	return cmp.Or(joinParts(
-		labeled("residency", p.Residency...), labeled("pin", p.Pin...), labeled("forbid", p.Forbid...), labeled("callers", callers...),
+		labeled("residency", p.Residency...), labeled("pin", p.Pin...), labeled("pin_exempt", p.PinExempt...),
+		labeled("forbid", p.Forbid...), labeled("callers", callers...),
 		labeled("prefer", p.Prefer...), labeled("near", p.Near), labeled("warm", warm...),
 		unlessDefault("survive", p.Survive, perigee.SurviveNode), labeled("max", limit),
 		unlessDefault("on_unsatisfiable", p.OnUnsatisfiable, perigee.OnReject),
