@@ -72,19 +72,24 @@ func (s *Shop) start(ctx context.Context, l *lab.Lab) (err error) {
 		if err := cluster.WaitInSync(ctx, time.Minute, s.Members()...); err != nil { // a node must know its peers to find them again
 			return err
 		}
-		path := filepath.Join(m.Dir, "node.toml")
-		settings, err := os.ReadFile(path)
-		if err != nil {
-			return err
-		}
-		settings = append(fmt.Appendf(nil, "outbound_allow = [%q]\n", address), settings...)
-		if err := errors.Join(os.WriteFile(path, settings, 0o600), m.Stop(ctx), m.Restart(ctx)); err != nil {
+		if err := allowOutbound(ctx, m, address); err != nil {
 			return err
 		}
 		s.Nodes[m.Region], s.Clients[m.Region] = m, m.Gateway()
 		s.Clients[m.Region].Transport.(*http.Transport).MaxIdleConnsPerHost = 100
 	}
 	return cluster.WaitInSync(ctx, time.Minute, s.Members()...)
+}
+
+// allowOutbound restarts a node with permission for its functions to connect to an address.
+func allowOutbound(ctx context.Context, m *cluster.Member, address string) error {
+	path := filepath.Join(m.Dir, "node.toml")
+	settings, err := os.ReadFile(path)
+	if err != nil {
+		return err
+	}
+	settings = append(fmt.Appendf(nil, "outbound_allow = [%q]\n", address), settings...)
+	return errors.Join(os.WriteFile(path, settings, 0o600), m.Stop(ctx), m.Restart(ctx))
 }
 
 func (s *Shop) startDatabase() (address string, err error) {
