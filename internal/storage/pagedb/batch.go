@@ -115,7 +115,7 @@ func (d *database) flush(b *batch) {
 
 // propose commits a batch, in several parts if it is large.
 func (d *database) propose(b *batch) error {
-	p, earlier := parts{database: d, batch: b}, staging{database: d}
+	p, earlier := parts{database: d, batch: b}, staging{database: d, window: initialWindow}
 	defer earlier.drain()
 	for staged := 0; ; staged++ {
 		diff, stored, err := p.next()

@@ -9,28 +9,41 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
-// maxPartsInFlight is what Raft sends to a member without an acknowledgement. Config.Write may admit fewer.
-const maxPartsInFlight = 16
+const (
+	// The window of parts in flight grows while they are confirmed within targetPartTime, and shrinks otherwise. On a slow link,
+	// the function's other writes would have to queue behind a large window.
+	initialWindow  = 4
+	maxWindow      = 16 // Raft sends no more to a member without an acknowledgement
+	targetPartTime = time.Second
+)
 
 // staging proposes the parts of a large batch without waiting for each. The store applies a part only directly after its
 // predecessor, so one that is refused makes the later ones fail without effect, and they can all be sent again.
 type staging struct {
 	*database
 	inFlight []*stagedPart // oldest first
+	window   int
 }
 
 type stagedPart struct {
 	op         store.Op
 	needsSpace bool
 	done       chan struct{}
-	applied    bool // valid once done is closed
+	// These are valid once done is closed.
+	applied bool
+	took    time.Duration
 }
 
 // add returns once a part has its place in the log, or has failed to get one.
 func (s *staging) add(op store.Op, needsSpace bool) error {
-	for len(s.inFlight) == maxPartsInFlight || len(s.inFlight) > 0 && s.inFlight[0].isDone() {
+	for len(s.inFlight) >= s.window || len(s.inFlight) > 0 && s.inFlight[0].isDone() {
 		oldest := s.inFlight[0]
 		<-oldest.done
+		if oldest.took < targetPartTime {
+			s.window = min(s.window+1, maxWindow)
+		} else {
+			s.window = max(s.window-1, 1)
+		}
 		if oldest.applied {
 			s.inFlight[0], s.inFlight = nil, s.inFlight[1:]
 		} else if err := s.finish(); err != nil {
@@ -44,8 +57,9 @@ func (s *staging) add(op store.Op, needsSpace bool) error {
 		defer close(p.done)
 		ctx := replica.WhenQueued(context.Background(), sync.OnceFunc(func() { close(queued) }))
 		c := &store.Command{ID: store.NewRequestID(time.Now()), Term: s.term, Ops: []store.Op{op}}
+		began := time.Now()
 		result, err := s.set.cfg.Write(ctx, s.group, c, needsSpace)
-		p.applied = err == nil && result.Failure == store.Succeeded
+		p.applied, p.took = err == nil && result.Failure == store.Succeeded, time.Since(began)
 	}()
 	select {
 	case <-queued:

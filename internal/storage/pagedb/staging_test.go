@@ -12,12 +12,13 @@ import (
 
 const sixParts = "CREATE TABLE t AS SELECT randomblob(5500000) AS b"
 
-func TestLargeCommitTakesTwoRoundTrips(t *testing.T) {
+func TestLargeCommitDoesNotWaitForEachPart(t *testing.T) {
 	simulate(t, func(w *world) {
-		w.roundTrip.Store(int64(time.Second))
+		const roundTrip = 100 * time.Millisecond
+		w.roundTrip.Store(int64(roundTrip))
 		began := time.Now()
 		w.connect().expect(sixParts, "")
-		if trips := time.Since(began) / time.Second; trips != 2 { // in simulated time
+		if trips := time.Since(began) / roundTrip; trips > 3 { // in simulated time
 			t.Errorf("the commit took %d round trips", trips)
 		}
 		w.connect().expect("SELECT length(b) FROM t; PRAGMA integrity_check", "5500000 ok")
