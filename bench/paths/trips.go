@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/lab/paths"
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 func init() { register("trips", measureRoundTrips) }
@@ -45,6 +46,9 @@ func measureRoundTrips(ctx context.Context, binary string) error {
 			return fmt.Errorf("%s: %w", name, errors.Join(errs...))
 		}
 		printRatio("paths_"+name+"_vs_floor", slices.Min(times), floor+workAllowance)
+		if upload > 0 { // these depend on congestion windows, which the first half of the requests opens
+			printRatio("paths_"+name+"_p50_vs_floor", stats.Median(times[n/2:]), floor+workAllowance)
+		}
 		return nil
 	}
 	if err := measure("https_origin", paths.OriginRTT, near, "http://near.lab/origin", 0, 4); err != nil {
