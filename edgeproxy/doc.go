@@ -76,7 +76,8 @@
 // # TLS passthrough
 //
 // Only nodes within a host's residency may terminate its TLS (placement.Terminates). Any other node reads the
-// ClientHello and tunnels the encrypted connection to the nearest permitted node. The tunnel is a POST for that host
+// ClientHello and tunnels the encrypted connection to the nearest permitted node. The tunnel is a PUT for that host
 // whose only header, Perigee-Hop-Pass, holds the client's address and port. The request and response bodies carry the
-// two directions. A connection is never passed through twice.
+// two directions. The method is idempotent because the ClientHello is sent at once, and again if another node must be
+// tried. Receivers ignore the method. A connection is never passed through twice.
 package edgeproxy
