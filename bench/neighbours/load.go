@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"os"
+	"regexp"
 	"sync"
 	"time"
 )
@@ -24,10 +25,8 @@ type load struct {
 
 // outcome is the result of a load.
 type outcome struct {
-	times     []time.Duration // of the successful requests
-	failed    int
-	lastError error
-	errors    []error
+	times  []time.Duration // of the successful requests
+	errors []error
 }
 
 // offer sends a load through all gateways in turn, and waits for the responses.
@@ -42,7 +41,6 @@ func (s *site) offer(ctx context.Context, l load) (o outcome) {
 			mu.Lock()
 			defer mu.Unlock()
 			if err != nil {
-				o.failed, o.lastError = o.failed+1, err
 				o.errors = append(o.errors, err)
 			} else {
 				o.times = append(o.times, took)
@@ -74,10 +72,17 @@ func (s *site) get(ctx context.Context, node int, function, path string) (time.D
 	return time.Since(began), err
 }
 
-// printErrors prints the number of failed requests, and shows the last failure on standard error.
+var numbers = regexp.MustCompile(`\b[0-9a-f]*[0-9][0-9a-f.]*`)
+
+// printErrors prints the number of failed requests, and shows one failure of each kind on standard error.
 func (s *site) printErrors(figure string, o outcome) {
-	s.print(figure, float64(o.failed))
-	if o.lastError != nil {
-		fmt.Fprintln(os.Stderr, "#", o.lastError)
+	s.print(figure, float64(len(o.errors)))
+	kinds := map[string][]error{}
+	for _, err := range o.errors {
+		kind := numbers.ReplaceAllString(err.Error(), "")
+		kinds[kind] = append(kinds[kind], err)
+	}
+	for _, errs := range kinds {
+		fmt.Fprintf(os.Stderr, "# %d times: %v\n", len(errs), errs[0])
 	}
 }

@@ -69,7 +69,9 @@ func (n waiting) measure(ctx context.Context, s *site) error {
 func (n waiting) measureServer(ctx context.Context, s *site, prefix string, pids []int) (median float64) {
 	before, during := serve.MemoryMiB(pids), make(chan float64, 1)
 	time.AfterFunc(originTime-time.Second, func() { during <- serve.MemoryMiB(pids) })
+	cpu := serve.ThreadTimes(pids)
 	o := s.offer(ctx, n.load("proxy"))
+	s.print(prefix+"cpu_ms_per_request", serve.CPUSince(cpu, pids).Seconds()*1000/float64(n))
 	s.printErrors(prefix+"errors", o)
 	s.print(prefix+"kib_per_request", (<-during-before)*1024/float64(n))
 	if len(o.times) > 0 {

@@ -45,14 +45,16 @@ func (w writer) measure(ctx context.Context, s *site) error {
 	began := time.Now()
 	o := s.offer(ctx, l)
 	s.print("goodput_per_s", float64(len(o.times))/time.Since(began).Seconds())
-	var unknown outcome
+	var refused, unknown outcome
 	for _, err := range o.errors {
-		if !isDefiniteRefusal(err) {
-			unknown.failed, unknown.lastError = unknown.failed+1, err
+		if isDefiniteRefusal(err) {
+			refused.errors = append(refused.errors, err)
+		} else {
+			unknown.errors = append(unknown.errors, err)
 		}
 	}
 	s.print("offered", float64(l.count))
-	s.print("refused", float64(o.failed-unknown.failed))
+	s.printErrors("refused", refused)
 	s.printErrors("unknown", unknown)
 	return nil
 }
