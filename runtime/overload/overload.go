@@ -15,7 +15,8 @@
 // Requests that no other node can serve may wait up to Burst, so that a page with a hundred subresources still loads.
 // In a standing queue of such requests, the oldest one that can still finish on time goes next, and occasionally the
 // oldest overall. This keeps most responses timely without starving any client. A queue that has not been empty for
-// Burst indicates sustained overload, and these requests are then rejected early too.
+// Burst indicates sustained overload, and these requests are then rejected early too. So are those that find a queue
+// far longer than the flow can work off within Burst.
 //
 // The package uses no clock, lock or goroutine. Callers must serialize access to a Limiter and pass in the time.
 package overload
@@ -48,6 +49,11 @@ const (
 	// minQueueCapacity is about as many new instances as a small node starts within Burst. Such a node has only a few
 	// slots, and fewest when it is busy.
 	minQueueCapacity = 4096
+
+	// A queue's pace is judged after minPaceSample. It may still rise, for example once instances are warm, so the queue counts
+	// as too long only if it would take paceMargin times Burst.
+	minPaceSample = time.Second
+	paceMargin    = 2
 )
 
 // Limiter holds a node's concurrency limit and queues. Create one with New.
@@ -72,6 +78,7 @@ type Flow struct {
 	queue                   []*Waiter // the oldest first
 	queueLastEmptyAt        time.Time // when a request last found the queue empty
 	lastQueuedAt            time.Time // when a request was last queued
+	queueAdmissions         int       // requests admitted from the queue since queueLastEmptyAt
 	standingQueueAdmissions int       // requests admitted while the queue had not been empty for Patience
 }
 
@@ -108,7 +115,8 @@ func (l *Limiter) Waiting() int { return l.queuedRequests }
 func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	l.addFlowIfIdle(f)
 	if len(f.queue) == 0 {
-		if f.queueLastEmptyAt = now; l.canStart(f) {
+		f.queueLastEmptyAt, f.queueAdmissions = now, 0
+		if l.canStart(f) {
 			l.takeSlot(f)
 			return nil
 		}
@@ -118,7 +126,7 @@ func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	}
 	w := &Waiter{flow: f, Patience: Patience, queuedAt: now, noFailover: alone}
 	switch {
-	case alone && now.Sub(f.queueLastEmptyAt) <= Burst:
+	case alone && now.Sub(f.queueLastEmptyAt) <= Burst && !l.isHopeless(f, now):
 		w.Patience = Burst
 	case f.hasStandingQueue(now):
 		w.Patience = Target
@@ -127,6 +135,13 @@ func (l *Limiter) Enter(f *Flow, alone bool, now time.Time) *Waiter {
 	f.lastQueuedAt = now
 	l.queuedRequests++
 	return w
+}
+
+// isHopeless reports whether a flow's queue clearly cannot be worked off within Burst. The running requests count as
+// admitted, because they may end at any moment.
+func (l *Limiter) isHopeless(f *Flow, now time.Time) bool {
+	elapsed, admitted := now.Sub(f.queueLastEmptyAt), f.queueAdmissions+l.Limit()
+	return elapsed >= minPaceSample && time.Duration(len(f.queue))*elapsed > time.Duration(admitted)*paceMargin*Burst
 }
 
 func (l *Limiter) queueCapacity() int { return max(minQueueCapacity, maxWaitersPerSlot*l.Limit()) }
@@ -213,6 +228,7 @@ func (l *Limiter) admitWaiters(now time.Time) {
 		i := f.nextWaiterIndex(now)
 		w := f.queue[i]
 		l.removeWaiter(f, i)
+		f.queueAdmissions++
 		l.takeSlot(f)
 		l.flows = append(slices.DeleteFunc(l.flows, func(g *Flow) bool { return g == f }), f) // flows that tie take turns
 		w.Decide(true)

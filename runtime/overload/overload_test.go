@@ -293,3 +293,24 @@ func TestSmallNodeAdmitsBurstOfThousandsThatOnlyWait(t *testing.T) {
 		t.Errorf("%d of %d requests were admitted", admitted, burst)
 	}
 }
+
+// With 100 admissions a second, a burst of 1,000 requests is worked off in time, and one of 4,000 is not.
+func TestRequestThatCannotStartWithinBurstIsRefusedEarly(t *testing.T) {
+	for queued, want := range map[int]time.Duration{1000: Burst, 4000: Target} {
+		l, f := New(8, 8), &Flow{}
+		fill(t, l, f)
+		for range queued {
+			w := l.Enter(f, true, at(0))
+			w.Decide = func(bool) {}
+			if w.Patience != Burst {
+				t.Fatalf("patience %v before the pace is known", w.Patience)
+			}
+		}
+		for i := range 100 {
+			l.Exit(f, time.Millisecond, 0, at(time.Duration(i)*10*time.Millisecond))
+		}
+		if got := l.Enter(f, true, at(time.Second)).Patience; got != want {
+			t.Errorf("patience %v behind %d requests, want %v", got, queued, want)
+		}
+	}
+}
