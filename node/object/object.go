@@ -174,10 +174,16 @@ func (o *object) runInstance() *mailbox.Reset {
 	name := o.name
 	o.mu.Unlock()
 	m := &c.revision.Manifest
-	storage, err := s.cfg.Store.Open(t.group, o.ref, objectdb.Options{Name: name, MaxSize: int64(m.Objects[c.class].Size), Fuel: int64(min(m.Limits.Fuel, 1<<62))})
+	storage, err := s.cfg.Store.Open(t.group, o.ref, objectdb.Options{
+		Name:     name,
+		MaxSize:  int64(m.Objects[c.class].Size),
+		Fuel:     int64(min(m.Limits.Fuel, 1<<62)),
+		OnCommit: c.writes.addWrite,
+	})
 	if err != nil {
 		return o.resetFor(err)
 	}
+	o.mailbox.SetAdmission(mailbox.Admission{MaxWait: maxCallWait(m), Pacer: pacer{t, &c.writes, storage}})
 	o.setAwake(true)
 	defer o.setAwake(false)
 	ctx, cancel := context.WithCancelCause(storage.Context())

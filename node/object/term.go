@@ -49,6 +49,7 @@ type code struct {
 	class    string
 	ctx      context.Context // done when another revision takes over
 	replace  context.CancelFunc
+	writes   writeAverage
 }
 
 var errTermEnded = fmt.Errorf("the primary of the Durable Object has changed: %w", replica.ErrNotLeader)

@@ -122,6 +122,7 @@ func (s *stream) consumeLocked(e event) {
 	case ch.incoming && !ch.started:
 		ch.started = true
 		m.calls.Add(1)
+		m.object.admission.begin(s)
 		s.unparkLocked()
 	case e.final:
 		m.removeLocked(s)

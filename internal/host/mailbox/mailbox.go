@@ -9,7 +9,7 @@
 //
 // A Mailbox holds no state of the guest. It owns the sockets, and Attach connects it to an instance. Each request is
 // written to its client by the goroutine that posted it. The package's own goroutines read one chunk of a request body,
-// or run a socket that the guest has opened.
+// run a socket that the guest has opened, or wait for the permit for an object's next call (admission.go).
 package mailbox
 
 import (
@@ -218,7 +218,7 @@ func (m *Mailbox) nextQueueLocked() *[]event {
 		return m.isolatedQueueLocked()
 	}
 	o := m.object
-	if o.admitsCall() && (len(m.queue) == 0 || o.queue[0].postedAt.Before(m.queue[0].postedAt)) {
+	if m.admitsCallLocked() && (len(m.queue) == 0 || o.queue[0].postedAt.Before(m.queue[0].postedAt)) {
 		return &o.queue
 	}
 	if len(m.queue) == 0 || o != nil && o.asleep {
@@ -231,6 +231,9 @@ func (m *Mailbox) nextQueueLocked() *[]event {
 func (m *Mailbox) lookLocked() *[]event {
 	m.started, m.missedSince = true, time.Time{}
 	m.observeLocked()
+	if m.object != nil {
+		m.object.admission.releasePermits(m.queue)
+	}
 	return m.nextQueueLocked()
 }
 

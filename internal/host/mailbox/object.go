@@ -2,7 +2,6 @@ package mailbox
 
 import (
 	"errors"
-	"fmt"
 	"slices"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
@@ -11,9 +10,6 @@ import (
 
 // The mailbox of a Durable Object outlives its instances. It keeps the calls that none has taken, and the sockets that can
 // hibernate.
-
-// maxQueuedCalls limits the calls that wait for one object.
-const maxQueuedCalls = 1000
 
 // Object describes one instance of a Durable Object to the runtime.
 type Object struct {
@@ -44,6 +40,7 @@ var ErrAsleep = errors.New("the object was idle")
 // objectState is the part of a Mailbox that only objects have. The mailbox's mutex guards it.
 type objectState struct {
 	queue        []event // calls that no instance has taken
+	admission    *callAdmission
 	autoResponse *[2]string
 
 	// These describe the present instance.
@@ -57,14 +54,10 @@ type objectState struct {
 	declined    bool // see TakeDeclined
 }
 
-func (o *objectState) admitsCall() bool {
-	return o != nil && len(o.queue) > 0 && !o.draining && !o.asleep && o.blockedUpTo == 0
-}
-
 // NewForObject returns the empty mailbox of an object. onPost is called when it has work for an instance, and must not block.
 func NewForObject(messages socket.Budget, onPost func()) *Mailbox {
 	m := New(Config{Budget: messages, Messages: messages, Resident: true, OnPost: onPost})
-	m.object = &objectState{}
+	m.object = &objectState{admission: &callAdmission{}}
 	return m
 }
 
@@ -74,21 +67,17 @@ func (m *Mailbox) Accept(first Frame, requestID string, caller Peer) Peer {
 	s.channel.handshake = isHandshake(first)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	var refusal string
-	if len(m.object.queue) >= maxQueuedCalls {
-		refusal = fmt.Sprintf("%d calls are waiting for it", maxQueuedCalls)
-	} else if !m.config.Messages.Reserve(int64(first.cost())) {
-		refusal = noMemoryReason
-	}
+	refusal := m.reserveCallLocked(first)
 	if refusal != "" {
 		s.channel.ended = true
-		caller.Deliver(CloseFrame(socket.CloseOverloaded, "the Durable Object is overloaded: "+refusal))
+		caller.Deliver(overloadFrame(refusal))
 		return s
 	}
 	m.addLocked(s)
 	m.enqueueLocked(&m.object.queue, event{
 		kind: kindCall + kind(first.Kind-FrameCall), handle: s.handle, data: first.payload(), requestID: requestID, stream: s, cost: first.cost(),
 	})
+	m.scheduleExpiryLocked()
 	return s
 }
 
@@ -135,7 +124,10 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 		o.offer.result <- false
 	}
 	tookEvent, m.lastSent = o.tookEvent, nil
-	*o = objectState{queue: o.queue, autoResponse: o.autoResponse}
+	o.admission.releasePermits(nil)
+	o.admission.releaseGranted()
+	o.admission.Pacer = nil // it refers to the instance's storage
+	*o = objectState{queue: o.queue, admission: o.admission, autoResponse: o.autoResponse}
 	m.guest, m.current, m.config.Outbound, m.config.Objects = Guest{}, event{}, nil, nil
 	if overloaded {
 		m.disconnectHibernatableLocked(ForClient(end))
@@ -147,11 +139,9 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 func (m *Mailbox) Reject(f Frame) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	for _, e := range m.object.queue {
-		m.config.Messages.Release(int64(e.cost))
-		e.stream.endChannelLocked(f)
+	for len(m.object.queue) > 0 {
+		m.endOldestCallLocked(f)
 	}
-	m.object.queue = nil
 }
 
 // Pending returns the request ID of the first event that waits for an instance, or false if there is none.

@@ -44,12 +44,34 @@ type PendingWrite struct {
 	Bytes    int
 	// Continues marks a later part of a write. It waits for its turn, but is not refused, which would waste the earlier parts.
 	Continues bool
+
+	isCall bool // see AdmitObjectCall
 }
+
+// ObjectStores is the value of PendingWrite.Stores for Durable Objects.
+const ObjectStores = "Durable Objects"
 
 // Admit waits until a write may be sent, and must precede the first attempt at it. The caller calls done after the last attempt.
 // The error is the context's, or a StatusError if the function writes more than its group can store.
 func (s *Service) Admit(ctx context.Context, w PendingWrite) (done func(), err error) {
 	return s.admission.admit(ctx, w)
+}
+
+// AdmitObjectCall is Admit for a call to a Durable Object that is expected to write a large number of bytes. The caller calls
+// done once the writes are durable. Calls have a window of their own, because their commits pass Admit too.
+func (s *Service) AdmitObjectCall(ctx context.Context, function string, bytes int) (done func(), err error) {
+	done, err = s.Admit(ctx, PendingWrite{Function: function, Stores: ObjectStores, Bytes: bytes, isCall: true})
+	if err != nil {
+		return nil, err
+	}
+	// Earlier calls may have written only after a fetch. This one runs when their commits have been sent.
+	passed, err := s.Admit(ctx, PendingWrite{Function: function, Stores: ObjectStores, Bytes: LargeWriteBytes + 1, Continues: true})
+	if err != nil {
+		done()
+		return nil, err
+	}
+	passed()
+	return done, nil
 }
 
 // admission holds the write windows of a node. The zero value is ready to use.
@@ -60,7 +82,7 @@ type admission struct {
 
 type windowKey struct {
 	function, stores string
-	large            bool
+	large, calls     bool
 }
 
 type writeWindow struct {
@@ -94,7 +116,7 @@ func (a *admission) admit(ctx context.Context, write PendingWrite) (done func(),
 }
 
 func (a *admission) windowFor(write PendingWrite) *writeWindow {
-	key := windowKey{write.Function, write.Stores, write.Bytes > LargeWriteBytes}
+	key := windowKey{write.Function, write.Stores, write.Bytes > LargeWriteBytes, write.isCall}
 	if a.windows == nil {
 		a.windows = map[windowKey]*writeWindow{}
 	}

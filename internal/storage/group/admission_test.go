@@ -126,3 +126,24 @@ func TestFullWindowHoldsUpOnlyItsOwnWrites(t *testing.T) {
 		}
 	})
 }
+
+func TestObjectCallsWaitForPermitsAndForEarlierCommits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var s Service
+		ctx := t.Context()
+		callDone, _ := s.AdmitObjectCall(ctx, "shop", 2*maxWriteWindow)
+		commitDone, err := s.Admit(ctx, PendingWrite{Function: "shop", Stores: ObjectStores, Bytes: 2 * maxWriteWindow})
+		if err != nil {
+			t.Fatalf("a call's own permit blocks its commit: %v", err)
+		}
+		if _, err := s.AdmitObjectCall(ctx, "shop", 1e6); err == nil || len(s.Overloads(time.Now())) != 1 {
+			t.Errorf("an excess call got %v, and the overloads are %v", err, s.Overloads(time.Now()))
+		}
+		callDone()
+		began := time.Now()
+		time.AfterFunc(time.Second, commitDone)
+		if _, err := s.AdmitObjectCall(ctx, "shop", 1e6); err != nil || time.Since(began) != time.Second {
+			t.Errorf("behind a commit of one second, a call got %v after %v", err, time.Since(began))
+		}
+	})
+}

@@ -25,6 +25,8 @@ type Options struct {
 	Name    string // name from which the object's ID was derived; "" if it is unknown
 	MaxSize int64  // bytes of the database; 0 = pagedb.DefaultMaxSize
 	Fuel    int64  // the most that one call of SQLite may use; 0 = no limit
+
+	OnCommit func(bytes int64) // gets the size of the pages that each transaction has written; may be nil
 }
 
 // Storage is the storage of one instance of an object. Its methods are for the instance's goroutine, except for Context,
@@ -216,6 +218,9 @@ func (st *Storage) commit() (modified bool, err error) {
 		if err := st.file.SetAlarm(*st.alarm); err != nil {
 			return false, err
 		}
+	}
+	if st.options.OnCommit != nil {
+		st.options.OnCommit(st.file.WrittenBytes())
 	}
 	modified = st.file.Modified()
 	return modified, st.file.Commit()

@@ -52,6 +52,16 @@ func (f *File) Modified() bool {
 	return f.dirty != nil
 }
 
+// WrittenBytes returns the size of the pages that the transaction has written.
+func (f *File) WrittenBytes() int64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.dirty == nil {
+		return 0
+	}
+	return int64(len(f.dirty.pages)) * PageSize
+}
+
 // Pending stands for the commits that a File had read or written at some moment. Unlike File.Wait, it can be awaited while
 // the file is in use. The zero Pending has no commits.
 type Pending struct{ batch *batch }

@@ -70,7 +70,7 @@ func (s *Service) Set() *pagedb.Set { return s.set }
 func (s *Service) write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
 	// The write lock limits the commits of a SQL database, but any number of objects can commit at once.
 	if op := &c.Ops[0]; op.Pages != nil && store.IsObject(op.Bucket) {
-		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: g.Name(), Stores: "Durable Objects", Bytes: len(op.Pages.Diff), Continues: op.Pages.Staged > 0})
+		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: g.Name(), Stores: group.ObjectStores, Bytes: len(op.Pages.Diff), Continues: op.Pages.Staged > 0})
 		if err != nil {
 			return store.Result{}, err
 		}
