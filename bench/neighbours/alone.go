@@ -31,6 +31,7 @@ func measureAlone(ctx context.Context, s *site) error {
 	}
 	baseline := &site{bench: s.bench, language: s.language, dir: filepath.Join(s.dir, "baseline")}
 	baseline.program, baseline.measure = strings.TrimSpace(string(program)), s.compareRates
+	baseline.codeDir = filepath.Join(filepath.Dir(baseline.program), "code") // releases evict each other's code
 	if err := os.Mkdir(baseline.dir, 0o700); err != nil {
 		return err
 	}

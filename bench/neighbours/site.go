@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -24,6 +25,7 @@ type site struct {
 	bench
 	row
 	language, dir string
+	codeDir       string // for compiled code; "" = that of `perigee dev`
 	origin        string // address of a server that answers /MILLISECONDS after that time
 	cluster       *survive.Cluster
 	otherServer   string // URL that gets the requests instead of the cluster, or ""
@@ -44,7 +46,7 @@ func (s *site) run(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	code := filepath.Join(cache, "perigee", "code") // shared with `perigee dev`
+	code := cmp.Or(s.codeDir, filepath.Join(cache, "perigee", "code"))
 	log, err := os.Create(filepath.Join(s.dir, "log"))
 	if err := errors.Join(err, os.MkdirAll(code, 0o700)); err != nil {
 		return err
