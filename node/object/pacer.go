@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -28,10 +29,14 @@ const (
 // maxCallWait returns how long a call may wait for its object, or 0 for no limit. Most callers have the timeout of the object's
 // own function, and the rest of it is left for the call to run.
 func maxCallWait(m *perigee.Manifest) time.Duration {
-	if m.Limits.Timeout == 0 {
+	timeout := time.Duration(m.Limits.Timeout)
+	switch {
+	case timeout == 0:
 		return 0
+	case defaults.IsPatient(m): // such callers do not time out, so they can outwait the longest event
+		return timeout
 	}
-	return max(minCallWait, time.Duration(m.Limits.Timeout)/3*2)
+	return max(minCallWait, timeout/3*2)
 }
 
 // writeAverage is a moving average of the bytes that the objects of a class write per call. It is safe for concurrent use.
