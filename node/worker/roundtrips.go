@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -112,7 +113,7 @@ type countedBlobs struct {
 // RoundTrip implements http.RoundTripper.
 func (c countedBlobs) RoundTrip(r *http.Request) (*http.Response, error) {
 	store, declared := c.manifest.Blobs[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".blob.internal")]
-	if trace := roundtrip.From(r.Context()); trace != nil && declared && store.Store == "" {
+	if trace := roundtrip.From(r.Context()); trace != nil && declared && store.Store == "" && !blob.MayReadLocally(c.manifest, store, r) {
 		defer trace.Begin(placement.OwnState).End(1)
 	}
 	return c.blobs.RoundTrip(r)

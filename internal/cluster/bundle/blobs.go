@@ -27,6 +27,10 @@ func (c *manifestChecker) checkBlobStores(m *perigee.Manifest) {
 		if err := perigee.CheckLabel(name); err != nil {
 			c.addProblem(key, "%v", err)
 		}
+		c.checkOneOf(key+".reads", b.Reads, "primary", "local")
+		if b.Reads == "local" && (b.Store != "" || b.Function != "") {
+			c.addProblem(key+".reads", "only a function's own store on the nodes can be read locally: remove this key")
+		}
 		switch service, inS3 := strings.CutPrefix(b.Store, "s3:"); {
 		case b.Store == "":
 		case !inS3 || perigee.CheckLabel(service) != nil:

@@ -41,6 +41,14 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		if err := perigee.CheckLabel(name); err != nil {
 			c.addProblem(key, "%v", err)
 		}
+		c.checkOneOf(key+".reads", d.Reads, "primary", "local")
+		switch {
+		case d.Reads != "local":
+		case d.Function != "":
+			c.addProblem(key+".reads", "only the owner of a database can read it locally: remove this key")
+		case m.Source != "":
+			c.addProblem(key+".reads", "only compiled programs, such as those in Go, get local SQL reads from this key: remove it, and in JavaScript use withSession")
+		}
 		file := d.File
 		if file != "" {
 			file = path.Clean(file)

@@ -2,6 +2,7 @@ package blob
 
 import (
 	"cmp"
+	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -46,6 +47,9 @@ func (t guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if _, declared := t.manifest.Blobs[name]; !declared {
 		return l.errorResponse(r, l.errNoSuchStore()), nil
+	}
+	if MayReadLocally(t.manifest, t.manifest.Blobs[name], r) {
+		r = r.WithContext(context.WithValue(r.Context(), localReadKey{}, true))
 	}
 	resp, err := l.serve(r)
 	if err != nil && r.Context().Err() != nil {

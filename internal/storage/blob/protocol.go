@@ -110,7 +110,11 @@ type requestKey struct{}
 func (s *Service) newCall(id storeID, r *http.Request, req *request, body []byte) *group.Call {
 	r = r.WithContext(context.WithValue(r.Context(), requestKey{}, req))
 	r.ContentLength, r.GetBody = int64(len(body)), func() (io.ReadCloser, error) { return io.NopCloser(bytes.NewReader(body)), nil }
-	return &group.Call{Kind: s.kind, Function: id.function, Name: id.name, Request: r, Repeatable: true, ReadOnly: req.Op == nil}
+	return &group.Call{
+		Kind: s.kind, Function: id.function, Name: id.name, Request: r,
+		Repeatable: true, ReadOnly: req.Op == nil, LocalRead: req.isLocal(r.Context()),
+		RepeatIfRefused: req.Op == nil, // keeps errors from suggesting max-stale, which blob stores do not have
+	}
 }
 
 // receive decodes a call from another node or process.

@@ -68,7 +68,7 @@ func New(c Config) *Service {
 		Forward:     func(to, from *http.Request) { to.Header[group.HeaderRequestID] = from.Header[group.HeaderRequestID] },
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("blob stores"),
-		Serve:       s.servePrimary, Upkeep: s.startUpkeep, Expire: s.tick, Warnings: s.warnings,
+		Serve:       s.servePrimary, ServeStale: serveCopy, Upkeep: s.startUpkeep, Expire: s.tick, Warnings: s.warnings,
 		Routes: map[string]group.PeerHandler{"POST /blob-locations/{function}": s.serveLocations},
 	}
 	c.Groups.Register(s.kind)

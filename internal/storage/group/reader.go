@@ -100,6 +100,13 @@ func (s *Service) readerFor(function string) *reader {
 	return r
 }
 
+// RequirePrimary sends the next read to the primary, after a write whose position is unknown. The Session may be nil.
+func (s *Session) RequirePrimary() {
+	if s != nil {
+		s.require(unknownPosition)
+	}
+}
+
 // checkReadReplica returns an error unless a node may keep a copy of a function's state for local reads.
 func (s *Service) checkReadReplica(v *perigee.View, function string, node perigee.NodeClaims) error {
 	if _, ok := MayStore(v, function, node); !ok || v.Desired.Functions[function] == nil || v.Desired.Revoked[node.ID] {

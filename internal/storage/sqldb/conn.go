@@ -303,6 +303,9 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 		return nil, unansweredError{err}
 	}
 	defer resp.Body.Close()
+	if message.MayCommit && resp.ContentLength < 0 { // the response to a slow call gets its bookmark before the commit
+		defer group.SessionOf(ctx, c.key.Function).RequirePrimary()
+	}
 	answer := bytes.NewBuffer(make([]byte, 0, max(0, resp.ContentLength)+bytes.MinRead))
 	_, err = io.Copy(answer, resp.Body)
 	r := &reply{status: http.StatusOK}

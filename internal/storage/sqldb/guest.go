@@ -79,7 +79,8 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if r.Method != http.MethodPost || r.URL.Path != "/run" || r.Body == nil {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "send statements with POST /run"))
 	}
-	owner, e := resolve(s.cfg.View(), t.manifest, strings.TrimSuffix(strings.ToLower(r.URL.Host), HostSuffix), s.cfg.Self)
+	name := strings.TrimSuffix(strings.ToLower(r.URL.Host), HostSuffix)
+	owner, e := resolve(s.cfg.View(), t.manifest, name, s.cfg.Self)
 	if e != nil {
 		return failure(e)
 	}
@@ -106,6 +107,7 @@ func (t *Transport) serve(r *http.Request) *reply {
 		return conn.reset()
 	}
 	traits := request.Traits()
+	request.Replica = t.mayReadLocally(name, &request, traits)
 	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
 	if t.Trace != nil && (!request.Replica || traits.Writes || owner.Function != t.manifest.Name) {
 		defer t.Trace(ctx, owner.Function)()

@@ -1,0 +1,47 @@
+package sqldb
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/poll"
+)
+
+func TestManifestSelectsLocalReadsThatSeeTheRequestsWrites(t *testing.T) {
+	w := newWorld(t, "fra", "ams", "cdg")
+	w.AwaitMajority("shop")
+	const count = "SELECT count(*) FROM t"
+	request := func(compatibility, function, database string) *request {
+		m := shop
+		m.Compatibility, m.Reads, m.SQL = compatibility, function, map[string]perigee.Database{"main": {Reads: database}}
+		return w.requestOf(&m, "ams")
+	}
+	for _, local := range [][3]string{{"0.5", "local", ""}, {"0.4", "", "local"}} {
+		poll.Until(t, "a local read", func() bool {
+			_, resp := request(local[0], local[1], local[2]).run(count)
+			return resp.Error == nil && !resp.Primary
+		})
+	}
+	for _, exact := range [][3]string{{"0.4", "local", ""}, {"0.5", "local", "primary"}, {"0.5", "", ""}} {
+		if !request(exact[0], exact[1], exact[2]).expect(count, "[[0]]").Primary {
+			t.Errorf("%q: the read was local", exact)
+		}
+	}
+	for i := range 10 {
+		r := request("0.5", "local", "")
+		if i == 0 { // the response begins before the commit
+			w.nextProposal.Store(new(func() error { time.Sleep(slowCall + 100*time.Millisecond); return nil }))
+		}
+		r.expect(fmt.Sprintf("INSERT INTO t VALUES (%d)", i), "[]")
+		if resp := r.expect(count, fmt.Sprintf("[[%d]]", i+1)); i == 0 && !resp.Primary {
+			t.Error("a copy has answered after a write whose position is unknown")
+		}
+	}
+	r := request("0.5", "local", "")
+	r.expect("BEGIN", "[]")
+	if !r.expect(count, "[[10]]").Primary {
+		t.Error("a transaction has read locally")
+	}
+}
