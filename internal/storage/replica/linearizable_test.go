@@ -56,6 +56,10 @@ const (
 // runTrial runs clients against a cluster with faults, and reports whether their history is linearizable. It also fails
 // the test if the group does not recover, or if its replicas differ in the end.
 func runTrial(t *testing.T, seed uint64) (linearizable bool) {
+	return runTrialOf(t, seed, (*trial).runClient, bucketModel)
+}
+
+func runTrialOf(t *testing.T, seed uint64, client func(*trial, context.Context, int, *rand.Rand), model porcupine.Model) (linearizable bool) {
 	simulate(t, func(c *cluster) {
 		tr := &trial{cluster: c, rand: rand.New(rand.NewPCG(seed, 0))}
 		c.found(voters("abc"))
@@ -65,7 +69,7 @@ func runTrial(t *testing.T, seed uint64) (linearizable bool) {
 		defer clients.Wait()
 		defer cancel()
 		for i := range trialClients {
-			clients.Go(func() { tr.runClient(ctx, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
+			clients.Go(func() { client(tr, ctx, i, rand.New(rand.NewPCG(seed, uint64(i+1)))) })
 		}
 		for range trialFaults {
 			tr.injectFault()
@@ -78,7 +82,7 @@ func runTrial(t *testing.T, seed uint64) (linearizable bool) {
 		for key := range trialKeys {
 			c.await("a final read succeeds", func() bool { _, ok := tr.get(trialClients, c.leader(), key); return ok })
 		}
-		if linearizable = porcupine.CheckOperations(bucketModel, tr.history); !linearizable {
+		if linearizable = porcupine.CheckOperations(model, tr.history); !linearizable {
 			c.t.Errorf("the history of %d operations is not linearizable", len(tr.history))
 			for _, op := range tr.history {
 				c.logf("client %d, %d to %d: %+v: %+v", op.ClientId, op.Call, op.Return, op.Input, op.Output)
