@@ -49,6 +49,8 @@ type PrimaryNode struct {
 type PrimaryLayout struct {
 	ReadRTT, WriteRTT time.Duration // the round trip to the replica that an operation waits for; 0 if there is none
 	NewCopies         int           // how many of the replicas do not exist yet
+	// Voters has the regions of the other voters, if each of them is a majority together with the primary.
+	Voters [2]perigee.Region
 }
 
 // PrimaryInput is what ChoosePrimary decides on.
@@ -140,7 +142,11 @@ type primarySite struct {
 
 // waitFrom returns the seconds that the traffic from one region waits for this primary.
 func (s primarySite) waitFrom(region perigee.Region, load stateLoad) float64 {
-	return load.trips*estimateRTT(s.regions, region, s.region).Seconds() + load.reads*s.ReadRTT.Seconds() + load.writes*s.WriteRTT.Seconds()
+	reads := load.reads
+	if region == "" || region == s.region || !slices.Contains(s.Voters[:], region) {
+		reads += load.readsUnlessVoter
+	}
+	return load.trips*estimateRTT(s.regions, region, s.region).Seconds() + reads*s.ReadRTT.Seconds() + load.writes*s.WriteRTT.Seconds()
 }
 
 func (s primarySite) wait(w stateWindow) (seconds float64) {

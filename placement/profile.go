@@ -5,6 +5,7 @@ import (
 	"math"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -61,13 +62,20 @@ func (r *RouteProfile) label() string {
 
 // RoundTrips counts a route's sequential round trips to one destination, or to several that it calls concurrently.
 type RoundTrips struct {
-	To    []string `json:"to"`    // "host:NAME:PORT", "fn:NAME" or OwnState
+	To    []string `json:"to"`    // "host:NAME:PORT", "fn:NAME", OwnState, or QuorumPrefix and a node
 	Count float64  `json:"count"` // mean per request
+}
+
+func (t RoundTrips) isQuorum() bool {
+	return len(t.To) == 1 && strings.HasPrefix(t.To[0], QuorumPrefix)
 }
 
 const (
 	// OwnState is the destination of a function's requests to its own buckets, which is their primary.
 	OwnState = "state"
+	// QuorumPrefix and a node's name are the destination of the rounds in which the primary waits for that replica. They take
+	// equally long wherever the route runs, so they add to its time but never make it move.
+	QuorumPrefix = "replica:"
 	// Unreachable is the distance of a destination to which a node cannot connect.
 	Unreachable time.Duration = -1
 )
@@ -87,7 +95,9 @@ func (r *RouteProfile) Sequential() bool { return r.roundTrips() >= minRoundTrip
 
 func (r *RouteProfile) roundTrips() (sum float64) {
 	for _, t := range r.Trips {
-		sum += t.Count
+		if !t.isQuorum() {
+			sum += t.Count
+		}
 	}
 	return sum
 }
@@ -165,8 +175,10 @@ func (r *RouteProfile) settle(old *RouteProfile) {
 
 func (r *RouteProfile) scaleTo(roundTrips float64) {
 	if sum := r.roundTrips(); sum > 0 {
-		for i := range r.Trips {
-			r.Trips[i].Count *= roundTrips / sum
+		for i, t := range r.Trips {
+			if !t.isQuorum() {
+				r.Trips[i].Count *= roundTrips / sum
+			}
 		}
 	}
 }
@@ -182,6 +194,10 @@ func (p *Profile) Anonymous() *Profile {
 	for i, r := range p.Routes {
 		hidden := RouteProfile{Name: "route " + strconv.Itoa(i+1), Rates: r.Rates}
 		for _, t := range r.Trips {
+			if t.isQuorum() {
+				hidden.Trips = append(hidden.Trips, t)
+				continue
+			}
 			to := make([]string, len(t.To))
 			for k, name := range t.To {
 				if names[name] == "" {

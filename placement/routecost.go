@@ -3,6 +3,7 @@ package placement
 import (
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -109,6 +110,12 @@ func newDistanceModel(p *Profile, fn *perigee.Function, v *perigee.View) *distan
 // inequality gives the range. Decisions use its upper end, so that no route moves to a node on a guess. A destination
 // that no node has reached has no effect.
 func (m *distanceModel) distance(to string, n *perigee.Peer) (least, most time.Duration) {
+	if name, ok := strings.CutPrefix(to, QuorumPrefix); ok {
+		if replica := m.view.Observed.Nodes[perigee.NodeID(name)]; replica != nil {
+			return m.distance(OwnState, replica)
+		}
+		return 0, 0
+	}
 	d, measured := m.Distances[to][n.ID]
 	switch {
 	case to == OwnState && (m.primary == nil || m.primary.ID == n.ID):

@@ -51,6 +51,10 @@ type StateOperation struct {
 	Region perigee.Region // see StateCaller
 	Trip   bool           // it costs a round trip between Region and the primary
 	Write  bool
+	// Proved marks a read that an earlier operation of its request has spared the wait for a replica.
+	Proved bool
+	// MayVote marks a read that waits for no replica if Region has a voter besides the primary.
+	MayVote bool
 }
 
 // StateTraffic counts the recent operations of one primary in bounded memory. The zero value is empty.
@@ -66,10 +70,11 @@ type stateSlot struct {
 // stateWindow is the traffic of some time, by region.
 type stateWindow map[perigee.Region]stateLoad
 
-type stateLoad struct{ trips, reads, writes float64 }
+// stateLoad counts round trips to the primary, and the operations that wait for a replica.
+type stateLoad struct{ trips, reads, readsUnlessVoter, writes float64 }
 
 func (l stateLoad) plus(other stateLoad) stateLoad {
-	return stateLoad{l.trips + other.trips, l.reads + other.reads, l.writes + other.writes}
+	return stateLoad{l.trips + other.trips, l.reads + other.reads, l.readsUnlessVoter + other.readsUnlessVoter, l.writes + other.writes}
 }
 
 // Add counts an operation.
@@ -78,9 +83,13 @@ func (t *StateTraffic) Add(now time.Time, op StateOperation) {
 	if op.Trip && op.Region != "" {
 		load.trips = 1
 	}
-	if op.Write {
+	switch {
+	case op.Write:
 		load.writes = 1
-	} else {
+	case op.Proved:
+	case op.MayVote:
+		load.readsUnlessVoter = 1
+	default:
 		load.reads = 1
 	}
 	t.add(now, op.Region, load)
