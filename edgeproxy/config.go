@@ -62,6 +62,10 @@ type Config struct {
 	// CallFree supplies placement.Demand.CallFree for a request. It may be nil, and must not block.
 	CallFree func(fn *perigee.Function, r *http.Request) bool
 
+	// Vote returns this node's vote in the replica group of a function, or "". It travels with each forwarded request, and
+	// spares the primary a round trip to a majority. It may be nil, and must return within milliseconds.
+	Vote func(ctx context.Context, function string) string
+
 	// CountSplit is called with the outcome of each request that ran one of the revisions of a traffic split. It must
 	// not block, and may be nil.
 	CountSplit func(s *placement.Split, toCandidate, failed bool)

@@ -54,6 +54,7 @@
 //	Perigee-Hop-Trigger    kind of trigger, such as "cron"; absent for other requests
 //	Perigee-Hop-Authorized "1" if a user whose key covers the function sent the request
 //	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
+//	Perigee-Hop-Vote       the term of the entry node's replica of the function's state; absent unless it is a voter
 //
 // The Host header is unchanged. The worker's response carries these headers for the entry node only:
 //

@@ -324,6 +324,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		requestMeta: v.meta, function: v.fn.Name, revision: v.revisionOn(c.Node), entryNode: cfg.Self,
 		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, isLastCandidateNode: v.isLastCandidate, callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
 	}
+	meta.vote = v.voteFor(ctx, c.Node)
 	if v.upgrade != nil {
 		meta.upgradeProtocol = protocolWebSocket
 	}

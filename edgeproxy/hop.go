@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -152,7 +153,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if m.callDepth > 0 {
 		ctx = perigee.WithCall(ctx, m.callDepth, m.callingFunction)
 	}
-	ctx = m.contextForGuest(ctx, fn, m.revision)
+	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
 	r = r.WithContext(ctx)
 	dropInternalHeaders(r.Header)
 	if m.upgradeProtocol != "" {

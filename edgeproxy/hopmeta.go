@@ -34,6 +34,7 @@ const (
 	headerHopTrigger         = "Perigee-Hop-Trigger"
 	headerHopAuthorized      = "Perigee-Hop-Authorized"
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
+	headerHopVote            = "Perigee-Hop-Vote"
 
 	headerHopStartKind  = "Perigee-Hop-Start"
 	headerHopFuel       = "Perigee-Hop-Fuel"
@@ -82,6 +83,7 @@ type hopMeta struct {
 	callDepth           int    // depth of nested function-to-function calls; 0 for a client request
 	callingFunction     string // name of the function that made the request; "" for a client request
 	upgradeProtocol     string // protocolWebSocket, or "" = none
+	vote                string // see Config.Vote; "" = none
 }
 
 // writeHeaders adds the metadata to the headers of a forwarded request, replacing those of an earlier attempt.
@@ -147,6 +149,10 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.replayedFrom != "" {
 		set(headerHopReplayedFrom, string(m.replayedFrom))
 	}
+	delete(h, headerHopVote)
+	if m.vote != "" {
+		set(headerHopVote, m.vote)
+	}
 	path := make([]string, len(m.visitedNodes))
 	for i, id := range m.visitedNodes {
 		path[i] = string(id)
@@ -203,6 +209,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	m.triggerKind = p.dnsLabelValue(headerHopTrigger, false)
 	m.authorized = p.boolValue(headerHopAuthorized)
 	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
+	m.vote = p.singleValue(headerHopVote, false)
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }

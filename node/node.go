@@ -378,8 +378,8 @@ func (n *Node) initGateway() error {
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
 		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, ClassCost: n.routeProfiles.RouteCost,
-		CallFree: n.routeProfiles.CallFree,
-		Hops:     meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
+		CallFree: n.routeProfiles.CallFree, Vote: n.state.Groups().Vote,
+		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,
 		GatewayDomains: n.cfg.GatewayDomains, OnHTTPS: n.cfg.OnHTTPS, OnHTTP: n.cfg.OnHTTP, OnHTTP3: n.cfg.OnHTTP3,

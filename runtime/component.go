@@ -248,7 +248,7 @@ func (q *invocation) componentConfig() wasip2.Config {
 	}
 	return wasip2.Config{
 		Env: q.rev.env, Files: files, Temp: q.instance.TakeBeside, Outbound: q.outbound, Connect: q.connect, Function: q.instance.Function, Handles: q.rev.startupHandles,
-		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.rev.resolve, Databases: q.rev.databases,
+		MemoryLimit: q.instance.MemoryLimit(), Resolve: q.resolver(), Databases: q.rev.databases,
 		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
 
 		Lingers: q.canLinger(), SkipWarmUp: q.rev.discardedWarmUp != nil, Shared: q.instance.Shared(), Primed: q.rev.primed,

@@ -23,7 +23,10 @@ const watchesClientExport = "perigee_watches_client"
 func (q *invocation) detach(ctx context.Context) (_ context.Context, release func()) {
 	guestCtx, end := context.WithCancelCause(context.WithoutCancel(ctx))
 	l := &backgroundWork{request: ctx, guest: guestCtx, end: end, timeout: q.rev.timeout}
-	l.client = abi.NewClient(l.abandon)
+	l.client = abi.NewClient(func() {
+		q.scope.NoteInput()
+		l.abandon()
+	})
 	if q.background = l; q.rev.outlivesClient {
 		q.outliveClient()
 	}

@@ -64,7 +64,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 	q := &invocation{runtime: r, rev: rev, dial: rev.dial, instance: i, writer: w, httpWasmFeatures: rev.httpWasmFeatures, started: time.Now()}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
-		in.Body = countingBody{in.Body, &q.bytesIn}
+		in.Body = countingBody{inputBody{in.Body, &q.scope, in.ContentLength == 0}, &q.bytesIn}
 	}
 	q.exchange = &abi.Exchange{
 		Request: &in,
@@ -77,7 +77,7 @@ func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.Respon
 		Charge:  q.chargeFuel,
 		Take:    i.Take,
 	}
-	q.exchange.Answer.Take = i.Take
+	q.exchange.Answer.Take, q.exchange.AfterInput = i.Take, q.scope.NoteInput
 	q.exchange.BeforeOutput, q.exchange.Answer.BeforeSend = q.beforeOutput, q.awaitOutput
 	if rev.program != nil {
 		q.exchange.Log.Translate = rev.program.Places
@@ -137,6 +137,9 @@ func (q *invocation) bindContext(ctx context.Context) context.Context {
 func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
 	i := q.instance
+	if i.Used() && i.Shared() { // Its memory has what other requests have learned since this one arrived.
+		q.scope.NoteInput()
+	}
 	if err := i.Start(ctx); err != nil {
 		return q.classifyError(ctx, err, "during startup")
 	}
@@ -149,7 +152,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		}
 	}
 	q.initDuration = time.Since(q.started)
-	err := q.rev.hooks.serve(ctx, q, next)
+	err := q.rev.hooks.serve(ctx, q, q.asInput(next))
 	if ctx.Err() != nil && context.Cause(ctx) == errPreempted { // Its canceled calls must not pass for a complete response.
 		return errPreempted
 	}
@@ -275,6 +278,7 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 		case <-gone:
 			q.sawDisconnect = true
 		case <-t.C:
+			q.scope.NoteInput()
 		case <-wake:
 		case <-q.ctx.Done():
 			x.Fail(context.Cause(q.ctx))
@@ -305,7 +309,7 @@ func (q *invocation) connect(address string) *socket.Socket {
 func (q *invocation) requestSockets() *socket.Set {
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.dial, q.instance.Take)
-		q.sockets.BeforeWrite = q.beforeOutput
+		q.sockets.BeforeWrite, q.sockets.AfterInput = q.beforeOutput, q.scope.NoteInput
 	}
 	return q.sockets
 }

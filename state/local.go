@@ -15,9 +15,9 @@ import (
 // servePrimary makes one attempt to serve a request as the primary. It implements group.Kind.Serve.
 func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
 	if !c.ReadOnly {
-		return s.serveWrite(ctx, g, c.Function, c.Name, c.Request)
+		return s.serveWrite(ctx, g, c)
 	}
-	if err := g.Barrier(ctx); err != nil {
+	if err := c.Prove(ctx, g); err != nil {
 		return nil, err
 	}
 	resp, err := s.serveRead(g, c)
@@ -47,7 +47,8 @@ func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, 
 	return resp, err
 }
 
-func (s *Service) serveWrite(ctx context.Context, g *replica.Group, function, bucket string, r *http.Request) (*http.Response, error) {
+func (s *Service) serveWrite(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
+	function, bucket, r := call.Function, call.Name, call.Request
 	c, err := s.commandFor(g, function, bucket, r)
 	if err != nil {
 		return nil, err
@@ -59,9 +60,11 @@ func (s *Service) serveWrite(ctx context.Context, g *replica.Group, function, bu
 		return nil, err
 	}
 	result, err := s.groups.Write(ctx, g, c, r.Method != http.MethodDelete && c.Grows())
-	switch {
-	case err != nil:
+	if err != nil {
 		return nil, err
+	}
+	call.Committed(g)
+	switch {
 	case isBatch(r):
 		return encodeBatchResult(r, c, result)
 	case bucket == Messages && isQueueMessageRequest(r):

@@ -76,7 +76,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err := l.replicator.leases.confirmOverduePrimary(ctx, h.rev); err != nil {
 		return res, l.notLoadedError(err)
 	}
-	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r)
+	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest)
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
 		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
@@ -111,7 +111,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
 		m.finishMetering(m.readUsage(), nil)
 		l.countResponse(h, false)
-		l.replicator.recordRoundTrips(fn, rev, r, trace, m.status, nil)
+		l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, nil)
 		return res, nil
 	}
 	if isSingle(&h.rev.Manifest) && callgraph.MakesCalls(&h.rev.Manifest) {
@@ -133,7 +133,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	m.finishMetering(used, err)
 	h.recordDuration(began, m.status, err)
-	l.replicator.recordRoundTrips(fn, rev, r, trace, m.status, err)
+	l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, err)
 	guest := (*runtime.GuestError)(nil)
 	if errors.As(err, &guest) {
 		l.onGuestError(fn.Name, rev, r.Header.Get(edgeproxy.HeaderRequestID), guest)

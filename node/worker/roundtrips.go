@@ -8,10 +8,12 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -30,7 +32,7 @@ func (r *Replicator) traceRoundTrips(ctx context.Context, fn *perigee.Function, 
 }
 
 // recordRoundTrips reports a request's trace, however the request ended.
-func (r *Replicator) recordRoundTrips(fn *perigee.Function, rev perigee.RevisionID, req *http.Request, trace *roundtrip.Trace, status int, err error) {
+func (r *Replicator) recordRoundTrips(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, req *http.Request, trace *roundtrip.Trace, status int, err error) {
 	if trace == nil {
 		return
 	}
@@ -44,6 +46,12 @@ func (r *Replicator) recordRoundTrips(fn *perigee.Function, rev perigee.Revision
 	}
 	if !affinity.Measures(fn) {
 		return
+	}
+	if rounds := group.SessionOf(ctx, fn.Name).QuorumRounds(); rounds > 0 && steps != nil {
+		// An earlier release would take these rounds for a reason to move the route.
+		if peer := r.state.Groups().QuorumPeer(fn.Name); peer != "" && !feature.AnyPredates(r.gossip.View(), feature.QuorumRounds) {
+			steps[placement.QuorumPrefix+string(peer)] = rounds
+		}
 	}
 	r.routes.Record(fn.Name, routestats.Request{
 		Method:  req.Method,

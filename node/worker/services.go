@@ -7,6 +7,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every
@@ -52,12 +53,13 @@ var guestServices = []guestService{
 
 // serviceRouter passes each request of a guest to a service, or else to the outbound transport.
 type serviceRouter struct {
+	manifest *perigee.Manifest
 	services []http.RoundTripper // in the order of guestServices
 	outbound http.RoundTripper
 }
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
-	router := &serviceRouter{outbound: t.outbound}
+	router := &serviceRouter{manifest: &rev.Manifest, outbound: t.outbound}
 	for _, s := range guestServices {
 		router.services = append(router.services, s.open(bs, rev, t))
 	}
@@ -66,8 +68,15 @@ func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) 
 
 // RoundTrip implements http.RoundTripper.
 func (s *serviceRouter) RoundTrip(r *http.Request) (*http.Response, error) {
+	resp, err := s.send(r)
+	if isInput(s.manifest, r) {
+		noteResponse(scope.From(r.Context()), resp)
+	}
+	return resp, err
+}
+
+func (s *serviceRouter) send(r *http.Request) (*http.Response, error) {
 	if r.URL != nil && !strings.HasSuffix(r.URL.Host, sqldb.HostSuffix) {
-		defer sqldb.Invalidate(r.Context())
 		var err error
 		if r, err = gateRequest(r); err != nil {
 			return nil, err

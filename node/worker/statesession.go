@@ -6,14 +6,20 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 // withStateSession tells the storage where a request comes from, and lets the request see its own writes. m is the
-// manifest of the revision that runs.
-func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *perigee.Manifest, r *http.Request) context.Context {
+// manifest of the revision that runs, and cold says that it was loaded for this request.
+func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *perigee.Manifest, r *http.Request, cold bool) context.Context {
+	ctx, vote := gatewayvote.Take(ctx)
+	if cold { // its startup may have read something that is newer than the vote
+		vote = ""
+	}
 	if !m.KeepsState() {
 		return ctx
 	}
@@ -25,5 +31,9 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 		}
 	}
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
-	return group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
+	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
+	if defaults.RequestProof.AppliesTo(m) && r.Header.Get("Upgrade") == "" { // a WebSocket keeps its Session for life
+		group.SessionOf(ctx, fn.Name).ShareProofs(vote)
+	}
+	return ctx
 }

@@ -59,6 +59,8 @@ type Exchange struct {
 
 	// BeforeOutput waits until the guest may send data to others, or aborts it. It must be called outside Await, and may be nil.
 	BeforeOutput func()
+	// AfterInput is called before the guest learns that a timer has expired. It may be nil.
+	AfterInput func()
 
 	err error // the first error passed to Note
 }

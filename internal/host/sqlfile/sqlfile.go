@@ -43,7 +43,7 @@ type Databases struct {
 type Session interface {
 	Open(name string) (File, error)
 	Outbound() error // waits until everything that the guest has read is committed
-	Invalidate()     // makes the next transaction confirm that it sees the latest commit
+	Invalidate()     // keeps the next transaction from using an earlier snapshot
 	Close() error    // ends all transactions
 }
 

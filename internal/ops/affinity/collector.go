@@ -118,6 +118,7 @@ func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(s
 		switch other := v.Desired.Functions[name]; {
 		case to == placement.OwnState:
 			p.Distances[to] = maps.Clone(c.toPrimary)
+		case strings.HasPrefix(to, placement.QuorumPrefix): // the replica's distance to the primary applies
 		case !isFunction:
 			p.Distances[to] = c.distancesTo(to, v, fn)
 		case other != nil && name != fn.Name:

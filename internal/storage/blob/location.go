@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // The primary refuses a request for objects that it no longer has. A service cannot do that, so a node uses one only under
@@ -136,6 +137,9 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 			return err
 		}
 		err = attempt(s)
+		if sc := scope.From(ctx); sc != nil && p.Location != "" { // another service has answered
+			sc.NoteInput()
+		}
 		if _, moved := errors.AsType[*movedError](err); moved {
 			continue
 		}

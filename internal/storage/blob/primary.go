@@ -20,10 +20,11 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 		if err != nil {
 			return nil, err
 		}
+		c.Committed(g)
 		return respondCBOR(c.Request, reply{Failure: result.Failure})
 	}
 	if req.Read != readData { // chunks never change, and the read that found the object has passed a barrier
-		if err := g.Barrier(ctx); err != nil {
+		if err := c.Prove(ctx, g); err != nil {
 			return nil, err
 		}
 	}
@@ -31,7 +32,7 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 		return nil, err
 	}
 	if req.Read == readData && out.Data == nil { // a new primary may not have applied the object yet
-		if err := g.Barrier(ctx); err != nil {
+		if err := c.Prove(ctx, g); err != nil {
 			return nil, err
 		}
 		if err := g.View(func(tx *store.Tx) error { return out.fill(tx, c.Name, req) }); err != nil {

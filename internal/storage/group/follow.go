@@ -52,7 +52,7 @@ func (s *Service) count(c *Call) {
 		return
 	}
 	m, op := s.meterOf(c.Function), *c.operation
-	op.Write = !c.ReadOnly
+	op.Write, op.Proved, op.MayVote = !c.ReadOnly || c.willCommit, !c.confirmation.Proved, c.offer.MayVote
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.traffic.Add(time.Now(), op)
@@ -180,7 +180,35 @@ func (p memberPlanner) layoutAround(primary placement.PrimaryNode) (layout place
 	if len(target.Voters) > 1 {
 		layout.ReadRTT = layout.WriteRTT
 	}
+	others := slices.DeleteFunc(slices.Clone(target.Voters), func(id perigee.NodeID) bool { return id == primary.ID })
+	for i, id := range others {
+		if peer := p.view.Observed.Nodes[id]; peer != nil && len(others) <= len(layout.Voters) {
+			layout.Voters[i] = peer.Region
+		}
+	}
 	return layout
+}
+
+// QuorumPeer returns the replica that a function's primary most likely waits for, or "".
+func (s *Service) QuorumPeer(function string) (nearest perigee.NodeID) {
+	v := s.cfg.View()
+	h, g := LatestHome(v, function), s.ReplicaOf(v, function)
+	if h == nil {
+		return ""
+	}
+	primary := v.Observed.Nodes[s.primaryOf(v, function)]
+	if g == nil || primary == nil {
+		return h.Standby
+	}
+	var shortest time.Duration
+	for _, m := range g.Status().Members {
+		if p := v.Observed.Nodes[m.Node]; m.Voter && p != nil && p != primary && p.State == perigee.NodeAlive {
+			if rtt := estimateRTT(v, primary.Region, p.Region); nearest == "" || rtt < shortest {
+				nearest, shortest = m.Node, rtt
+			}
+		}
+	}
+	return cmp.Or(nearest, h.Standby)
 }
 
 // nodeWithoutFollowing returns a node whose release neither reports its traffic nor records who chose a primary, or "".

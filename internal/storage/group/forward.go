@@ -81,6 +81,9 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 	if c.operation != nil {
 		out.Header.Set(headerOperation, formatOperation(c.operation))
 	}
+	if c.offer != (offer{}) {
+		out.Header.Set(headerProof, encodeJSON(c.offer))
+	}
 	if c.Stream != nil {
 		out.ContentLength, out.Body = -1, c.Stream()
 	} else if r.GetBody != nil && r.ContentLength > 0 {
@@ -129,13 +132,17 @@ func (b *cancelingBody) Close() error {
 // operationKey holds the Call.operation of a forwarded call in its context, because a Kind may decode it into another request.
 type operationKey struct{}
 
+// offerKey does the same for Call.offer.
+type offerKey struct{}
+
 // receive restores the original URL of a forwarded call, and passes the call to one of its Kind's decoders.
 func receive(r *http.Request, decode func(function, name string, r *http.Request) (*http.Response, error)) (*http.Response, error) {
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "invalid uri parameter: %v", err)
 	}
-	r = r.WithContext(context.WithValue(r.Context(), operationKey{}, parseOperation(r.Header.Get(headerOperation))))
+	ctx := context.WithValue(r.Context(), operationKey{}, parseOperation(r.Header.Get(headerOperation)))
+	r = r.WithContext(context.WithValue(ctx, offerKey{}, decodeJSON[offer](r.Header.Get(headerProof))))
 	r.URL = u
 	return decode(r.PathValue("function"), r.PathValue("name"), r)
 }

@@ -27,10 +27,13 @@ type Kind struct {
 	// NewFeatures names the features of a request that a release without Raft groups lacks, or returns "".
 	NewFeatures func(*http.Request) string
 
-	// Serve makes one attempt at a call on the primary. It uses g.Barrier before a read, and Service.Write for a write.
+	// Serve makes one attempt at a call on the primary. It uses Call.Prove before a read, and Service.Write for a write.
 	// ctx bounds those waits and ends when Serve returns, so a streamed body must use the request's context instead. A
 	// StatusError is final. An error of the replica leads to another attempt if the call is repeatable.
 	Serve func(ctx context.Context, g *replica.Group, c *Call) (*http.Response, error)
+	// CarriesProofs says that the kind sends proofs of leadership in its own messages, because a call may outlast Serve. See
+	// Service.BeginProof. It is optional.
+	CarriesProofs bool
 	// ServeStale answers a call with AllowStale or LocalRead from any copy. It is needed only if such calls exist.
 	ServeStale func(db Copy, c *Call) (*http.Response, error)
 
@@ -93,8 +96,11 @@ type Call struct {
 	// counts as demand for a read replica. With AllowStale, MaxAge replaces MaxStaleness.
 	LocalRead bool
 
-	started   bool                      // the call may have reached a handler
-	operation *placement.StateOperation // how the primary counts the call; nil if it does not
+	started      bool                      // the call may have reached a handler
+	operation    *placement.StateOperation // how the primary counts the call; nil if it does not
+	offer        offer
+	confirmation replica.Confirmation // of the latest attempt, if this node has answered it as the primary
+	willCommit   bool
 }
 
 // Started reports whether a call that has failed may have had an effect.

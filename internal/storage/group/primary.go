@@ -19,6 +19,7 @@ import (
 func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 	v := s.cfg.View()
 	c.operation, _ = c.Request.Context().Value(operationKey{}).(*placement.StateOperation)
+	c.offer, _ = c.Request.Context().Value(offerKey{}).(offer)
 	if c.AllowStale {
 		if resp := s.serveStale(v, c); resp != nil {
 			return resp, nil
@@ -27,7 +28,15 @@ func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 	if primary := s.primaryOf(v, c.Function); primary != s.cfg.Self.ID {
 		return nil, &retryError{text: fmt.Sprintf("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Function), primary: primary}
 	}
-	return s.serveLocal(c)
+	resp, err := s.serveLocal(c)
+	switch {
+	case c.Kind.CarriesProofs || c.confirmation == replica.Confirmation{}:
+	case err == nil:
+		resp.Header.Set(headerProof, encodeJSON(c.confirmation))
+	default:
+		err = confirmedError{err, encodeJSON(c.confirmation)}
+	}
+	return resp, err
 }
 
 // serveLocal makes one attempt to serve a call as the primary.
@@ -55,7 +64,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
 	c.started = true
-	resp, err := c.Kind.Serve(ctx, g, c)
+	resp, err := serveInOneTerm(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
 		if s.count(c); err == nil {
 			group, applied := g.Progress()
@@ -63,6 +72,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		}
 		return resp, err
 	}
+	c.confirmation = replica.Confirmation{}
 	if r.Context().Err() != nil {
 		return nil, context.Cause(r.Context())
 	}

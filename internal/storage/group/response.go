@@ -69,6 +69,9 @@ func ErrorResponse(r *http.Request, err error) *http.Response {
 	status, h := http.StatusInternalServerError, http.Header{"Content-Type": {"text/plain; charset=utf-8"}}
 	if p, ok := errors.AsType[*StatusError](err); ok {
 		status = p.Status
+		if confirmed, ok := errors.AsType[confirmedError](err); ok {
+			h.Set(headerProof, confirmed.header)
+		}
 	} else if retry, ok := errors.AsType[*retryError](err); ok {
 		if status = http.StatusMisdirectedRequest; retry.primary != "" {
 			h.Set(headerPrimary, string(retry.primary))

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -56,6 +58,10 @@ type Session struct {
 	function string
 	caller   placement.StateCaller
 
+	sharesProofs bool // see ShareProofs
+	gatewayVote  replica.Vote
+	depth        int // of the request among nested calls
+
 	mu   sync.Mutex // guards the fields below
 	seen bookmark   // the latest that a primary has reported
 	// required came from a client, or is unknownPosition. A call that reaches the primary afterwards supersedes it, so a
@@ -63,6 +69,7 @@ type Session struct {
 	required       bookmark
 	requirements   int // counts the changes of required
 	reachedPrimary bool
+	rounds         int // see QuorumRounds
 }
 
 type sessionKey struct{}
@@ -70,7 +77,7 @@ type sessionKey struct{}
 // WithSession starts the Session of a request to a function. If current is set, its reads see all writes that were
 // acknowledged before it began.
 func WithSession(ctx context.Context, function string, caller placement.StateCaller, current bool) context.Context {
-	s := &Session{function: function, caller: caller}
+	s := &Session{function: function, caller: caller, depth: perigee.DepthFrom(ctx)}
 	if current {
 		s.required = unknownPosition
 	}
@@ -122,13 +129,14 @@ func (s *Session) position() bookmark {
 func (s *Service) Route(c *Call) (*http.Response, error) {
 	session := SessionOf(c.Request.Context(), c.Function)
 	if session == nil {
-		resp, err := s.routeToPrimary(c)
+		resp, err := s.routeWithProof(c, session)
 		takeBookmark(resp)
 		return resp, err
 	}
 	if c.LocalRead {
 		if r := s.readerFor(c.Function); r != nil {
 			if resp := r.serve(c, session.position()); resp != nil {
+				s.BeginProof(c.Request.Context(), c.Function, false).End(replica.Confirmation{}) // the copy may be ahead of a deposed primary
 				return resp, nil
 			}
 			defer r.noteWait(time.Now())
@@ -140,7 +148,7 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	session.reachedPrimary = true
 	session.mu.Unlock()
 
-	resp, err := s.routeToPrimary(c)
+	resp, err := s.routeWithProof(c, session)
 	if b := takeBookmark(resp); b != unknownPosition {
 		session.mu.Lock()
 		if session.seen = later(session.seen, b); session.requirements == requirements {

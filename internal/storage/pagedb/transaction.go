@@ -404,22 +404,3 @@ func (u unknownOutcome) Error() string {
 func (u unknownOutcome) Is(target error) bool {
 	return target == ErrUnknown || target == store.ErrDiskFull && errors.Is(u.cause, target)
 }
-
-// Confirm is Wait, and also makes sure that the file's last transaction saw every write that was acknowledged before it
-// began. That takes a round trip to a majority, unless the file's own commit has just proved that this node leads.
-func (f *File) Confirm(ctx context.Context) error {
-	f.mu.Lock()
-	d, proved := f.last, f.written != nil
-	f.mu.Unlock()
-	if err := f.Wait(ctx); err != nil || proved || d == nil {
-		return err
-	}
-	err := d.group.Barrier(ctx)
-	if term, _ := termOf(d.group); err == nil && d.term != 0 && term != d.term {
-		err = replica.ErrNotLeader
-	}
-	if err != nil {
-		return aborted(err)
-	}
-	return nil
-}

@@ -7,7 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 const (
@@ -28,6 +30,7 @@ type link interface {
 	truncate(pages uint32) error
 	commit(context.Context) error
 	wait(context.Context) error
+	confirmation() replica.Confirmation // of the begin, commit or wait that has just succeeded
 	end()
 	close()
 }
@@ -46,6 +49,7 @@ type File struct {
 	counter   uint32    // the change counter in the header, as the transaction has read or committed it
 	written   uint32    // the same as it has written it; SQLite raises it for a commit, but not for a rollback
 	changes   int       // Session.changes when the transaction began
+	observed  uint64    // group.Observations after the last begin
 	leaseEnds time.Time // zero unless the link has a snapshot that a reader may use again
 }
 
@@ -58,28 +62,27 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 		return 0, fmt.Errorf("%w: a transaction is already running, or the request has ended", pagedb.ErrInvalid)
 	}
 	write, f.wantsLock = write || f.wantsLock, false
-	if write || f.changes != s.changes || !time.Now().Before(f.leaseEnds) {
+	if write || f.changes != s.changes || f.observed != group.Observations(s.ctx) || !time.Now().Before(f.leaseEnds) {
 		f.leaseEnds = time.Time{}
-		if err := f.begin(write); err != nil {
+		before := group.Observations(s.ctx)
+		if err := f.withProof(true, func(p replica.Proof) error { return f.begin(write, p) }); err != nil {
 			return 0, err
 		}
+		f.observed = min(before+1, group.Observations(s.ctx)) // anything but this answer ends the lease
 		if _, remote := f.link.(*remoteFile); remote && !write {
 			f.leaseEnds = time.Now().Add(snapshotLease)
 		}
 	}
 	f.active, f.locked, f.unsettled, f.changes = true, write, write, s.changes
 	f.counter, f.written = 0, 0
-	if !write {
-		f.noteConfirmed()
-	}
 	pages, _ = f.link.state()
 	return pages, nil
 }
 
-func (f *File) begin(write bool) (err error) {
+func (f *File) begin(write bool, proof replica.Proof) (err error) {
 	s, limit := f.session, f.options.LockTimeout
 	for began, reroutes := time.Now(), 0; ; {
-		b, connected := beginning{Write: write, Confirmed: s.confirmed[f.target]}, f.link != nil
+		b, connected := beginning{Write: write, Proof: proof}, f.link != nil
 		if connected {
 			err = f.link.begin(s.ctx, b)
 		} else {
@@ -99,11 +102,15 @@ func (f *File) begin(write bool) (err error) {
 	}
 }
 
-// noteConfirmed records that the transaction has begun at the latest version.
-func (f *File) noteConfirmed() {
-	if s := f.session; f.changes == s.changes {
-		_, s.confirmed[f.target] = f.link.state()
+// withProof runs an operation that may use the request's proof of leadership, or may establish one.
+func (f *File) withProof(needed bool, operation func(replica.Proof) error) error {
+	use := f.session.service.cfg.Groups.BeginProof(f.session.ctx, f.target.function, needed)
+	if err := operation(use.Proof); err != nil {
+		use.End(replica.Confirmation{})
+		return err
 	}
+	use.End(f.link.confirmation())
+	return nil
 }
 
 func (f *File) disconnect() {
@@ -180,10 +187,9 @@ func (f *File) Truncate(pages uint32) error {
 // Commit returns once the written pages are durable. It releases the write lock before it waits.
 func (f *File) Commit() error {
 	return f.do(func() error {
-		err := f.link.commit(f.session.ctx)
+		err := f.withProof(false, func(replica.Proof) error { return f.link.commit(f.session.ctx) })
 		if err == nil && f.unsettled {
 			f.unsettled = false
-			f.noteConfirmed()
 		} else if f.unsettled && f.written == f.counter && f.session.err == nil {
 			f.session.err = err // this is a rollback, whose errors SQLite does not report
 		}
@@ -216,9 +222,8 @@ func (f *File) settle() {
 		return
 	}
 	f.unsettled = false
-	if err := f.link.wait(f.session.ctx); err == nil {
-		f.noteConfirmed()
-	} else if f.session.err == nil {
+	err := f.withProof(false, func(replica.Proof) error { return f.link.wait(f.session.ctx) })
+	if f.session.err == nil {
 		f.session.err = err
 	}
 }

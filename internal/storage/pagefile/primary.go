@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 // primaryFile is a connection's file at the primary. It implements link.
@@ -21,42 +22,67 @@ type primaryFile struct {
 	// unconfirmed is set until the transaction is known to have begun at the latest version. For a writer, its own commit
 	// usually proves that, which saves a round trip.
 	unconfirmed bool
+	wrote       bool                 // since the last commit
+	confirmed   replica.Confirmation // of the last begin, commit or wait
 }
 
 func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 	p.file.End()
+	g := p.file.Group()
+	accepted, ok := g.Accept(ctx, b.Proof)
+	p.confirmed, p.wrote = replica.Confirmation{Leader: g.Leadership()}, false
 	if err := p.file.Begin(ctx, b.Write); err != nil {
 		return err
 	}
-	if p.unconfirmed = b.Confirmed != p.file.History(); b.Write {
+	ok = ok && accepted.Leader == g.Leadership()
+	if ok {
+		p.confirmed = accepted
+	}
+	if p.unconfirmed = !ok && b.Confirmed != p.file.History(); b.Write {
 		return nil
 	}
-	err := p.wait(ctx)
+	err := p.settle(ctx)
 	if err != nil {
 		p.file.End()
 	}
 	return err
 }
 
-func (p *primaryFile) state() (pages uint32, history uint64)  { return p.file.Pages(), p.file.History() }
-func (p *primaryFile) reserve() error                         { return p.file.Reserve() }
-func (p *primaryFile) read(number uint32, page []byte) error  { return p.file.ReadPage(number, page) }
-func (p *primaryFile) write(number uint32, page []byte) error { return p.file.WritePage(number, page) }
-func (p *primaryFile) truncate(pages uint32) error            { return p.file.Truncate(pages) }
-func (p *primaryFile) end()                                   { p.file.End() }
-func (p *primaryFile) close()                                 { p.file.End() }
+func (p *primaryFile) state() (pages uint32, history uint64) { return p.file.Pages(), p.file.History() }
+func (p *primaryFile) reserve() error                        { return p.file.Reserve() }
+func (p *primaryFile) read(number uint32, page []byte) error { return p.file.ReadPage(number, page) }
+func (p *primaryFile) confirmation() replica.Confirmation    { return p.confirmed }
+func (p *primaryFile) truncate(pages uint32) error           { return p.file.Truncate(pages) }
+func (p *primaryFile) end()                                  { p.file.End() }
+func (p *primaryFile) close()                                { p.file.End() }
+
+func (p *primaryFile) write(number uint32, page []byte) error {
+	p.wrote = true
+	return p.file.WritePage(number, page)
+}
 
 func (p *primaryFile) commit(ctx context.Context) error {
 	err := p.file.Commit()
+	defer func() { p.wrote = false }()
+	if p.wrote && err == nil && !p.unconfirmed { // the commit is a newer proof
+		p.confirmed, err = p.file.Prove(ctx, replica.Proof{Confirmed: p.confirmed.Leader})
+		return err
+	}
 	return cmp.Or(p.wait(ctx), err)
 }
 
 func (p *primaryFile) wait(ctx context.Context) error {
+	p.confirmed = replica.Confirmation{Leader: p.confirmed.Leader}
+	return p.settle(ctx)
+}
+
+func (p *primaryFile) settle(ctx context.Context) (err error) {
 	if !p.unconfirmed {
 		return p.file.Wait(ctx)
 	}
 	p.unconfirmed = false
-	return p.file.Confirm(ctx)
+	p.confirmed, err = p.file.Prove(ctx, replica.Proof{})
+	return err
 }
 
 // stream serves the requests of one client.
@@ -113,7 +139,7 @@ func (s *stream) execute(ctx context.Context, r *request) *reply {
 		s.end()
 		return nil
 	case opWait:
-		return replyOf(s.slowly(func() error { return s.wait(ctx) }))
+		return s.withConfirmation(replyOf(s.slowly(func() error { return s.wait(ctx) })))
 	case opWrite, opTruncate:
 		if s.writeErr == nil && r.Op == opWrite {
 			s.writeErr = s.write(r.Number, r.Data)
@@ -129,7 +155,7 @@ func (s *stream) execute(ctx context.Context, r *request) *reply {
 	case r.Op == opReserve:
 		return replyOf(s.reserve())
 	case r.Op == opCommit:
-		return replyOf(s.slowly(func() error { return s.commit(ctx) }))
+		return s.withConfirmation(replyOf(s.slowly(func() error { return s.commit(ctx) })))
 	case r.Op == opRead:
 		numbers := []uint32{r.Number}
 		for n := r.Number + 1; n < s.file.Pages() && n-r.Number < min(r.Count, maxReadPages); n++ {
@@ -181,7 +207,12 @@ func (s *stream) describe(b beginning, err error) *reply {
 			numbers = append(numbers, n)
 		}
 	}
-	return s.withPages(r, numbers)
+	return s.withPages(s.withConfirmation(r), numbers)
+}
+
+func (s *stream) withConfirmation(r *reply) *reply {
+	r.Confirmation = new(s.confirmed)
+	return r
 }
 
 func (s *stream) withPages(r *reply, numbers []uint32) *reply {

@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 // A stream is a POST request whose body and response both stay open. Its URL carries an opening as JSON, and the response
@@ -38,7 +39,9 @@ type opening struct {
 // beginning is the argument of opBegin.
 type beginning struct {
 	Write bool `json:"write,omitempty" cbor:"1,keyasint,omitempty"`
-	// Confirmed is the history in which this request has already made sure that it reads the latest version, or 0.
+	// Proof spares the transaction a Barrier. Release 0.4 ignores it.
+	Proof replica.Proof `json:"proof,omitzero" cbor:"20,keyasint"`
+	// Confirmed is what release 0.4 sends instead: the history in which the request is known to read the latest version.
 	Confirmed uint64 `json:"confirmed,omitempty" cbor:"2,keyasint,omitempty"`
 	// History and Version describe the client's cache.
 	History uint64 `json:"history,omitempty" cbor:"3,keyasint,omitempty"`
@@ -63,7 +66,7 @@ const (
 
 type request struct {
 	Op     operation `cbor:"1,keyasint"`
-	Begin  beginning `cbor:"2,keyasint,omitempty"`
+	Begin  beginning `cbor:"2,keyasint,omitzero"`
 	Number uint32    `cbor:"3,keyasint,omitempty"`
 	Count  uint32    `cbor:"4,keyasint,omitempty"`
 	Data   []byte    `cbor:"5,keyasint,omitempty"`
@@ -74,6 +77,8 @@ type reply struct {
 	Message string   `cbor:"2,keyasint,omitempty"` // "" for success
 	Numbers []uint32 `cbor:"3,keyasint,omitempty"` // of the pages in Data
 	Data    []byte   `cbor:"4,keyasint,omitempty"`
+
+	Confirmation *replica.Confirmation `cbor:"20,keyasint,omitempty"` // of opBegin, opCommit and opWait
 
 	// Only opBegin sets the remaining fields. See pagedb.Delta.
 	Pages       uint32   `cbor:"5,keyasint,omitempty"`

@@ -3,6 +3,7 @@ package pagefile
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
 const (
@@ -31,13 +33,14 @@ type remoteFile struct {
 	target target
 	cache  *pageCache
 
-	out      *requestBody
-	unsent   []byte
-	body     io.Closer
-	in       *bufio.Reader
-	cancel   context.CancelCauseFunc
-	watchdog *time.Timer
-	lost     error // why the stream has ended
+	out       *requestBody
+	unsent    []byte
+	body      io.Closer
+	in        *bufio.Reader
+	cancel    context.CancelCauseFunc
+	watchdog  *time.Timer
+	lost      error                // why the stream has ended
+	confirmed replica.Confirmation // from the last reply
 
 	// The remaining fields describe the transaction.
 	at           position
@@ -149,6 +152,7 @@ func (f *remoteFile) receive() (*reply, error) {
 	if err != nil {
 		return nil, f.lose(err)
 	}
+	f.confirmed = *cmp.Or(r.Confirmation, &replica.Confirmation{})
 	return r, r.err()
 }
 
@@ -208,6 +212,8 @@ func (f *remoteFile) keepPages(r *reply) {
 }
 
 func (f *remoteFile) state() (pages uint32, history uint64) { return f.pages, f.at.history }
+
+func (f *remoteFile) confirmation() replica.Confirmation { return f.confirmed }
 
 func (f *remoteFile) read(number uint32, page []byte) error {
 	if number >= f.pages {

@@ -56,7 +56,7 @@ func New(c Config) *Service {
 		PeerPath: "/sqlfile", ProcessPath: "/sqlfile",
 		FromPeer: s.receive, FromProcess: s.receive,
 		NewFeatures: group.NewFeature("SQL databases"),
-		Serve:       s.serve, Upkeep: s.startUpkeep,
+		Serve:       s.serve, Upkeep: s.startUpkeep, CarriesProofs: true,
 		Expire: func(now time.Time) { s.set.Expire(now); s.cache.expire(now) },
 	}
 	c.Groups.Register(s.kind)
@@ -117,6 +117,10 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, c *group.Call) (*
 	err := f.begin(ctx, o.Begin)
 	if needsOtherPrimary(err) {
 		return nil, err
+	}
+	c.Confirmed(f.confirmed)
+	if o.Begin.Write {
+		c.WillCommit()
 	}
 	if local != nil {
 		local.file, local.err = f, err

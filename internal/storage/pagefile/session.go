@@ -20,8 +20,8 @@ import (
 // Session is the access of one request to its function's databases. Its methods and those of its Files are safe for
 // concurrent use, but run one at a time.
 //
-// The first transaction on a database makes sure that it sees every write that was acknowledged before. Later ones skip that
-// round trip until Invalidate is called, because the guest cannot have learned of another write.
+// A transaction sees every write that the guest could know of. It shares the guest's proof of leadership with all other
+// storage; see group.Service.BeginProof.
 type Session struct {
 	service  *Service
 	ctx      context.Context
@@ -30,9 +30,8 @@ type Session struct {
 
 	mu        sync.Mutex // guards the fields below, and those of the files
 	files     []*File    // those that have a link
-	confirmed map[target]uint64
-	changes   int   // counts the commits and the calls of Invalidate
-	err       error // the guest has read something that was lost
+	changes   int        // counts the commits and the calls of Invalidate
+	err       error      // the guest has read something that was lost
 	closed    bool
 	stopWatch func() bool
 }
@@ -73,11 +72,10 @@ func (s *Session) Outbound() error {
 	return s.err
 }
 
-// Invalidate notes that the guest may have learned of other writes. It must follow each outbound call.
+// Invalidate keeps the next transaction from using an earlier snapshot, because the guest may have learned of other writes.
 func (s *Session) Invalidate() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	clear(s.confirmed)
 	s.changes++
 }
 
@@ -147,7 +145,6 @@ func (s *Session) connect(f *File, b beginning) error {
 
 func (s *Session) attach(f *File, l link) {
 	if f.link, s.files = l, append(s.files, f); s.stopWatch == nil {
-		s.confirmed = map[target]uint64{}
 		s.stopWatch = context.AfterFunc(s.ctx, func() { _ = s.Close() }) // nobody is left to be told
 	}
 }

@@ -249,7 +249,7 @@ func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request,
 	if deadline, ok := ctx.Deadline(); ok {
 		head.Timeout = max(1, time.Until(deadline))
 	}
-	done := c.guest.prepare(ctx, c.key, &head)
+	done := c.guest.prepare(ctx, c.service.cfg.Groups, c.key, &head)
 	var err error
 	for range maxRefusals {
 		if r, err = c.exchange(ctx, &call{callHead: head, request: request}, body); err != nil || r.Refused == "" {

@@ -26,7 +26,6 @@ const HostSuffix = ".sql.internal"
 type Transport struct {
 	service  *Service
 	manifest *perigee.Manifest
-	sockets  bool // the guests can open sockets, whose traffic Invalidate does not see
 
 	// Trace is called before a call that needs the primary of a function, and its result afterwards. It is optional.
 	Trace func(ctx context.Context, function string) (done func())
@@ -36,8 +35,7 @@ type Transport struct {
 
 // Transport returns the Transport of a revision.
 func (s *Service) Transport(m *perigee.Manifest) *Transport {
-	sockets := slices.ContainsFunc(m.Outbound, func(entry string) bool { return strings.HasPrefix(entry, "tcp://") })
-	return &Transport{service: s, manifest: m, sockets: sockets}
+	return &Transport{service: s, manifest: m}
 }
 
 type commandKey struct{}

@@ -1,6 +1,7 @@
 package sqldb
 
 import (
+	"cmp"
 	"container/list"
 	"context"
 	"crypto/sha256"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
@@ -17,26 +20,17 @@ const (
 	// maxGuestConnections is how many connections of a guest are remembered. Only those with a transaction or temporary tables
 	// cost the primary anything.
 	maxGuestConnections = 1024
-	// confirmationLifetime bounds how long a guest's reads rely on one Barrier, in case it has learned of a newer write in a
-	// way that its Scope does not see.
-	confirmationLifetime = 250 * time.Millisecond
 )
 
 // guestRun has the connections of one run of a guest: a request, or the whole life of a resident instance.
 type guestRun struct {
-	scope   *scope.Scope
-	sockets bool
-	gate    outputGate
+	scope *scope.Scope
+	gate  outputGate
 
 	mu          sync.Mutex // guards the fields below
 	connections map[connectionKey]*guestConn
 	recency     list.List // of connectionKey; the least recently used is first
 	closed      bool
-	// confirmed is the leadership of function's group that a call begun at confirmedAt has confirmed.
-	confirmed   leadership
-	function    string
-	confirmedAt time.Time
-	inputs      uint64 // of the scope, at confirmedAt
 }
 
 type connectionKey struct {
@@ -61,7 +55,7 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 		return nil
 	}
 	g, _ := sc.Resource(guestRunKey{}, func() scope.Resource {
-		g := &guestRun{scope: sc, sockets: t.sockets, connections: map[connectionKey]*guestConn{}}
+		g := &guestRun{scope: sc, connections: map[connectionKey]*guestConn{}}
 		sc.SetGate(&g.gate)
 		return g
 	}).(*guestRun)
@@ -127,28 +121,16 @@ func (g *guestRun) Close() {
 	}
 }
 
-// Invalidate says that the guest that runs with ctx may have learned of a write by another request. Its next read then
-// confirms the primary's leadership again.
-func Invalidate(ctx context.Context) {
-	if sc := scope.From(ctx); sc != nil {
-		sc.NoteInput()
-	}
-}
-
 // prepare completes the head of a call. done charges the guest for the call; its argument is nil if there was no answer.
-func (g *guestRun) prepare(ctx context.Context, key sqlrun.Key, head *callHead) (done func(*replyHead)) {
+func (g *guestRun) prepare(ctx context.Context, groups *group.Service, key sqlrun.Key, head *callHead) (done func(*replyHead)) {
 	if g == nil {
 		return func(*replyHead) {}
 	}
-	began, inputs := time.Now(), g.scope.Inputs()
-	head.Fuel = g.scope.FuelLeft()
-	g.mu.Lock()
-	defer g.mu.Unlock()
-	if g.function == key.Function && !g.sockets && g.inputs == inputs && began.Sub(g.confirmedAt) < confirmationLifetime {
-		head.Confirmed = g.confirmed
-	}
+	began, proof := time.Now(), groups.BeginProof(ctx, key.Function, !head.MayCommit)
+	head.Fuel, head.Proof = g.scope.FuelLeft(), proof.Proof
 	return func(r *replyHead) {
 		if r == nil {
+			proof.End(replica.Confirmation{})
 			// A runaway statement on another node would otherwise be free.
 			if took := min(time.Since(began), guestTimeout); ctx.Err() != nil {
 				g.scope.Charge(int64(took.Seconds()*sqlrun.FuelPerSecond), took)
@@ -156,13 +138,6 @@ func (g *guestRun) prepare(ctx context.Context, key sqlrun.Key, head *callHead) 
 			return
 		}
 		g.scope.Charge(r.Fuel, r.Computed)
-		g.mu.Lock()
-		defer g.mu.Unlock()
-		switch {
-		case r.Confirmed != leadership{} && inputs >= g.inputs:
-			g.confirmed, g.function, g.confirmedAt, g.inputs = r.Confirmed, key.Function, began, inputs
-		case r.Replica || g.function != key.Function:
-			g.confirmed = leadership{}
-		}
+		proof.End(cmp.Or(r.Confirmation, replica.Confirmation{Leader: r.Confirmed, Proved: true}))
 	}
 }

@@ -71,6 +71,7 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	c, r, key := callOf(gc), gc.Request, sqlrun.Key{Function: gc.Function, Database: gc.Name}
 	if !c.forwarded {
 		body, err := s.runOnPrimary(r.Context(), g, key, c)
+		gc.Confirmed(c.confirmation)
 		return respond(r, body, err)
 	}
 	var body []byte
@@ -84,6 +85,7 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	defer slow.Stop()
 	select {
 	case <-done:
+		gc.Confirmed(c.confirmation)
 		return respond(r, body, err)
 	case <-slow.C:
 	}
@@ -147,10 +149,17 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		s.watch(c, ses)
 	}
 	ses.file.SetReceipt(c.Receipt)
-	wasOpen, status := ses.InTransaction(), g.Status()
+	wasOpen, leading := ses.InTransaction(), g.Leadership()
 	out := runWithTimeout(ctx, ses.Session, c)
 	head := replyHead{NeedsWrite: out.NeedsWrite, RolledBack: wasOpen && out.Discarded && !out.Committed}
-	err := ses.confirm(ctx, c, leadership{status.Group, status.Term}, out, &head)
+	head.Confirmation.Leader = leading
+	err := ses.confirm(ctx, c, out, &head)
+	if err != nil || head.Confirmation.Leader != leading || g.Leadership() != leading {
+		head.Confirmation.Leader = replica.Leadership{}
+	} else if head.Confirmation.Proved {
+		head.Confirmed = leading
+	}
+	c.confirmation = head.Confirmation
 	if !ses.InTransaction() {
 		ses.allowHandover()
 	}
@@ -189,9 +198,9 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	return s.encodeReply(head, out, bookmark, true), nil
 }
 
-// confirm waits until the outcome of a call may leave, or tells a caller with an output gate to ask later. leading is the
-// leadership from before the call.
-func (s *session) confirm(ctx context.Context, c *call, leading leadership, out *sqlrun.Outcome, head *replyHead) (err error) {
+// confirm waits until the outcome of a call may leave, or tells a caller with an output gate to ask later.
+// head.Confirmation has the leadership from before the call.
+func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, head *replyHead) (err error) {
 	if out.Began || out.Committed {
 		s.confirmed = false
 	}
@@ -206,7 +215,12 @@ func (s *session) confirm(ctx context.Context, c *call, leading leadership, out 
 		return nil
 	}
 	g := s.file.Group()
-	proved := (s.confirmed || c.Confirmed == leading) && g.Reads()
+	proved := s.confirmed && g.Reads()
+	if !proved && !out.Committed { // a commit is a newer proof
+		if accepted, ok := g.Accept(ctx, c.Proof); ok && accepted.Leader == head.Confirmation.Leader {
+			head.Confirmation, proved = accepted, true
+		}
+	}
 	if s.Locked() && !out.Committed {
 		head.Reading = s.file.Reading()
 		if c.Gated && (head.Reading.Pending || !proved && !g.LeadsAlone()) {
@@ -218,8 +232,10 @@ func (s *session) confirm(ctx context.Context, c *call, leading leadership, out 
 	defer cancel()
 	if proved {
 		err = s.file.Wait(ctx)
-	} else if err = s.file.Confirm(ctx); err == nil {
-		head.Confirmed = leading
+	} else {
+		var confirmation replica.Confirmation
+		confirmation, err = s.file.Prove(ctx, c.Proof)
+		head.Confirmation = cmp.Or(confirmation, head.Confirmation)
 	}
 	s.confirmed, head.Settled = err == nil, err == nil
 	return err

@@ -9,7 +9,6 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
-	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -93,26 +92,6 @@ func TestGuestNeverRunsOutOfConnectionNames(t *testing.T) {
 	}
 	r.expect("INSERT INTO t VALUES (2)", sqlapi.TransactionLost, open, `"transaction": true`)
 	r.expect("INSERT INTO t VALUES (1)", "[]")
-}
-
-func TestProofOfLeadershipEndsWithTheNextInput(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		g, proof := &guestRun{scope: &scope.Scope{}}, leadership{1, 1}
-		call := func(when string, want leadership, meanwhile func()) {
-			var head callHead
-			done := g.prepare(t.Context(), sqlrun.Key{Function: "shop"}, &head)
-			meanwhile()
-			done(&replyHead{Confirmed: proof})
-			if head.Confirmed != want {
-				t.Errorf("%s, a call relies on %v", when, head.Confirmed)
-			}
-		}
-		call("at first", leadership{}, func() {})
-		call("in the same event", proof, func() {})
-		g.scope.NoteInput()
-		call("after an event", leadership{}, g.scope.NoteInput)
-		call("after an event that overlapped the proof", leadership{}, func() {})
-	})
 }
 
 func TestStatementOnCachedPagesFailsAfterTheTimeLimit(t *testing.T) {

@@ -57,7 +57,7 @@ func New(c Config) *Service {
 		PeerPath: "/sql", ProcessPath: "/sql",
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("SQL databases"),
-		Serve:       s.servePrimary, ServeStale: s.serveReplica, Expire: s.expire,
+		Serve:       s.servePrimary, ServeStale: s.serveReplica, Expire: s.expire, CarriesProofs: true,
 	}
 	c.Groups.Register(s.kind)
 	return s

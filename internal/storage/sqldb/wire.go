@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -44,8 +45,8 @@ type callHead struct {
 	Fuel    int64         `json:"fuel,omitempty"`    // 0 = no limit
 	Timeout time.Duration `json:"timeout,omitempty"` // in nanoseconds
 	MaxSize int64         `json:"max_size,omitempty"`
-	// Confirmed is the leadership that the caller has just seen confirmed. While it lasts, reads need no Barrier.
-	Confirmed leadership `json:"confirmed,omitzero"`
+	// Proof spares reads a Barrier. A primary of release 0.4 ignores its Vote.
+	replica.Proof
 
 	// A primary of release 0.4 ignores the remaining fields, and takes Verify and Heartbeat for empty reads.
 
@@ -55,12 +56,6 @@ type callHead struct {
 
 	Verify    *pagedb.Reading `json:"verify,omitempty"`    // instead of statements: confirm it
 	Heartbeat string          `json:"heartbeat,omitempty"` // instead of statements: the caller with this token is alive
-}
-
-// leadership identifies one term of a primary.
-type leadership struct {
-	Group uint64 `json:"group"`
-	Term  uint64 `json:"term"`
 }
 
 // replyHead is what a Conn needs to know about a response.
@@ -76,9 +71,11 @@ type replyHead struct {
 	Failed      bool         `json:"failed,omitempty"`
 	Reason      string       `json:"reason,omitempty"`
 
-	Fuel      int64         `json:"fuel,omitempty"`
-	Computed  time.Duration `json:"computed,omitempty"`
-	Confirmed leadership    `json:"confirmed,omitzero"` // set if this call has confirmed it
+	Fuel     int64         `json:"fuel,omitempty"`
+	Computed time.Duration `json:"computed,omitempty"`
+
+	Confirmation replica.Confirmation `json:"confirmation,omitzero"`
+	Confirmed    replica.Leadership   `json:"confirmed,omitzero"` // for release 0.4: Confirmation.Leader, if it is Proved
 
 	Reading     pagedb.Reading `json:"reading,omitzero"`      // of a transaction that has the write lock
 	Unconfirmed bool           `json:"unconfirmed,omitempty"` // the reply depends on Reading, which the caller must Verify
@@ -91,6 +88,8 @@ type call struct {
 	callHead
 	request   *sqlapi.Request
 	forwarded bool // it came from another node or process
+
+	confirmation replica.Confirmation // set by the primary
 }
 
 type callKey struct{}

@@ -50,6 +50,8 @@ func (LimitError) Limited() bool { return true }
 type Set struct {
 	// BeforeWrite is called on the guest's goroutine before data is queued. It may block or abort the guest, and may be nil.
 	BeforeWrite func()
+	// AfterInput is called on the guest's goroutine before it learns anything from a peer. It must not block, and may be nil.
+	AfterInput func()
 
 	dial            Dialer
 	reserveMemory   func(bytes int64) bool
@@ -125,6 +127,7 @@ func (t *Set) NotifyGuest() {
 type Socket struct {
 	set    *Set
 	cancel context.CancelFunc // cancels the dial
+	news   bool               // the peer has done something that AfterInput has not reported; guarded by mu
 
 	mu               sync.Mutex // guards the fields below
 	changed          sync.Cond  // wakes the send and receive goroutines
@@ -147,6 +150,7 @@ func (s *Socket) run(ctx context.Context, address string) {
 	conn, err := s.set.dial(ctx, address)
 	s.mu.Lock()
 	s.conn, s.err, s.connectDone = conn, err, err != nil || s.pendingTLSConfig == nil
+	s.news = true
 	plain := s.pendingTLSConfig == nil
 	if s.closed && err == nil {
 		s.setCloseDeadlines()
@@ -186,7 +190,7 @@ func (s *Socket) receiveLoop(conn net.Conn) {
 			s.mu.Unlock()
 			return
 		}
-		s.recvBuf, s.recvErr = readBuf[:n], err
+		s.recvBuf, s.recvErr, s.news = readBuf[:n], err, true
 		s.set.NotifyGuest()
 		for len(s.recvBuf) > 0 && !s.closed {
 			s.changed.Wait()
@@ -219,7 +223,7 @@ func (s *Socket) sendLoop(conn net.Conn) {
 		s.mu.Unlock()
 		_, err := conn.Write(p)
 		s.mu.Lock()
-		s.sendBuf, s.sendErr = nil, err
+		s.sendBuf, s.sendErr, s.news = nil, err, s.news || err != nil
 		s.set.NotifyGuest()
 		if err != nil {
 			return
@@ -230,10 +234,18 @@ func (s *Socket) sendLoop(conn net.Conn) {
 // Wake returns a channel that is signaled when any socket of the request changes state.
 func (s *Socket) Wake() <-chan struct{} { return s.set.stateChanged }
 
+func (s *Socket) reportNewsLocked() {
+	if s.news && s.set.AfterInput != nil {
+		s.set.AfterInput()
+	}
+	s.news = false
+}
+
 // Settled reports whether the connection attempt has finished, and returns its error.
 func (s *Socket) Settled() (bool, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.reportNewsLocked()
 	return s.connectDone, s.err
 }
 
@@ -251,6 +263,7 @@ func (s *Socket) RemoteAddr() net.Addr {
 func (s *Socket) Readable() (bytes int, ready bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.reportNewsLocked()
 	return len(s.recvBuf), len(s.recvBuf) > 0 || s.recvErr != nil || s.err != nil
 }
 
@@ -258,6 +271,7 @@ func (s *Socket) Readable() (bytes int, ready bool) {
 func (s *Socket) Writable() (bytes int, ready bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.reportNewsLocked()
 	if s.sendErr != nil || s.err != nil || s.writeClosed {
 		return 0, true
 	}
@@ -271,6 +285,7 @@ func (s *Socket) Writable() (bytes int, ready bool) {
 func (s *Socket) Read(p []byte) (int, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.reportNewsLocked()
 	switch {
 	case s.err != nil:
 		return 0, s.err
@@ -293,6 +308,7 @@ func (s *Socket) Write(p []byte) (int, error) {
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.reportNewsLocked()
 	switch {
 	case s.err != nil:
 		return 0, s.err

@@ -49,6 +49,7 @@ func (s *Socket) handshake(ctx context.Context) net.Conn {
 		err = conn.HandshakeContext(ctx)
 		s.mu.Lock()
 	}
+	s.news = true
 	if s.pendingTLSConfig, s.connectDone, s.err = nil, true, err; err != nil {
 		return nil
 	}

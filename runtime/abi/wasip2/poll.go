@@ -13,6 +13,7 @@ var pollFunctions = []hostFunction{
 	{"[method]pollable.ready", "i:i", func(c *Call, p []uint64) {
 		e := getResource[pollable](c, p[0])()
 		if p[0] = 0; e.isReady() {
+			c.noteExpiry(e)
 			p[0] = 1
 		}
 	}},
@@ -79,12 +80,20 @@ func (c *Call) waitUntilReady(list ...pollable) (ready []int) {
 			if events[i].internal {
 				return []int{i}
 			}
+			c.noteExpiry(events[i])
 			ready = append(ready, i)
 		}
 		if ready != nil {
 			return ready
 		}
 		c.waitForEvents(events)
+	}
+}
+
+// noteExpiry reports a ready event as an input if it is a timer.
+func (c *Call) noteExpiry(e pollEvent) {
+	if !e.deadline.IsZero() && c.AfterInput != nil {
+		c.AfterInput()
 	}
 }
 

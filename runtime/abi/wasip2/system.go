@@ -84,6 +84,9 @@ func (c *Call) newTimerPollable(d time.Duration) uint64 {
 	if p := c.takeHostEvent(); p != nil {
 		return c.addResource(p)
 	}
+	if d <= 0 { // it only yields to the event loop
+		return c.addResource(pollable(func() pollEvent { return pollEvent{} }))
+	}
 	at := time.Now().Add(d)
 	return c.addResource(pollable(func() pollEvent { return pollEvent{deadline: at} }))
 }

@@ -1,0 +1,53 @@
+package edgeproxy
+
+import (
+	"context"
+	"io"
+	"net/http"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
+)
+
+// votingLocal answers with the vote that the request has brought.
+type votingLocal struct{ replayingLocal }
+
+func (votingLocal) Invoke(ctx context.Context, _ *perigee.Function, _ perigee.RevisionID, w http.ResponseWriter, r *http.Request) (Result, error) {
+	ctx, vote := gatewayvote.Take(ctx)
+	_, inherited := gatewayvote.Take(ctx)
+	_, err := io.WriteString(w, vote+inherited+r.Header.Get(headerHopVote))
+	return Result{Start: StartWarm}, err
+}
+
+func TestOnlyTheGatewaySuppliesAVote(t *testing.T) {
+	for _, c := range []struct {
+		name, release, region string
+		level                 uint32
+		want                  string
+	}{
+		{"forwarded", "0.5", "fra", feature.Level, "term"},
+		{"local", "0.5", "syd", feature.Level, ""},
+		{"earlier defaults", "0.4", "fra", feature.Level, ""},
+		{"earlier worker", "0.5", "fra", uint32(feature.Votes) - 1, ""},
+	} {
+		w := newWorld("syd-1", "fra-1")
+		v := w.view.Load()
+		fn, live := *v.Desired.Functions["hello"], *v.Desired.Functions["hello"].Live
+		live.Manifest.Compatibility, live.Manifest.State = c.release, map[string]perigee.Bucket{"carts": {}}
+		live.Manifest.Placement.Pin, fn.Live = []string{c.region}, &live
+		v.Observed.Nodes["fra-1"].Manifests = c.level
+		w.set(v.Observed.Nodes, &fn)
+		mesh := newMesh()
+		mesh.add("fra-1", newProxy(t, w, "fra-1", votingLocal{}, mesh))
+		gateway := newProxy(t, w, "syd-1", votingLocal{}, mesh)
+		gateway.cfg.Vote = func(context.Context, string) string { return "term" }
+		r := request("GET", "/", nil)
+		r.Header.Set(headerHopVote, "from the client")
+		out, _ := send(gateway, r)
+		if out.Code != http.StatusOK || out.Body.String() != c.want {
+			t.Errorf("%s: %d %q, want %q", c.name, out.Code, out.Body, c.want)
+		}
+	}
+}

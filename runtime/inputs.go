@@ -1,0 +1,50 @@
+package runtime
+
+import (
+	"context"
+	"io"
+	"net/http"
+
+	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/runtime/abi/socket"
+)
+
+// Everything from which a guest could learn of another request's write is an input of its Scope, and ends its proof that the
+// primary is current. An input counts before the guest can see it. The outbound transport reports responses itself.
+
+// inputBody reports the bytes of a request's body as inputs.
+type inputBody struct {
+	io.ReadCloser
+	scope *scope.Scope
+	empty bool // its end is no news
+}
+
+func (b inputBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if n > 0 || !b.empty {
+		b.scope.NoteInput()
+	}
+	return n, err
+}
+
+// asInput reports the response of the next handler as an input.
+func (q *invocation) asInput(next http.Handler) http.Handler {
+	if q.rev.outboundTransport == nil {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		defer q.scope.NoteInput()
+		next.ServeHTTP(w, r)
+	})
+}
+
+// resolver returns the revision's Resolver, whose answers are inputs, or nil.
+func (q *invocation) resolver() socket.Resolver {
+	if q.rev.resolve == nil {
+		return nil
+	}
+	return func(ctx context.Context, recordType, name string) ([]string, error) {
+		defer q.scope.NoteInput()
+		return q.rev.resolve(ctx, recordType, name)
+	}
+}
