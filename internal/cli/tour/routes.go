@@ -7,6 +7,7 @@ import (
 	"io"
 	"net/http"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -56,6 +57,11 @@ func Routes(ctx context.Context, f *devcluster.Cluster, out io.Writer) error {
 	routes, err := from.Client().Routes(ctx, CounterFunction)
 	if err != nil {
 		return err
+	}
+	for _, r := range routes.Routes {
+		if strings.Contains(r.Route, checkoutPath) && r.From == from.Region() {
+			fmt.Fprintf(out, "its round trips alone predict %s for %s\n", display.MillisRounded(r.Time), checkoutPath)
+		}
 	}
 	fmt.Fprintf(out, "\nperigee explain placement %s\n\n", CounterFunction)
 	return display.Routes(out, routes.Routes)
