@@ -28,6 +28,9 @@ const (
 	// The clients send enough requests to count as a spike, which the autoscaler answers within seconds.
 	clientsPerPath = 4
 	clientPause    = 100 * time.Millisecond
+
+	// settledCheckouts is how many checkouts run beside the data, so that the first one's cold start does not set their median.
+	settledCheckouts = 12
 )
 
 // counterModule is the code of CounterFunction. Its checkout reads the counter several times, and its page does not.
@@ -102,7 +105,7 @@ func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error
 	}
 	began, seen, settled := time.Now(), map[string]bool{}, map[string]bool{}
 	var last result
-	for !settled[pagePath] || !settled[checkoutPath] {
+	for checkouts := 0; !settled[pagePath] || checkouts < settledCheckouts; {
 		select {
 		case last = <-results:
 		case <-ctx.Done():
@@ -115,6 +118,9 @@ func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error
 		// On a very slow machine, the primary may have followed the clients by now.
 		if data := counterPrimary(t.cluster).Region(); last.path == checkoutPath && data != from.Region() {
 			right = last.receipt.Region == data && last.receipt.Reason == string(placement.ReasonNearData)
+		}
+		if right && last.path == checkoutPath {
+			checkouts++
 		}
 		if !seen[last.path] || right && !settled[last.path] {
 			fmt.Fprintf(t.out, "after %2.0f s: %-9s ran on %s in %s (%s)\n", time.Since(began).Seconds(), last.path, last.receipt.Node, display.MillisRounded(last.duration), last.receipt.Reason)
