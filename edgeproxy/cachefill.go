@@ -133,7 +133,11 @@ func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 	expire := func() {}
 	var quiet *idleContext
 	if limit := time.Duration(of.fn.Live.Manifest.Limits.Timeout); limit > 0 {
-		quiet, expire = withIdleTimeout(ctx, limit, limit)
+		var excused func() bool
+		if of.isPatient() {
+			excused = f.hasClients
+		}
+		quiet, expire = withExcusableTimeout(ctx, limit, limit, excused)
 		ctx = quiet
 	}
 

@@ -9,7 +9,7 @@ import (
 // idleContext is a request context that is canceled when no request or response data has been transferred for
 // limits.timeout. It stops a guest that computes, waits or hangs for too long. As in nginx, Caddy and Envoy, it does
 // not interrupt an active download, upload or event stream; a phone may need 30 s for 15 MB. An endless stream stops
-// when the client disconnects or limits.fuel runs out.
+// when the client disconnects or limits.fuel runs out. A patient request may also be silent: see patience.go.
 type idleContext struct {
 	context.Context
 	timeout       time.Duration
@@ -17,12 +17,18 @@ type idleContext struct {
 	deadlineNanos atomic.Int64 // the deadline, in nanoseconds after startedAt
 	timer         *time.Timer
 	cancel        context.CancelCauseFunc
+	excused       func() bool // reports whether the request may go on after its deadline; nil unless it is patient
 }
 
 // withIdleTimeout returns a context with an idle timeout. The first argument sets the initial timeout, and limit
 // sets the timeout after any activity. The caller must call cancel.
 func withIdleTimeout(ctx context.Context, first, limit time.Duration) (s *idleContext, cancel func()) {
-	s = &idleContext{timeout: limit, startedAt: time.Now()}
+	return withExcusableTimeout(ctx, first, limit, nil)
+}
+
+// withExcusableTimeout is withIdleTimeout for a request that may be silent while excused, which may be nil, returns true.
+func withExcusableTimeout(ctx context.Context, first, limit time.Duration, excused func() bool) (s *idleContext, cancel func()) {
+	s = &idleContext{timeout: limit, startedAt: time.Now(), excused: excused}
 	s.deadlineNanos.Store(int64(first))
 	s.Context, s.cancel = context.WithCancelCause(ctx)
 	s.timer = time.AfterFunc(time.Hour, s.checkDeadline) // must not fire before s.timer is assigned
@@ -35,6 +41,12 @@ func withIdleTimeout(ctx context.Context, first, limit time.Duration) (s *idleCo
 
 // checkDeadline cancels the context if the deadline has passed, and otherwise rearms the timer.
 func (s *idleContext) checkDeadline() {
+	if s.Err() != nil {
+		return
+	}
+	if s.excused != nil && time.Until(s.deadline()) <= 0 && s.excused() {
+		s.markActive()
+	}
 	if left := time.Until(s.deadline()); left > 0 {
 		s.timer.Reset(left)
 		return
@@ -49,12 +61,25 @@ func (s *idleContext) markActive() {
 	}
 }
 
+// markWaiting gives the client of a patient request the whole timeout for a read or a write that is about to begin. It may be
+// called on a nil receiver.
+func (s *idleContext) markWaiting() {
+	if s != nil && s.excused != nil {
+		s.markActive()
+	}
+}
+
 func (s *idleContext) deadline() time.Time {
 	return s.startedAt.Add(time.Duration(s.deadlineNanos.Load()))
 }
 
-// Deadline returns the time at which the context expires if there is no further activity.
-func (s *idleContext) Deadline() (time.Time, bool) { return s.deadline(), true }
+// Deadline returns the time at which the context expires if there is no further activity. A patient request has none.
+func (s *idleContext) Deadline() (time.Time, bool) {
+	if s.excused != nil {
+		return time.Time{}, false
+	}
+	return s.deadline(), true
+}
 
 // noDeadlineContext hides a sliding deadline from code that would treat it as fixed.
 type noDeadlineContext struct{ context.Context }

@@ -352,7 +352,11 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		ctx, v.upgrade.stopHandshakeTimer, end = withHandshakeTimeout(ctx, time.Until(v.upgrade.handshakeDeadline))
 		v.upgrade.tunnel.cancel, cancel = end, func() { end(nil) }
 	case limit > 0:
-		v.stallGuard.idleCtx, cancel = withIdleTimeout(ctx, limit-time.Since(v.startedAt), limit)
+		var excused func() bool
+		if v.isPatient() {
+			excused = v.clientIsWaiting
+		}
+		v.stallGuard.idleCtx, cancel = withExcusableTimeout(ctx, limit-time.Since(v.startedAt), limit, excused)
 		ctx = v.stallGuard.idleCtx
 	}
 	defer cancel()

@@ -66,6 +66,7 @@ func (s *stallGuard) init(w http.ResponseWriter, protoMajor int, limit time.Dura
 // beforeWrite is called before n bytes are written, and before a flush with n = http2WriteBufferBytes. After an
 // error nothing may be written.
 func (s *stallGuard) beforeWrite(n int) error {
+	s.idleCtx.markWaiting()
 	s.writing.Store(true)
 	if s.unflushedBytes += n; s.isHTTP1 || s.unflushedBytes >= http2WriteBufferBytes {
 		s.extendWriteDeadline()
@@ -118,6 +119,7 @@ func (s *stallGuard) extendWriteDeadline() {
 // write a 100 Continue, so it also renews the write deadline left by an earlier request. It returns false if reads were
 // aborted.
 func (s *stallGuard) beforeRead(first bool, maxWait time.Duration) bool {
+	s.idleCtx.markWaiting()
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.readsAborted || s.readDeadliner == nil {

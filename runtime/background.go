@@ -120,6 +120,11 @@ func (q *invocation) continueInBackground(answered bool) {
 		if !q.preparingImage {
 			q.rev.mayOutliveClient.Store(true)
 		}
+		if answered && q.rev.spec.Patient && q.rev.timeout > 0 && q.abortRequest != nil {
+			abort := q.abortRequest
+			late := time.AfterFunc(q.rev.timeout, func() { abort(errDeadline) })
+			context.AfterFunc(q.ctx, func() { late.Stop() })
+		}
 		return
 	}
 	l.outlivesClient.Store(true)

@@ -58,6 +58,7 @@ type invocation struct {
 	finalUsage       *Usage          // final usage, set when the instance is released
 	scope            scope.Scope     // what services keep and compute for the guest
 	background       *backgroundWork // nil if the guest must stop when its client disconnects
+	cpuLimit         cpuLimit
 }
 
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
@@ -136,6 +137,8 @@ func (q *invocation) bindContext(ctx context.Context) context.Context {
 // run serves the request, initializing the instance first if it is new.
 func (q *invocation) run(ctx context.Context, next http.Handler) error {
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
+	q.limitCPU()
+	defer q.cpuLimit.end()
 	i := q.instance
 	if i.Used() && i.Shared() { // Its memory has what other requests have learned since this one arrived.
 		q.scope.NoteInput()
@@ -184,10 +187,10 @@ func (q *invocation) awaitIO(f func()) {
 	q.settleHostWork()
 	defer q.settleHostWork()
 	if q.holdsCPU {
-		q.runtime.cpuLimiter.awaitIO(q.rev.function, func() { q.instance.Await(q.ctx, f) })
+		q.runtime.cpuLimiter.awaitIO(q.rev.function, func() { q.awaitWithoutThread(f) })
 		return
 	}
-	q.instance.Await(q.ctx, f)
+	q.awaitWithoutThread(f)
 }
 
 // memory returns the guest's memory.

@@ -114,7 +114,7 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 	if next == nil {
 		next = http.NotFoundHandler()
 	}
-	if end, ok := ctx.Deadline(); rev.timeout > 0 && (!ok || time.Until(end) > rev.timeout) {
+	if rev.limitsDuration(ctx) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
@@ -142,6 +142,14 @@ func (r *Runtime) Invoke(ctx context.Context, id perigee.RevisionID, w http.Resp
 		return q.serve(guestCtx, next)
 	}
 	return q.serve(ctx, next)
+}
+
+// limitsDuration reports whether the revision's timeout has to end a request, because its context would not do so in time.
+func (rev *revision) limitsDuration(ctx context.Context) bool {
+	if end, ok := ctx.Deadline(); ok {
+		return rev.timeout > 0 && time.Until(end) > rev.timeout
+	}
+	return rev.timeout > 0 && !rev.spec.Patient
 }
 
 // serve runs the guest and then releases the request's resources.

@@ -4,7 +4,6 @@ import (
 	"container/list"
 	"context"
 	"errors"
-	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -177,6 +176,9 @@ func (s *resident) await(f func()) {
 		s.object.declined.Store(s.mailbox.TakeDeclined() && !idle)
 	}
 	s.publishUsage()
+	if s.q.cpuLimit.limit > 0 && (s.object != nil || !s.mailbox.Neglected()) {
+		s.q.cpuLimit.reset(s.q.times())
+	}
 	s.runningSince.Store(0)
 	s.awaitsOnlyEvents.Store(idle)
 	s.q.awaitIO(f)
@@ -211,6 +213,7 @@ func (s *resident) beginEvent(requestID string) {
 	if s.object != nil {
 		s.object.EndTurn()
 	}
+	s.q.cpuLimit.reset(s.q.times())
 	s.q.scope.NoteInput()
 	s.q.outbound.Limits.Open = s.mailbox.OutboundPlaces()
 	s.runtime.residents.touch(s)
@@ -283,7 +286,7 @@ func (s *resident) supervise() {
 	if t := s.rev.timeout; t > 0 {
 		busyInterval, stopTime = min(busyInterval, t/4), min(stopTime, t)
 	}
-	meter := residentMeter{resident: s}
+	meter, watch := residentMeter{resident: s}, residentWatch{resident: s}
 	defer meter.record()
 	timer := time.NewTimer(busyInterval)
 	defer timer.Stop()
@@ -303,7 +306,7 @@ func (s *resident) supervise() {
 			busy = nil
 			timer.Reset(busyInterval)
 		case <-timer.C:
-			working := s.enforceTimeout()
+			working := watch.enforce(busyInterval)
 			if err := meter.record(); err != nil {
 				s.stop(websocket.CloseOverloaded, "the function's budget is spent")
 			}
@@ -315,23 +318,6 @@ func (s *resident) supervise() {
 			}
 		}
 	}
-}
-
-// enforceTimeout ends a guest that has computed without a pause, or has taken none of the waiting events, for
-// limits.timeout. It reports whether either is going on. A guest that works through a long queue is slow, but not stuck.
-func (s *resident) enforceTimeout() (working bool) {
-	since, working := s.mailbox.Waiting()
-	working = working && s.object == nil // its input gate may hold the events back
-	if last := time.Unix(0, s.lastEvent.Load()); last.After(since) {
-		since = last
-	}
-	if nanos := s.runningSince.Load(); nanos != 0 && (!working || nanos < since.UnixNano()) {
-		since, working = time.Unix(0, nanos), true
-	}
-	if elapsed := time.Since(since); working && s.rev.timeout > 0 && elapsed > s.rev.timeout {
-		s.kill(&GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("busy with one event for %v", elapsed.Round(time.Millisecond))})
-	}
-	return working
 }
 
 // residentMeter turns an instance's totals into the usage of each period.

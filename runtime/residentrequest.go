@@ -56,7 +56,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	if cause := context.Cause(ctx); cause != nil && !isDeadline(cause) {
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, cause)
 	}
-	if end, ok := ctx.Deadline(); rev.timeout > 0 && (!ok || time.Until(end) > rev.timeout) {
+	if rev.limitsDuration(ctx) {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeoutCause(ctx, rev.timeout, errDeadline)
 		defer cancel()
@@ -79,6 +79,9 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	}
 	q.metered, _ = w.(Metered)
 	deadline, queued := ctx.Deadline()
+	if !queued && rev.timeout > 0 { // patience is for a request that runs
+		deadline, queued = q.started.Add(rev.timeout), true
+	}
 	if queued = queued && !started; queued { // the request that has started the instance waits for no other
 		posted := q.posted
 		defer time.AfterFunc(time.Duration(maxQueuedShare*float64(time.Until(deadline))), func() { posted.Withdraw() }).Stop()

@@ -46,6 +46,10 @@ type Spec struct {
 	// "shared", instances are reused without being reset. With "single", one instance serves all requests concurrently.
 	Isolation string
 
+	// Patient lets a request whose context has no deadline wait until that context is canceled. Limits.Timeout then limits the
+	// CPU time of the request, or of an event. Startup and background work keep it as a limit on their duration.
+	Patient bool
+
 	command *Command // set by RunCommand
 	private bool     // a copy for WarmAdvice, which logs nothing
 	warm    []string // warm-up paths for a private copy

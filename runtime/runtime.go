@@ -44,6 +44,7 @@ import (
 	goruntime "runtime"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"golang.org/x/sync/semaphore"
 
@@ -122,7 +123,8 @@ type Runtime struct {
 	wazeroVersionDir string      // name of the engine's directory under code/: version, architecture, system
 	cacheDirLock     dirLock
 
-	residents residents
+	residents     residents
+	lockedThreads atomic.Int32 // see cpuLimit
 
 	crashBreaker    crashLoopBreaker
 	languageEngines languageEngineCache

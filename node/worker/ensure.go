@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/host/zoneinfo"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/placement"
@@ -274,7 +275,7 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) runtime.Sp
 	m := &rev.Manifest
 	return runtime.Spec{
 		Function: m.Name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
-		Limits: m.Limits, Isolation: m.Isolation, Args: m.Args,
+		Limits: m.Limits, Isolation: m.Isolation, Args: m.Args, Patient: defaults.IsPatient(m),
 	}
 }
 

@@ -33,6 +33,9 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		}
 	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
 		o.nextHandler = o.originProxy
+		if defaults.IsPatient(m) {
+			o.originProxy.WaitPatiently()
+		}
 	}
 	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" {
 		return o, err
@@ -41,6 +44,9 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.outbound.Environment = m.Environment
 		o.outbound.SendsURLHost = !defaults.RequestHost.AppliesTo(m)                                                                // also covers modules with their own copy of package guest
 		o.outbound.GuestFiltersAddress = m.Source != "" && !strings.HasSuffix(m.Source, ".py") && bundle.CompatibilityOf(rev) != "" // JavaScript since 0.4
+		if defaults.IsPatient(m) {
+			o.outbound.WaitPatiently()
+		}
 		o.guestRoundTripper = withEnvironmentNames(m, bs.view, bs.newServiceRouter(rev, &o))
 	}
 	return o, err

@@ -1,0 +1,47 @@
+package edgeproxy
+
+import (
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// A function with the default timeout may keep its client waiting, because the runtime stops runaway code by its CPU time. The
+// idle timeout then ends a request only if it is the client that stalls, or if nobody may be waiting any more. A hop carries no
+// timeout in that case: the gateway cancels it.
+
+// isPatient reports whether the request may wait for as long as its client stays.
+func (v *requestState) isPatient() bool {
+	if v.isTrigger() || !defaults.IsPatient(&v.fn.Live.Manifest) {
+		return false
+	}
+	if v.rollout == nil {
+		return true
+	}
+	for _, p := range v.view.Observed.Nodes { // without a deadline, any other revision would limit the whole request
+		if fn := v.rollout.On(v.fn, p); fn != nil && !defaults.IsPatient(&fn.Live.Manifest) {
+			return false
+		}
+	}
+	return true
+}
+
+// clientIsWaiting reports whether the client is present and has done its part. Any goroutine may call it.
+func (v *requestState) clientIsWaiting() bool {
+	if v.stallGuard.writing.Load() || v.stallGuard.waitingForBody() {
+		return false
+	}
+	if !v.stallGuard.isHTTP1 || v.clientSession == nil {
+		return true
+	}
+	// net/http does not notice a disconnect behind an unread body or a pipelined request.
+	if established, known := v.clientSession.Established(); known {
+		return established
+	}
+	return v.body == nil || v.body.bytesRead.Load() == v.clientRequest.ContentLength
+}
+
+// hasClients reports whether any client waits for the fill. Each of them has its own timeout.
+func (f *cacheFill) hasClients() bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.clientCount > 0
+}
