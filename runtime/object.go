@@ -31,6 +31,9 @@ const (
 	// objectStartWait is how long an object waits for its turn to start. Its callers would otherwise time out, without learning
 	// whether their calls have run.
 	objectStartWait = 10 * time.Second
+	// urgentAlarmInstances is how many instances that alarms have woken may use all of a revision's memory. Further ones leave
+	// the last eighth to calls, because an alarm is repeated and a refused call fails.
+	urgentAlarmInstances = 64
 )
 
 // residentObject is the part of a resident that only the instance of a Durable Object has.
@@ -40,6 +43,8 @@ type residentObject struct {
 	stopped  atomic.Bool
 	stopping chan *mailbox.Reset
 	declined atomic.Bool // the guest has done nothing since it declined to sleep, so it need not be asked again
+
+	wokenByAlarm bool // it counts in revision.alarmInstances
 
 	awaitedWork bool // its last wait included timers or I/O; belongs to the guest's goroutine
 }
@@ -54,6 +59,9 @@ func (r *Runtime) RunObject(ctx context.Context, id perigee.RevisionID, o *mailb
 		return err
 	}
 	defer s.object.started()
+	if s.object.wokenByAlarm {
+		defer s.rev.alarmInstances.Add(-1)
+	}
 	defer context.AfterFunc(ctx, func() { s.kill(context.Cause(ctx)) })()
 	idle := time.NewTimer(hibernateAfter)
 	defer idle.Stop()
@@ -95,13 +103,20 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	if err != nil {
 		return nil, err
 	}
-	i, err := r.newObjectInstance(ctx, rev)
+	wokenByAlarm := o.Mailbox.HasOnlyAlarms()
+	i, err := r.newObjectInstance(ctx, rev, func(b residentBudget) bool {
+		return b.exceeded() || wokenByAlarm && rev.alarmInstances.Load() >= urgentAlarmInstances && b.crowded()
+	})
 	if err != nil {
 		done()
 		return nil, err
 	}
 	s := newResident(r, rev, i, "", "localhost", o.Lease)
 	s.becomeObject(o, done)
+	s.object.wokenByAlarm = wokenByAlarm
+	if wokenByAlarm {
+		rev.alarmInstances.Add(1)
+	}
 	r.residents.add(s)
 	r.startResident(s)
 	return s, nil
@@ -127,7 +142,7 @@ func acquireObjectStart(ctx context.Context, starts chan struct{}, hasSockets bo
 }
 
 // newObjectInstance never takes a shared instance, which might have connections that bypass the output gate.
-func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbox.Instance, error) {
+func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision, full func(residentBudget) bool) (*sandbox.Instance, error) {
 	if rev.codeUnmapped.Load() {
 		if err := r.wakeRevision(ctx, rev); err != nil {
 			return nil, err
@@ -138,7 +153,7 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision) (*sandbo
 	if err != nil {
 		return nil, r.asOverload(rev, err)
 	}
-	return i, r.residentRejection(rev, r.admitResident(rev, i, residentBudget.exceeded))
+	return i, r.residentRejection(rev, r.admitResident(rev, i, full))
 }
 
 // becomeObject connects a resident that has not started to an object's mailbox, storage and output gate.
@@ -152,6 +167,7 @@ func (s *resident) becomeObject(o *mailbox.Object, started func()) {
 	guest := s.guest()
 	guest.Object, guest.End, guest.Outbound, guest.Objects = o, s.kill, transport, s.rev.spec.Objects
 	s.mailbox.Attach(guest)
+	s.mailbox.NotifyAlarms()
 	requestID, _ := s.mailbox.Pending()
 	q.exchange.Log.Tag(requestID, s.rev.onLogLine) // for the constructor
 }

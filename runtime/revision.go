@@ -114,6 +114,7 @@ type revision struct {
 	residentBytes atomic.Int64  // memory of its resident instances and sockets
 	objectStarts  chan struct{} // semaphore; see concurrentObjectStarts
 
+	alarmInstances      atomic.Int32  // see urgentAlarmInstances
 	connectionInstances atomic.Int32  // resident instances that end with their only request or socket
 	handshakeQueue      chan struct{} // semaphore; held by the first of the handshakes that wait for memory
 

@@ -5,11 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
+
+// lateAlarm is the lateness from which Failures reports an alarm. A burst of a few hundred alarms stays below it.
+const lateAlarm = 10 * time.Second
 
 // runAlarm delivers an alarm as a call, whose answer is empty or the handler's exception. See objectdb.Service.HandleAlarms.
 func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
@@ -23,29 +27,68 @@ func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
 	}
 	answer := make(chan mailbox.Frame, 1)
 	c := &servedCall{
-		head:    &callHead{namespace: a.Namespace, id: a.ID, name: a.Name, requestID: fmt.Sprintf("%016x", rand.Uint64())},
-		opening: mailbox.FrameAlarm, abandoned: func() {},
+		head:      &callHead{namespace: a.Namespace, id: a.ID, name: a.Name, requestID: fmt.Sprintf("%016x", rand.Uint64())},
+		opening:   mailbox.FrameAlarm,
+		abandoned: func() {},
 		reply: func(f mailbox.Frame) {
 			if f.Ends() && len(answer) == 0 { // the mailbox's mutex orders the calls
 				answer <- f
 			}
 		},
+		woken: make(chan struct{}, 1),
+		taken: make(chan struct{}, 1),
 	}
 	if !t.admit(c, mailbox.Frame{Kind: mailbox.FrameAlarm, Text: true, Data: a.Event()}) {
 		return objectdb.ErrNotRun
 	}
-	select {
-	case <-ctx.Done():
-		c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
-		c.object.restart() // a retry must not run beside the handler
-		return context.Cause(ctx)
-	case f := <-answer:
-		switch {
-		case f.Kind == mailbox.FrameLast && len(f.Data) == 0:
-			return nil
-		case f.Kind == mailbox.FrameRefused || f.Code == socket.CloseRestart || f.Code == socket.CloseOverloaded:
-			return fmt.Errorf("%w: %s", objectdb.ErrNotRun, f.Data)
+	if c.object.mailbox.HasInstance() {
+		c.Woken()
+	}
+	for {
+		select {
+		case <-c.woken:
+			a.HasInstance()
+		case <-c.taken:
+			s.observeAlarmStart(a)
+		case <-ctx.Done():
+			c.receive(mailbox.CloseFrame(socket.CloseAbnormal, ""))
+			c.object.restart() // a retry must not run beside the handler
+			return context.Cause(ctx)
+		case f := <-answer:
+			if len(c.taken) > 0 {
+				s.observeAlarmStart(a)
+			}
+			return s.alarmResult(a, f)
 		}
-		return errors.New(string(f.Data))
 	}
 }
+
+func (s *Service) alarmResult(a objectdb.Alarm, answer mailbox.Frame) error {
+	switch {
+	case answer.Kind == mailbox.FrameLast && len(answer.Data) == 0:
+		return nil
+	case answer.Code == socket.CloseOverloaded:
+		s.recordLateAlarm(a, "it could not run: "+string(answer.Data))
+	case answer.Kind != mailbox.FrameRefused && answer.Code != socket.CloseRestart:
+		return errors.New(string(answer.Data))
+	}
+	return fmt.Errorf("%w: %s", objectdb.ErrNotRun, answer.Data)
+}
+
+func (s *Service) observeAlarmStart(a objectdb.Alarm) {
+	s.cfg.Metrics.alarmLateness.Observe(time.Since(a.Ready).Seconds())
+	s.recordLateAlarm(a, "it started")
+}
+
+// recordLateAlarm does nothing unless the alarm is late.
+func (s *Service) recordLateAlarm(a objectdb.Alarm, state string) {
+	if late := time.Since(a.Ready); late >= lateAlarm {
+		s.recordFailure(a.Function, s.pathOf(a), failureLateAlarm, fmt.Sprintf("%v after it was due, %s", late.Round(time.Second), state))
+	}
+}
+
+// Woken implements mailbox.AlarmPeer.
+func (c *servedCall) Woken() { signal(c.woken) }
+
+// Taken implements mailbox.AlarmPeer.
+func (c *servedCall) Taken() { signal(c.taken) }

@@ -41,6 +41,7 @@ const (
 	failureOverload  = "overloaded"
 	failureStart     = "start"
 	failureAlarm     = "alarm"
+	failureLateAlarm = "late-alarm"
 )
 
 // Metrics holds a Service's Prometheus metrics, which docs/metrics.md lists.
@@ -48,6 +49,7 @@ type Metrics struct {
 	awake, sockets prometheus.Gauge
 	events         [len(eventMethods)]prometheus.Counter
 	failures       *prometheus.CounterVec
+	alarmLateness  prometheus.Histogram
 }
 
 // NewMetrics registers the metrics. If reg is nil, they are recorded but not exported.
@@ -60,14 +62,19 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		sockets: prometheus.NewGauge(prometheus.GaugeOpts{Name: "perigee_object_sockets", Help: "Open WebSockets of the Durable Objects on this node, including hibernating ones."}),
 		failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_object_failures_total",
-			Help: "Failures of the Durable Objects on this node. Label cause: exception (of a handler), crash, storage, overloaded, start, alarm (dropped after its last retry).",
+			Help: "Failures of the Durable Objects on this node. Label cause: exception (of a handler), crash, storage, overloaded, start, alarm (dropped after its last retry), late-alarm (by 10 s or more).",
 		}, []string{"cause"}),
+		alarmLateness: prometheus.NewHistogram(prometheus.HistogramOpts{
+			Name:    "perigee_object_alarm_lateness_seconds",
+			Help:    "Time from when an alarm could run on this node until its Durable Object took it.",
+			Buckets: []float64{0.01, 0.1, 0.3, 1, 3, 10, 30, 100, 300},
+		}),
 	}
 	for kind, method := range eventMethods {
 		m.events[kind] = events.WithLabelValues(strings.ToLower(method))
 	}
 	if reg != nil {
-		reg.MustRegister(m.awake, m.sockets, events, m.failures)
+		reg.MustRegister(m.awake, m.sockets, events, m.failures, m.alarmLateness)
 	}
 	return m
 }
@@ -132,10 +139,11 @@ const (
 	droppedAlarmMemory = time.Hour
 )
 
-// Failure describes why objects of a function have recently been reset, could not be called, or have lost an alarm.
+// Failure describes why objects of a function have recently been reset, could not be called, or have lost or delayed an alarm.
 type Failure struct {
 	Function     string
 	DroppedAlarm bool   // dropped alarms are counted separately, so that other failures do not hide them
+	LateAlarm    bool   // so are late ones
 	Object       string // the latest, as /CLASS/NAME
 	Reason       string // reason for the latest failure
 	Count        int
@@ -152,6 +160,7 @@ func (f Failure) expired() bool {
 type failureKey struct {
 	function     string
 	droppedAlarm bool
+	lateAlarm    bool
 }
 
 type failureLog struct {
@@ -165,21 +174,25 @@ func (o *object) recordFailure(cause, reason string) {
 
 // recordDroppedAlarm is the argument of objectdb.Service.ObserveDroppedAlarms.
 func (s *Service) recordDroppedAlarm(a objectdb.Alarm, cause error) {
-	_, class, err := s.runner.ObjectRevision(a.Function, a.Namespace)
-	if err != nil {
-		class = a.Namespace
-	}
 	reason := "the handler did not complete"
 	if cause != nil {
 		reason = cause.Error()
 	}
-	s.recordFailure(a.Function, objectPath(class, a.Name, a.ID), failureAlarm, reason)
+	s.recordFailure(a.Function, s.pathOf(a), failureAlarm, reason)
+}
+
+func (s *Service) pathOf(a objectdb.Alarm) string {
+	_, class, err := s.runner.ObjectRevision(a.Function, a.Namespace)
+	if err != nil {
+		class = a.Namespace
+	}
+	return objectPath(class, a.Name, a.ID)
 }
 
 func (s *Service) recordFailure(function, path, cause, reason string) {
 	const maxReasonBytes = 300
 	s.cfg.Metrics.failures.WithLabelValues(cause).Inc()
-	log, key := &s.failures, failureKey{function, cause == failureAlarm}
+	log, key := &s.failures, failureKey{function, cause == failureAlarm, cause == failureLateAlarm}
 	log.mu.Lock()
 	defer log.mu.Unlock()
 	if log.latest == nil {
@@ -189,7 +202,7 @@ func (s *Service) recordFailure(function, path, cause, reason string) {
 	if f := log.latest[key]; !f.expired() {
 		count += f.Count
 	}
-	log.latest[key] = Failure{function, key.droppedAlarm, path, reason[:min(len(reason), maxReasonBytes)], count, time.Now()}
+	log.latest[key] = Failure{function, key.droppedAlarm, key.lateAlarm, path, reason[:min(len(reason), maxReasonBytes)], count, time.Now()}
 }
 
 // Failures returns the recent failures on this node, ordered by function and time. It omits the exceptions of handlers.

@@ -9,6 +9,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -41,5 +43,32 @@ func TestDroppedAlarmIsReportedBesideOtherFailuresAndForLonger(t *testing.T) {
 		expectAfter(0, dropped, "false 1 /Basket/two trap")
 		expectAfter(failureMemory, dropped)
 		expectAfter(droppedAlarmMemory)
+	})
+}
+
+func TestLateAlarmIsReportedWhetherItStartsOrNot(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := &Service{cfg: Config{Metrics: NewMetrics(nil)}, runner: renamedClass{}}
+		a := objectdb.Alarm{Ref: objectdb.Ref{Function: "shop", Namespace: "Cart"}, Name: "one", Ready: time.Now()}
+		expect := func(want string) {
+			t.Helper()
+			var got string
+			for _, f := range s.Failures() {
+				got += fmt.Sprintf("%v %d %s %s", f.LateAlarm, f.Count, f.Object, f.Reason)
+			}
+			if got != want {
+				t.Errorf("got %q, want %q", got, want)
+			}
+		}
+		s.observeAlarmStart(a)
+		expect("")
+		time.Sleep(lateAlarm)
+		if err := s.alarmResult(a, mailbox.CloseFrame(socket.CloseOverloaded, "no memory")); !errors.Is(err, objectdb.ErrNotRun) {
+			t.Errorf("an overload counts as an attempt: %v", err)
+		}
+		expect("true 1 /Basket/one 10s after it was due, it could not run: no memory")
+		time.Sleep(time.Second)
+		s.observeAlarmStart(a)
+		expect("true 2 /Basket/one 11s after it was due, it started")
 	})
 }

@@ -127,6 +127,8 @@ type servedCall struct {
 	reply     func(mailbox.Frame) // has the constraints of Deliver
 	abandoned func()              // called when the caller has ended the channel
 
+	woken, taken chan struct{} // nil unless the call is an alarm; see mailbox.AlarmPeer
+
 	// term.admit sets these.
 	object  *object
 	port    mailbox.Peer

@@ -99,6 +99,9 @@ func (m *Mailbox) nextOp(c *hostcall.Call) (any, error) {
 	if m.current = e; m.guest.BeginEvent != nil && e.kind != kindIdle {
 		m.guest.BeginEvent(e.requestID)
 	}
+	if p := e.alarmPeer(); p != nil {
+		p.Taken()
+	}
 	number := e.handle<<kindBits | int(e.kind)
 	if text, ok := e.data.(string); ok && inline && len(text) <= maxInlineBytes {
 		return fmt.Sprintf("%016d%s", number, text), nil

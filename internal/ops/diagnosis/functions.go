@@ -37,6 +37,8 @@ func (s *Snapshot) failingObjectWarnings() (out []admin.Problem) {
 		what := "were reset or turned calls away"
 		if f.DroppedAlarm {
 			what = "lost alarms that failed on every retry, and have to set them again"
+		} else if f.LateAlarm {
+			what = "had late alarms, so the node needs more CPU time or memory, or the alarms should be spread out"
 		}
 		out = append(out, functionProblem(admin.ProblemObjectsFailing, admin.SeverityWarning, f.Function, "perigee logs", fmt.Sprintf(
 			"Durable Objects of %s %s (%d so far, the last at %s, in %s): %q",

@@ -18,9 +18,7 @@ import (
 // alarm's token, so neither affects an alarm that the object has set meanwhile.
 
 const (
-	maxRunningAlarms = 64  // per function
-	alarmsPerScan    = 128 // per namespace
-	alarmTimeout     = 15 * time.Minute
+	alarmTimeout = 15 * time.Minute
 	// alarmPause follows an attempt that could not be made or counted.
 	alarmPause = time.Second
 	// noSpacePause follows an attempt that failed while a disk was full.
@@ -40,6 +38,12 @@ type Alarm struct {
 	Time    time.Time
 	Retries int
 	Token   int64
+
+	// Ready is the time on this node's clock from which the attempt counts as late. By then it was due, this node was the
+	// primary, and the object's previous handler had ended.
+	Ready time.Time
+	// HasInstance lets further alarms start. Call it once the object is awake, and before the attempt returns.
+	HasInstance func()
 }
 
 // Event returns the JSON that the guest needs to run the alarm.
@@ -159,89 +163,24 @@ func (a *alarmTimer) take(now time.Time) (due bool, later <-chan time.Time) {
 	return true, nil
 }
 
-// run starts alarms until the term ends. It does not read the database or wake the group before one is due.
-func (t *term) run() {
-	var handlers sync.WaitGroup
-	defer handlers.Wait()
-	var queue []Alarm
-	running, ended := map[Ref]bool{}, make(chan Ref, maxRunningAlarms)
-	t.alarms.expect(longAgo)
-	for {
-		leaderChanged := t.group.LeaderChanged()
-		if t.check() != nil {
-			return
-		}
-		for ; len(queue) > 0 && len(running) < maxRunningAlarms; queue = queue[1:] {
-			a := queue[0]
-			running[a.Ref] = true
-			handlers.Go(func() { t.attempt(a); ended <- a.Ref })
-		}
-		var later <-chan time.Time
-		if len(running) < maxRunningAlarms && t.service.runAlarm != nil && !t.isReadOnly() {
-			now, due := t.service.cfg.Now(), false
-			if due, later = t.alarms.take(now); due {
-				queue = t.dueAlarms(now, running)
-				continue
-			}
-		}
-		select {
-		case ref := <-ended:
-			delete(running, ref)
-			t.alarms.expect(longAgo) // for a retry, or for an alarm that was set while this one ran
-		case <-later:
-		case <-t.alarms.changed:
-		case <-leaderChanged:
-		case <-t.group.Stopped():
-			t.end(errTermEnded)
-		case <-t.ctx.Done():
-		}
-	}
-}
-
-// dueAlarms returns the first alarms of each namespace that are due and not running, and sets the timer for the others.
-func (t *term) dueAlarms(now time.Time, running map[Ref]bool) (list []Alarm) {
-	if err := t.group.View(func(tx *store.Tx) error {
-		for _, n := range tx.Namespaces() {
-			if !t.service.runsAlarms(t.group.Name(), n) {
-				continue
-			}
-			limit := len(list) + alarmsPerScan
-			for o := range tx.Alarms(n) {
-				if o.Due.After(now) || len(list) == limit {
-					t.alarms.expect(o.Due)
-					break
-				}
-				if ref := (Ref{t.group.Name(), n.Name, o.ID}); !running[ref] {
-					list = append(list, Alarm{ref, t.group, o.Name, o.Alarm.At(), o.Retries, o.Alarm.Token})
-				}
-			}
-		}
-		return nil
-	}); err != nil { // the replica reports its own faults
-		t.alarms.expect(now.Add(alarmPause))
-		return nil
-	}
-	return list
-}
-
-// attempt runs an alarm, and counts a failure.
-func (t *term) attempt(a Alarm) {
+// attempt runs an alarm, and counts a failure. It reports whether the alarm is known to be deleted or replaced.
+func (t *term) attempt(a Alarm) (settled bool) {
 	ctx, cancel := context.WithTimeout(t.ctx, alarmTimeout)
 	defer cancel()
 	noSpace := t.noSpace.Load()
 	failure := t.service.runAlarm(ctx, a)
 	if failure != nil && t.noSpace.Load() != noSpace { // the retries would be used up long before an operator frees space
 		backoff.Sleep(t.ctx, noSpacePause)
-		return
+		return false
 	}
 	if errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
 		backoff.Sleep(t.ctx, alarmPause)
-		return
+		return false
 	}
 	var stored store.Alarm
 	err := t.group.View(func(tx *store.Tx) error { stored = tx.ObjectDetails(tx.Database(a.database())).Alarm; return nil })
 	if err == nil && stored.Token != a.Token || t.check() != nil {
-		return
+		return true
 	}
 	if err := t.propose(t.ctx, store.Op{Kind: store.OpRetryAlarm, Bucket: a.database(), Delta: a.Token}); err != nil {
 		backoff.Sleep(t.ctx, alarmPause)
@@ -251,4 +190,5 @@ func (t *term) attempt(a Alarm) {
 			dropped(a, failure)
 		}
 	}
+	return false
 }

@@ -149,8 +149,53 @@ func TestManyDueAlarmsRunOnceWithBoundedConcurrency(t *testing.T) {
 			o.alarmIn(time.Second)
 			o.Commit()
 		}
-		if time.Sleep(10 * time.Second); len(runs()) != count || most.Load() > maxRunningAlarms || w.namespace().Alarms != 0 {
+		if time.Sleep(10 * time.Second); len(runs()) != count || most.Load() > maxStartingAlarms || w.namespace().Alarms != 0 {
 			t.Errorf("%d alarms ran, %d at once, and left %+v", len(runs()), most.Load(), w.namespace())
+		}
+	})
+}
+
+func TestWaitingHandlersDelayNoOtherAlarm(t *testing.T) {
+	simulate(t, func(w *world) {
+		const waiting = alarmsPerScan + 10
+		runs := w.recordAlarms(func(o *object, a Alarm) error {
+			a.HasInstance()
+			o.Commit() // as an instance does before it waits
+			time.Sleep(10 * time.Minute)
+			return nil
+		})
+		for i := range waiting + 1 {
+			o := w.object(i)
+			o.alarmIn(time.Duration(1+4*(i/waiting)) * time.Second)
+			o.Commit()
+		}
+		time.Sleep(11 * time.Minute)
+		if want := append(slices.Repeat([]int{1}, waiting), 5); !slices.Equal(runs(), want) || w.namespace().Alarms != 0 {
+			t.Errorf("the alarms ran after %v s, and left %+v", runs(), w.namespace())
+		}
+	})
+}
+
+func TestAlarmThatWaitsForItsOwnObjectRunsAndIsNotLate(t *testing.T) {
+	simulate(t, func(w *world) {
+		var count atomic.Int64
+		runs := w.recordAlarms(func(o *object, a Alarm) error {
+			if late := time.Since(a.Ready); late > time.Second {
+				t.Errorf("the alarm counts as %v late", late)
+			}
+			if count.Add(1) == 1 {
+				o.alarmIn(time.Second)
+				o.Commit()
+				time.Sleep(time.Minute)
+			}
+			return nil
+		})
+		o := w.object(1)
+		o.alarmIn(time.Second)
+		o.save()
+		time.Sleep(5 * time.Minute)
+		if !slices.Equal(runs(), []int{1, 61}) {
+			t.Errorf("the alarms ran after %v s", runs())
 		}
 	})
 }
