@@ -133,7 +133,7 @@ var libraryUsers = map[string][]string{
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
 	"github.com/pelletier/go-toml/v2":      {"internal/cluster/bundle", "internal/builder", "internal/sys/strict"},
 	"github.com/Masterminds/semver/v3":     {"internal/builder"},
-	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "internal/builder"},
+	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "internal/builder", "internal/storage/sqlapi"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},
 	"go.yaml.in/yaml/v3":                   {"internal/builder"},
 	"github.com/evanw/esbuild":             {"internal/builder/source", "internal/lang/modules"},
