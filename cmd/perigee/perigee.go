@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 )
 
-//go:generate go test -vet=off -run ^TestReferenceDocMatchesCommands$ . -update-reference
+//go:generate go test -trimpath -vet=off -run ^TestReferenceDocMatchesCommands$ . -update-reference
 
 func main() {
 	cobra.EnableCommandSorting = false // list commands in the order in which they are added

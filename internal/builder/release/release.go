@@ -13,7 +13,7 @@ import (
 	"strings"
 )
 
-//go:generate go test -vet=off . -update
+//go:generate go test -trimpath -vet=off . -update
 
 // Licenses holds the license notices of the Go standard library and of every module linked into the binary.
 //
