@@ -27,19 +27,19 @@ func TestGOGCIsRaisedOnlyWhileHeapIsSmall(t *testing.T) {
 
 var kept []byte
 
-// begin counts collections without a floor, and then sets one. The floor lasts for the rest of the process.
-var begin = sync.OnceValue(func() uint32 {
-	n := collections()
+// begin returns the heap goal without a floor, and then sets one. The floor lasts for the rest of the process.
+var begin = sync.OnceValue(func() uint64 {
+	goal := heapGoal()
 	adjustGCPercent(&gcTuner{minGrowthBytes: 64 << 20, gcPercent: defaultGCPercent})
-	return n
+	return goal
 })
 
 // A large heap must still be collected when it has doubled.
 func TestMinimumHeapSizeReducesGarbageCollections(t *testing.T) {
 	before := begin()
 	settle(t, 1000)
-	if after := collections(); after*3 > before {
-		t.Errorf("%d collections with a floor, %d without", after, before)
+	if after := heapGoal(); after < 3*before {
+		t.Errorf("the heap grows to %d bytes with a floor, and to %d without", after, before)
 	}
 	kept = make([]byte, 128<<20)
 	defer func() { kept = nil }()
@@ -64,13 +64,11 @@ func settle(t *testing.T, want int) {
 	}
 }
 
-// collections allocates 256 MiB of garbage and returns the number of collections that it caused.
-func collections() uint32 {
-	var a, b runtime.MemStats
-	runtime.ReadMemStats(&a)
-	for range 256 << 10 {
-		kept = make([]byte, 1<<10)
-	}
-	runtime.ReadMemStats(&b)
-	return b.NumGC - a.NumGC
+// heapGoal returns the heap size at which the next collection ends. Unlike a count of collections, it does not depend on
+// how much CPU time the collector gets.
+func heapGoal() uint64 {
+	runtime.GC()
+	goal := []metrics.Sample{{Name: "/gc/heap/goal:bytes"}}
+	metrics.Read(goal)
+	return goal[0].Value.Uint64()
 }
