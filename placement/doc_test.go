@@ -18,7 +18,7 @@ import (
 )
 
 // obeyed lists the policy's keys in the order of the manual.
-var obeyed = []string{"residency", "pin", "forbid", "callers", "prefer", "near", "warm", "survive", "max", "on_unsatisfiable"}
+var obeyed = []string{"residency", "pin", "pin_exempt", "forbid", "callers", "prefer", "near", "warm", "survive", "max", "on_unsatisfiable"}
 
 func manual(t *testing.T) string {
 	t.Helper()
