@@ -14,28 +14,33 @@ import (
 const (
 	viewUpdateTimeout = time.Second
 	viewPollInterval  = 10 * time.Millisecond
-	// recentChange is how long after a change the status of the function's new replica may still be on its way.
+	// recentChange is how long a change, or the status of the function's new replica, may still be on its way.
 	recentChange = 10 * time.Second
 )
 
-// awaitViewUpdate is called when a peer rejects a request under a hard placement rule, which suggests that our View is
-// stale. It waits up to one second for an update and reloads the function. It reports whether an update arrived and
-// this node may still handle the request.
+// awaitViewUpdate is called when a peer rejects a request under a hard placement rule, so that one of the two Views is
+// stale. It waits up to one second for an update, reloads the function, and reports whether to route the request again.
+// If no update arrives after a recent change, it was the peer that was behind, and it has had time to catch up.
 func (v *requestState) awaitViewUpdate(ctx context.Context) bool {
-	return v.awaitView(ctx, func(*perigee.View) bool { return false })
+	return v.awaitView(ctx, func(*perigee.View) bool { return false }, v.changedRecently())
+}
+
+// changedRecently reports whether other nodes may not have received the last change to the function yet.
+func (v *requestState) changedRecently() bool {
+	fn := v.view.Desired.Functions[v.fn.Name]
+	return fn != nil && len(fn.Timeline) > 0 && time.Since(fn.Timeline[0].At).Abs() <= recentChange
 }
 
 // awaitReplica is like awaitViewUpdate, for a function of which no allowed node seems to have a copy. A placement change
 // can arrive before the status in which the new replica announces its copy. Without a recent change, it does not wait.
 func (v *requestState) awaitReplica(ctx context.Context, demand placement.Demand) bool {
-	fn := v.view.Desired.Functions[v.fn.Name]
-	if fn == nil || len(fn.Timeline) == 0 || time.Since(fn.Timeline[0].At).Abs() > recentChange {
+	if !v.changedRecently() {
 		return false
 	}
 	return v.awaitView(ctx, func(view *perigee.View) bool {
 		now := time.Now()
 		return placement.Route(demand, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Refusal == nil
-	})
+	}, false)
 }
 
 // awaitDeployRecords waits up to one second until the View lists a revision that is loaded here. A deploy loads the
@@ -49,8 +54,9 @@ func (p *Proxy) awaitDeployRecords(ctx context.Context, function string, id peri
 	}
 }
 
-// awaitView waits until the function changes or a new View satisfies arrived, and then reloads the function.
-func (v *requestState) awaitView(ctx context.Context, arrived func(*perigee.View) bool) bool {
+// awaitView waits until the function changes or a new View satisfies arrived, and then reloads the function. It
+// reports whether this node may still handle the request. If nothing arrives in time, it returns atTimeout.
+func (v *requestState) awaitView(ctx context.Context, arrived func(*perigee.View) bool, atTimeout bool) bool {
 	end := time.NewTimer(viewUpdateTimeout)
 	defer end.Stop()
 	poll := time.NewTicker(viewPollInterval)
@@ -73,7 +79,7 @@ func (v *requestState) awaitView(ctx context.Context, arrived func(*perigee.View
 		select {
 		case <-poll.C:
 		case <-end.C:
-			return false
+			return atTimeout
 		case <-ctx.Done():
 			return false
 		}

@@ -79,3 +79,34 @@ func TestGatewayWaitsForNewReplicaOnlyAfterRecentPlacementChange(t *testing.T) {
 		})
 	}
 }
+
+// A placement change can reach a gateway before it reaches the new replica, which still rejects requests.
+func TestGatewayRetriesReplicaThatLearnsOfPlacementChangeLater(t *testing.T) {
+	for _, c := range []struct {
+		name         string
+		changed, lag time.Duration // the age of the change, and how much longer the replica takes to receive it
+		want         int
+	}{
+		{"recent change", 0, 100 * time.Millisecond, http.StatusOK},
+		{"slow replica", 0, 2500 * time.Millisecond, http.StatusOK},
+		{"the change never arrives", 0, time.Hour, http.StatusServiceUnavailable},
+		{"old change", time.Hour, 100 * time.Millisecond, http.StatusServiceUnavailable},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := near()
+				w.change(func(m *perigee.Manifest) { m.Placement = perigee.Policy{Pin: []string{"fra"}} })
+				w.view.Load().Desired.Functions["hello"].Timeline = []perigee.Deployment{{At: time.Now().Add(-c.changed)}}
+				informed := time.Now().Add(c.lag)
+				h := newHops().on("fra-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
+					if time.Now().Before(informed) {
+						return refuses("fra-1", perigee.RefusedNotAllowed)(r)
+					}
+					return answers("from fra ")(r)
+				})
+				rec, _ := send(newProxy(t, w, "wdc-1", failing(nil), h), request("GET", "/", nil))
+				equal(t, "status", rec.Code, c.want)
+			})
+		})
+	}
+}
