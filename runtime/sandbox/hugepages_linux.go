@@ -28,13 +28,7 @@ func useHugePages(f api.Function) {
 // machineCode returns the mapping that holds the code of f's module. wazero does not expose it, so it is read by
 // reflection. The result is nil if wazero renames a field.
 func machineCode(f api.Function) []byte {
-	v := reflect.ValueOf(f)
-	for _, field := range []string{"parent", "parent", "executables", "executable"} {
-		if v = reflect.Indirect(v); v.Kind() != reflect.Struct {
-			return nil
-		}
-		v = v.FieldByName(field)
-	}
+	v := fieldAt(reflect.ValueOf(f), "parent", "parent", "executables", "executable")
 	if !v.IsValid() || v.Type() != reflect.TypeFor[[]byte]() {
 		return nil
 	}

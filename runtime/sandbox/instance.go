@@ -19,7 +19,8 @@ type Instance struct {
 	module             *Module
 	image              *memoryImage // the memory image from which the instance was created
 	memory             *linearMemory
-	mod                api.Module // nil until Start
+	mod                api.Module   // nil until Start
+	tableEntries       []tableEntry // keeps alive what the function tables of mod point to
 	fuel               api.MutableGlobal
 	mutableGlobals     []api.MutableGlobal
 	exportedFuncs      map[string]api.Function // cached, because each function allocates a stack
@@ -86,11 +87,11 @@ func (i *Instance) Start(ctx context.Context) error {
 		return nil
 	}
 	m := i.module
-	mod, err := m.engine.wasm.InstantiateModule(experimental.WithMemoryAllocator(ctx, i.memory), m.code.CompiledModule, moduleConfig())
+	mod, entries, err := m.code.instantiate(experimental.WithMemoryAllocator(ctx, i.memory), m.engine.wasm)
 	if err != nil {
 		return err
 	}
-	i.mod = mod
+	i.mod, i.tableEntries = mod, entries
 	i.fuel = mod.ExportedGlobal(wasmbin.FuelGlobal).(api.MutableGlobal)
 	i.mutableGlobals = m.lookupMutableGlobals(mod)
 	i.exportedFuncs = map[string]api.Function{}

@@ -59,7 +59,8 @@ type codeKey = [sha256.Size]byte
 // mappedCode is machine code and its decoded module, which takes megabytes for a language engine.
 type mappedCode struct {
 	wazero.CompiledModule
-	uses atomic.Int64 // uses of instances since the code was mapped
+	uses  atomic.Int64 // uses of instances since the code was mapped
+	table tableTemplate
 }
 
 // mapCode maps the module's code, unless another module has. Only then it needs no wasm.
