@@ -34,6 +34,7 @@ var (
 	NestedMigrations = add("0.5", hasMigrations, "Migrations may be in folders, as Drizzle and Prisma write them, and Wrangler's `migrations_pattern` applies", "Only the `.sql` files directly in the directory are migrations")
 
 	PatientTimeout = add("0.5", hasDefaultTimeout, "Without `limits.timeout`, a request may wait for as long as its client stays, and compute for 30 seconds of CPU time", "It ends after 30 seconds without data")
+	EarlyUploads   = add("0.5", anyFunction, "A body of up to 1 MiB is forwarded in one round trip, so such a `POST` gets 502 if its worker has just crashed", "Above 64 KiB, it takes two round trips and fails over")
 )
 
 // Change is a default that a release has changed.
