@@ -90,12 +90,32 @@ type replayKey [sha256.Size]byte
 
 // replayKeyFor identifies the requests that a rule treats like this one. With the revision in the key, a deploy forgets them.
 func (v *requestState) replayKeyFor(pattern string, s replaySelector) replayKey {
-	r := v.clientRequest
-	values := r.Header[s.header]
-	for _, c := range r.CookiesNamed(s.cookie) {
-		values = append(values, c.Value)
+	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q %q",
+		v.fn.Live.ID, v.host, v.clientRequest.Method, v.meta.clientRegion, v.meta.country, pattern, s, v.selectedValues(s)))
+}
+
+// selectedValues returns the values of a selector's cookie or header as the function's first run sees them. It cannot use
+// outRequest, whose headers a guest may have changed.
+func (v *requestState) selectedValues(s replaySelector) (values []string) {
+	if s == (replaySelector{}) {
+		return nil
 	}
-	return sha256.Sum256(fmt.Appendf(nil, "%q %q %q %q %q %q %q", v.fn.Live.ID, v.host, r.Method, v.meta.clientRegion, pattern, s, values))
+	h := forwardableHeaders(v.clientRequest.Header)
+	if s.header != "" {
+		first := v.meta
+		first.replayedFrom = ""
+		first.addGuestHeaders(h, v.proxy.cfg.Region, v.clientRequest.Host)
+		return h[s.header]
+	}
+	// Package http skips cookies with JSON or non-ASCII values, which browsers send and functions read.
+	for _, line := range h["Cookie"] {
+		for cookie := range strings.SplitSeq(line, ";") {
+			if name, value, _ := strings.Cut(cookie, "="); strings.TrimSpace(name) == s.cookie {
+				values = append(values, value)
+			}
+		}
+	}
+	return values
 }
 
 // rememberedReplay is where a function has sent earlier requests.

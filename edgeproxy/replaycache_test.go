@@ -3,6 +3,7 @@ package edgeproxy
 import (
 	"fmt"
 	"net/http"
+	"net/netip"
 	"strconv"
 	"strings"
 	"testing"
@@ -66,6 +67,39 @@ func TestRememberedReplayAppliesOnlyToMatchingRequests(t *testing.T) {
 		time.Sleep(time.Minute)
 		w.expect(t, "GET", "/eu/a", "session=1", "200 [syd fra]")
 	})
+}
+
+func TestRememberedReplayTellsClientsApartAsTheFunctionDoes(t *testing.T) {
+	t.Parallel()
+	type client struct{ address, header, value string }
+	const swiss, german, otherGerman = "198.51.100.1", "198.51.100.2", "198.51.100.3"
+	for name, c := range map[string]struct {
+		selector      string
+		first, second client
+	}{
+		"JSON cookie":      {"; cookie=team", client{german, "Cookie", `team={"id":1}`}, client{german, "Cookie", `team={"id":2}`}},
+		"non-ASCII cookie": {"; cookie=team", client{german, "Cookie", "a=b; team=Köln"}, client{german, "Cookie", "a=b; team=Zürich"}},
+		"gateway's header": {"; header=X-Forwarded-For", client{german, "Accept", "*/*"}, client{otherGerman, "Accept", "*/*"}},
+		"forged header":    {"; header=CF-Connecting-IP", client{german, "CF-Connecting-IP", otherGerman}, client{otherGerman, "CF-Connecting-IP", otherGerman}},
+		"stripped header":  {"; header=X-Team", client{german, "Connection", "X-Team"}, client{german, "Accept", "*/*"}},
+		"country":          {"", client{german, "Accept", "*/*"}, client{swiss, "Accept", "*/*"}},
+	} {
+		w := newTenantWorld(t, "/*; max-age=3600"+c.selector)
+		w.gateway.cfg.Client = func(a netip.Addr, _ *perigee.Regions) (string, perigee.Region) {
+			if a.String() == swiss {
+				return "CH", "fra"
+			}
+			return "DE", "fra"
+		}
+		for _, from := range []client{c.first, c.first, c.second} {
+			r := request("GET", "/", nil)
+			r.RemoteAddr = from.address + ":1234"
+			r.Header.Set("X-Team", "acme")
+			r.Header.Set(from.header, from.value)
+			send(w.gateway, r)
+		}
+		equal(t, name, fmt.Sprint(w.runs), "[syd fra fra syd fra]")
+	}
 }
 
 func TestRememberedReplayIsForgotten(t *testing.T) {
