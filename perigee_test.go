@@ -158,3 +158,10 @@ func TestLookupFindsFunctionByHostAndPath(t *testing.T) {
 		t.Error("HasHost does not agree with the routes")
 	}
 }
+
+func TestHardRulesIncludeTheExemptionsFromThePin(t *testing.T) {
+	loose := perigee.Policy{Pin: []string{"wdc"}, PinExempt: []string{perigee.ExemptCache}}
+	if got := loose.WithHard(&perigee.Policy{Pin: []string{"fra"}}); len(got.PinExempt) > 0 {
+		t.Errorf("the pin to %v has gained the exemptions %v", got.Pin, got.PinExempt)
+	}
+}

@@ -76,9 +76,9 @@ func ParseNear(s string) (Target, error) {
 	return Target{Host: host}, nil
 }
 
-// WithHard returns p with the hard rules of h.
+// WithHard returns p with the hard rules of h. The pin's exemptions belong to them, so that p cannot loosen the pin of h.
 func (p Policy) WithHard(h *Policy) Policy {
-	p.Residency, p.Pin, p.Forbid, p.Callers = h.Residency, h.Pin, h.Forbid, h.Callers
+	p.Residency, p.Pin, p.PinExempt, p.Forbid, p.Callers = h.Residency, h.Pin, h.PinExempt, h.Forbid, h.Callers
 	return p
 }
 

@@ -315,9 +315,9 @@ func (o DeployOptions) Apart(m *perigee.Manifest, live *FunctionStatus) (*perige
 // is needed. An override set by a user is retained in full. Otherwise only the current hard rules are retained, even if
 // they came from an earlier manifest.
 func placementOverrideToKeep(fn *perigee.Function, next *perigee.Policy) *perigee.Policy {
-	kept := withHardRules(next, fn.Policy())
+	kept := next.WithHard(fn.Policy())
 	if fn.Placement != nil {
-		if hardRulesOnly := withHardRules(&fn.Live.Manifest.Placement, fn.Placement); !sameJSON(&hardRulesOnly, fn.Placement) {
+		if hardRulesOnly := fn.Live.Manifest.Placement.WithHard(fn.Placement); !sameJSON(&hardRulesOnly, fn.Placement) {
 			kept = *fn.Placement
 		}
 	}
@@ -325,13 +325,6 @@ func placementOverrideToKeep(fn *perigee.Function, next *perigee.Policy) *perige
 		return nil
 	}
 	return &kept
-}
-
-// withHardRules returns p with the hard rules of h. The pin's exemptions belong to them, so that a rollback cannot loosen a pin.
-func withHardRules(p, h *perigee.Policy) perigee.Policy {
-	merged := p.WithHard(h)
-	merged.PinExempt = h.PinExempt
-	return merged
 }
 
 // Promote makes an existing revision live, replacing the live revision, resolving any conflicts and ending any traffic
