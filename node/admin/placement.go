@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
@@ -33,6 +34,11 @@ func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.
 	s, err := p.Status(ctx)
 	if err != nil {
 		return Placed{}, err
+	}
+	if policy != nil { // an older node would skip this check
+		if key := bundle.UnsupportedManifestKey(&perigee.Manifest{Placement: *policy}, s.Manifests); key != "" {
+			return Placed{}, fmt.Errorf("change the placement of %s: nothing was changed: %w", name, bundle.ErrUnknownKey(key, string(s.Node)))
+		}
 	}
 	_, b, err := record.Sign(p.Key, p.Cluster, p.Epoch, s.Now, old.Heads, ptr)
 	if err != nil {

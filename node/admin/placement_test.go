@@ -1,6 +1,8 @@
 package admin
 
 import (
+	"crypto/ed25519"
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -28,5 +30,16 @@ func TestRollbackDoesNotRestoreAnExemptionFromThePin(t *testing.T) {
 	kept := placementOverrideToKeep(live, &perigee.Policy{Pin: []string{"fra"}, PinExempt: []string{perigee.ExemptCache}})
 	if kept == nil || len(kept.PinExempt) > 0 {
 		t.Errorf("the override is %+v, want the pin without exemptions", kept)
+	}
+}
+
+func TestPlacementWithANewKeyIsNotSentThroughAnOldNode(t *testing.T) {
+	p := &Person{Key: ed25519.NewKeyFromSeed(make([]byte, ed25519.SeedSize)), Client: NewClient(answers{
+		"/v1/functions/f": FunctionStatus{Function: &perigee.Function{Name: "f", Live: &perigee.Revision{}}, Revisions: []RevisionStatus{{}}},
+		"/v1/status":      Status{Node: "fra-1", Manifests: 7},
+	}, "test")}
+	_, err := p.SetPlacement(t.Context(), "f", &perigee.Policy{Pin: []string{"fra"}, PinExempt: []string{perigee.ExemptFiles}}, "")
+	if err == nil || !strings.Contains(err.Error(), "pin_exempt is not known to the earlier release that runs on fra-1") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func TestDeployWithNewManifestKeysIsRefusedUntilAllNodesAreUpgraded(t *testing.T) {
@@ -31,6 +32,19 @@ func TestDeployWithNewManifestKeysIsRefusedUntilAllNodesAreUpgraded(t *testing.T
 	delete(v.Observed.Nodes, "old-2")
 	if err := checkManifestKeysSupported(&perigee.Manifest{Fallback: "index.html"}, v); err != nil {
 		t.Errorf("all are upgraded: %v", err)
+	}
+}
+
+func TestPlacementOverrideWithANewKeyIsRefusedUntilAllNodesAreUpgraded(t *testing.T) {
+	peer := &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: "fra-1"}, State: perigee.NodeAlive}
+	v := &perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{peer.ID: peer}}}
+	fn := &perigee.Function{Live: &perigee.Revision{}, Placement: &perigee.Policy{Pin: []string{"fra"}, PinExempt: []string{perigee.ExemptFiles}}}
+	for level, refused := range map[uint32]bool{7: true, feature.Level: false} {
+		peer.Manifests = level
+		err := checkCanServe(v, fn, placement.Plan{Holders: []perigee.NodeID{peer.ID}})
+		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "pin_exempt") {
+			t.Errorf("level %d: %v", level, err)
+		}
 	}
 }
 

@@ -17,6 +17,9 @@ func checkCanServe(v *perigee.View, fn *perigee.Function, plan placement.Plan) e
 	if err := checkManifestKeysSupported(&fn.Live.Manifest, v); err != nil {
 		return err
 	}
+	if err := checkManifestKeysSupported(&perigee.Manifest{Placement: *fn.Policy()}, v); err != nil { // it may be an override
+		return err
+	}
 	if names := v.Desired.Unset(&fn.Live.Manifest); len(names) > 0 {
 		return fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(names, ", "), fn.Name, names[0])
 	}
