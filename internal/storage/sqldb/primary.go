@@ -147,6 +147,8 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 			}
 		}
 		s.watch(c, ses)
+	case ses.unwatch != nil: // a session that is held for its temporary tables has had no heartbeats
+		ses.file.KeepAlive()
 	}
 	ses.file.SetReceipt(c.Receipt)
 	wasOpen, leading := ses.InTransaction(), g.Leadership()

@@ -177,6 +177,19 @@ func TestLockEndsWithItsNodeButNotBefore(t *testing.T) {
 	w.request("fra").expect("SELECT n FROM t", "[[2]]")
 }
 
+func TestIdleSessionIsNotTakenForADeadNode(t *testing.T) {
+	w := newWorld(t, "fra", "ams")
+	idle, other := w.request("ams"), w.request("fra")
+	idle.expect("CREATE TEMP TABLE cart (n); INSERT INTO cart VALUES (1)", "[]")
+	time.Sleep(pagedb.SilenceTimeout) // it sends no heartbeats meanwhile
+	idle.expect("BEGIN; INSERT INTO t SELECT n FROM cart", "[]")
+	var waiter sync.WaitGroup
+	waiter.Go(func() { other.run("INSERT INTO t VALUES (2)") })
+	time.Sleep(pagedb.HeartbeatInterval / 2)
+	idle.expect("COMMIT", "[]")
+	waiter.Wait()
+}
+
 func withSnapshots() *perigee.Manifest {
 	m := shop
 	m.Compatibility = "0.5"
