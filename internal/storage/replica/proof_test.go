@@ -184,6 +184,27 @@ func TestVoteReplacesARoundOnlyInItsTermAndMembership(t *testing.T) {
 	})
 }
 
+func TestVoteIsNoOlderThanItsRequest(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("abc"))
+		c.put("k", "old")
+		ctx, a := context.Background(), c.group("a")
+		earlier := c.group("b").Vote(ctx)
+		c.isolate("a", link{stalled: true})
+		c.pause("a", 30*time.Second)
+		c.await("b or c leads", func() bool { return c.leaderAmong("bc") != "" })
+		c.put("k", "new")
+		for _, gateway := range []string{"b", "c"} {
+			if _, ok := a.Accept(ctx, Proof{Vote: c.group(gateway).Vote(ctx)}); ok {
+				t.Errorf("the deposed leader accepted the vote of %s", gateway)
+			}
+		}
+		if _, ok := a.Accept(ctx, Proof{Vote: earlier}); !ok {
+			t.Fatal("a has noticed that it was deposed, so the test proves nothing")
+		}
+	})
+}
+
 func TestProofEndsWithAnInputOrAnotherSource(t *testing.T) {
 	first, second := Leadership{1, 1}, Leadership{1, 2}
 	for name, c := range map[string]struct {
