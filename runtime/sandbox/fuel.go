@@ -62,14 +62,19 @@ func (i *Instance) OnTimeSlice(f func()) { i.onTimeSlice = f }
 
 // awaitTimeSlice ends the guest's time slice, if it holds one, and waits for the next. It aborts a canceled guest.
 func (i *Instance) awaitTimeSlice(ctx context.Context) {
+	if !i.nextTimeSlice(ctx) {
+		panic(context.Cause(ctx))
+	}
+}
+
+// nextTimeSlice is like awaitTimeSlice, but returns false if ctx is done first.
+func (i *Instance) nextTimeSlice(ctx context.Context) bool {
 	start := time.Now()
 	i.turn.Next(ctx, i.timeSliceCount)
 	waited := time.Since(start)
 	i.blockedTime += waited
 	i.schedulerWaitTime += waited
-	if !i.turn.Held() {
-		panic(context.Cause(ctx))
-	}
+	return i.turn.Held()
 }
 
 // bytesPerFuel is the number of bytes that a host function processes per unit of fuel, the same rate as for bulk memory

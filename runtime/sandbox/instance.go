@@ -67,9 +67,7 @@ func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
 	if i.mod != nil {
 		i.grantInitialFuel()
 	}
-	share := &timeslice.Share{Scheduler: i.module.engine.scheduler, Function: i.module.options.Function}
-	i.turn.Share = *share
-	return context.WithValue(timeslice.With(ctx, share), instanceContextKey{}, i)
+	return context.WithValue(timeslice.With(ctx, new(i.turn.Share)), instanceContextKey{}, i)
 }
 
 func (i *Instance) grantInitialFuel() {
@@ -86,6 +84,10 @@ func (i *Instance) Start(ctx context.Context) error {
 	if i.mod != nil {
 		return nil
 	}
+	if !i.nextTimeSlice(ctx) { // A burst of new instances must not take more than its function's share.
+		return context.Cause(ctx)
+	}
+	defer i.releaseTimeSlice()
 	m := i.module
 	mod, entries, err := m.code.instantiate(experimental.WithMemoryAllocator(ctx, i.memory), m.engine.wasm)
 	if err != nil {

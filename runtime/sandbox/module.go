@@ -11,6 +11,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
 
@@ -206,6 +207,7 @@ func (m *Module) acquire(pooled bool, reserve func(claim) bool) (*Instance, erro
 
 func (m *Module) newInstance(pooled bool, reserve func(claim) bool) (*Instance, error) {
 	i, reserved := &Instance{module: m, image: m.image}, m.peakMemoryBytes.Load()
+	i.turn.Share = timeslice.Share{Scheduler: m.engine.scheduler, Function: m.options.Function}
 	if !reserve(i.claim(admitClaim, reserved)) {
 		return nil, ErrMemory
 	}
