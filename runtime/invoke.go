@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi"
+	"github.com/perigee-edge/perigee/runtime/overload"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -165,12 +166,12 @@ func (q *invocation) serve(ctx context.Context, next http.Handler) (usage Usage,
 		r.config.Metrics.invocations.WithLabelValues(outcomeLabel(usage, err)).Inc()
 	}()
 	if err = q.abandonedResult(q.run(ctx, next)); err != nil {
-		rev.countMemoryFailure(err)
+		r.countMemoryFailure(rev, err)
 		return usage, fmt.Errorf("invoke %s: %w", rev.function, err)
 	}
 	q.noteCostlyPath()
 	if q.lackedNodeMemory() { // JavaScript and Python survive that, and usually answer with 500
-		rev.countMemoryRefusal()
+		r.countMemoryRefusal(rev)
 		rev.logger.Warn("guest was denied memory", "reason", q.instance.Denied())
 	}
 	if names := q.exchange.Answer.Dropped(); len(names) > 0 {
@@ -201,6 +202,7 @@ func (r *Runtime) acquireRevision(id perigee.RevisionID) (*revision, error) {
 
 // acquireInstance waits for the CPU limiter and returns an instance, waking the revision if necessary.
 func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.ResponseWriter, req *http.Request) (i *sandbox.Instance, err error) {
+	arrived := time.Now()
 	if r.cpuLimiter != nil {
 		if err := r.cpuLimiter.acquire(ctx, rev.function, w); err != nil {
 			return nil, r.recordRejection(rev, err)
@@ -221,11 +223,13 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		r.unmapIdleRevisions()
 	}
 	i, err = r.getInstance(ctx, rev, true)
-	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.TakingTurns() {
+	if errors.Is(err, sandbox.ErrMemory) && isAlone(w) && rev.module.ExpectsMemory() {
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 			return nil, err
 		}
-		i, err = rev.module.WaitLong(ctx) // It keeps its CPU slot, which bounds the number of such requests.
+		queued, cancel := context.WithDeadline(ctx, arrived.Add(overload.Burst))
+		defer cancel()
+		i, err = rev.module.WaitLong(queued) // It keeps its CPU slot, which bounds the number of such requests.
 	}
 	if err != nil {
 		return nil, r.recordRejection(rev, &Overload{Limit: LimitNodeMemory, Detail: err.Error()})
@@ -249,7 +253,7 @@ func (r *Runtime) recordRejection(rev *revision, err error) error {
 		r.config.Metrics.invocations.WithLabelValues("overloaded").Inc()
 		r.config.Metrics.overloadRejections.WithLabelValues(full.Limit).Inc()
 		if full.Limit == LimitNodeMemory {
-			rev.countMemoryRefusal()
+			r.countMemoryRefusal(rev)
 		}
 	}
 	return fmt.Errorf("invoke %s: %w", rev.function, err)

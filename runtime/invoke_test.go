@@ -93,6 +93,10 @@ func TestRequestsShareNodeMemoryBudget(t *testing.T) {
 	if _, usage, err := invoke(t, r, "f", get("/")); err != nil || usage.MemoryPages != 40 {
 		t.Errorf("after the first: %d pages, %v", usage.MemoryPages, err)
 	}
+	r.Unload("f")
+	if use := r.MemoryUse(); len(use) != 1 || use[0].BytesAtShortage < 2*perigee.MiB {
+		t.Errorf("the cause of the shortage is forgotten: %+v", use)
+	}
 	small := open(t, runtime.Config{MemoryBudget: 2 * perigee.MiB})
 	load(t, small, "f", m.Bytes(), perigee.Limits{})
 	var guest *runtime.GuestError

@@ -70,6 +70,6 @@ func (q *invocation) preempt() {
 
 // preempt ends the instance and closes its sockets.
 func (s *resident) preempt() {
-	s.rev.countMemoryRefusal()
+	s.runtime.countMemoryRefusal(s.rev)
 	go s.drop()
 }

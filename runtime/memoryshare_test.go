@@ -4,7 +4,10 @@ import (
 	"errors"
 	"net/http"
 	"net/http/httptest"
+	"strings"
+	"sync"
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
@@ -61,5 +64,43 @@ func TestDeniedGrowthCountsAsRefusalEvenIfGuestSurvives(t *testing.T) {
 	}
 	if use := r.MemoryUse(); len(use) != 1 || use[0].LastRefusal.IsZero() {
 		t.Errorf("no refusal is reported: %+v", use)
+	}
+}
+
+func TestLastNodeQueuesRequestsBehindComputingOnesThatHoldTheMemory(t *testing.T) {
+	r := open(t, runtime.Config{MemoryBudget: 16 * perigee.MiB, DisableLimit: true})
+	var m Module
+	m.Memory(8*16, 0)
+	handler(&m, Loop(Br(0)), Const64(0))
+	load(t, r, "f", m.Bytes(), perigee.Limits{Timeout: perigee.Duration(500 * time.Millisecond)})
+	var wg sync.WaitGroup
+	for range 2 {
+		wg.Go(func() {
+			_, err := r.Invoke(t.Context(), "f", patientWriter{httptest.NewRecorder()}, get("/"), nil)
+			if guest, ok := errors.AsType[*runtime.GuestError](err); !ok || guest.Kind != runtime.GuestDeadline {
+				t.Errorf("the request did not run: %v", err)
+			}
+		})
+	}
+	wg.Wait()
+}
+
+func TestModuleDoesNotSilentlyLoseItsSnapshotForLackOfMemory(t *testing.T) {
+	r := open(t, runtime.Config{MemoryBudget: 32 * perigee.MiB, DisableLimit: true})
+	filling := func(mib int) []byte {
+		var m Module
+		m.Memory(mib*16, 0)
+		m.Export("_initialize", 0, m.Func(":", 0, Const(0), Const(1), Const(mib<<20), 0xfc, 11, 0))
+		handler(&m, Const64(1))
+		return m.Bytes()
+	}
+	load(t, r, "large", filling(14), perigee.Limits{})
+	if warning := r.StartWarning("large"); !strings.Contains(warning, "too much of the node's memory") {
+		t.Errorf("a module whose snapshot never fits has the warning %q", warning)
+	}
+	load(t, r, "first", filling(10), perigee.Limits{})
+	load(t, r, "second", filling(10), perigee.Limits{})
+	if err := r.Load(t.Context(), "late", runtime.Spec{Function: "late", Wasm: filling(8)}); err == nil || !strings.Contains(err.Error(), "too busy") {
+		t.Errorf("load on a full node: %v", err)
 	}
 }

@@ -3,6 +3,7 @@ package runtime
 import (
 	"context"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/http"
 	"net/url"
@@ -76,6 +77,9 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		}
 		return nil
 	})
+	if errors.Is(err, sandbox.ErrMemory) && r.isMemoryMostlyTaken() { // Without an image, it would stay slow after the overload.
+		return fmt.Errorf("%w: %w", errStartupStarved, err)
+	}
 	if err != nil && rev.program == nil {
 		rev.reportRestarts(ctx, err, clock.used())
 	}

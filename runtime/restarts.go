@@ -31,6 +31,8 @@ func (rev *revision) reportRestarts(ctx context.Context, err error, startup time
 	case known:
 	case context.Cause(ctx) == errDeadline:
 		cause = &restartCause{"takes too long for a snapshot", `shorten it, or set isolation = "shared" if requests may see each other's data`}
+	case errors.Is(err, sandbox.ErrMemory):
+		cause = &restartCause{"needs too much of the node's memory for a snapshot", "use less, or raise memory in node.toml"}
 	case errors.Is(err, sandbox.ErrNoImage):
 		cause = &restartCause{"changes state that a snapshot cannot hold, such as tables", `set isolation = "shared" if requests may see each other's data`}
 	}

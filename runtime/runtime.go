@@ -124,6 +124,7 @@ type Runtime struct {
 	cacheDirLock     dirLock
 
 	residents     residents
+	shortage      memoryShortage
 	lockedThreads atomic.Int32 // see cpuLimit
 
 	crashBreaker    crashLoopBreaker

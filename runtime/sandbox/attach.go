@@ -10,7 +10,7 @@ func (i *Instance) Attached() any { return i.attached }
 // Keep reserves host memory like TakeBeside, but until the instance is discarded. It lowers MemoryLimit.
 func (i *Instance) Keep(bytes int64) bool {
 	m := i.memory
-	if m.size+m.hostReservedBytes+bytes > m.limit || !i.claim(hostClaim, bytes).acquire(nil) {
+	if m.size+m.hostReservedBytes+bytes > m.limit || !i.reserveForHost(bytes) {
 		return false
 	}
 	m.limit -= bytes

@@ -39,6 +39,7 @@ type memoryAccount struct {
 
 	held      int64
 	suspended int64                  // bytes that waiting instances need back before they continue
+	garbage   int64                  // bytes that a pending or running garbage collection frees
 	instances map[*Instance]struct{} // in use
 	running   int                    // instances that wait neither for I/O nor for memory
 	blocked   int                    // instances that wait for memory
@@ -134,6 +135,9 @@ func (a *memoryAccount) charge(n int64) {
 	a.budget.free -= n
 	a.budget.onChange(n)
 }
+
+// expectsMemory reports whether waiting may help. Running instances soon end or wait. The caller holds mu.
+func (a *memoryAccount) expectsMemory() bool { return a.running > 0 || a.garbage > 0 }
 
 // reserve reserves n bytes that belong to no instance, and reports whether it succeeded.
 func (a *memoryAccount) reserve(n int64) bool {

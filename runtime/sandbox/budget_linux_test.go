@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"errors"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -217,12 +218,12 @@ func TestWaitLongOutlastsInstancesThatWakeTogether(t *testing.T) {
 			time.Sleep(admitWait / 4)
 		})
 		defer s.requests.Wait()
-		if m.TakingTurns() {
-			s.Error("instances that only wait are said to take turns")
+		if m.ExpectsMemory() {
+			s.Error("instances that only wait are expected to release memory")
 		}
 		close(s.wake)
 		synctest.Wait()
-		if !m.TakingTurns() || s.request(m, s.compute) != nil {
+		if !m.ExpectsMemory() || s.request(m, s.compute) != nil {
 			s.Error("want the instances to take turns for longer than Wait waits")
 		}
 		i, err := m.WaitLong(s.Context())
@@ -246,4 +247,50 @@ func TestFurtherInstancesOfBusyModuleShareFlatImage(t *testing.T) {
 	}
 	first.End(true)
 	second.End(true)
+}
+
+func TestBurstOfHostBuffersTakesTurns(t *testing.T) {
+	withBudget(t, func(s *budgetTest) {
+		m, _ := s.load("a")
+		for range 3 {
+			s.request(m, func(ctx context.Context, i *Instance) {
+				s.compute(ctx, i)
+				if !i.Take(16 << 20) {
+					s.Error("a buffer was refused, although other requests were about to release theirs")
+				}
+				time.Sleep(100 * time.Millisecond)
+			})
+		}
+		s.finish()
+		time.Sleep(time.Minute) // for the last collection
+	})
+}
+
+func TestGuestThatWaitsForHostMemoryHoldsNoTimeSlice(t *testing.T) {
+	withBudget(t, func(s *budgetTest) {
+		a, _ := s.load("a")
+		b, _ := s.load("b")
+		defer time.Sleep(time.Minute) // for the collection
+		defer s.finish()
+		s.fill(a, s.compute)
+		s.request(b, func(ctx context.Context, i *Instance) {
+			i.awaitTimeSlice(ctx)
+			if !i.Take(s.engine.memoryBudget.freeBytes()+1) || i.turn.Held() {
+				s.Errorf("denied: %q; holds a time slice: %t", i.Denied(), i.turn.Held())
+			}
+		})
+		time.Sleep(time.Second)
+	})
+}
+
+func TestRefusedHostMemoryIsAttributedToTheNode(t *testing.T) {
+	withBudget(t, func(s *budgetTest) {
+		m, _ := s.load("a")
+		s.request(m, func(_ context.Context, i *Instance) {
+			if i.TakeBeside(60<<20) || !strings.HasSuffix(i.Denied(), ErrMemory.Error()) {
+				s.Errorf("denied: %q", i.Denied())
+			}
+		})
+		s.finish()
+	})
 }

@@ -24,8 +24,8 @@ type claimKind uint8
 const (
 	admitClaim claimKind = iota // starts the use of an instance
 	wakeClaim                   // takes back what an instance released while it waited for I/O
-	growClaim                   // grows the memory or the stack of a running guest
-	hostClaim                   // for images and buffers
+	growClaim                   // adds to the memory, the stack or the buffers of a running guest
+	hostClaim                   // for images and other buffers
 )
 
 const (
@@ -161,12 +161,11 @@ func (b *memoryBudget) markOwed() {
 	}
 }
 
-// patience returns how long the claim may stay queued. Running instances soon end or wait, so they are worth waiting
-// for. If all of them wait to grow, one is denied. It then counts as running, so the others wait for its memory. The
-// caller holds mu.
+// patience returns how long the claim may stay queued. If all running instances wait to grow, one is denied. It then
+// counts as running, so the others wait for its memory. The caller holds mu.
 func (c *claim) patience() time.Duration {
 	a := c.account
-	expected := a.running > 0 || len(a.budget.unmeasured) > 0 // Instances may have begun to wait since reclaim.
+	expected := a.expectsMemory() || len(a.budget.unmeasured) > 0 // Instances may have begun to wait since reclaim.
 	switch {
 	case c.bytes > a.limit:
 		return 0

@@ -2,6 +2,7 @@ package sandbox
 
 import (
 	"errors"
+	"fmt"
 	"reflect"
 	"runtime/debug"
 	"runtime/metrics"
@@ -57,11 +58,24 @@ func stackBytes(f api.Function) int64 {
 // Take reserves part of the memory budget until End, for data that the host holds on the Go heap for this request. It
 // reports whether enough memory was available.
 func (i *Instance) Take(bytes int64) bool {
-	if !i.claim(hostClaim, bytes).acquire(nil) {
+	if !i.reserveForHost(bytes) {
 		return false
 	}
 	i.heapReservedBytes += bytes
 	return true
+}
+
+// reserveForHost reserves memory outside the guest. A running guest waits for it as it would for its own.
+func (i *Instance) reserveForHost(bytes int64) (granted bool) {
+	if i.waiting || i.returned {
+		granted = i.claim(hostClaim, bytes).acquire(nil)
+	} else {
+		granted = i.reserveGrowth(bytes)
+	}
+	if !granted {
+		i.memory.denialReason = fmt.Sprintf("needed %d KiB of memory on the host, but %v", bytes>>10, ErrMemory)
+	}
+	return granted
 }
 
 // TakeBeside reserves host memory like Take, but the bytes also count against the guest's own memory limit.
@@ -109,6 +123,7 @@ func (a *memoryAccount) releaseAfterGC(n int64) {
 		time.AfterFunc(gcDelay(), node.collectGarbage)
 	}
 	node.awaitingGC[a] += n
+	a.garbage += n
 }
 
 func (b *memoryBudget) collectGarbage() {
@@ -117,7 +132,11 @@ func (b *memoryBudget) collectGarbage() {
 	b.awaitingGC = map[*memoryAccount]int64{}
 	b.mu.Unlock()
 	debug.FreeOSMemory()
-	for share, n := range dead {
-		share.release(n)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	for a, n := range dead {
+		a.garbage -= n
+		a.charge(-n)
 	}
+	b.dispatch()
 }

@@ -114,6 +114,17 @@ func New(ctx context.Context, c Config) (_ *Engine, err error) {
 // Wasm returns the underlying wazero runtime.
 func (e *Engine) Wasm() wazero.Runtime { return e.wasm }
 
+// ReservedByFunction returns the bytes of the memory budget that the modules of each Options.Function hold.
+func (e *Engine) ReservedByFunction() map[string]int64 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	reserved := map[string]int64{}
+	for m := range e.modules {
+		reserved[m.options.Function] += m.Reserved()
+	}
+	return reserved
+}
+
 // Close releases the engine. No instance may be in use.
 func (e *Engine) Close(ctx context.Context) (err error) {
 	if e.dirtyPages != nil {

@@ -6,6 +6,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"strings"
 	"sync/atomic"
 
 	"github.com/tetratelabs/wazero"
@@ -127,7 +128,11 @@ func (m *Module) Prepare(ctx context.Context, start func(ctx context.Context, i 
 	if err := i.Start(ctx); err != nil {
 		return err
 	}
-	if err := start(ctx, i); err != nil {
+	err = start(ctx, i)
+	if strings.HasSuffix(i.memory.denialReason, ErrMemory.Error()) {
+		return ErrMemory
+	}
+	if err != nil {
 		return err
 	}
 	if i.memory.denialReason != "" || i.mod.IsClosed() {
@@ -179,13 +184,13 @@ func (m *Module) WaitLong(ctx context.Context) (*Instance, error) {
 	})
 }
 
-// TakingTurns reports whether instances of the module wait for the memory of its running ones, as they do for a moment
-// when many wake at once. No new instance starts meanwhile.
-func (m *Module) TakingTurns() bool {
+// ExpectsMemory reports whether some of the module's memory is likely to be released soon, unlike that of instances which
+// wait for I/O.
+func (m *Module) ExpectsMemory() bool {
 	a := m.memoryAccount
 	a.budget.mu.Lock()
 	defer a.budget.mu.Unlock()
-	return a.blocked > 0 && a.running > 0
+	return a.expectsMemory()
 }
 
 func (m *Module) acquire(pooled bool, reserve func(claim) bool) (*Instance, error) {

@@ -124,7 +124,7 @@ func (s *Session) TakeEvent() Event {
 func (s *Session) Reserve(bytes int64) error {
 	if more := s.reservedBytes + bytes - unmeteredMemoryBytes - s.grantedBytes; more > 0 {
 		if !s.host.ReserveMemory(more) {
-			return Errorf(CodeMemory, "the operation needs %d KiB more memory than is available: use smaller inputs or raise limits.memory", (more+1023)>>10)
+			return Errorf(CodeMemory, "the operation needs %d KiB more memory than is available: use smaller inputs or raise limits.memory, unless the node is short of memory", (more+1023)>>10)
 		}
 		s.grantedBytes += more
 	}
