@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/http"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -33,9 +34,7 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		}
 	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
 		o.nextHandler = o.originProxy
-		if defaults.IsPatient(m) {
-			o.originProxy.WaitPatiently()
-		}
+		o.originProxy.AllowWait(longestWait(m))
 	}
 	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" {
 		return o, err
@@ -44,12 +43,18 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.outbound.Environment = m.Environment
 		o.outbound.SendsURLHost = !defaults.RequestHost.AppliesTo(m)                                                                // also covers modules with their own copy of package guest
 		o.outbound.GuestFiltersAddress = m.Source != "" && !strings.HasSuffix(m.Source, ".py") && bundle.CompatibilityOf(rev) != "" // JavaScript since 0.4
-		if defaults.IsPatient(m) {
-			o.outbound.WaitPatiently()
-		}
+		o.outbound.AllowWait(longestWait(m))
 		o.guestRoundTripper = withEnvironmentNames(m, bs.view, bs.newServiceRouter(rev, &o))
 	}
 	return o, err
+}
+
+// longestWait returns how long a function may keep a client waiting, or 0 if there is no limit.
+func longestWait(m *perigee.Manifest) time.Duration {
+	if defaults.IsPatient(m) {
+		return 0
+	}
+	return time.Duration(m.Limits.Timeout)
 }
 
 // queueTransport returns the transport that intercepts a revision's queue requests.

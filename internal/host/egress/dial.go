@@ -141,7 +141,7 @@ func (t *Transport) acquireConnSlot(ctx context.Context) error {
 		holder.Close()
 	}
 	if !slots.wait(ctx, t) {
-		return &LimitError{fmt.Sprintf("the function has %d open connections, which is its share of this node's %d", slots.heldBy(t), slots.total)}
+		return &LimitError{fmt.Sprintf("the function has %d open connections, which is its share of this node's %d", slots.refuse(t), slots.total)}
 	}
 	return nil
 }

@@ -1,20 +1,23 @@
 package egress
 
-import "time"
+import (
+	"cmp"
+	"time"
+)
 
 // patientHeaderTimeout still ends a call that an object or a single instance makes without a client.
 const patientHeaderTimeout = 15 * time.Minute
 
-// WaitPatiently replaces Limits.HeaderTimeout for a function that may keep its clients waiting. Call it before the first
-// request.
-func (t *Transport) WaitPatiently() {
-	limit := max(t.egress.limits.HeaderTimeout, patientHeaderTimeout)
+// AllowWait raises Limits.HeaderTimeout to the time for which the function may keep its clients waiting, where 0 means
+// that there is no limit. Call it before the first request.
+func (t *Transport) AllowWait(timeout time.Duration) {
+	limit := max(t.egress.limits.HeaderTimeout, cmp.Or(timeout, patientHeaderTimeout))
 	t.http.ResponseHeaderTimeout, t.cleartextHTTP2.ResponseHeaderTimeout = limit, limit
 }
 
-// WaitPatiently is like Transport.WaitPatiently.
-func (n *Next) WaitPatiently() {
+// AllowWait is like Transport.AllowWait.
+func (n *Next) AllowWait(timeout time.Duration) {
 	if n.transport != nil {
-		n.transport.WaitPatiently()
+		n.transport.AllowWait(timeout)
 	}
 }

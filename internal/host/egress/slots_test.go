@@ -3,12 +3,62 @@ package egress
 import (
 	"net/http"
 	"net/http/httptest"
+	"strconv"
 	"testing"
 	"testing/synctest"
+	"time"
 )
 
+func (s *slots) heldBy(t *Transport) int {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.byTransport[t]
+}
+
+func TestRevisionsOfOneFunctionHaveOneShare(t *testing.T) {
+	s := newSlots(1200)
+	for range 5 {
+		for revision := (&Transport{function: "stuck"}); s.take(revision); {
+		}
+	}
+	for n := range 200 {
+		if !s.take(&Transport{function: "neighbour"}) {
+			t.Fatalf("after five deploys of a function whose calls hang, its neighbour gets %d slots", n)
+		}
+	}
+}
+
+func TestLastRefusalNamesHolders(t *testing.T) {
+	e, _ := New(Config{Limits: Limits{MaxNodeRequests: 4}})
+	tr := e.newTransport("proxy", nil)
+	for range 3 {
+		release, _ := tr.acquireRequestSlot()
+		defer release()
+	}
+	if at, _ := e.LastRefusal(); !at.IsZero() {
+		t.Error("a refusal is reported before the first")
+	}
+	_, err := tr.acquireRequestSlot()
+	if at, held := e.LastRefusal(); err == nil || at.IsZero() || held["proxy"] != 3 {
+		t.Errorf("after the error %v: refused at %v while %v", err, at, held)
+	}
+}
+
+func TestOriginMayTakeAsLongAsTheFunctionsTimeout(t *testing.T) {
+	e, o := loopback(t, serve(t, http.HandlerFunc(func(http.ResponseWriter, *http.Request) {
+		time.Sleep(50 * time.Millisecond)
+	})), Limits{HeaderTimeout: time.Millisecond})
+	for _, timeout := range []time.Duration{time.Hour, 0} {
+		tr := newTransport(t, e, o)
+		tr.AllowWait(timeout)
+		if _, err := get(t, tr, o); err != nil {
+			t.Errorf("timeout %v: %v", timeout, err)
+		}
+	}
+}
+
 func TestGreedyFunctionsLeaveSlotsForOthers(t *testing.T) {
-	s, first, second := newSlots(1200), &Transport{}, &Transport{}
+	s, first, second := newSlots(1200), &Transport{function: "first"}, &Transport{function: "second"}
 	fill := func() {
 		for s.take(first) || s.take(second) {
 		}
@@ -28,7 +78,7 @@ func TestGreedyFunctionsLeaveSlotsForOthers(t *testing.T) {
 
 func TestWaiterGetsReleasedSlot(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		s, holder, waiter := newSlots(1), &Transport{}, &Transport{}
+		s, holder, waiter := newSlots(1), &Transport{function: "holder"}, &Transport{function: "waiter"}
 		s.take(holder)
 		granted := make(chan bool)
 		go func() { granted <- s.wait(t.Context(), waiter) }()
@@ -74,8 +124,10 @@ func TestIdleConnectionsOfQuietFunctionsGiveWay(t *testing.T) {
 			<-r.Context().Done()
 		}
 	})), Limits{MaxNodeConns: 16})
-	for range 10 {
-		if _, err := get(t, newTransport(t, e, o), o); err != nil {
+	for n := range 10 {
+		quiet := newTransport(t, e, o)
+		quiet.function = "quiet-" + strconv.Itoa(n)
+		if _, err := get(t, quiet, o); err != nil {
 			t.Fatal(err)
 		}
 	}

@@ -207,7 +207,7 @@ func (t *Transport) recordFailure(err error) error {
 func (t *Transport) acquireRequestSlot() (release func(), err error) {
 	slots := t.egress.requestSlots
 	if !slots.take(t) {
-		return nil, &LimitError{fmt.Sprintf("the function has %d concurrent outbound requests, which is its share of this node's %d", slots.heldBy(t), slots.total)}
+		return nil, &LimitError{fmt.Sprintf("the function has %d concurrent outbound requests, which is its share of this node's %d", slots.refuse(t), slots.total)}
 	}
 	t.egress.metrics.inFlight.Inc()
 	return sync.OnceFunc(func() {

@@ -304,7 +304,9 @@ func TestRequestConnectionAndSizeLimitsAreEnforced(t *testing.T) {
 		}
 		_, err = get(t, tr, o)
 		limited(t, "a third", err)
-		other, err := get(t, newTransport(t, e, o), o)
+		neighbour := newTransport(t, e, o)
+		neighbour.function = "neighbour"
+		other, err := get(t, neighbour, o)
 		if err != nil {
 			t.Fatalf("another function: %v", err)
 		}
