@@ -111,6 +111,30 @@ func TestConnectionsAbovePerClientOrTotalLimitAreRefused(t *testing.T) {
 	get(t, client3(t, p, ca), "https://"+testHost+"/")
 }
 
+func TestTrustedProxyIsExemptFromPerClientLimit(t *testing.T) {
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withTLS(t, newCA(t)), func(c *Config) {
+		c.Trusted, c.MaxConnsPerIP, c.MaxConns = []netip.Prefix{netip.MustParsePrefix("127.0.0.9/32")}, 1, 5
+	})
+	run(t, p)
+	_, addr := p.Addrs()
+	served := func(from string) bool { return ask(dialFrom(t, from, addr), "") != "" }
+	for n := range 3 {
+		if !served("127.0.0.9") {
+			t.Fatalf("connection %d of the proxy was refused", n)
+		}
+	}
+	if !served("127.0.0.2") || served("127.0.0.2") {
+		t.Error("want exactly one connection for another address")
+	}
+	if full, crowded := p.RefusedConnections(); !full.IsZero() || crowded.IsZero() {
+		t.Errorf("after a client's limit: full at %v, crowded at %v", full, crowded)
+	}
+	poll.Until(t, "the total limit applies to the proxy", func() bool { return !served("127.0.0.9") })
+	if full, _ := p.RefusedConnections(); full.IsZero() {
+		t.Error("the total limit is not reported")
+	}
+}
+
 // The load balancer is at 127.0.0.9.
 func TestProxyProtocolSetsClientAddress(t *testing.T) {
 	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(whoAsks), newHops(), withTLS(t, newCA(t)), func(c *Config) {

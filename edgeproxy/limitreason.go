@@ -84,7 +84,8 @@ const saturationRemedy = "Try again in a moment. `perigee status` names the func
 func (pr *errorResponse) addLimitRemedy(limit string, fn *perigee.Function) {
 	switch limit {
 	case LimitConcurrency:
-		pr.remedy = "Try again in a moment. The function has reached limits.concurrency: raise it, or add a node that may run the function."
+		pr.message = strings.TrimSuffix(pr.message, ".") + ". The function has reached limits.concurrency."
+		pr.remedy = "Try again in a moment. Raise limits.concurrency, or add a node that may run the function."
 		if n := fn.Live.Manifest.Limits.Concurrency; n > 0 && pr.responsibleRule == "" {
 			pr.responsibleRule = fmt.Sprintf("concurrency = %d", n)
 		}

@@ -98,7 +98,7 @@ func TestExceededLimitAppearsInReceiptAndErrorPage(t *testing.T) {
 	}{
 		{&GuestError{Kind: FaultTrap, Limit: LimitDepth}, 502, LimitDepth, "recursion"},
 		{&GuestError{Kind: FaultFuel}, 502, LimitFuel, "limits.fuel"},
-		{&perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitConcurrency}, 503, LimitConcurrency, "limits.concurrency"},
+		{&perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitConcurrency}, 503, LimitConcurrency, ". The function has reached limits.concurrency.\n"},
 		{&perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeMemory}, 503, LimitNodeMemory, "node is short of memory"},
 		{&perigee.HopError{Code: perigee.RefusedOverloaded, Limit: LimitNodeProcessor}, 503, LimitNodeProcessor, "node is short of CPU time"},
 		{&GuestError{Kind: FaultMemory, Limit: LimitNodeMemory}, 502, LimitNodeMemory, "node is short of memory"},

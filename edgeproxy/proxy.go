@@ -87,6 +87,7 @@ func New(cfg Config) (*Proxy, error) {
 		})
 	}
 	p.connLimiter = conn.NewLimiter(conn.Openable(cfg.MaxConns), cfg.MaxConnsPerIP)
+	p.connLimiter.Proxies = cfg.Trusted
 	if cfg.AccessLog != nil {
 		p.accessLog = newAccessLog(cfg.AccessLog, p.metrics.droppedLogLines.Inc)
 	}
@@ -253,3 +254,7 @@ func (p *Proxy) Drain(ctx context.Context) error {
 	}
 	return nil
 }
+
+// RefusedConnections returns when the gateway last refused a client's connection because of Config.MaxConns or the limit on
+// open files, and because of Config.MaxConnsPerIP. A zero time means never.
+func (p *Proxy) RefusedConnections() (full, crowded time.Time) { return p.rejectionLog.Last() }

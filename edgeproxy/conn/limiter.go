@@ -3,6 +3,7 @@ package conn
 import (
 	"net"
 	"net/netip"
+	"slices"
 	"sync"
 
 	"github.com/perigee-edge/perigee/internal/sys/machine"
@@ -18,6 +19,9 @@ const (
 type Limiter struct {
 	Most      int // maximum connections in total
 	PerClient int // maximum connections per client
+
+	// Proxies carry the requests of many clients, so only Most applies to them.
+	Proxies []netip.Prefix
 
 	mu                sync.Mutex // guards the rest
 	openConns         int
@@ -91,7 +95,12 @@ func (c *Limiter) Full() bool {
 func (c *Limiter) Room(client netip.Prefix) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.openConns < c.Most && c.openConnsByClient[client] < c.PerClient
+	return c.openConns < c.Most && c.clientHasRoom(client)
+}
+
+// clientHasRoom reports whether a client is below its limit. The caller holds mu.
+func (c *Limiter) clientHasRoom(client netip.Prefix) bool {
+	return c.openConnsByClient[client] < c.PerClient || slices.ContainsFunc(c.Proxies, client.Overlaps)
 }
 
 // EnterClient takes a slot from a client's limit and reports whether one was free. Clients without an address share one
@@ -99,7 +108,7 @@ func (c *Limiter) Room(client netip.Prefix) bool {
 func (c *Limiter) EnterClient(client netip.Prefix) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.openConnsByClient[client] >= c.PerClient {
+	if !c.clientHasRoom(client) {
 		return false
 	}
 	c.openConnsByClient[client]++

@@ -4,6 +4,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -18,6 +19,8 @@ type Refusals struct {
 	log                                                          *slog.Logger
 	onReject                                                     func() // called for each connection over a limit
 	totalLimitLog, clientLimitLog, proxyHeaderLog, outOfFilesLog rate.Sometimes
+
+	lastFull, lastCrowded atomic.Pointer[time.Time]
 }
 
 // NewRefusals returns a Refusals that writes to log. It calls count for each connection that exceeds a limit.
@@ -32,6 +35,7 @@ func NewRefusals(log *slog.Logger, count func()) *Refusals {
 // Full reports a connection rejected because of max_connections.
 func (r *Refusals) Full(limit int) {
 	r.onReject()
+	r.lastFull.Store(new(time.Now()))
 	r.totalLimitLog.Do(func() {
 		r.log.Warn("rejecting client connections: reached max_connections or the open file limit", "limit", limit)
 	})
@@ -40,10 +44,23 @@ func (r *Refusals) Full(limit int) {
 // Crowded reports a connection rejected because of max_connections_per_ip.
 func (r *Refusals) Crowded(client netip.Prefix, limit int) {
 	r.onReject()
+	r.lastCrowded.Store(new(time.Now()))
 	r.clientLimitLog.Do(func() {
-		r.log.Warn("rejecting connections from an address that reached max_connections_per_ip; if it is a load balancer, have it send the PROXY header and name it in proxy_protocol",
+		r.log.Warn("rejecting connections from an address that reached max_connections_per_ip; if it is a load balancer, name it in proxy_protocol or trusted_proxies",
 			"client", client.String(), "limit", limit)
 	})
+}
+
+// Last returns when a connection was last refused because of the node's limits, and because of a client's. A zero time
+// means never.
+func (r *Refusals) Last() (full, crowded time.Time) {
+	if t := r.lastFull.Load(); t != nil {
+		full = *t
+	}
+	if t := r.lastCrowded.Load(); t != nil {
+		crowded = *t
+	}
+	return full, crowded
 }
 
 // logMissingProxyHeader reports a load balancer connection that lacks a PROXY header.
@@ -56,6 +73,7 @@ func (r *Refusals) logMissingProxyHeader(balancer net.Addr) {
 
 // logOutOfFiles reports that Accept failed for lack of file descriptors.
 func (r *Refusals) logOutOfFiles(err error) {
+	r.lastFull.Store(new(time.Now()))
 	r.outOfFilesLog.Do(func() {
 		r.log.Error("cannot accept connections: the process is out of file descriptors; raise its limit (LimitNOFILE, ulimit -n) or lower max_connections", "err", err)
 	})
