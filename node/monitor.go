@@ -60,6 +60,8 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		ObjectFailures:      n.objects.Failures(),
 		InstanceFailures:    n.replicator.InstanceFailures(),
 	}
+	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
+	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()
 	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)
 	if root, err := n.membership.WebRoot(); err == nil {
 		facts.WebCAExpires = root.NotAfter

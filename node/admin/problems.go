@@ -83,23 +83,25 @@ type ProblemKind string
 
 // The kinds of problem. docs/troubleshooting.md describes each one.
 const (
-	ProblemRegionDown       ProblemKind = "region_down"       // no node of a region is running
-	ProblemNodeDown         ProblemKind = "node_down"         // a node is dead or stopped
-	ProblemNodeUnresponsive ProblemKind = "node_unresponsive" // a node did not answer, but is not yet known to be down
-	ProblemNodeNotReady     ProblemKind = "node_not_ready"    // a running node does not serve requests
-	ProblemNodeIsolated     ProblemKind = "node_isolated"     // the queried node reaches no other node
-	ProblemNodeDuplicate    ProblemKind = "node_duplicate"    // a node runs on two machines
-	ProblemNodeOverfull     ProblemKind = "node_overfull"     // a node has more revisions than it can advertise
-	ProblemCPUSaturated     ProblemKind = "cpu_saturated"     // guests wait for a node's CPUs; Functions lists the largest users
-	ProblemMemorySaturated  ProblemKind = "memory_saturated"  // a node refuses work for lack of memory; Functions lists the largest users
-	ProblemDisk             ProblemKind = "disk"              // a disk is full, failing or corrupting files
-	ProblemClock            ProblemKind = "clock"             // a clock is wrong
-	ProblemTransport        ProblemKind = "transport"         // UDP or the TCP fallback is unavailable
-	ProblemDetour           ProblemKind = "detour"            // a node cannot connect to a peer directly
-	ProblemNoSigner         ProblemKind = "no_signer"         // no signer node is up
-	ProblemNoOperator       ProblemKind = "no_operator"       // all operator keys are revoked
-	ProblemCertificate      ProblemKind = "certificate"       // a certificate expires soon or must be replaced
-	ProblemQuarantine       ProblemKind = "quarantine"        // a record cannot be read
+	ProblemRegionDown         ProblemKind = "region_down"         // no node of a region is running
+	ProblemNodeDown           ProblemKind = "node_down"           // a node is dead or stopped
+	ProblemNodeUnresponsive   ProblemKind = "node_unresponsive"   // a node did not answer, but is not yet known to be down
+	ProblemNodeNotReady       ProblemKind = "node_not_ready"      // a running node does not serve requests
+	ProblemNodeIsolated       ProblemKind = "node_isolated"       // the queried node reaches no other node
+	ProblemNodeDuplicate      ProblemKind = "node_duplicate"      // a node runs on two machines
+	ProblemNodeOverfull       ProblemKind = "node_overfull"       // a node has more revisions than it can advertise
+	ProblemCPUSaturated       ProblemKind = "cpu_saturated"       // guests wait for a node's CPUs; Functions lists the largest users
+	ProblemMemorySaturated    ProblemKind = "memory_saturated"    // a node refuses work for lack of memory; Functions lists the largest users
+	ProblemOutboundSaturated  ProblemKind = "outbound_saturated"  // a node refuses outbound calls; Functions lists those with the most
+	ProblemConnectionsRefused ProblemKind = "connections_refused" // a gateway closes new client connections
+	ProblemDisk               ProblemKind = "disk"                // a disk is full, failing or corrupting files
+	ProblemClock              ProblemKind = "clock"               // a clock is wrong
+	ProblemTransport          ProblemKind = "transport"           // UDP or the TCP fallback is unavailable
+	ProblemDetour             ProblemKind = "detour"              // a node cannot connect to a peer directly
+	ProblemNoSigner           ProblemKind = "no_signer"           // no signer node is up
+	ProblemNoOperator         ProblemKind = "no_operator"         // all operator keys are revoked
+	ProblemCertificate        ProblemKind = "certificate"         // a certificate expires soon or must be replaced
+	ProblemQuarantine         ProblemKind = "quarantine"          // a record cannot be read
 
 	ProblemGatewayUnreachable ProblemKind = "gateway_unreachable" // other nodes cannot reach a gateway's public address
 	ProblemDNS                ProblemKind = "dns"                 // the settings of the name servers cannot take effect, or disagree
@@ -177,6 +179,8 @@ var headlines = []struct {
 	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
 	{ProblemCPUSaturated, "node %s is short of CPU time", "%d nodes are short of CPU time"},
 	{ProblemMemorySaturated, "node %s is short of memory", "%d nodes are short of memory"},
+	{ProblemOutboundSaturated, "node %s is short of outbound connections", "%d nodes are short of outbound connections"},
+	{ProblemConnectionsRefused, "node %s refuses connections", "%d nodes refuse connections"},
 	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
 	{ProblemFunctionErrors, "function %s is failing", "%d functions are failing"},
 	{ProblemBudgetSpent, "the budget of %s is spent", "the budgets of %d functions are spent"},

@@ -115,7 +115,7 @@ var problemLabels = map[admin.ProblemKind]string{
 	admin.ProblemSecretMissing: "Secret missing", admin.ProblemCertificateMissing: "No certificate", admin.ProblemRestore: "Restore pending",
 	admin.ProblemStateUnavailable: "State unavailable", admin.ProblemStateTwoPrimaries: "Two primaries", admin.ProblemRolloutFailed: "Rollout failed",
 	admin.ProblemSplitErrors: "Split failing", admin.ProblemSplitRolledBack: "Split rolled back", admin.ProblemReplicaEjected: "Replica ejected",
-	admin.ProblemCPUSaturated: "High CPU use", admin.ProblemMemorySaturated: "High memory use",
+	admin.ProblemCPUSaturated: "High CPU use", admin.ProblemMemorySaturated: "High memory use", admin.ProblemOutboundSaturated: "Many outbound calls",
 }
 
 // problemBadge returns the badge for a function's worst problem, or the zero badge.

@@ -69,6 +69,12 @@ type Local struct {
 	CPU    timeslice.Usage
 	Memory []runtime.MemoryUse
 
+	// The latest refusals; a zero time means never
+	OutboundRefusedAt time.Time
+	OutboundCalls     map[string]int // by function, at that time
+	ConnectionsFullAt time.Time      // max_connections or the limit on open files
+	ClientCrowdedAt   time.Time      // max_connections_per_ip
+
 	// Connections to other nodes
 	Clocks            gossip.Clocks
 	IsolationWarnings []string

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -17,12 +18,14 @@ const (
 	saturatedContention = 0.75
 	// memoryShortageWindow is how long memory counts as saturated after a refusal.
 	memoryShortageWindow = 10 * time.Second
-	maxNamedHolders      = 5
+	// refusalWindow is the same for outbound calls and client connections. It is longer, because they leave no other trace.
+	refusalWindow   = time.Minute
+	maxNamedHolders = 5
 )
 
 // saturationWarnings reports the resources that this node is short of, and the functions that hold them.
 func (s *Snapshot) saturationWarnings() []admin.Problem {
-	return slices.Concat(s.cpuSaturation(), s.memorySaturation())
+	return slices.Concat(s.cpuSaturation(), s.memorySaturation(), s.outboundSaturation(), s.refusedConnections())
 }
 
 func (s *Snapshot) cpuSaturation() []admin.Problem {
@@ -41,7 +44,7 @@ func (s *Snapshot) cpuSaturation() []admin.Problem {
 func (s *Snapshot) memorySaturation() []admin.Problem {
 	held, refused := map[string]perigee.Bytes{}, false
 	for _, u := range s.Memory {
-		held[u.Function] = u.Bytes
+		held[u.Function] = u.BytesAtShortage
 		refused = refused || s.Now.Sub(u.LastRefusal) < memoryShortageWindow
 	}
 	if !refused {
@@ -49,7 +52,29 @@ func (s *Snapshot) memorySaturation() []admin.Problem {
 	}
 	holders, list := largestHolders(held, func(b perigee.Bytes) string { return fmt.Sprintf("%d MiB", b/perigee.MiB) })
 	return s.saturation(admin.ProblemMemorySaturated, holders, fmt.Sprintf(
-		"%s has refused work for lack of memory, which is mostly held by %s: look for slow origins or excess traffic there, set limits.concurrency, raise memory in node.toml, or add a node", s.Self.ID, list))
+		"%s has refused work for lack of memory, which was mostly held by %s: look for slow origins or excess traffic there, set limits.concurrency, raise memory in node.toml, or add a node", s.Self.ID, list))
+}
+
+func (s *Snapshot) outboundSaturation() []admin.Problem {
+	if s.Now.Sub(s.OutboundRefusedAt) >= refusalWindow {
+		return nil
+	}
+	holders, list := largestHolders(s.OutboundCalls, strconv.Itoa)
+	return s.saturation(admin.ProblemOutboundSaturated, holders, fmt.Sprintf(
+		"%s has refused outbound calls, because too many were open, mostly by %s: look for slow origins there, raise memory in node.toml and the limit on open files, or add a node", s.Self.ID, list))
+}
+
+// refusedConnections reports the connection limits. Any client can exceed its own, so that does not affect the verdict.
+func (s *Snapshot) refusedConnections() []admin.Problem {
+	switch {
+	case s.Now.Sub(s.ConnectionsFullAt) < refusalWindow:
+		return s.ownProblems(admin.ProblemConnectionsRefused, admin.SeverityWarning, "perigee usage", []string{fmt.Sprintf(
+			"%s has refused client connections, because too many are open: raise max_connections in node.toml and the limit on open files, or add a node", s.Self.ID)})
+	case s.Now.Sub(s.ClientCrowdedAt) < refusalWindow:
+		return s.ownProblems(admin.ProblemConnectionsRefused, admin.SeverityInfo, "", []string{fmt.Sprintf(
+			"%s has refused connections from an address that reached max_connections_per_ip, which its log names: raise the limit, or list a load balancer in trusted_proxies or proxy_protocol", s.Self.ID)})
+	}
+	return nil
 }
 
 func (s *Snapshot) saturation(kind admin.ProblemKind, holders []string, message string) []admin.Problem {
@@ -62,7 +87,7 @@ func (s *Snapshot) saturation(kind admin.ProblemKind, holders []string, message 
 }
 
 // largestHolders returns the functions that hold more than half as much as the largest, and lists them with their amounts.
-func largestHolders[T ~int64](amounts map[string]T, format func(T) string) (holders []string, list string) {
+func largestHolders[T ~int | ~int64](amounts map[string]T, format func(T) string) (holders []string, list string) {
 	names := slices.SortedFunc(maps.Keys(amounts), func(a, b string) int {
 		return cmp.Or(cmp.Compare(amounts[b], amounts[a]), cmp.Compare(a, b))
 	})
@@ -77,7 +102,7 @@ func largestHolders[T ~int64](amounts map[string]T, format func(T) string) (hold
 
 // hideHolders removes the names that a key may not see from the list of largestHolders.
 func hideHolders(p *admin.Problem, inScope func(function string) bool) {
-	if p.Kind != admin.ProblemCPUSaturated && p.Kind != admin.ProblemMemorySaturated {
+	if p.Kind != admin.ProblemCPUSaturated && p.Kind != admin.ProblemMemorySaturated && p.Kind != admin.ProblemOutboundSaturated {
 		return
 	}
 	var replacements []string

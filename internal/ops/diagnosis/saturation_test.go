@@ -15,9 +15,9 @@ func TestSaturatedNodeNamesResourceAndHoldersButNoVictim(t *testing.T) {
 	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
 	s.CPU.Contention, s.CPU.ByFunction = 1, map[string]time.Duration{"render": 3 * time.Second, "victim": time.Second}
 	s.Memory = []runtime.MemoryUse{
-		{Function: "proxy", Bytes: 200 * perigee.MiB},
-		{Function: "chat", Bytes: 150 * perigee.MiB},
-		{Function: "victim", Bytes: 4 * perigee.MiB, LastRefusal: s.Now},
+		{Function: "proxy", BytesAtShortage: 200 * perigee.MiB},
+		{Function: "chat", BytesAtShortage: 150 * perigee.MiB},
+		{Function: "victim", Bytes: 4 * perigee.MiB, BytesAtShortage: 4 * perigee.MiB, LastRefusal: s.Now},
 	}
 	status := admin.Status{Health: admin.NewHealth(s.localWarnings())}
 	status.Worries = messages(status.Problems)
@@ -39,5 +39,29 @@ func TestSaturatedNodeNamesResourceAndHoldersButNoVictim(t *testing.T) {
 	s.CPU.Contention, s.Now = 0.5, s.Now.Add(memoryShortageWindow)
 	if problems := s.localWarnings(); len(problems) > 0 {
 		t.Errorf("after the overload: %v", problems)
+	}
+}
+
+func TestRefusedCallsAndConnectionsAreReportedForAMinute(t *testing.T) {
+	s := &Snapshot{Now: time.Now(), Self: perigee.NodeClaims{ID: "fra-1"}}
+	s.ClientCrowdedAt = s.Now
+	if p := s.localWarnings(); len(p) != 1 || p[0].Severity != admin.SeverityInfo || !strings.Contains(p[0].Message, "max_connections_per_ip") {
+		t.Errorf("one client at its limit: %v", p)
+	}
+	s.ConnectionsFullAt, s.OutboundRefusedAt, s.OutboundCalls = s.Now, s.Now, map[string]int{"proxy": 3072, "victim": 2}
+	status := admin.Status{Health: admin.NewHealth(s.localWarnings())}
+	text := fmt.Sprint(status.Health)
+	for _, want := range []string{"node fra-1 is short of outbound connections; node fra-1 refuses connections", "mostly by proxy (3072):"} {
+		if !strings.Contains(text, want) {
+			t.Errorf("want %q in %s", want, text)
+		}
+	}
+	RestrictToScope(&status, func(function string) bool { return function == "victim" })
+	if text := fmt.Sprint(status.Health); strings.Contains(text, "proxy") {
+		t.Errorf("a function outside the scope is named: %s", text)
+	}
+	s.Now = s.Now.Add(refusalWindow)
+	if problems := s.localWarnings(); len(problems) > 0 {
+		t.Errorf("a minute later: %v", problems)
 	}
 }
