@@ -130,6 +130,7 @@ func TestRedundantForbidRuleCausesWarning(t *testing.T) {
 			`forbid: "wdc" is redundant, because it is already excluded by residency = ["eu"]: remove the entry, or keep it for when that changes`},
 		{"forbid beside the pins", perigee.Policy{Residency: []string{"eu"}, Pin: []string{"fra", "ams"}, Forbid: []string{"lon"}},
 			`forbid: "lon" is redundant, because it is already excluded by residency = ["eu"] and pin = ["fra", "ams"]: remove the entry, or keep it for when that changes`},
+		{"forbid limits an exemption", perigee.Policy{Pin: []string{"fra"}, PinExempt: []string{perigee.ExemptCache}, Forbid: []string{"syd"}}, ""},
 		{"forbid twice", perigee.Policy{Forbid: []string{"fra", "eu"}}, `forbid: "fra" is redundant, because "eu" covers it: remove one of them`},
 	} {
 		t.Run(tt.name, func(t *testing.T) {

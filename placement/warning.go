@@ -16,6 +16,9 @@ func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
 	others := c.rules
 	others.policy = &perigee.Policy{Residency: c.policy.Residency, Pin: c.policy.Pin}
 	others.forbid = nil
+	if len(p.PinExempt) > 0 { // forbid then also keeps responses from gateways outside the pin
+		others.policy.Pin, others.pin = nil, nil
+	}
 	var out []string
 	for i, t := range c.rules.forbid {
 		if t.Place == "" {
