@@ -29,6 +29,7 @@ var (
 	Psycopg2Refused   = add("0.4", isPython, "A file that imports psycopg2 fails the deploy", "The import fails when it runs")
 
 	SnapshotReads    = add("0.5", hasDatabases, "`BEGIN DEFERRED` and Go's `ReadOnly` transactions read a snapshot and block no writer", "They take the write lock")
+	PatientWriters   = add("0.5", sendsStatements, "A writer waits for the lock for up to 20 seconds while transactions from other nodes advance", "It gets `SQLITE_BUSY` after 5 seconds")
 	RequestProof     = add("0.5", hasStorage, "One proof of leadership serves a request's reads until its next input", "Each read of a bucket or a blob has its own")
 	WideLocalReads   = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Go", "They read at the primary")
 	NestedMigrations = add("0.5", hasMigrations, "Migrations may be in folders, as Drizzle and Prisma write them, and Wrangler's `migrations_pattern` applies", "Only the `.sql` files directly in the directory are migrations")
@@ -94,6 +95,8 @@ func hasAssets(m *perigee.Manifest) bool    { return !m.Assets.IsZero() }
 func hasDatabases(m *perigee.Manifest) bool { return len(m.SQL) > 0 }
 func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len(m.Blobs) > 0 }
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
+
+func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
 
 func hasMigrations(m *perigee.Manifest) bool {
 	for _, d := range m.SQL {

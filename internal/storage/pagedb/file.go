@@ -37,6 +37,9 @@ type Options struct {
 	Timeout     time.Duration // whole transaction
 	Undo        Undo
 
+	// MaxLockWait lets LockTimeout start again, up to this total, while transactions of other nodes advance. Zero means never.
+	MaxLockWait time.Duration `json:",omitempty"`
+
 	// These are for a Durable Object.
 	Term uint64 // the only Raft term in which the file may be used; 0 = any
 	Name string // is stored with the object

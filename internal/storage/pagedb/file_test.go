@@ -114,6 +114,26 @@ func TestLockTimeoutsAreReportedForAWhile(t *testing.T) {
 	})
 }
 
+func TestRoundTripsOfTheLockHolderExtendTheWaitUpToALimit(t *testing.T) {
+	for trips, want := range map[int]time.Duration{0: 5 * time.Second, 1: 10 * time.Second, 8: 20 * time.Second} {
+		simulate(t, func(w *world) {
+			busy, writer := w.file(), w.file()
+			busy.SetOptions(pagedb.Options{IdleTimeout: -1})
+			w.must(busy.Begin(w.t.Context(), true))
+			defer busy.End()
+			for i := range trips {
+				defer time.AfterFunc(time.Duration(i+1)*3*time.Second, busy.NoteRoundTrip).Stop()
+			}
+			writer.SetOptions(pagedb.Options{MaxLockWait: 20 * time.Second})
+			began := time.Now()
+			w.expectError(writer.Begin(w.t.Context(), true), pagedb.ErrBusy)
+			if got := time.Since(began); got != want {
+				t.Errorf("with %d round trips, the writer waited for %v, want %v", trips, got, want)
+			}
+		})
+	}
+}
+
 func TestOutdatedReaderCannotBecomeAWriter(t *testing.T) {
 	simulate(t, func(w *world) {
 		c, f := w.connect(), w.file()

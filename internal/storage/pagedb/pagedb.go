@@ -8,7 +8,7 @@
 //
 // A batch belongs to one Raft term and is never forwarded. It has no timeout, so it cannot be applied after its failure
 // was reported, except by the next leader. Each database with unconfirmed batches has one goroutine, which ends with them
-// or with the leadership, and one for each part of a large batch that is in flight.
+// or with the leadership, and one for each part of a large batch that is in flight and for each waiting writer.
 //
 // File.Confirm also proves that the node still leads, which a writer's own commit does at no extra cost. A batch contains
 // the old bytes of each page XOR the new ones. Only the primary runs SQL, so random() and SQLite versions cannot make
@@ -101,6 +101,7 @@ type database struct {
 
 	lock    chan struct{} // has a value while a transaction has the write lock; waiters are served in order
 	waiters atomic.Int32
+	trips   atomic.Int64 // counts the calls of File.NoteRoundTrip
 	users   atomic.Int32 // transactions and batches; raised only with Set.mu or by another user
 	usedAt  time.Time    // guarded by Set.mu
 	broken  atomic.Bool

@@ -43,7 +43,7 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 			err = f.outcome(ctx)
 		}
 		if err == nil && write {
-			t.hold, err = t.db.awaitLock(ctx, cmp.Or(f.options.LockTimeout, DefaultLockTimeout))
+			t.hold, err = t.db.awaitLock(ctx, cmp.Or(f.options.LockTimeout, DefaultLockTimeout), f.options.MaxLockWait)
 		}
 		if err != nil {
 			t.db.users.Add(-1)
@@ -87,7 +87,7 @@ func unlessWritten(written *batch, err error) error {
 }
 
 // awaitLock takes the write lock, and returns the function that releases the hold on the leadership.
-func (d *database) awaitLock(ctx context.Context, timeout time.Duration) (hold func(), err error) {
+func (d *database) awaitLock(ctx context.Context, timeout, maxWait time.Duration) (hold func(), err error) {
 	if d.tryLock() {
 		if d.congestion() == nil {
 			return d.holdLeadership()
@@ -95,9 +95,10 @@ func (d *database) awaitLock(ctx context.Context, timeout time.Duration) (hold f
 		<-d.lock
 	}
 	if timeout > 0 {
-		var cancel context.CancelFunc
-		ctx, cancel = context.WithTimeoutCause(ctx, timeout, fmt.Errorf("%w: other transactions kept the write lock for %v", ErrBusy, timeout))
-		defer cancel()
+		var cancel context.CancelCauseFunc
+		ctx, cancel = context.WithCancelCause(ctx)
+		defer cancel(nil)
+		go d.endLockWait(ctx, cancel, timeout, maxWait)
 	}
 	d.waiters.Add(1)
 	defer d.waiters.Add(-1)
@@ -120,6 +121,32 @@ func (d *database) awaitLock(ctx context.Context, timeout time.Duration) (hold f
 		return nil, context.Cause(ctx)
 	}
 	return d.holdLeadership()
+}
+
+// endLockWait cancels a wait for the write lock when its time is up. A transaction of another node keeps the lock for several
+// round trips, so a few of them use up the timeout although the primary is idle.
+func (d *database) endLockWait(ctx context.Context, cancel context.CancelCauseFunc, timeout, maxWait time.Duration) {
+	for waited := timeout; ; waited += timeout {
+		trips := d.trips.Load()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(timeout):
+		}
+		if waited >= maxWait || d.trips.Load() == trips {
+			cancel(fmt.Errorf("%w: other transactions kept the write lock for %v", ErrBusy, waited))
+			return
+		}
+	}
+}
+
+// NoteRoundTrip says that the transaction now waits for its client on another node. See Options.MaxLockWait.
+func (f *File) NoteRoundTrip() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.hold != nil {
+		f.db.trips.Add(1)
+	}
 }
 
 func (d *database) tryLock() bool {

@@ -36,6 +36,7 @@ type Conn struct {
 	maxSize   int64
 	undo      pagedb.Undo
 	snapshots bool                   // see sqlrun.Call
+	patient   bool                   // see callHead.Patient
 	guest     *guestRun              // nil for an operator
 	isolate   func() scope.Isolation // set if several events share the connection; see runUnattributed
 
@@ -244,7 +245,7 @@ func (c *Conn) emptyReply() *reply {
 // send delivers a call and accounts for it. If there is no answer, the reply explains that.
 func (c *Conn) send(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
 	head.Admin, head.MaxSize, head.Undo = c.admin, c.maxSize, c.undo
-	head.Snapshots, head.Watched = c.snapshots, head.Token != ""
+	head.Snapshots, head.Patient, head.Watched = c.snapshots, c.patient, head.Token != ""
 	head.Gated = c.guest != nil && c.guest.scope.Gated && !c.admin
 	if deadline, ok := ctx.Deadline(); ok {
 		head.Timeout = max(1, time.Until(deadline))

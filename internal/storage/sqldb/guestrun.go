@@ -72,7 +72,7 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 		}
 		admin := ctx.Value(commandKey{}) != nil && perigee.DepthFrom(ctx) == 0 && owner.Function == t.manifest.Name
 		c = &guestConn{Conn: &Conn{service: t.service, key: owner.Key, maxSize: owner.maxSize, guest: g, admin: admin}}
-		c.snapshots = defaults.SnapshotReads.AppliesTo(t.manifest)
+		c.snapshots, c.patient = defaults.SnapshotReads.AppliesTo(t.manifest), defaults.PatientWriters.AppliesTo(t.manifest)
 		if name == "" {
 			c.isolate = sc.Isolate
 		} else {

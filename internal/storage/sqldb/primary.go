@@ -19,6 +19,7 @@ import (
 
 const (
 	guestTimeout     = 30 * time.Second // of a call, and of a transaction
+	patientLockWait  = 20 * time.Second // leaves a part of guestTimeout for the statement
 	adminTimeout     = 10 * time.Minute // of a call
 	adminLockTimeout = 35 * time.Second // outlasts any transaction of a guest
 	adminIdleTimeout = time.Minute      // of a transaction, while another writer waits
@@ -49,6 +50,15 @@ func (s *session) close() {
 		s.unwatch()
 	}
 	s.allowHandover()
+}
+
+// noteCall tells the file that its client is active. SQLite may serve a call from its cache alone, and a session that is held
+// for its temporary tables has had no heartbeats.
+func (s *session) noteCall() {
+	s.file.Touch()
+	if s.unwatch != nil {
+		s.file.KeepAlive()
+	}
 }
 
 // delayHandover lets a snapshot finish before a planned handover, as the write lock does for other transactions.
@@ -147,8 +157,8 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 			}
 		}
 		s.watch(c, ses)
-	case ses.unwatch != nil: // a session that is held for its temporary tables has had no heartbeats
-		ses.file.KeepAlive()
+	default:
+		ses.noteCall()
 	}
 	ses.file.SetReceipt(c.Receipt)
 	wasOpen, leading := ses.InTransaction(), g.Leadership()
@@ -192,6 +202,9 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	if ses.HoldsConnection() && c.Token != "" && ctx.Err() == nil {
 		head.Held, head.Transaction = true, ses.InTransaction()
 		head.Snapshot = head.Transaction && !ses.Locked()
+		if c.forwarded {
+			ses.file.NoteRoundTrip()
+		}
 		s.hold(c, ses)
 	} else {
 		head.RolledBack = head.RolledBack || ses.InTransaction()
@@ -261,7 +274,11 @@ func fileOptions(c *call) pagedb.Options {
 	if c.Admin {
 		return pagedb.Options{MaxSize: c.MaxSize, Undo: c.Undo, LockTimeout: adminLockTimeout, IdleTimeout: adminIdleTimeout, Timeout: -1}
 	}
-	return pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout}
+	o := pagedb.Options{MaxSize: c.MaxSize, Timeout: guestTimeout}
+	if c.Patient {
+		o.MaxLockWait = patientLockWait
+	}
+	return o
 }
 
 func (c *callHead) timeLimit() time.Duration {

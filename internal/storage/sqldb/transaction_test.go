@@ -190,6 +190,29 @@ func TestIdleSessionIsNotTakenForADeadNode(t *testing.T) {
 	waiter.Wait()
 }
 
+func TestWriterOutwaitsTransactionsThatRunOverTheNetwork(t *testing.T) {
+	w := newWorld(t, "fra", "ams")
+	remote := w.request("ams")
+	remote.expect("BEGIN", "[]")
+	var patient sync.WaitGroup
+	patient.Go(func() { w.requestOf(withSnapshots(), "fra").expect("INSERT INTO t VALUES (1)", "[]") })
+	refused := make(chan struct{})
+	time.AfterFunc(time.Second, func() { // it has the defaults of 0.4, and begins to wait later
+		defer close(refused)
+		w.request("fra").expect("INSERT INTO t VALUES (2)", "SQLITE_BUSY")
+	})
+	for waiting := true; waiting; {
+		select {
+		case <-refused:
+			waiting = false
+		case <-time.After(250 * time.Millisecond):
+			remote.expect("SELECT n FROM t", "[]")
+		}
+	}
+	remote.expect("COMMIT", "[]")
+	patient.Wait()
+}
+
 func withSnapshots() *perigee.Manifest {
 	m := shop
 	m.Compatibility = "0.5"

@@ -53,6 +53,7 @@ type callHead struct {
 	Snapshots bool `json:"snapshots,omitempty"` // see sqlrun.Call
 	Gated     bool `json:"gated,omitempty"`     // the caller accepts an Unconfirmed reply; see unconfirmed.go
 	Watched   bool `json:"watched,omitempty"`   // the caller sends heartbeats for Token; see heartbeat.go
+	Patient   bool `json:"patient,omitempty"`   // the call may wait for the write lock for patientLockWait
 
 	Verify    *pagedb.Reading `json:"verify,omitempty"`    // instead of statements: confirm it
 	Heartbeat string          `json:"heartbeat,omitempty"` // instead of statements: the caller with this token is alive
