@@ -9,7 +9,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/runtime/abi"
-	"github.com/perigee-edge/perigee/runtime/overload"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -227,7 +226,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 			return nil, err
 		}
-		queued, cancel := context.WithDeadline(ctx, arrived.Add(overload.Burst))
+		queued, cancel := context.WithDeadline(ctx, arrived.Add(queueLimit(ctx, arrived)))
 		defer cancel()
 		i, err = rev.module.WaitLong(queued) // It keeps its CPU slot, which bounds the number of such requests.
 	}

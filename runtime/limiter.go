@@ -57,7 +57,7 @@ func (l *cpuLimiter) acquire(ctx context.Context, function string, to http.Respo
 	if a, ok := to.(Accepter); ok && alone { // acknowledge now, or the forwarding node would time out
 		a.Accept()
 	}
-	timeout := time.NewTimer(w.Patience)
+	timeout := time.NewTimer(min(w.Patience, queueLimit(ctx, began)))
 	defer timeout.Stop()
 	select {
 	case admitted := <-decided:
@@ -75,6 +75,15 @@ func (l *cpuLimiter) acquire(ctx context.Context, function string, to http.Respo
 		return context.Cause(ctx)
 	}
 	return l.admissionError(false, busy, waiting)
+}
+
+// queueLimit returns how long after its arrival a request may wait to start. It is refused before its timeout, because that
+// would leave the client in doubt whether the request has run.
+func queueLimit(ctx context.Context, arrived time.Time) time.Duration {
+	if deadline, ok := ctx.Deadline(); ok {
+		return min(overload.Burst, deadline.Sub(arrived)/4*3)
+	}
+	return overload.Burst
 }
 
 func (l *cpuLimiter) admissionError(admitted bool, busy, waiting int) error {

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	. "github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/runtime/overload"
 )
 
 // computing returns a guest that computes until it is stopped.
@@ -127,6 +128,41 @@ func TestCPUOverloadRefusesRequestsOnlyForCPUBoundFunction(t *testing.T) {
 		t.Errorf("%v guests compute, all have ended", n)
 	}
 }
+
+func TestQueuedRequestIsRefusedBeforeItsTimeout(t *testing.T) {
+	for limit, pages := range map[string]int{runtime.LimitNodeProcessor: 1, runtime.LimitNodeMemory: 128 * 16} {
+		reg := prometheus.NewRegistry()
+		r := open(t, runtime.Config{MemoryBudget: 256 * perigee.MiB, Metrics: runtime.NewMetrics(reg)})
+		var m Module
+		m.Memory(pages, 0)
+		handler(&m, Loop(Br(0)), Const64(0))
+		load(t, r, "f", m.Bytes(), perigee.Limits{})
+		ctx, cancel := context.WithCancel(t.Context())
+		var runs sync.WaitGroup
+		for n := 1; ; n++ {
+			runs.Go(func() { _, _ = r.Invoke(ctx, "f", patientWriter{httptest.NewRecorder()}, get("/"), nil) })
+			poll.Until(t, "the request runs", func() bool { return gauge(t, reg, "perigee_runtime_inflight_requests") == float64(n) })
+			if limit == runtime.LimitNodeMemory || float64(n) >= gauge(t, reg, "perigee_runtime_limit_requests") {
+				break
+			}
+		}
+		// The context never expires, so a slow machine cannot change the result.
+		began := time.Now()
+		_, err := r.Invoke(withDeadline{ctx, began.Add(400 * time.Millisecond)}, "f", patientWriter{httptest.NewRecorder()}, get("/"), nil)
+		if full, ok := errors.AsType[*runtime.Overload](err); !ok || full.Limit != limit || time.Since(began) >= overload.Burst {
+			t.Errorf("%s: after %v: %v", limit, time.Since(began), err)
+		}
+		cancel()
+		runs.Wait()
+	}
+}
+
+type withDeadline struct {
+	context.Context
+	deadline time.Time
+}
+
+func (c withDeadline) Deadline() (time.Time, bool) { return c.deadline, true }
 
 // loopingAfterWait returns a guest that reads its request body and then computes until it is stopped.
 func loopingAfterWait() []byte {
