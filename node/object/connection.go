@@ -2,6 +2,7 @@ package object
 
 import (
 	"context"
+	"crypto/rand"
 	"io"
 	"net/http"
 	"time"
@@ -36,7 +37,8 @@ type connection struct {
 	in          *inbound
 	body        io.Closer
 	primary     perigee.NodeID
-	omitsClient bool // the primary runs an earlier release, which cannot read callHead.client
+	omitsClient bool   // the primary runs an earlier release, which cannot read callHead.client
+	session     string // its ID; "" if the primary cannot read payloads
 }
 
 // localDial is in the context of a request from this process. serveLink fills it if this node is the primary.
@@ -53,7 +55,7 @@ func (l *link) connect() (*connection, error) {
 	s, conn := l.service, &connection{link: l}
 	conn.ctx, conn.cancel = context.WithCancel(s.ctx)
 	local := &localDial{conn: conn}
-	r, _ := http.NewRequestWithContext(context.WithValue(conn.ctx, localDialKey{}, local), http.MethodPost, "http://perigee/", nil) // the URL is valid
+	r, _ := http.NewRequestWithContext(context.WithValue(conn.ctx, localDialKey{}, local), http.MethodPost, "http://perigee/?"+paramPayloads, nil) // the URL is valid
 	local.request = r
 	call := s.newCall(l.function, r)
 	call.Stream = func() io.ReadCloser {
@@ -75,8 +77,11 @@ func (l *link) connect() (*connection, error) {
 		return nil, err
 	}
 	if !local.done {
-		conn.in, conn.body, conn.primary = newInbound(resp.Body), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
-		conn.omitsClient = resp.Header.Get(headerReadsClient) == ""
+		conn.in, conn.body, conn.primary = newInbound(resp.Body, conn), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
+		conn.omitsClient, conn.session = resp.Header.Get(headerReadsClient) == "", resp.Header.Get(headerSession)
+		if conn.session != "" {
+			conn.out.splitLargeFrames()
+		}
 	}
 	return conn, nil
 }
@@ -98,37 +103,52 @@ func (s *Service) receiveLink(function, _ string, r *http.Request) (*http.Respon
 	return s.cfg.Groups.ServeForwarded(s.newCall(function, r))
 }
 
-// serveLink opens a session. It implements group.Kind.Serve.
+// serveLink opens a session or its bulk stream. It implements group.Kind.Serve.
 func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
 	r := c.Request
 	t, err := s.termOf(c.Function, g)
 	if err != nil {
 		return nil, err
 	}
+	query := r.URL.Query()
+	if id := query.Get(paramSession); id != "" {
+		return t.serveBulkStream(r, id)
+	}
 	local, _ := r.Context().Value(localDialKey{}).(*localDial)
 	isLocal := local != nil && local.request == r
 	session := &session{term: t, calls: map[uint64]*servedCall{}, out: newPipe(nil)}
+	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}}
 	if isLocal {
 		session.out.to, session.out.running = local.conn, true // until connection.start
+	} else {
+		session.in = newInbound(r.Body, session)
+	}
+	if !isLocal && query.Has(paramPayloads) {
+		session.id = rand.Text()
+		session.out.splitLargeFrames()
+		header.Set(headerSession, session.id)
 	}
 	if !t.addSession(session) {
 		return nil, replica.ErrNotLeader
 	}
-	resp := group.Respond(r, http.StatusOK, http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}}, nil)
 	if isLocal {
 		if local.done = true; local.conn.out != nil {
 			local.conn.out.Close()
 		}
 		local.conn.out, local.conn.fromSession = newPipe(session), session.out
-		return resp, nil
+		return group.Respond(r, http.StatusOK, header, nil), nil
 	}
-	in := newInbound(r.Body)
-	go in.deliver(session)
-	go session.watch(r.Context(), in)
-	resp.Header.Del("Content-Length")
-	resp.ContentLength, resp.Body = -1, session.out
+	go session.in.deliver()
+	go session.watch(r.Context())
 	session.out.push(heartbeat) // the response begins with its first bytes
-	return resp, nil
+	return streamResponse(r, header, session.out), nil
+}
+
+func streamResponse(r *http.Request, header http.Header, body io.ReadCloser) *http.Response {
+	resp := group.Respond(r, http.StatusOK, header, nil)
+	resp.Header.Del("Content-Length")
+	resp.ContentLength, resp.Body = -1, body
+	return resp
 }
 
 // start receives frames, once the link knows the connection.
@@ -140,8 +160,11 @@ func (c *connection) start() {
 		p.wakeLocked()
 		return
 	}
-	go c.in.deliver(c)
+	go c.in.deliver()
 	go c.watch()
+	if c.session != "" {
+		go c.runBulkStream()
+	}
 }
 
 // compatible returns a frame in the form that the primary can read.

@@ -46,6 +46,14 @@ const (
 	// heartbeat is between the two.
 	frameRepeat mailbox.FrameKind = 0x42
 
+	// framePayload precedes a frame whose data is sent in parts; see bulk.go. Its channel is the number of that payload, and its
+	// code the size.
+	framePayload mailbox.FrameKind = 0x43
+	// framePart has data of the payload with that number, and its code is the offset.
+	framePart mailbox.FrameKind = 0x44
+	// frameHeld is never sent. It tells a session of a channel whose first frame later channels may overtake.
+	frameHeld mailbox.FrameKind = 0x45
+
 	textBit   = 0x80
 	clientBit = 0x20
 )
@@ -129,6 +137,10 @@ type pipe struct {
 	last    []byte // the data of the latest message, until the pipe is idle
 	closed  bool
 	running bool // the goroutine exists, or has finished for good
+
+	splits   bool // the other end can read payloads
+	payloads payloads
+	bulk     *bulkStream // nil while Read carries the parts
 }
 
 // receiver is one end of a link.
@@ -155,10 +167,24 @@ func (p *pipe) push(f frame) {
 	default:
 		size = 0
 	}
-	if p.closed = p.closed || p.bytes > maxPipeBytes; !p.closed {
+	p.closed = p.closed || p.bytes+p.payloads.bytes > maxPipeBytes
+	switch {
+	case p.closed:
+	case p.splits && (size > maxInlineBytes || size > minPayloadBytes && p.bytes > backlogBytes):
+		announcement := p.payloads.add(f)
+		f.Data = nil
+		p.frames, p.bytes = append(p.frames, announcement, f), p.bytes+2*frameOverhead
+	default:
 		p.frames, p.bytes = append(p.frames, f), p.bytes+size+frameOverhead
 	}
 	p.wakeLocked()
+}
+
+// splitLargeFrames makes the pipe send the data of large frames as payloads.
+func (p *pipe) splitLargeFrames() {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.splits = true
 }
 
 // Close ends the pipe after the frames that it has.
@@ -171,6 +197,9 @@ func (p *pipe) Close() error {
 }
 
 func (p *pipe) wakeLocked() {
+	if p.bulk != nil && (p.payloads.bytes > 0 || p.closed) {
+		signal(p.bulk.changed)
+	}
 	if p.to == nil {
 		signal(p.changed)
 	} else if !p.running {
@@ -218,11 +247,16 @@ func (p *pipe) Read(b []byte) (int, error) {
 			p.push(heartbeat)
 		}
 	}
-	n := copy(b, p.encoded)
-	if p.encoded = p.encoded[n:]; len(p.encoded) == 0 {
-		p.encoded = nil
+	return takeEncoded(b, &p.encoded), nil
+}
+
+func takeEncoded(to []byte, encoded *[]byte) int {
+	n := copy(to, *encoded)
+	*encoded = (*encoded)[n:]
+	if len(*encoded) == 0 {
+		*encoded = nil
 	}
-	return n, nil
+	return n
 }
 
 // encode takes frames until it has enough bytes.
@@ -234,52 +268,8 @@ func (p *pipe) encode(enough int) (closed bool) {
 		p.frames[0] = frame{}
 		p.encoded, p.frames, p.bytes = appendFrame(p.encoded, f), p.frames[1:], p.bytes-len(f.Data)-frameOverhead
 	}
-	return p.closed
-}
-
-// inbound reads the frames from another node, and notes when it last heard from it.
-type inbound struct {
-	body io.Reader
-
-	mu      sync.Mutex // guards heardAt
-	heardAt time.Time
-}
-
-func newInbound(body io.Reader) *inbound { return &inbound{body: body, heardAt: time.Now()} }
-
-// Read implements io.Reader.
-func (in *inbound) Read(p []byte) (int, error) {
-	n, err := in.body.Read(p)
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	in.heardAt = time.Now()
-	return n, err
-}
-
-func (in *inbound) silence() time.Duration {
-	in.mu.Lock()
-	defer in.mu.Unlock()
-	return time.Since(in.heardAt)
-}
-
-// deliver passes the frames to a receiver until the stream ends. The receiver learns no more from an error than from its end.
-func (in *inbound) deliver(to receiver) {
-	defer to.end()
-	var last []byte
-	for r := bufio.NewReaderSize(in, 32<<10); ; {
-		f, err := readFrame(r)
-		if err != nil {
-			return
-		}
-		switch f.Kind {
-		case frameHeartbeat:
-			last = nil
-			continue
-		case frameRepeat:
-			f.Kind, f.Data = mailbox.FrameMessage, last
-		case mailbox.FrameMessage:
-			last = f.Data
-		}
-		to.receive(f)
+	if p.bulk == nil && len(p.encoded) < enough {
+		p.encoded = p.payloads.appendPart(p.encoded)
 	}
+	return p.closed
 }

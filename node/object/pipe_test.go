@@ -60,7 +60,7 @@ func TestBroadcastCrossesTheNetworkOnce(t *testing.T) {
 	}
 	p.Close()
 	wire, _ := io.ReadAll(p) // a pipe does not fail
-	newInbound(bytes.NewReader(wire)).deliver(&received)
+	newInbound(bytes.NewReader(wire), &received).deliver()
 	if len(wire) > 3*len(large) || !reflect.DeepEqual(sent, received) {
 		t.Errorf("%d of %d frames arrived in %d bytes", len(received), len(sent), len(wire))
 	}

@@ -1,11 +1,12 @@
 // Package object runs Durable Objects at their function's primary, and carries the calls to them from any node.
 //
-// A call is a channel of frames (internal/host/mailbox). All channels from one node to a function share a link, which keeps
-// their order. At the primary, a session receives them and passes them to the objects of the present term. Between nodes,
-// a link is one full-duplex request that package group routes, and pipe.go has its format.
+// A call is a channel of frames (internal/host/mailbox). All channels from one node to a function share a link.
+// At the primary, a session receives them and passes them to the objects of the present term. Between nodes,
+// a link is a full-duplex request that package group routes, and pipe.go has its format. A second request carries the data of
+// large frames (bulk.go), so frames stay in order only within a channel, and among one caller's calls to one object.
 //
 // An object that is awake or has sockets has one goroutine, and a term with such objects has one that watches it. Each end
-// of a link between nodes has two, until the link has been idle for a minute. Nothing else runs.
+// of a link between nodes has three, until the link has been idle for a minute. Nothing else runs.
 //
 // Objects belong to one Raft term. When it ends, the primary tells each link which calls no instance has seen, and only
 // those are sent again.

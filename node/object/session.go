@@ -20,10 +20,13 @@ const admissionRetry = 10 * time.Millisecond
 type session struct {
 	term *term
 	out  *pipe
+	in   *inbound // nil if the link is in this process
+	id   string   // "" unless the link can have a bulk stream
 
-	receiveMu sync.Mutex // guards the fields below, and is held while a frame is passed on
-	last      uint64     // the latest channel that was admitted
-	parked    []frame    // frames of the channels that could not be admitted yet
+	receiveMu sync.Mutex      // guards the fields below, and is held while a frame is passed on
+	last      uint64          // the highest channel that was admitted
+	held      map[uint64]bool // channels that are not admitted, although later ones may be; see frameHeld
+	parked    []frame         // frames of the channels that could not be admitted yet
 	ended     bool
 
 	mu    sync.Mutex // guards calls
@@ -39,7 +42,12 @@ func (s *session) receive(f frame) {
 func (s *session) receiveLocked(f frame) {
 	switch {
 	case s.ended:
-	case len(s.parked) > 0 && f.channel > s.last:
+	case f.Kind == frameHeld:
+		if s.held == nil {
+			s.held = map[uint64]bool{}
+		}
+		s.held[f.channel] = true
+	case len(s.parked) > 0 && (f.channel > s.last || s.held[f.channel]):
 		s.parked = append(s.parked, f)
 	case !f.Opens():
 		s.mu.Lock()
@@ -49,7 +57,8 @@ func (s *session) receiveLocked(f frame) {
 			c.receive(f.Frame)
 		}
 	case s.admit(f):
-		s.last = f.channel
+		s.last = max(s.last, f.channel)
+		delete(s.held, f.channel)
 	default:
 		s.parked = []frame{f}
 		time.AfterFunc(admissionRetry, s.retryParked)
@@ -94,6 +103,9 @@ func (s *session) sayGoodbye() {
 	s.receiveMu.Lock()
 	defer s.receiveMu.Unlock()
 	s.ended = true
+	for channel := range s.held {
+		s.out.push(frame{Frame: mailbox.Frame{Kind: mailbox.FrameRefused}, channel: channel})
+	}
 	s.out.push(frame{Frame: mailbox.Frame{Kind: frameGoodbye}, channel: s.last})
 	s.out.Close()
 }
@@ -114,8 +126,8 @@ func (s *session) end() {
 }
 
 // watch ends a session with another node when its request ends, or that node has become silent.
-func (s *session) watch(ctx context.Context, in *inbound) {
-	for backoff.Sleep(ctx, lostAfter/5) && in.silence() < lostAfter {
+func (s *session) watch(ctx context.Context) {
+	for backoff.Sleep(ctx, lostAfter/5) && s.in.silence() < lostAfter {
 	}
 	s.end()
 }

@@ -2,6 +2,7 @@ package mailbox
 
 import (
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"strconv"
@@ -70,6 +71,8 @@ func (m *Mailbox) open(c *hostcall.Call, class, id, name string, first Frame, is
 	s.requestID = m.currentRequestID()
 	m.addLocked(s)
 	m.outgoing++
+	m.firstCall = cmp.Or(m.firstCall, s.handle)
+	first.Code = m.firstCall
 	m.mu.Unlock()
 	m.output(true, first.cost(), func() {
 		m.mu.Lock()

@@ -25,8 +25,8 @@ const (
 // Frame is the unit in which a channel carries messages between a caller and a Durable Object.
 type Frame struct {
 	Kind FrameKind
-	Text bool // Data is UTF-8, and the guest receives a string
-	Code int
+	Text bool   // Data is UTF-8, and the guest receives a string
+	Code int    // in a frame that opens a channel, it identifies the caller, whose calls to an object stay in order
 	Data []byte // must not be modified
 }
 

@@ -120,6 +120,7 @@ type Mailbox struct {
 	incoming    int // requests and accepted sockets
 	channels    int
 	outgoing    int // channels that the guest has opened
+	firstCall   int // the handle of the first of them, which identifies the guest as a caller
 	dialed      int // sockets that the guest has opened since the last event that renewed its limits
 	closeCode   int // set by Stop
 	closeReason string
