@@ -86,7 +86,7 @@ func TestObjectsKeepTheirGuaranteesOnCluster(t *testing.T) {
 	(&session{t: t, cluster: cluster, dir: dir}).deploy("rooms", "")
 
 	run("calls", func(s objectSession, primary *devcluster.Member, others []*devcluster.Member) {
-		for m, checks := range map[*devcluster.Member]string{primary: "order bodies abort limits overload", others[0]: "order bodies abort sections cycle"} {
+		for m, checks := range map[*devcluster.Member]string{primary: "order bodies abort limits burst", others[0]: "order bodies abort sections cycle"} {
 			for check := range strings.FieldsSeq(checks) {
 				if got := s.get(m, "/"+check); got != "ok" {
 					s.t.Errorf("%s through %s: %s", check, m.ID(), got)
