@@ -92,7 +92,7 @@ sql-part-django:
 sql-part-forbidden:
 	$(call state_test,TestDatabasesAndBlobsNeverReachNodeOutsideResidency,./internal/test/lab/cluster)
 
-REALTIME_PROGRAM := calls latency broadcast memory kills idle
+REALTIME_PROGRAM := calls latency broadcast memory alarms large kills idle
 REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) simulated)
 
 .PHONY: bench-realtime

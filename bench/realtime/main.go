@@ -44,7 +44,7 @@ func run(ctx context.Context) (err error) {
 	b := &bench{host: cmp.Or(os.Getenv("HOST_IP"), "127.0.0.1")}
 	parts := map[string]func(ctx context.Context, dir string) error{
 		"kills": b.measureKills, "calls": b.measureCalls, "latency": b.measureLatency, "memory": b.measureMemory,
-		"broadcast": b.measureBroadcast, "idle": b.measureIdle,
+		"broadcast": b.measureBroadcast, "idle": b.measureIdle, "alarms": b.measureAlarms, "large": b.measureLarge,
 	}
 	if len(os.Args) != 2 || parts[os.Args[1]] == nil {
 		return fmt.Errorf("usage: realtime %s", strings.Join(slices.Sorted(maps.Keys(parts)), "|"))
