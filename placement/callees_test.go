@@ -29,6 +29,15 @@ func residingIn(places ...string) (policies []perigee.Policy) {
 	return policies
 }
 
+func TestFunctionRunsWhereTheOwnerOfItsBlobStoreAllows(t *testing.T) {
+	fn := function(perigee.Policy{})
+	v := withCallees(cluster(t, "fra-1 warm", "wdc-1 warm"), fn, perigee.Policy{Pin: []string{"fra"}})
+	fn.Live.Manifest.Outbound, fn.Live.Manifest.Blobs = nil, map[string]perigee.BlobStore{"files": {Function: "a"}}
+	if avoided := AvoidedForCallees(fn, v, []perigee.NodeID{"fra-1", "wdc-1"}, ""); avoided["fra-1"] != "" || avoided["wdc-1"] == "" {
+		t.Errorf("it avoids %v", avoided)
+	}
+}
+
 func TestRouteAvoidsNodesThatCalleesRefuse(t *testing.T) {
 	local := perigee.Policy{Callers: []perigee.CallerRule{{From: []string{"wdc"}, Run: []string{"wdc"}}}}
 	for _, tt := range []struct {

@@ -182,6 +182,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.checkDatabases(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
+	if err := d.checkSharedBlobStores(view, fn, plan); err != nil {
+		return fn, plan, err
+	}
 	if err := d.checkObjects(ctx, view, fn); err != nil {
 		return fn, plan, err
 	}

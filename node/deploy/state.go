@@ -7,10 +7,19 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
 )
+
+// checkSharedBlobStores returns an error if a new revision could not use the blob stores of other functions.
+func (d *Deployer) checkSharedBlobStores(v *perigee.View, fn *perigee.Function, plan placement.Plan) error {
+	if _, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID); recorded {
+		return nil
+	}
+	return blob.CheckSharing(v, &fn.Live.Manifest, plan.Holders)
+}
 
 // assignStatePrimary makes a node the primary of a function's state, unless it has one. State that is still in a
 // backup gets no primary, because empty buckets would take its place.

@@ -112,7 +112,7 @@ func (c countedBuckets) needsPrimary(r *http.Request) bool {
 	return cmp.Or(bucket.Reads, c.manifest.Reads) != "local" || noCache
 }
 
-// countedBlobs counts the blob requests that need the primary.
+// countedBlobs counts the blob requests that need the primary. The store of another function counts as a call to that function.
 type countedBlobs struct {
 	manifest *perigee.Manifest
 	blobs    http.RoundTripper
@@ -121,7 +121,11 @@ type countedBlobs struct {
 // RoundTrip implements http.RoundTripper.
 func (c countedBlobs) RoundTrip(r *http.Request) (*http.Response, error) {
 	store, declared := c.manifest.Blobs[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".blob.internal")]
-	if trace := roundtrip.From(r.Context()); trace != nil && declared && store.Store == "" && !blob.MayReadLocally(c.manifest, store, r) {
+	switch trace := roundtrip.From(r.Context()); {
+	case trace == nil || !declared:
+	case store.Function != "":
+		defer trace.Begin(roundtrip.Function(store.Function)).End(1)
+	case store.Store == "" && !blob.MayReadLocally(c.manifest, store, r):
 		defer trace.Begin(placement.OwnState).End(1)
 	}
 	return c.blobs.RoundTrip(r)

@@ -72,7 +72,14 @@ func (k *keptStores) awaitsLoad(m *perigee.Manifest) bool {
 			return !done && err == nil
 		})
 	}
-	return awaits(state.KindSQL, maps.Keys(storename.Index(m.SQL))) || awaits(state.KindBlob, maps.Keys(storename.Index(m.Blobs))) || awaits(state.KindObjects, maps.Keys(namespaces(m)))
+	return awaits(state.KindSQL, maps.Keys(storename.Index(m.SQL))) || awaits(state.KindBlob, maps.Keys(ownBlobStores(m))) || awaits(state.KindObjects, maps.Keys(namespaces(m)))
+}
+
+// ownBlobStores returns the blob stores that a manifest owns, by their stored names.
+func ownBlobStores(m *perigee.Manifest) map[string]perigee.BlobStore {
+	stores := maps.Clone(storename.Index(m.Blobs))
+	maps.DeleteFunc(stores, func(_ string, b perigee.BlobStore) bool { return b.Function != "" })
+	return stores
 }
 
 // load fills the stores that a deployed project declares for the first time in this session.
@@ -88,7 +95,7 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 			}
 		}
 	}
-	for name := range storename.Index(m.Blobs) {
+	for name := range ownBlobStores(m) {
 		k.loadFile(k.file(m.Name, state.KindBlob, name), func(f *os.File) error { _, err := remote.ImportBlobs(ctx, k.client, m.Name, name, f); return err })
 	}
 	for namespace, class := range namespaces(m) {

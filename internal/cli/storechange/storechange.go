@@ -116,7 +116,9 @@ func storesOf(m *perigee.Manifest) (list []store) {
 		}
 	}
 	for name, b := range m.Blobs {
-		list = append(list, store{state.KindBlob, name, storename.Of(m.Blobs, name), b.Store})
+		if b.Function == "" {
+			list = append(list, store{state.KindBlob, name, storename.Of(m.Blobs, name), b.Store})
+		}
 	}
 	for class := range m.Objects {
 		if namespace, ok := objectaccess.Namespace(m, class); ok {

@@ -112,4 +112,9 @@ func TestWorkersWithOneBucketNameAreWarned(t *testing.T) {
 	if got := UnsharedBuckets(newManifest(), []string{"a", "b", "a"}, functions); len(got) != 1 || !strings.Contains(got[0], "a is not shared with thumbs:") {
 		t.Errorf("warnings: %q", got)
 	}
+	m := newManifest()
+	m.Blobs["a"] = perigee.BlobStore{Function: "thumbs"}
+	if got := UnsharedBuckets(m, []string{"a"}, functions); len(got) != 0 {
+		t.Errorf("warnings about a shared store: %q", got)
+	}
 }

@@ -31,6 +31,11 @@ func (c *manifestChecker) checkBlobStores(m *perigee.Manifest) {
 		if b.Reads == "local" && (b.Store != "" || b.Function != "") {
 			c.addProblem(key+".reads", "only a function's own store on the nodes can be read locally: remove this key")
 		}
+		if b.Function != "" {
+			c.checkBorrowedBlobStore(key, m.Name, b)
+		} else if b.AllowedFunctions != nil {
+			c.checkFunctionPatterns(key+".allowed_functions", *b.AllowedFunctions)
+		}
 		switch service, inS3 := strings.CutPrefix(b.Store, "s3:"); {
 		case b.Store == "":
 		case !inS3 || perigee.CheckLabel(service) != nil:
@@ -51,5 +56,36 @@ func (c *manifestChecker) checkBlobStores(m *perigee.Manifest) {
 			c.addProblem(key+".binding", "blob store %s has the binding %s too: choose another name", other, b.Binding)
 		}
 		bindings[b.Binding] = name
+	}
+}
+
+func (c *manifestChecker) checkBorrowedBlobStore(key, self string, b perigee.BlobStore) {
+	if err := perigee.CheckLabel(b.Function); err != nil {
+		c.addProblem(key+".function", "%v", err)
+	} else if b.Function == self {
+		c.addProblem(key+".function", "this key names another function that owns the store: remove it")
+	}
+	if b.Store != "" || b.Size != 0 || b.StoredAs != "" || b.AllowedFunctions != nil && len(*b.AllowedFunctions) > 0 {
+		c.addProblem(key, "only the owner sets store, size, stored_as and allowed_functions: move them to the manifest of %s", quote(b.Function))
+	}
+}
+
+// isolateBlobStores keeps an environment's stores on the nodes, and shares them only with the same environment of other functions.
+func isolateBlobStores(all map[string]perigee.BlobStore, e perigee.Environment) {
+	for name, b := range all {
+		b.Store = ""
+		if b.Function != "" {
+			b.Function = Counterpart(b.Function, e) // if that name is too long, the environment gets a store of its own
+		}
+		if b.AllowedFunctions != nil {
+			allowed := []string{}
+			for _, pattern := range *b.AllowedFunctions {
+				if other := Counterpart(pattern, e); other != "" {
+					allowed = append(allowed, other)
+				}
+			}
+			b.AllowedFunctions = &allowed
+		}
+		all[name] = b
 	}
 }

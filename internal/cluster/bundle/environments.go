@@ -101,6 +101,7 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *pe
 	m.Env, m.Secrets, m.State = maps.Clone(m.Env), slices.Clone(m.Secrets), maps.Clone(m.State)
 	m.SQL, m.Blobs = maps.Clone(m.SQL), maps.Clone(m.Blobs)
 	isolateDatabases(m.SQL, e)
+	isolateBlobStores(m.Blobs, e)
 	m.Objects = isolateObjects(m.Objects, e)
 	m.Outbound, m.On = slices.Clone(m.Outbound), slices.Clone(m.On)
 	if !slices.Contains(inherit, InheritVariables) {
@@ -131,10 +132,6 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *pe
 	for name, b := range m.State {
 		b.Store = ""
 		m.State[name] = b
-	}
-	for name, b := range m.Blobs {
-		b.Store = ""
-		m.Blobs[name] = b
 	}
 	m.Account = "" // any function of the account may declare a budget, which requests to the copy would spend
 	if m.Budget.For == perigee.BudgetAccount {

@@ -16,11 +16,16 @@ func MakesCalls(m *perigee.Manifest) bool {
 	return len(m.Objects) > 0 || isFunction(m.Next) || slices.ContainsFunc(m.Outbound, isFunction)
 }
 
-// UsesOthers reports whether a revision can send requests to a function or query another function's database. It is cheap
-// enough for every request.
+// UsesOthers reports whether a revision can send requests to a function or use another function's database or blob store.
+// It is cheap enough for every request.
 func UsesOthers(m *perigee.Manifest) bool {
 	for _, d := range m.SQL {
 		if d.Function != "" {
+			return true
+		}
+	}
+	for _, b := range m.Blobs {
+		if b.Function != "" {
 			return true
 		}
 	}
@@ -42,12 +47,17 @@ func Requested(m *perigee.Manifest) (names []string) {
 	return names
 }
 
-// StateOwners returns the other functions whose databases or Durable Objects a revision binds, sorted by name.
+// StateOwners returns the other functions whose databases, blob stores or Durable Objects a revision binds, sorted by name.
 func StateOwners(m *perigee.Manifest) []string {
 	names := objectOwners(m)
 	for _, d := range m.SQL {
 		if d.Function != "" {
 			names = append(names, d.Function)
+		}
+	}
+	for _, b := range m.Blobs {
+		if b.Function != "" {
+			names = append(names, b.Function)
 		}
 	}
 	slices.Sort(names)

@@ -142,6 +142,7 @@ func (e *Error) Error() string { return e.Text }
 
 const (
 	codeInternal         = 10001
+	codeAccessDenied     = 10003
 	codeNoSuchStore      = 10006
 	codeMetadataTooLarge = 10012
 	codeInvalidKey       = 10020

@@ -41,12 +41,12 @@ type guestTransport struct {
 
 func (t guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	began, name := time.Now(), strings.TrimSuffix(strings.ToLower(r.URL.Host), HostSuffix)
-	l := t.service.open(t.manifest.Name, name, t.manifest)
+	l, err := t.service.openForGuest(t.manifest, name)
 	if r.Body != nil {
 		defer r.Body.Close()
 	}
-	if _, declared := t.manifest.Blobs[name]; !declared {
-		return l.errorResponse(r, l.errNoSuchStore()), nil
+	if err != nil {
+		return l.errorResponse(r, err), nil
 	}
 	if MayReadLocally(t.manifest, t.manifest.Blobs[name], r) {
 		r = r.WithContext(context.WithValue(r.Context(), localReadKey{}, true))
@@ -72,6 +72,9 @@ func (s *Service) Do(function, name string, r *http.Request) *http.Response {
 	l := s.open(function, name, nil)
 	if perigee.CheckLabel(function) != nil || perigee.CheckLabel(name) != nil {
 		return l.errorResponse(r, l.errNoSuchStore())
+	}
+	if err := s.checkOperatorAccess(function, name); err != nil {
+		return l.errorResponse(r, err)
 	}
 	resp, err := l.serve(r)
 	if err != nil {

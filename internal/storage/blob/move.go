@@ -59,6 +59,9 @@ func (s *Service) Move(ctx context.Context, function, name, to string, o MoveOpt
 	if perigee.CheckLabel(function) != nil || perigee.CheckLabel(name) != nil {
 		return m.errNoSuchStore()
 	}
+	if err := s.checkOperatorAccess(function, name); err != nil {
+		return err
+	}
 	if err := group.Allows(s.cfg.View(), function, s.cfg.Self); err != nil {
 		return err
 	}

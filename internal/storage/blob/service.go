@@ -102,14 +102,16 @@ func (s *Service) open(function, name string, m *perigee.Manifest) *located {
 	return l
 }
 
-// storesOf returns the stores that a manifest declares, by their stored names.
+// storesOf returns the stores that a manifest owns, by their stored names.
 func (s *Service) storesOf(m *perigee.Manifest) map[string]perigee.BlobStore {
-	if !s.cfg.EmbedAll {
-		return storename.Index(m.Blobs)
-	}
-	stores := map[string]perigee.BlobStore{}
-	for name, declared := range storename.Index(m.Blobs) {
-		stores[name] = perigee.BlobStore{Binding: declared.Binding, Size: declared.Size}
+	stores := make(map[string]perigee.BlobStore, len(m.Blobs))
+	for name, declared := range m.Blobs {
+		if s.cfg.EmbedAll {
+			declared.Store = ""
+		}
+		if declared.Function == "" {
+			stores[storename.Of(m.Blobs, name)] = declared
+		}
 	}
 	return stores
 }
