@@ -146,7 +146,12 @@ func (m *Manifest) KeepsState() bool {
 			return true
 		}
 	}
-	return len(m.On)+len(m.Blobs) > 0 // even a blob store in S3 has its location on the nodes
+	for _, b := range m.Blobs {
+		if b.Function == "" { // even a blob store in S3 has its location on the nodes
+			return true
+		}
+	}
+	return len(m.On) > 0
 }
 
 type triggerKey struct{}

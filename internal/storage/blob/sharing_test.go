@@ -36,6 +36,9 @@ func TestOtherFunctionUsesAStoreOnlyWhileItsOwnerConsents(t *testing.T) {
 		}
 	}
 	thumbs := borrower("thumbs-a", "files", w.function)
+	if thumbs.KeepsState() {
+		t.Error("a function that only binds a store would get replicas of its own")
+	}
 	expect(thumbs, "ams", "PUT", "shared", 200, `"size":6`)
 	guest{t, w, "fra"}.want("GET", "/a", "", 200, "shared")
 	expect(thumbs, "iad", "GET", "", 403, "may not be used on iad")
@@ -54,20 +57,21 @@ func TestOtherFunctionUsesAStoreOnlyWhileItsOwnerConsents(t *testing.T) {
 
 func TestStoreOfAnotherFunctionIsNeitherServedToOperatorsNorPassedOn(t *testing.T) {
 	t.Parallel()
-	w := newWorld(t, perigee.BlobStore{Function: "owner"}, nil, "fra")
-	resp := w.node("fra").Do(w.function, "files", httptest.NewRequest("GET", "/a", nil))
+	w := newWorld(t, perigee.BlobStore{}, nil, "fra")
+	w.deploy(w.revised(func(m *perigee.Manifest) { m.Blobs["shared"] = perigee.BlobStore{Function: "owner"} }))
+	resp := w.node("fra").Do(w.function, "shared", httptest.NewRequest("GET", "/a", nil))
 	text, _ := io.ReadAll(resp.Body) // it is in memory
-	moved := w.node("fra").Move(t.Context(), w.function, "files", "", blob.MoveOptions{})
+	moved := w.node("fra").Move(t.Context(), w.function, "shared", "", blob.MoveOptions{})
 	for _, got := range []string{string(text), fmt.Sprint(moved)} {
 		if !strings.Contains(got, "belongs to owner") {
 			t.Errorf("the operator got %q", got)
 		}
 	}
-	third := &perigee.Manifest{Name: "third", Blobs: map[string]perigee.BlobStore{"files": {Function: w.function}}}
+	third := &perigee.Manifest{Name: "third", Blobs: map[string]perigee.BlobStore{"shared": {Function: w.function}}}
 	if err := blob.CheckSharing(w.View(), third, nil); !strings.Contains(fmt.Sprint(err), "owns no blob store") {
 		t.Errorf("a third function got %v", err)
 	}
-	if err := w.store("fra").Delete(t.Context(), "a"); err == nil || w.counters() != nil {
+	if _, err := w.node("fra").Open(w.function, "shared", nil).Head(t.Context(), "a"); !strings.Contains(fmt.Sprint(err), "has no blob store") {
 		t.Errorf("the function has a store of its own: %v", err)
 	}
 }
