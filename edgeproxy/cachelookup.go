@@ -201,6 +201,8 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 		return "placement"
 	case v.regionSteering.Mode == placement.SteerForce:
 		return "steer"
+	case v.followsWrite():
+		return "bookmark"
 	case len(in["Authorization"]) > 0 && len(q.header["Authorization"]) == 0:
 		return "authorization"
 	case len(in["Cookie"]) > 0 && q.rules.Cookies == perigee.CookiesBypass && !slices.Contains(q.rules.Keyed, "Cookie"):

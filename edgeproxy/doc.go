@@ -55,6 +55,7 @@
 //	Perigee-Hop-Authorized "1" if a user whose key covers the function sent the request
 //	Perigee-Hop-Replayed   the region in which the function asked for a replay; absent if it has not
 //	Perigee-Hop-Vote       the term of the entry node's replica of the function's state; absent unless it is a voter
+//	Perigee-Hop-Bookmarks  the writes that local reads must see, or "none"; absent unless the entry node keeps track of writes
 //
 // The Host header is unchanged. The worker's response carries these headers for the entry node only:
 //
@@ -68,6 +69,7 @@
 //	Perigee-Hop-Exception  the uncaught exception behind a 500 response, percent-encoded
 //	Perigee-Hop-Upgrade    "websocket" if accepted (status 200); the body then carries the origin's frames
 //	Perigee-Hop-Limit      the exceeded limit, unless Fault implies it; sent with Refused or Fault
+//	Perigee-Hop-Bookmarks  the request's writes, if the hop had this header; without a Content-Length, a trailer updates it
 //
 // The function's Perigee-CDN-Cache-Control header is also forwarded to the entry node's cache.
 //

@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -286,6 +287,9 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 	defer f.release()
 	if f.err != nil {
 		err := v.handleHopError(ctx, f.err, f.peerRequest)
+		if !isExplicitRejection(err) {
+			v.noteHopWrites(ctx, nil)
+		}
 		v.endChildSpan(f.span, f.targetNode.Node, err)
 		return f.targetNode.Node, err
 	}
@@ -303,7 +307,13 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 	if f.resp.Header.Get(headerHopStartKind) == StartCold {
 		v.recordColdStart(StartCold, v.receipt.Hop-f.targetNode.Score.Way-f.targetNode.Score.Service)
 	}
+	v.noteHopWrites(ctx, f.resp.Header)
 	err := v.relayPeerResponse(f.targetNode.Node, f.resp, f.peerRequest)
+	if err == nil {
+		bookmark.From(ctx).AddText(bookmark.Written, f.resp.Trailer.Get(headerHopBookmarks))
+	} else if v.response.headerWritten() { // the trailer is lost
+		v.noteHopWrites(ctx, nil)
+	}
 	if v.proxy.cfg.LoadOf != nil {
 		if last, ok := v.proxy.cfg.LoadOf(f.resp); ok {
 			f.reportedLoad = last
@@ -325,6 +335,9 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, isLastCandidateNode: v.isLastCandidate, callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
 	}
 	meta.vote = v.voteFor(ctx, c.Node)
+	if related := bookmark.From(ctx); related != nil {
+		meta.bookmarks = related.Format(bookmark.Received, bookmark.Written)
+	}
 	if v.upgrade != nil {
 		meta.upgradeProtocol = protocolWebSocket
 	}

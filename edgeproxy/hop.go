@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -153,6 +154,11 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	if m.callDepth > 0 {
 		ctx = perigee.WithCall(ctx, m.callDepth, m.callingFunction)
 	}
+	if m.bookmarks != "" {
+		w.bookmarks = &bookmark.Set{}
+		w.bookmarks.AddText(bookmark.Received, m.bookmarks)
+		ctx = bookmark.With(ctx, w.bookmarks)
+	}
 	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
 	r = r.WithContext(ctx)
 	dropInternalHeaders(r.Header)
@@ -174,6 +180,9 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		stripForbiddenResponseTrailers(w.Header())
 		if w.fuelNeedsTrailer && !w.hasContentLength {
 			w.Header()[http.TrailerPrefix+headerHopFuel] = []string{strconv.FormatUint(result.Fuel, 10)}
+		}
+		if w.bookmarks != nil && !w.hasContentLength {
+			w.Header()[http.TrailerPrefix+headerHopBookmarks] = []string{w.bookmarks.Format(bookmark.Written)}
 		}
 		if err = w.headerErr; err == nil {
 			return outcomeServed
@@ -244,6 +253,8 @@ type hopResponseWriter struct {
 	hasContentLength bool
 	fuelNeedsTrailer bool // the fuel in the header is not final
 
+	bookmarks *bookmark.Set // nil unless the entry node has asked for the request's writes
+
 	idleCtx             *idleContext // nil if there is no timeout
 	acceptanceSent      bool         // Accept or Refuse has been called
 	isLastCandidateNode bool         // no other node can take the request
@@ -311,6 +322,9 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		h[headerHopFuel] = []string{fuel}
 	}
 	h[headerHopRunTime] = []string{strconv.FormatInt(time.Since(a.startedAt).Microseconds(), 10)}
+	if a.bookmarks != nil {
+		h[headerHopBookmarks] = []string{a.bookmarks.Format(bookmark.Written)}
+	}
 	if a.result.PublicFile {
 		h[headerHopPublicFile] = []string{"1"}
 	}

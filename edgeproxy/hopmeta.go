@@ -35,6 +35,7 @@ const (
 	headerHopAuthorized      = "Perigee-Hop-Authorized"
 	headerHopReplayedFrom    = "Perigee-Hop-Replayed"
 	headerHopVote            = "Perigee-Hop-Vote"
+	headerHopBookmarks       = "Perigee-Hop-Bookmarks"
 
 	headerHopStartKind  = "Perigee-Hop-Start"
 	headerHopFuel       = "Perigee-Hop-Fuel"
@@ -84,6 +85,7 @@ type hopMeta struct {
 	callingFunction     string // name of the function that made the request; "" for a client request
 	upgradeProtocol     string // protocolWebSocket, or "" = none
 	vote                string // see Config.Vote; "" = none
+	bookmarks           string // see bookmark.Set.Format; "" if the entry node has no use for them
 }
 
 // writeHeaders adds the metadata to the headers of a forwarded request, replacing those of an earlier attempt.
@@ -153,6 +155,10 @@ func (m *hopMeta) writeHeaders(h http.Header) {
 	if m.vote != "" {
 		set(headerHopVote, m.vote)
 	}
+	delete(h, headerHopBookmarks)
+	if m.bookmarks != "" {
+		set(headerHopBookmarks, m.bookmarks)
+	}
 	path := make([]string, len(m.visitedNodes))
 	for i, id := range m.visitedNodes {
 		path[i] = string(id)
@@ -210,6 +216,7 @@ func parseHopMeta(h http.Header) (hopMeta, error) {
 	m.authorized = p.boolValue(headerHopAuthorized)
 	m.replayedFrom = perigee.Region(p.dnsLabelValue(headerHopReplayedFrom, false))
 	m.vote = p.singleValue(headerHopVote, false)
+	m.bookmarks = p.singleValue(headerHopBookmarks, false)
 	m.visitedNodes = p.nodeList(headerHopPath)
 	return m, p.err
 }

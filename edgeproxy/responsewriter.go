@@ -109,6 +109,9 @@ func (a *responseWriter) WriteHeader(status int) {
 	if a.request.servesPreview() && !slices.Contains(h[headerRobotsTag], "noindex") { // a cached response has it already
 		h[headerRobotsTag] = append(slices.Clip(h[headerRobotsTag]), "noindex")
 	}
+	if a.request.cookieBookmarks != nil {
+		a.request.setBookmarkCookies(h)
+	}
 	if a.altSvc != "" {
 		h["Alt-Svc"] = []string{a.altSvc}
 	}

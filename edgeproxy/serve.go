@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/placement"
@@ -52,6 +53,8 @@ type requestState struct {
 	mustDrainBody   bool              // net/http will not drain the body; see discardUnreadBody
 
 	routeCost *placement.RouteCost // nil unless one of the routes of fn makes several round trips
+
+	cookieBookmarks *bookmark.Set // nil unless the response sets the cookies of reads_cookie
 
 	mayRelaxSteering bool // regionSteering becomes a preference if no node there can take the request
 
@@ -367,11 +370,13 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		v.writeError(pr)
 		return
 	}
+	header := forwardableHeaders(r.Header)
+	ctx = v.takeBookmarkCookies(ctx, header)
 	if v.outRequestStorage = *r; ctx != r.Context() {
 		v.outRequestStorage = *r.WithContext(ctx)
 	}
 	v.outRequest = &v.outRequestStorage
-	v.outRequest.Header = forwardableHeaders(r.Header)
+	v.outRequest.Header = header
 	if perigee.DepthFrom(r.Context()) == 0 {
 		stripFunctionOnlyHeaders(v.outRequest.Header)
 	}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
@@ -93,6 +94,7 @@ func (l *Local) bindResident(ctx context.Context, fn *perigee.Function, h *local
 		shared := context.Background()
 		if callgraph.MakesCalls(m) {
 			shared = clientregion.WithClients(shared, l.replicator.leases.clientsOf(fn.Name))
+			shared = bookmark.With(shared, &bookmark.Set{})
 		}
 		return l.newBinding(group.WithSession(shared, fn.Name, placement.StateCaller{Region: key.Region}, true), h, key, fn.Name)
 	}

@@ -6,6 +6,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
@@ -20,6 +22,13 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 	if cold { // its startup may have read something that is newer than the vote
 		vote = ""
 	}
+	if callgraph.UsesOthers(m) && bookmark.From(ctx) == nil {
+		ctx = bookmark.With(ctx, &bookmark.Set{})
+	}
+	safe := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if !safe && (isSingle(m) || m.HasObjects()) { // such an instance writes outside the request's context
+		group.NoteWrite(ctx, fn.Name, bookmark.Unknown)
+	}
 	if !m.KeepsState() {
 		return ctx
 	}
@@ -32,8 +41,15 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 	}
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
 	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
-	if defaults.RequestProof.AppliesTo(m) && r.Header.Get("Upgrade") == "" { // a WebSocket keeps its Session for life
-		group.SessionOf(ctx, fn.Name).ShareProofs(vote)
+	if r.Header.Get("Upgrade") != "" { // a WebSocket keeps its Session for life
+		return ctx
+	}
+	session := group.SessionOf(ctx, fn.Name)
+	if defaults.RequestProof.AppliesTo(m) {
+		session.ShareProofs(vote)
+	}
+	if safe {
+		session.MarkSafe()
 	}
 	return ctx
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
@@ -172,7 +173,7 @@ func (l *readerLoop) confirm(ctx context.Context, primary perigee.NodeID, p repl
 		return c, fmt.Errorf("its primary %s does not confirm it: %w", primary, err)
 	}
 	l.bytes = answer.Bytes
-	return confirmation{bookmark{answer.Group, answer.Index}, asked}, nil
+	return confirmation{bookmark.Position{Group: answer.Group, Index: answer.Index}, asked}, nil
 }
 
 func (r *reader) noteConfirmation(c confirmation) {

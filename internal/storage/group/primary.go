@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/placement"
@@ -67,8 +68,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	resp, err := serveInOneTerm(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
 		if s.count(c); err == nil {
-			group, applied := g.Progress()
-			resp.Header.Set(headerBookmark, bookmark{group, applied}.String())
+			resp.Header.Set(headerBookmark, PositionOf(g).String())
 		}
 		return resp, err
 	}
@@ -77,6 +77,14 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		return nil, context.Cause(r.Context())
 	}
 	return nil, s.StorageError(function, g, err)
+}
+
+// PositionOf returns the position of a copy. On the primary, it includes every write that has been answered.
+func PositionOf(db interface {
+	Progress() (group, applied uint64)
+}) bookmark.Position {
+	group, applied := db.Progress()
+	return bookmark.Position{Group: group, Index: applied}
 }
 
 // serveWithoutReplica handles a call to the supposed primary when it has no replica.

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -61,7 +62,7 @@ type reader struct {
 
 // confirmation says that a copy at a position has all writes that were acknowledged before a time.
 type confirmation struct {
-	position bookmark
+	position bookmark.Position
 	asked    instant
 }
 
@@ -100,11 +101,26 @@ func (s *Service) readerFor(function string) *reader {
 	return r
 }
 
-// RequirePrimary sends the next read to the primary, after a write whose position is unknown. The Session may be nil.
-func (s *Session) RequirePrimary() {
-	if s != nil {
-		s.require(unknownPosition)
+// ReadCopy is a local read for a kind whose reads outlast a Call. It passes this node's copy to begin, if the copy may serve
+// the request and has all writes that were acknowledged before since. begin reports whether it has taken a snapshot.
+//
+// If it has not, the caller reads at the primary and then calls done, so that the wait counts as demand for a read replica.
+func (s *Service) ReadCopy(ctx context.Context, function string, since time.Time, begin func(Copy) bool) (done func()) {
+	session := SessionOf(ctx, function)
+	if session == nil {
+		return func() {}
 	}
+	r := s.readerFor(function)
+	if r == nil {
+		return func() {}
+	}
+	db, asked := r.usableCopy(session.position(), MaxStaleness)
+	if db != nil && asked.monotonic.After(since) && begin(db) {
+		s.BeginProof(ctx, function, false).End(replica.Confirmation{}) // the copy may be ahead of a deposed primary
+		return func() {}
+	}
+	began := time.Now()
+	return func() { r.noteWait(began) }
 }
 
 // checkReadReplica returns an error unless a node may keep a copy of a function's state for local reads.
@@ -123,19 +139,16 @@ func (r *reader) noteWait(began time.Time) {
 }
 
 // serve answers a read from the copy, if that is recent enough and has reached a position. Otherwise it returns nil.
-func (r *reader) serve(c *Call, required bookmark) *http.Response {
+func (r *reader) serve(c *Call, required bookmark.Position) *http.Response {
 	limit := MaxStaleness
 	if c.AllowStale {
 		limit = c.MaxAge
 	}
-	db, _, ok := r.confirmedCopy()
-	if !ok || !awaitPosition(db, required) {
+	db, asked := r.usableCopy(required, limit)
+	if db == nil {
 		return nil
 	}
-	current, age, ok := r.confirmedCopy()
-	if !ok || current != db || age > limit {
-		return nil
-	}
+	age := asked.age()
 	resp, err := c.Kind.ServeStale(db, c)
 	if p, ok := errors.AsType[*StatusError](err); ok {
 		resp = ErrorResponse(c.Request, p)
@@ -146,32 +159,53 @@ func (r *reader) serve(c *Call, required bookmark) *http.Response {
 	return resp
 }
 
+// usableCopy returns the copy and the time of its confirmation, or nil unless it is recent enough and has reached a position.
+func (r *reader) usableCopy(required bookmark.Position, maxAge time.Duration) (localCopy, instant) {
+	db, _, ok := r.latestConfirmation()
+	if !ok || !awaitPosition(db, required) {
+		return nil, instant{}
+	}
+	current, asked, ok := r.latestConfirmation()
+	if !ok || current != db || asked.age() > maxAge {
+		return nil, instant{}
+	}
+	return db, asked
+}
+
 // confirmedCopy returns the copy, and how long ago it had all acknowledged writes. ok is false if that is unknown.
 func (r *reader) confirmedCopy() (db localCopy, age time.Duration, ok bool) {
+	db, asked, ok := r.latestConfirmation()
+	if !ok {
+		return db, 0, false
+	}
+	return db, asked.age(), true
+}
+
+func (r *reader) latestConfirmation() (db localCopy, asked instant, ok bool) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.copy == nil {
-		return nil, 0, false
+		return nil, asked, false
 	}
 	group, applied := r.copy.Progress()
 	if h := LatestHome(r.cfg.View(), r.function); h == nil || IDOf(h) > group { // a promotion or restore has replaced it
-		return r.copy, 0, false
+		return r.copy, asked, false
 	}
 	for _, c := range slices.Backward(r.confirmations) {
-		if c.position.group == group && c.position.index <= applied {
-			return r.copy, c.asked.age(), true
+		if c.position.Group == group && c.position.Index <= applied {
+			return r.copy, c.asked, true
 		}
 	}
-	return r.copy, 0, false
+	return r.copy, asked, false
 }
 
 // awaitPosition reports whether a copy reaches a position within catchUpWait.
-func awaitPosition(db localCopy, required bookmark) bool {
+func awaitPosition(db localCopy, required bookmark.Position) bool {
 	var advanced <-chan struct{}
 	var timeout <-chan time.Time
 	for {
-		group, applied := db.Progress()
-		if reached := !(bookmark{group, applied}).before(required); reached || required.group != group {
+		at := PositionOf(db)
+		if reached := !at.Before(required); reached || required.Group != at.Group {
 			return reached
 		}
 		if timeout == nil {

@@ -19,14 +19,3 @@ func TestAgeOfACopyCountsTheClockThatHasAdvancedMore(t *testing.T) {
 		t.Error("the wall clock has a monotonic reading, which time.Since would use instead")
 	}
 }
-
-func FuzzBookmark(f *testing.F) {
-	for _, seed := range []string{"", "-", "mh34-1f", "1-2-3", unknownPosition.String()} {
-		f.Add(seed)
-	}
-	f.Fuzz(func(t *testing.T, text string) {
-		if b := parseBookmark(text); parseBookmark(b.String()) != b {
-			t.Errorf("%q becomes %v, which does not parse to itself", text, b)
-		}
-	})
-}

@@ -1,17 +1,14 @@
 package group
 
 import (
-	"cmp"
 	"context"
 	"fmt"
-	"math"
 	"net/http"
-	"strconv"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -19,55 +16,26 @@ import (
 // headerBookmark in a primary's response names a position that includes everything that the call has read or written.
 const headerBookmark = "Perigee-Bookmark"
 
-// bookmark is a position in a function's history. A later group replaces the earlier ones, and has all their writes that
-// still exist.
-type bookmark struct{ group, index uint64 }
-
-// unknownPosition is a bookmark that no copy reaches, so it sends a read to the primary.
-var unknownPosition = bookmark{math.MaxUint64, math.MaxUint64}
-
-func (b bookmark) String() string {
-	return strconv.FormatUint(b.group, 36) + "-" + strconv.FormatUint(b.index, 36)
-}
-
-// parseBookmark returns unknownPosition for invalid text.
-func parseBookmark(text string) bookmark {
-	first, second, _ := strings.Cut(text, "-")
-	group, errGroup := strconv.ParseUint(first, 36, 64)
-	index, errIndex := strconv.ParseUint(second, 36, 64)
-	if errGroup != nil || errIndex != nil {
-		return unknownPosition
-	}
-	return bookmark{group, index}
-}
-
-func (b bookmark) before(other bookmark) bool {
-	return cmp.Or(cmp.Compare(b.group, other.group), cmp.Compare(b.index, other.index)) < 0
-}
-
-func later(a, b bookmark) bookmark {
-	if a.before(b) {
-		return b
-	}
-	return a
-}
-
 // Session connects the calls that one request makes to its function's state. Only calls with a Session can be read
 // locally, and only they count as the traffic that the primary follows. Its methods are safe for concurrent use.
 type Session struct {
 	function string
 	caller   placement.StateCaller
 
+	related *bookmark.Set // what the client and the other functions of the request have written; may be nil
+	safe    bool          // see MarkSafe
+
 	sharesProofs bool // see ShareProofs
 	gatewayVote  replica.Vote
 	depth        int // of the request among nested calls
 
-	mu   sync.Mutex // guards the fields below
-	seen bookmark   // the latest that a primary has reported
-	// required came from a client, or is unknownPosition. A call that reaches the primary afterwards supersedes it, so a
+	mu   sync.Mutex        // guards the fields below
+	seen bookmark.Position // the latest that a primary has reported
+	// required came from a client, or is bookmark.Unknown. A call that reaches the primary afterwards supersedes it, so a
 	// forged bookmark costs one round trip and is not handed back.
-	required       bookmark
-	requirements   int // counts the changes of required
+	required       bookmark.Position
+	requirements   int    // counts the changes of required
+	adopted        uint64 // the latest change of related that required includes
 	reachedPrimary bool
 	rounds         int // see QuorumRounds
 }
@@ -77,9 +45,9 @@ type sessionKey struct{}
 // WithSession starts the Session of a request to a function. If current is set, its reads see all writes that were
 // acknowledged before it began.
 func WithSession(ctx context.Context, function string, caller placement.StateCaller, current bool) context.Context {
-	s := &Session{function: function, caller: caller, depth: perigee.DepthFrom(ctx)}
+	s := &Session{function: function, caller: caller, related: bookmark.From(ctx), depth: perigee.DepthFrom(ctx)}
 	if current {
-		s.required = unknownPosition
+		s.required = bookmark.Unknown
 	}
 	return context.WithValue(ctx, sessionKey{}, s)
 }
@@ -92,11 +60,41 @@ func SessionOf(ctx context.Context, function string) *Session {
 	return nil
 }
 
+// MarkSafe notes that the request has a safe method, such as GET. It must be called before the Session is used.
+func (s *Session) MarkSafe() { s.safe = true }
+
+// IsSafe reports whether MarkSafe was called. The Session may be nil.
+func (s *Session) IsSafe() bool { return s != nil && s.safe }
+
+// NoteRead makes the request's later reads see what a primary has shown it outside Route.
+func NoteRead(ctx context.Context, function string, at bookmark.Position) {
+	if s := SessionOf(ctx, function); s != nil {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		s.seen = bookmark.Later(s.seen, at)
+	}
+}
+
+// NoteWrite makes the later reads of a request, of its calls and of its callers see a write that Route could not locate. at
+// may be bookmark.Unknown.
+func NoteWrite(ctx context.Context, function string, at bookmark.Position) {
+	if s := SessionOf(ctx, function); s != nil {
+		s.require(at)
+	}
+	shareWrite(ctx, function, at)
+}
+
+func shareWrite(ctx context.Context, function string, at bookmark.Position) {
+	if related := bookmark.From(ctx); related != nil {
+		related.Add(bookmark.Written, bookmark.KeyOf(function), at)
+	}
+}
+
 // Bookmark returns a text for UseBookmark that stands for the Session's writes, and for the bookmarks that it has used.
 // A nil Session knows nothing about them, and returns a bookmark that only the primary satisfies.
 func (s *Session) Bookmark() string {
 	if s == nil {
-		return unknownPosition.String()
+		return bookmark.Unknown.String()
 	}
 	return s.position().String()
 }
@@ -105,22 +103,28 @@ func (s *Session) Bookmark() string {
 // the next read goes to the primary, as all reads of a nil Session do.
 func (s *Session) UseBookmark(text string) {
 	if s != nil && text != "" {
-		s.require(parseBookmark(text))
+		s.require(bookmark.Parse(text))
 	}
 }
 
-func (s *Session) require(b bookmark) {
+func (s *Session) require(b bookmark.Position) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.required = later(s.required, b)
+	s.required = bookmark.Later(s.required, b)
 	s.requirements++
 }
 
 // position returns what a copy must have applied to serve the Session.
-func (s *Session) position() bookmark {
+func (s *Session) position() bookmark.Position {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return later(s.seen, s.required)
+	if s.related != nil {
+		if b, change := s.related.Required(bookmark.KeyOf(s.function)); change > s.adopted {
+			s.required, s.adopted = bookmark.Later(s.required, b), change
+			s.requirements++
+		}
+	}
+	return bookmark.Later(s.seen, s.required)
 }
 
 // Route serves a call from this node's copy if Call.LocalRead allows that, and otherwise sends it to the primary. During a
@@ -130,12 +134,15 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	session := SessionOf(c.Request.Context(), c.Function)
 	if session == nil {
 		resp, err := s.routeWithProof(c, session)
-		takeBookmark(resp)
+		if b := takeBookmark(resp); !c.ReadOnly {
+			shareWrite(c.Request.Context(), c.Function, b)
+		}
 		return resp, err
 	}
+	required := session.position()
 	if c.LocalRead {
 		if r := s.readerFor(c.Function); r != nil {
-			if resp := r.serve(c, session.position()); resp != nil {
+			if resp := r.serve(c, required); resp != nil {
 				s.BeginProof(c.Request.Context(), c.Function, false).End(replica.Confirmation{}) // the copy may be ahead of a deposed primary
 				return resp, nil
 			}
@@ -149,25 +156,29 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	session.mu.Unlock()
 
 	resp, err := s.routeWithProof(c, session)
-	if b := takeBookmark(resp); b != unknownPosition {
+	b := takeBookmark(resp)
+	if !c.ReadOnly {
+		shareWrite(c.Request.Context(), c.Function, b)
+	}
+	if b != bookmark.Unknown {
 		session.mu.Lock()
-		if session.seen = later(session.seen, b); session.requirements == requirements {
-			session.required = bookmark{}
+		if session.seen = bookmark.Later(session.seen, b); session.requirements == requirements {
+			session.required = bookmark.Position{}
 		}
 		session.mu.Unlock()
 	} else if !c.ReadOnly { // it may have been applied, or has failed because of a value that the copy lacks
-		session.require(unknownPosition)
+		session.require(bookmark.Unknown)
 	}
 	return resp, err
 }
 
-// takeBookmark removes the bookmark from a response, which may be nil. It returns unknownPosition if there is none.
-func takeBookmark(resp *http.Response) bookmark {
+// takeBookmark removes the bookmark from a response, which may be nil. It returns bookmark.Unknown if there is none.
+func takeBookmark(resp *http.Response) bookmark.Position {
 	if resp == nil {
-		return unknownPosition
+		return bookmark.Unknown
 	}
 	defer resp.Header.Del(headerBookmark)
-	return parseBookmark(resp.Header.Get(headerBookmark))
+	return bookmark.Parse(resp.Header.Get(headerBookmark))
 }
 
 // headerOperation carries Call.operation to the primary as "TRIP;REGION", where TRIP is true or false.

@@ -13,6 +13,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -305,7 +306,7 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	}
 	defer resp.Body.Close()
 	if message.MayCommit && resp.ContentLength < 0 { // the response to a slow call gets its bookmark before the commit
-		defer group.SessionOf(ctx, c.key.Function).RequirePrimary()
+		defer group.NoteWrite(ctx, c.key.Function, bookmark.Unknown)
 	}
 	answer := bytes.NewBuffer(make([]byte, 0, max(0, resp.ContentLength)+bytes.MinRead))
 	_, err = io.Copy(answer, resp.Body)
