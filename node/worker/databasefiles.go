@@ -6,11 +6,13 @@ import (
 	"errors"
 	"path"
 	"strings"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/host/sqlfile"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 )
@@ -34,12 +36,18 @@ func (bs *bindings) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
 	if len(names) == 0 || !strings.HasSuffix(m.Source, ".py") {
 		return nil
 	}
+	firstRequest := sync.OnceValue(time.Now) // the revision's migrations and its release command have ended by then
 	return &sqlfile.Databases{Names: names, Snapshots: defaults.SnapshotReads.AppliesTo(m), Code: sqliteCode, Connect: func(ctx context.Context, command bool) sqlfile.Session {
 		var options pagedb.Options
 		if command {
 			options = commandTransactions
 		}
-		return fileSession{bs.files.NewSession(ctx, m, options), ctx, m}
+		session := bs.files.NewSession(ctx, m, options)
+		// An ORM reads a row outside any transaction and then saves all its columns, so a stale read could undo a write.
+		if group.SessionOf(ctx, m.Name).IsSafe() {
+			session.ReadLocally(firstRequest())
+		}
+		return fileSession{session, ctx, m}
 	}}
 }
 
@@ -87,7 +95,10 @@ func (f countedFile) Begin(write bool) (uint32, error) {
 	if write {
 		f.locked()
 	}
-	defer f.count()()
+	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
+	if write || !f.MayReadLocally() {
+		defer f.count()()
+	}
 	return f.File.Begin(write)
 }
 

@@ -46,8 +46,8 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		case d.Reads != "local":
 		case d.Function != "":
 			c.addProblem(key+".reads", "only the owner of a database can read it locally: remove this key")
-		case m.Source != "":
-			c.addProblem(key+".reads", "only compiled programs, such as those in Go, get local SQL reads from this key: remove it, and in JavaScript use withSession")
+		case m.Source != "" && !strings.HasSuffix(m.Source, ".py"):
+			c.addProblem(key+".reads", "JavaScript reads SQL locally only in sessions: remove this key, and use withSession")
 		}
 		file := d.File
 		if file != "" {

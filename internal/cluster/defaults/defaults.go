@@ -31,7 +31,7 @@ var (
 	SnapshotReads    = add("0.5", hasDatabases, "`BEGIN DEFERRED` and Go's `ReadOnly` transactions read a snapshot and block no writer", "They take the write lock")
 	PatientWriters   = add("0.5", sendsStatements, "A writer waits for the lock for up to 20 seconds while transactions from other nodes advance", "It gets `SQLITE_BUSY` after 5 seconds")
 	RequestProof     = add("0.5", hasStorage, "One proof of leadership serves a request's reads until its next input", "Each read of a bucket or a blob has its own")
-	WideLocalReads   = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Go", "They read at the primary")
+	WideLocalReads   = add("0.5", readsLocally, "`reads = \"local\"` also applies to blobs, and to SQL in Python and Go", "They read at the primary")
 	NestedMigrations = add("0.5", hasMigrations, "Migrations may be in folders, as Drizzle and Prisma write them, and Wrangler's `migrations_pattern` applies", "Only the `.sql` files directly in the directory are migrations")
 
 	PatientTimeout = add("0.5", hasDefaultTimeout, "Without `limits.timeout`, a request may wait for as long as its client stays, and compute for 30 seconds of CPU time", "It ends after 30 seconds without data")

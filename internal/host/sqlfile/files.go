@@ -93,12 +93,25 @@ func (f *FS) Open(name string, create bool) error {
 		return f.refuse(ReadOnly, syscall.EPERM, `a warm-up request cannot write to database %s: choose another path for "warm"`, t.database)
 	}
 	if !t.writer {
+		if f.hasWriter(t.database) { // A reader of a local copy would wait for the lock in vain.
+			return f.refuse(Busy, syscall.EPERM, "database is locked")
+		}
 		if err := f.await(t.file.Reserve); err != nil {
 			return f.failed(t.database, err, syscall.EPERM)
 		}
 	}
 	t.writer, t.journal = true, &journal{}
 	return nil
+}
+
+// hasWriter reports whether a connection of this guest holds the write lock of a database.
+func (f *FS) hasWriter(database string) bool {
+	for _, t := range f.open {
+		if t.writer && t.database == database {
+			return true
+		}
+	}
+	return false
 }
 
 // Mkdir begins a transaction. It fails with EPERM, because SQLite would repeat it after EEXIST and roll back after EIO.
@@ -112,12 +125,11 @@ func (f *FS) Mkdir(name string) (err error) {
 		return f.refuse(Refused, syscall.EPERM, "more than %d database connections are in use at once: finish their queries and transactions", maxTransactions)
 	}
 	t := &transaction{database: path.Base(path.Dir(base)), writer: f.intent != Read && !f.warmingUp}
-	for _, other := range f.open {
-		if t.writer && other.writer && other.database == t.database {
-			if t.writer = false; f.intent == Write { // The other connection cannot commit while this one waits.
-				return f.refuse(Busy, syscall.EPERM, "database is locked by another connection of this request or instance: commit its transaction first")
-			}
+	if t.writer && f.hasWriter(t.database) {
+		if f.intent == Write { // The other connection cannot commit while this one waits.
+			return f.refuse(Busy, syscall.EPERM, "database is locked by another connection of this request or instance: commit its transaction first")
 		}
+		t.writer = false
 	}
 	if t.file, err = f.takeFile(t.database); err != nil {
 		return f.failed(t.database, err, syscall.EPERM)

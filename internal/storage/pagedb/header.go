@@ -54,6 +54,9 @@ func shiftCounters(page []byte, shift uint32) {
 	}
 }
 
+// TranslateHeader changes page 0 of a database with contents from the form in which one history shows it to that of another.
+func TranslateHeader(page []byte, from, to uint64) { shiftCounters(page, uint32(to)-uint32(from)) }
+
 // historyOf returns the result of File.History. d is nil for a copy.
 func historyOf(d *database, number uint64, stored *store.Database) uint64 {
 	var parts [24]byte

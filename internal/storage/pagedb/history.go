@@ -161,6 +161,8 @@ func (f *File) changeHistory(ctx context.Context, kind store.OpKind) error {
 type Delta struct {
 	History uint64 // see File.History
 	Version uint64 // the committed version that the transaction builds on
+	// CopyHistory is the History in which a copy shows Version.
+	CopyHistory uint64
 	// Changed lists the pages that may differ between the cache and Version, most recent first. If Reset is set, all may.
 	Changed []uint32
 	Reset   bool
@@ -183,6 +185,7 @@ func (f *File) DeltaSince(history, version uint64) (Delta, error) {
 	}
 	d := f.stored
 	delta := Delta{History: f.history, Version: d.Version, Unconfirmed: f.layers.touched(d.Pages), Reset: history != f.history || version < d.Oldest || version > d.Version}
+	delta.CopyHistory = historyOf(nil, f.bookmark.Number, d)
 	if delta.Reset || version == d.Version {
 		return delta, nil
 	}

@@ -1,12 +1,14 @@
 package pagefile
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -31,6 +33,9 @@ type link interface {
 	commit(context.Context) error
 	wait(context.Context) error
 	confirmation() replica.Confirmation // of the begin, commit or wait that has just succeeded
+	reached() bookmark.Position         // likewise; zero if the primary does not say
+	// equivalent returns the version of a copy that equals the transaction which has just begun, or zero if none does.
+	equivalent() position
 	end()
 	close()
 }
@@ -42,9 +47,15 @@ type File struct {
 	options pagedb.Options
 	link    link // nil until the first Begin, and after the primary has changed
 
+	mayBeLocal bool         // see MayReadLocally
+	snapshot   *pagedb.File // nil unless the transaction reads this node's copy
+	// shown is the history of the copy, if the transaction has moved from there to the primary. SQLite has cached that header.
+	shown uint64
+
 	active    bool
 	locked    bool      // the transaction has the write lock
 	wantsLock bool      // Reserve has failed, so the next Begin waits for the lock
+	wrote     bool      // since the last commit
 	unsettled bool      // the transaction may have read writes that are not committed yet
 	counter   uint32    // the change counter in the header, as the transaction has read or committed it
 	written   uint32    // the same as it has written it; SQLite raises it for a commit, but not for a rollback
@@ -61,7 +72,20 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 	if f.active || s.closed {
 		return 0, fmt.Errorf("%w: a transaction is already running, or the request has ended", pagedb.ErrInvalid)
 	}
-	write, f.wantsLock = write || f.wantsLock, false
+	write, f.wantsLock, f.shown = write || f.wantsLock, false, 0
+	if !write && f.mayBeLocal && !s.atPrimary {
+		defer f.beginLocally()()
+		if f.snapshot != nil {
+			f.active = true
+			return f.snapshot.Pages(), nil
+		}
+	}
+	return f.beginAtPrimary(write)
+}
+
+func (f *File) beginAtPrimary(write bool) (pages uint32, err error) {
+	s := f.session
+	s.atPrimary = s.atPrimary || write
 	if write || f.changes != s.changes || f.observed != group.Observations(s.ctx) || !time.Now().Before(f.leaseEnds) {
 		f.leaseEnds = time.Time{}
 		before := group.Observations(s.ctx)
@@ -74,7 +98,7 @@ func (f *File) Begin(write bool) (pages uint32, err error) {
 		}
 	}
 	f.active, f.locked, f.unsettled, f.changes = true, write, write, s.changes
-	f.counter, f.written = 0, 0
+	f.counter, f.written, f.wrote = 0, 0, false
 	pages, _ = f.link.state()
 	return pages, nil
 }
@@ -110,6 +134,7 @@ func (f *File) withProof(needed bool, operation func(replica.Proof) error) error
 		return err
 	}
 	use.End(f.link.confirmation())
+	group.NoteRead(f.session.ctx, f.target.function, f.link.reached())
 	return nil
 }
 
@@ -138,9 +163,27 @@ func (f *File) do(operation func() error) error {
 	return err
 }
 
+// change is do for an operation that needs the write lock.
+func (f *File) change(operation func() error) error {
+	return f.do(func() error {
+		if f.snapshot != nil {
+			return pagedb.ErrReadOnly
+		}
+		f.leaseEnds = time.Time{}
+		return operation()
+	})
+}
+
 // Pages returns the size of the database in the transaction.
 func (f *File) Pages() (pages uint32) {
-	_ = f.do(func() error { pages, _ = f.link.state(); return nil }) // there are no pages without a transaction
+	_ = f.do(func() error { // there are no pages without a transaction
+		if f.snapshot != nil {
+			pages = f.snapshot.Pages()
+		} else {
+			pages, _ = f.link.state()
+		}
+		return nil
+	})
 	return pages
 }
 
@@ -150,6 +193,10 @@ func (f *File) Reserve() error {
 		if f.locked { // SQLite raises its lock in several steps
 			return nil
 		}
+		if f.snapshot != nil {
+			return f.moveToPrimary()
+		}
+		f.session.atPrimary = true
 		err := f.link.reserve()
 		f.locked, f.wantsLock, f.leaseEnds = err == nil, errors.Is(err, pagedb.ErrBusy), time.Time{}
 		return err
@@ -159,21 +206,36 @@ func (f *File) Reserve() error {
 // Read fills page, which has pagedb.PageSize bytes.
 func (f *File) Read(number uint32, page []byte) error {
 	return f.do(func() error {
+		if f.snapshot != nil {
+			return f.snapshot.ReadPage(number, page)
+		}
 		err := f.link.read(number, page)
-		if err == nil && number == 0 && f.written == f.counter {
+		if err != nil || number != 0 {
+			return err
+		}
+		if f.shown != 0 {
+			_, history := f.link.state()
+			pagedb.TranslateHeader(page, history, f.shown)
+		}
+		if f.written == f.counter {
 			f.counter = pagedb.ChangeCounter(page)
 			f.written = f.counter
 		}
-		return err
+		return nil
 	})
 }
 
 // Write replaces a page. If the primary is elsewhere, a later call reports the error.
 func (f *File) Write(number uint32, page []byte) error {
-	return f.do(func() error {
-		f.leaseEnds = time.Time{}
+	return f.change(func() error {
+		f.wrote = true
 		if number == 0 && len(page) == pagedb.PageSize {
 			f.written = pagedb.ChangeCounter(page)
+			if f.shown != 0 {
+				_, history := f.link.state()
+				page = slices.Clone(page)
+				pagedb.TranslateHeader(page, f.shown, history)
+			}
 		}
 		return f.link.write(number, page)
 	})
@@ -181,19 +243,26 @@ func (f *File) Write(number uint32, page []byte) error {
 
 // Truncate sets the number of pages. Like Write, it may leave an error to a later call.
 func (f *File) Truncate(pages uint32) error {
-	return f.do(func() error { f.leaseEnds = time.Time{}; return f.link.truncate(pages) })
+	return f.change(func() error { return f.link.truncate(pages) })
 }
 
 // Commit returns once the written pages are durable. It releases the write lock before it waits.
 func (f *File) Commit() error {
-	return f.do(func() error {
+	return f.change(func() error {
 		err := f.withProof(false, func(replica.Proof) error { return f.link.commit(f.session.ctx) })
+		if f.wrote {
+			at := bookmark.Unknown
+			if err == nil {
+				at = cmp.Or(f.link.reached(), at)
+			}
+			group.NoteWrite(f.session.ctx, f.target.function, at)
+		}
 		if err == nil && f.unsettled {
 			f.unsettled = false
 		} else if f.unsettled && f.written == f.counter && f.session.err == nil {
 			f.session.err = err // this is a rollback, whose errors SQLite does not report
 		}
-		f.locked, f.counter = false, f.written
+		f.locked, f.wrote, f.counter = false, false, f.written
 		f.session.changes++
 		return err
 	})
@@ -209,7 +278,9 @@ func (f *File) End() error {
 }
 
 func (f *File) end() {
-	if f.active && f.leaseEnds.IsZero() {
+	if f.snapshot != nil {
+		f.dropSnapshot()
+	} else if f.active && f.leaseEnds.IsZero() {
 		f.link.end()
 		f.settle()
 	}

@@ -11,6 +11,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -55,6 +56,16 @@ func (p *primaryFile) confirmation() replica.Confirmation    { return p.confirme
 func (p *primaryFile) truncate(pages uint32) error           { return p.file.Truncate(pages) }
 func (p *primaryFile) end()                                  { p.file.End() }
 func (p *primaryFile) close()                                { p.file.End() }
+
+func (p *primaryFile) reached() bookmark.Position { return group.PositionOf(p.file.Group()) }
+
+func (p *primaryFile) equivalent() position {
+	d, err := p.file.DeltaSince(0, 0)
+	if err != nil || len(d.Unconfirmed) > 0 {
+		return position{}
+	}
+	return position{d.CopyHistory, d.Version}
+}
 
 func (p *primaryFile) write(number uint32, page []byte) error {
 	p.wrote = true
@@ -193,7 +204,7 @@ func (s *stream) describe(b beginning, err error) *reply {
 		s.end()
 		return replyOf(err)
 	}
-	r := &reply{Pages: s.file.Pages(), History: d.History, Version: d.Version, Changed: d.Changed, Reset: d.Reset}
+	r := &reply{Pages: s.file.Pages(), History: d.History, Version: d.Version, Changed: d.Changed, Reset: d.Reset, CopyHistory: d.CopyHistory}
 	if r.Uncacheable = len(d.Unconfirmed) > maxListedPages; !r.Uncacheable {
 		r.Unconfirmed = d.Unconfirmed
 	}
@@ -211,7 +222,7 @@ func (s *stream) describe(b beginning, err error) *reply {
 }
 
 func (s *stream) withConfirmation(r *reply) *reply {
-	r.Confirmation = new(s.confirmed)
+	r.Confirmation, r.Position = new(s.confirmed), s.reached()
 	return r
 }
 

@@ -7,6 +7,7 @@ import (
 
 	"github.com/fxamacker/cbor/v2"
 
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -79,6 +80,8 @@ type reply struct {
 	Data    []byte   `cbor:"4,keyasint,omitempty"`
 
 	Confirmation *replica.Confirmation `cbor:"20,keyasint,omitempty"` // of opBegin, opCommit and opWait
+	// Position accompanies Confirmation, and includes all that the file has read or committed. Release 0.4 omits it.
+	Position bookmark.Position `cbor:"21,keyasint,omitzero"`
 
 	// Only opBegin sets the remaining fields. See pagedb.Delta.
 	Pages       uint32   `cbor:"5,keyasint,omitempty"`
@@ -88,6 +91,7 @@ type reply struct {
 	Reset       bool     `cbor:"9,keyasint,omitempty"`
 	Unconfirmed []uint32 `cbor:"10,keyasint,omitempty"`
 	Uncacheable bool     `cbor:"11,keyasint,omitempty"` // Unconfirmed would be too long, and stands for all pages
+	CopyHistory uint64   `cbor:"12,keyasint,omitempty"` // release 0.4 omits it
 }
 
 // errOtherPrimary means that a transaction could not begin on this stream, but may on a new one.

@@ -12,6 +12,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
@@ -41,9 +42,11 @@ type remoteFile struct {
 	watchdog  *time.Timer
 	lost      error                // why the stream has ended
 	confirmed replica.Confirmation // from the last reply
+	position  bookmark.Position    // likewise
 
 	// The remaining fields describe the transaction.
 	at           position
+	inCopy       position // see link.equivalent
 	pages        uint32
 	recent       map[uint32][]byte
 	private      map[uint32]bool // pages that may differ from the version at, so the cache does not apply
@@ -152,7 +155,7 @@ func (f *remoteFile) receive() (*reply, error) {
 	if err != nil {
 		return nil, f.lose(err)
 	}
-	f.confirmed = *cmp.Or(r.Confirmation, &replica.Confirmation{})
+	f.confirmed, f.position = *cmp.Or(r.Confirmation, &replica.Confirmation{}), r.Position
 	return r, r.err()
 }
 
@@ -186,6 +189,10 @@ func (f *remoteFile) started(from position, receive func() (*reply, error)) erro
 	if r.Uncacheable {
 		f.privateFrom = 0
 	}
+	f.inCopy = position{}
+	if len(r.Unconfirmed) == 0 && !r.Uncacheable {
+		f.inCopy = position{r.CopyHistory, r.Version}
+	}
 	f.keepPages(r)
 	return nil
 }
@@ -214,6 +221,10 @@ func (f *remoteFile) keepPages(r *reply) {
 func (f *remoteFile) state() (pages uint32, history uint64) { return f.pages, f.at.history }
 
 func (f *remoteFile) confirmation() replica.Confirmation { return f.confirmed }
+
+func (f *remoteFile) reached() bookmark.Position { return f.position }
+
+func (f *remoteFile) equivalent() position { return f.inCopy }
 
 func (f *remoteFile) read(number uint32, page []byte) error {
 	if number >= f.pages {

@@ -10,8 +10,10 @@ import (
 	"net/http"
 	"net/url"
 	"sync"
+	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -21,15 +23,18 @@ import (
 // concurrent use, but run one at a time.
 //
 // A transaction sees every write that the guest could know of. It shares the guest's proof of leadership with all other
-// storage; see group.Service.BeginProof.
+// storage; see group.Service.BeginProof. ReadLocally relaxes that.
 type Session struct {
 	service  *Service
 	ctx      context.Context
 	manifest *perigee.Manifest
 	options  pagedb.Options
+	since    time.Time // see ReadLocally; zero without local reads
 
 	mu        sync.Mutex // guards the fields below, and those of the files
 	files     []*File    // those that have a link
+	snapshots []*File    // those that read this node's copy
+	atPrimary bool       // a transaction has asked for the write lock, so later ones read there too
 	changes   int        // counts the commits and the calls of Invalidate
 	err       error      // the guest has read something that was lost
 	closed    bool
@@ -49,7 +54,7 @@ func (s *Session) Open(name string) (*File, error) {
 	case !declared:
 		return nil, fmt.Errorf("%s has no database %.80q: declare it with [sql.NAME] in perigee.toml", m.Name, name)
 	case d.Function == "":
-		f.options.MaxSize = int64(d.Size)
+		f.options.MaxSize, f.mayBeLocal = int64(d.Size), !s.since.IsZero() && defaults.ReadsLocally(m, d.Reads)
 	case resolve == nil:
 		return nil, fmt.Errorf("the database %s belongs to %s, and cannot be opened as a file", name, d.Function)
 	default:
@@ -85,6 +90,9 @@ func (s *Session) Close() error {
 	defer s.mu.Unlock()
 	if s.closed = true; s.stopWatch != nil {
 		s.stopWatch()
+	}
+	for len(s.snapshots) > 0 {
+		s.snapshots[0].end()
 	}
 	for len(s.files) > 0 {
 		f := s.files[0]
@@ -144,7 +152,13 @@ func (s *Session) connect(f *File, b beginning) error {
 }
 
 func (s *Session) attach(f *File, l link) {
-	if f.link, s.files = l, append(s.files, f); s.stopWatch == nil {
+	f.link, s.files = l, append(s.files, f)
+	s.watch()
+}
+
+// watch closes the Session when its request ends.
+func (s *Session) watch() {
+	if s.stopWatch == nil {
 		s.stopWatch = context.AfterFunc(s.ctx, func() { _ = s.Close() }) // nobody is left to be told
 	}
 }

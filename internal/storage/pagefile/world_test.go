@@ -36,6 +36,8 @@ type world struct {
 	replies   atomic.Int64 // writes to the streams of files, each of which ends a round trip
 	loseReply atomic.Bool  // the next one breaks its stream
 	silent    atomic.Bool  // the primary receives nothing more on any stream
+
+	isolated atomic.Bool // the first primary, "a", is cut off from the others
 }
 
 type process struct {
@@ -57,7 +59,7 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 		live.Manifest.SQL = nil
 	}
 	w.Cluster = storagetest.New(t, live.Manifest)
-	w.Dir, w.Upgrades, w.Serve = dir, true, w.serve
+	w.Dir, w.Upgrades, w.Serve, w.Send = dir, true, w.serve, w.send
 	for _, id := range ids {
 		w.start(id)
 	}
@@ -89,6 +91,38 @@ func (w *world) start(id perigee.NodeID) {
 		return nil
 	})
 	w.nodes.Store(id, p)
+}
+
+var errLinkDown = errors.New("the link is down")
+
+func (w *world) send(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+	if r.Header.Get("From") != "a" && r.URL.Host != w.Address("a") {
+		return next.RoundTrip(r)
+	}
+	if r.Body != nil && r.Body != http.NoBody {
+		r.Body = isolatedBody{r.Body, w}
+	}
+	if w.isolated.Load() {
+		if r.Body != nil {
+			r.Body.Close()
+		}
+		return nil, errLinkDown
+	}
+	return next.RoundTrip(r)
+}
+
+// isolatedBody breaks a stream that was opened before the isolation.
+type isolatedBody struct {
+	io.ReadCloser
+	world *world
+}
+
+func (b isolatedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.world.isolated.Load() {
+		return 0, errLinkDown
+	}
+	return n, err
 }
 
 func (w *world) serve(next http.Handler, out http.ResponseWriter, r *http.Request) {

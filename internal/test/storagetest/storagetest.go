@@ -115,6 +115,14 @@ func (c *Cluster) config(id perigee.NodeID) state.Config {
 // Stop ends a node without telling the others.
 func (c *Cluster) Stop(id perigee.NodeID) { c.process(id).stop() }
 
+// Address returns the host to which the requests for a node go, or "" if it does not run.
+func (c *Cluster) Address(id perigee.NodeID) string {
+	if c.process(id) == nil {
+		return ""
+	}
+	return c.process(id).server.Listener.Addr().String()
+}
+
 // CheckSpace fails while DiskFull is set.
 func (c *Cluster) CheckSpace() error {
 	if c.DiskFull.Load() {
