@@ -17,7 +17,10 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
-func init() { register("proofs", measureProofs) }
+func init() {
+	register("proofs", measureProofs)
+	register("local-sql", measureLocalSQL)
+}
 
 // proofApps read the database five times at /sql. The first also reads a bucket five times at /reads, and reads and then
 // writes it at /update.
@@ -78,10 +81,7 @@ func measureProofs(ctx context.Context, binary string) error {
 		return err
 	}
 	for i, app := range proofApps {
-		if err := deployProofApp(ctx, c, app.file, app.code); err != nil {
-			return err
-		}
-		if _, err := fra.Exec(ctx, "sql", "exec", paths.StateFunction, "main", "CREATE TABLE IF NOT EXISTS t AS SELECT 1 AS n"); err != nil {
+		if err := deployProofApp(ctx, c, app.file, app.code, `placement.prefer = ["fra"]`); err != nil {
 			return err
 		}
 		rows := []struct {
@@ -108,10 +108,36 @@ func measureProofs(ctx context.Context, binary string) error {
 	return nil
 }
 
-func deployProofApp(ctx context.Context, c *paths.StateCluster, file, code string) error {
+// measureLocalSQL times five queries with local reads in Sydney, which has a read replica of a primary in Frankfurt.
+func measureLocalSQL(ctx context.Context, binary string) error {
+	c, err := paths.StartState(ctx, binary, `compatibility = "0.5"`, "fra", "ams", "par", "syd")
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	syd := c.In["syd"]
+	for _, app := range proofApps[1:] {
+		if err := deployProofApp(ctx, c, app.file, app.code, "reads = \"local\"\nreads_cookie = true\nplacement.warm = { syd = 1 }"); err != nil {
+			return err
+		}
+		var took time.Duration
+		for end := time.Now().Add(15 * time.Second); time.Now().Before(end); time.Sleep(time.Second) { // Sydney gets the code and the data meanwhile
+			if took, err = medianGet(ctx, syd, "/sql"); err != nil {
+				return err
+			}
+		}
+		name := "paths_five_local_sql_reads_" + app.language
+		printResult(name+"_ms", 1000*took.Seconds())
+		printResult(name+"_round_trips", float64(took/c.Lab.RTT(c.In["fra"].Node, syd.Node)))
+	}
+	return nil
+}
+
+// deployProofApp deploys an app with some top-level keys, and creates its table.
+func deployProofApp(ctx context.Context, c *paths.StateCluster, file, code, keys string) error {
 	fra := c.In["fra"]
 	dir := filepath.Join(fra.Dir, "proofs"+filepath.Ext(file))
-	manifest := fmt.Sprintf("name = %q\nsource = %q\ncompatibility = \"0.5\"\n[state.kv]\n[placement]\nprefer = [\"fra\"]\n[sql.main]\n", paths.StateFunction, file)
+	manifest := fmt.Sprintf("name = %q\nsource = %q\ncompatibility = \"0.5\"\n%s\n[state.kv]\n[sql.main]\n", paths.StateFunction, file, keys)
 	err := os.MkdirAll(dir, 0o755)
 	switch filepath.Ext(file) {
 	case ".js":
@@ -126,7 +152,10 @@ func deployProofApp(ctx context.Context, c *paths.StateCluster, file, code strin
 	if err := errors.Join(err, os.WriteFile(filepath.Join(dir, "perigee.toml"), []byte(manifest), 0o644), os.WriteFile(filepath.Join(dir, file), []byte(code), 0o644)); err != nil {
 		return err
 	}
-	_, err = fra.Exec(ctx, "deploy", "--rollout", "all", dir)
+	if _, err := fra.Exec(ctx, "deploy", "--rollout", "all", dir); err != nil {
+		return err
+	}
+	_, err = fra.Exec(ctx, "sql", "exec", paths.StateFunction, "main", "CREATE TABLE IF NOT EXISTS t AS SELECT 1 AS n")
 	return err
 }
 
