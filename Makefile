@@ -117,11 +117,11 @@ fuzz: ## run every fuzz target for FUZZTIME
 
 .PHONY: mutants
 mutants: ## remove each safeguard listed in a mutants.txt and check that its test fails
-	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -run '^TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
+	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -trimpath -run '^TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)
-	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources)$$' -v ./internal/wasm/wasmbin ./runtime
+	PERIGEE_BOMBS=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^(TestResourceBombsAreRefusedQuickly|TestProcessKeepsServingWhileLoadingModulesBuiltToExhaustResources)$$' -v ./internal/wasm/wasmbin ./runtime
 
 .PHONY: lint
 lint: ## run gofmt, go vet and staticcheck
@@ -194,7 +194,7 @@ bin/pebble: # an ACME server for tests
 engine: ## rebuild the JavaScript engine in internal/lang/engine from its locked packages (needs npm and zstd)
 	mkdir -p bin/engine && cp internal/lang/engine/recipe/* bin/engine
 	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../internal/lang/engine
-	go test -count=1 ./internal/lang/engine
+	go test -trimpath -count=1 ./internal/lang/engine
 
 .PHONY: python-engine
 python-engine: ## copy the embedded Python engine to bin/perigee-python.wasm.zst, for use with PERIGEE_PYTHON

@@ -12,7 +12,7 @@ CACHETESTS  := http-cache-tests@0.4.5
 GRPCINTEROP := google.golang.org/grpc/interop
 GRPCVERSION := v1.83.1
 
-# Extracts the results from the output of go test -v, and passes failures and skips on to standard error.
+# Extracts the results from the output of go test -trimpath -v, and passes failures and skips on to standard error.
 FIGURES := awk 'sub(/^.*FIGURE /, ""); /FAIL|SKIP/ { print >"/dev/stderr" }'
 
 .PHONY: bin/front
@@ -119,8 +119,8 @@ bench-grpc: bin/perigee ## grpc-go's interoperability tests through gateways
 
 .PHONY: bench-triggers
 bench-triggers: ## cron, queues, bills and budgets with killed nodes
-	PERIGEE_LONG=1 go test -count=1 -run '^TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
+	PERIGEE_LONG=1 go test -trimpath -count=1 -run '^TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled$$' -v ./cmd/perigee | grep '^bill_minus_receipts'
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -p 1 -count=1 -run '^(TestEachScheduledRunHappensOnceDespiteFailovers|TestSpendingAcrossNodesStaysWithinMonthlyBudget|TestNewPrimaryRunsMissedScheduleOnce|TestAcknowledgedMessagesSurviveKills|TestExternalQueueMessagesAreDelivered)$$' -timeout 1h -v ./node/cron ./node/queue ./internal/cli/devcluster | $(FIGURES)
 
 .PHONY: bench-cases
 bench-cases: bin/perigee ## run the fault reproduction scripts in the directory CASES (Linux, root)
@@ -134,12 +134,12 @@ bench-cluster: bin/perigee ## convergence and lost writes in simulated and real 
 	$(call benchmark,survive)
 	$(call benchmark,poison)
 	$(call benchmark,lab) -only converge,heal,bundle,join,hundred,detect
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestSlowNodeAndPacketLossCauseNoFalseDeaths|TestKilledNodesAreDetectedQuickly|TestManyNodesJoinThroughOneSeed)$$' -v ./gossip | $(FIGURES)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 20m -run '^(TestMeasuresNetworkTrafficOfIdleNodes|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/control | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -timeout 20m -run '^(TestSlowNodeAndPacketLossCauseNoFalseDeaths|TestKilledNodesAreDetectedQuickly|TestManyNodesJoinThroughOneSeed)$$' -v ./gossip | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -timeout 20m -run '^(TestMeasuresNetworkTrafficOfIdleNodes|TestRevokedKeysCannotWriteByAnyPath)$$' -v ./node ./node/control | $(FIGURES)
 
 .PHONY: bench-scale
 bench-scale: ## node startup time with many functions and ten years of history
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -timeout 60m -run '^(TestMeasuresNodeStartupTimeWithManyFunctions|TestMeasuresShareOfDeploysAcceptedOnBusyCPU)$$' -v ./node | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -timeout 60m -run '^(TestMeasuresNodeStartupTimeWithManyFunctions|TestMeasuresShareOfDeploysAcceptedOnBusyCPU)$$' -v ./node | $(FIGURES)
 
 .PHONY: bench-density
 bench-density: bin/perigee ## CPU time and memory of a node with 1,000 functions (Linux); BENCH="-javascript 30 -python 6" sets the counts
@@ -155,13 +155,13 @@ bench-passwords: ## a bcryptjs login at cost 10 compared with Node.js (needs Nod
 
 .PHONY: bench-shared
 bench-shared: bin/perigee node24 ## a PostgreSQL query over TLS with and without isolation = "shared" (needs Node.js 24 and PostgreSQL's server)
-	PATH="$(REFERENCE_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \
+	PATH="$(REFERENCE_PATH)" PERIGEE_FIGURES=1 PERIGEE_SHARED_CODE=1 PERIGEE_APPS=$(CURDIR)/bin/perigee go test -trimpath -count=1 -timeout 30m -run '^TestMeasuresPostgresQueryRateWithSharedAndPerRequestInstances$$' -v ./internal/test/apps \
 		| sed -n -e 's/^FIGURE //p' -e '/FAIL\|_test.go/p'
 
 .PHONY: bench-components
 bench-components: bin/perigee bin/wasmtime ## components compared with wasmtime serve (needs wrk, npm and make toolchains)
 	cd bench && go build -o ../bin/components ./components && PATH=$$PATH:$(CURDIR)/bin/python/bin ../bin/components $(BENCH)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^(TestThirdPartyComponentsRespondAsOnOtherRuntimes|TestMeasuresComponentRequestCostAndCompilerMemory)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^(TestThirdPartyComponentsRespondAsOnOtherRuntimes|TestMeasuresComponentRequestCostAndCompilerMemory)$$' -v ./runtime | sed -n -e 's/^FIGURE //p' -e 's/.*\(outside_failed [0-9]*\).*/\1/p'
 
 .PHONY: bench-source
 bench-source: bin/perigee ## startup, reload and deploy times of JavaScript and Python (needs uv or pip)
@@ -176,7 +176,7 @@ bench-routing: bin/perigee ## forwarding latency, failover and overload (Linux, 
 	$(call benchmark,lab) -only rtt,kill
 	$(call benchmark,cluster) -hop
 	$(call benchmark,sim/overload)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter$$' -v ./runtime | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^TestMeasuresGoodputUnderOverloadWithAndWithoutLimiter$$' -v ./runtime | $(FIGURES)
 
 .PHONY: bench-neighbours
 bench-neighbours: bin/perigee bin/realtime/node_modules/workerd ## functions beside an overloaded one, in JavaScript, Python and Go (Linux); ONLY=row,language selects
@@ -188,7 +188,7 @@ bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failur
 
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestMeasuresForwardingCostOverTCPAndUDP$$' -v ./internal/cluster/peerlink | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^TestMeasuresForwardingCostOverTCPAndUDP$$' -v ./internal/cluster/peerlink | $(FIGURES)
 	$(call benchmark,lab) -only blocked
 
 .PHONY: bench-placement
@@ -197,7 +197,7 @@ bench-placement: bin/perigee ## placement and routing quality, and scale-out tim
 	$(call benchmark,sim/routing)
 	$(call benchmark,sim/residency)
 	$(call benchmark,lab) -only scaleout
-	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -count=1 -run '^TestRealClientNetworksResolveToNearestRegion$$' -v ./edgeproxy/dns | $(FIGURES)
+	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^TestRealClientNetworksResolveToNearestRegion$$' -v ./edgeproxy/dns | $(FIGURES)
 
 .PHONY: bench-runtime
 bench-runtime: ## the runtime compared with other engines (Linux; needs a C compiler, npm and wrk)

@@ -64,7 +64,7 @@ func checkMutantFails(t *testing.T, file, src, test string) {
 		}
 	}
 	// A mutated test may wait a minute for a condition before it fails.
-	c := exec.CommandContext(t.Context(), "go", "test", "-vet=off", "-count=1", "-timeout=3m", "-overlay", filepath.Join(dir, "overlay.json"), "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
+	c := exec.CommandContext(t.Context(), "go", "test", "-trimpath", "-vet=off", "-count=1", "-timeout=3m", "-overlay", filepath.Join(dir, "overlay.json"), "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
 	c.Env = append(os.Environ(), "PERIGEE_MUTANTS=")
 	out, err := c.CombinedOutput()
 	switch {
