@@ -21,6 +21,12 @@ bin/front: bin/perigee bin/pebble
 	GOBIN=$(CURDIR)/bin go install $(CADDY)
 	GOBIN=$(CURDIR)/bin go install $(H2SPEC)
 
+.PHONY: bench-readme
+bench-readme: ## the figures of the README, in one run (needs what bench-http, bench-front and bench-python-pages need)
+	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,react,express -skip shared,wasmtime"
+	@$(call benchmark,cluster) -hop
+	@$(MAKE) -s -j1 bench-front bench-python-pages
+
 .PHONY: bench-front
 bench-front: bin/front ## gateway throughput compared with Caddy and a bare server (needs wrk and h2load)
 	cd bench/front && ../../bin/front ../../bin
@@ -224,10 +230,6 @@ bench-crypto: ## time of PBKDF2 and SHA-256 in JavaScript, divided by the time i
 .PHONY: bench-python-engine
 bench-python-engine: bin/perigee ## memory while the Python engine compiles, and a Django login compared with CPython (Linux; needs pip)
 	python3 bench/python_engine.py bin/perigee
-
-.PHONY: bench-hello
-bench-hello: bin/perigee ## rate and memory of a JavaScript hello function, relative to the last release (Linux; needs curl and jq)
-	@bench/hello.sh $$(internal/test/compat/build-release.sh 259d872) bin/perigee
 
 .PHONY: bench-workflow
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
