@@ -36,6 +36,7 @@ type link interface {
 	reached() bookmark.Position         // likewise; zero if the primary does not say
 	// equivalent returns the version of a copy that equals the transaction which has just begun, or zero if none does.
 	equivalent() position
+	beganOnPending() bool // the transaction has begun on a commit that was not durable yet
 	end()
 	close()
 }
@@ -157,8 +158,9 @@ func (f *File) do(operation func() error) error {
 	if err != nil {
 		f.leaseEnds = time.Time{}
 	}
-	if errors.Is(err, pagedb.ErrAborted) || errors.Is(err, pagedb.ErrUnknown) { // the guest now knows that its reads are void
-		f.unsettled = false
+	// The guest now knows that its reads may be outdated. It cannot know that they may come from a commit that never happened.
+	if f.unsettled && (errors.Is(err, pagedb.ErrAborted) || errors.Is(err, pagedb.ErrUnknown)) {
+		f.unsettled = f.link.beganOnPending()
 	}
 	return err
 }

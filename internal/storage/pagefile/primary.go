@@ -25,6 +25,7 @@ type primaryFile struct {
 	unconfirmed bool
 	wrote       bool                 // since the last commit
 	confirmed   replica.Confirmation // of the last begin, commit or wait
+	base        pagedb.Pending       // what the transaction has begun on; the file forgets it after a failure
 }
 
 func (p *primaryFile) begin(ctx context.Context, b beginning) error {
@@ -35,6 +36,7 @@ func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 	if err := p.file.Begin(ctx, b.Write); err != nil {
 		return err
 	}
+	p.base = p.file.Pending()
 	ok = ok && accepted.Leader == g.Leadership()
 	if ok {
 		p.confirmed = accepted
@@ -58,6 +60,8 @@ func (p *primaryFile) end()                                  { p.file.End() }
 func (p *primaryFile) close()                                { p.file.End() }
 
 func (p *primaryFile) reached() bookmark.Position { return group.PositionOf(p.file.Group()) }
+
+func (p *primaryFile) beganOnPending() bool { return p.base != pagedb.Pending{} }
 
 func (p *primaryFile) equivalent() position {
 	d, err := p.file.DeltaSince(0, 0)
@@ -84,7 +88,10 @@ func (p *primaryFile) commit(ctx context.Context) error {
 
 func (p *primaryFile) wait(ctx context.Context) error {
 	p.confirmed = replica.Confirmation{Leader: p.confirmed.Leader}
-	return p.settle(ctx)
+	if err := p.settle(ctx); err != nil {
+		return err
+	}
+	return p.base.Wait(ctx)
 }
 
 func (p *primaryFile) settle(ctx context.Context) (err error) {
@@ -100,7 +107,8 @@ func (p *primaryFile) settle(ctx context.Context) (err error) {
 type stream struct {
 	*primaryFile
 	out      *io.PipeWriter
-	writeErr error // of an operation without a reply, in this transaction
+	writeErr error  // of an operation without a reply, in this transaction
+	alive    func() // notes a sign of life from the client
 }
 
 // serveStream returns the response to a stream whose first transaction has begun, or has failed to with err.
@@ -108,16 +116,15 @@ func serveStream(r *http.Request, f *primaryFile, b beginning, err error) *http.
 	body, out := io.Pipe()
 	go func() {
 		defer f.close()
-		s, in := &stream{primaryFile: f, out: out}, bufio.NewReaderSize(r.Body, 32<<10)
-		alive := func() {}
+		s, in := &stream{primaryFile: f, out: out, alive: func() {}}, bufio.NewReaderSize(r.Body, 32<<10)
 		if b.Watched {
-			alive = f.file.KeepAlive
+			s.alive = f.file.KeepAlive
 		}
-		alive()
+		s.alive()
 		err := s.send(s.describe(b, err))
 		for err == nil {
 			var next request
-			if err = readFrame(in, &next, alive); err == nil {
+			if err = readFrame(in, &next, s.alive); err == nil {
 				err = s.send(s.execute(r.Context(), &next))
 			}
 		}
@@ -183,6 +190,7 @@ func (s *stream) slowly(operation func() error) error {
 	defer close(done)
 	defer time.AfterFunc(heartbeatInterval, func() {
 		for err := error(nil); !errors.Is(err, io.ErrClosedPipe); {
+			s.alive()                       // nothing reads the client's heartbeats meanwhile
 			_, err = s.out.Write(heartbeat) // a pipe keeps concurrent writes apart
 			select {
 			case <-done:
@@ -208,6 +216,7 @@ func (s *stream) describe(b beginning, err error) *reply {
 	if r.Uncacheable = len(d.Unconfirmed) > maxListedPages; !r.Uncacheable {
 		r.Unconfirmed = d.Unconfirmed
 	}
+	r.Pending = s.beganOnPending()
 	likely := slices.Concat([]uint32{0}, r.Unconfirmed, r.Changed)
 	for n := uint32(1); d.Reset && n < maxPushedPages; n++ { // the schema and the roots of most tables
 		likely = append(likely, n)

@@ -92,6 +92,7 @@ type reply struct {
 	Unconfirmed []uint32 `cbor:"10,keyasint,omitempty"`
 	Uncacheable bool     `cbor:"11,keyasint,omitempty"` // Unconfirmed would be too long, and stands for all pages
 	CopyHistory uint64   `cbor:"12,keyasint,omitempty"` // release 0.4 omits it
+	Pending     bool     `cbor:"13,keyasint,omitempty"` // see link.beganOnPending; release 0.4 omits it
 }
 
 // errOtherPrimary means that a transaction could not begin on this stream, but may on a new one.

@@ -47,6 +47,7 @@ type remoteFile struct {
 	// The remaining fields describe the transaction.
 	at           position
 	inCopy       position // see link.equivalent
+	pending      bool     // see link.beganOnPending
 	pages        uint32
 	recent       map[uint32][]byte
 	private      map[uint32]bool // pages that may differ from the version at, so the cache does not apply
@@ -189,7 +190,7 @@ func (f *remoteFile) started(from position, receive func() (*reply, error)) erro
 	if r.Uncacheable {
 		f.privateFrom = 0
 	}
-	f.inCopy = position{}
+	f.inCopy, f.pending = position{}, r.Pending || r.Uncacheable || len(r.Unconfirmed) > 0
 	if len(r.Unconfirmed) == 0 && !r.Uncacheable {
 		f.inCopy = position{r.CopyHistory, r.Version}
 	}
@@ -223,6 +224,8 @@ func (f *remoteFile) state() (pages uint32, history uint64) { return f.pages, f.
 func (f *remoteFile) confirmation() replica.Confirmation { return f.confirmed }
 
 func (f *remoteFile) reached() bookmark.Position { return f.position }
+
+func (f *remoteFile) beganOnPending() bool { return f.pending }
 
 func (f *remoteFile) equivalent() position { return f.inCopy }
 

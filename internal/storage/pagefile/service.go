@@ -46,12 +46,7 @@ type Service struct {
 // New returns a Service, and registers it with the groups.
 func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
-	s.set = pagedb.NewSet(pagedb.Config{
-		Write:       s.write,
-		CheckSpace:  c.Groups.CheckSpace,
-		CheckRoom:   c.Groups.CheckRoom,
-		WithoutUndo: func() []string { return feature.Lacking(c.View(), feature.UndoPoints) },
-	})
+	s.set = s.newSet(s.write)
 	s.kind = &group.Kind{
 		PeerPath: "/sqlfile", ProcessPath: "/sqlfile",
 		FromPeer: s.receive, FromProcess: s.receive,
@@ -61,6 +56,15 @@ func New(c Config) *Service {
 	}
 	c.Groups.Register(s.kind)
 	return s
+}
+
+func (s *Service) newSet(write func(context.Context, *replica.Group, *store.Command, bool) (store.Result, error)) *pagedb.Set {
+	return pagedb.NewSet(pagedb.Config{
+		Write:       write,
+		CheckSpace:  s.cfg.Groups.CheckSpace,
+		CheckRoom:   s.cfg.Groups.CheckRoom,
+		WithoutUndo: func() []string { return feature.Lacking(s.cfg.View(), feature.UndoPoints) },
+	})
 }
 
 // Set returns the databases whose primary is this node.

@@ -37,6 +37,8 @@ type world struct {
 	loseReply atomic.Bool  // the next one breaks its stream
 	silent    atomic.Bool  // the primary receives nothing more on any stream
 
+	nextProposal atomic.Pointer[func() error] // runs before the next commit is proposed, which an error replaces
+
 	isolated atomic.Bool // the first primary, "a", is cut off from the others
 }
 
@@ -88,6 +90,12 @@ func (w *world) start(id perigee.NodeID) {
 	p := &process{}
 	p.state = w.Start(id, func(groups *group.Service) func() {
 		p.files = pagefile.New(pagefile.Config{Groups: groups, View: w.View, Logger: w.Logger})
+		p.files.BeforeProposal(func() error {
+			if before := w.nextProposal.Swap(nil); before != nil {
+				return (*before)()
+			}
+			return nil
+		})
 		return nil
 	})
 	w.nodes.Store(id, p)
