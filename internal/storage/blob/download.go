@@ -4,31 +4,38 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"sync"
+	"time"
+
+	"github.com/fxamacker/cbor/v2"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
-// readsAhead is the number of reads that a download has in flight or waiting for its client.
-const readsAhead = 2
+const (
+	// partTimeout is how long a download waits for the next part of a stream before it opens another one.
+	partTimeout = 15 * time.Second
+	maxStreams  = 3 // for one part
+)
 
 // download is the body of an embedded object. It reads by the object's token, so a write to the key does not affect it.
 // It holds no transaction between reads.
+//
+// Without a replica on this node, it reads one stream of parts from the primary, whose flow control fills the link within the
+// node's budget for receive windows. After a failure, it resumes with another stream.
 type download struct {
 	embedded
 	ctx    context.Context
 	cancel context.CancelFunc
 	object *Object
 
-	next, end int64 // the bytes that are not requested yet
+	next, end int64 // the bytes that are not fetched yet
 	data      []byte
-	pending   []chan fetched
 	err       error
-}
 
-type fetched struct {
-	data []byte
-	err  error
+	parts     *cbor.Decoder // nil without a stream
+	endStream context.CancelFunc
 }
 
 func (e embedded) newDownload(ctx context.Context, o *Object, wanted Range, first []byte) *download {
@@ -38,21 +45,17 @@ func (e embedded) newDownload(ctx context.Context, o *Object, wanted Range, firs
 }
 
 func (d *download) Read(p []byte) (int, error) {
-	for d.err == nil && len(d.pending) < readsAhead && d.next < d.end {
-		wanted, result := Range{d.next, min(maxReadBytes, d.end-d.next)}, make(chan fetched, 1)
-		d.next, d.pending = d.next+wanted.Length, append(d.pending, result)
-		go func() {
-			data, err := d.fetch(wanted)
-			result <- fetched{data, err}
-		}()
-	}
 	if len(d.data) == 0 && d.err == nil {
-		if len(d.pending) == 0 {
+		if d.next == d.end {
 			return 0, io.EOF
 		}
-		result := <-d.pending[0]
-		if d.data, d.pending = result.data, d.pending[1:]; result.err != nil {
-			d.data, d.err = nil, fmt.Errorf("download %.80q from blob store %s: %w", d.object.Key, d.name, result.err)
+		data, err := d.fetch(min(maxReadBytes, d.end-d.next))
+		if err != nil {
+			d.err = fmt.Errorf("download %.80q from blob store %s: %w", d.object.Key, d.name, err)
+		}
+		d.data, d.next = data, d.next+int64(len(data))
+		if err != nil || d.next == d.end {
+			d.cancel()
 		}
 	}
 	n := copy(p, d.data)
@@ -60,32 +63,82 @@ func (d *download) Read(p []byte) (int, error) {
 	return n, d.err
 }
 
-// fetch prefers this node's replica, which needs no round trip.
-func (d *download) fetch(wanted Range) (data []byte, err error) {
+// fetch returns the next part. It prefers this node's replica, which needs no round trip.
+func (d *download) fetch(length int64) (data []byte, err error) {
 	v := d.cfg.View()
 	if err := group.Allows(v, d.function, d.cfg.Self); err != nil {
 		return nil, err
 	}
-	if g := d.cfg.Groups.ReplicaOf(v, d.function); g != nil {
+	if g := d.cfg.Groups.ReplicaOf(v, d.function); g != nil && d.parts == nil {
 		err := g.View(func(tx *store.Tx) error {
-			data = tx.ReadBlob(d.object.Version, wanted.Offset, wanted.Length)
+			data = tx.ReadBlob(d.object.Version, d.next, length)
 			return nil
 		})
-		if err == nil && int64(len(data)) == wanted.Length {
+		if err == nil && int64(len(data)) == length {
 			return data, nil
 		}
 	}
-	out, err := d.call(d.ctx, d.storeID, &request{Read: readData, Token: d.object.Version, Range: &wanted})
+	for streams := 0; streams < maxStreams; {
+		isNew := d.parts == nil
+		if isNew {
+			streams++
+			if err := d.openStream(); err != nil {
+				return nil, err
+			}
+		}
+		var part reply
+		stalled := time.AfterFunc(partTimeout, d.endStream)
+		err = d.parts.Decode(&part)
+		stalled.Stop()
+		if err == nil && int64(len(part.Data)) == length {
+			return part.Data, nil
+		}
+		d.endStream()
+		d.parts = nil
+		if err == nil && isNew {
+			return nil, unavailable("the object was replaced or deleted, and its data is gone")
+		}
+	}
+	return nil, unavailable("the primary's response was cut off: %v", err)
+}
+
+func (d *download) openStream() error {
+	req := &request{Read: readData, Token: d.object.Version, Range: &Range{d.next, d.end - d.next}, Stream: true}
+	body, err := cbor.Marshal(req)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	if int64(len(out.Data)) != wanted.Length {
-		return nil, unavailable("the object was replaced or deleted, and its data is gone")
+	ctx, cancel := context.WithCancel(d.ctx)
+	parts, err := group.SuccessfulBody(d.cfg.Groups.Route(d.newCall(d.storeID, newPost(ctx), req, body)))
+	if err != nil {
+		cancel()
+		return err
 	}
-	return out.Data, nil
+	stream := &partStream{body: parts}
+	context.AfterFunc(ctx, stream.close)
+	d.parts, d.endStream = decoder.NewDecoder(stream), cancel
+	return nil
 }
 
 func (d *download) Close() error {
 	d.cancel()
 	return nil
+}
+
+// partStream is a response body that is closed when its context ends, once the Read that this interrupts has returned.
+type partStream struct {
+	mu   sync.Mutex // guards body
+	body io.ReadCloser
+}
+
+func (s *partStream) Read(p []byte) (int, error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.body.Read(p)
+}
+
+func (s *partStream) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.body.Close()
 }

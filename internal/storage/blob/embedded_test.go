@@ -2,6 +2,7 @@ package blob_test
 
 import (
 	"bytes"
+	"fmt"
 	"io"
 	"io/fs"
 	"net/http"
@@ -50,6 +51,30 @@ func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
 		t.Errorf("repeated calls were applied twice: %+v", c)
 	}
 	guest{t, w, "wdc"}.want("GET", "/first", "", 503, "may not handle")
+}
+
+func TestDownloadResumesAStreamThatIsCutOff(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams", "par", "mad")
+	w.AwaitMajority(w.function)
+	g, data := guest{t, w, "fra"}, noise(1, 9*chunk+5)
+	g.want("PUT", "/a", data, 200, "")
+	for _, id := range []perigee.NodeID{"ams", "par", "mad"} {
+		if w.node(id).state.Groups().ReplicaOf(w.View(), w.function) == nil {
+			g.node = id
+		}
+	}
+	for _, limit := range []int64{0, 5 * chunk, 3 * chunk} {
+		w.cutResponses.Store(limit)
+		g.want("GET", "/a", "", 200, data)
+		g.want("GET", "/a", "", 206, data[100:7*chunk], "Range", fmt.Sprint("bytes=100-", 7*chunk-1))
+	}
+	w.cutResponses.Store(chunk + chunk/2) // no part arrives whole
+	resp := g.send("GET", "/a", nil)
+	defer resp.Body.Close()
+	if got, err := io.ReadAll(resp.Body); err == nil {
+		t.Errorf("a download that cannot proceed has %d bytes and no error", len(got))
+	}
 }
 
 func TestStalledClientsHoldUpNobody(t *testing.T) {

@@ -40,7 +40,7 @@ func serveCopy(db group.Copy, c *group.Call) (*http.Response, error) {
 	if p := out.Place; p != nil && (p.Location != "" || p.Phase == store.Copying) {
 		return nil, errAskPrimary
 	}
-	if req.Read == readData && int64(len(out.Data)) != req.Range.Length {
+	if req.Read == readData && int64(len(out.Data)) != min(req.Range.Length, maxReadBytes) {
 		return nil, errAskPrimary
 	}
 	return respondCBOR(c.Request, out)

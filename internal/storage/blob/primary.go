@@ -3,9 +3,12 @@ package blob
 import (
 	"context"
 	"encoding/hex"
+	"io"
 	"net/http"
 	"strings"
 	"time"
+
+	"github.com/fxamacker/cbor/v2"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
@@ -43,10 +46,40 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 			return nil, err
 		}
 	}
+	if req.Stream && req.Read == readData && req.Range != nil && req.Range.Length > maxReadBytes {
+		return s.streamData(g, c, req, out), nil
+	}
 	return respondCBOR(c.Request, out)
 }
 
-func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, req *request) (store.Result, error) {
+// streamData answers with the first part of a range and those after it. The response ends early if this node can no longer
+// read them, and the client then asks again.
+func (s *Service) streamData(g *replica.Group, c *group.Call, req *request, first *reply) *http.Response {
+	body, out := io.Pipe()
+	go func() { // ends when the body is closed
+		defer out.Close()
+		encoder, next, end := cbor.NewEncoder(out), req.Range.Offset, req.Range.Offset+req.Range.Length
+		for part := first; encoder.Encode(part) == nil && len(part.Data) > 0; {
+			next += int64(len(part.Data))
+			if next >= end || group.Allows(s.cfg.View(), c.Function, s.cfg.Self) != nil {
+				return
+			}
+			err := g.View(func(tx *store.Tx) error {
+				part = &reply{Data: tx.ReadBlob(req.Token, next, min(end-next, maxReadBytes))}
+				return nil
+			})
+			if err != nil {
+				return
+			}
+		}
+	}()
+	resp := group.Respond(c.Request, http.StatusOK, http.Header{}, nil)
+	resp.Header.Del("Content-Length")
+	resp.ContentLength, resp.Body = -1, body
+	return resp
+}
+
+func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, req *request) (_ store.Result, err error) {
 	command := &store.Command{Ops: []store.Op{*req.Op}}
 	command.Ops[0].Bucket = c.Name
 	id, err := hex.DecodeString(c.Request.Header.Get(group.HeaderRequestID))
@@ -54,11 +87,11 @@ func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, 
 		return store.Result{}, group.Errorf(http.StatusBadRequest, "invalid blob request")
 	}
 	if req.isBulky() {
-		release, err := s.proposing.acquire(ctx, c.Function)
-		if err != nil {
+		var release func(error)
+		if release, err = s.proposing.acquire(ctx, c.Function); err != nil {
 			return store.Result{}, err
 		}
-		defer release()
+		defer func() { release(err) }()
 	}
 	return s.cfg.Groups.Write(ctx, g, command, command.Grows())
 }

@@ -30,6 +30,9 @@ type request struct {
 	First      string     `cbor:"7,keyasint,omitempty"`
 	Delimiter  string     `cbor:"8,keyasint,omitempty"`
 	Limit      int        `cbor:"9,keyasint,omitempty"`
+	// Stream asks for further replies to readData, each with the next maxReadBytes of Range. The response may end after any of
+	// them, and does after the first in release 0.4.
+	Stream bool `cbor:"20,keyasint,omitempty"`
 }
 
 type readKind uint8
@@ -62,7 +65,7 @@ const maxMessageBytes = 64 << 20
 var decoder, _ = cbor.DecOptions{UTF8: cbor.UTF8DecodeInvalid}.DecMode() // the options are valid
 
 // call sends a request to the primary, and repeats it during a failover.
-func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, error) {
+func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply, err error) {
 	if op := req.Op; op != nil && len(op.Value) > 0 {
 		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: id.function, Stores: "blob stores", Bytes: len(op.Value), Continues: op.Blob.Offset > 0})
 		if err != nil {
@@ -71,21 +74,20 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, e
 		defer done()
 	}
 	if req.isBulky() {
-		release, err := s.sending.acquire(ctx, id.function)
-		if err != nil {
+		var release func(error)
+		if release, err = s.sending.acquire(ctx, id.function); err != nil {
 			return nil, err
 		}
-		defer release()
+		defer func() { release(err) }()
 	}
 	body, err := cbor.Marshal(req)
 	if err != nil {
 		return nil, err
 	}
-	requestID := store.NewRequestID(time.Now())
-	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {hex.EncodeToString(requestID[:])}}}
+	r := newPost(ctx)
 	for range 3 { // a failover or an upgrade can cut a reply off after it has begun
 		var resp *http.Response
-		if resp, err = s.cfg.Groups.Route(s.newCall(id, r.WithContext(ctx), req, body)); err != nil {
+		if resp, err = s.cfg.Groups.Route(s.newCall(id, r, req, body)); err != nil {
 			return nil, err
 		}
 		var data []byte
@@ -100,6 +102,13 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (*reply, e
 		return out, decoder.Unmarshal(data, out)
 	}
 	return nil, group.UnavailableError(s.newCall(id, r, req, body), fmt.Errorf("read the primary's response: %w", err))
+}
+
+// newPost returns the request for one call and its repetitions.
+func newPost(ctx context.Context) *http.Request {
+	id := store.NewRequestID(time.Now())
+	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {hex.EncodeToString(id[:])}}}
+	return r.WithContext(ctx)
 }
 
 // isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.

@@ -2,11 +2,12 @@ package blob
 
 import (
 	"cmp"
-	"context"
 	"log/slog"
 	"net/http"
 	"sync"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
@@ -46,8 +47,9 @@ type Service struct {
 	services map[string]*s3Service // by location
 
 	sending, proposing limiter
-	places             sync.Map // by storeID: its *place
-	notices            sync.Map // by function: the warnings of its last upkeep on this node
+	budget             *semaphore.Weighted // see nodeWindowBytes
+	places             sync.Map            // by storeID: its *place
+	notices            sync.Map            // by function: the warnings of its last upkeep on this node
 }
 
 type storeID struct{ function, name string }
@@ -57,7 +59,8 @@ func New(c Config) *Service {
 	c.Lease = cmp.Or(c.Lease, 15*time.Second)
 	s := &Service{
 		cfg: c, log: cmp.Or(c.Logger, slog.Default()), services: map[string]*s3Service{},
-		sending: limiter{slots: 2 * chunksInFlight}, proposing: limiter{slots: chunksInFlight},
+		sending: limiter{least: 2 * chunksInFlight}, proposing: limiter{least: chunksInFlight},
+		budget: semaphore.NewWeighted(nodeWindowBytes),
 	}
 	spools := newSpoolSpace(c.TempDir, c.Full)
 	for name, config := range c.S3 {
@@ -114,44 +117,4 @@ func (s *Service) storesOf(m *perigee.Manifest) map[string]perigee.BlobStore {
 		}
 	}
 	return stores
-}
-
-// limiter bounds the chunks in flight for each function. Waiters are served in order.
-type limiter struct {
-	slots int
-
-	mu     sync.Mutex // guards queues
-	queues map[string]*slotQueue
-}
-
-type slotQueue struct {
-	taken chan struct{}
-	users int
-}
-
-func (l *limiter) acquire(ctx context.Context, function string) (release func(), err error) {
-	l.mu.Lock()
-	if l.queues == nil {
-		l.queues = map[string]*slotQueue{}
-	}
-	if l.queues[function] == nil {
-		l.queues[function] = &slotQueue{taken: make(chan struct{}, l.slots)}
-	}
-	q := l.queues[function]
-	q.users++
-	l.mu.Unlock()
-	leave := func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		if q.users--; q.users == 0 {
-			delete(l.queues, function)
-		}
-	}
-	select {
-	case q.taken <- struct{}{}:
-		return func() { <-q.taken; leave() }, nil
-	case <-ctx.Done():
-		leave()
-		return nil, context.Cause(ctx)
-	}
 }

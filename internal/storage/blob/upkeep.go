@@ -125,6 +125,8 @@ func (s *Service) noticesOf(fn *perigee.Function, stores []*store.BlobStore) (no
 
 // tick forgets old places, and checks the services that are due. It implements group.Kind.Expire.
 func (s *Service) tick(now time.Time) {
+	s.sending.expire(now)
+	s.proposing.expire(now)
 	for id, p := range s.places.Range {
 		if now.Sub(p.(*place).leaseEnd) > time.Hour {
 			s.places.Delete(id)

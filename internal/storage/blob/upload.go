@@ -15,8 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
-// chunksInFlight is the number of chunks that one upload, and one function at its primary, has in the log at a time. More
-// would help over long distances, but the function's other writes wait behind them.
+// chunksInFlight is the number of chunks that one upload, and one function at its primary, has in the log at a time,
+// unless its window has grown.
 const chunksInFlight = 4
 
 var errMovedDuringUpload = unavailable("nothing was written, because the store was moved during the upload: upload it again")
@@ -51,7 +51,7 @@ func (e embedded) PutPart(ctx context.Context, key, id string, number int, body 
 // The first chunk is sent alone. It fails if the size or the conditions rule the upload out, before the rest is read.
 func (e embedded) upload(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
 	chunks, chunksCtx := errgroup.WithContext(ctx)
-	chunks.SetLimit(chunksInFlight)
+	flight := e.newTransfer()
 	sum := md5.New()
 	defer func() {
 		if err != nil && args.Offset > 0 {
@@ -78,10 +78,19 @@ func (e embedded) upload(ctx context.Context, key string, body io.Reader, size i
 			finish(op.Blob)
 		} else if args.Offset > 0 {
 			op.Blob.Conditions = Conditions{}
-			chunks.Go(func() error { return e.write(chunksCtx, op) })
+			busy := flight.start()
+			chunks.Go(func() error {
+				defer flight.finish()
+				began := time.Now()
+				err := e.write(chunksCtx, op)
+				flight.observe(time.Since(began), busy)
+				return err
+			})
 			continue
 		}
+		began := time.Now()
 		err = e.write(ctx, op)
+		flight.observe(time.Since(began), false)
 		if moved, ok := errors.AsType[*movedError](err); ok && args.Offset == 0 {
 			moved.consumed = data
 		} else if ok {

@@ -36,6 +36,7 @@ type world struct {
 	s3       map[string]blob.S3Config
 	nodes    sync.Map // by ID: its latest *member
 
+	cutResponses atomic.Int64 // if not zero, the responses to blob calls end after so many bytes
 	loseResponse atomic.Pointer[func(*http.Request) bool]
 }
 
@@ -79,6 +80,12 @@ func (w *world) send(next http.RoundTripper, r *http.Request) (*http.Response, e
 	if lose := w.loseResponse.Load(); err == nil && lose != nil && (*lose)(r) {
 		resp.Body.Close()
 		return nil, errors.New("the response was lost")
+	}
+	if limit := w.cutResponses.Load(); err == nil && limit > 0 && strings.HasPrefix(r.URL.Path, "/blobs/") {
+		resp.Body = struct {
+			io.Reader
+			io.Closer
+		}{io.LimitReader(resp.Body, limit), resp.Body}
 	}
 	return resp, err
 }
