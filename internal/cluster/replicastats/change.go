@@ -6,10 +6,12 @@ const (
 	maxRecord        = 512 // results that a record represents
 	minRecordToJudge = 8
 
-	// A change adds at least this share of unusual results.
-	minChangeShare = 0.3
+	// The test is tuned to a change that adds changeShare to the share of unusual results. If those have been rare, it is
+	// tuned to changeFactor times their share, and so notices a fault that affects a tenth of the requests.
+	changeShare  = 0.3
+	changeFactor = 16
 	// minUnusualShare is assumed even if no unusual result has been seen. Five in a row then prove a change.
-	minUnusualShare = 0.02
+	minUnusualShare = 0.01
 	// evidenceOfChange is a likelihood ratio. Without a change, it is reached at most once in so many results.
 	evidenceOfChange = 100_000
 )
@@ -41,7 +43,7 @@ func (r *record) add(s sample) (changed bool) {
 	unusual := r.usual.n >= minRecordToJudge && r.usual.isUnusual(s)
 	r.pending.count(s, unusual)
 	before := min(0.5, max(minUnusualShare, (r.usual.unusual+1)/(r.usual.n+2)))
-	after := before + minChangeShare
+	after := min(before+changeShare, changeFactor*before)
 	if unusual {
 		r.logEvidence += math.Log(after / before)
 	} else {

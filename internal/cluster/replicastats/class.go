@@ -1,7 +1,6 @@
 package replicastats
 
 import (
-	"cmp"
 	"slices"
 	"time"
 
@@ -10,17 +9,18 @@ import (
 
 // Class chooses the region for similar requests at one gateway. Counted round trips propose a region, and the requests go
 // there at once, on probation (probation.go). Trials (trial.go) then keep comparing it with the nearest region, and with
-// others that could be faster.
+// others that could be faster. While its requests hang or fail, most fall back to the nearest region (fallback.go).
 //
 // The zero value is ready. For each request, call Choose, Follow or Guard, and then Record.
 type Class struct {
 	regions                    []*region
 	current, nearest, proposed *region
-	last, repeated             *region // of the latest result, and of the latest two in a row
+	report                     report
 
 	probation *probation
 	trial     *trial
-	results   int // the clock for trials, so that their share does not depend on the request rate
+	watched   []*watchedRequest // oldest first
+	results   int               // the clock for trials, so that their share does not depend on the request rate
 	nextTrial int
 	spacing   int // results between trials, for each request that the last trial diverted
 
@@ -66,6 +66,7 @@ type Choice struct {
 	probation *probation
 	trial     *trial
 	entry     *entry
+	watched   *watchedRequest
 }
 
 // Response is the result of a request as its client saw it.
@@ -107,12 +108,22 @@ const (
 func (c *Class) Choose(options []Option, r Request, now time.Time, chance float64) Choice {
 	c.findNearest(options, true)
 	c.followProposal(options, now)
+	choice := c.assign(options, r, now, chance)
+	if choice.probation == nil && choice.entry == nil {
+		choice = c.watch(choice, options, now)
+	}
+	c.noteChoice(choice, options)
+	return choice
+}
+
+// assign chooses the current region, unless the probation or a trial needs the request elsewhere.
+func (c *Class) assign(options []Option, r Request, now time.Time, chance float64) Choice {
 	if r.Client != c.lastClient && c.results > 0 {
 		c.clientChangeAt = now
 	}
 	c.lastClient = r.Client
 	c.updateProbation(options, now)
-	choice := c.Follow(options, now)
+	choice := c.chooseCurrent(options, now)
 	if !choice.Decided {
 		return choice
 	}
@@ -141,6 +152,14 @@ func (c *Class) Choose(options []Option, r Request, now time.Time, chance float6
 
 // Follow is like Choose for a request that cannot take part in a trial. It changes nothing.
 func (c *Class) Follow(options []Option, now time.Time) Choice {
+	choice := c.chooseCurrent(options, now)
+	if i := c.fallback(options, now); i >= 0 && choice.Moved && c.awaitsWatched(now) {
+		return Choice{Index: i}
+	}
+	return choice
+}
+
+func (c *Class) chooseCurrent(options []Option, now time.Time) Choice {
 	if i := readyIn(options, c.current); i >= 0 {
 		return Choice{Index: i, Decided: true, Moved: c.current != c.nearest}
 	}
@@ -151,7 +170,7 @@ func (c *Class) Follow(options []Option, now time.Time) Choice {
 // unless that leads to a region which refuses the requests.
 func (c *Class) Guard(options []Option, now time.Time) Choice {
 	c.findNearest(options, false) // without trials, a cold replica would have no results to compare with
-	c.current, c.proposed, c.trial, c.probation = nil, nil, nil, nil
+	c.current, c.proposed, c.trial, c.probation, c.watched = nil, nil, nil, nil, nil
 	return c.avoidRefusals(options, now)
 }
 
@@ -240,7 +259,8 @@ func (c *Class) followProposal(options []Option, now time.Time) {
 }
 
 func (c *Class) moveTo(r *region) {
-	c.current, c.trial, c.probation = r, nil, nil
+	c.current, c.trial, c.probation, c.watched = r, nil, nil, nil
+	c.report.bypasses, c.report.comparedWith = 0, summary{}
 	c.spacing, c.nextTrial = minSpacing, c.results+resultsBeforeTrial
 }
 
@@ -281,7 +301,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		return
 	}
 	age := min(1, float64(c.results-c.learningSince)/learningResults)
-	c.trial = &trial{challenger: challenger, isReturn: challenger == c.nearest, minResults: age * minResultsToUnsettle}
+	c.trial = &trial{challenger: challenger, earlier: challenger.record.all(), isReturn: challenger == c.nearest, minResults: age * minResultsToUnsettle}
 }
 
 func (c *Class) endTrial(v verdict, now time.Time) {
@@ -314,6 +334,9 @@ func (c *Class) replaceCurrent(v verdict, now time.Time) {
 	case loser.record.pendingDiffers(): // the trial was quicker than the record
 		c.noteFault(now)
 	}
+	if v == challengerWins && t.showsImprovement() {
+		winner.record = record{usual: tallied{summary: t.own}}
+	}
 	if c.isSettled() {
 		c.heldUntil = now.Add(holdTime)
 	}
@@ -342,10 +365,7 @@ func (c *Class) Record(choice Choice, res Response, now time.Time) {
 	r, s := c.region(res.Region), sample{millis: float32(millis(res.Time)), status: res.Status, abandoned: res.Abandoned}
 	r.results.add(s)
 	c.results++
-	if r == c.last {
-		c.repeated = r
-	}
-	c.last = r
+	c.noteResult(r)
 	c.watchForRefusals(r, res, now)
 	c.watchForChange(r, s, now)
 	if choice.probation != nil && choice.probation == c.probation {
@@ -353,6 +373,9 @@ func (c *Class) Record(choice Choice, res Response, now time.Time) {
 	}
 	if e := choice.entry; e != nil {
 		e.sample, e.valid = s, true
+	}
+	if w := choice.watched; w != nil {
+		w.sample, w.done = s, true
 	}
 	c.finishEntry(choice, now)
 }
@@ -362,6 +385,7 @@ func (c *Class) Finish(choice Choice, now time.Time) {
 	if choice.probation != nil {
 		choice.probation.refund(choice)
 	}
+	c.unwatch(choice.watched)
 	c.finishEntry(choice, now)
 }
 
@@ -411,23 +435,4 @@ func (c *Class) Successor() (next Class) {
 	}
 	next.moveTo(next.current)
 	return next
-}
-
-// Measured describes the latest results of a Class.
-type Measured struct {
-	Region   perigee.Region // where the requests run
-	Requests int            // the results on which Median is based; 0 if there are none
-	Median   time.Duration
-	Nearest  time.Duration // the median in the nearest region; 0 if it is unknown
-}
-
-// Measured returns the results in the chosen region, or else in the one that the ranking uses.
-func (c *Class) Measured() Measured {
-	r := cmp.Or(c.current, c.repeated)
-	if r == nil {
-		return Measured{}
-	}
-	median, requests := r.results.median()
-	nearest, _ := c.nearest.results.median()
-	return Measured{Region: r.name, Requests: requests, Median: median, Nearest: nearest}
 }

@@ -94,3 +94,48 @@ func TestRechecksOfALastingFaultBecomeRare(t *testing.T) {
 		t.Errorf("%d of 3600 requests were refused after three hours", got)
 	}
 }
+
+// slowShare makes a share of the requests in Frankfurt take 25 seconds.
+func (w *classWorld) slowShare(share float64) {
+	w.respond = func(region perigee.Region, _ uint64) (time.Duration, Status) {
+		switch {
+		case region == "syd":
+			return 1250 * ms, Answered
+		case w.rand.Float64() < share:
+			return 25 * time.Second, Answered
+		}
+		return 260 * ms, Answered
+	}
+}
+
+func TestRouteReturnsToARegionThatWasSlowFromTheStart(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		for _, share := range []float64{0.3, 1} {
+			w := newClassWorld(seed, true)
+			w.slowShare(0)
+			w.run(20)
+			w.slowShare(share)
+			w.run(400)
+			expectShare(t, "during the fault", w.run(200), "syd", 0.9)
+			w.slowShare(0)
+			w.run(500)
+			expectShare(t, "after the recovery", w.run(200), "fra", 0.9)
+		}
+	})
+}
+
+func TestRouteLeavesARegionThatDelaysATenthOfItsRequests(t *testing.T) {
+	total := 0
+	for seed := range uint64(10) {
+		w := newClassWorld(seed, true)
+		w.slowShare(0)
+		w.run(1500)
+		w.slowShare(0.1)
+		for i := 0; i < 1000 && w.current.name == "fra"; i++ {
+			total += w.run(1).ran["fra"]
+		}
+	}
+	if total/10 > 200 {
+		t.Errorf("Frankfurt got %d further requests on average", total/10)
+	}
+}

@@ -26,6 +26,11 @@ const (
 	// A gain must amount to so many standard errors. A trial is judged after every result, so two would be too few.
 	errorsToReturn = 3.0
 	errorsToLeave  = 3.5
+	// If the current region is known to have become worse, the nearest one needs little proof. Rechecks undo a mistake.
+	errorsToReturnAfterFault = 1.5
+
+	// luckyImprovement bounds the probability that a region which has not improved seems to have; see showsImprovement.
+	luckyImprovement = 1e-3
 
 	// Thresholds for summary.evidenceOfWorseMix.
 	weakEvidence   = 4
@@ -40,7 +45,9 @@ const (
 
 type trial struct {
 	challenger *region
+	earlier    summary // the challenger's record before the trial
 	isReturn   bool    // the challenger is the nearest region
+	afterFault bool    // it is a return, and the current region has a fault
 	isRecheck  bool    // see recheck.go
 	minResults float64 // on each side, for any win but a recovery
 	usualRun   int     // the challenger's latest results in a row that were usual before its fault
@@ -123,6 +130,10 @@ func (t *trial) judge(incumbent *region) verdict {
 	}
 	// A few results can miss a route's rare slow or refused requests, so earlier ones count too.
 	past, current := t.challenger.record.all(), incumbent.record.all()
+	if t.showsImprovement() {
+		past = t.own
+	}
+	t.afterFault = t.isReturn && incumbent.fault != nil
 	recovering := t.usualRun > 0 && f != nil && f.wasBetter(incumbent.results.all())
 	switch worse, status := t.own.evidenceOfWorseMix(current); {
 	case recovering && t.usualRun >= f.resultsToRecover():
@@ -141,9 +152,18 @@ func (t *trial) judge(incumbent *region) verdict {
 	return challengerLoses
 }
 
+// showsImprovement reports whether the challenger's earlier results are out of date. Otherwise the variance of a few very
+// slow ones would hide its gain for ever. By Cantelli's inequality, a result is d below the mean with a probability of
+// at most variance / (variance + d²).
+func (t *trial) showsImprovement() bool {
+	d, variance := t.earlier.mean()-t.own.mean()-2*t.own.deviation(), math.Pow(t.earlier.deviation(), 2)
+	return d > 0 && t.own.n >= minResultsToLeave && t.own.excess(t.earlier) == 0 &&
+		math.Pow(variance/(variance+d*d), t.own.n) < luckyImprovement
+}
+
 func (t *trial) answersMore(past, current summary) bool {
 	needed := float64(strongEvidence)
-	if overall, _ := current.evidenceOfWorseMix(past); t.isReturn && overall >= strongEvidence { // the trial need only agree
+	if overall, _ := current.evidenceOfWorseMix(past); t.afterFault || t.isReturn && overall >= strongEvidence { // the trial need only agree
 		needed = weakEvidence
 	}
 	evidence, _ := t.other.evidenceOfWorseMix(t.own)
@@ -156,6 +176,8 @@ func (t *trial) isFaster(past, current summary) bool {
 	switch {
 	case t.isReturn && t.counted == maxTrialRequests: // the move has failed to show a gain
 		standardErrors = 0
+	case t.afterFault:
+		results, standardErrors = minResultsToReturn, errorsToReturnAfterFault
 	case t.isReturn:
 		results, standardErrors = minResultsToReturn, errorsToReturn
 	case current.share(Redirected) > rareFailureRate && current.share(Redirected) < 1: // further refusals are hard to see
