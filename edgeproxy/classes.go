@@ -212,7 +212,9 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 			status = replicastats.Unanswered
 		}
 	}
-	if !known || res.Diverted || res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0 {
+	// The time until a hedge won is what the first region cost the client. Without it, hedges would hide a slow region.
+	outrun := v.receipt.Reason == string(placement.ReasonHedge) && status == replicastats.Answered
+	if !known || res.Diverted && !outrun || res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0 {
 		choice.class.Finish(choice.Choice, now)
 		return
 	}

@@ -12,15 +12,15 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// maxRouteTrackers is twice the number of routes that a function can have at one time.
-const maxRouteTrackers = 128
+// maxRouteTrackers is twice the number of routes and classes that a function can have at one time.
+const maxRouteTrackers = 2 * (routestats.MaxRoutes + routestats.MaxClasses)
 
 // routeResidencyInterval bounds how long a node remembers route names after a residency has excluded it.
 const routeResidencyInterval = 5 * time.Second
 
 // routeKey identifies durations that can be compared with each other.
 type routeKey struct {
-	route       string
+	route       string // with its class
 	followsData bool // the durations exclude the network time to the data
 }
 
@@ -33,10 +33,10 @@ func (v *requestState) findRouteCost(r *http.Request) {
 	}
 }
 
-// routeTracker returns the durations of a route. Once routes run in different regions, the durations of the whole
-// function would compare the routes instead of the replicas.
+// routeTracker returns the durations of a route. The durations of the whole function would compare its routes instead of
+// its replicas: a rush on a route that waits for a distant API would drive quick pages away from the nearest one.
 func (s *revisionStats) routeTracker(c *placement.RouteCost) *replicastats.Tracker {
-	key := routeKey{c.Route, c.FollowsData()}
+	key := routeKey{c.Label, c.FollowsData()}
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	t := s.routes[key]

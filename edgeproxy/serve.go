@@ -52,7 +52,7 @@ type requestState struct {
 	redirectToHTTPS bool              // redirect plain HTTP to HTTPS
 	mustDrainBody   bool              // net/http will not drain the body; see discardUnreadBody
 
-	routeCost *placement.RouteCost // nil unless one of the routes of fn makes several round trips
+	routeCost *placement.RouteCost // nil unless one of the routes of fn makes a round trip
 
 	cookieBookmarks *bookmark.Set // nil unless the response sets the cookies of reads_cookie
 

@@ -57,18 +57,18 @@ func (c *RouteCost) On(id perigee.NodeID) time.Duration {
 }
 
 // Costs returns the cost of each of p.Routes. It returns nil if p is nil, if the policy has a near setting, or if no
-// route makes several round trips.
+// route makes a round trip.
 func (p *Profile) Costs(fn *perigee.Function, v *perigee.View) []RouteCost {
 	if p == nil || fn.Policy().Near != "" {
 		return nil
 	}
-	m, follows := newDistanceModel(p, fn, v), false
+	m, hasTrips := newDistanceModel(p, fn, v), false
 	costs := make([]RouteCost, len(p.Routes))
 	for i := range p.Routes {
 		costs[i] = m.costOf(&p.Routes[i])
-		follows = follows || costs[i].Sequential() || costs[i].StaysAt() != ""
+		hasTrips = hasTrips || len(p.Routes[i].Trips) > 0 || costs[i].StaysAt() != ""
 	}
-	if !follows {
+	if !hasTrips {
 		return nil
 	}
 	return costs

@@ -96,7 +96,7 @@ type routeTable struct {
 	nodes     int              // how many were known then
 	hasTrips  bool             // profile has names and round trips, so it is worth keeping
 	routes    *routestats.Matcher
-	costs     []placement.RouteCost // nil unless a route follows its data
+	costs     []placement.RouteCost // nil unless a route makes a round trip
 	other     placement.RouteCost   // for the requests that match no route
 
 	anchors []map[perigee.Region]perigee.Region // see placement.Profile.Anchors
