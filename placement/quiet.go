@@ -27,6 +27,10 @@ const (
 	// minPastGainShareToMove keeps a replica from alternating between regions with similar demand.
 	minPastGainShareToMove = 0.5
 
+	// nearestShare of the requests that follow their data is planned for the node nearest to the clients. Gateways compare
+	// a moved route with the nearest replica and fall back to it, so it must exist even if no route seems to need it.
+	nearestShare = 1.0 / 8
+
 	maxSmallBundle = 16 * perigee.MiB
 	// A node has memory to spare while it has this much for each loaded revision.
 	memoryPerRevisionToAdd  = 16 * perigee.MiB
@@ -103,6 +107,11 @@ func (d *scalingRound) pastTraffic(onlyRegular bool) *Calls {
 		return nil
 	}
 	c.divideByRoute(d.fn, d.view)
+	for _, f := range c.flows {
+		if f.cost != nil {
+			c.flows = append(c.flows, flow{from: f.from, rate: nearestShare * f.rate, callFree: f.callFree})
+		}
+	}
 	return c
 }
 

@@ -125,3 +125,17 @@ func TestQuietReplicaSurvivesRestartAndChangeOfCoordinator(t *testing.T) {
 		t.Errorf("after the coordinator died: %v", s.holders())
 	}
 }
+
+func TestNearestNodeGetsAReplicaAlthoughEveryRouteFollowsItsData(t *testing.T) {
+	s, far := quietStage(t, perigee.MiB)
+	data := s.holders()[0]
+	s.profile = &Profile{
+		Routes:    []RouteProfile{{Name: "GET /", Rates: map[perigee.Region]float64{perigee.Region(far[0]): 1}, Trips: []RoundTrips{queries(5, database)}}},
+		Distances: map[string]map[perigee.NodeID]time.Duration{database: {data: time.Millisecond}},
+	}
+	s.trickle(far[0], 5, 20)
+	s.idle(time.Hour)
+	if !s.holds(far[0]) || !s.holds(string(data[:3])) {
+		t.Errorf("clients in %s, data beside %s: %v", far[0], data, s.holders())
+	}
+}

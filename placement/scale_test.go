@@ -17,6 +17,7 @@ import (
 type stage struct {
 	view    *perigee.View
 	fleet   *Fleet
+	profile *Profile // may be nil
 	scalers map[perigee.NodeID]*Scaler
 	now     time.Time
 	loads   time.Duration // how long a replica takes to become warm
@@ -78,7 +79,7 @@ func (s *stage) second() {
 		if !s.view.Observed.Nodes[id].Routable() {
 			continue
 		}
-		out := s.scalers[id].Step(s.view, s.fleet, s.now)
+		out := s.scalers[id].Step(s.view, s.fleet.WithProfiles(func(string) *Profile { return s.profile }), s.now)
 		if !maps.EqualFunc(out, s.view.Observed.Nodes[id].Optional, slices.Equal) {
 			s.set(id, func(p *perigee.Peer) { p.Optional = out })
 		}
