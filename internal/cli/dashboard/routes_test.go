@@ -15,6 +15,7 @@ func fakeRoutes() []placement.RoutePlacement {
 			Route: "POST /checkout", From: "syd", Rate: 2, Trips: []placement.RoundTrips{{To: []string{"host:db.example.com:5432"}, Count: 5}},
 			Runs: "wdc", Time: 669e6, Saved: 581e6, Rule: `forbid = ["fra"]`, RuleCost: 410e6,
 		},
+		{Route: "GET /cart", From: "syd", Rate: 1, Runs: "wdc", Time: 214e6, Saved: 642e6, Results: []placement.RouteResult{{Runs: "wdc", Median: 230e6}}},
 	}
 }
 
@@ -24,5 +25,5 @@ func (c *fakeCluster) Routes(context.Context, string) (admin.Routes, error) {
 
 func TestPlacementTabShowsRoutesAndCostOfRule(t *testing.T) {
 	serve(t, newFakeCluster(3, 2), Config{}).expect("/functions/checkout/placement?lose=fra", "POST /checkout", "5 to host:db.example.com:5432", "581 ms", "costs up to 410 ms", "from Sydney",
-		"669 ms on the network, predicted", "12 ms measured for shop.example.com")
+		"669 ms on the network, predicted", "12 ms measured for shop.example.com", "642 ms predicted")
 }

@@ -22,7 +22,7 @@ func Routes(w io.Writer, routes []placement.RoutePlacement) error {
 	out := NewTable(columns...)
 	for _, r := range routes {
 		add := func(name, runs, took, saved string) {
-			row := []string{name, string(r.From), fmt.Sprintf("%.2f/s", r.Rate), r.TripsText(), runs, took, saved}
+			row := []string{name, string(r.From), routeRate(r.Rate), r.TripsText(), runs, took, saved}
 			if hasRule {
 				row = append(row, RuleCost(r))
 			}
@@ -45,6 +45,14 @@ func Routes(w io.Writer, routes []placement.RoutePlacement) error {
 		}
 	}
 	return out.Write(w)
+}
+
+// routeRate does not round the traffic of a quiet route to none.
+func routeRate(perSecond float64) string {
+	if perSecond > 0 && perSecond < 0.01 {
+		return "<0.01/s"
+	}
+	return fmt.Sprintf("%.2f/s", perSecond)
 }
 
 func saving(d time.Duration) string {
