@@ -93,8 +93,9 @@ func (v *requestState) classKey(client perigee.Region) classKey {
 }
 
 // chooseRegion moves the candidate that the request's class chooses to the front. It only reorders the candidates, so
-// the hard rules hold. It reports whether the ranking has decided between the first two.
-func (v *requestState) chooseRegion(candidates []placement.Candidate, now time.Time) (ranked bool) {
+// the hard rules hold. It reports whether the ranking has decided between the first two. If the request stays at the
+// primary, the class only gets its result.
+func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool, now time.Time) (ranked bool) {
 	m := &v.measurement
 	if !v.hasClass() || m.plan.ProbesEjected() || m.plan.TestsSuspect() {
 		return true
@@ -118,8 +119,13 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, now time.T
 		class.label = v.routeCost.Label
 	}
 	m.region = regionChoice{class: class, sentAt: now}
+	follows := v.attempts > 0 || v.onCandidate() || v.upgrade != nil
 	switch {
-	case v.attempts > 0 || v.onCandidate() || v.upgrade != nil:
+	case stays && follows:
+		m.region = regionChoice{}
+	case stays:
+		class.Guard(options, now)
+	case follows:
 		m.region = regionChoice{Choice: class.Follow(options, now)}
 	case v.routeCost.Sequential():
 		m.region.Choice = class.Choose(options, m.plan.Request(), now, rand.Float64())

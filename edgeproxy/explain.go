@@ -3,6 +3,7 @@ package edgeproxy
 import (
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -38,13 +39,33 @@ func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks Wi
 	v.useStats()
 	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
 	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
-	if len(report.Candidates) > 0 {
+	if v.needsPrimary() {
+		v.explainPrimary(&report)
+	} else if len(report.Candidates) > 0 {
 		report.Candidates[0].Reason = v.reasonWithData((*placement.Candidate)(&report.Candidates[0]))
 		v.explainRegion(&report, now)
 	}
 	report.Hedge, report.Split = v.planHedge(report.Candidates, now), p.splitOf(view, fn)
 	report.Ejected = p.ejectedReplicas(view, fn, v.measurement.stats, now)
 	return report, nil
+}
+
+// explainPrimary leaves only the candidate that tryPrimary would use.
+func (v *requestState) explainPrimary(report *placement.RouteReport) {
+	ranked := report.Candidates
+	report.Candidates, report.Changes = []placement.Ranked{}, []string{}
+	c, why := v.primaryCandidate()
+	if why != "" {
+		report.Refusal = &placement.Refusal{Status: http.StatusServiceUnavailable, Cause: placement.CauseAllowedDown, Detail: v.noPrimary(why).Error()}
+		return
+	}
+	if i := slices.IndexFunc(ranked, func(r placement.Ranked) bool { return r.Node == c.Node }); i >= 0 {
+		c.Score = ranked[i].Score
+	}
+	c.Score.Chance = 1
+	report.Candidates, report.Refusal = append(report.Candidates, placement.Ranked(c)), nil
+	report.Others = slices.DeleteFunc(report.Others, func(o placement.Verdict) bool { return o.Node == c.Node })
+	report.Changes = append(report.Changes, "a single instance runs at the function's primary: move that with `perigee state move`")
 }
 
 // explainRegion reorders the candidates of a report as chooseRegion would.

@@ -65,7 +65,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		v.warmUpLocally(candidates)
 		candidates[0].Reason = v.reasonWithData(&candidates[0])
 		stays := v.stayAtPrimary(candidates, now)
-		if !stays && v.chooseRegion(candidates, now) {
+		if v.chooseRegion(candidates, stays, now) && !stays {
 			v.measurement.routed(candidates, now)
 		}
 		node, err := v.tryFirstCandidate(ctx, candidates, now)

@@ -137,3 +137,17 @@ func TestSuspicionAloneKeepsSocketsOfNodeThatWasNotPrimary(t *testing.T) {
 	w.changeNode("syd-1", func(p *perigee.Peer) { p.State = perigee.NodeSuspect })
 	equal(t, "lost", primaryKey{function: "hello", node: "syd-1"}.isLost(w.view.Load()), false)
 }
+
+func TestExplainNamesThePrimaryOfASingleInstance(t *testing.T) {
+	w := newWorld("syd-1", "fra-1")
+	w.change(func(m *perigee.Manifest) { m.Isolation = "single" })
+	p := newProxy(t, w, "syd-1", newLocal(nil), newHops(), withoutLog)
+	fn := w.view.Load().Desired.Functions["hello"]
+	if report, _ := p.Explain(fn, "", Wish{}); report.Refusal == nil || len(report.Candidates) > 0 {
+		t.Errorf("without a primary: %+v", report)
+	}
+	w.setPrimary("fra-1")
+	if report, _ := p.Explain(fn, "", Wish{}); len(report.Candidates) != 1 || report.Candidates[0].Node != "fra-1" {
+		t.Errorf("with the primary on fra-1: %+v", report)
+	}
+}

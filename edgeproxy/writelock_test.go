@@ -43,6 +43,10 @@ func TestRouteWithWriteTransactionsStaysAtThePrimary(t *testing.T) {
 				}
 				report, _ := p.ExplainHTTP(w.view.Load().Desired.Functions["hello"], "", Wish{}, request("GET", "/", nil))
 				equal(t, "explain names the primary", report.Candidates[0].Node == "fra-1", tt.forbid == nil)
+				if tt.want == 200 {
+					results := p.RouteResults("hello")
+					equal(t, "measured at the primary", len(results) == 1 && results[0].Runs == "fra" && results[0].Median == 2*time.Second, true)
+				}
 			})
 		})
 	}

@@ -194,3 +194,16 @@ func TestExplanationShowsSavingAndCostOfRule(t *testing.T) {
 		t.Errorf("the anonymous profile has names: %s", text)
 	}
 }
+
+func TestExplainShowsRoutesThatAreBoundToThePrimary(t *testing.T) {
+	v, fn := shopCluster(t, perigee.Policy{Prefer: []string{"syd"}})
+	p := shopProfile(nil, queries(2, OwnState))
+	p.Routes[1].WriteLocks = 1
+	if routes := p.Explain(fn, v); routes[0].Runs != "syd" || routes[1].Runs != "wdc" {
+		t.Errorf("with write transactions: %+v", routes)
+	}
+	fn.Live.Manifest.Isolation = "single"
+	if page := p.Explain(fn, v)[0]; page.Runs != "wdc" {
+		t.Errorf("with a single instance: %+v", page)
+	}
+}

@@ -104,7 +104,11 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 		way := m.rtts.between(from, n.Region)
 		return way + least, way + most
 	}
-	chosen := v.Observed.Nodes[d.Candidates[0].Node]
+	chosen, single := v.Observed.Nodes[d.Candidates[0].Node], fn.Live.Manifest.Isolation == "single"
+	stays := slices.ContainsFunc(d.Candidates, func(c Candidate) bool { return c.Node == cost.StaysAt() })
+	if m.primary != nil && (single || stays) {
+		chosen = m.primary
+	}
 	out.Runs = chosen.Region
 	_, out.Time = timeOn(chosen)
 
@@ -127,7 +131,7 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 			excludedBy, bestExcluded = rule, least
 		}
 	}
-	if _, atEdge := timeOn(nearest); cost.FollowsData() {
+	if _, atEdge := timeOn(nearest); cost.FollowsData() && !single {
 		out.Saved = max(0, atEdge-out.Time)
 	}
 	if excludedBy != "" && bestAllowed-bestExcluded >= minRuleCost {
