@@ -12,7 +12,7 @@ func init() { register("simulated", simulatedWorkloads) }
 
 // simulatedWorkloads measures the choice of regions. Tune the decisions only with seeds below firstSeed.
 func simulatedWorkloads(context.Context, string) error {
-	const firstSeed, workloads = 2_000_000, 1000
+	const firstSeed, workloads = 3_000_000, 1000
 	f := locality.Run(firstSeed, workloads)
 	printCount("paths_sim_worse_than_nearest", f.Worse, workloads)
 	printResult("paths_sim_p50_vs_oracle", f.OracleMedian)

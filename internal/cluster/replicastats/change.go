@@ -38,11 +38,21 @@ func (t *tallied) count(s sample, unusual bool) {
 	}
 }
 
+// rare returns the number of unusual results. It includes a status that has only become rare since they arrived.
+func (t *tallied) rare() float64 {
+	for status := Redirected; status <= Unanswered; status++ {
+		if t.share(status) <= rareFailureRate {
+			return max(t.unusual, t.atLeast[status])
+		}
+	}
+	return t.unusual
+}
+
 // add reports whether the results have changed. The caller must then call restart.
 func (r *record) add(s sample) (changed bool) {
 	unusual := r.usual.n >= minRecordToJudge && r.usual.isUnusual(s)
 	r.pending.count(s, unusual)
-	before := min(0.5, max(minUnusualShare, (r.usual.unusual+1)/(r.usual.n+2)))
+	before := min(0.5, max(minUnusualShare, (r.usual.rare()+1)/(r.usual.n+2)))
 	after := min(before+changeShare, changeFactor*before)
 	if unusual {
 		r.logEvidence += math.Log(after / before)
@@ -67,7 +77,7 @@ func (r *record) add(s sample) (changed bool) {
 // the usual ones having been lucky.
 func (r *record) pendingDiffers() bool {
 	u, p := r.usual, r.pending
-	return p.unusual*u.n > u.unusual*p.n && gStatistic(p.unusual, p.n, u.unusual, u.n) >= 2*math.Log(evidenceOfChange)
+	return p.unusual*u.n > u.rare()*p.n && gStatistic(p.unusual, p.n, u.rare(), u.n) >= 2*math.Log(evidenceOfChange)
 }
 
 // restart forgets the results before the pending ones.

@@ -36,9 +36,10 @@ type region struct {
 	name      perigee.Region
 	results   history
 	record    record
-	lostTo    *region // the region that last proved better than this one
-	triedAt   int     // Class.results at the end of its last trial; 0 if it had none
-	notBefore int     // it is not explored until Class.results reaches this
+	usedSince time.Time // when record got its first result
+	lostTo    *region   // the region that last proved better than this one
+	triedAt   int       // Class.results at the end of its last trial; 0 if it had none
+	notBefore int       // it is not explored until Class.results reaches this
 	refusal   *refusal
 	refusedOn perigee.NodeID // the node of its latest redirect or refusal
 
@@ -401,6 +402,9 @@ func (c *Class) finishEntry(choice Choice, now time.Time) {
 
 // watchForChange adds a result to the record of its region, and makes a trial due if the current one has become much worse.
 func (c *Class) watchForChange(r *region, s sample, now time.Time) {
+	if r.record.all().n == 0 {
+		r.usedSince = now
+	}
 	if f := r.fault; f != nil {
 		f.during.count(s, f.before.isUnusual(s))
 		if r == c.current && f.during.n > maxRecord { // it has kept the requests anyway

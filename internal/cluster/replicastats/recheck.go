@@ -25,6 +25,7 @@ const (
 // fault marks a region whose results became much worse while it had the requests.
 type fault struct {
 	before      summary // the region's results until then
+	doubtful    bool    // before may lack slow results only because they had not arrived yet
 	during      tallied
 	since       time.Time
 	relapses    int
@@ -36,6 +37,7 @@ func (c *Class) noteFault(now time.Time) {
 	r := c.current
 	if r.fault == nil && r.record.usual.n >= resultsForBaseline {
 		r.fault = &fault{before: r.record.usual.summary, during: r.record.pending, since: now}
+		r.fault.doubtful = millis(now.Sub(r.usedSince)) < 2*(r.record.pending.mean()+r.record.pending.deviation())
 		if now.Sub(r.recoveredAt) < relapseTime {
 			r.fault.relapses = min(r.relapses+1, maxRelapses)
 		}
@@ -61,7 +63,7 @@ func (f *fault) resultsToRecover() int {
 func (f *fault) wasBetter(current summary) bool {
 	worse, _ := f.before.evidenceOfWorseMix(current)
 	better, _ := current.evidenceOfWorseMix(f.before)
-	return better >= strongEvidence || worse < strongEvidence && f.before.mean() < current.mean()
+	return !f.doubtful && (better >= strongEvidence || worse < weakEvidence && f.before.mean() < current.mean())
 }
 
 // beginRecheck starts a trial with a region whose fault may have ended, if one is due.

@@ -163,11 +163,15 @@ func (t *trial) showsImprovement() bool {
 
 func (t *trial) answersMore(past, current summary) bool {
 	needed := float64(strongEvidence)
-	if overall, _ := current.evidenceOfWorseMix(past); t.afterFault || t.isReturn && overall >= strongEvidence { // the trial need only agree
+	overall, _ := current.evidenceOfWorseMix(past)
+	evidence, status := t.other.evidenceOfWorseMix(t.own)
+	if t.afterFault && status != NotFound || t.isReturn && overall >= strongEvidence { // the trial need only agree
 		needed = weakEvidence
 	}
-	evidence, _ := t.other.evidenceOfWorseMix(t.own)
-	agreement, _ := current.evidenceOfWorseMix(t.own) // the current region may only have been unlucky during the trial
+	agreement, _ := current.evidenceOfWorseMix(t.own)                             // the current region may only have been unlucky during the trial
+	if t.isReturn && t.counted == maxTrialRequests && overall >= strongEvidence { // it has failed to refute the earlier results
+		evidence = overall
+	}
 	return evidence >= needed && agreement >= needed && t.holdsWithoutBusiestClient(hasBetterMix)
 }
 
