@@ -135,6 +135,9 @@ func (t *trial) judge(incumbent *region) verdict {
 	}
 	t.afterFault = t.isReturn && incumbent.fault != nil
 	recovering := t.usualRun > 0 && f != nil && f.wasBetter(incumbent.results.all())
+	if !recovering { // an ordinary win needs results from both sides
+		t.usualRun = 0
+	}
 	switch worse, status := t.own.evidenceOfWorseMix(current); {
 	case recovering && t.usualRun >= f.resultsToRecover():
 		return challengerRecovers
