@@ -21,7 +21,7 @@ const routeResidencyInterval = 5 * time.Second
 // routeKey identifies durations that can be compared with each other.
 type routeKey struct {
 	route       string // with its class
-	followsData bool // the durations exclude the network time to the data
+	followsData bool   // the durations exclude the network time to the data
 }
 
 // findRouteCost looks up the request's route.
