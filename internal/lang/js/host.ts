@@ -8,7 +8,8 @@ export type HostValue = string | number | boolean | null | undefined | object;
 export class ByteParts {
   readonly length: number;
 
-  constructor(readonly parts: Uint8Array[]) {
+  /** With isText, a channel sends the bytes as a text message. */
+  constructor(readonly parts: Uint8Array[], readonly isText = false) {
     this.length = parts.reduce((size, part) => size + part.length, 0);
   }
 }
@@ -97,8 +98,11 @@ export function encodeText(text: string): Uint8Array {
   return bytes;
 }
 
-/** Prepares an operation that takes one string. The returned function costs a fraction of a call to host(). */
-export function prepare<T = void>(op: string, hasResult = true): (text: string) => T {
+/**
+ * Prepares an operation that takes one string. The returned function costs a fraction of a call to host(). It returns a long
+ * text as UTF-8 if keepsBytes accepts that.
+ */
+export function prepare<T = void>(op: string, hasResult = true, keepsBytes?: (text: Uint8Array) => boolean): (text: string) => T {
   const name = encoder.encode(op);
   const prefix = Uint8Array.of(0, 0, 0, 0, ...name);
   new DataView(prefix.buffer).setUint32(0, (name.length << 3) | Tag.String, true);
@@ -111,7 +115,7 @@ export function prepare<T = void>(op: string, hasResult = true): (text: string) 
     windowBytes.set(prefix);
     windowView.setUint32(headerAt, (written << 3) | Tag.String, true);
     const replySize = call(Step.Call, address, (headerAt + Size.Header + written) | 0);
-    return (hasResult || replySize > Size.Header ? receive() : null) as T;
+    return (hasResult || replySize > Size.Header ? receive(keepsBytes) : null) as T;
   };
 }
 
@@ -204,7 +208,7 @@ function write(bytes: Uint8Array, used: number): number {
   return used + bytes.length;
 }
 
-function receive(): unknown {
+function receive(keepsBytes?: (text: Uint8Array) => boolean): unknown {
   const header = windowView.getUint32(0, true);
   const tag: Tag = header & 7;
   if (tag === Tag.Null) return null;
@@ -215,6 +219,7 @@ function receive(): unknown {
   const fits = length <= Size.Window - Size.Header;
   const payload = fits ? new Uint8Array(memory, address + Size.Header, length) : receiveParts(length);
   if (tag === Tag.Bytes) return fits ? new Uint8Array(payload) : payload;
+  if (!fits && keepsBytes?.(payload)) return payload;
   const text = decoder.decode(payload);
   if (tag === Tag.String) return text;
   if (tag === Tag.JSON) return JSON.parse(text);

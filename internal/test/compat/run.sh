@@ -22,6 +22,6 @@ check 127.0.36 stores-kept &
 stores=$!
 { RELEASE=$THIRD check 127.0.37 behaviour-kept && RELEASE=$FOURTH check 127.0.37 behaviour-kept; } &
 behaviour=$!
-check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
+check 127.0.34 usage-upgrade mixed api-kept old-data-opens calls-kept || FAILED=1
 for pid in $state $cluster $stores $behaviour; do wait "$pid" || FAILED=1; done
 exit $FAILED

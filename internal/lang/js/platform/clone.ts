@@ -21,8 +21,8 @@ const enum Format { Plain = '1', Typed = '2' }
 export interface EncodeOptions {
   /** Describes a function or an object that is not plain data as JSON, or returns undefined. */
   replace?(this: void, object: object): unknown;
-  /** Represents the contents of a byte string or a long text by a number, or returns undefined to have them in the JSON. */
-  attach?(this: void, contents: Uint8Array | string): number | undefined;
+  /** Returns a placeholder for the contents of a byte string or a long text, or undefined to have them in the JSON. */
+  attach?(this: void, contents: Uint8Array | string): object | undefined;
   /** Copies the instances of the program's classes as plain objects. */
   instances?: boolean;
 }
@@ -35,7 +35,7 @@ export function encode(value: unknown, options: EncodeOptions = {}): string {
 export interface DecodeOptions {
   /** Gets the descriptions that replace has returned. */
   revive(this: void, description: never): unknown;
-  /** The contents for each number that attach has returned. */
+  /** The contents for each placeholder that has been replaced by an index, or for a text by ["Attached", index]. */
   attached?: (ArrayBuffer | string)[];
 }
 
@@ -74,10 +74,7 @@ function isPlain(value: unknown, seen: Set<object> | undefined, limit: number): 
 /** options is undefined for serialize. */
 function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOptions | undefined): unknown {
   if (Object.is(value, -0)) return ['number', '-0'];
-  if (typeof value === 'string') {
-    const attached = value.length >= longText ? options?.attach?.(value) : undefined;
-    return attached === undefined ? value : ['Attached', attached];
-  }
+  if (typeof value === 'string') return value.length < longText ? value : (options?.attach?.(value) ?? value);
   if (value === null || typeof value === 'boolean' || Number.isFinite(value)) return value;
   if (value === undefined || typeof value === 'number' || typeof value === 'bigint') return [typeof value, String(value)];
   if (typeof value === 'symbol') throw cloneError(`${String(value)} could not be cloned.`);
@@ -105,7 +102,7 @@ function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOp
   throw cloneError(`Could not serialize object of type "${getPrototypeOf(value)?.constructor?.name}": only data can be sent, not functions, streams or RPC stubs`);
 }
 
-const contentsOf = (bytes: Uint8Array, options: EncodeOptions | undefined): string | number => options?.attach?.(bytes) ?? bytes.toBase64();
+const contentsOf = (bytes: Uint8Array, options: EncodeOptions | undefined): string | object => options?.attach?.(bytes) ?? bytes.toBase64();
 
 /**
  * Reads a Blob at once, because a call copies its arguments before it returns. The engine resolves the promise of

@@ -2,16 +2,16 @@
 // A session that passes stubs or streams stays open for their calls, in both directions, until all are disposed.
 //
 // A text message is a Head as JSON, then a line break and a value from platform/clone.ts. A binary message answers a
-// call with a Uint8Array: the call's ID as a little-endian uint32, then the bytes. With the ID 0, it is a message
-// with attachments (attachments.ts). Deployed programs contain their side of the protocol and call each other, so it may be
-// extended but never changed.
+// call with a Uint8Array: the call's ID as a little-endian uint32, then the bytes. With a marker in place of the ID, it is a
+// message with attachments (attachments.ts). Deployed programs contain their side of the protocol and call each other, so it may
+// be extended but never changed.
 import { ByteParts, concatBytes } from '../host.ts';
 import { decode, encode, type DecodeOptions } from '../platform/clone.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { logException } from '../runtime/console.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
 import type { Bytes } from '../web/source.ts';
-import { Attachments, unpack } from './attachments.ts';
+import { Attachments, isMarker, unpack } from './attachments.ts';
 import { dispose, disposeOf, follow, handlerOf, isPlainObject, Result, Stub, type Remote } from './stub.ts';
 import { describe, revive, type Description } from './values.ts';
 
@@ -35,8 +35,8 @@ type Head = [op: Op, id: number, target?: number, path?: string[]];
 const mainObject = 0;
 const firstCall = 1;
 const idSize = 4;
-/** The value of a copy that follows a message with attachments. It makes an earlier release fail the call with this text. */
-const upgradeNotice = '2["attachment: deploy both functions again to pass more than 4 MiB"]';
+/** The value of a copy that follows a binary message with attachments. It makes an earlier release fail the call with this text. */
+const upgradeNotice = '2["attachment: deploy both functions again to pass a value of this size"]';
 
 type Attached = DecodeOptions['attached'];
 
@@ -109,12 +109,13 @@ export class Session implements Receiver {
     if (data[0] === '=') {
       this.settle(firstCall, Op.Return, data.slice(1));
     } else if (typeof data === 'string') {
-      if (!data.endsWith(upgradeNotice)) this.receiveText(data);
+      const at = data.indexOf('\n');
+      if (!data.endsWith(upgradeNotice)) this.receive(JSON.parse(data.slice(0, at)) as Head, data.slice(at + 1));
     } else {
       const id = new DataView(data.buffer, data.byteOffset).getUint32(0, true);
-      if (id === 0) {
-        const { text, attached } = unpack(data);
-        this.receiveText(text, attached);
+      if (isMarker(id)) {
+        const { head, json, attached } = unpack(data);
+        this.receive(head as Head, json, attached);
       } else {
         this.settle(id, Op.Return, new Uint8Array(data.copyWithin(0, idSize).buffer.transfer(data.length - idSize)));
       }
@@ -122,14 +123,12 @@ export class Session implements Receiver {
     if (last && this.uses > 0) this.abandon();
   }
 
-  private receiveText(text: string, attached?: Attached): void {
-    const at = text.indexOf('\n');
-    const head = JSON.parse(text.slice(0, at)) as Head;
+  private receive(head: Head, text: string, attached?: Attached): void {
     const id = head[1];
-    if (head[0] === Op.Call) this.answer(id, head[2]!, head[3]!, text.slice(at + 1), attached);
+    if (head[0] === Op.Call) this.answer(id, head[2]!, head[3]!, text, attached);
     else if (head[0] === Op.Finish) delete this.answers[id];
     else if (head[0] === Op.Release) this.unexport(id);
-    else this.settle(id, head[0], text.slice(at + 1), head[2], attached);
+    else this.settle(id, head[0], text, head[2], attached);
   }
 
   close(error: Error | undefined): void {
@@ -245,10 +244,10 @@ export class Session implements Receiver {
     try {
       const text = encode(value, { replace, attach: (contents) => attachments.add(contents) });
       if (head[0] === Op.Return && isPlainObject(value) && dispose in value) head.push(this.export(value));
-      const message = attachments.pack(`${JSON.stringify(head)}\n${text}`);
+      const message = attachments.pack(head, text);
       last &&= !this.exports;
       // Elsewhere the notice could end a session that is still needed, because the channel limits its unread bytes.
-      const needsNotice = typeof message !== 'string' && (last || (head[0] === Op.Call && head[2] === mainObject));
+      const needsNotice = typeof message !== 'string' && !message.isText && (last || (head[0] === Op.Call && head[2] === mainObject));
       this.transmit(message, last && !needsNotice);
       if (needsNotice) this.send(head, upgradeNotice, last);
     } catch (error) {

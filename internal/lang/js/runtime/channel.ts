@@ -33,6 +33,8 @@ const errorProperties: Record<number, object | undefined> = {
 const openWithText = prepare<number>('channel.openText');
 const sendText = prepare<number>('channel.sendText');
 
+const isText = (data: Message | ByteParts): boolean => typeof data === 'string' || (data as ByteParts).isText === true;
+
 export class Channel {
   receiver: Receiver | undefined;
   open = true;
@@ -46,7 +48,7 @@ export class Channel {
   /** Returns false if the channel has ended, or if the sender should await writable(). */
   send(data: Message | ByteParts, last = false): boolean {
     if (!this.open) return false;
-    const written = typeof data === 'string' ? sendText(`${this.handle}${last ? '.' : ' '}${data}`) : host<number>('channel.send', this.handle, data, false, last);
+    const written = typeof data === 'string' ? sendText(`${this.handle}${last ? '.' : ' '}${data}`) : host<number>('channel.send', this.handle, data, isText(data), last);
     if (last && written !== Written.Closed) this.release();
     else if (written !== Written.Sent) this.room ??= Promise.withResolvers(); // after Closed, an event follows
     return written === Written.Sent;
@@ -99,6 +101,6 @@ function closeError(data: string): Error | undefined {
 /** Begins an RPC call, or with isFetch a request. */
 export function openChannel({ className, id, name = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
   const isSimple = typeof first === 'string' && !name.includes('\n');
-  const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, typeof first === 'string', isFetch);
+  const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, isText(first), isFetch);
   return new Channel(handle, receiver);
 }

@@ -22,6 +22,10 @@ const nextEvent = prepare<number | string>('mailbox.next');
 const awaitEvent = prepare('mailbox.wait', false);
 const eventData = prepare<string | Bytes>('mailbox.data');
 
+/** Four tabs. A long text of a channel that begins with them is delivered as bytes (rpc/attachments.ts). */
+export const textMarker = 0x09090909;
+const channelData = prepare<string | Bytes>('mailbox.data', true, (text) => new DataView(text.buffer).getUint32(0) === textMarker);
+
 /** The listener of each handle, with the request of a shared instance to which it belongs. */
 const listeners = new Map<number, { listener: Listener; frame: Frame; request: number; isSocket: boolean }>();
 /** Receives the events that have no listener. Only a resident instance has it. */
@@ -70,7 +74,10 @@ function takeEvent(): void {
     const number = +event.slice(0, numberWidth);
     deliver(number % kinds, event.slice(numberWidth), (number - (number % kinds)) / kinds);
   } else if (event) {
-    deliver(event % kinds, eventData(''), Math.floor(event / kinds));
+    const kind = event % kinds;
+    const handle = (event - kind) / kinds;
+    const isChannel = kind === Kind.Call || listeners.get(handle)?.isSocket === false;
+    deliver(kind, isChannel ? channelData('') : eventData(''), handle);
   }
   if (fallback || listeners.size > 0) wait();
 }

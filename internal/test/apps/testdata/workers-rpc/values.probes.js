@@ -39,6 +39,7 @@ export default {
     return [await stub.who(), await response.text(), await thing().other('b').who(), await thing().ask(env.THINGS.getByName('c')), await thing().ask(stub)];
   },
   'bytes near the limit': async () => summary(await thing().same(marked(32 * MiB - 1024))),
+  'the most bytes that travel as text': async () => summary(await thing().same(marked(24 * MiB - 1024))),
   'bytes that stay in the JSON': async () => summary((await thing().same([marked(4 * MiB)]))[0]),
   async 'several large values'() {
     const [a, b, c, d] = await thing().same([marked(5), marked(9 * MiB).buffer, new Uint16Array(0), marked(10 * MiB)]);
@@ -48,6 +49,12 @@ export default {
     const text = 'a' + '😀'.repeat(2.25 * MiB);
     return (await thing().same({ text })).text === text;
   },
+  async 'texts with escapes'() {
+    const text = '"\\\né'.repeat(MiB + 1);
+    const [first, bytes, second] = await thing().same([text, marked(100), text]);
+    return [first === text, summary(bytes), second === text];
+  },
+  'a text that exceeds the limit with escapes': () => thing().record('\0'.repeat(6 * MiB)),
   'a text of 20 MiB': () => thing().record('x'.repeat(20 * MiB)),
   async 'large calls keep their order'() {
     const stub = thing();

@@ -1,0 +1,39 @@
+#!/bin/bash
+# calls-kept.sh [CHECKOUT] passes large RPC values between a function that release ddfab048 has built and one that
+# CHECKOUT/bin/perigee has built, on a node of each version. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+. "$(dirname "$0")/cluster.sh"
+old=$(release_program "$FOURTH" "$SRC") || exit 2
+SHARE_CODE=1
+
+# deploy BINARY FUNCTION [OTHER] builds and deploys a function that calls the objects of OTHER, or else its own.
+deploy() {
+	mkdir -p "$2"; cp "$HERE/testdata/fn/$FOURTH/calls/index.js" "$2"
+	printf '[limits]\nmemory = "256MiB"\n[objects.Thing]\nallowed_functions = ["*"]\n' > "$2/perigee.toml"
+	jq -n --arg name "$2" --arg other "${3:-}" '{
+		name: $name, main: "index.js", compatibility_date: "2026-04-01", migrations: [{tag: "v1", new_sqlite_classes: ["Thing"]}],
+		durable_objects: {bindings: [{name: "OTHER", class_name: "Thing"} + if $other == "" then {} else {script_name: $other} end]}
+	}' > "$2/wrangler.json"
+	retry run_program "$1" --config ams/node.toml --key operator.key deploy "$2" --rollout all --timeout 9m
+}
+
+check_calls() {
+	local function value direction
+	for function in earlier later; do for value in bytes/1 bytes/5 bytes/20 text/5 text/12; do for direction in send receive; do
+		expect ok curl -sSf -m 60 -H "Host: $function.fn.example.com" "http://${IP[ams]}:8080/$value/$direction"
+	done; done; done
+}
+
+step "the old release creates a node and deploys a function"
+"$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
+cp ams/operator.key .
+run_node ams "$old"
+deploy "$old" earlier
+
+JUDGING=1
+step "a function that the new release has built runs on the old node, and the two call each other"
+deploy "$NEW" later earlier; deploy "$old" earlier later
+check_calls
+step "they call each other on the upgraded node"
+upgrade_after TERM ams
+check_calls
+finish
