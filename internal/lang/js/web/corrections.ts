@@ -31,6 +31,24 @@ Object.defineProperty(URL.prototype, 'href', {
   },
 });
 
+// The engine takes a prototype for an instance of its class. These members then crash, or return a corrupt string.
+const unsafeMembers: [prototype: object, ...names: string[]][] = [
+  [AbortController.prototype, 'abort'], [Event.prototype, 'type'], [File.prototype, 'type'], [URL.prototype, 'protocol', 'searchParams'], [URLSearchParams.prototype, 'sort'],
+];
+
+for (const [prototype, ...names] of unsafeMembers) {
+  for (const name of names) {
+    const owner = Object.hasOwn(prototype, name) ? prototype : (Object.getPrototypeOf(prototype) as object);
+    const { get, value } = Object.getOwnPropertyDescriptor(owner, name)!;
+    const original = (get ?? value) as (argument: unknown) => unknown;
+    const guarded = function (this: object, argument?: unknown): unknown {
+      if (this === prototype) throw new TypeError(`${name} needs an instance, not the prototype of its class`);
+      return original.call(this, argument);
+    };
+    Object.defineProperty(owner, name, get ? { get: guarded } : { value: guarded });
+  }
+}
+
 // The engine replaces the first entry with a name and keeps the others.
 const { set: setEntry } = FormData.prototype;
 define(FormData.prototype, {

@@ -5,6 +5,22 @@ const matches = (text, ...patterns) => outcomes(...patterns.map(([source, flags]
 const locationAtStartup = typeof location;
 
 export default {
+  'every member of every prototype can be inspected'() {
+    let length = 0;
+    for (const name of Object.getOwnPropertyNames(globalThis).filter((global) => /^[A-Z]/.test(global))) {
+      const prototype = globalThis[name]?.prototype;
+      for (const key in prototype) {
+        try {
+          const value = prototype[key];
+          if (value instanceof Promise) value.catch(() => {});
+          else if (typeof value === 'string') length += JSON.stringify(value).length;
+        } catch {
+          // Most getters need an instance.
+        }
+      }
+    }
+    return length < 10_000;
+  },
   'no location during startup': () => locationAtStartup,
   'Unicode properties': () => matches('aÉ1©✓●コーヒー😀[ǅ', ...['\\p{Emoji}', '\\p{Emoji_Presentation}', '\\p{ExtPict}', '\\p{sc=Kana}', '\\p{scx=Kana}', '\\P{L}', '[^\\P{Lu}]', '[[]\\p{gc=Lt}', '\\p{Nonsense}'].map((source) => [source, 'u'])),
   'set notation': () => matches('aÉ👍🏽🇩🇪', ['[\\p{L}--\\p{ASCII}]', 'v'], ['[\\p{L}&&[a-z]]', 'v'], ['\\p{RGI_Emoji}', 'v']),
