@@ -190,6 +190,8 @@ func TestStartupFailureHasACauseAndAPlace(t *testing.T) {
 	for _, tt := range []struct{ code, cause, place string }{
 		{"\nnew Headers({ 'a b': 1 })", "invalid header name", "at lib.js:2:1"},
 		{"Promise.reject(new Error('other'));\nthrow { code: 5 }", "code:5", "at the top-level code of lib.js"},
+		{"await new Promise(() => {})", "a top-level await does not finish", "at the top-level code of lib.js"},
+		{"await new Promise((resolve) => setTimeout(resolve, 60_000))", "a top-level await does not finish", "at the top-level code of lib.js"},
 		{"await 0; throw undefined", "undefined", "at the top-level code of lib.js"},
 	} {
 		files := map[string]string{"app.js": "import './lib.js'; export default () => new Response();", "lib.js": tt.code}

@@ -63,6 +63,9 @@ func (r *Runtime) prepareImage(ctx context.Context, rev *revision) error {
 		if q.component != nil && q.component.Startup().PendingWarmUp != "" { // It would continue in every request.
 			return &warmUpFault{path: q.component.Startup().PendingWarmUp, unfinished: true}
 		}
+		if err := q.checkTopLevelFinished(); err != nil {
+			return err
+		}
 		if err := q.checkStartupRandomness(); err != nil {
 			return err
 		}

@@ -91,6 +91,19 @@ func (q *invocation) startupError(err error, output []string) error {
 	return &ErrRefused{Rule: "start", Detail: strings.Join(append([]string{detail}, places...), "\n")}
 }
 
+// checkTopLevelFinished refuses a JavaScript program that is stuck in a top-level await, because it would fail every request.
+func (q *invocation) checkTopLevelFinished() error {
+	if q.component == nil {
+		return nil
+	}
+	startup := q.component.Startup()
+	if startup.PendingModule == "" || startup.Deferred || startup.RunsCommand {
+		return nil
+	}
+	return &ErrRefused{Rule: "start", Detail: "a top-level await does not finish during startup, which waits at most 2 s for timers: " +
+		"await the promise in the handler instead\n" + framePrefix + "the top-level code of " + startup.PendingModule}
+}
+
 const (
 	framePrefix      = "    at "
 	maxStartupFrames = 10

@@ -16,6 +16,7 @@ type Startup struct {
 	Resumable      bool // the program can serve several requests without a reset
 	NeedsPriming   bool // the program expects Call.Prime before the snapshot
 	TakesEvents    bool // the program can run as a resident instance
+	Deferred       bool // top-level code has opened a connection, so it may continue in each request
 	RunsCommand    bool // the program runs Config.Command when it gets a request
 	TakesWarmPaths bool // the program has asked for Config.WarmPaths
 
@@ -62,6 +63,12 @@ func endStartPhase(c *Call, call *hostcall.Call) (any, error) {
 func beginModule(c *Call, call *hostcall.Call) (any, error) {
 	file := call.String(0)
 	c.startup.PendingModule = strings.ToValidUTF8(file[:min(len(file), maxStartWarningBytes)], "")
+	return nil, nil
+}
+
+// deferStartup implements start.deferred(), which says that a part of the top-level code waits for a request.
+func deferStartup(c *Call, _ *hostcall.Call) (any, error) {
+	c.startup.Deferred = true
 	return nil, nil
 }
 

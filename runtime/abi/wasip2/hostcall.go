@@ -43,6 +43,7 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"start.lingers":     declareBackgroundWork,
 	"start.phase":       endStartPhase,
 	"start.module":      beginModule,
+	"start.deferred":    deferStartup,
 	"start.warn":        addStartWarning,
 	"start.settings":    startSettings,
 	"start.preload":     describePreload,

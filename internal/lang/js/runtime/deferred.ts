@@ -1,6 +1,7 @@
 // A connection cannot be part of the snapshot. Node.js programs nevertheless connect to their database while they
 // start, and often wait for it before they listen. Such a connection is deferred: each request opens its own, runs the
 // rest of the startup, and is then served.
+import { host } from '../host.ts';
 import { instance, nodeSettings } from './engine.ts';
 
 /** Starts a network operation at once during a request, or else when the request arrives. */
@@ -21,5 +22,10 @@ function untilRequest(): Promise<void> {
     throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
   }
   if (!instance.deferred && !nodeSettings?.shared && !nodeSettings?.single) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
+  try {
+    host('start.deferred');
+  } catch {
+    // Other hosts and earlier releases accept any top-level code that has not finished.
+  }
   return (instance.deferred ??= Promise.withResolvers()).promise;
 }
