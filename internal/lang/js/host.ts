@@ -38,9 +38,11 @@ delete globals.perigeeHost;
 export const hasHost = bindings !== undefined;
 
 const { address, call } = bindings ?? { address: 0, call: () => 0 };
-const memory = bindings?.memory.buffer ?? new ArrayBuffer(Size.Window); // Linear memory grows but never moves.
+/** The engine's linear memory as it was at startup. It grows but never moves. */
+export const memory = bindings?.memory.buffer ?? new ArrayBuffer(Size.Window);
 const windowBytes = new Uint8Array(memory, address, Size.Window);
 const windowView = new DataView(memory, address, Size.Window);
+const firstPayload = windowBytes.subarray(Size.Header);
 const encoder = new TextEncoder();
 const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 const setTimer = globalThis.setTimeout;
@@ -55,6 +57,7 @@ export function host(...values: HostValue[]): unknown {
   if (!hasHost) {
     throw new TypeError(`${values[0]} needs Perigee's host services, which a component made by "perigee build" does not have`);
   }
+  if (sendShort(values)) return receive();
   // Encode everything before touching the window, because a toJSON method may make a host call of its own.
   const tags: Tag[] = [];
   let size = 0;
@@ -165,6 +168,36 @@ export function concatBytes(parts: Uint8Array[]): Uint8Array {
     at += part.length;
   }
   return result;
+}
+
+/** Writes a call straight into the window, at half the cost. Returns false if it does not fit, or has other objects than bytes. */
+function sendShort(values: HostValue[]): boolean {
+  let used = 0;
+  for (let i = 0; i < values.length; i++) {
+    const value = values[i];
+    const at = used + Size.Header;
+    const room = Size.Window - at;
+    let header: number = Tag.Null;
+    if (room < Size.Number) return false;
+    if (typeof value === 'string') {
+      if (value.length * 3 > room) return false;
+      header = (encoder.encodeInto(value, i === 0 ? firstPayload : new Uint8Array(memory, address + at, room)).written << 3) | Tag.String;
+    } else if (typeof value === 'number') {
+      windowView.setFloat64(at, value, true);
+      header = (Size.Number << 3) | Tag.Number;
+    } else if (typeof value === 'boolean') {
+      windowBytes[at] = +value;
+      header = (1 << 3) | Tag.Bool;
+    } else if (value !== null && value !== undefined) {
+      if (!(value instanceof Uint8Array) || value.length > room) return false;
+      windowBytes.set(value, at);
+      header = (value.length << 3) | Tag.Bytes;
+    }
+    windowView.setUint32(used, header, true);
+    used = at + (header >> 3);
+  }
+  call(Step.Call, address, used | 0);
+  return true;
 }
 
 function send(tags: Tag[], payloads: (Uint8Array | ByteParts | number)[], size: number): void {
