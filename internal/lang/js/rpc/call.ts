@@ -4,6 +4,7 @@
 import { decode, encode } from '../platform/clone.ts';
 import { openChannel, type Channel, type Message, type Target } from '../runtime/channel.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
+import { untraced } from '../runtime/untraced.ts';
 import { ignore } from '../web/source.ts';
 import { maxInlineBytes } from './attachments.ts';
 import { callMain, Session, type Main } from './session.ts';
@@ -30,6 +31,7 @@ function encodeData(value: unknown): string {
   }
 }
 
+const noArguments = encode([]);
 const nothingToDispose = { value: ignore, configurable: true, writable: true };
 
 /** Returns a method or property of an object. Here and below, a literal costs a fraction of a derived class's constructor. */
@@ -42,7 +44,7 @@ class ObjectMember extends Member {
 
   apply(_target: object, _this: unknown, args: unknown[]): unknown {
     const { name } = this;
-    const text = name.includes('\n') ? '' : encodeData(args);
+    const text = name.includes('\n') ? '' : args.length === 0 ? noArguments : encodeData(args);
     if (!text) return this.invoke([], args).proxy();
     const call = { __proto__: DataCall.prototype } as unknown as DataCall;
     try {
@@ -89,7 +91,8 @@ export function serveCall(main: Main, first: Message, channel: Channel): void {
   const at = (first as string).indexOf('\n');
   let outcome: unknown;
   try {
-    outcome = main.invoke([first.slice(1, at) as string], decode(first.slice(at + 1) as string) as unknown[]);
+    const args = first.slice(at + 1) as string;
+    outcome = main.invoke([first.slice(1, at) as string], args === noArguments ? [] : (decode(args) as unknown[]));
     if (typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && sendData(channel, outcome)) return;
   } catch (error) {
     outcome = Promise.reject(error);
@@ -102,7 +105,7 @@ export function serveCall(main: Main, first: Message, channel: Channel): void {
     return session;
   };
   channel.receiver = { message: (data, last) => startSession().message(data, last), close: (error) => startSession().close(error) };
-  promise.then((value) => void (session || sendData(channel, value) || startSession()), () => void startSession());
+  void untraced(() => promise.then((value) => void (session || sendData(channel, value) || startSession()), () => void startSession()));
 }
 
 /** Sends a result and returns true, unless it needs a Session. That sends a Uint8Array as it is. */

@@ -1,5 +1,6 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
+import { newResolvers, untraced } from '../runtime/untraced.ts';
 import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub } from './classes.ts';
 
 /** The bundler's translation of `using` falls back to the same symbol. */
@@ -123,7 +124,7 @@ export class Result extends Handler {
 
   get promise(): Promise<unknown> {
     if (this.state) return this.state === 'resolved' ? Promise.resolve(this.value) : Promise.reject(this.value);
-    return (this.waiting ??= Promise.withResolvers()).promise;
+    return (this.waiting ??= newResolvers()).promise;
   }
 
   getPrototypeOf(): object {
@@ -137,7 +138,7 @@ export class Result extends Handler {
   resolve(value: unknown): this {
     this.state = 'resolved';
     this.value = value;
-    this.waiting?.resolve(value);
+    if (this.waiting) untraced(this.waiting.resolve, value);
     return this;
   }
 
@@ -149,7 +150,7 @@ export class Result extends Handler {
   }
 
   get(_target: object, key: Key): unknown {
-    if (key === 'then') return (resolved?: () => unknown, rejected?: () => unknown) => this.promise.then(resolved, rejected);
+    if (key === 'then') return (resolved?: () => unknown, rejected?: () => unknown) => untraced(() => this.promise.then(resolved, rejected));
     if (isPromiseMethod(key)) return (callback: () => void) => (key === 'catch' ? this.promise.catch(callback) : this.promise.finally(callback));
     return key === dispose ? () => void this.promise.then(disposeOf, callable) : this.member(key);
   }

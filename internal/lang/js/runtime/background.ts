@@ -3,16 +3,20 @@ import { hasHost, host } from '../host.ts';
 import { logException } from './console.ts';
 import { instance } from './engine.ts';
 import { holdEventUntil } from './event-scope.ts';
+import { untraced } from './untraced.ts';
 
 let hasWork = false;
 let sent = false;
 
+const logFailure = (promise: unknown): Promise<unknown> => Promise.resolve(promise).catch(logException);
+export const extendEvent = (until: unknown): void => instance.event!.waitUntil(until as Promise<unknown>);
+
 export function waitUntil(promise: unknown): void {
   if (instance.keepRunning) return instance.keepRunning(promise);
-  const settled = Promise.resolve(promise).catch(logException);
+  const settled = untraced(logFailure, promise);
   if (!instance.event) return;
   if (instance.resident) holdEventUntil(settled);
-  instance.event.waitUntil(settled);
+  untraced(extendEvent, settled);
   if (hasHost && !hasWork) host('http.linger', sent);
   hasWork = true;
 }

@@ -4,6 +4,7 @@ import { asyncContext, runInFrame, type Frame } from '../runtime/async-context.t
 import { latestTransaction, timerFrame } from '../runtime/event-scope.ts';
 import { uncaught } from '../runtime/console.ts';
 import { engineClearTimeout, engineQueueMicrotask, engineSetTimeout, instance } from '../runtime/engine.ts';
+import { untraced } from '../runtime/untraced.ts';
 import { now } from './performance.ts';
 
 export type Callback = (...args: unknown[]) => void;
@@ -41,7 +42,7 @@ export function createTimer(callback: Callback, delay: unknown, args: unknown[],
 }
 
 export function schedule(timer: Timer): void {
-  if (taskTime === undefined) engineQueueMicrotask(() => (taskTime = undefined));
+  if (taskTime === undefined) untraced(engineQueueMicrotask, () => (taskTime = undefined));
   const time = now();
   timer.rank = (taskTime ??= time) + timer.delay;
   timer.due = time + timer.delay;
@@ -82,6 +83,8 @@ let lastEarlierId = 0;
 export function markEarlierTimers(): void {
   lastEarlierId = lastId;
 }
+
+export const hasTimers = (): boolean => queue.length > 0;
 
 export function hasTimeoutBefore(time: number): boolean {
   return queue.some((timer) => timer.referenced && !timer.repeats && timer.due <= time && timer.id > lastEarlierId);
@@ -128,7 +131,7 @@ export const timerFunctions = {
   queueMicrotask(callback: Callback): void {
     if (typeof callback !== 'function') throw new TypeError('the callback of a microtask must be a function');
     const { frame } = asyncContext;
-    engineQueueMicrotask(() => runCallback(frame, callback, undefined, []));
+    untraced(engineQueueMicrotask, () => runCallback(frame, callback, undefined, []));
   },
 };
 

@@ -1,0 +1,36 @@
+// The engine records the call stack whenever a promise is created or settled, which costs up to 300,000 fuel below a
+// framework's middleware. Error.stack gets the callers of an async function from that, so it stays on for the program. The
+// runtime turns it off for its own promises, whose stacks nothing reads.
+import { memory } from '../host.ts';
+
+// The engine has no API for this. These are addresses in the engine of componentize-js 0.23.0. After an update,
+// TestMicrotaskCostsTheSameAtAnyStackDepth in package runtime fails until they are read again from its code.
+const contextPointer = 2391244; // holds the JSContext
+const optionsOffset = 112; // JS::IsAsyncStackCaptureEnabledForRealm: the bits of JS::ContextOptions
+const defaultOptions = 0x050f;
+const asyncStackBit = 1; // in the second byte
+
+/** Returns the byte with the option. In any other engine, it is one that has no effect. */
+function findOption(): Uint8Array {
+  const view = new DataView(memory);
+  const at = contextPointer < view.byteLength ? view.getUint32(contextPointer, true) + optionsOffset : Infinity;
+  return at + 2 <= view.byteLength && view.getUint16(at, true) === defaultOptions ? new Uint8Array(memory, at + 1, 1) : new Uint8Array(1);
+}
+
+const option = findOption();
+
+/** Calls a function that creates or settles promises. It should not run the program's code. */
+export function untraced<A, R>(run: (argument: A) => R, argument?: A): R {
+  const before = option[0];
+  option[0] = before & ~asyncStackBit;
+  try {
+    return run(argument as A);
+  } finally {
+    option[0] = before;
+  }
+}
+
+const withResolvers = Promise.withResolvers.bind(Promise);
+
+/** Is like Promise.withResolvers. */
+export const newResolvers = <T>(): PromiseWithResolvers<T> => untraced(withResolvers<T>);
