@@ -245,3 +245,62 @@ func TestLongStringsAreSerializedWithinTheDefaultMemoryLimit(t *testing.T) {
 		}
 	}
 }
+
+func TestMicrotaskCostsTheSameAtAnyStackDepth(t *testing.T) {
+	t.Parallel()
+	spec := javaScriptSpec(t, `
+		const below = (depth, run) => (depth ? below(depth - 1, run) + 0 : run());
+		async function inner() { await new Promise(queueMicrotask); throw new Error(); }
+		async function caller() { await inner(); }
+		export default async (request) => {
+			below(Number(request.url.split('/').pop()), () => { for (let i = 0; i < 500; i++) queueMicrotask(Object); });
+			return new Response(await caller().catch((error) => error.stack));
+		};`, source.Options{})
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "f", spec); err != nil {
+		t.Fatal(err)
+	}
+	_, shallow, errShallow := invoke(t, r, "f", get("/0"))
+	w, deep, errDeep := invoke(t, r, "f", get("/40"))
+	if errShallow != nil || errDeep != nil || deep.Fuel > shallow.Fuel+shallow.Fuel/4 {
+		t.Errorf("got %d fuel, %v at depth 0, and %d, %v at depth 40: check the addresses in untraced.ts", shallow.Fuel, errShallow, deep.Fuel, errDeep)
+	}
+	if !strings.Contains(w.Body.String(), "caller") {
+		t.Errorf("the program's own stack lacks its asynchronous caller: %s", w.Body)
+	}
+}
+
+func TestNodeRequestBecomesAStreamWhenItIsFirstUsed(t *testing.T) {
+	t.Parallel()
+	spec := javaScriptSpec(t, `
+		import http from 'node:http';
+		import { once } from 'node:events';
+		import { text } from 'node:stream/consumers';
+		const framework = Object.create(http.IncomingMessage.prototype);
+		void [framework._readableState, framework.rawHeaders, framework.readable];
+		const uses = {
+			'/read': text,
+			'/wrapper': async (req) => (Object.create(req).resume(), await once(req, 'end'), ''),
+			'/copy': (req) => Object.assign({}, req)._readableState === req._readableState && text(req),
+		};
+		http.createServer(async (req, res) => {
+			Object.setPrototypeOf(req, framework);
+			const before = req.readable;
+			const body = await uses[req.url](req);
+			res.end([before, body, req.readable, req.complete, req.rawHeaders[req.rawHeaders.indexOf('x-a') + 1]].join());
+		}).listen(80);`, source.Options{})
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "f", spec); err != nil {
+		t.Fatal(err)
+	}
+	for _, tt := range []struct{ method, path, body string }{
+		{"GET", "/read", ""}, {"GET", "/wrapper", ""}, {"GET", "/copy", ""}, {"POST", "/read", "sent"}, {"POST", "/copy", "sent"},
+	} {
+		req := httptest.NewRequest(tt.method, tt.path, strings.NewReader(tt.body))
+		req.Header.Set("X-A", "b")
+		w, _, err := invoke(t, r, "f", req)
+		if want := "true," + tt.body + ",false,true,b"; err != nil || w.Body.String() != want {
+			t.Errorf("%s %s: got %q, %v; want %q", tt.method, tt.path, w.Body, err, want)
+		}
+	}
+}

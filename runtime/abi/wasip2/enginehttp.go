@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"strconv"
 	"strings"
@@ -29,10 +30,25 @@ type jsClientExchange struct {
 }
 
 // requestHeaders implements http.headers().
-func requestHeaders(c *Call, _ *hostcall.Call) (any, error) {
+func requestHeaders(c *Call, _ *hostcall.Call) (any, error) { return c.requestHeaderList(), nil }
+
+func (c *Call) requestHeaderList() [][2]string {
 	h := requestHeader(c.Request)
 	h["Host"] = []string{c.Request.Host}
-	return headerList(h), nil
+	return headerList(h)
+}
+
+// requestHeaderFields implements http.headerFields(), which returns the headers as an object. If the request has a client,
+// it leaves out the location headers that gateways of earlier releases pass on from there. The program sets its own.
+func requestHeaderFields(c *Call, _ *hostcall.Call) (any, error) {
+	fields := map[string]string{}
+	for _, field := range c.requestHeaderList() {
+		fields[field[0]] = field[1]
+	}
+	if fields["x-forwarded-for"] != "" {
+		maps.DeleteFunc(fields, func(name, _ string) bool { return strings.HasPrefix(name, "x-vercel-ip-") })
+	}
+	return fields, nil
 }
 
 // hasRequestHeader implements http.hasHeader(name), which spares a program the loading of all headers.

@@ -100,7 +100,7 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Command []string `json:"command,omitempty"`
 		Watch   bool     `json:"watch"` // the node has start.outlives, http.gone and http.watch
 		Single  bool     `json:"single,omitempty"`
-		Peek    bool     `json:"peek"` // the node has http.hasHeader
+		Peek    bool     `json:"peek"` // the node has http.hasHeader and http.headerFields
 	}{c.config.Shared, c.config.Command, true, c.config.Single, true}, nil
 }
 

@@ -22,6 +22,7 @@ var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.headers":      requestHeaders,
 	"http.hasHeader":    hasRequestHeader,
+	"http.headerFields": requestHeaderFields,
 	"http.text":         readSmallRequestBody,
 	"http.length":       requestBodyLength,
 	"http.respond":      respond,

@@ -14,7 +14,7 @@ export async function handleAsNodeRequest(target: Port, request: Request): Promi
 }
 
 export function httpServerHandler(target: Port | Server): { fetch(request: Request): Promise<Response> } {
-  return { fetch: (request) => (target instanceof Server ? serveRequest(target, request, currentContext()) : handleAsNodeRequest(target, request)) };
+  return { fetch: async (request) => (target instanceof Server ? serveRequest(target, request, currentContext()) : handleAsNodeRequest(target, request)) };
 }
 
 // Functions accept no TCP connections. A program can import these, and test whether they exist.

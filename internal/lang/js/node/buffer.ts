@@ -21,6 +21,7 @@ const decoder = new TextDecoder('utf-8', { ignoreBOM: true });
 const maxSearchBytes = 8192;
 
 function normalize(encoding: unknown): string {
+  if (encoding === undefined || encoding === 'utf8') return 'utf8';
   const name = typeof encoding === 'string' ? encoding.toLowerCase() : '';
   return name === '' || name === 'utf-8' ? 'utf8' : name;
 }

@@ -6,6 +6,9 @@ type Subscriber = (message: unknown, name: Name) => void;
 type Traced = (this: unknown, ...args: unknown[]) => unknown;
 type Trace = { result?: unknown; error?: unknown };
 
+/** Routers ask for subscribers at each step, and most programs never have one. */
+let everSubscribed = false;
+
 class Channel {
   #subscribers: Subscriber[] = [];
   #stores = new Map<AsyncLocalStorage<unknown>, (message: unknown) => unknown>();
@@ -13,10 +16,11 @@ class Channel {
   constructor(readonly name: Name) {}
 
   get hasSubscribers(): boolean {
-    return this.#subscribers.length > 0 || this.#stores.size > 0;
+    return everSubscribed && (this.#subscribers.length > 0 || this.#stores.size > 0);
   }
 
   subscribe(subscriber: Subscriber): void {
+    everSubscribed = true;
     this.#subscribers = [...this.#subscribers, subscriber];
   }
 
@@ -37,6 +41,7 @@ class Channel {
   }
 
   bindStore(store: AsyncLocalStorage<unknown>, transform = (message: unknown) => message): void {
+    everSubscribed = true;
     this.#stores.set(store, transform);
   }
 

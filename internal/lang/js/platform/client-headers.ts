@@ -39,11 +39,29 @@ function replaceClientHeaders(values: Map<string, string>): string | undefined {
   values.forEach((_, name) => {
     if (name.startsWith('x-vercel-ip-')) values.delete(name);
   });
+  describeClient(values, address);
+  return address;
+}
+
+/** Is clientHeaders for the result of http.headerFields, which has no x-vercel-ip- headers to replace. It changes the object. */
+export function clientFields(fields: Record<string, string>): Record<string, string> {
+  receivedLengths.add(fields['content-length']);
+  const address = fields['x-forwarded-for'];
+  const values: Values = { get: (name) => fields[name], set: (name, value) => ((fields[name] = value), values) };
+  if (address) describeClient(values, address);
+  return fields;
+}
+
+interface Values {
+  get(name: string): string | undefined;
+  set(name: string, value: string): Values;
+}
+
+function describeClient(values: Values, address: string): void {
   const { country, continent, city, latitude, longitude, colo } = locate(values);
   values.set('cf-connecting-ip', address).set('x-real-ip', address).set('x-vercel-forwarded-for', address);
   values.set('cf-ipcountry', country ?? 'XX').set('cf-ray', `${values.get('perigee-request-id')}-${colo}`);
   if (country) values.set('x-vercel-ip-country', country);
   if (continent) values.set('x-vercel-ip-continent', continent);
   if (city) values.set('x-vercel-ip-city', encodeURIComponent(city)).set('x-vercel-ip-latitude', latitude!).set('x-vercel-ip-longitude', longitude!);
-  return address;
 }

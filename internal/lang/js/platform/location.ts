@@ -12,7 +12,7 @@ const regionsByCode = new Map(regions.map((region) => [region.code, region]));
 const continents = ['af', 'an', 'as', 'eu', 'na', 'oc', 'sa'];
 
 /** Returns a new object. Its argument holds the values of a HeaderList. */
-export function locate(headers: Map<string, string>): Perigee.Location {
+export function locate(headers: Pick<Map<string, string>, 'get'>): Perigee.Location {
   const country = headers.get('perigee-client-country');
   const groups = countries?.[country ?? ''];
   const nearest = regionsByCode.get(headers.get('perigee-client-region') ?? '');

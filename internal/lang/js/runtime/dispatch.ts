@@ -1,12 +1,12 @@
 // Passes the engine's fetch event to the program's handler, and sends the response.
 import { host, prepare } from '../host.ts';
-import { clientHeaders } from '../platform/client-headers.ts';
+import { clientFields, clientHeaders } from '../platform/client-headers.ts';
 import { state } from '../web/define.ts';
 import { HeaderList, type Headers } from '../web/headers.ts';
 import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
 import { Response as WebResponse } from '../web/response.ts';
 import { resumeTimers } from '../web/timers.ts';
-import { waitUntil } from './background.ts';
+import { extendEvent, waitUntil } from './background.ts';
 import { logException } from './console.ts';
 import { instance, nodeSettings } from './engine.ts';
 import { env, type Env } from './env.ts';
@@ -15,6 +15,7 @@ import type { Listener } from './mailbox.ts';
 import { renewSeeds } from './seeds.ts';
 import { catchUp, resume } from './shared.ts';
 import { transport, type Transport } from './transport.ts';
+import { untraced } from './untraced.ts';
 
 /** The third argument of a handler. */
 export interface Context {
@@ -89,7 +90,7 @@ function serveEvent(event: FetchEvent): void {
   if (method === 'OPTIONS' && residency.serve?.(event)) return;
   const response = dispatch(handler, url, method);
   if (!nodeSettings) event.respondWith(response);
-  else if (response !== placeholder || instance.lingers) event.waitUntil(response as Promise<unknown>); // allows waitUntil in a microtask
+  else if (response !== placeholder || instance.lingers) untraced(extendEvent, response); // allows waitUntil in a microtask
 }
 
 function serveShared(event: FetchEvent): void {
@@ -118,11 +119,21 @@ addEventListener('fetch', (event) => listener(event as FetchEvent));
 const requestHeaders = (): Headers => clientHeaders(transport.requestHeaders());
 
 const hasHeader = prepare<boolean>('http.hasHeader');
+const headerFields = prepare<Record<string, string>>('http.headerFields');
+
+/** Reports whether a request is the client's, and the host can be asked for its headers because they are not loaded yet. */
+function canPeek(request: Request): boolean {
+  return (request as unknown as WebRequest)[state]?.headers === requestHeaders && nodeSettings?.peek === true && instance.event !== undefined;
+}
 
 /** Is like request.headers.get, for a header that clients' requests rarely have. It does not load the others then. */
 export function rareHeader(request: Request, name: string): string | null {
-  const isUnloaded = (request as unknown as WebRequest)[state]?.headers === requestHeaders;
-  return isUnloaded && nodeSettings?.peek && instance.event && !hasHeader(name) ? null : request.headers.get(name);
+  return canPeek(request) && !hasHeader(name) ? null : request.headers.get(name);
+}
+
+/** Returns the headers of a request as a new object, if the host can supply that. It costs a third of loading them. */
+export function headerObject(request: Request): Record<string, string> | undefined {
+  return canPeek(request) ? clientFields(headerFields('')) : undefined;
 }
 
 /** Serves a request. A synchronous handler needs no promise, each of which costs a tenth of a short request. */
@@ -136,12 +147,16 @@ export function dispatch(serve: Handler, url: string, method: string, headers = 
   }
 }
 
-async function sendLater(result: unknown, to: Responder): Promise<Response> {
-  try {
-    return send(await result, to);
-  } catch (error) {
-    return sendError(error, to);
-  }
+function sendLater(result: unknown, to: Responder): Promise<Response> {
+  const failed = (error: unknown): Response | Promise<Response> => sendError(error, to);
+  const settled = (value: unknown): Response | Promise<Response> => {
+    try {
+      return send(value, to);
+    } catch (error) {
+      return failed(error);
+    }
+  };
+  return untraced(() => Promise.resolve(result).then(settled, failed));
 }
 
 function send(result: unknown, to: Responder): Response | Promise<Response> {

@@ -1,10 +1,11 @@
 // A Node.js server goes on working after it has responded, without telling anyone. This module gives it time for that.
 import './linger.ts';
 import { now } from '../web/performance.ts';
-import { createTimer, hasTimeoutBefore } from '../web/timers.ts';
+import { createTimer, hasTimeoutBefore, hasTimers } from '../web/timers.ts';
 import { waitUntil } from './background.ts';
-import { instance } from './engine.ts';
+import { engineSetTimeout, instance } from './engine.ts';
 import { Exchange } from './exchange.ts';
+import { untraced } from './untraced.ts';
 
 /** Later timers are taken to be timeouts of idle connections, which would keep every instance in memory. */
 const timerHorizon = 5000;
@@ -22,16 +23,22 @@ export const unreferencedSockets = new Set<unknown>();
  */
 export function keepAliveUntilIdle(working?: () => boolean, onLostTimeouts?: () => void): void {
   if (!instance.event || instance.resident) return;
+  waitUntil(new Promise<void>((resolve) => whenIdle(resolve, working, onLostTimeouts)));
+}
+
+/** Is keepAliveUntilIdle for a caller that already holds the request, and releases it in done. */
+export function whenIdle(done: () => void, working?: () => boolean, onLostTimeouts?: () => void): void {
   const horizon = now() + timerHorizon;
-  waitUntil(new Promise<void>((resolve) => {
-    const check = (): void => {
-      if (working?.() || hasTimeoutBefore(horizon) || [...busyChecks].some((busy) => busy())) {
-        createTimer(check, pollInterval, [], false).referenced = false;
-        return;
-      }
-      if (onLostTimeouts && hasTimeoutBefore(Infinity)) onLostTimeouts();
-      resolve();
-    };
-    createTimer(check, 0, [], false).referenced = false;
-  }));
+  const check = (): void => {
+    let busy = working?.() || (hasTimers() && hasTimeoutBefore(horizon));
+    busyChecks.forEach((isBusy) => (busy ||= isBusy()));
+    if (busy) {
+      createTimer(check, pollInterval, [], false).referenced = false;
+      return;
+    }
+    if (onLostTimeouts && hasTimeoutBefore(Infinity)) onLostTimeouts();
+    untraced(done);
+  };
+  if (hasTimers()) createTimer(check, 0, [], false).referenced = false; // It follows those that are due.
+  else engineSetTimeout(check, 0);
 }

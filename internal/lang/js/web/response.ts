@@ -94,7 +94,7 @@ export function immutableResponse(fields: ResponseState): Response {
   return response;
 }
 
-function fromState(fields: ResponseState): Response {
+export function fromState(fields: ResponseState): Response {
   const response = Object.create(Response.prototype) as Response;
   response[state] = fields;
   return response;

@@ -5,7 +5,7 @@ import reasonPhrases from '../../../modules/npm/statuses.js';
 import { fetchDefaults, runtimeFetch } from '../../web/fetch.ts';
 import { abortError, codedError, notSupported } from '../internal/errors.ts';
 import { connectionReset, IncomingMessage, receive } from './incoming.ts';
-import { close, type HeaderList, headerPairs, OutgoingMessage, setHeaderList, transmit } from './outgoing.ts';
+import { close, type HeaderList, OutgoingMessage, setHeaderList, transmit, webHeaders } from './outgoing.ts';
 import { Socket } from './socket.ts';
 
 /** Keeps fetch from adding its own. The host leaves an empty User-Agent out. */
@@ -188,7 +188,7 @@ export class ClientRequest extends OutgoingMessage {
     }
     const init = {
       method: this.method,
-      headers: [...headerPairs(this).filter(([name]) => name !== 'host'), ...(this.hasHeader('user-agent') || fetchDefaults.hostSetsUserAgent ? [] : [noUserAgent])],
+      headers: [...[...webHeaders(this)].filter(([name]) => name !== 'host'), ...(this.hasHeader('user-agent') || fetchDefaults.hostSetsUserAgent ? [] : [noUserAgent])],
       body: this.#chunks.length ? Buffer.concat(this.#chunks.splice(0)) : null,
       signal: this.#abort.signal,
       redirect: 'manual' as const,

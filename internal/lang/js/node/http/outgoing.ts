@@ -1,7 +1,10 @@
 import { Buffer } from 'node:buffer';
 import { Stream } from 'node:stream';
+import { state } from '../../web/define.ts';
+import { Headers as WebHeaders } from '../../web/headers.ts';
+import { encoder } from '../../web/source.ts';
 import { codedError, invalidType, notSupported } from '../internal/errors.ts';
-import type { Socket } from './socket.ts';
+import { observer, type Socket } from './socket.ts';
 
 export type HeaderValue = string | number | readonly string[];
 export type HeaderList = Record<string, HeaderValue | undefined> | HeaderValue[];
@@ -11,6 +14,12 @@ type Callback = (error?: Error) => void;
 const headers = Symbol('headers');
 /** The method that passes body data on. It returns false if the writer should wait for the drain event. */
 export const transmit = Symbol('transmit');
+
+/** The server's side of the exchange that a response belongs to. */
+export interface MessageObserver {
+  transmit(chunk: Uint8Array, last: boolean): boolean;
+  closed(): void;
+}
 
 /** These describe one connection. The node sets them for its own connections. */
 const hopByHop = new Set(['connection', 'expect', 'keep-alive', 'transfer-encoding']);
@@ -24,15 +33,16 @@ for (const name of ['Cache-Control', 'Content-Encoding', 'Content-Length', 'Cont
 const keyOf = (name: string): string => commonNames.get(name) ?? name.toLowerCase();
 
 export function validateHeaderName(name: string): void {
-  if (commonNames.has(name)) return;
   if (typeof name !== 'string' || !/^[\^`\w\-!#$%&'*+.|~]+$/.test(name)) {
     throw codedError('ERR_INVALID_HTTP_TOKEN', `Header name must be a valid HTTP token ["${name}"]`, TypeError);
   }
 }
 
+const invalidInValue = /[^\t\x20-\x7e\x80-\xff]/;
+
 export function validateHeaderValue(name: string, value: unknown): void {
   if (value === undefined) throw codedError('ERR_HTTP_INVALID_HEADER_VALUE', `Invalid value "undefined" for header "${name}"`, TypeError);
-  if (/[^\t\x20-\x7e\x80-\xff]/.test(String(value))) throw codedError('ERR_INVALID_CHAR', `Invalid character in header content ["${name}"]`, TypeError);
+  if (typeof value !== 'number' && invalidInValue.test(value as string)) throw codedError('ERR_INVALID_CHAR', `Invalid character in header content ["${name}"]`, TypeError);
 }
 
 /** The base of ServerResponse and ClientRequest. As in Node.js, it behaves like a Writable without being one. */
@@ -41,14 +51,19 @@ export abstract class OutgoingMessage extends Stream {
   /** The start line, once the headers can no longer change. Middleware tests this property. */
   _header: string | null = null;
   socket: Socket | null = null;
-  writable = true;
   finished = false;
-  destroyed = false;
-  closed = false;
-  errored: Error | null = null;
-  writableFinished = false;
-  writableNeedDrain = false;
-  writableHighWaterMark = 65536;
+  declare [observer]?: MessageObserver;
+  declare writable: boolean;
+  declare destroyed: boolean;
+  declare closed: boolean;
+  declare errored: Error | null;
+  declare writableFinished: boolean;
+  declare writableNeedDrain: boolean;
+  declare writableHighWaterMark: number;
+
+  static { // Each field of an instance costs as much as a call.
+    Object.assign(this.prototype, { writable: true, destroyed: false, closed: false, errored: null, writableFinished: false, writableNeedDrain: false, writableHighWaterMark: 65536 });
+  }
 
   abstract _implicitHeader(): void;
   abstract [transmit](chunk: Uint8Array, last: boolean): boolean;
@@ -70,10 +85,11 @@ export abstract class OutgoingMessage extends Stream {
   }
 
   setHeader(name: string, value: HeaderValue): this {
-    checkHeadersUnsent(this, 'set');
-    validateHeaderName(name);
+    if (this._header) checkHeadersUnsent(this, 'set');
+    const common = commonNames.get(name);
+    if (!common) validateHeaderName(name);
     validateHeaderValue(name, value);
-    this[headers].set(keyOf(name), [name, value]);
+    this[headers].set(common ?? name.toLowerCase(), [name, value]);
     return this;
   }
 
@@ -133,7 +149,7 @@ export abstract class OutgoingMessage extends Stream {
   }
 
   end(...args: unknown[]): this {
-    const callback = args.find((arg) => typeof arg === 'function') as Callback | undefined;
+    const callback = (typeof args[0] === 'function' ? args[0] : typeof args[1] === 'function' ? args[1] : typeof args[2] === 'function' ? args[2] : undefined) as Callback | undefined;
     const chunk = args[0] === callback ? undefined : args[0];
     const encoding = args[1] === callback ? undefined : args[1];
     if (this.finished || this.destroyed) {
@@ -149,6 +165,7 @@ export abstract class OutgoingMessage extends Stream {
       drain(this);
       this.writableFinished = true;
       this.emit('prefinish');
+      if (this[observer]) queueMicrotask(() => close(this));
       this.emit('finish');
     });
     return this;
@@ -177,7 +194,8 @@ function send(message: OutgoingMessage, chunk: unknown, encoding: BufferEncoding
   if (typeof chunk !== 'string' && !(chunk instanceof Uint8Array)) throw invalidType('chunk', 'of type string or an instance of Buffer or Uint8Array');
   if (!message._header) message._implicitHeader();
   // Bytes are copied, because the writer may reuse its buffer as soon as its callback has run.
-  return message[transmit](typeof chunk === 'string' ? Buffer.from(chunk, encoding) : new Uint8Array(chunk), last);
+  if (typeof chunk !== 'string') return message[transmit](new Uint8Array(chunk), last);
+  return message[transmit](!encoding || encoding === 'utf8' ? encoder.encode(chunk) : new Uint8Array(Buffer.from(chunk, encoding)), last);
 }
 
 function rejectWrite(message: OutgoingMessage, callback?: Callback): false {
@@ -203,15 +221,16 @@ export function setHeaderList(message: OutgoingMessage, list: HeaderList): void 
 }
 
 /** Returns the end-to-end headers of a message, for a Request or Response. */
-export function headerPairs(message: OutgoingMessage): [string, string][] {
-  const pairs: [string, string][] = [];
-  message[headers].forEach(({ 1: value }, name) => { // An iterator costs more than the rest of the loop.
+export function webHeaders(message: OutgoingMessage): WebHeaders {
+  const result = new WebHeaders();
+  const { values } = result[state];
+  message[headers].forEach((field, name) => { // An iterator costs more than the rest of the loop.
+    const value = field[1];
     if (hopByHop.has(name)) return;
-    if (!Array.isArray(value)) pairs.push([name, String(value)]);
-    else if (name === 'cookie') pairs.push([name, value.join('; ')]);
-    else for (const item of value) pairs.push([name, String(item)]);
+    if (typeof value === 'number' || (typeof value === 'string' && value.trim() === value)) values.set(name, `${value}`); // setHeader has validated it
+    else for (const item of Array.isArray(value) ? value : [value]) result.append(name, item);
   });
-  return pairs;
+  return result;
 }
 
 export function drain(message: OutgoingMessage): void {
@@ -224,5 +243,6 @@ export function close(message: OutgoingMessage): void {
   if (message.closed) return;
   message.closed = message.destroyed = true;
   message.socket?.setTimeout(0);
+  message[observer]?.closed();
   message.emit('close');
 }

@@ -1,21 +1,26 @@
 import { Buffer } from 'node:buffer';
 import type { Writable } from 'node:stream';
 import reasonPhrases from '../../../modules/npm/statuses.js';
+import { isBodyless } from '../../web/response.ts';
 import { codedError } from '../internal/errors.ts';
 import type { IncomingMessage } from './incoming.ts';
 import { checkHeadersUnsent, type HeaderList, OutgoingMessage, setHeaderList, transmit } from './outgoing.ts';
-import type { Socket } from './socket.ts';
+import { observer, type Socket } from './socket.ts';
 
 export class ServerResponse extends OutgoingMessage {
   statusCode = 200;
-  statusMessage?: string;
-  sendDate = true;
-  _headerSent = false;
-  _hasBody: boolean;
+  declare statusMessage?: string;
+  declare sendDate: boolean;
+  declare _headerSent: boolean;
+  declare _hasBody: boolean;
+
+  static {
+    Object.assign(this.prototype, { sendDate: true, _headerSent: false, _hasBody: true });
+  }
 
   constructor(public req: IncomingMessage) {
     super();
-    this._hasBody = req.method !== 'HEAD';
+    if (req.method === 'HEAD') this._hasBody = false;
   }
 
   writeHead(status: number, reason?: string | HeaderList, headers?: HeaderList): this {
@@ -25,7 +30,7 @@ export class ServerResponse extends OutgoingMessage {
     else headers ??= reason;
     if (headers) setHeaderList(this, headers);
     this.statusCode = Math.trunc(status);
-    if ([204, 205, 304].includes(this.statusCode)) this._hasBody = false;
+    if (isBodyless(this.statusCode)) this._hasBody = false;
     this.statusMessage ||= reasonPhrases[this.statusCode] ?? 'unknown';
     this._header = `HTTP/1.1 ${this.statusCode} ${this.statusMessage}\r\n\r\n`;
     return this;
@@ -49,11 +54,9 @@ export class ServerResponse extends OutgoingMessage {
     this.socket = null;
   }
 
-  /**
-   * Adapters such as serverless-http create a response themselves and collect its output with a socket of their own.
-   * For a real request, bridge.ts replaces this method.
-   */
-  [transmit](chunk: Uint8Array, _last: boolean): boolean {
+  [transmit](chunk: Uint8Array, last: boolean): boolean {
+    if (this[observer]) return this[observer].transmit(chunk, last);
+    // Adapters such as serverless-http create a response themselves and collect its output with a socket of their own.
     const socket = this.socket as unknown as Writable | null;
     if (!this._headerSent) socket?.write(this._header);
     this._headerSent = true;

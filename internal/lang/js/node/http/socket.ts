@@ -1,20 +1,39 @@
 import EventEmitter from 'node:events';
 import { unsupported } from '../internal/errors.ts';
 
+/** The key of an object that learns of events before their listeners do. It costs a fraction of a listener. */
+export const observer = Symbol('observer');
+const idleTimer = Symbol('timer');
+
+export interface SocketObserver {
+  socketTimedOut(): void;
+  socketClosed(): void;
+}
+
 /**
  * Stands in for the net.Socket of one HTTP exchange. The real connection belongs to the node, so this object carries no
  * data. Frameworks use it for addresses, for timeouts and to learn that the exchange was cut off.
  */
 export class Socket extends EventEmitter {
-  readable = true;
-  writable = true;
-  destroyed = false;
-  connecting = false;
-  timeout = 0;
-  #timer?: ReturnType<typeof setTimeout>;
+  declare readable: boolean;
+  declare writable: boolean;
+  declare destroyed: boolean;
+  declare connecting: boolean;
+  declare timeout: number;
+  declare [observer]?: SocketObserver;
+  declare private [idleTimer]?: ReturnType<typeof setTimeout>;
 
-  constructor(readonly encrypted: boolean, readonly remoteAddress?: string) {
+  static {
+    Object.assign(this.prototype, { readable: true, writable: true, destroyed: false, connecting: false, timeout: 0 });
+  }
+
+  constructor(readonly encrypted: boolean, public remoteAddress?: string) {
     super();
+  }
+
+  /** Costs a fraction of the constructor. An EventEmitter creates its state for the first listener. */
+  static create(encrypted: boolean): Socket {
+    return { __proto__: Socket.prototype, encrypted, remoteAddress: undefined } as unknown as Socket;
   }
 
   get remoteFamily(): string {
@@ -34,8 +53,8 @@ export class Socket extends EventEmitter {
 
   /** Records activity, which restarts the idle timeout. */
   touch(): void {
-    if (this.#timer) clearTimeout(this.#timer);
-    if (this.timeout && !this.destroyed) this.#timer = setTimeout(() => this.emit('timeout'), this.timeout);
+    if (this[idleTimer]) clearTimeout(this[idleTimer]);
+    if (this.timeout && !this.destroyed) this[idleTimer] = setTimeout(() => (this[observer]?.socketTimedOut(), this.emit('timeout')), this.timeout);
   }
 
   destroy(error?: Error | null): this {
@@ -43,7 +62,7 @@ export class Socket extends EventEmitter {
     this.destroyed = true;
     this.readable = this.writable = false;
     this.touch();
-    process.nextTick(() => this.emit('close', Boolean(error)));
+    process.nextTick(() => (this[observer]?.socketClosed(), this.emit('close', Boolean(error))));
     return this;
   }
 }

@@ -16,6 +16,8 @@ export const toBuffer = (bytes: Uint8Array): Buffer => Buffer.from(bytes.buffer,
 
 /** Returns a string if an encoding is given, and otherwise a Buffer. */
 export function encode(bytes: Uint8Array, encoding?: string): Buffer | string {
+  if (encoding === 'hex') return bytes.toHex();
+  if (encoding === 'base64') return bytes.toBase64();
   return encoding && Buffer.isEncoding(encoding) ? toBuffer(bytes).toString(encoding) : toBuffer(bytes);
 }
 

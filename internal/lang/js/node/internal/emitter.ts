@@ -11,7 +11,7 @@ type Emitter = Base & { [capturesRejections]?: boolean; _events?: Record<string 
 
 /** The package's constructor takes no options. This is not a class, because programs inherit with EventEmitter.call(this). */
 function EventEmitter(this: Emitter, options?: { captureRejections?: boolean }) {
-  Reflect.apply(Base, this, []);
+  (Base as unknown as { init(): void }).init.call(this);
   const capture = options?.captureRejections || EventEmitter.captureRejections;
   if (typeof capture !== 'boolean') throw invalidType('options.captureRejections', 'of type boolean');
   if (capture) this[capturesRejections] = true;
