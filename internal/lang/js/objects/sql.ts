@@ -7,6 +7,9 @@ type Row = Record<string, Value>;
 /** A blob is in base64. */
 type Cell = Value | { blob: string };
 
+type Outcome = [columns: string[], rows: Cell[][], read: number, written: number];
+const enum Part { Columns, Rows, Read, Written }
+
 const hostExec = prepare<string>('storage.exec');
 
 function parameter(value: unknown): string {
@@ -19,8 +22,9 @@ function parameter(value: unknown): string {
 
 export class SqlStorage {
   exec(query: string, ...bindings: unknown[]): Cursor {
-    const [columns, rows, read, written] = JSON.parse(hostExec(`[${bindings.map(parameter).join(',')}]\n${query}`));
-    return new Cursor(columns, rows, read, written);
+    let list = '';
+    for (let i = 0; i < bindings.length; i++) list += i === 0 ? parameter(bindings[i]) : `,${parameter(bindings[i])}`;
+    return new Cursor(JSON.parse(hostExec(`[${list}]\n${query}`)) as Outcome);
   }
 
   get databaseSize(): number {
@@ -37,33 +41,27 @@ export class SqlStorage {
 }
 
 class Cursor {
-  readonly #columns: string[];
-  readonly #rows: Cell[][];
-  readonly #read: number;
-  readonly #written: number;
+  readonly #outcome: Outcome; // Each private field costs as much as a call.
   #position = 0;
 
-  constructor(columns: string[], rows: Cell[][], read: number, written: number) {
-    this.#columns = columns;
-    this.#rows = rows;
-    this.#read = read;
-    this.#written = written;
+  constructor(outcome: Outcome) {
+    this.#outcome = outcome;
   }
 
   get columnNames(): string[] {
-    return this.#columns.slice();
+    return this.#outcome[Part.Columns].slice();
   }
 
   get rowsRead(): number {
-    return this.#read;
+    return this.#outcome[Part.Read];
   }
 
   get rowsWritten(): number {
-    return this.#written;
+    return this.#outcome[Part.Written];
   }
 
   #values(): Value[] {
-    const row = this.#rows[this.#position++];
+    const row = this.#outcome[Part.Rows][this.#position++];
     for (let i = 0; i < row.length; i++) {
       const cell = row[i];
       if (typeof cell === 'object' && cell !== null) row[i] = bufferOf((cell as { blob: string }).blob);
@@ -73,36 +71,36 @@ class Cursor {
 
   #object(): Row {
     const values = this.#values();
-    const columns = this.#columns;
+    const columns = this.#outcome[Part.Columns];
     const row: Row = {};
     for (let i = 0; i < columns.length; i++) row[columns[i]] = values[i];
     return row;
   }
 
   next(): IteratorResult<Row, undefined> {
-    return this.#position < this.#rows.length ? { done: false, value: this.#object() } : { done: true, value: undefined };
+    return this.#position < this.#outcome[Part.Rows].length ? { done: false, value: this.#object() } : { done: true, value: undefined };
   }
 
   toArray(): Row[] {
     const rows: Row[] = [];
-    while (this.#position < this.#rows.length) rows.push(this.#object());
+    while (this.#position < this.#outcome[Part.Rows].length) rows.push(this.#object());
     return rows;
   }
 
   one(): Row {
-    const left = this.#rows.length - this.#position;
+    const left = this.#outcome[Part.Rows].length - this.#position;
     if (left === 1) return this.#object();
-    this.#position = this.#rows.length;
+    this.#position = this.#outcome[Part.Rows].length;
     throw new Error(`Expected exactly one result from SQL query, but got ${left === 0 ? 'no' : 'multiple'} results.`);
   }
 
   close(): void {
-    this.#position = this.#rows.length;
+    this.#position = this.#outcome[Part.Rows].length;
   }
 
   /** Shares its position with the cursor. */
   raw(): IterableIterator<Value[]> {
-    return Iterator.from<Value[]>({ next: () => (this.#position < this.#rows.length ? { done: false, value: this.#values() } : { done: true, value: undefined }) });
+    return Iterator.from<Value[]>({ next: () => (this.#position < this.#outcome[Part.Rows].length ? { done: false, value: this.#values() } : { done: true, value: undefined }) });
   }
 
   [Symbol.iterator](): IterableIterator<Row> {

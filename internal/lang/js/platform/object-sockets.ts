@@ -82,6 +82,7 @@ export function connectSocket(socket: WebSocket | undefined, handle: number, con
 
 /** Closes and returns the accepted sockets that have reached no client. Call it when no handler could still return them. */
 export function closeUnconnected(): WebSocket[] {
+  if (unconnectedSockets.size === 0) return [];
   const orphans = [...unconnectedSockets].filter(({ [state]: { peer } }) => !peer || peer[state].inbox); // unless the object uses both ends
   for (const socket of orphans) {
     unconnectedSockets.delete(socket);

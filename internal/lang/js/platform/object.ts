@@ -127,9 +127,9 @@ function construct(target: Target): void {
 const enum Work { None, Timers, Pending }
 
 function receive(kind: number, data: Message, handle: number): void {
-  if (kind === Kind.Call) objectHooks.serveCall!(object, data, new Channel(handle));
-  else if (kind === Kind.Fetch) track(serveRequest(data as string, new Channel(handle)));
-  else if (kind === Kind.Alarm) track(serveAlarm(data as string, new Channel(handle)));
+  if (kind === Kind.Call) objectHooks.serveCall!(object, data, Channel.of(handle));
+  else if (kind === Kind.Fetch) track(serveRequest(data as string, Channel.of(handle)));
+  else if (kind === Kind.Alarm) track(serveAlarm(data as string, Channel.of(handle)));
   else if (kind === Kind.Idle) answerIdle();
   else if (kind === Kind.Text || kind === Kind.Bytes || kind === Kind.Close) serveSocket(kind, data, handle);
 }

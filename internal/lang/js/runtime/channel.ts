@@ -36,13 +36,16 @@ const sendText = prepare<number>('channel.sendText');
 const isText = (data: Message | ByteParts): boolean => typeof data === 'string' || (data as ByteParts).isText === true;
 
 export class Channel {
-  receiver: Receiver | undefined;
-  open = true;
-  private room: PromiseWithResolvers<void> | undefined;
+  declare readonly handle: number;
+  declare receiver: Receiver | undefined;
+  declare open: boolean;
+  declare private room: PromiseWithResolvers<void> | undefined;
 
-  constructor(readonly handle: number, receiver?: Receiver) {
-    this.receiver = receiver;
-    listen(handle, this.receive.bind(this));
+  /** Begins to listen on a handle. A literal costs a fraction of a constructor. */
+  static of(handle: number, receiver?: Receiver): Channel {
+    const channel = { __proto__: Channel.prototype, handle, receiver, open: true, room: undefined } as unknown as Channel;
+    listen(handle, (kind, data) => channel.receive(kind, data));
+    return channel;
   }
 
   /** Returns false if the channel has ended, or if the sender should await writable(). */
@@ -76,7 +79,7 @@ export class Channel {
     this.room?.resolve();
   }
 
-  private receive(kind: number, data: Message): void {
+  receive(kind: number, data: Message): void {
     if (kind === Kind.Writable) {
       this.room?.resolve();
       this.room = undefined;
@@ -102,5 +105,5 @@ function closeError(data: string): Error | undefined {
 export function openChannel({ className, id, name = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
   const isSimple = typeof first === 'string' && !name.includes('\n');
   const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, isText(first), isFetch);
-  return new Channel(handle, receiver);
+  return Channel.of(handle, receiver);
 }

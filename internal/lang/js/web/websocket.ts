@@ -106,6 +106,10 @@ export class WebSocket extends EventTarget {
     if (s.readyState === CONNECTING) throw new DOMException('The WebSocket is still connecting', 'InvalidStateError');
     if (s.role === 'pair' && s.closedLocally) throw new TypeError("Can't call WebSocket send() after close().");
     if (s.readyState !== OPEN) return;
+    const isConnected = s.handle !== undefined && !s.sending && !s.peer;
+    if (isConnected && typeof data === 'string') return void host('websocket.send', s.handle, data, true);
+    if (isConnected && data instanceof ArrayBuffer) return void host('websocket.send', s.handle, new Uint8Array(data), false);
+    if (isConnected && data instanceof Uint8Array) return void host('websocket.send', s.handle, data, false);
     if (data instanceof Blob) return sendInOrder(this, data.arrayBuffer().then((buffer) => new Uint8Array(buffer)));
     if (!isBytes(data)) return sendInOrder(this, `${data}`);
     sendInOrder(this, s.handle === undefined || s.sending ? Uint8Array.from(viewOf(data)) : (viewOf(data) as Bytes));
