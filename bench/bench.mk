@@ -5,6 +5,7 @@ WIZER       := @bytecodealliance/wizer@11.0.3
 WORKERD     := workerd@1.20261211.1
 MINIFLARE   := miniflare@4.20260426.0
 HTTPAPPS    := hono@4.13.28 zod@4.6.7 react@19.3.1 react-dom@19.3.1 express@5.3.0
+YJS         := yjs@13.6.33
 QUICKJS     := quickjs-wasi@3.7.1
 CADDY       := github.com/caddyserver/caddy/v2/cmd/caddy@v2.11.9
 H2SPEC      := github.com/summerwind/h2spec/cmd/h2spec@v2.2.1+incompatible
@@ -98,7 +99,7 @@ sql-part-django:
 sql-part-forbidden:
 	$(call state_test,TestDatabasesAndBlobsNeverReachNodeOutsideResidency,./internal/test/lab/cluster)
 
-REALTIME_PROGRAM := calls latency broadcast memory alarms large kills idle
+REALTIME_PROGRAM := calls sync latency broadcast memory alarms large kills idle
 REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) simulated)
 
 .PHONY: bench-realtime
@@ -110,6 +111,10 @@ $(addprefix realtime-part-,$(REALTIME_PROGRAM)): realtime-part-%: bin/realtime/n
 bin/realtime/node_modules/workerd:
 	mkdir -p bin/realtime && echo '{}' >bin/realtime/package.json
 	npm install --prefix bin/realtime --no-audit --no-fund $(WORKERD) >&2
+realtime-part-sync: bin/realtime/sync/node_modules/yjs
+bin/realtime/sync/node_modules/yjs:
+	mkdir -p bin/realtime/sync && echo '{}' >bin/realtime/sync/package.json
+	npm install --prefix bin/realtime/sync --no-bin-links --no-audit --no-fund $(YJS) >&2
 realtime-part-simulated:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakObjects,./internal/storage/replica)
 
