@@ -193,6 +193,7 @@ func (p *Project) defaultGoFiles(dir string) (include, omitted []string) {
 	entries, _ := os.ReadDir(filepath.Join(p.Dir, dir)) // an unreadable directory is of no use to the program
 	for _, entry := range entries {
 		switch name := path.Join(dir, entry.Name()); {
+		case p.isMigrationsDir(name): // the deploy applies these files
 		case entry.IsDir() && slices.Contains([]string{"assets", "html", "public", "static", "templates", "views"}, entry.Name()):
 			include = append(include, name)
 		case entry.IsDir() && (name == "web" || name == "ui"):

@@ -73,6 +73,16 @@ func (p *Project) MigrationsDir(database string) string {
 	return ""
 }
 
+// isMigrationsDir reports whether a path in the project is the MigrationsDir of a database.
+func (p *Project) isMigrationsDir(name string) bool {
+	for database := range p.Manifest.SQL {
+		if p.MigrationsDir(database) == filepath.Join(p.realDir, name) {
+			return true
+		}
+	}
+	return false
+}
+
 // migrationIgnoreRules keeps the migrations out of the static files.
 func (p *Project) migrationIgnoreRules() (rules string) {
 	for name := range p.Manifest.SQL {
