@@ -18,6 +18,7 @@ type idleContext struct {
 	timer         *time.Timer
 	cancel        context.CancelCauseFunc
 	excused       func() bool // reports whether the request may go on after its deadline; nil unless it is patient
+	wasExcused    atomic.Bool
 }
 
 // withIdleTimeout returns a context with an idle timeout. The first argument sets the initial timeout, and limit
@@ -45,6 +46,7 @@ func (s *idleContext) checkDeadline() {
 		return
 	}
 	if s.excused != nil && time.Until(s.deadline()) <= 0 && s.excused() {
+		s.wasExcused.Store(true)
 		s.markActive()
 	}
 	if left := time.Until(s.deadline()); left > 0 {

@@ -24,6 +24,12 @@ func (v *requestState) isPatient() bool {
 	return true
 }
 
+// hasHung reports whether only patience has kept a request from timing out before its response began.
+func (v *requestState) hasHung() bool {
+	idle := v.stallGuard.idleCtx
+	return idle != nil && idle.wasExcused.Load() && !v.response.headerWritten()
+}
+
 // clientIsWaiting reports whether the client is present and has done its part. Any goroutine may call it.
 func (v *requestState) clientIsWaiting() bool {
 	if v.stallGuard.writing.Load() || v.stallGuard.waitingForBody() {

@@ -97,6 +97,9 @@ func (v *requestState) forward(ctx context.Context) error {
 	if err != nil {
 		status = errorResponseFor(err, v.fn).status
 	}
+	if status == statusClientClosedRequest && v.hasHung() {
+		status = http.StatusGatewayTimeout
+	}
 	failed := status >= http.StatusInternalServerError || v.response.headerErr != nil
 	switch cfg := &v.proxy.cfg; {
 	case status == statusClientClosedRequest:

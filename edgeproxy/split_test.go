@@ -236,6 +236,20 @@ func TestSplitCountsRequestsAndErrorsPerRevision(t *testing.T) {
 	}
 }
 
+func TestSplitCountsARequestThatHungUntilItsClientLeft(t *testing.T) {
+	for stay, want := range map[time.Duration]perigee.RequestCounts{29 * time.Second: {}, 31 * time.Second: {Requests: 1, Errors: 1}} {
+		synctest.Test(t, func(t *testing.T) {
+			w := patientWorld("fra-1")
+			w.setSplit(perigee.SplitSettings{Percent: 100})
+			ctx, leave := context.WithCancel(t.Context())
+			time.AfterFunc(stay, leave)
+			local := &revisionLocal{before: func(perigee.RevisionID) error { <-ctx.Done(); return ctx.Err() }}
+			send(splitProxy(t, w, "fra-1", local), request("GET", "/", nil).WithContext(ctx))
+			equal(t, fmt.Sprint("counts after ", stay), local.counts, perigee.SplitCounts{Candidate: want})
+		})
+	}
+}
+
 func TestClientCanChooseARevisionOfASplitWithoutBeingCounted(t *testing.T) {
 	w, l := newWorld("fra-1"), &revisionLocal{}
 	p := splitProxy(t, w, "fra-1", l)
