@@ -17,7 +17,7 @@ const (
 
 // cpuLimit stops a guest of a patient revision (see Spec.Patient) that computes for too long without progress. It counts
 // the CPU time of the guest's thread, so that load on the node or on its machine does not shorten the limit. Waiting pays the
-// time back, so a quiet stream may poll for as long as it likes.
+// time back, so a quiet stream may poll for as long as it likes. Waiting for a database that computes for the guest does not.
 //
 // Only the guest's goroutine uses it. The zero cpuLimit sets no limit.
 type cpuLimit struct {
@@ -35,6 +35,7 @@ type guestTimes struct {
 	running time.Duration // in which the guest neither waited for I/O nor for a time slice
 	idle    time.Duration // in which it waited for I/O
 	bytes   int64         // exchanged with its client
+	queries time.Duration // in which databases computed for it
 }
 
 // update counts the time since the previous call, and reports whether the limit is exceeded.
@@ -48,7 +49,9 @@ func (c *cpuLimit) update(now guestTimes) (exceeded bool) {
 		tick := c.clock()
 		computed, c.lastTick = tick-c.lastTick, tick
 	}
-	c.used = max(0, c.used+computed-(now.idle-c.last.idle))
+	idle := now.idle - c.last.idle
+	queried := min(now.queries-c.last.queries, idle) // queries that overlap count once
+	c.used = max(0, c.used+computed+queried-(idle-queried))
 	if now.bytes != c.last.bytes {
 		c.used = 0
 	}
@@ -106,11 +109,15 @@ func (q *invocation) limitCPU() {
 
 func (q *invocation) times() guestTimes {
 	waited := q.instance.Waited()
-	return guestTimes{
+	now := guestTimes{
 		running: time.Since(q.started) - waited,
 		idle:    waited - q.instance.Delayed(),
 		bytes:   q.bytesIn.Load() + q.exchange.Answer.Bytes(),
 	}
+	if q.resident == nil { // a resident's queries may belong to any of its events
+		now.queries = q.scope.Computed()
+	}
+	return now
 }
 
 func (q *invocation) checkCPU() {

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -60,6 +61,25 @@ func TestPatientRequestMayWaitButNotSpin(t *testing.T) {
 				t.Error("a request with a deadline has outlasted the timeout")
 			}
 		})
+	}
+}
+
+func TestPatientRequestMayNotQueryWithoutEnd(t *testing.T) {
+	t.Parallel()
+	f := newResidentFixture(t, 0)
+	spec := programSpec(t, "index.js", `export default { async fetch() {
+		for (let i = 0; i < 200; i++) await fetch('http://database/');
+		return new Response('done');
+	} }`, source.Options{}, nil)
+	spec.Patient, spec.Limits.Timeout = true, perigee.Duration(patientTimeout)
+	spec.Outbound = roundTripperFunc(func(r *http.Request) (*http.Response, error) {
+		time.Sleep(patientTimeout / 20)
+		scope.From(r.Context()).Charge(0, patientTimeout) // however long the sleep has taken
+		return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
+	})
+	f.loadSpec("a", spec)
+	if _, _, err := f.invoke(t.Context(), "a", "", get("/")); !isOutOfCPUTime(err) {
+		t.Errorf("a loop of slow queries ended with %v", err)
 	}
 }
 
