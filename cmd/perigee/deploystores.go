@@ -39,12 +39,17 @@ func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Mani
 	return confirmOutage(cmd, strings.Join(slices.Compact(warnings), "\nwarning: "))
 }
 
-func printUnsharedBuckets(ctx context.Context, stderr io.Writer, p *admin.Person, built *project.Project) {
+// checkR2Buckets compares a Worker's R2 buckets with those of the deployed functions.
+func checkR2Buckets(ctx context.Context, stderr io.Writer, p *admin.Person, built *project.Project) error {
 	if len(built.R2Stores()) == 0 {
-		return
+		return nil
 	}
-	functions, _ := p.Functions(ctx) // the deploy reports a lasting failure
+	functions, err := p.Functions(ctx)
+	if err != nil && len(built.R2Residency()) > 0 { // otherwise the deploy reports a lasting failure
+		return fmt.Errorf("check the jurisdiction of the R2 buckets: %w", err)
+	}
 	for _, warning := range storechange.UnsharedBuckets(built.Manifest, built.R2Stores(), functions) {
 		fmt.Fprintf(stderr, "warning: %s\n", warning)
 	}
+	return storechange.CheckJurisdictions(built.Manifest, built.R2Residency(), functions)
 }

@@ -15,6 +15,7 @@ import (
 // applyWranglerBlobStores declares the R2 buckets. A table of perigee.toml with the same binding or name takes precedence.
 func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 	m := p.Manifest
+	p.r2Residency = map[string]string{}
 	for _, r2 := range c.R2Buckets {
 		if slices.Contains(m.Wrangler.Ignore, r2.Binding) {
 			continue
@@ -39,6 +40,9 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 			m.Blobs[name] = perigee.BlobStore{}
 		}
 		p.r2Stores = append(p.r2Stores, name)
+		if group != "" {
+			p.r2Residency[name] = group
+		}
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: r2.Binding, Type: bindR2, Resource: name})
 	}
 	return nil
@@ -46,6 +50,9 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 
 // R2Stores returns the names of the blob stores that come from a Wrangler file.
 func (p *Project) R2Stores() []string { return p.r2Stores }
+
+// R2Residency returns the group of regions for each of the R2Stores that has a jurisdiction.
+func (p *Project) R2Residency() map[string]string { return p.r2Residency }
 
 // bindBlobStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.
 func (p *Project) bindBlobStores(bind func(kind, name, resource string)) {

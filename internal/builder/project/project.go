@@ -58,6 +58,7 @@ type Project struct {
 	warnings            []string
 	wranglerMigrations  map[string]migrationFiles // by database; the manifest cannot always name the directory
 	r2Stores            []string                  // the blob stores that stand for Wrangler's R2 buckets
+	r2Residency         map[string]string         // see R2Residency
 	workersKVBuckets    []string                  // the buckets that stand for Wrangler's KV namespaces
 	migratedClasses     []string                  // the classes of Durable Objects that only Wrangler's migrations declare
 

@@ -2,10 +2,12 @@ package storechange
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -29,4 +31,18 @@ func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.Functio
 		}
 	}
 	return warnings
+}
+
+// CheckJurisdictions returns an error if a Worker binds an R2 bucket with a jurisdiction, and the function that owns the store may
+// keep it elsewhere. residency has the group of regions for each such store.
+func CheckJurisdictions(m *perigee.Manifest, residency map[string]string, functions []admin.FunctionStatus) error {
+	for _, name := range slices.Sorted(maps.Keys(residency)) {
+		for _, owner := range functions {
+			if owner.Name == m.Blobs[name].Function && !objectaccess.ResidesIn(owner.Policy(), residency[name], perigee.BuiltinRegions()) {
+				return fmt.Errorf("the R2 bucket %s has a jurisdiction, but its owner %s may store it elsewhere: give %[2]s placement.residency = [%q], or remove the jurisdiction",
+					name, owner.Name, residency[name])
+			}
+		}
+	}
+	return nil
 }

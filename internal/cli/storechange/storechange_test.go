@@ -118,3 +118,17 @@ func TestWorkersWithOneBucketNameAreWarned(t *testing.T) {
 		t.Errorf("warnings about a shared store: %q", got)
 	}
 }
+
+func TestJurisdictionOfASharedBucketBindsItsOwner(t *testing.T) {
+	m := newManifest()
+	m.Placement.Residency = []string{"eu27"}
+	m.Blobs["a"] = perigee.BlobStore{Function: "media"}
+	for residency, refused := range map[string]bool{"": true, "eu": true, "fra wdc": true, "eu27": false, "fra": false} {
+		owner := &perigee.Function{Name: "media", Live: &perigee.Revision{}}
+		owner.Live.Manifest.Placement.Residency = strings.Fields(residency)
+		err := CheckJurisdictions(m, map[string]string{"a": "eu27"}, []admin.FunctionStatus{{Function: owner}})
+		if (err != nil) != refused {
+			t.Errorf("an owner with the residency %q: %v", residency, err)
+		}
+	}
+}
