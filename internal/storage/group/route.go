@@ -34,6 +34,7 @@ const (
 func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	function, r := c.Function, c.Request
 	var hint perigee.NodeID
+	var answeredAt time.Time // when a node last turned the call away
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
 		h, homeErr := Home(v, function)
@@ -73,7 +74,13 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 				return resp, nil
 			}
 		}
-		if time.Since(began) >= s.retryTimeLimit(function, retry) {
+		limit, waited := s.retryTimeLimit(function, retry), time.Since(began)
+		if !retry.unreachable {
+			answeredAt = time.Now()
+		} else if limit == primaryDownWait { // the call may have waited for an upgrade, at whose end its connection is replaced
+			waited = min(waited, time.Since(answeredAt))
+		}
+		if waited >= limit {
 			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
 		}
 		if hint = retry.primary; !backoff.Sleep(r.Context(), delay) {

@@ -125,3 +125,30 @@ func TestCallIsRepeatedAfterElectionEvenIfItHasWaitedLong(t *testing.T) {
 		resp.Body.Close()
 	})
 }
+
+func TestCallThatWaitedForAnUpgradeSurvivesTheChangeOfConnection(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		began, reset := time.Now(), false
+		primary := roundTripFunc(func(r *http.Request) (*http.Response, error) {
+			switch {
+			case time.Since(began) < 2*primaryDownWait:
+				return Respond(r, http.StatusMisdirectedRequest, http.Header{}, []byte("the node is restarting")), nil
+			case !reset:
+				reset = true
+				return nil, errors.New("stream reset by the peer")
+			}
+			return Respond(r, http.StatusNoContent, http.Header{}, nil), nil
+		})
+		s := New(Config{
+			Self: claims("fra-1"), View: viewWithHome(&perigee.Home{Node: "ams-1", Number: homeNumber(nil, newGroupID(1), 2)}),
+			Control: func(perigee.NodeID) http.RoundTripper { return primary }, Legacy: func(*Service) Legacy { return nil },
+		})
+		defer s.Close()
+		call := &Call{Kind: &Kind{PeerPath: "/test"}, Function: function, Name: "target", Request: httptest.NewRequest(http.MethodGet, "/", nil), Repeatable: true}
+		resp, err := s.Route(call)
+		if err != nil {
+			t.Fatal(err)
+		}
+		resp.Body.Close()
+	})
+}
