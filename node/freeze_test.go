@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/test/member"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -161,5 +162,20 @@ func TestNodeCountsAsContainersMainProcessIfPID1OrChildOfInit(t *testing.T) {
 		if got := isContainerMainProcess(c.pid, c.parent, c.first); got != c.want {
 			t.Errorf("process %d of %d below %q: %v", c.pid, c.parent, c.first, got)
 		}
+	}
+}
+
+func TestOldProcessRelaysStorageCallsIfItsSuccessorIsSlow(t *testing.T) {
+	t.Parallel()
+	s := newSingle(t)
+	s.releaseDataDir(nil, nil)
+	passes := func(path string) bool {
+		answer := httptest.NewRecorder()
+		s.rejectAfterHandover(http.NotFoundHandler()).ServeHTTP(answer, httptest.NewRequest("POST", path, nil))
+		return answer.Code == http.StatusNotFound
+	}
+	poll.Until(t, "a call to reach the handler that relays it", func() bool { return passes("/sql/shop/main") })
+	if passes("/state/move/shop") {
+		t.Error("a request that is no call has passed")
 	}
 }

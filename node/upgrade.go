@@ -171,7 +171,7 @@ func (n *Node) checkUpgradeProgram(ctx context.Context, program string) error {
 func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case !n.handedOver.Load(), n.state.Groups().IsCall(r) && !n.state.Groups().Released(): // Release waits for open transactions
+		case !n.handedOver.Load(), n.state.Groups().IsCall(r) && !n.state.Groups().DefersCalls(): // Release waits for open transactions, and later calls are relayed
 			h.ServeHTTP(w, r)
 		case n.state.Groups().IsCall(r): // with this status, the sender repeats the call until it finds the next primary
 			http.Error(w, control.ErrRestarts.Error(), http.StatusMisdirectedRequest)

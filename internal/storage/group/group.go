@@ -83,10 +83,11 @@ type Service struct {
 	sockets          openSockets
 	admission        admission
 
-	storage              atomic.Pointer[Storage] // nil until the directory is open
-	shuttingDown         atomic.Bool             // the node is shutting down and is transferring its leaderships (HandOn)
-	handingToNextProcess atomic.Bool             // an upgrade is handing the state directory to the next process (Release)
-	dirReleased          atomic.Bool             // the directory belongs to the next process
+	storage              atomic.Pointer[Storage]   // nil until the directory is open
+	shuttingDown         atomic.Bool               // the node is shutting down and is transferring its leaderships (HandOn)
+	handingToNextProcess atomic.Bool               // an upgrade is handing the state directory to the next process (Release)
+	dirReleased          atomic.Bool               // the directory belongs to the next process
+	releasedAt           atomic.Pointer[time.Time] // when dirReleased was set
 
 	openMu sync.Mutex // held while the directory is opened or closed; guards closed
 	closed bool

@@ -25,6 +25,9 @@ const (
 	headerPeer = "Perigee-Peer"
 	// leadershipTransferTimeout bounds the transfer of leaderships before an upgrade.
 	leadershipTransferTimeout = 2 * time.Second
+	// relayDelay is how long other nodes' calls wait for an upgrade to end before this process relays them. They wait for as
+	// long as they can, because a relayed transaction or link is cut when this process exits.
+	relayDelay = failoverWait - leadershipTransferTimeout
 )
 
 // Release hands the state directory to the next process of an upgrade. Groups with several voters get another primary
@@ -43,6 +46,7 @@ func (s *Service) Release() {
 		}
 		all.Wait()
 	}
+	s.releasedAt.Store(new(time.Now()))
 	s.dirReleased.Store(true)
 	s.Close()
 }
@@ -60,8 +64,11 @@ func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
 	}
 }
 
-// Released reports whether Release has finished transferring leaderships.
-func (s *Service) Released() bool { return s.dirReleased.Load() }
+// DefersCalls reports whether other nodes should repeat their calls later, because Release has just finished.
+func (s *Service) DefersCalls() bool {
+	at := s.releasedAt.Load()
+	return at != nil && time.Since(*at) < relayDelay
+}
 
 func (s *Service) listenForOtherProcess() *http.Server {
 	if s.cfg.Socket == "" {
