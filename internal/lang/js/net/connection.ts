@@ -40,7 +40,7 @@ const writeSize = 32 * 1024;
 
 /** The connections that are opening, or whose last write has had no reply yet. They keep a Node.js app running. */
 const busy = new Set<Connection>();
-busyChecks.add(() => busy.size > 0);
+busyChecks.push(() => busy.size > 0);
 
 export class Connection {
   #handle = 0;

@@ -12,7 +12,12 @@ const timerHorizon = 5000;
 const pollInterval = 20;
 
 /** Functions that report whether an operation is in progress. */
-export const busyChecks = new Set<() => boolean>([() => Exchange.anyActive()]);
+export const busyChecks = [(): boolean => Exchange.anyActive()];
+
+function isBusy(): boolean {
+  for (let i = 0; i < busyChecks.length; i++) if (busyChecks[i]()) return true;
+  return false;
+}
 
 /** The handles of the sockets that do not keep a one-off command running. */
 export const unreferencedSockets = new Set<unknown>();
@@ -28,11 +33,10 @@ export function keepAliveUntilIdle(working?: () => boolean, onLostTimeouts?: () 
 
 /** Is keepAliveUntilIdle for a caller that already holds the request, and releases it in done. */
 export function whenIdle(done: () => void, working?: () => boolean, onLostTimeouts?: () => void): void {
-  const horizon = now() + timerHorizon;
+  let horizon: number | undefined; // counted from the first check, and often not needed
   const check = (): void => {
-    let busy = working?.() || (hasTimers() && hasTimeoutBefore(horizon));
-    busyChecks.forEach((isBusy) => (busy ||= isBusy()));
-    if (busy) {
+    if ((hasTimers() && hasTimeoutBefore((horizon ??= now() + timerHorizon))) || working?.() || isBusy()) {
+      horizon ??= now() + timerHorizon;
       createTimer(check, pollInterval, [], false).referenced = false;
       return;
     }

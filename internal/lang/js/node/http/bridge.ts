@@ -1,6 +1,9 @@
 // Serves a fetch Request with a Node.js request listener.
 import '../../web/streams.ts';
 import { headerObject, type Context, type Handler } from '../../runtime/dispatch.ts';
+import { preparations } from '../../runtime/rehearsal.ts';
+import { Headers } from '../../web/headers.ts';
+import { incomingRequest } from '../../web/request.ts';
 import { addHeader, IncomingMessage, receive } from './incoming.ts';
 import { Reply } from './reply.ts';
 import { ServerResponse } from './response.ts';
@@ -18,6 +21,15 @@ export function toFetchHandler(target: RequestListener | Server): Handler {
 
 // platform/entry.ts looks the function up here, so that programs without node:http do not contain it.
 Reflect.set(globalThis, Symbol.for('perigee.toFetchHandler'), toFetchHandler);
+
+/** The engine derives a shape for each property that it first adds to such an object. These keep the shapes in the snapshot. */
+const samples: object[] = [];
+
+preparations.push(() => {
+  const req = new IncomingMessage(Socket.create(false));
+  receive(req, incomingRequest('', 'GET', () => new Headers(), null) as unknown as Request, {});
+  samples.push(new ServerResponse(req));
+});
 
 export function serveRequest(target: RequestListener | Server, request: Request, ctx: Context): Response | Promise<Response> {
   const server = typeof target === 'function' ? undefined : target;
@@ -39,7 +51,8 @@ export function serveRequest(target: RequestListener | Server, request: Request,
   if (server?.timeout) socket.setTimeout(server.timeout);
 
   // Calling the listeners directly lets a rejected async listener fail the request instead of leaving it unanswered.
-  const listeners = server?.rawListeners('request') ?? [target as RequestListener];
+  const only: unknown = server ? (server as unknown as { _events: { request?: unknown } })._events.request : target;
+  const listeners = typeof only === 'function' ? [only as RequestListener] : server!.rawListeners('request');
   try {
     for (let i = 0; i < listeners.length; i++) {
       const result = listeners[i].call(server, req, res);

@@ -22,15 +22,15 @@ export interface MessageObserver {
 }
 
 /** These describe one connection. The node sets them for its own connections. */
-const hopByHop = new Set(['connection', 'expect', 'keep-alive', 'transfer-encoding']);
+const hopByHop = { __proto__: null, connection: true, expect: true, 'keep-alive': true, 'transfer-encoding': true } as unknown as Record<string, boolean | undefined>;
 
 /** The lowercase form of common names, which need no validation. Both steps are slow in the engine. */
-const commonNames = new Map<string, string>();
+const commonNames = Object.create(null) as Record<string, string | undefined>;
 for (const name of ['Cache-Control', 'Content-Encoding', 'Content-Length', 'Content-Type', 'ETag', 'Last-Modified', 'Location', 'Set-Cookie', 'Transfer-Encoding', 'Vary', 'X-Powered-By']) {
-  commonNames.set(name, name.toLowerCase()).set(name.toLowerCase(), name.toLowerCase());
+  commonNames[name] = commonNames[name.toLowerCase()] = name.toLowerCase();
 }
 
-const keyOf = (name: string): string => commonNames.get(name) ?? name.toLowerCase();
+const keyOf = (name: string): string => commonNames[name] ?? name.toLowerCase();
 
 export function validateHeaderName(name: string): void {
   if (typeof name !== 'string' || !/^[\^`\w\-!#$%&'*+.|~]+$/.test(name)) {
@@ -86,7 +86,7 @@ export abstract class OutgoingMessage extends Stream {
 
   setHeader(name: string, value: HeaderValue): this {
     if (this._header) checkHeadersUnsent(this, 'set');
-    const common = commonNames.get(name);
+    const common = typeof name === 'string' ? commonNames[name] : undefined;
     if (!common) validateHeaderName(name);
     validateHeaderValue(name, value);
     this[headers].set(common ?? name.toLowerCase(), [name, value]);
@@ -113,7 +113,7 @@ export abstract class OutgoingMessage extends Stream {
   }
 
   getHeader(name: string): HeaderValue | undefined {
-    return this[headers].get(keyOf(name))?.[1];
+    return this[headers].get(commonNames[name] ?? name.toLowerCase())?.[1]; // Frameworks call this often.
   }
 
   getHeaders(): Record<string, HeaderValue> {
@@ -161,7 +161,7 @@ export abstract class OutgoingMessage extends Stream {
     send(this, chunk || '', encoding as BufferEncoding | undefined, true);
     this.finished = true;
     if (callback) this.once('finish', callback);
-    process.nextTick(() => {
+    queueMicrotask(() => {
       drain(this);
       this.writableFinished = true;
       this.emit('prefinish');
@@ -226,8 +226,8 @@ export function webHeaders(message: OutgoingMessage): WebHeaders {
   const { values } = result[state];
   message[headers].forEach((field, name) => { // An iterator costs more than the rest of the loop.
     const value = field[1];
-    if (hopByHop.has(name)) return;
-    if (typeof value === 'number' || (typeof value === 'string' && value.trim() === value)) values.set(name, `${value}`); // setHeader has validated it
+    if (hopByHop[name]) return;
+    if (typeof value === 'string' ? value.trim() === value : typeof value === 'number') values.set(name, `${value as string}`); // setHeader has validated it
     else for (const item of Array.isArray(value) ? value : [value]) result.append(name, item);
   });
   return result;
