@@ -54,7 +54,7 @@ func migrationsArgs(cmd *cobra.Command, args []string) error {
 func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls FUNCTION DATABASE [DIR]", Short: "List the applied and the pending migrations", Args: migrationsArgs,
-		Long:    migrationsDirHelp + " Without one, only the applied migrations are listed. In JSON, a pending\nmigration has an empty \"applied_at\".",
+		Long:    migrationsDirHelp + " Without one, only the applied migrations are listed. In JSON,\na pending migration has an empty \"applied_at\".",
 		Example: "  perigee sql migrations ls shop main",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			local, err := t.localMigrations(args)
