@@ -6,7 +6,6 @@ import (
 	"errors"
 	"path"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -36,16 +35,14 @@ func (bs *bindings) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
 	if len(names) == 0 || !strings.HasSuffix(m.Source, ".py") {
 		return nil
 	}
-	firstRequest := sync.OnceValue(time.Now) // the revision's migrations and its release command have ended by then
 	return &sqlfile.Databases{Names: names, Snapshots: defaults.SnapshotReads.AppliesTo(m), Code: sqliteCode, Connect: func(ctx context.Context, command bool) sqlfile.Session {
 		var options pagedb.Options
 		if command {
 			options = commandTransactions
 		}
 		session := bs.files.NewSession(ctx, m, options)
-		// An ORM reads a row outside any transaction and then saves all its columns, so a stale read could undo a write.
-		if group.SessionOf(ctx, m.Name).IsSafe() {
-			session.ReadLocally(firstRequest())
+		if request := group.SessionOf(ctx, m.Name); request.IsSafe() {
+			session.ReadLocally(request.Since())
 		}
 		return fileSession{session, ctx, m}
 	}}

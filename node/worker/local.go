@@ -76,7 +76,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if err := l.replicator.leases.confirmOverduePrimary(ctx, h.rev); err != nil {
 		return res, l.notLoadedError(err)
 	}
-	ctx = l.withStateSession(ctx, fn, &h.rev.Manifest, r, res.Start == edgeproxy.StartCold)
+	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest)
 	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
 		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,

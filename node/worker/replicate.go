@@ -106,6 +106,8 @@ type localRevision struct {
 	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
+	firstRequest atomic.Pointer[time.Time] // see firstRequestTime
+
 	responseCount atomic.Uint64 // responses since the revision was loaded
 	unanswered    atomic.Int32  // running requests that have not begun a response with a status below 500
 

@@ -3,6 +3,7 @@ package worker
 import (
 	"context"
 	"net/http"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
@@ -15,9 +16,10 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// withStateSession tells the storage where a request comes from, and lets the request see its own writes. m is the
-// manifest of the revision that runs, and cold says that it was loaded for this request.
-func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *perigee.Manifest, r *http.Request, cold bool) context.Context {
+// withStateSession tells the storage where a request comes from, and lets the request see its own writes. h is the
+// revision that runs, and cold says that it was loaded for this request.
+func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *localRevision, r *http.Request, cold bool) context.Context {
+	m := &h.rev.Manifest
 	ctx, vote := gatewayvote.Take(ctx)
 	if cold { // its startup may have read something that is newer than the vote
 		vote = ""
@@ -41,10 +43,11 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 	}
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
 	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
+	session := group.SessionOf(ctx, fn.Name)
+	session.RequireSince(h.firstRequestTime())
 	if r.Header.Get("Upgrade") != "" { // a WebSocket keeps its Session for life
 		return ctx
 	}
-	session := group.SessionOf(ctx, fn.Name)
 	if defaults.RequestProof.AppliesTo(m) {
 		session.ShareProofs(vote)
 	}
@@ -52,4 +55,13 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, m *p
 		session.MarkSafe()
 	}
 	return ctx
+}
+
+// firstRequestTime returns when the revision got its first request on this node. Its migrations and its release command have
+// ended by then.
+func (h *localRevision) firstRequestTime() time.Time {
+	if h.firstRequest.Load() == nil {
+		h.firstRequest.CompareAndSwap(nil, new(time.Now()))
+	}
+	return *h.firstRequest.Load()
 }

@@ -14,7 +14,8 @@ import (
 // MayReadLocally reports whether this node's copy may answer a guest's request to a store of its manifest.
 func MayReadLocally(m *perigee.Manifest, declared perigee.BlobStore, r *http.Request) bool {
 	isRead := r.Method == "" || r.Method == http.MethodGet || r.Method == http.MethodHead
-	return isRead && declared.Store == "" && declared.Function == "" && defaults.ReadsLocally(m, declared.Reads)
+	isSafe := group.SessionOf(r.Context(), m.Name).IsSafe()
+	return isRead && isSafe && declared.Store == "" && declared.Function == "" && defaults.ReadsLocally(m, declared.Reads)
 }
 
 // localReadKey marks the context of a request for which MayReadLocally holds.

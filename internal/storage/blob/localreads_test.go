@@ -27,6 +27,7 @@ func TestLocalReadsNeedNoCallAndSeeTheRequestsWrites(t *testing.T) {
 		return false
 	}))
 	ctx := group.WithSession(t.Context(), w.function, placement.StateCaller{}, false)
+	group.SessionOf(ctx, w.function).MarkSafe()
 	transport := w.node("ams").Transport(&w.View().Desired.Functions[w.function].Live.Manifest)
 	send := func(method, path, body string) string {
 		resp, err := transport.RoundTrip(httptest.NewRequestWithContext(ctx, method, "http://files.blob.internal"+path, strings.NewReader(body)))
@@ -50,5 +51,10 @@ func TestLocalReadsNeedNoCallAndSeeTheRequestsWrites(t *testing.T) {
 		if got := send("GET", "/small", ""); got != fmt.Sprint(i) {
 			t.Errorf("read %q after writing %d", got, i)
 		}
+	}
+	ctx = group.WithSession(t.Context(), w.function, placement.StateCaller{}, false)
+	before := calls.Load()
+	if send("GET", "/small", "") != "9" || calls.Load() == before {
+		t.Error("a request with an unsafe method has read locally")
 	}
 }

@@ -139,13 +139,13 @@ func (r *reader) noteWait(began time.Time) {
 }
 
 // serve answers a read from the copy, if that is recent enough and has reached a position. Otherwise it returns nil.
-func (r *reader) serve(c *Call, required bookmark.Position) *http.Response {
+func (r *reader) serve(c *Call, required bookmark.Position, since time.Time) *http.Response {
 	limit := MaxStaleness
 	if c.AllowStale {
-		limit = c.MaxAge
+		limit, since = c.MaxAge, time.Time{}
 	}
 	db, asked := r.usableCopy(required, limit)
-	if db == nil {
+	if db == nil || asked.monotonic.Before(since) {
 		return nil
 	}
 	age := asked.age()

@@ -24,6 +24,7 @@ type Session struct {
 
 	related *bookmark.Set // what the client and the other functions of the request have written; may be nil
 	safe    bool          // see MarkSafe
+	since   time.Time     // see RequireSince
 
 	sharesProofs bool // see ShareProofs
 	gatewayVote  replica.Vote
@@ -63,8 +64,16 @@ func SessionOf(ctx context.Context, function string) *Session {
 // MarkSafe notes that the request has a safe method, such as GET. It must be called before the Session is used.
 func (s *Session) MarkSafe() { s.safe = true }
 
-// IsSafe reports whether MarkSafe was called. The Session may be nil.
+// IsSafe reports whether MarkSafe was called. The Session may be nil. Only such requests read databases and blobs locally
+// without asking for it: others tend to read a row or an object and save it again, which would undo the writes that a copy lacks.
 func (s *Session) IsSafe() bool { return s != nil && s.safe }
+
+// RequireSince makes local reads see all writes that were acknowledged before a time, such as the migrations of the
+// revision. It must be called before the Session is used.
+func (s *Session) RequireSince(t time.Time) { s.since = t }
+
+// Since returns the time of RequireSince.
+func (s *Session) Since() time.Time { return s.since }
 
 // NoteRead makes the request's later reads see what a primary has shown it outside Route.
 func NoteRead(ctx context.Context, function string, at bookmark.Position) {
@@ -142,7 +151,7 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	required := session.position()
 	if c.LocalRead {
 		if r := s.readerFor(c.Function); r != nil {
-			if resp := r.serve(c, required); resp != nil {
+			if resp := r.serve(c, required, session.since); resp != nil {
 				s.BeginProof(c.Request.Context(), c.Function, false).End(replica.Confirmation{}) // the copy may be ahead of a deposed primary
 				return resp, nil
 			}

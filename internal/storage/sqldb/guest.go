@@ -105,7 +105,7 @@ func (t *Transport) serve(r *http.Request) *reply {
 		return conn.reset()
 	}
 	traits := request.Traits()
-	request.Replica = t.mayReadLocally(name, &request, traits)
+	request.Replica = t.mayReadLocally(ctx, name, &request, traits)
 	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
 	if t.Trace != nil && (!request.Replica || traits.Writes || owner.Function != t.manifest.Name) {
 		defer t.Trace(ctx, owner.Function)()

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
@@ -16,7 +17,9 @@ func TestManifestSelectsLocalReadsThatSeeTheRequestsWrites(t *testing.T) {
 	request := func(compatibility, function, database string) *request {
 		m := shop
 		m.Compatibility, m.Reads, m.SQL = compatibility, function, map[string]perigee.Database{"main": {Reads: database}}
-		return w.requestOf(&m, "ams")
+		r := w.requestOf(&m, "ams")
+		group.SessionOf(r.ctx, m.Name).MarkSafe()
+		return r
 	}
 	for _, local := range [][3]string{{"0.5", "local", ""}, {"0.4", "", "local"}} {
 		poll.Until(t, "a local read", func() bool {
@@ -28,6 +31,16 @@ func TestManifestSelectsLocalReadsThatSeeTheRequestsWrites(t *testing.T) {
 		if !request(exact[0], exact[1], exact[2]).expect(count, "[[0]]").Primary {
 			t.Errorf("%q: the read was local", exact)
 		}
+	}
+	m := shop
+	m.Compatibility, m.Reads = "0.5", "local"
+	if !w.requestOf(&m, "ams").expect(count, "[[0]]").Primary {
+		t.Error("a request with an unsafe method has read locally")
+	}
+	deployed := request("0.5", "local", "")
+	group.SessionOf(deployed.ctx, "shop").RequireSince(time.Now().Add(time.Hour))
+	if !deployed.expect(count, "[[0]]").Primary {
+		t.Error("a copy that may lack the revision's migrations has answered")
 	}
 	for i := range 10 {
 		r := request("0.5", "local", "")
