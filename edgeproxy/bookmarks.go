@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 )
 
@@ -21,10 +22,17 @@ const (
 	streamedCookieLifetime = 30 * time.Second
 )
 
+// usesReadsCookie reports whether a revision that serves clients has reads_cookie. During a split, a client's next request
+// may reach the other one.
+func (v *requestState) usesReadsCookie() bool {
+	fn := v.view.Desired.Functions[v.fn.Name]
+	return v.fn.Live.Manifest.ReadsCookie || fn != nil && (fn.Live.Manifest.ReadsCookie || fn.Split != nil && fn.Split.Candidate.Manifest.ReadsCookie)
+}
+
 // takeBookmarkCookies starts the Set of a client's request to a function with reads_cookie, and removes the cookies from
 // the header for the guest.
 func (v *requestState) takeBookmarkCookies(ctx context.Context, forwarded http.Header) context.Context {
-	if !v.fn.Live.Manifest.ReadsCookie || v.targetFunction != nil {
+	if !v.usesReadsCookie() || v.targetFunction != nil {
 		return ctx
 	}
 	v.cookieBookmarks = &bookmark.Set{}
@@ -52,9 +60,32 @@ func (v *requestState) takeBookmarkCookies(ctx context.Context, forwarded http.H
 	return bookmark.With(ctx, v.cookieBookmarks)
 }
 
-// followsWrite reports whether a cached response could hide a write that reads_cookie promises to show.
+// followsWrite reports whether a cached response could hide a write that local reads promise to show.
 func (v *requestState) followsWrite() bool {
-	return v.fn.Live.Manifest.ReadsCookie && bookmark.From(v.outRequest.Context()).Positions(bookmark.Received, bookmark.Written) != nil
+	related := bookmark.From(v.outRequest.Context())
+	if v.usesReadsCookie() {
+		return related.Positions(bookmark.Received, bookmark.Written) != nil
+	}
+	_, change := related.Required(bookmark.KeyOf(v.fn.Name)) // the cookie or the writes of a caller
+	return change != 0 && v.fn.Live.Manifest.Reads == "local"
+}
+
+// cacheFillContext returns the context for a cache fill that the request starts. Its writes count as those of the request.
+// Shortly after an invalidation it reads at the primaries, because a stale copy would put the old response back for its whole
+// lifetime.
+func (v *requestState) cacheFillContext(k cache.Key) context.Context {
+	ctx := context.WithoutCancel(v.clientRequest.Context())
+	related := bookmark.From(v.outRequest.Context())
+	if v.proxy.responseCache.store.MayHaveChanged(k, time.Now().Add(-bookmark.Lifetime)) {
+		if related == nil {
+			related = &bookmark.Set{}
+		}
+		related.Add(bookmark.Received, bookmark.AllFunctions, bookmark.Unknown)
+	}
+	if related == nil {
+		return ctx
+	}
+	return bookmark.With(ctx, related)
 }
 
 // setBookmarkCookies adds the cookies for the request's writes to a response header.

@@ -7,9 +7,11 @@ import (
 	"net/http/httptest"
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 var helloKey = bookmark.KeyOf("hello")
@@ -113,6 +115,70 @@ func TestCallerLearnsOfTheWritesOfItsCallee(t *testing.T) {
 			gateway.ServeFunction(out, request("POST", c[0], nil).WithContext(ctx), Target{Function: "hello"})
 			if out.Body.String() != c[1] || strings.Contains(fmt.Sprint(out.Header()), bookmarkCookiePrefix) || strings.Contains(fmt.Sprint(out.Header()), headerHopBookmarks) {
 				t.Errorf("%s in %s: %s, %v; want %s", c[0], region, out.Body, out.Header(), c[1])
+			}
+		}
+	}
+}
+
+func TestCacheFillAfterInvalidationReadsAtThePrimary(t *testing.T) {
+	for name, invalidate := range map[string]func(*Proxy){
+		"POST": func(p *Proxy) { send(p, request("POST", "/", nil)) },
+		"purge": func(p *Proxy) {
+			p.responseCache.store.Purge(perigee.PurgeMatch{Function: "hello"}, time.Now())
+		},
+	} {
+		gateway := newWritingGateway(t, "syd", func(m *perigee.Manifest) { m.Cache.Enabled = true })
+		if out, _ := send(gateway, request("GET", "/", nil)); out.Body.String() != "0-0 []" {
+			t.Errorf("the first fill has required %s", out.Body)
+		}
+		invalidate(gateway)
+		if out, _ := send(gateway, request("GET", "/", nil)); out.Body.String() != bookmark.Unknown.String()+" []" {
+			t.Errorf("the fill after a %s has required %s", name, out.Body)
+		}
+	}
+}
+
+func TestCacheFillThatWritesSetsTheCookie(t *testing.T) {
+	gateway := newWritingGateway(t, "syd", func(m *perigee.Manifest) { m.ReadsCookie, m.Cache.Enabled = true, true })
+	out, _ := send(gateway, request("GET", "/write", nil))
+	if got := fmt.Sprint(out.Header()["Set-Cookie"]); !strings.Contains(got, helloKey.String()+"=1-7") {
+		t.Errorf("the cookies are %s", got)
+	}
+}
+
+func TestCallersBookmarkBypassesTheCacheOfTheCallee(t *testing.T) {
+	gateway := newWritingGateway(t, "syd", func(m *perigee.Manifest) { m.Reads, m.Cache.Enabled = "local", true })
+	related := &bookmark.Set{}
+	ctx := bookmark.With(perigee.WithCall(t.Context(), 1, "front"), related)
+	for _, want := range []string{"0-0 []", "1-7 []"} {
+		out := httptest.NewRecorder()
+		gateway.ServeFunction(out, request("GET", "/", nil).WithContext(ctx), Target{Function: "hello"})
+		if out.Body.String() != want {
+			t.Errorf("got %s, %v; want %s", out.Body, out.Header(), want)
+		}
+		related.Add(bookmark.Received, helloKey, bookmark.Position{Group: 1, Index: 7})
+	}
+}
+
+func TestSplitSetsTheCookieIfEitherRevisionHasIt(t *testing.T) {
+	for _, onCandidate := range []bool{false, true} {
+		w := newWorld("fra-1")
+		w.setSplit(perigee.SplitSettings{Percent: 100})
+		fn := w.view.Load().Desired.Functions["hello"]
+		live := *fn.Live
+		fn.Live = &live
+		live.Manifest.ReadsCookie, fn.Split.Candidate.Manifest.ReadsCookie = !onCandidate, onCandidate
+		gateway := newProxy(t, w, "fra-1", writingLocal{}, newHops(), func(cfg *Config) {
+			cfg.Split = func(v *perigee.View, fn *perigee.Function) *placement.Split {
+				return placement.NewRollouts(v).SplitOf(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1"}})
+			}
+		})
+		for _, revision := range []perigee.RevisionID{testRev, candidateRev} {
+			r := request("POST", "/write", nil)
+			r.Header.Set(HeaderRevision, string(revision))
+			out, _ := send(gateway, r)
+			if got := fmt.Sprint(out.Header()["Set-Cookie"]); !strings.Contains(got, bookmarkCookiePrefix) {
+				t.Errorf("%s: %d with the cookies %s", revision, out.Code, got)
 			}
 		}
 	}

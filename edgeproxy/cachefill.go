@@ -127,7 +127,7 @@ func (f *cacheFill) canceled() bool { return f.upstreamRequest.clientRequest.Con
 // start starts the fill's goroutine.
 func (f *cacheFill) start(of *requestState, q *cacheLookup) {
 	p := of.proxy
-	ctx, end := context.WithCancel(context.WithoutCancel(of.clientRequest.Context()))
+	ctx, end := context.WithCancel(of.cacheFillContext(q.key))
 	stop := context.AfterFunc(p.lifetimeCtx, end)
 	f.cancel = end
 	expire := func() {}

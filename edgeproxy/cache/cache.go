@@ -52,7 +52,8 @@ type Cache struct {
 
 	mu              sync.RWMutex // read-locked while storing, write-locked to record an invalidation
 	purgeLog        invalidationLog[perigee.PurgeMatch]
-	unsafeMethodLog invalidationLog[Key] // invalidations caused by unsafe methods
+	unsafeMethodLog invalidationLog[Key]    // invalidations caused by unsafe methods
+	purgedFunctions invalidationLog[string] // by PurgeMatch.Function, whatever the other filters
 }
 
 // New returns a Cache limited to the given size, including per-entry overhead.
@@ -165,6 +166,7 @@ func (c *Cache) Functions() map[string]bool {
 func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 	c.mu.Lock()
 	c.purgeLog.set(m, now)
+	c.purgedFunctions.set(m.Function, now)
 	c.mu.Unlock()
 	for k, r := range c.store.All() {
 		for _, e := range r.variants {
@@ -174,6 +176,14 @@ func (c *Cache) Purge(m perigee.PurgeMatch, now time.Time) {
 			}
 		}
 	}
+}
+
+// MayHaveChanged reports whether an unsafe request or a purge since a time may concern a key. The tags of its next response
+// are not known yet, so every purge of its function counts.
+func (c *Cache) MayHaveChanged(k Key, since time.Time) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.unsafeMethodLog.invalidatedSince(since, k) || c.purgedFunctions.invalidatedSince(since, "", k.Function)
 }
 
 // invalidationLog records when keys were invalidated. When the map is full, it is cleared and every key counts as
