@@ -134,7 +134,7 @@ func (b *bench) withSyncServers(ctx context.Context, dir, app string, use func([
 }
 
 type syncResult struct {
-	editCPU, joinCPU time.Duration // of the server, for each edit and each client that joins
+	editCPU, joinCPU time.Duration // the server's CPU time for each edit and for each client that joins
 	delays           []time.Duration
 }
 

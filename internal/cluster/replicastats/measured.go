@@ -21,7 +21,7 @@ type Measured struct {
 
 // report holds what only Measured needs.
 type report struct {
-	last, repeated *region // of the latest result, and of the latest two in a row
+	last, repeated *region // the region of the latest result, and the latest region with two results in a row
 
 	bypasses int     // consecutive requests, other than probes, that did not go to the current region
 	standIn  *region // where the latest of them went

@@ -149,7 +149,8 @@ func TestManyDueAlarmsRunOnceWithBoundedConcurrency(t *testing.T) {
 			o.alarmIn(time.Second)
 			o.Commit()
 		}
-		if time.Sleep(10 * time.Second); len(runs()) != count || most.Load() > maxStartingAlarms || w.namespace().Alarms != 0 {
+		time.Sleep(10 * time.Second)
+		if len(runs()) != count || most.Load() > maxStartingAlarms || w.namespace().Alarms != 0 {
 			t.Errorf("%d alarms ran, %d at once, and left %+v", len(runs()), most.Load(), w.namespace())
 		}
 	})

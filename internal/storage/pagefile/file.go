@@ -33,7 +33,7 @@ type link interface {
 	commit(context.Context) error
 	wait(context.Context) error
 	confirmation() replica.Confirmation // of the begin, commit or wait that has just succeeded
-	reached() bookmark.Position         // likewise; zero if the primary does not say
+	reached() bookmark.Position         // the log position after that operation; zero if the primary does not say
 	// equivalent returns the version of a copy that equals the transaction which has just begun, or zero if none does.
 	equivalent() position
 	beganOnPending() bool // the transaction has begun on a commit that was not durable yet

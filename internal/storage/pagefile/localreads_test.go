@@ -78,7 +78,8 @@ func TestLocalReadsSeeTheWritesOfTheirRequestAndOfItsBookmarks(t *testing.T) {
 	} {
 		begin()
 		before := w.replies.Load()
-		if reader.expect("SELECT n FROM t", "19"); w.replies.Load() == before {
+		reader.expect("SELECT n FROM t", "19")
+		if w.replies.Load() == before {
 			t.Errorf("%s: the read was local", name)
 		}
 	}

@@ -107,7 +107,7 @@ func (p *primaryFile) settle(ctx context.Context) (err error) {
 type stream struct {
 	*primaryFile
 	out      *io.PipeWriter
-	writeErr error  // of an operation without a reply, in this transaction
+	writeErr error  // the error of an operation without a reply in this transaction
 	alive    func() // notes a sign of life from the client
 }
 

@@ -42,7 +42,7 @@ type remoteFile struct {
 	watchdog  *time.Timer
 	lost      error                // why the stream has ended
 	confirmed replica.Confirmation // from the last reply
-	position  bookmark.Position    // likewise
+	position  bookmark.Position    // the log position in the last reply
 
 	// The remaining fields describe the transaction.
 	at           position
