@@ -73,7 +73,7 @@ func TestPatientRequestMayNotQueryWithoutEnd(t *testing.T) {
 	} }`, source.Options{}, nil)
 	spec.Patient, spec.Limits.Timeout = true, perigee.Duration(patientTimeout)
 	spec.Outbound = roundTripperFunc(func(r *http.Request) (*http.Response, error) {
-		time.Sleep(patientTimeout / 20)
+		time.Sleep(patientTimeout / 20)                   // stands for a slow query
 		scope.From(r.Context()).Charge(0, patientTimeout) // however long the sleep has taken
 		return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
 	})

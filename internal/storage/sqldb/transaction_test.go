@@ -185,7 +185,7 @@ func TestIdleSessionIsNotTakenForADeadNode(t *testing.T) {
 	idle.expect("BEGIN; INSERT INTO t SELECT n FROM cart", "[]")
 	var waiter sync.WaitGroup
 	waiter.Go(func() { other.run("INSERT INTO t VALUES (2)") })
-	time.Sleep(pagedb.HeartbeatInterval / 2)
+	time.Sleep(pagedb.HeartbeatInterval / 2) // the waiter checks the lock before the first heartbeat
 	idle.expect("COMMIT", "[]")
 	waiter.Wait()
 }
