@@ -73,6 +73,10 @@ type Row struct {
 	Zones      map[string]uint32 `json:"zones,omitempty"`      // the name server's zones, each with a checksum of its configured records
 	Wildcard   bool              `json:"wildcard,omitempty"`   // the name server asks for a wildcard certificate for the cluster's domain
 	Challenges map[string]string `json:"challenges,omitempty"` // by domain: the TXT value of this issuer's pending dns-01 challenge
+
+	// Stopped lists the warm revisions of container functions that have no running instance. Each value is the expected
+	// duration of a start, in milliseconds.
+	Stopped map[RevisionID]uint32 `json:"stopped,omitempty"`
 }
 
 // Traffic is a function's recent load on one node. The values rise within seconds and decay over about a minute.
