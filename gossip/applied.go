@@ -71,7 +71,7 @@ func newApplied(e *recordEntry) Applied {
 // revisions and deployment records, which take effect only together.
 func describeApplied(e *recordEntry, auth *authState) (a Applied, ok bool) {
 	switch body := e.body.(type) {
-	case *record.Secret, *record.Purge, *record.Region:
+	case *record.Secret, *record.Purge, *record.Region, *record.Backup:
 		return newApplied(e), auth.checkAuthorized(e) == nil
 	case *record.Genesis, *record.Token:
 		return newApplied(e), auth.rejectionByRecord[e.id] == nil

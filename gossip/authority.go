@@ -25,7 +25,7 @@ const (
 // identity and accepts no other.
 func mayWrite(a keyRole, k record.Kind) bool {
 	switch k {
-	case record.KindToken, record.KindRevoke, record.KindRegion:
+	case record.KindToken, record.KindRevoke, record.KindRegion, record.KindBackup:
 		return a == roleOperator
 	case record.KindRevision, record.KindPointer, record.KindSecret, record.KindPurge:
 		return a == roleOperator || a == roleDeployer

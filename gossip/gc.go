@@ -36,6 +36,10 @@ func (part *recordSet) insertWithRelated(s *recordSet, e *recordEntry) {
 		if part.regions == nil {
 			part.regions = slices.Clone(s.regions)
 		}
+	case *record.Backup:
+		if part.backups == nil {
+			part.backups = slices.Clone(s.backups)
+		}
 	case *record.Purge:
 		if part.cachePurges[body.Function] == nil {
 			part.cachePurges[body.Function] = slices.Clone(s.cachePurges[body.Function])

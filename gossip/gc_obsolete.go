@@ -201,9 +201,10 @@ func obsoleteSecrets(list []*recordEntry, auth *authState) []*recordEntry {
 }
 
 // obsoleteSharedRecords returns the superseded records outside the deployment histories: regions, TLS records, cache
-// purges and claims to be a storage primary.
+// purges, backup settings and claims to be a storage primary.
 func obsoleteSharedRecords(s *recordSet, auth *authState) []*recordEntry {
 	gone := supersededEntries(s.regions, auth, func(e *recordEntry) perigee.Region { return e.body.(*record.Region).Info.Code })
+	gone = append(gone, supersededEntries(s.backups, auth, func(e *recordEntry) string { return e.body.(*record.Backup).Service })...)
 	for _, list := range s.tlsRecords {
 		gone = append(gone, supersededEntries(list, auth, func(*recordEntry) struct{} { return struct{}{} })...)
 	}

@@ -136,6 +136,8 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 		err = validateRevocation(b)
 	case *record.Region:
 		err = validateRegion(b)
+	case *record.Backup:
+		err = validateBackup(b)
 	case *record.Revision:
 		err = p.parseRevision(e, b)
 	case *record.Pointer:

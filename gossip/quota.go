@@ -12,10 +12,10 @@ import (
 
 // mayExceedQuota reports whether an entry may be stored even though the state is full. This applies to records that
 // free space (removals, and replacements such as a renewed certificate) and to records that must never be blocked
-// (revocations and node joins).
+// (revocations, node joins and backup settings).
 func (s *recordSet) mayExceedQuota(e *recordEntry) bool {
 	switch body := e.body.(type) {
-	case *record.Revoke:
+	case *record.Revoke, *record.Backup:
 		return true
 	case *record.Token:
 		return body.Kind == record.TokenNode

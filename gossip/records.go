@@ -85,6 +85,7 @@ type recordSet struct {
 	byID                 map[perigee.Digest]*recordEntry
 	authRecords          []*recordEntry                     // genesis, token, redeem and revoke records, sorted
 	regions              []*recordEntry                     // region definitions, oldest first
+	backups              []*recordEntry                     // settings of continuous backup, oldest first
 	revisions            map[string][]*recordEntry          // revision records by function name, oldest first
 	deployPointers       map[string][]*recordEntry          // records that deploy or remove a function, by function name, oldest first
 	secrets              map[string][]*recordEntry          // secret records by function name, oldest first
@@ -150,6 +151,8 @@ func (s *recordSet) insertByKind(e *recordEntry) {
 	switch body := e.body.(type) {
 	case *record.Region:
 		s.regions = insertSorted(s.regions, e)
+	case *record.Backup:
+		s.backups = insertSorted(s.backups, e)
 	case *record.Revision:
 		s.revisions[body.Manifest.Name] = insertSorted(s.revisions[body.Manifest.Name], e)
 	case *record.Pointer:
@@ -197,6 +200,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 		}
 	}
 	s.regions = dropFrom(s.regions, gone)
+	s.backups = dropFrom(s.backups, gone)
 	for name := range functions {
 		for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets, s.goodRevisions} {
 			dropFromMap(lists, name, gone)

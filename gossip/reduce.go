@@ -18,6 +18,7 @@ const maxRevisionHistory = 20
 type reducedState struct {
 	desired         *perigee.Desired
 	auth            *authState
+	backups         []Backup
 	functions       map[string]*functionState // by function, removed ones included
 	obsoleteRecords []*recordEntry            // entries to garbage-collect, excluding those of functions whose state was reused
 
@@ -67,6 +68,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
 		f.obsoleteRecords = append(f.obsoleteRecords, ended...)
 	}
+	f.backups = reduceBackups(s.backups, auth)
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
 		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reduceCachePurges(purges, s.maxCachePurges, auth), Secrets: secretsByFunction(f.functions),

@@ -78,6 +78,8 @@ func (c Change) Description() string {
 		ActionNodeJoin:        "added node " + target,
 		ActionNodeRemove:      "removed node " + target,
 		ActionRegionSet:       "defined region " + target,
+		ActionBackupEnable:    "enabled continuous backup to " + target,
+		ActionBackupDisable:   "disabled continuous backup to " + target,
 		ActionClusterInit:     "created the cluster",
 		ActionClusterRestore:  "restored the cluster from a backup",
 	}[c.Action]
@@ -139,6 +141,8 @@ const (
 	ActionNodeJoin       Action = "node_join"
 	ActionNodeRemove     Action = "node_remove"
 	ActionRegionSet      Action = "region_set"
+	ActionBackupEnable   Action = "backup_enable"
+	ActionBackupDisable  Action = "backup_disable"
 	ActionClusterInit    Action = "cluster_init"
 	ActionClusterRestore Action = "cluster_restore"
 )

@@ -43,6 +43,8 @@ const (
 	Votes Feature = 8
 	// QuorumRounds lists the rounds in which a primary waits for a replica in the profiles of routes.
 	QuorumRounds Feature = 8
+	// ContinuousBackup uploads records, code and state to the destinations that record.Backup names.
+	ContinuousBackup Feature = 8
 
 	// RulesThroughCalls passes the client's region on to called functions, and places a function where its callees accept
 	// its calls.

@@ -27,6 +27,7 @@ const (
 	KindPurge    Kind = "purge"
 	KindHome     Kind = "home"
 	KindGood     Kind = "good"
+	KindBackup   Kind = "backup"
 )
 
 // Payload is the content of a record. Each Kind has one payload type.
@@ -58,6 +59,8 @@ func (k Kind) newPayload() Payload {
 		return new(Home)
 	case KindGood:
 		return new(GoodRevision)
+	case KindBackup:
+		return new(Backup)
 	}
 	return nil
 }
@@ -294,6 +297,22 @@ type GoodRevision struct {
 	Chain    [][]byte       `json:"chain"`            // DER certificates of the node, leaf first, without the root
 }
 
+// Backup switches continuous backup to an S3 service on or off. The latest record for each Service wins.
+type Backup struct {
+	Service   string         `json:"service"`             // a name in the nodes' s3_services
+	Region    perigee.Region `json:"region,omitempty"`    // the region in which the service keeps its data
+	Retention int64          `json:"retention,omitempty"` // the period in seconds; 0 switches the backup off
+	// Genesis is the ID of the cluster's genesis record. It lets the author's key recognize the cluster at the destination.
+	Genesis perigee.Digest `json:"genesis"`
+}
+
+// Limits of Backup.Retention.
+const (
+	MinBackupRetention = time.Hour
+	MaxBackupRetention = 3650 * 24 * time.Hour
+)
+
+func (*Backup) kind() Kind        { return KindBackup }
 func (*GoodRevision) kind() Kind  { return KindGood }
 func (*Home) kind() Kind          { return KindHome }
 func (*Purge) kind() Kind         { return KindPurge }

@@ -33,6 +33,11 @@ func describe(a gossip.Applied) *entry {
 		e.Action, e.Function, e.Detail = admin.ActionCachePurge, p.Function, joinParts(labeled("host", p.Host), labeled("tag", p.Tag))
 	case *record.Region:
 		e.Action, e.Target = admin.ActionRegionSet, string(p.Info.Code)
+	case *record.Backup:
+		e.Action, e.Target = admin.ActionBackupEnable, p.Service
+		if p.Retention == 0 {
+			e.Action = admin.ActionBackupDisable
+		}
 	case *record.Genesis:
 		if e.Action = admin.ActionClusterInit; p.PreviousGenesis != nil {
 			e.Action = admin.ActionClusterRestore

@@ -1,0 +1,62 @@
+package gossip
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+)
+
+// Backup is a destination of continuous backup.
+type Backup struct {
+	Service   string
+	Region    perigee.Region
+	Retention time.Duration
+	Since     time.Time // the time of the record that enabled it
+	// Former is set if the record predates a restore. It then has no effect, because the original cluster may still run.
+	Former bool
+}
+
+// Backups returns the enabled destinations, sorted by name. The caller must not modify the result.
+func (g *Gossip) Backups() []Backup { return g.currentState.Load().backups }
+
+func reduceBackups(list []*recordEntry, auth *authState) (enabled []Backup) {
+	latest := map[string]Backup{}
+	for _, e := range list {
+		if b := e.body.(*record.Backup); auth.checkAuthorized(e) == nil {
+			latest[b.Service] = Backup{b.Service, b.Region, time.Duration(b.Retention) * time.Second, e.rec.HLC.Time().UTC(), e.rec.Epoch < auth.epoch}
+		}
+	}
+	for _, name := range slices.Sorted(maps.Keys(latest)) {
+		if latest[name].Retention > 0 {
+			enabled = append(enabled, latest[name])
+		}
+	}
+	return enabled
+}
+
+func validateBackup(b *record.Backup) error {
+	if err := perigee.CheckLabel(b.Service); err != nil || b.Retention == 0 {
+		return err
+	}
+	if b.Retention < int64(record.MinBackupRetention.Seconds()) || b.Retention > int64(record.MaxBackupRetention.Seconds()) {
+		return fmt.Errorf("a retention of %d seconds is not between one hour and ten years", b.Retention)
+	}
+	return perigee.CheckLabel(string(b.Region))
+}
+
+// MergeRecords returns the records that a node would keep of the given ones, which may come from several nodes and in any
+// order. The result is valid for OpenPast.
+func MergeRecords(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) ([][]byte, error) {
+	core, opaque, err := coreFromRecords(genesis, records, check)
+	if err != nil {
+		return nil, err
+	}
+	if len(opaque) > 0 {
+		return nil, fmt.Errorf("record %s is not valid for this cluster: it was forged, or written by a later release", record.ID(opaque[0]))
+	}
+	return core.verifiedRecords(), nil
+}
