@@ -42,6 +42,11 @@ func (g *Group) erase() error {
 				return errors.New("a member still needs the log")
 			}
 		}
+		if g.heldAfter() < next.Erase && g.erasureWaits < maxErasureWaits {
+			g.erasureWaits++
+			return errors.New("a backup still needs the log")
+		}
+		g.erasureWaits = 0
 		term, err := g.raftLog.Term(next.Erase)
 		if err != nil {
 			return err

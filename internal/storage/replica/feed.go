@@ -4,7 +4,9 @@ import (
 	"bufio"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -114,49 +116,83 @@ func (g *Group) Feed(ctx context.Context, from Position, w io.Writer, lifetime t
 	}
 }
 
-// feedEntries writes one frame. It reads the log outside the group's goroutine, so that writes do not wait for it.
+// feedEntries writes one frame.
 func (g *Group) feedEntries(out *bufio.Writer, from Position, h *history) (Position, error) {
-	var entries []store.LogEntry
-	if err := g.View(func(tx *store.Tx) error {
-		entries = tx.ReadLog(from.Index+1, min(h.Applied, from.Index+maxFrameEntries)+1, maxFrameBytes)
-		return nil
-	}); err != nil {
+	commands, to, err := g.readCommands(from, h, maxFrameEntries, maxFrameBytes)
+	if errors.Is(err, ErrCompacted) {
+		return g.feedSnapshot(out)
+	} else if err != nil {
 		return from, err
 	}
-	if len(entries) == 0 || entries[len(entries)-1].Index != from.Index+uint64(len(entries)) { // the log was compacted
-		return g.feedSnapshot(out)
+	frame := feedFrame{Position: to}
+	for _, e := range commands {
+		frame.Commands = append(frame.Commands, feedCommand{e.Index, len(e.Data)})
 	}
-	frame := feedFrame{Position: Position{g.group, h.Lineage.at(entries[len(entries)-1].Index)}}
-	var commands [][]byte
-	for _, e := range entries {
-		if isCommand(e.Type, e.Data) {
-			frame.Commands, commands = append(frame.Commands, feedCommand{e.Index, len(e.Data)}), append(commands, e.Data)
-		}
-	}
-	err := json.NewEncoder(out).Encode(frame)
-	for _, data := range commands {
+	err = json.NewEncoder(out).Encode(frame)
+	for _, e := range commands {
 		if err == nil {
-			_, err = out.Write(data)
+			_, err = out.Write(e.Data)
 		}
 	}
-	return frame.Position, err
+	return to, err
 }
 
-func (g *Group) feedSnapshot(out *bufio.Writer) (Position, error) {
-	frame := feedFrame{Snapshot: true}
-	db := g.db.Load() // unlike Group.View, never repeat a part of the stream
-	err := db.View(func(tx *store.Tx) error {
+func (g *Group) feedSnapshot(out *bufio.Writer) (at Position, err error) {
+	err = g.ViewAt(func(tx *store.Tx, p Position) error {
+		at = p
+		if err := json.NewEncoder(out).Encode(feedFrame{Position: p, Snapshot: true}); err != nil {
+			return err
+		}
+		return tx.WriteSnapshot(out)
+	})
+	return at, err
+}
+
+// ErrCompacted means that the log no longer has the entries after a position.
+var ErrCompacted = errors.New("the log was compacted")
+
+// CommandsAfter returns about maxBytes of the applied commands that follow a position, and the position after them. The
+// error is ErrForked or ErrCompacted if the log cannot continue that copy.
+func (g *Group) CommandsAfter(ctx context.Context, from Position, maxBytes uint64) ([]store.LogEntry, Position, error) {
+	h, err := g.appliedHistory(ctx)
+	switch {
+	case err != nil:
+		return nil, from, err
+	case from.Group != g.group || !h.Lineage.has(from.position, h.Applied):
+		return nil, from, ErrForked
+	case from.Index == h.Applied:
+		return nil, from, nil
+	}
+	return g.readCommands(from, h, h.Applied-from.Index, maxBytes)
+}
+
+// readCommands reads the log outside the group's goroutine, so that writes do not wait for it.
+func (g *Group) readCommands(from Position, h *history, maxEntries, maxBytes uint64) ([]store.LogEntry, Position, error) {
+	var entries []store.LogEntry
+	if err := g.View(func(tx *store.Tx) error {
+		entries = tx.ReadLog(from.Index+1, min(h.Applied, from.Index+maxEntries)+1, maxBytes)
+		return nil
+	}); err != nil {
+		return nil, from, err
+	}
+	last := from.Index + uint64(len(entries))
+	if len(entries) == 0 || entries[len(entries)-1].Index != last {
+		return nil, from, ErrCompacted
+	}
+	commands := slices.DeleteFunc(entries, func(e store.LogEntry) bool { return !isCommand(e.Type, e.Data) })
+	return commands, Position{g.group, h.Lineage.at(last)}, nil
+}
+
+// ViewAt is like View, but also passes the position of the contents. It calls f at most once, so f may write to a stream.
+func (g *Group) ViewAt(f func(*store.Tx, Position) error) error {
+	return g.db.Load().View(func(tx *store.Tx) error {
 		var state persistentState
 		if !tx.Meta(stateRecord, &state) || state.Applied == 0 {
 			return ErrNotLeader
 		}
 		lineage := loadLineage(tx, &state, nil)
-		frame.Position = Position{g.group, lineage.at(state.Applied)}
-		frame.Position.Term = state.AppliedTerm // the lineage lacks it if an earlier release wrote the state last
-		if err := json.NewEncoder(out).Encode(frame); err != nil {
-			return err
-		}
-		return tx.WriteSnapshot(out)
+		p := Position{g.group, lineage.at(state.Applied)}
+		p.Term = state.AppliedTerm // the lineage lacks it if an earlier release wrote the state last
+		return f(tx, p)
 	})
-	return frame.Position, err
 }

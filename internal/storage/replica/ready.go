@@ -192,9 +192,10 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 			}
 		})
 	}
-	cost := 0
+	cost, held := 0, g.heldAfter()
 	tx.ScanLogBackward(func(index, term uint64, size int) bool {
-		if cost += size + entryCost; index > next.Applied || cost <= retainedLog || index > needed && cost <= maxLog {
+		cost += size + entryCost
+		if index > next.Applied || cost <= retainedLog || index > needed && cost <= maxLog || index > held && cost <= maxHeldLog {
 			return true
 		}
 		next.Compacted, next.CompactedTerm = index, term

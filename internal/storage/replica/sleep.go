@@ -33,7 +33,7 @@ func (g *Group) sleepIfIdle() {
 	if g.node.HasReady() { // a heartbeat that follows the sleep message would wake the members again
 		return
 	}
-	common := g.state.Applied
+	common := min(g.state.Applied, g.heldAfter())
 	for id := range g.state.Config.Nodes {
 		match := g.progress(id).Match
 		if common = min(common, match); match != g.state.Applied && g.receivesEntries(id) {
