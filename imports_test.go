@@ -67,6 +67,9 @@ var groups = map[string][]string{
 		"edgeproxy", "gossip", "node", "placement", "queue", "runtime", "state", "usage",
 	},
 
+	// Continuous backup reads and rebuilds the stores of groups.
+	"internal/ops/offsite": {"internal/sys", "internal/cluster", "internal/storage", "gossip", "placement", "node/admin"},
+
 	// These run on the user's machine.
 	"internal/builder": {"internal/sys", "internal/cluster", "internal/host", "internal/lang", "internal/storage/sqlapi", "edgeproxy/geo", "schedule"},
 	"internal/cli":     commandImports,
@@ -107,7 +110,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/host", "internal/storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "internal/lang/engine", "internal/host"},
+	"github.com/klauspost/compress":        {"edgeproxy", "internal/lang/engine", "internal/host", "internal/ops/offsite"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
@@ -117,7 +120,7 @@ var libraryUsers = map[string][]string{
 	"go.uber.org/zap":                      {"edgeproxy"},
 	"github.com/nats-io":                   {"state/engine"},
 	"github.com/minio/highwayhash":         {"state/engine"},
-	"github.com/minio/minio-go/v7":         {"internal/storage/blob"},
+	"github.com/minio/minio-go/v7":         {"internal/storage/blob", "internal/test"},
 	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
 	"go.uber.org/goleak":                   {"internal/test"},
 	"github.com/netresearch/go-cron":       {"schedule"},
@@ -139,7 +142,8 @@ var libraryUsers = map[string][]string{
 	"github.com/evanw/esbuild":             {"internal/builder/source", "internal/lang/modules"},
 	"github.com/spf13":                     {"cmd"},
 	"github.com/fsnotify/fsnotify":         {"cmd", "internal/cli"},
-	"golang.org/x/crypto":                  {"internal/host/hostcall"},
+	"golang.org/x/crypto":                  {"internal/host/hostcall", "internal/ops/offsite"},
+	"filippo.io/age":                       {"internal/ops/offsite"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
 	"golang.org/x/text":                    {"internal/cluster/bundle", "internal/host/intl"},
 	"golang.org/x/net":                     {"edgeproxy", "internal/cluster", "internal/host", "internal/sys"},

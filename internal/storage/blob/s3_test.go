@@ -5,13 +5,11 @@ import (
 	"fmt"
 	"io"
 	"maps"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"net/http/httputil"
 	"net/url"
 	"os"
-	"os/exec"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -21,13 +19,11 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
-	"github.com/perigee-edge/perigee/internal/test/freeport"
-	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/internal/test/s3test"
 )
 
 // seaweed is a real S3 server with one bucket.
@@ -37,57 +33,11 @@ type seaweed struct {
 }
 
 func startSeaweed(t *testing.T) seaweed {
-	need.Toolchain(t, "seaweedfs")
-	dir := t.TempDir()
-	write := func(name, text string) string {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(text), 0o600); err != nil {
-			t.Fatal(err)
-		}
-		return filepath.Join(dir, name)
-	}
-	args := []string{
-		"server", "-dir=" + dir, "-ip=127.0.0.1", "-ip.bind=127.0.0.1", "-master.telemetry=false", "-master.peers=none", "-master.volumeSizeLimitMB=64",
-		"-volume.max=32", "-volume.minFreeSpace=1MiB", "-s3", "-s3.port.iceberg=0", "-s3.localSocket=" + dir + "/s3", "-filer.localSocket=" + dir + "/filer",
-		"-s3.config=" + write("s3.json", `{"identities":[{"name":"test","credentials":[{"accessKey":"test","secretKey":"test-secret"}],"actions":["Admin","Read","Write","List"]}]}`),
-	}
-	ports := map[string]string{}
-	for _, flag := range strings.Fields("master.port master.port.grpc volume.port volume.port.grpc filer.port filer.port.grpc s3.port s3.port.grpc") {
-		port, err := freeport.Port("127.0.0.1")
-		if err != nil {
-			t.Fatal(err)
-		}
-		ports[flag], args = port, append(args, "-"+flag+"="+port)
-	}
-	log, err := os.Create(filepath.Join(dir, "log"))
-	if err != nil {
+	server := s3test.Start(t)
+	s := seaweed{server.S3Config, server.Client}
+	if _, err := s.client.PutObject(t.Context(), s.Bucket, "other/secret", strings.NewReader(noise(0, chunk)), chunk, minio.PutObjectOptions{}); err != nil {
 		t.Fatal(err)
 	}
-	cmd := exec.CommandContext(t.Context(), "weed", args...)
-	cmd.Dir, cmd.Env, cmd.Stdout, cmd.Stderr = dir, []string{"HOME=" + dir, "TMPDIR=" + dir}, log, log
-	if err := cmd.Start(); err != nil {
-		t.Fatal(err)
-	}
-	t.Cleanup(func() {
-		_ = cmd.Wait() // the end of the test kills it
-		log.Close()
-		if text, _ := os.ReadFile(log.Name()); t.Failed() {
-			t.Logf("SeaweedFS:\n%s", text[max(0, len(text)-2000):])
-		}
-	})
-	host := net.JoinHostPort("127.0.0.1", ports["s3.port"])
-	s := seaweed{S3Config: blob.S3Config{
-		Endpoint: "http://" + host, Bucket: "media", Prefix: "perigee", Region: "fra",
-		Credentials: write("credentials", "[default]\naws_access_key_id = test\naws_secret_access_key = test-secret\n"),
-	}}
-	if s.client, err = minio.New(host, &minio.Options{Creds: credentials.NewStaticV4("test", "test-secret", ""), Region: "us-east-1", MaxRetries: 1, Transport: &http.Transport{}}); err != nil {
-		t.Fatal(err)
-	}
-	poll.NoError(t, 2*time.Minute, "SeaweedFS to start", func() error {
-		time.Sleep(100 * time.Millisecond)
-		_ = s.client.MakeBucket(t.Context(), s.Bucket, minio.MakeBucketOptions{}) // the write finds out
-		_, err := s.client.PutObject(t.Context(), s.Bucket, "other/secret", strings.NewReader(noise(0, chunk)), chunk, minio.PutObjectOptions{})
-		return err
-	})
 	return s
 }
 
