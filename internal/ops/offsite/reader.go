@@ -1,0 +1,205 @@
+package offsite
+
+import (
+	"cmp"
+	"context"
+	"crypto/ed25519"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+	"filippo.io/age/agessh"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
+)
+
+// Options selects a backup at a destination.
+//
+// Anyone who can write to the bucket can add a cluster and encrypt it to an operator's public key. Trust or Genesis is
+// therefore required unless Key has created or restored the cluster, or has enabled its backup.
+type Options struct {
+	Key     ed25519.PrivateKey // an operator key
+	At      time.Time          // the time to read; zero = the newest
+	Trust   string             // the Fingerprint of the cluster; optional
+	Genesis []byte             // the genesis record of the running cluster, in place of Trust; optional
+}
+
+// Reader reads a backup as of a time. It writes nothing to the destination, and is safe for concurrent use.
+type Reader struct {
+	Cluster Cluster
+
+	site  *Site
+	key   age.Identity
+	at    time.Time
+	files map[perigee.Digest][]string
+}
+
+// candidate is a directory at the destination, with the result of reading its records.
+type candidate struct {
+	*Reader
+	err error
+}
+
+// Open finds the cluster and reads its records. If the cluster has been restored before, it uses the epoch of that time.
+func Open(ctx context.Context, b Bucket, o Options) (*Reader, error) {
+	if len(o.Key) != ed25519.PrivateKeySize {
+		return nil, errors.New("reading a continuous backup needs an operator key: use --key")
+	}
+	key, err := agessh.NewEd25519Identity(o.Key)
+	if err != nil {
+		return nil, err
+	}
+	sites, err := findSites(ctx, b, o)
+	if err != nil {
+		return nil, err
+	}
+	pinned := o.Trust != "" || o.Genesis != nil
+	var found []candidate
+	absent := fmt.Errorf("%w of the cluster: check the bucket and the prefix", ErrNoCopy)
+	for _, site := range sites {
+		r := &Reader{site: site, key: key, at: o.At}
+		if err := r.readCluster(ctx); !errors.Is(err, ErrNoCopy) {
+			found = append(found, candidate{r, err})
+		} else if err != ErrNoCopy { // it says when the backup begins
+			absent = err
+		}
+		if pinned && len(found) > 0 {
+			break
+		}
+	}
+	if len(found) == 0 {
+		return nil, absent
+	}
+	r, err := choose(found)
+	if err != nil {
+		return nil, err
+	}
+	if !pinned && !r.isVouchedFor(o.Key.Public().(ed25519.PublicKey), sites) {
+		return nil, fmt.Errorf("this key has neither created cluster %s nor enabled its backup, so it cannot tell whether the backup is genuine: "+
+			"if `perigee backup status` showed the fingerprint %s, confirm it with --fingerprint", r.Cluster.ID, Fingerprint(r.site.epoch.ID))
+	}
+	r.files, err = r.site.Files(ctx)
+	return r, err
+}
+
+// findSites returns the directories that the options allow, latest epoch first.
+func findSites(ctx context.Context, b Bucket, o Options) (sites []*Site, err error) {
+	if o.Genesis != nil {
+		return lineageOf(b, o.Genesis)
+	}
+	trust, length := strings.ToLower(strings.TrimSpace(o.Trust)), len(Fingerprint(perigee.Digest{}))
+	if o.Trust != "" && len(trust) < length {
+		return nil, fmt.Errorf("invalid fingerprint %q: it has %d hexadecimal digits", o.Trust, length)
+	}
+	names, err := subdirectories(ctx, b, rootDir)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		if trust != "" && !strings.HasSuffix(name, trust[:length]) {
+			continue
+		}
+		switch site, err := openSite(ctx, b, rootDir+name+"/"); {
+		case err != nil:
+			return nil, err
+		case site == nil:
+		case trust == "":
+			sites = append(sites, site)
+		case strings.HasPrefix(hex.EncodeToString(site.epoch.ID[:]), trust):
+			return lineageOf(b, site.epoch.Raw)
+		}
+	}
+	if trust != "" {
+		return nil, fmt.Errorf("%w of a cluster with the fingerprint %s", ErrNoCopy, trust)
+	}
+	slices.SortStableFunc(sites, func(a, b *Site) int { return cmp.Compare(b.epoch.Number, a.epoch.Number) })
+	return sites, nil
+}
+
+// openSite returns nil for a directory without a backup.
+func openSite(ctx context.Context, b Bucket, dir string) (*Site, error) {
+	raw, err := b.Get(ctx, dir+genesisKey, record.MaxSize)
+	if errors.Is(err, blob.ErrNotFound) {
+		if nodes, err := subdirectories(ctx, b, dir+nodesDir); len(nodes) == 0 {
+			return nil, err
+		}
+		return nil, &DamageError{Object: dir + genesisKey, Err: errMissing}
+	} else if err != nil {
+		return nil, err
+	}
+	site, err := NewSite(b, raw)
+	if err != nil || site.dir != dir {
+		return nil, &DamageError{Object: dir + genesisKey, Err: cmp.Or(err, errors.New("it belongs to another directory"))}
+	}
+	return site, nil
+}
+
+// lineageOf returns the directories of an epoch and its predecessors, latest first.
+func lineageOf(b Bucket, genesis []byte) (sites []*Site, err error) {
+	for genesis != nil {
+		site, err := NewSite(b, genesis)
+		if err != nil {
+			return nil, err
+		}
+		sites, genesis = append(sites, site), site.epoch.Genesis.PreviousGenesis
+	}
+	return sites, nil
+}
+
+// choose returns the candidate that has replaced all others. It ignores the clusters of other operators.
+func choose(found []candidate) (*Reader, error) {
+	own := map[perigee.ClusterID]bool{}
+	for _, c := range found {
+		own[c.Cluster.ID] = own[c.Cluster.ID] || !errors.Is(c.err, ErrWrongKey)
+	}
+	found = slices.DeleteFunc(found, func(c candidate) bool { return !own[c.Cluster.ID] })
+	if len(found) == 0 {
+		return nil, ErrWrongKey
+	}
+	latest := found[0]
+	genesis, err := record.Decode(latest.Cluster.Genesis)
+	if err != nil {
+		return nil, err
+	}
+	// A cluster that went on after it was restored elsewhere, as in a drill, has not been replaced.
+	isRival := func(c candidate) bool {
+		return !latest.site.descendsFrom(c.site) || c.Cluster.Time.After(genesis.HLC.Time())
+	}
+	if !slices.ContainsFunc(found[1:], isRival) {
+		return latest.Reader, latest.err
+	}
+	var list []string
+	for _, c := range found {
+		condition := "written until " + formatTime(c.Cluster.Time)
+		if c.err != nil {
+			condition = c.err.Error()
+		}
+		list = append(list, fmt.Sprintf("%s (%s, epoch %d, %s)", Fingerprint(c.site.epoch.ID), c.Cluster.ID, c.Cluster.Epoch, condition))
+	}
+	return nil, fmt.Errorf("the destination has backups of several clusters: choose one with --fingerprint: %s", strings.Join(list, ", "))
+}
+
+func (s *Site) descendsFrom(other *Site) bool {
+	return slices.ContainsFunc(s.epochs, func(e record.Epoch) bool { return e.ID == other.epoch.ID })
+}
+
+// isVouchedFor reports whether a key has signed something that includes the cluster's genesis record or its ID.
+func (r *Reader) isVouchedFor(key ed25519.PublicKey, sites []*Site) bool {
+	if slices.ContainsFunc(sites, func(s *Site) bool { return key.Equal(s.epoch.Genesis.Operator) && s.descendsFrom(r.site) }) {
+		return true
+	}
+	return slices.ContainsFunc(r.Cluster.Records, func(raw []byte) bool {
+		rec, err := record.DecodeTrusted(raw)
+		if err != nil || rec.Kind != record.KindBackup || rec.Verify(key) != nil {
+			return false
+		}
+		payload, err := rec.Open()
+		return err == nil && payload.(*record.Backup).Genesis == r.site.epoch.ID
+	})
+}

@@ -1,0 +1,168 @@
+package offsite
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+)
+
+// Each node writes the records that it knows to its own stream, and a Reader merges the streams as gossip would. There is no
+// writer to elect, and a node that is cut off from the others cannot hide their newer records.
+
+const (
+	// Heartbeat is the longest time between two segments of a running node.
+	Heartbeat = time.Hour
+	// mergeWindow excludes the streams of nodes that had long been stopped.
+	mergeWindow = 3 * Heartbeat
+)
+
+// Item is a line of JSON in the full copies and segments of a node's stream. One field is set.
+type Item struct {
+	Record  []byte         `json:"record,omitempty"`
+	Removed perigee.Digest `json:"removed,omitzero"`  // the ID of a record that was garbage-collected
+	Journal []byte         `json:"journal,omitempty"` // a line of the history of changes
+	Facts   *Facts         `json:"facts,omitempty"`
+}
+
+// Facts are the things that a restore needs and that no record states.
+type Facts struct {
+	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
+	Services  []string          `json:"services,omitempty"` // the names in s3_services
+	Region    perigee.Region    `json:"region"`             // the region of the destination
+}
+
+// Cluster is the metadata of a cluster as of a time.
+type Cluster struct {
+	ID      perigee.ClusterID
+	Epoch   uint32
+	Genesis []byte
+	Node    perigee.NodeID // the node that wrote last
+	Time    time.Time      // the time at which it did
+	Records [][]byte       // the input of gossip.OpenPast
+	Journal []byte
+	Facts
+	Damaged []*DamageError // the damaged objects for which the streams of other nodes stood in
+}
+
+// readCluster fills r.Cluster.
+func (r *Reader) readCluster(ctx context.Context) error {
+	c, epoch := &r.Cluster, r.site.epoch
+	c.ID, c.Epoch, c.Genesis = epoch.Genesis.Cluster, epoch.Number, epoch.Raw
+	spans, err := r.locateNodes(ctx)
+	if err != nil {
+		return err
+	}
+	records, read := map[perigee.Digest][]byte{}, map[perigee.Digest]bool{}
+	for _, sp := range spans {
+		if read[sp.last.Records] && !sp.more || spans[0].last.Time.Sub(sp.last.Time) > mergeWindow {
+			continue
+		}
+		var node nodeContents
+		_, err := r.replay(ctx, sp, &node)
+		switch {
+		case asDamage(err) != nil:
+			c.Damaged = append(c.Damaged, asDamage(err))
+			continue
+		case errors.Is(err, ErrWrongKey) && c.Node != "": // the node had not learned of the key
+			continue
+		case err != nil:
+			return err
+		case c.Node == "":
+			c.Node, c.Time, c.Facts = sp.last.Author, sp.last.Time, node.facts
+		}
+		if len(node.journal) > len(c.Journal) {
+			c.Journal = node.journal
+		}
+		c.Services = slices.Compact(slices.Sorted(slices.Values(append(c.Services, node.facts.Services...))))
+		maps.Copy(records, node.records)
+		read[sp.last.Records] = true
+	}
+	if c.Node == "" {
+		return c.Damaged[0]
+	}
+	c.Records, err = gossip.MergeRecords(c.Genesis, slices.Collect(maps.Values(records)), func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) })
+	return err
+}
+
+// locateNodes returns the streams of the nodes, most recent first.
+func (r *Reader) locateNodes(ctx context.Context) (spans []*span, err error) {
+	names, err := subdirectories(ctx, r.site.bucket, r.site.dir+nodesDir)
+	if err != nil {
+		return nil, err
+	}
+	absent := ErrNoCopy
+	for _, name := range names {
+		switch sp, err := r.locate(ctx, r.site.Node(perigee.NodeID(name))); {
+		case err == nil:
+			spans = append(spans, sp)
+		case asDamage(err) != nil:
+			r.Cluster.Damaged = append(r.Cluster.Damaged, asDamage(err))
+		case errors.Is(err, ErrNoCopy):
+			absent = err
+		default:
+			return nil, err
+		}
+	}
+	if len(spans)+len(r.Cluster.Damaged) == 0 {
+		return nil, absent
+	}
+	slices.SortFunc(spans, func(a, b *span) int { return b.last.Time.Compare(a.last.Time) })
+	return spans, nil
+}
+
+type nodeContents struct {
+	records map[perigee.Digest][]byte
+	journal []byte
+	facts   Facts
+}
+
+func (n *nodeContents) load(c Copy, r io.Reader) error {
+	if c.Bytes > backup.MaxRecords {
+		return fmt.Errorf("the backup has more than %d bytes of records", backup.MaxRecords)
+	}
+	*n = nodeContents{records: map[perigee.Digest][]byte{}}
+	return n.read(r, time.Time{})
+}
+
+func (n *nodeContents) apply(changes []byte, until time.Time) error {
+	return n.read(bytes.NewReader(changes), until)
+}
+
+func (n *nodeContents) read(r io.Reader, until time.Time) error {
+	for items := json.NewDecoder(r); ; {
+		var item Item
+		switch err := items.Decode(&item); {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
+		case item.Record != nil:
+			rec, err := record.Decode(item.Record)
+			if err != nil {
+				return err
+			}
+			if until.IsZero() || !rec.HLC.Time().After(until) {
+				n.records[record.ID(item.Record)] = item.Record
+			}
+		case !until.IsZero(): // only records have a time of their own
+		case item.Facts != nil:
+			n.facts = *item.Facts
+		case item.Journal != nil:
+			n.journal = append(n.journal, item.Journal...)
+		default:
+			delete(n.records, item.Removed)
+		}
+	}
+}

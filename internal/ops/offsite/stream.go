@@ -1,0 +1,229 @@
+package offsite
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+// Stream is a numbered sequence of segments. Each names the full copy that it builds on. A segment is written only if its
+// number is free, so two writers cannot both continue a stream, and neither can replace what the other wrote.
+type Stream struct {
+	site *Site
+	dir  string
+}
+
+// Segment is the header of a segment.
+type Segment struct {
+	Number   uint64         `json:"number"` // from 1
+	Time     time.Time      `json:"time"`   // the time of its last change; it rises with Number
+	Previous perigee.Digest `json:"previous"`
+	Copy     Copy           `json:"copy"`
+	Cost     int64          `json:"cost,omitempty"` // the work of replaying the segments since Copy, in bytes
+	Gap      bool           `json:"gap,omitempty"`  // the changes between the previous segment and Copy were not saved
+
+	Position replica.Position `json:"position,omitzero"` // the state of a group after this segment
+	Records  perigee.Digest   `json:"records,omitzero"`  // identifies the records of a node after this segment
+
+	ID     perigee.Digest `json:"-"`
+	Author perigee.NodeID `json:"-"` // "" in the results of Append and Adopt
+}
+
+// Copy describes a complete full copy. It counts only once a segment names it.
+type Copy struct {
+	ID      string    `json:"id"` // IDs sort by the length of the stream when the upload began
+	Edition string    `json:"edition"`
+	Time    time.Time `json:"time"`
+	Bytes   int64     `json:"bytes"`
+	Index   uint64    `json:"index,omitempty"` // the last log entry that the copy of a group includes
+	From    uint64    `json:"from"`            // the first segment that may have later changes
+	Adopted uint64    `json:"adopted"`         // the first segment that names the copy; it has no changes
+	// Continues is set if the previous copy and its segments lead to the same contents.
+	Continues bool `json:"continues,omitempty"`
+}
+
+const (
+	logDir    = "log/"
+	copiesDir = "copies/"
+
+	// maxSegment minus its number is a segment's name, because S3 can only list in ascending order.
+	maxSegment = 999_999_999_999
+	// segmentCost stands for the request that a restore makes for each segment.
+	segmentCost = 16 << 10
+	// minCopyCost keeps a small stream from being copied again and again.
+	minCopyCost = 64 << 20
+)
+
+// ErrConflict means that the stream has a segment that the writer has not seen.
+var ErrConflict = errors.New("another writer has continued the backup")
+
+// Group returns the stream of a group's state.
+func (s *Site) Group(name string) Stream { return Stream{s, s.dir + groupsDir + name + "/"} }
+
+// Node returns the stream of a node's records.
+func (s *Site) Node(id perigee.NodeID) Stream { return Stream{s, s.dir + nodesDir + string(id) + "/"} }
+
+func segmentName(number uint64) string            { return fmt.Sprintf("%012d", maxSegment-number) }
+func (st Stream) segmentKey(number uint64) string { return st.dir + logDir + segmentName(number) }
+func (st Stream) copyDir(id string) string        { return st.dir + copiesDir + id + "/" }
+
+// HasCopy reports whether the segment can be continued.
+func (s *Segment) HasCopy() bool { return s.Copy.ID != "" }
+
+// CopyDue returns when the stream needs a new full copy, or false if it needs none without further changes. New copies bound
+// the time of a restore, and let deleted data expire.
+func (s *Segment) CopyDue(edition string, retention time.Duration) (time.Time, bool) {
+	if s.Copy.Edition != edition || s.Cost > max(s.Copy.Bytes, minCopyCost) {
+		return time.Time{}, true
+	}
+	return s.Copy.Time.Add(retention), s.Cost > 0
+}
+
+// Head returns the newest segment. The result has no copy if the stream is empty or visibly damaged.
+func (st Stream) Head(ctx context.Context) (*Segment, error) {
+	head, newest, err := st.intactUpTo(ctx, maxSegment)
+	if err != nil {
+		return nil, err
+	}
+	if head == nil {
+		head = new(Segment)
+	}
+	if head.Number == newest && head.HasCopy() {
+		_, err = st.site.fetch(ctx, partKey(st.copyDir(head.Copy.ID), 0), maxHeaderBytes)
+		if asDamage(err) == nil {
+			return head, err
+		}
+	}
+	head.Number, head.Copy = newest, Copy{}
+	return head, nil
+}
+
+// intactUpTo returns the last segment up to a number whose header is intact, or nil, and the last number that exists.
+func (st Stream) intactUpTo(ctx context.Context, limit uint64) (s *Segment, newest uint64, err error) {
+	after := ""
+	if limit < maxSegment {
+		after = segmentName(limit + 1)
+	}
+	for {
+		entries, err := st.site.bucket.List(ctx, st.dir+logDir, after, 1)
+		if err != nil || len(entries) == 0 {
+			return nil, newest, err
+		}
+		if entries[0].Name <= after {
+			return nil, newest, fmt.Errorf("the S3 service does not list %s in order", st.dir+logDir)
+		}
+		after = entries[0].Name
+		inverse, err := strconv.ParseUint(after, 10, 64)
+		if err != nil || inverse >= maxSegment || segmentName(maxSegment-inverse) != after {
+			continue // another tool has put it here
+		}
+		newest = max(newest, maxSegment-inverse)
+		o, err := st.fetchSegment(ctx, maxSegment-inverse, maxHeaderBytes)
+		if err == nil {
+			return o.Segment, newest, nil
+		} else if asDamage(err) == nil {
+			return nil, newest, err
+		}
+	}
+}
+
+func (st Stream) fetchSegment(ctx context.Context, number uint64, limit int) (*object, error) {
+	o, err := st.site.fetch(ctx, st.segmentKey(number), limit)
+	if err != nil {
+		return nil, err
+	}
+	if s := o.Segment; s == nil || s.Number != number || s.Copy.From == 0 || s.Copy.From > s.Copy.Adopted || s.Copy.Adopted > number {
+		return nil, &DamageError{Object: o.Key, Err: errors.New("it is not a valid segment")}
+	}
+	return o, nil
+}
+
+// search returns the last intact segment that is not later than a time, or nil, and the last number that exists. The zero
+// time has no limit.
+func (st Stream) search(ctx context.Context, at time.Time) (found *Segment, newest uint64, err error) {
+	head, newest, err := st.intactUpTo(ctx, maxSegment)
+	if head == nil || at.IsZero() || !head.Time.After(at) {
+		return head, newest, err
+	}
+	for low, high := uint64(1), head.Number-1; low <= high; {
+		middle := (low + high) / 2
+		switch s, _, err := st.intactUpTo(ctx, middle); {
+		case err != nil:
+			return nil, 0, err
+		case s != nil && s.Time.After(at):
+			high = s.Number - 1
+		default:
+			found, low = s, middle+1
+		}
+	}
+	return found, newest, nil
+}
+
+// Append adds a segment with changes after head. The caller sets the Time of next, and its Position or Records. After an error,
+// the segment may exist.
+func (st Stream) Append(ctx context.Context, sealer *Sealer, head *Segment, next Segment, content []byte) (*Segment, error) {
+	next.Copy, next.Cost = head.Copy, head.Cost
+	if len(content) > 0 {
+		next.Cost += int64(len(content)) + segmentCost
+	}
+	return st.put(ctx, sealer, head, next, content)
+}
+
+// Adopt is like Append for a segment that makes next.Copy the basis of the stream. The copy must have begun after
+// that of head, because Prune deletes copies in this order.
+func (st Stream) Adopt(ctx context.Context, sealer *Sealer, head *Segment, next Segment) (*Segment, error) {
+	next.Time, next.Copy.Adopted = next.Copy.Time, head.Number+1
+	if !next.Copy.Continues {
+		next.Copy.From = next.Copy.Adopted
+	}
+	next.Cost = int64(next.Copy.Adopted-next.Copy.From) * segmentCost
+	return st.put(ctx, sealer, head, next, nil)
+}
+
+func (st Stream) put(ctx context.Context, sealer *Sealer, head *Segment, next Segment, content []byte) (*Segment, error) {
+	next.Number, next.Previous = head.Number+1, head.ID
+	next.Time = time.UnixMilli(max(next.Time.UnixMilli(), head.Time.UnixMilli()+1)).UTC()
+	h := header{Key: st.segmentKey(next.Number), Segment: &next}
+	data, err := sealer.seal(&h, content)
+	if err == nil {
+		err = st.site.bucket.Create(ctx, h.Key, data)
+	}
+	if errors.Is(err, blob.ErrPrecondition) {
+		return nil, ErrConflict
+	} else if err != nil {
+		return nil, err
+	}
+	next.ID = h.Body
+	return &next, nil
+}
+
+// WriteCopy uploads a full copy, which must include all changes up to head. The stream may continue meanwhile.
+func (st Stream) WriteCopy(ctx context.Context, sealer *Sealer, head *Segment, write func(io.Writer) error) (Copy, error) {
+	c := Copy{
+		ID:      fmt.Sprintf("%012d-%s", head.Number, strings.ToLower(rand.Text()[:16])),
+		Edition: sealer.Edition,
+		Time:    time.Now().UTC(),
+		From:    head.Number + 1,
+	}
+	w := &partWriter{put: func(number int64, content []byte) error {
+		return st.site.putPart(ctx, sealer, &header{Key: partKey(st.copyDir(c.ID), number)}, content)
+	}}
+	err := write(w)
+	if err == nil {
+		err = w.flush()
+	}
+	if err != nil {
+		_ = st.site.deleteDir(ctx, st.copyDir(c.ID)) // Prune deletes what remains
+	}
+	c.Bytes = w.size
+	return c, err
+}
