@@ -80,8 +80,8 @@ type Group struct {
 	reclaiming    bool      // a call of reclaim is scheduled
 	incoming      *stagedSnapshot
 	lineage       lineage
-	logHolds      map[*LogHold]uint64 // the index after which each holder needs the log
-	erasureWaits  int                 // the attempts to erase that a LogHold has postponed
+	logHolds      []*LogHold
+	erasureWaits  int // the attempts to erase that a LogHold has postponed
 	comparedAt    map[perigee.NodeID]time.Time
 	orphaned      bool     // see Status.Orphaned
 	winner        *history // the copy to which this one has given way

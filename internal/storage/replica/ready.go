@@ -192,10 +192,10 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 			}
 		})
 	}
-	cost, held := 0, g.heldAfter()
+	cost := 0
 	tx.ScanLogBackward(func(index, term uint64, size int) bool {
 		cost += size + entryCost
-		if index > next.Applied || cost <= retainedLog || index > needed && cost <= maxLog || index > held && cost <= maxHeldLog {
+		if index > next.Applied || cost <= retainedLog || index > needed && cost <= maxLog || g.isHeld(index, cost) {
 			return true
 		}
 		next.Compacted, next.CompactedTerm = index, term
