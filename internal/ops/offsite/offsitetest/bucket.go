@@ -1,4 +1,4 @@
-// Package offsitetest has an S3 bucket in memory, for tests that must run without an S3 server.
+// Package offsitetest has an S3 bucket in memory and the keys of a cluster, for tests of continuous backup.
 package offsitetest
 
 import (
