@@ -18,20 +18,38 @@ import (
 func (t *Transport) Dial(ctx context.Context, address string) (net.Conn, error) {
 	o, err := origin.FromTCPAddress(address)
 	if err != nil {
-		err = t.deniedError(truncateForMessage(address), "address", err.Error())
-	} else {
-		err = t.checkAllowed(o)
+		return nil, t.recordFailure(t.deniedError(truncateForMessage(address), "address", err.Error()))
 	}
-	var conn net.Conn
-	if err == nil {
-		handshake := roundtrip.From(ctx).Begin(destinationOf(o))
-		if conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr()); err == nil {
-			handshake.End(1)
-		}
+	return t.DialOrigin(ctx, o)
+}
+
+// Rules returns the function's outbound list, which the caller must not modify.
+func (t *Transport) Rules() []origin.Rule { return t.outboundRules }
+
+// Authorize records and returns a *DeniedError unless the function's outbound list allows o.
+func (t *Transport) Authorize(o origin.Origin) error {
+	if err := t.checkAllowed(o); err != nil {
+		return t.recordFailure(err)
+	}
+	return nil
+}
+
+// DialOrigin is like Dial, but also connects to HTTPS origins, for a guest that does its own TLS. The caller must check
+// that the guest speaks the origin's protocol.
+func (t *Transport) DialOrigin(ctx context.Context, o origin.Origin) (conn net.Conn, err error) {
+	if err := t.Authorize(o); err != nil {
+		return nil, err
+	}
+	handshake := roundtrip.From(ctx).Begin(destinationOf(o))
+	if o.Scheme == origin.TCP {
+		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
+	} else {
+		conn, err = t.dialHTTP(ctx, "tcp", o.Addr())
 	}
 	if err != nil {
 		return nil, t.recordFailure(err)
 	}
+	handshake.End(1)
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	return &meteredConn{conn, t.egress.metrics, roundtrip.NewStream(ctx, destinationOf(o))}, nil
 }

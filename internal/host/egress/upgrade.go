@@ -77,11 +77,16 @@ func (u *Upgrade) addHandshake(h http.Header) (key string) {
 	return key
 }
 
+// WebSocketAccept returns the Sec-WebSocket-Accept header that answers a handshake's key.
+func WebSocketAccept(key string) string {
+	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
 // acceptHandshake verifies a 101 response against the handshake key and stores its connection.
 func (u *Upgrade) acceptHandshake(resp *http.Response, key string, release func(), m *Metrics) error {
 	conn, ok := resp.Body.(io.ReadWriteCloser)
-	sum := sha1.Sum([]byte(key + "258EAFA5-E914-47DA-95CA-C5AB0DC85B11"))
-	if !ok || !strings.EqualFold(resp.Header.Get("Upgrade"), webSocketProtocol) || resp.Header.Get("Sec-Websocket-Accept") != base64.StdEncoding.EncodeToString(sum[:]) {
+	if !ok || !strings.EqualFold(resp.Header.Get("Upgrade"), webSocketProtocol) || resp.Header.Get("Sec-Websocket-Accept") != WebSocketAccept(key) {
 		resp.Body.Close()
 		return errors.New("the origin sent an invalid WebSocket handshake")
 	}
