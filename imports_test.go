@@ -51,7 +51,7 @@ var groups = map[string][]string{
 	// A node assembles the components. It never builds a function.
 	"internal/ops": {"internal/sys", "internal/cluster", "edgeproxy", "gossip", "placement", "node/admin", "node/control", "node/join"},
 	"node": {
-		"internal/sys", "internal/cluster", "internal/host", "internal/lang/engine", "internal/ops", "internal/storage",
+		"internal/sys", "internal/cluster", "internal/container", "internal/host", "internal/lang/engine", "internal/ops", "internal/storage",
 		"budget", "edgeproxy", "gossip", "placement", "queue", "runtime", "schedule", "state", "usage", "webhook",
 	},
 
@@ -75,6 +75,9 @@ var groups = map[string][]string{
 	"internal/cli":     commandImports,
 	"cmd":              commandImports,
 
+	// Containers are a second way to run a function, with the same host services.
+	"internal/container": {"internal/sys", "internal/cluster", "internal/host", "runtime"},
+
 	// A call to a Durable Object is checked against its ID.
 	"internal/cluster/objectaccess": {"internal/storage/objectid"},
 
@@ -97,7 +100,7 @@ var groups = map[string][]string{
 }
 
 var commandImports = []string{
-	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
+	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
 	"internal/storage/blob", "internal/storage/objectid", "internal/storage/sqlapi",
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }
@@ -107,14 +110,18 @@ var libraryUsers = map[string][]string{
 	"github.com/tetratelabs/wazero":        {"runtime"},
 	"github.com/coder/websocket":           {"internal/host/socket"},
 	"github.com/hashicorp/memberlist":      {"gossip"},
-	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/host", "internal/storage/blob"},
+	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/container/network", "internal/host", "internal/storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "internal/lang/engine", "internal/host", "internal/ops/offsite"},
+	"github.com/klauspost/compress":        {"edgeproxy", "internal/container/sandbox", "internal/lang/engine", "internal/host", "internal/ops/offsite"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
-	"github.com/miekg/dns":                 {"edgeproxy"},
+	"github.com/miekg/dns":                 {"edgeproxy", "internal/container/network"},
+	"github.com/moby":                      {"internal/container/sandbox"},
+	"github.com/opencontainers":            {"internal/container/sandbox"},
+	"github.com/google/nftables":           {"internal/container/sandbox"},
+	"github.com/mdlayher/netlink":          {"internal/container/sandbox"},
 	"github.com/oschwald/geoip2-golang":    {"edgeproxy"},
 	"github.com/oschwald/maxminddb-golang": {"edgeproxy"},
 	"go.uber.org/zap":                      {"edgeproxy"},

@@ -1,0 +1,194 @@
+package sandbox
+
+import (
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"os"
+	"strings"
+	"sync"
+	"syscall"
+	"unicode/utf8"
+
+	"golang.org/x/sys/unix"
+)
+
+// container is the server's side of an instance. Its methods run on one thread, which has the instance's network
+// namespace and a private mount namespace. The kernel frees the mounts when the thread ends.
+type container struct {
+	server *server
+	spec   Spec
+	id     string
+	cgroup *cgroup // cgroup is nil in development
+
+	stdio    []*os.File    // the program's ends of its pipes, until it starts
+	status   *os.File      // the pipe that receives the Exit
+	process  *child        // the container ends with this process; nil before the start
+	reported chan struct{} // reported is closed once the exit of process has been sent
+
+	mu        sync.Mutex // mu guards lastUsage
+	lastUsage Usage
+}
+
+// create prepares the container, and returns the client's ends of its pipes.
+func (c *container) create() (pipes []int, err error) {
+	if err := checkSpec(c.spec); err != nil {
+		return nil, err
+	}
+	c.id = "perigee-" + strings.ToLower(rand.Text()[:12])
+	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_NEWNET); err != nil {
+		return nil, fmt.Errorf("create namespaces: %w: check the sysctls user.max_net_namespaces and user.max_mnt_namespaces", err)
+	}
+	if err := configureNetwork(); err != nil {
+		return nil, err
+	}
+	if err := mountBundle(c.server.layers.dir, c.spec, c.server.IDs); err != nil {
+		return nil, err
+	}
+	if err := c.server.writeOCIConfig(c.spec); err != nil {
+		return nil, err
+	}
+	if c.server.cgroups != nil {
+		if c.cgroup, err = newCgroup(c.server.cgroups, c.id, c.spec); err != nil {
+			return nil, fmt.Errorf("set the container's limits: %w", err)
+		}
+	}
+	return c.openPipes()
+}
+
+func checkSpec(spec Spec) error {
+	switch {
+	case len(spec.Args) == 0:
+		return errors.New("the container has no command: set command under [container] in perigee.toml")
+	case spec.Memory <= 0 || spec.CPU < 0 || spec.Processes < 0:
+		return errors.New("the container's limits must be positive")
+	}
+	for _, entry := range spec.Env {
+		// The runtime's own error would quote the value, which may be a secret.
+		if name, _, ok := strings.Cut(entry, "="); !ok || name == "" {
+			return errors.New("an environment variable does not have the form NAME=value")
+		} else if strings.Contains(entry, "\x00") || !utf8.ValidString(entry) {
+			return fmt.Errorf("the environment variable %.80q is not text: encode it, for example with Base64", name)
+		}
+	}
+	return nil
+}
+
+func (c *container) openPipes() (remote []int, err error) {
+	for _, name := range []string{"stdin", "stdout", "stderr", "status"} {
+		var ends [2]int
+		if err := unix.Pipe2(ends[:], unix.O_CLOEXEC); err != nil {
+			return remote, err
+		}
+		if name == "stdin" {
+			ends[0], ends[1] = ends[1], ends[0]
+		}
+		remote = append(remote, ends[0])
+		local := os.NewFile(uintptr(ends[1]), name)
+		if name == "status" {
+			c.status = local
+			break
+		}
+		c.stdio = append(c.stdio, local)
+		if err := local.Chmod(0o666); err != nil { // servers such as nginx open /dev/stdout as any user
+			return remote, err
+		}
+	}
+	return remote, nil
+}
+
+func (c *container) handle(req request) (resp response, err error) {
+	switch req.Op {
+	case opSockets:
+		resp.fds, err = openSockets(req.Kind, req.Count)
+	case opStart:
+		err = c.start()
+	case opSignal:
+		err = c.signal(req.Signal)
+	case opUsage:
+		resp.Usage = c.usage()
+	default:
+		err = unknownOperation(req.Op)
+	}
+	return resp, err
+}
+
+func (c *container) start() (err error) {
+	if c.stdio == nil {
+		return errors.New("the container has already been started")
+	}
+	defer c.closeStdio()
+	c.process, err = c.server.Runtime.run(c.server.reaper, c.id, c.stdio, c.cgroup)
+	if err != nil {
+		if c.cgroup != nil && c.cgroup.ranOutOfMemory() {
+			return errors.New("the container ran out of memory before its program started: raise limits.memory in perigee.toml")
+		}
+		return err
+	}
+	c.reported = make(chan struct{})
+	go func() {
+		defer close(c.reported)
+		<-c.process.done
+		c.reportExit(c.process.code)
+	}()
+	if c.cgroup == nil {
+		return nil
+	}
+	// The CPU limit begins only now, so that a small one does not slow the runtime.
+	if err := errors.Join(c.cgroup.checkMember(c.process.pid), c.cgroup.limitCPU(c.spec.CPU)); err != nil {
+		c.server.reaper.signal(c.process, unix.SIGKILL)
+		return fmt.Errorf("set the container's limits: %w", err)
+	}
+	return nil
+}
+
+func (c *container) signal(signal syscall.Signal) error {
+	if c.process == nil {
+		return errors.New("the container has not been started")
+	}
+	c.usage() // without a cgroup, the CPU time of killed processes is lost
+	return c.server.Runtime.signal(c.server.reaper, c.id, c.process, signal)
+}
+
+// usage may be called from any thread.
+func (c *container) usage() Usage {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	var now Usage
+	switch {
+	case c.cgroup != nil:
+		now = c.cgroup.usage()
+	case c.process != nil:
+		now = c.process.usage()
+	}
+	c.lastUsage = Usage{CPU: max(now.CPU, c.lastUsage.CPU), Memory: now.Memory}
+	return c.lastUsage
+}
+
+func (c *container) reportExit(code int) {
+	exit := Exit{Code: code, Usage: c.usage(), OOM: c.cgroup != nil && c.cgroup.ranOutOfMemory()}
+	_ = json.NewEncoder(c.status).Encode(exit) // the node may be gone
+	c.status.Close()
+}
+
+func (c *container) destroy() {
+	c.closeStdio()
+	switch {
+	case c.process != nil:
+		reportProblem(c.signal(unix.SIGKILL))
+		<-c.reported
+	case c.status != nil:
+		c.reportExit(killedExitCode)
+	}
+	if c.cgroup != nil {
+		reportProblem(c.cgroup.remove())
+	}
+}
+
+func (c *container) closeStdio() {
+	for _, f := range c.stdio {
+		f.Close()
+	}
+	c.stdio = nil
+}

@@ -1,0 +1,91 @@
+package sandbox
+
+import (
+	"cmp"
+	"context"
+	"net"
+	"net/netip"
+	"sync"
+	"syscall"
+)
+
+// Dial connects to a port of 127.0.0.1 in the container. The error is ECONNREFUSED until the program listens.
+func (in *Instance) Dial(ctx context.Context, port int) (net.Conn, error) {
+	d := net.Dialer{KeepAlive: -1, Control: in.moveInside(tcpSocket)}
+	conn, err := d.DialTCP(ctx, "tcp4", netip.AddrPort{}, loopback(port))
+	if err != nil {
+		return nil, err
+	}
+	return conn, nil
+}
+
+// Listen listens on a port of 127.0.0.1 in the container. On OutboundPort, the local address of an accepted connection is
+// the address that the program connected to.
+func (in *Instance) Listen(port int) (net.Listener, error) {
+	kind := tcpSocket
+	if port == OutboundPort {
+		kind = outboundSocket
+	}
+	config := net.ListenConfig{KeepAlive: -1, Control: in.moveInside(kind)}
+	config.SetMultipathTCP(false)
+	return config.Listen(context.Background(), "tcp4", loopback(port).String())
+}
+
+// ListenPacket listens on a UDP port of 127.0.0.1 in the container.
+func (in *Instance) ListenPacket(port int) (net.PacketConn, error) {
+	config := net.ListenConfig{Control: in.moveInside(udpSocket)}
+	return config.ListenPacket(context.Background(), "udp4", loopback(port).String())
+}
+
+func loopback(port int) netip.AddrPort {
+	return netip.AddrPortFrom(netip.AddrFrom4([4]byte{127, 0, 0, 1}), uint16(port))
+}
+
+// moveInside returns a hook for package net that replaces a new socket with one from the container's network namespace,
+// before it is bound or connected.
+func (in *Instance) moveInside(kind socketKind) func(string, string, syscall.RawConn) error {
+	return func(_, _ string, raw syscall.RawConn) error {
+		inside, err := in.takeSocket(kind)
+		if err != nil {
+			return err
+		}
+		defer syscall.Close(inside)
+		controlErr := raw.Control(func(fd uintptr) { err = replaceDescriptor(int(fd), inside) })
+		return cmp.Or(controlErr, err)
+	}
+}
+
+// socketStock holds unused TCP sockets. A server without keep-alive needs one for each request, so they are fetched in
+// batches. The batches grow with use, which leaves an idle instance with few descriptors.
+type socketStock struct {
+	mu    sync.Mutex
+	fds   []int
+	taken int
+}
+
+func (in *Instance) takeSocket(kind socketKind) (int, error) {
+	stock := &in.sockets
+	if kind != tcpSocket {
+		stock = new(socketStock)
+	}
+	stock.mu.Lock()
+	defer stock.mu.Unlock()
+	if len(stock.fds) == 0 {
+		resp, err := in.call(request{Op: opSockets, Kind: kind, Count: min(1+stock.taken/8, maxDescriptors)})
+		if len(resp.fds) == 0 {
+			return 0, cmp.Or(err, errBadResponse)
+		}
+		stock.fds = resp.fds
+	}
+	fd := stock.fds[0]
+	stock.fds = stock.fds[1:]
+	stock.taken++
+	return fd, nil
+}
+
+func (s *socketStock) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	closeDescriptors(s.fds)
+	s.fds = nil
+}
