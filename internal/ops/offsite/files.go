@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strings"
 
@@ -94,6 +95,36 @@ func (s *Site) Files(ctx context.Context) (map[perigee.Digest][]string, error) {
 	}
 	return files, err
 }
+
+// completeFiles is like Files, without the editions whose upload has not ended.
+func (s *Site) completeFiles(ctx context.Context) (map[perigee.Digest][]string, error) {
+	files, err := s.Files(ctx)
+	if err != nil {
+		return nil, err
+	}
+	digests := slices.Collect(maps.Keys(files))
+	checks := newReadAhead(ctx, int64(len(digests)), segmentsAhead, func(ctx context.Context, i int64) (editions []string, err error) {
+		for _, edition := range files[digests[i]] {
+			if has, err := s.HasFile(ctx, digests[i], edition); has || asDamage(err) != nil { // File names the damage
+				editions = append(editions, edition)
+			} else if err != nil {
+				return nil, err
+			}
+		}
+		return editions, nil
+	})
+	defer checks.Close()
+	complete := map[perigee.Digest][]string{}
+	for _, d := range digests {
+		if complete[d], err = checks.next(); err != nil {
+			return nil, err
+		}
+	}
+	return complete, nil
+}
+
+// HasFile reports whether the destination has a complete upload of a file.
+func (r *Reader) HasFile(d perigee.Digest) bool { return len(r.files[d]) > 0 }
 
 // File opens a bundle, an engine or an image layer. Its parts are verified as they are read. The caller checks the digest.
 func (r *Reader) File(ctx context.Context, d perigee.Digest) (io.ReadCloser, int64, error) {

@@ -163,6 +163,20 @@ func TestFilesOfAnySizeAreReadBack(t *testing.T) {
 	})
 }
 
+func TestFileWhoseUploadWasInterruptedCountsAsAbsent(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		data := make([]byte, PartBytes+1)
+		check(f.putFile(digest.Sum(data), data))
+		f.replace(f.bucket.Keys(filesDir)[0], nil)
+		for _, want := range []bool{false, true} {
+			if must(Open(t.Context(), f.bucket, Options{Key: f.Operator})).HasFile(digest.Sum(data)) != want {
+				t.Errorf("HasFile is not %v", want)
+			}
+			check(f.putFile(digest.Sum(data), data))
+		}
+	})
+}
+
 func TestSweepDeletesOnlyWhatWasUnusedForTheWholePeriod(t *testing.T) {
 	withFixture(t, func(t *testing.T, f *fixture) {
 		check(f.putFile(digest.Sum(nil), nil))

@@ -84,7 +84,7 @@ func Open(ctx context.Context, b Bucket, o Options) (*Reader, error) {
 		return nil, fmt.Errorf("this key has neither created cluster %s nor enabled its backup, so it cannot tell whether the backup is genuine: "+
 			"if `perigee backup status` showed the fingerprint %s, confirm it with --fingerprint", r.Cluster.ID, Fingerprint(r.site.epoch.ID))
 	}
-	r.files, err = r.site.Files(ctx)
+	r.files, err = r.site.completeFiles(ctx)
 	return r, err
 }
 
