@@ -40,6 +40,8 @@ type Manifest struct {
 
 	Objects map[string]ObjectClass `toml:"objects" json:"objects,omitempty"` // classes of Durable Objects by name
 
+	Container *Container `toml:"container" json:"container,omitempty"` // the image to run instead of WebAssembly; nil = none
+
 	Compatibility string `toml:"compatibility" json:"compatibility,omitempty"` // release whose defaults apply, such as "0.3"; a deploy fills it in; "" in revisions from before 0.5
 
 	Replication string `toml:"replication" json:"replication,omitempty"`   // ReplicationSync or ReplicationAsync; "" = sync, unless an earlier release created the state
@@ -122,6 +124,8 @@ type Limits struct {
 	Timeout     Duration `toml:"timeout" json:"timeout"`         // idle timeout in both directions; default DefaultTimeout, 0 = none
 	Fuel        uint64   `toml:"fuel" json:"fuel"`               // instructions per request; 0 = unlimited
 	Concurrency int      `toml:"concurrency" json:"concurrency"` // concurrent requests per node; 0 = automatic
+
+	CPU float64 `toml:"cpu" json:"cpu,omitempty"` // cores that one instance of a container may use; 0 = no quota
 
 	Rate RateLimit `toml:"rate" json:"rate,omitzero"` // rate limit per client on each gateway
 

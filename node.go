@@ -67,6 +67,8 @@ type Row struct {
 
 	Splits map[RevisionID]SplitReport `json:"splits,omitempty"` // traffic splits, by candidate revision
 
+	Containers ContainerSupport `json:"containers,omitzero"` // the containers that the node can run; zero = none
+
 	Public     []netip.AddrPort  `json:"public,omitempty"`     // where clients reach HTTPS, one per IP version; empty = derived from HTTPS and Addr
 	Checks     map[string]string `json:"checks,omitempty"`     // by public address of another gateway: why it fails, or "" if it works
 	DNS        string            `json:"dns,omitempty"`        // listen address of the name server; "" = none

@@ -392,7 +392,11 @@ func checkGrants(grants []permissionGrant, e *recordEntry, inForce bool) *Refuse
 		case g.role == roleOperator:
 			return nil
 		}
-		if err = g.checkScope(e); err == nil {
+		err = g.checkScope(e)
+		if rev, ok := e.body.(*record.Revision); ok && inForce && err == nil {
+			err = g.coversContainer(e.rec.Key, &rev.Manifest)
+		}
+		if err == nil {
 			return nil
 		}
 	}
@@ -450,6 +454,15 @@ func (g permissionGrant) coversManifest(key perigee.KeyID, m *perigee.Manifest) 
 	return nil
 }
 
+// coversContainer checks the permission for native code. It decides whether a record takes effect, but not whether it is
+// stored, because earlier releases store the record and all nodes must end up with the same set.
+func (g permissionGrant) coversContainer(key perigee.KeyID, m *perigee.Manifest) *RefusedError {
+	if m.Container != nil && !g.scope.Containers {
+		return newRefusedError(RuleScope, "key %s may not deploy containers: ask an operator for a token created with --containers", key)
+	}
+	return nil
+}
+
 // checkMayDeploy checks that the author of a deployment record (pointer) may deploy a revision with this manifest. The
 // author's scope must cover the manifest, regardless of who wrote the revision. The keeps callback returns an error if
 // the deployment changes more than the placement.
@@ -464,6 +477,8 @@ func (a *authState) checkMayDeploy(pointer *recordEntry, m *perigee.Manifest, ke
 		}
 		if err = g.coversManifest(pointer.rec.Key, m); err == nil && g.scope.PlacementOnly {
 			err = keeps()
+		} else if err == nil {
+			err = g.coversContainer(pointer.rec.Key, m)
 		}
 		if err == nil {
 			return nil

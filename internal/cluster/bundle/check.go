@@ -82,6 +82,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkAllowedSenders(m)
 	c.checkPlatformCompatKeys(m)
 	c.checkEnvironment(m)
+	c.checkContainer(m)
 	return c.problems.Err()
 }
 
@@ -97,6 +98,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.WarmMore, old.Compatibility = nil, ""
 	old.Release, old.Args, old.SQL = "", nil, nil
 	old.Blobs, old.Objects = nil, nil
+	old.Container, old.Limits.CPU = nil, 0
 	return CheckManifest(&old, nil)
 }
 

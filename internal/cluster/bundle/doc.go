@@ -11,6 +11,7 @@
 //
 //	perigee/handler.wasm          the module, first
 //	app/<path>                    the source program, instead of a module, sorted by path
+//	perigee/container.json        the processes of a container, instead of a module
 //	files/<path>                  the static files, sorted by the bytes of their path
 //	migrations/<database>/<file>  the SQL migrations, sorted likewise; only with [sql], which earlier releases refuse
 //	two blocks of 512 zero bytes
@@ -30,6 +31,7 @@
 //	<dir>/tmp/<64 hex digits>-*    a blob being written; removed when the store is opened
 //	<dir>/partial/<64 hex digits>  the slices of an unfinished download, in arrival order
 //	<dir>/corrupt/<64 hex digits>  a blob that failed verification, kept for inspection
+//	<dir>/layers/                  the same structure for the layers of container images
 //
 // Put writes a blob to tmp, syncs it, renames it and syncs the directory. After a power failure a blob is therefore
 // either complete or absent, and it is present if Put returned. Blobs are verified on every read. Only one process may

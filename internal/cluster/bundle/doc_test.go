@@ -14,7 +14,7 @@ import (
 )
 
 // pages document the keys of those manifest tables that docs/manifest.md only mentions.
-var pages = map[string]string{"placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md", "assets": "migrate.md", "lambda": "migrate.md", "wrangler": "migrate.md"}
+var pages = map[string]string{"container": "manifest.md", "placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md", "assets": "migrate.md", "lambda": "migrate.md", "wrangler": "migrate.md"}
 
 // Each key must appear once with its default, in docs/manifest.md or on the page for its table.
 func TestDocListsEveryManifestKey(t *testing.T) {

@@ -178,6 +178,11 @@ func overlay(to, from reflect.Value, doc *strict.Doc, prefix string) {
 		case !doc.Has(key):
 		case field.Kind() == reflect.Struct:
 			overlay(field, value, doc, key+".")
+		case field.Kind() == reflect.Pointer && field.Elem().Kind() == reflect.Struct && !value.IsNil():
+			merged := reflect.New(field.Type().Elem())
+			merged.Elem().Set(field.Elem())
+			overlay(merged.Elem(), value.Elem(), doc, key+".")
+			field.Set(merged)
 		case field.Kind() == reflect.Map && !field.IsNil() && !strings.HasSuffix(key, ".placement.warm"):
 			merged := reflect.MakeMap(field.Type())
 			for _, source := range []reflect.Value{field, value} {
@@ -198,6 +203,9 @@ func checkEnvironmentTables(top *perigee.Manifest, doc *strict.Doc) error {
 	if doc.Has("inherit") {
 		c.addProblem("inherit", "this key applies only to an environment: move it to [environments.NAME]")
 	}
+	if top.Container != nil {
+		c.checkWrittenContainerKeys(top, doc, "")
+	}
 	for _, name := range slices.Sorted(maps.Keys(top.Environments)) {
 		table, prefix := top.Environments[name], "environments."+name
 		if err := CheckEnvironmentName(name); err != nil && name != perigee.PreviewEnvironment {
@@ -207,6 +215,11 @@ func checkEnvironmentTables(top *perigee.Manifest, doc *strict.Doc) error {
 			if doc.Has(prefix + "." + key) {
 				c.addProblem(prefix+"."+key, "this key is the same in all environments: set it only at the top of the file")
 			}
+		}
+		if top.Container != nil {
+			c.checkWrittenContainerKeys(&table, doc, prefix+".")
+		} else if table.Container != nil {
+			c.addProblem(prefix+".container", "a function is a container in all environments or in none: add [container] at the top of the file")
 		}
 		for i, part := range table.Inherit {
 			c.checkOneOf(fmt.Sprintf("%s.inherit[%d]", prefix, i), part, InheritVariables, InheritOutbound, InheritTriggers)

@@ -72,6 +72,7 @@ func DecodeManifest(file string, b []byte) (*perigee.Manifest, *strict.Doc, erro
 		m.Wasm = m.Source // earlier releases require Wasm to be set in records
 	}
 	noteExplicitTimeout(&m, doc, "")
+	applyContainerDefaults(&m, doc)
 	for i := range m.On {
 		if t := &m.On[i]; t.Retry == 0 && doc.Has(fmt.Sprintf("on[%d].retry", i)) {
 			t.Retry = perigee.NoRetry

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/schedule"
@@ -72,6 +73,7 @@ var manifestKeyLevels = []struct {
 	{7, "allowed_senders", func(m *perigee.Manifest) bool { return len(m.AllowedSenders) > 0 }},
 	{7, "assets (the defaults of Cloudflare Pages)", func(m *perigee.Manifest) bool { return m.Assets.Pages }},
 	{7, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 7 }},
+	{uint32(feature.Containers), "container", func(m *perigee.Manifest) bool { return m.Container != nil }},
 	{8, storedAsManifestKey, renamesStore},
 	{8, historyManifestKey, limitsHistory},
 	{8, "reads_cookie", func(m *perigee.Manifest) bool { return m.ReadsCookie }},

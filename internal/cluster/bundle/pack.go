@@ -24,7 +24,8 @@ type Archive struct {
 	Wasm   []byte   // the Wasm module; it aliases the archive and must not be modified
 	Notes  []string // user-facing notes about excluded files
 
-	content []byte
+	content    []byte
+	layerFiles map[perigee.Digest]string // a container's layers, which are sent beside the archive
 }
 
 // Open returns a new reader of the archive's bytes.

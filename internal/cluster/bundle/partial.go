@@ -55,8 +55,8 @@ func (s *Store) Partial(d perigee.Digest, size int64) (*Partial, error) {
 }
 
 func (s *Store) openPartial(d perigee.Digest, size int64) (*Partial, error) {
-	if size < minArchiveBytes || size > maxArchiveBytes {
-		return nil, fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchiveBytes, maxArchiveBytes)
+	if err := s.checkSize(size); err != nil {
+		return nil, err
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -312,7 +312,7 @@ func (s *Store) readSliceWithProof(d perigee.Digest, f vfs.File, size int64, i i
 	return sealed, err
 }
 
-// maxCachedMerkleTrees is the number of cached Merkle trees. Each is typically a few KiB, and at most 160 KiB.
+// maxCachedMerkleTrees is the number of cached Merkle trees. Each is typically a few KiB, and 512 KiB for each GiB of a layer.
 const maxCachedMerkleTrees = 32
 
 // merkleTreeCache caches the Merkle trees of recently served blobs. It is safe for concurrent use.

@@ -21,6 +21,9 @@ type Bundle struct {
 	Files  fs.FS          // the static files, read-only; empty, never nil, when the function has none
 
 	Migrations fs.FS // DATABASE/FILE; empty, never nil, when the function has none
+
+	Processes         map[string]Process // a container's process for each architecture; nil for other functions
+	containerFunction string
 }
 
 // Read reads an untrusted archive into memory. It accepts only the canonical form that Pack writes, and stops at the
@@ -44,6 +47,7 @@ type archiveScanner struct {
 	sourceTree *fileTree // the source program's files
 	staticTree *fileTree // the static files
 	migrations *fileTree
+	container  containerEntry
 	offset     int64 // bytes read
 }
 
@@ -55,7 +59,8 @@ func newScanner(r io.Reader, l Limits) *archiveScanner {
 func (s *archiveScanner) toBundle(d perigee.Digest, wasm []byte, content io.ReaderAt) *Bundle {
 	b := &Bundle{Digest: d, Size: s.offset, Wasm: wasm, Files: &archiveFS{s.staticTree.nodes, content}}
 	b.Migrations = &archiveFS{s.migrations.nodes, content}
-	if s.wasmSize == 0 {
+	b.Processes, b.containerFunction = s.container.Processes, s.container.Function
+	if s.wasmSize == 0 && b.Processes == nil {
 		b.Source = &archiveFS{s.sourceTree.nodes, content}
 	}
 	return b
@@ -69,6 +74,11 @@ func (s *archiveScanner) scan() error {
 		return err
 	case strings.HasPrefix(name, sourcePrefix):
 		name, size, err = s.scanFiles(s.sourceTree, sourcePrefix, name, size)
+	case name == containerEntryName:
+		if err := s.scanContainer(size); err != nil {
+			return err
+		}
+		name, size, err = s.readEntryHeader()
 	case name != wasmEntryName:
 		return fmt.Errorf("entry %s: the first entry of a bundle archive must be %q, or a file in the directory %q", quote(name), wasmEntryName, sourcePrefix)
 	case size == 0 || size > int64(s.staticTree.limits.Wasm):

@@ -26,7 +26,11 @@ func (s *Store) Scrub(ctx context.Context, rate int64) (corrupted []perigee.Dige
 			return corrupted, err
 		}
 	}
-	return corrupted, nil
+	if s.Layers == nil {
+		return corrupted, nil
+	}
+	layers, err := s.Layers.Scrub(ctx, rate)
+	return append(corrupted, layers...), err
 }
 
 // scrubChunkBytes is the number of bytes read between pauses.

@@ -11,6 +11,8 @@ import (
 	"sync"
 	"sync/atomic"
 
+	"golang.org/x/sync/singleflight"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
@@ -25,25 +27,46 @@ var ErrCorrupt = errors.New("the bundle was corrupted on disk and removed from t
 
 // Store keeps archives in a directory, each under its digest. The layout is in the package comment.
 type Store struct {
-	dir             string
-	fs              vfs.FS
-	mu              sync.Mutex    // held while a blob is added or quarantined, so that a fresh copy is never quarantined
-	tempFileCounter atomic.Uint64 // counter for unique temporary file names
-	treeCache       merkleTreeCache
+	// Layers stores the layers of container images, and has no Layers itself. They are kept apart so that no revision can
+	// reach one by naming it as its bundle or its engine.
+	Layers *Store
+
+	minSize, maxSize int64 // the limits of one blob
+	dir              string
+	fs               vfs.FS
+	mu               sync.Mutex    // held while a blob is added or quarantined, so that a fresh copy is never quarantined
+	tempFileCounter  atomic.Uint64 // counter for unique temporary file names
+	treeCache        merkleTreeCache
 
 	downloads map[perigee.Digest]*Partial // guarded by mu
+
+	layerFacts sync.Map // perigee.Digest -> layerFacts
+	layerReads singleflight.Group
 }
 
 const (
 	tmpDir              = "tmp"
 	partialDir          = "partial"
+	layersDir           = "layers"
 	corruptDir          = "corrupt"
 	maxQuarantinedBlobs = 8 // corrupt blobs kept for inspection
 )
 
 // OpenStore opens or creates the store in dir and removes temporary files left by a crash.
 func OpenStore(fsys vfs.FS, dir string) (*Store, error) {
-	s := &Store{dir: dir, fs: fsys, downloads: map[perigee.Digest]*Partial{}}
+	s, err := openStore(fsys, dir, minArchiveBytes, maxArchiveBytes)
+	if err != nil {
+		return nil, err
+	}
+	s.Layers, err = openStore(fsys, s.path(layersDir), 1, int64(MaxLayerBytes))
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+func openStore(fsys vfs.FS, dir string, minSize, maxSize int64) (*Store, error) {
+	s := &Store{dir: dir, fs: fsys, minSize: minSize, maxSize: maxSize, downloads: map[perigee.Digest]*Partial{}}
 	for _, sub := range []string{tmpDir, partialDir, corruptDir} {
 		if err := fsys.MkdirAll(s.path(sub)); err != nil {
 			return nil, fmt.Errorf("open bundle store %s: %w", dir, err)
@@ -69,8 +92,8 @@ func (s *Store) Put(ctx context.Context, d perigee.Digest, size int64, r io.Read
 }
 
 func (s *Store) put(ctx context.Context, d perigee.Digest, size int64, r io.Reader) error {
-	if size < minArchiveBytes || size > maxArchiveBytes {
-		return fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, minArchiveBytes, maxArchiveBytes)
+	if err := s.checkSize(size); err != nil {
+		return err
 	}
 	if s.Has(d) {
 		// A concurrent Put may have renamed the blob but not yet synced the directory.
@@ -97,6 +120,13 @@ func (s *Store) put(ctx context.Context, d perigee.Digest, size int64, r io.Read
 		return errors.Join(err, s.fs.Remove(temp))
 	}
 	return s.syncDir()
+}
+
+func (s *Store) checkSize(size int64) error {
+	if size < s.minSize || size > s.maxSize {
+		return fmt.Errorf("invalid bundle size of %d bytes: expected %d to %d", size, s.minSize, s.maxSize)
+	}
+	return nil
 }
 
 // Open returns a verifying reader for a blob, and its size. If the blob is corrupt, it is quarantined and the last read
@@ -163,6 +193,7 @@ func (s *Store) Has(d perigee.Digest) bool {
 
 // Delete removes a blob. It succeeds if the blob does not exist.
 func (s *Store) Delete(d perigee.Digest) error {
+	s.layerFacts.Delete(d)
 	if err := s.fs.Remove(s.blobPath(d)); err != nil && !vfs.NotExist(err) {
 		return fmt.Errorf("delete bundle %s: %w", d, err)
 	}

@@ -50,6 +50,10 @@ const (
 	// its calls.
 	RulesThroughCalls Feature = 8
 
+	// Containers knows [container], transfers layers and enforces the permission of deploy keys. Whether a node also runs
+	// containers is in perigee.Row.Containers.
+	Containers Feature = 8
+
 	// Splits divides a function's traffic between two revisions.
 	Splits Feature = perigee.SplitLevel
 	// PrivateFunctions refuses client requests to functions that only other functions may call.

@@ -122,6 +122,8 @@ type Scope struct {
 	PlacementOnly bool `json:"placement_only,omitempty"`
 	// Accounts lists the billing accounts that the key's functions must use. See AllowsAccount for an empty list.
 	Accounts []string `json:"accounts,omitempty"`
+	// Containers lets the key run native code, which reaches the kernel of a node.
+	Containers bool `json:"containers,omitempty"`
 }
 
 // AllowsAccount reports whether the key may add functions to an account, and set and read its budgets. A scope that lists

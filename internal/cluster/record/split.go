@@ -32,6 +32,12 @@ var sharedManifestKeys = []struct {
 	{"objects", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Objects: m.Objects} }},
 	{"replication", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Replication: m.Replication} }},
 	{"account", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Account: m.Account} }},
+	{"container", func(m *perigee.Manifest) perigee.Manifest { // only its presence, which needs a permission
+		if m.Container == nil {
+			return perigee.Manifest{}
+		}
+		return perigee.Manifest{Container: &perigee.Container{}}
+	}},
 	{"budget", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Budget: m.Budget} }},
 }
 

@@ -25,7 +25,7 @@ func appendKeys(keys []string, prefix string, t reflect.Type) []string {
 			continue
 		}
 		key := prefix + tomlName(f)
-		elem := f.Type
+		elem := required(f.Type)
 		if elem.Kind() == reflect.Slice {
 			elem = elem.Elem()
 			if isTable(elem) {
@@ -64,16 +64,24 @@ func tableKeys(t reflect.Type) []string {
 func fieldType(t reflect.Type, name string) reflect.Type {
 	switch {
 	case t.Kind() == reflect.Map:
-		return t.Elem()
+		return required(t.Elem())
 	case !isTable(t), name == ignoredFieldTag:
 		return nil
 	}
 	for i := range t.NumField() {
 		if tomlName(t.Field(i)) == name {
-			return t.Field(i).Type
+			return required(t.Field(i).Type)
 		}
 	}
 	return nil
+}
+
+// required returns the type of an optional value or table, which is a pointer, and any other type unchanged.
+func required(t reflect.Type) reflect.Type {
+	if t.Kind() == reflect.Pointer {
+		return t.Elem()
+	}
+	return t
 }
 
 func isTable(t reflect.Type) bool { return t.Kind() == reflect.Struct && !isTOMLString(t) }

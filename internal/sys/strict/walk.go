@@ -92,9 +92,6 @@ func (w *schemaChecker) resolveDottedKey(t reflect.Type, path string, key unstab
 
 // checkValue type-checks a value, recursing into arrays and inline tables.
 func (w *schemaChecker) checkValue(t reflect.Type, path string, key, v *unstable.Node) {
-	if t.Kind() == reflect.Pointer { // an optional value
-		t = t.Elem()
-	}
 	if !kindMatchesType(t, v.Kind) {
 		w.addProblem(path, key, "got %s: want %s", describeKind(v.Kind), describeType(t, path))
 		return
@@ -185,6 +182,8 @@ func kindMatchesType(t reflect.Type, k unstable.Kind) bool {
 		return k == unstable.String
 	case t.Kind() == reflect.Bool:
 		return k == unstable.Bool
+	case t.Kind() == reflect.Float64:
+		return k == unstable.Float || k == unstable.Integer
 	case t.Kind() == reflect.Slice:
 		return k == unstable.Array
 	case t.Kind() == reflect.Map || t.Kind() == reflect.Struct:
@@ -202,6 +201,8 @@ func describeType(t reflect.Type, path string) string {
 		return "a value with its unit, in double quotes"
 	case t.Kind() == reflect.Bool:
 		return "true or false"
+	case t.Kind() == reflect.Float64:
+		return "a number"
 	case t.Kind() == reflect.Slice && isTable(t.Elem()):
 		return "a list of tables, each under [[" + path + "]]"
 	case t.Kind() == reflect.Slice:
