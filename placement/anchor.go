@@ -18,7 +18,7 @@ func (p *Profile) Anchors(fn *perigee.Function, v *perigee.View) (anchors []map[
 	}
 	m, rules := newDistanceModel(p, fn, v), compileHardRules(fn.Policy(), v.Desired.Regions, nil)
 	nodes := slices.DeleteFunc(v.Observed.ByID(), func(n *perigee.Peer) bool {
-		return !n.Routable() || v.Desired.Revoked[n.ID] || rules.excludingRule(n.NodeClaims) != notExcluded
+		return !n.Routable() || v.Desired.Revoked[n.ID] || rules.excludingRuleFor(fn, n) != notExcluded
 	})
 	for i, r := range p.Routes {
 		r.Trips = slices.DeleteFunc(slices.Clone(r.Trips), func(t RoundTrips) bool { return slices.Contains(t.To, OwnState) || t.isQuorum() })

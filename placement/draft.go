@@ -75,7 +75,7 @@ func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraf
 	hash := hashName(fn.Name)
 	for i := range d.evaluatedPolicy.eligible {
 		s := d.evaluatedPolicy.eligible[i]
-		if lacksDiskSpace(s.indexedNode, fn) {
+		if lacksDiskSpace(s.indexedNode, fn) || cannotRun(fn, s.Peer) {
 			continue
 		}
 		s.rendezvousScore = s.indexedNode.weightedScore(hash)
@@ -86,14 +86,14 @@ func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraf
 	}
 	at.nodes = d.nodes
 	d.requirements = d.evaluatedPolicy.requirements
-	if d.limitedByFullDisk() {
+	if d.limitedByRevision() {
 		d.requirements = recountRequirements(d.requirements, d.nodes)
 	}
 	return d
 }
 
-// limitedByFullDisk reports whether a full disk excludes an otherwise eligible node.
-func (d *planDraft) limitedByFullDisk() bool { return len(d.nodes) < len(d.evaluatedPolicy.eligible) }
+// limitedByRevision reports whether a full disk or the function's image excludes an otherwise eligible node.
+func (d *planDraft) limitedByRevision() bool { return len(d.nodes) < len(d.evaluatedPolicy.eligible) }
 
 // lacksDiskSpace reports whether a node's disk is full and it does not already have the live revision.
 func lacksDiskSpace(m *indexedNode, fn *perigee.Function) bool {
@@ -348,12 +348,12 @@ func (d *planDraft) eligibleVerdict(v *Verdict, s *eligibleNode) {
 // ineligibleVerdict explains why a node cannot host the function.
 func (d *planDraft) ineligibleVerdict(m *indexedNode) Verdict {
 	v := Verdict{Node: m.ID, Region: m.Region, Zone: m.Zone, State: m.State}
-	ex := d.rules.excludingRule(m.NodeClaims)
+	ex := d.rules.excludingRuleFor(d.fn, m.Peer)
 	switch {
 	case m.revoked:
 		v.Reason = ReasonRevoked
 	case ex != notExcluded:
-		v.Reason, v.Rule = ReasonNotAllowed, d.rules.formatRule(ex)
+		v.Reason, v.Rule = ReasonNotAllowed, d.rules.formatRuleFor(d.fn, m.Peer)
 	case m.routable:
 		v.Reason = ReasonDiskFull
 	case m.State == perigee.NodeAlive || m.State == perigee.NodeSuspect:

@@ -94,7 +94,7 @@ func (r *routeRequest) explainExcluded(p *perigee.Peer) Verdict {
 			out.Reason = ReasonRevoked
 		}
 	case nodeExcludedByRule:
-		out.Reason, out.Rule = ReasonNotAllowed, r.rules.formatRule(r.rules.excludingRule(p.NodeClaims))
+		out.Reason, out.Rule = ReasonNotAllowed, r.rules.formatRuleFor(r.functionOn(p), p)
 	case nodeRefusedByCallee:
 		out.Reason, out.Rule = ReasonNotAllowed, r.avoided[p.ID]
 	case nodeDraining:

@@ -131,7 +131,7 @@ func outrankedNodes(fn *perigee.Function, from perigee.Region, callFree bool, v 
 	prefer, _, _ := parseTerms(p.Prefer, nil)
 	out, bestTier := map[perigee.NodeID]bool{}, len(prefer)
 	for id, n := range v.Observed.Nodes {
-		out[id] = avoided[id] != "" || rules.excludingRule(n.NodeClaims) != notExcluded
+		out[id] = avoided[id] != "" || rules.excludingRuleFor(fn, n) != notExcluded
 		if !out[id] && n.Routable() {
 			bestTier = min(bestTier, preferListIndex(prefer, n.NodeClaims, v.Desired.Regions))
 		}

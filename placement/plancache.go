@@ -124,7 +124,7 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), selectionSteps: make([]replicaSelectionStep, len(d.replicas)), nameHash: hashName(fn.Name),
 		dependsOnNearTarget:  near != "" && near != perigee.NearClient,
 		dependsOnCallees:     len(d.callees) > 0,
-		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMaxReplicas || d.limitedByFullDisk() || d.skippedOnDemandReplica,
+		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMaxReplicas || d.limitedByRevision() || d.skippedOnDemandReplica,
 		limitedByMaxReplicas: d.policy.Max > 0 && len(d.requirementsBeforeMatching) > 0,
 	}
 	for i, h := range d.replicas {
@@ -143,9 +143,9 @@ func (k *cachedPlan) matches(fn *perigee.Function) bool {
 }
 
 // revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
-// because that node can host only the revisions it already has.
+// because that node can host only the revisions it already has, and for a container, which not every node can run.
 func (pl *Planner) revisionAffectsPlan(a, b *perigee.Function) bool {
-	return pl.anyDiskFull && a != b && liveRevisionID(a) != liveRevisionID(b)
+	return a != b && (pl.anyDiskFull && liveRevisionID(a) != liveRevisionID(b) || a.Live != b.Live && (isContainer(a) || isContainer(b)))
 }
 
 func liveRevisionID(fn *perigee.Function) perigee.RevisionID {
@@ -186,7 +186,7 @@ func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
 // equalForPlanning reports whether two states of a node are equal in all fields that affect plans.
 func equalForPlanning(a, b *indexedNode) bool {
 	return a.Peer == b.Peer && a.revoked == b.revoked ||
-		a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone &&
+		a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone && a.Containers == b.Containers &&
 			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near)
 }
 
@@ -251,7 +251,7 @@ func requirementOrder(open []int32) []int {
 
 // stillValid reports whether replanning is certain to produce the same plan.
 func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
-	if k.dependsOnNearTarget || k.dependsOnCallees || k.hasUnmetRequirements && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
+	if k.dependsOnNearTarget || k.dependsOnCallees || (k.hasUnmetRequirements || isContainer(k.fn)) && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
 		return false
 	}
 	for _, m := range e.removed {

@@ -51,6 +51,7 @@ const (
 	excludedByPin
 	excludedByForbid
 	excludedByCallers
+	excludedByContainer
 	numExclusions // number of exclusion values
 )
 
@@ -235,6 +236,8 @@ func (r *hardRules) formatRule(ex exclusion) string {
 		return formatList("pin", r.policy.Pin)
 	case excludedByForbid:
 		return formatList("forbid", r.policy.Forbid)
+	case excludedByContainer:
+		return containerRule
 	case excludedByCallers:
 		var list []string
 		for _, c := range r.callers {

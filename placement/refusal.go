@@ -110,7 +110,7 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 	})
 	var excluding [numExclusions]bool
 	for _, n := range all {
-		ex := r.rules.excludingRule(n.NodeClaims)
+		ex := r.rules.excludingRuleFor(r.functionOn(n.Peer), n.Peer)
 		switch {
 		case r.view.Desired.Revoked[n.ID]:
 			continue

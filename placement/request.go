@@ -61,7 +61,7 @@ func (r *routeRequest) eligibilityOf(p *perigee.Peer) eligibility {
 	switch {
 	case r.view.Desired.Revoked[p.ID] || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
 		return nodeUnavailable
-	case !r.rules.isEmpty() && r.rules.excludingRule(p.NodeClaims) != notExcluded:
+	case !r.rules.isEmpty() && r.rules.excludingRule(p.NodeClaims) != notExcluded, cannotRun(r.functionOn(p), p):
 		return nodeExcludedByRule
 	case !p.Routable():
 		return nodeDraining
@@ -73,6 +73,11 @@ func (r *routeRequest) eligibilityOf(p *perigee.Peer) eligibility {
 		return nodeOutsideForcedLocation
 	}
 	return nodeEligible
+}
+
+// functionOn returns the version of the function that a node would run, or nil.
+func (r *routeRequest) functionOn(p *perigee.Peer) *perigee.Function {
+	return r.Rollout.On(r.Function, p)
 }
 
 // inSteeredLocation reports whether the node is in the location that the client requested.

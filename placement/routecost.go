@@ -223,7 +223,7 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 	sites, bestTier := map[perigee.Region]time.Duration{}, len(prefer)
 	for id, n := range v.Observed.Nodes {
 		tier := preferListIndex(prefer, n.NodeClaims, v.Desired.Regions)
-		if !n.Routable() || v.Desired.Revoked[id] || avoided[id] != "" || rules.excludingRule(n.NodeClaims) != notExcluded ||
+		if !n.Routable() || v.Desired.Revoked[id] || avoided[id] != "" || rules.excludingRuleFor(fn, n) != notExcluded ||
 			fixed && n.Revisions[fn.Live.ID] == perigee.Absent || tier > bestTier {
 			continue
 		}

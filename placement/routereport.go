@@ -123,7 +123,7 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 			continue
 		}
 		least, most := timeOn(n)
-		if rule := cmp.Or(rules.formatRule(rules.excludingRule(n.NodeClaims)), avoided[n.ID]); rule == "" {
+		if rule := cmp.Or(rules.formatRuleFor(fn, n), avoided[n.ID]); rule == "" {
 			if bestAllowed = min(bestAllowed, most); m.rtts.between(from, n.Region) < m.rtts.between(from, nearest.Region) {
 				nearest = n
 			}

@@ -78,7 +78,7 @@ func (d *scalingRound) recordMove() bool {
 // canHost reports whether a node can host a replica of the function.
 func (d *scalingRound) canHost(id perigee.NodeID) bool {
 	p := d.view.Observed.Nodes[id]
-	if p == nil || d.view.Desired.Revoked[id] || !p.Routable() {
+	if p == nil || d.view.Desired.Revoked[id] || !p.Routable() || cannotRun(d.fn, p) {
 		return false
 	}
 	_, ok := Allowed(d.fn.Policy(), p.NodeClaims, d.planner.regionCatalogue)

@@ -15,19 +15,21 @@ func (d *planDraft) reportUnmetRequirement(req *replicaRequirement, have int) {
 		return
 	}
 	var absent []string
-	full := false
+	full, remedy := false, d.suggestAddingNode(req.terms[0])
 	for i := range d.allNodes {
 		m := &d.allNodes[i]
 		if d.rules.matchesAny(req.terms, m.NodeClaims) && !d.isEligible(m) {
 			v := d.ineligibleVerdict(m)
 			absent, full = append(absent, fmt.Sprintf("%s is %s", m.ID, ineligibleReason(v))), full || v.Reason == ReasonDiskFull
+			if d.rules.excludingRuleFor(d.fn, m.Peer) == excludedByContainer {
+				remedy = containerRemedy(d.fn.Live.Manifest.Container, m.Peer)
+			}
 		}
 	}
 	count := fmt.Sprintf("no allowed node %s is in service", describeLocations(req.terms))
 	if have > 0 {
 		count = fmt.Sprintf("only %d of the %d required nodes %s can host a replica", have, req.replicas, describeLocations(req.terms))
 	}
-	remedy := d.suggestAddingNode(req.terms[0])
 	if full {
 		remedy = "free space on that disk, or " + remedy
 	}
@@ -45,7 +47,7 @@ func (d *planDraft) addProblem(hard bool, what string) {
 
 // isEligible reports whether the node can host the function.
 func (d *planDraft) isEligible(m *indexedNode) bool {
-	return !m.revoked && m.routable && !lacksDiskSpace(m, d.fn) && d.rules.excludingRule(m.NodeClaims) == notExcluded
+	return !m.revoked && m.routable && !lacksDiskSpace(m, d.fn) && d.rules.excludingRuleFor(d.fn, m.Peer) == notExcluded
 }
 
 // reportSurviveUnmet records that the replicas span fewer failure domains than the survive setting requires.
@@ -76,6 +78,10 @@ func (d *planDraft) reportNoNodes() {
 			down = append(down, fmt.Sprintf("%s is %s", v.Node, ineligibleReason(v)))
 		}
 	}
+	if unable, remedy := d.nodesUnableToRun(); len(unable) > 0 {
+		d.unmetRequirements = append(d.unmetRequirements, fmt.Sprintf("%s: no allowed node in service can run it%s; %s", containerRule, parenthesizeList(append(down, unable...)), remedy))
+		return
+	}
 	rule := strings.Join(d.rules.formatAll(), " and ")
 	switch {
 	case rule == "":
@@ -86,6 +92,22 @@ func (d *planDraft) reportNoNodes() {
 		rule += ": no allowed node is in service"
 	}
 	d.unmetRequirements = append(d.unmetRequirements, rule+parenthesizeList(down))
+}
+
+// nodesUnableToRun describes the allowed nodes that cannot run the function's container. The remedy is for one that has
+// containers enabled, if there is any.
+func (d *planDraft) nodesUnableToRun() (unable []string, remedy string) {
+	for _, m := range d.allNodes {
+		if m.revoked || d.rules.excludingRuleFor(d.fn, m.Peer) != excludedByContainer {
+			continue
+		}
+		why, _ := CanRun(&d.fn.Live.Manifest, m.Peer)
+		unable = append(unable, fmt.Sprintf("%s: %s", m.ID, why))
+		if remedy == "" || m.Containers.Arch != "" {
+			remedy = containerRemedy(d.fn.Live.Manifest.Container, m.Peer)
+		}
+	}
+	return unable, remedy
 }
 
 // ineligibleReason briefly describes why a node is not eligible.

@@ -1,0 +1,83 @@
+package placement
+
+import (
+	"fmt"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// containerRule names the hard rule that a container runs only on nodes that support its image.
+const containerRule = "[container]"
+
+// CanRun reports whether a node is able to run the code of a manifest, whatever its placement rules are. Every node can
+// run WebAssembly. If the image has not been built yet, its size and architecture are assumed to fit.
+func CanRun(m *perigee.Manifest, p *perigee.Peer) (why string, ok bool) {
+	c := m.Container
+	if c == nil {
+		return "", true
+	}
+	if p == nil || p.Containers.Arch == "" {
+		return "the node does not run containers", false
+	}
+	node := p.Containers
+	switch image := c.ImageFor(node.Arch); {
+	case image == nil && len(c.Images) > 0:
+		var list []string
+		for _, other := range c.Images {
+			list = append(list, other.Arch)
+		}
+		return fmt.Sprintf("the image is for %s, and the node is %s", strings.Join(list, " and "), node.Arch), false
+	case image != nil && node.MaxImage > 0 && image.Unpacked() > node.MaxImage:
+		size := (image.Unpacked() + perigee.MiB - 1) / perigee.MiB * perigee.MiB
+		return fmt.Sprintf("the unpacked image has %s, and the node's containers.max_image is %s", size, node.MaxImage), false
+	case node.Memory > 0 && m.Limits.Memory > node.Memory:
+		return fmt.Sprintf("limits.memory is %s, and the node's containers.memory is %s", m.Limits.Memory, node.Memory), false
+	}
+	return "", true
+}
+
+// isContainer reports whether the live revision of fn, which may be nil, is a container.
+func isContainer(fn *perigee.Function) bool {
+	return fn != nil && fn.Live != nil && fn.Live.Manifest.Container != nil
+}
+
+// cannotRun reports whether a node is unable to run the live revision of fn. A stopped node whose status is unknown
+// counts as able, so that it is reported as down.
+func cannotRun(fn *perigee.Function, p *perigee.Peer) bool {
+	if !isContainer(fn) || p.Version == "" && !p.Routable() {
+		return false
+	}
+	_, ok := CanRun(&fn.Live.Manifest, p)
+	return !ok
+}
+
+// excludingRuleFor is excludingRule for a node that is to run fn's code.
+func (r *hardRules) excludingRuleFor(fn *perigee.Function, p *perigee.Peer) exclusion {
+	ex := r.excludingRule(p.NodeClaims)
+	if ex == notExcluded && cannotRun(fn, p) {
+		return excludedByContainer
+	}
+	return ex
+}
+
+// formatRuleFor formats the result of excludingRuleFor, with the reason why the node cannot run a container.
+func (r *hardRules) formatRuleFor(fn *perigee.Function, p *perigee.Peer) string {
+	ex := r.excludingRuleFor(fn, p)
+	if ex != excludedByContainer {
+		return r.formatRule(ex)
+	}
+	why, _ := CanRun(&fn.Live.Manifest, p)
+	return containerRule + ": " + why
+}
+
+// containerRemedy says how a node that cannot run a container could be made to.
+func containerRemedy(c *perigee.Container, p *perigee.Peer) string {
+	switch arch := p.Containers.Arch; {
+	case arch == "":
+		return fmt.Sprintf("start `perigee sandbox` on %s and set [containers] in its node.toml", p.ID)
+	case c.ImageFor(arch) == nil && len(c.Images) > 0:
+		return "build the image with --platform linux/" + arch
+	}
+	return fmt.Sprintf("raise that limit on %s, or make the container smaller", p.ID)
+}
