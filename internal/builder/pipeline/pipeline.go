@@ -44,7 +44,7 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 	for _, note := range archive.Notes {
 		fmt.Fprintf(stderr, "warning: %s\n", note)
 	}
-	if p.Manifest.Source != "" {
+	if p.Manifest.Source != "" || p.Manifest.Container != nil {
 		return p, archive, nil
 	}
 	if _, err := runtime.Check(archive.Wasm); err != nil {

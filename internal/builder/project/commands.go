@@ -43,7 +43,7 @@ func (p *Project) applyProcfileRelease() error {
 		return nil
 	}
 	commands, err := command.Parse(line)
-	if err == nil && p.Manifest.Source == "" {
+	if err == nil && p.Manifest.Source == "" && p.Manifest.Container == nil {
 		line, err = p.moduleArguments(commands)
 	}
 	if err != nil {

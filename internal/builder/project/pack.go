@@ -37,6 +37,9 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 
 func (p *Project) packCode(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
 	m := p.Manifest
+	if m.Container != nil {
+		return p.packContainer(ctx, progress)
+	}
 	if m.Source == "" {
 		archive, err := p.packModule(ctx, progress)
 		if err != nil {

@@ -75,6 +75,8 @@ type Options struct {
 	Environment perigee.Environment // the environment or preview to load, without Of; zero = production
 
 	Compatibility string // the release whose defaults apply if the project names none; "" = unknown
+
+	ContainerNodes []perigee.ContainerSupport // the nodes that could run a container; nil = unknown
 }
 
 // TakesAllSecrets reports whether the function expects every secret that is set for it. Wrangler binds them all, so its
@@ -184,8 +186,8 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
-		if p.realDir, err = realPath(dir); err != nil || m.Wasm != "" && m.Source == "" {
-			return p, nil // a module needs no detection, and a missing directory is reported below
+		if p.realDir, err = realPath(dir); err != nil || m.Container != nil || m.Wasm != "" && m.Source == "" {
+			return p, nil // a module or a container needs no detection, and a missing directory is reported below
 		}
 		return p, p.detectPlatform(file, readErr == nil)
 	}
