@@ -11,7 +11,7 @@ import (
 
 // initRestore sets up the loading of a backup into a restored cluster.
 func (n *Node) initRestore() {
-	n.restores = &monitor.Restores{Claims: n.Claims, Plans: n.plans, HasBundle: n.bundleStore.Has}
+	n.restores = &monitor.Restores{Claims: n.Claims, Plans: n.plans, HasBundle: n.bundleStore.HasRevision}
 	n.backupLoader = &restore.Loader{
 		Dir: n.cfg.Dir, Logger: n.log, Needs: func() []admin.RestoreNeed { return n.restores.Pending(n.View()) },
 		Dial: func(_ context.Context, id perigee.NodeID) (*admin.Client, func(), error) {

@@ -153,6 +153,10 @@ func (c *checkResult) checkProject(path string, o project.Options) {
 	if o.Environment.Name == "" {
 		c.checkEnvironments(path, p.Environments)
 	}
+	if m.Container != nil { // reading an image can take minutes and needs the network
+		c.Warnings = append(c.Warnings, "the image was not read: `perigee deploy --dry-run` checks it")
+		return
+	}
 	archive, err := p.Pack(nil)
 	if err != nil {
 		if m.Build != "" && !exists(filepath.Join(p.Dir, m.Wasm)) {

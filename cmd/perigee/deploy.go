@@ -121,7 +121,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	if err := confirmStoreChanges(cmd, p, m); err != nil {
 		return err
 	}
-	if m.Release != "" { // its output is subject to residency
+	if m.Release != "" || m.Container != nil { // the command's output and the layers are subject to residency
 		if p, err = d.target.viaResidency(ctx, p, m.Name, m.Placement.Residency); err != nil {
 			return err
 		}
@@ -174,7 +174,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 	if err != nil {
 		return nil, err
 	}
-	if err := checkKeyScope(ctx, p, m.Name); err != nil {
+	if err := checkKeyScope(ctx, p, m); err != nil {
 		return nil, err
 	}
 	if err := checkSameEnvironment(m, live, d.opt); err != nil {
@@ -192,6 +192,12 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 	}
 	if err := checkSatisfiable(plan); err != nil {
 		return nil, err
+	}
+	if m.Container != nil {
+		d.project.ContainerNodes, err = containerNodes(ctx, p, plan.Verdicts)
+		if err != nil {
+			return nil, err
+		}
 	}
 	return m, remote.CheckSecrets(ctx, p, m, d.dir)
 }

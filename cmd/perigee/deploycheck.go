@@ -13,11 +13,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // checkKeyScope fails if the signing key may not deploy a function. The nodes enforce the scope, but only when they
 // receive a revision. That happens after the build, and not at all if the function is unchanged.
-func checkKeyScope(ctx context.Context, p *admin.Person, function string) error {
+func checkKeyScope(ctx context.Context, p *admin.Person, m *perigee.Manifest) error {
 	keys, err := p.Tokens(ctx)
 	if err != nil {
 		return err
@@ -28,12 +29,28 @@ func checkKeyScope(ctx context.Context, p *admin.Person, function string) error 
 		case k.Redeemed != string(id) || k.Kind != record.TokenDeploy:
 		case k.Scope.PlacementOnly:
 			return fmt.Errorf("nothing was changed: key %s may change where functions run (`perigee placement set`), and nothing else: ask an operator for a wider token", id)
-		case !k.Scope.AllowsFunction(function):
+		case !k.Scope.AllowsFunction(m.Name):
 			return fmt.Errorf("nothing was changed: key %s may deploy only functions matching %s, not %q; ask an operator for a wider token",
-				id, strings.Join(k.Scope.Functions, ", "), function)
+				id, strings.Join(k.Scope.Functions, ", "), m.Name)
+		case m.Container != nil && !k.Scope.Containers:
+			return fmt.Errorf("nothing was changed: key %s may not deploy containers: ask an operator for a token created with --containers", id)
 		}
 	}
 	return nil
+}
+
+// containerNodes describes the nodes that a plan does not exclude, which decide the architectures of an image.
+func containerNodes(ctx context.Context, p *admin.Person, verdicts []placement.Verdict) (list []perigee.ContainerSupport, err error) {
+	nodes, err := p.Nodes(ctx)
+	for _, n := range nodes {
+		excluded := slices.ContainsFunc(verdicts, func(v placement.Verdict) bool {
+			return v.Node == n.ID && (v.Reason == placement.ReasonNotAllowed || v.Reason == placement.ReasonRevoked)
+		})
+		if n.Containers.Arch != "" && !excluded {
+			list = append(list, n.Containers)
+		}
+	}
+	return list, err
 }
 
 // moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,

@@ -63,7 +63,16 @@ func (l *bundleListing) addArchive(m *perigee.Manifest, archive *bundle.Archive)
 	if err != nil {
 		return err
 	}
-	if b.Source == nil {
+	if m.Container != nil {
+		for _, image := range m.Container.Images {
+			for _, layer := range image.Layers {
+				l.Files = append(l.Files, listedFile{"layer", image.Arch + "/" + layer.Digest.Short(), layer.Size})
+			}
+		}
+		for _, layer := range m.Layers() {
+			l.Size += layer.Size
+		}
+	} else if b.Source == nil {
 		l.Files = append(l.Files, listedFile{"module", m.Wasm, perigee.Bytes(len(b.Wasm))})
 	} else if err := l.addTree("program", b.Source); err != nil {
 		return err

@@ -69,7 +69,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if s.Live.Manifest.KeepsState() && homeErr == nil {
 				explainState(cmd.OutOrStdout(), s.Name, home)
 			}
-			if homeErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, s.Name) != nil {
+			if homeErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, &perigee.Manifest{Name: s.Name}) != nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", homeErr)
 				return nil
 			}

@@ -117,6 +117,8 @@ func newKeyLs(t *clusterTarget) *cobra.Command {
 				role := string(k.Kind)
 				if k.Scope.PlacementOnly {
 					role = "placement"
+				} else if k.Scope.Containers {
+					role += "+containers"
 				}
 				accounts := formatPatterns(k.Scope.Accounts)
 				if len(k.Scope.Accounts) == 0 && len(k.Scope.Functions) > 0 {

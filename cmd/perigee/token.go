@@ -83,6 +83,7 @@ func addScopeFlags(f *pflag.FlagSet, scope *record.Scope) {
 	f.StringSliceVar(&scope.Hosts, "hosts", nil, "allow only routes whose host matches this `PATTERN` (default: all)")
 	f.StringSliceVar(&scope.Placements, "placements", nil, "require residency or pin to list only these `PLACES`, like eu (default: anywhere)")
 	f.StringSliceVar(&scope.Accounts, "accounts", nil, "require an account that matches this `PATTERN`, and allow its budgets to be set and read (default: accounts with no functions outside --functions)")
+	f.BoolVar(&scope.Containers, "containers", false, "also allow functions with [container], which run native code on the nodes")
 	f.BoolVar(&scope.PlacementOnly, "placement-only", false, "allow only placement changes, not changes to code or secrets")
 }
 
@@ -95,12 +96,14 @@ func checkTokenFlags(f *pflag.FlagSet, role, signer string, ttl time.Duration) e
 		return usageErrorf("--region is missing: a node token needs the new node's region; for a user, specify --role deploy")
 	case role == string(record.TokenNode) && f.Changed("name"):
 		return usageErrorf("--name names a user's key and requires --role deploy or --role operator; a node gets its name from `perigee node run --id`")
+	case f.Changed("containers") && f.Changed("placement-only"):
+		return usageErrorf("--containers allows deploys, and --placement-only forbids them: use one of them")
 	case ttl <= 0:
 		return usageErrorf("--ttl %v: use a positive duration like 30m", ttl)
 	case signer != "auto" && signer != "yes" && signer != "no":
 		return usageErrorf("--signer %q: use yes, no or auto", signer)
 	}
-	deployFlags := []string{"functions", "hosts", "placements", "accounts", "placement-only"}
+	deployFlags := []string{"functions", "hosts", "placements", "accounts", "containers", "placement-only"}
 	for _, flag := range append([]string{"region", "zone", "label", "signer"}, deployFlags...) {
 		of := record.TokenNode
 		if slices.Contains(deployFlags, flag) {

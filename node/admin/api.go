@@ -243,6 +243,8 @@ type DeployEvent struct {
 	Code     string             `json:"code,omitempty"`   // set with Error: CodeRestarting, or "" for any other cause
 	Output   string             `json:"output,omitempty"` // set with Error: the output of a program that failed to start
 	Data     []byte             `json:"data,omitempty"`   // set with StepOutput
+	Sent     perigee.Bytes      `json:"sent,omitempty"`   // set with StepUploading and StepUploaded
+	Total    perigee.Bytes      `json:"total,omitempty"`
 }
 
 // CodeRestarting is the error code of a deploy that was aborted because a new process took over the node. The deploy
@@ -260,6 +262,10 @@ const (
 	StepCopied   = "copied"   // Node has stored a second copy
 	StepWaiting  = "waiting"  // Node cannot accept the bundle now; Detail has the reason
 	StepRecorded = "recorded" // the revision is live
+
+	StepUploading = "uploading" // the client has sent Node part of a container's missing layers
+	StepUploaded  = "uploaded"  // Node has all layers; Detail says how many were sent
+	StepCopying   = "copying"   // Node is downloading layers for the second copy
 )
 
 // Placed is the outcome of a change of placement.

@@ -199,6 +199,9 @@ type DeployOptions struct {
 	// Engine returns the manifest's language engine, which is uploaded if no node has it. If Engine is nil, a node must
 	// already have it.
 	Engine func() ([]byte, error)
+	// Layer opens a layer of the manifest's container, which is uploaded if the cluster lacks it. If Layer is nil, a
+	// replica must already have all layers.
+	Layer func(perigee.Digest) (io.ReadSeekCloser, error)
 	// Split, if set, makes the new revision the candidate of a traffic split instead of making it live. Placement and
 	// Rollout are then ignored.
 	Split *perigee.SplitSettings
@@ -245,6 +248,17 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 			return p.ChangeSplit(ctx, m.Name, func(s *perigee.SplitSettings) { *s = *opt.Split })
 		}
 	}
+	unsigned := unsignedDeploy{bundle: digest, size: size, policy: policy, live: live, old: old}
+	if m.Container != nil && opt.Layer != nil {
+		// This also repairs the live revision. An upload can take hours, so the deploy itself is signed afterwards.
+		revision, pointer, err := p.signDeploy(ctx, opt, m, unsigned)
+		if err != nil {
+			return Deployed{}, err
+		}
+		if err := p.uploadLayers(ctx, m, opt, progress, revision, pointer); err != nil {
+			return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
+		}
+	}
 	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && hasManifest(live.Live, m) && sameJSON(live.Placement, policy)
 	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
 	same = same && !m.Environment.IsPreview()                                                                                           // every deploy extends a preview's lifetime
@@ -254,29 +268,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 		}
 		return Deployed{Revision: live.Live.ID}, nil
 	}
-	status, err := p.Status(ctx)
-	if err != nil {
-		return Deployed{}, err
-	}
-	if key := bundle.UnsupportedManifestKey(m, status.Manifests); key != "" { // an older node would skip this check
-		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, bundle.ErrUnknownKey(key, string(status.Node)))
-	}
-	if m, err = p.withQueueExemptions(ctx, m, live); err != nil {
-		return Deployed{}, err
-	}
-	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{
-		Manifest: *m, Bundle: digest, Size: size, Commit: record.OneLine(opt.Commit), Message: record.OneLine(opt.Message),
-	})
-	if err != nil {
-		return Deployed{}, err
-	}
-	ptr := &record.Pointer{Function: m.Name, Revision: record.ID(revBytes), Placement: policy, Rollout: opt.Rollout, Past: old.Past}
-	if opt.Split != nil {
-		if ptr, err = splitPointer(live, record.ID(revBytes), *opt.Split); err != nil {
-			return Deployed{}, err
-		}
-	}
-	_, ptrBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, rev.HLC+1, old.Heads, ptr)
+	revBytes, ptrBytes, err := p.signDeploy(ctx, opt, m, unsigned)
 	if err != nil {
 		return Deployed{}, err
 	}
@@ -287,6 +279,43 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	}
 	last, err := p.Client.Deploy(ctx, revBytes, ptrBytes, archive, progress)
 	return Deployed{Revision: last.Revision, Stored: last.Stored, Changed: true}, err
+}
+
+// unsignedDeploy has the facts that go into the records of a deploy, besides its manifest and options.
+type unsignedDeploy struct {
+	bundle perigee.Digest
+	size   perigee.Bytes
+	policy *perigee.Policy
+	live   *FunctionStatus
+	old    Replaced
+}
+
+// signDeploy returns the record of a new revision, and the one that makes it live or starts a split with it.
+func (p *Person) signDeploy(ctx context.Context, opt DeployOptions, m *perigee.Manifest, d unsignedDeploy) (revision, pointer []byte, err error) {
+	status, err := p.Status(ctx)
+	if err != nil {
+		return nil, nil, err
+	}
+	if key := bundle.UnsupportedManifestKey(m, status.Manifests); key != "" { // an older node would skip this check
+		return nil, nil, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, bundle.ErrUnknownKey(key, string(status.Node)))
+	}
+	if m, err = p.withQueueExemptions(ctx, m, d.live); err != nil {
+		return nil, nil, err
+	}
+	rev, revBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, status.Now, nil, &record.Revision{
+		Manifest: *m, Bundle: d.bundle, Size: d.size, Commit: record.OneLine(opt.Commit), Message: record.OneLine(opt.Message),
+	})
+	if err != nil {
+		return nil, nil, err
+	}
+	ptr := &record.Pointer{Function: m.Name, Revision: record.ID(revBytes), Placement: d.policy, Rollout: opt.Rollout, Past: d.old.Past}
+	if opt.Split != nil {
+		if ptr, err = splitPointer(d.live, record.ID(revBytes), *opt.Split); err != nil {
+			return nil, nil, err
+		}
+	}
+	_, ptrBytes, err := record.Sign(p.Key, p.Cluster, p.Epoch, rev.HLC+1, d.old.Heads, ptr)
+	return revBytes, ptrBytes, err
 }
 
 // Apart returns the placement override that remains in effect after deploying m, or nil if the manifest's placement

@@ -19,7 +19,7 @@ type RestoreNeed struct {
 	State    bool             `json:"state,omitempty"`   // no node has any state for the function
 	Lost     bool             `json:"lost,omitempty"`    // the state was on removed nodes, or its only copy is missing or damaged
 	Bundles  []perigee.Digest `json:"bundles,omitempty"` // missing bundles: the live revision's first, then rollback targets
-	Engines  []perigee.Digest `json:"engines,omitempty"` // the engines that those bundles run on
+	Engines  []perigee.Digest `json:"engines,omitempty"` // the engines and layers that those bundles run on
 	Pending  []string         `json:"pending,omitempty"` // "code", "state" or both, if the function cannot work without them
 }
 

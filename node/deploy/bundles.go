@@ -17,8 +17,11 @@ import (
 //	GET  /bundles/{function}/{revision}/slices          a stream of available slice numbers (big-endian uint32)
 //	GET  /bundles/{function}/{revision}/recorded        wait for the deploy's records -> 200, or 503 if they do not arrive
 //	GET  /bundles/{function}/{revision}/compatibility   the release whose defaults the revision has; empty if unknown
+//	GET  /bundles/{function}/{revision}/layers/{layer}/slices/{slice}  one slice of a container's layer
+//	POST /bundles/layers            copy a container's layers from peers -> the first missing slice of each other layer
+//	POST /bundles/layers/{digest}   store the slices of a layer that follow
 //	GET  /bundles/engines/{digest}  a language engine
-//	POST /bundles/offer             offer a bundle -> "send", or "have" if it is already stored
+//	POST /bundles/offer             offer a bundle -> "send", "have" if it is already stored, or "layers" if any are missing
 //	POST /bundles                   store the archive that follows (unless already stored), then compile, load and
 //	                                probe the function -> the probe's DeployEvent, if there was a probe
 //	POST /bundles/fetch/{node}      download the bundle from that node and compile it
@@ -34,6 +37,9 @@ func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) htt
 	mux.Handle("GET /bundles/{function}/{revision}/recorded", control.MembersOnly(d.serveRecorded))
 	mux.Handle("GET /bundles/{function}/{revision}/compatibility", control.MembersOnly(d.serveCompatibility))
 	mux.HandleFunc("GET /bundles/engines/{digest}", d.replicator.ServeEngine)
+	mux.HandleFunc("GET /bundles/{function}/{revision}/layers/{layer}/slices/{slice}", d.replicator.ServeSlice)
+	mux.Handle("POST /bundles/layers", trackWrite(control.MembersOnly(d.servePeerLayers)))
+	mux.Handle("POST /bundles/layers/{digest}", trackWrite(control.MembersOnly(d.servePeerLayers)))
 	mux.HandleFunc("POST /bundles/offer", d.serveBundleOffer)
 	mux.Handle("POST /bundles", trackWrite(http.HandlerFunc(d.serveUpload)))
 	mux.Handle("POST /bundles/fetch/{node}", trackWrite(http.HandlerFunc(d.serveFetch)))
@@ -46,6 +52,7 @@ func (d *Deployer) BundleHandler(trackWrite func(http.Handler) http.Handler) htt
 const (
 	bundleOfferReplySend          = "send"
 	bundleOfferReplyAlreadyStored = "have"
+	bundleOfferReplyLacksLayers   = "layers"
 )
 
 func (d *Deployer) serveBundleOffer(w http.ResponseWriter, r *http.Request) {
@@ -56,6 +63,9 @@ func (d *Deployer) serveBundleOffer(w http.ResponseWriter, r *http.Request) {
 	answer := bundleOfferReplySend
 	if d.store.Has(fn.Live.Bundle) {
 		answer = bundleOfferReplyAlreadyStored
+	}
+	if len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {
+		answer = bundleOfferReplyLacksLayers
 	}
 	io.WriteString(w, answer)
 }

@@ -248,6 +248,9 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	if err := CheckManifest(&m, d.gossip.View().Desired.Regions); err != nil {
 		return nil, err
 	}
+	if m.Container != nil && len(m.Container.Images) == 0 {
+		return nil, errors.New("the manifest lists no layers for its container: deploy it with `perigee deploy`")
+	}
 	if p.Size <= 0 || p.Size > MaxArchive {
 		return nil, fmt.Errorf("invalid bundle size of %d bytes: expected 1 to %d", p.Size, MaxArchive)
 	}
@@ -303,7 +306,11 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 	var errs []error
 	for _, to := range d.uploadOrder(fn, plan.Holders) {
 		if to == d.self {
-			if err := d.replicator.Room(fn.Live); err != nil {
+			err := d.replicator.Room(fn.Live)
+			if err == nil && len(d.store.MissingLayers(&fn.Live.Manifest)) > 0 {
+				err = errLayersMissing
+			}
+			if err != nil {
 				errs = append(errs, fmt.Errorf("%s rejected the bundle: %w", d.self, err))
 				progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
 				continue
@@ -355,6 +362,9 @@ func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records .
 		return false, err
 	}
 	answer, err := control.Post(ctx, d.controlTransport(to), "/bundles/offer", head.Bytes())
+	if string(answer) == bundleOfferReplyLacksLayers {
+		return false, errLayersMissing
+	}
 	return string(answer) == bundleOfferReplySend, err
 }
 
@@ -366,6 +376,10 @@ func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function
 			continue
 		}
 		_, err := d.offerBundle(ctx, id, records...)
+		if errors.Is(err, errLayersMissing) {
+			progress(admin.DeployEvent{Step: admin.StepCopying, Node: id, Revision: fn.Live.ID})
+			err = nil
+		}
 		if err == nil {
 			_, err = d.postRecords(ctx, id, "/bundles/fetch/"+string(first), http.NoBody, records...)
 		}

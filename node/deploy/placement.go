@@ -48,7 +48,7 @@ func (d *Deployer) changePlacement(ctx context.Context, pointer []byte) (out adm
 	}
 	first := d.mostReadyReplica(fn, plan)
 	if first == "" {
-		if !d.store.Has(fn.Live.Bundle) {
+		if !d.store.HasRevision(fn.Live) {
 			return d.forwardPlacement(ctx, fn, pointer)
 		}
 		if first, err = d.sendStoredBundle(ctx, fn, plan, revision, pointer); err != nil {
@@ -77,14 +77,17 @@ func (d *Deployer) mostReadyReplica(fn *perigee.Function, plan placement.Plan) (
 }
 
 // sendStoredBundle sends this node's copy of the bundle to a planned replica.
-func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, records ...[]byte) (perigee.NodeID, error) {
-	defer d.replicator.Use(fn.Live.Bundle)()
+func (d *Deployer) sendStoredBundle(ctx context.Context, fn *perigee.Function, plan placement.Plan, revision, pointer []byte) (perigee.NodeID, error) {
+	defer d.replicator.UseRevision(fn.Live)()
+	if err := d.sendStoredLayers(ctx, fn, plan, revision, pointer); err != nil {
+		return "", err
+	}
 	archive, _, err := d.store.Open(fn.Live.Bundle)
 	if err != nil {
 		return "", err
 	}
 	defer archive.Close()
-	first, err := d.deliverBundle(ctx, fn, plan, archive, func(admin.DeployEvent) {}, records...)
+	first, err := d.deliverBundle(ctx, fn, plan, archive, func(admin.DeployEvent) {}, revision, pointer)
 	if err != nil {
 		return "", err
 	}
@@ -127,7 +130,7 @@ func (d *Deployer) ServeNodePlacement(w http.ResponseWriter, r *http.Request) {
 	}
 	_, ptr, err := decodeRecord[*record.Pointer](pointer)
 	if err == nil {
-		if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.Has(live.Live.Bundle) {
+		if live := d.gossip.View().Desired.Functions[ptr.Function]; live == nil || !d.store.HasRevision(live.Live) {
 			err = errors.New("this node no longer has the bundle: try again")
 		}
 	}

@@ -32,6 +32,9 @@ func (d *Deployer) checkCanStoreRevision(ctx context.Context, revision, pointer 
 	if p := d.gossip.View().Observed.Nodes[self.ID]; p != nil && !p.Routable() {
 		return nil, fmt.Errorf("%s is stopping", self.ID)
 	}
+	if why, ok := placement.CanRun(&fn.Live.Manifest, d.gossip.View().Observed.Nodes[self.ID]); !ok {
+		return nil, errors.New(why)
+	}
 	if err := d.replicator.Room(fn.Live); err != nil {
 		return nil, err
 	}
@@ -135,7 +138,7 @@ func (d *Deployer) copyBundleFrom(ctx context.Context, fn *perigee.Function, fro
 
 // withPendingDeploy registers a revision as pending while load runs and until its records arrive.
 func (d *Deployer) withPendingDeploy(fn *perigee.Function, load func() error) error {
-	defer d.replicator.Use(fn.Live.Bundle)()
+	defer d.replicator.UseRevision(fn.Live)()
 	if err := d.replicator.Expect(fn); err != nil {
 		return err
 	}

@@ -33,7 +33,10 @@ func checkSplit(v *perigee.View, candidate *perigee.Function, revision, pointer 
 	if err := admin.CheckSplitSettings(&ptr.Split.Settings, v.Desired.Regions); err != nil {
 		return err
 	}
-	return admin.CheckSplitManifest(&fn.Live.Manifest, &candidate.Live.Manifest)
+	if err := admin.CheckSplitManifest(&fn.Live.Manifest, &candidate.Live.Manifest); err != nil {
+		return err
+	}
+	return checkSplitCanRun(v, fn, &candidate.Live.Manifest)
 }
 
 // CheckSplitScope rejects a batch of records if a key that may only change placement tries to change or end a traffic

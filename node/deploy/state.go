@@ -139,7 +139,8 @@ func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.N
 			return true
 		}
 		_, ok := placement.Allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions)
-		return !ok
+		_, able := placement.CanRun(&fn.Live.Manifest, p)
+		return !ok || !able
 	}
 	if ids := slices.DeleteFunc(slices.Clone(planned), unsuitable); len(ids) > 0 {
 		return ids

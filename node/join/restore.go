@@ -117,13 +117,16 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	if err := vfs.Replace(vfs.OS{}, cfg.Dir.Path(history.FileName), out.Backup.journal); err != nil {
 		return err
 	}
-	wanted := map[perigee.Digest]bool{}
+	wanted, layers := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
 	for _, fn := range now.ByName() {
 		if _, ok := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions); !ok {
 			continue
 		}
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 			wanted[rev.Bundle], wanted[rev.Manifest.Engine] = true, true
+			for _, l := range rev.Manifest.Layers() {
+				layers[l.Digest] = true
+			}
 		}
 	}
 	store, err := bundle.OpenStore(vfs.OS{}, cfg.Dir.Path("bundles"))
@@ -143,6 +146,9 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 		Head:   out.Backup.SameHead,
 		Record: func([]byte) error { return nil },
 		Bundle: func(d perigee.Digest, size int64, r io.Reader) error {
+			if layers[d] {
+				return store.Layers.Put(ctx, d, size, r)
+			}
 			if !wanted[d] {
 				return nil
 			}
@@ -169,7 +175,7 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	}
 	for _, fn := range now.ByName() {
 		rule, allowed := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions)
-		if !allowed || !store.Has(fn.Live.Bundle) {
+		if !allowed || !store.HasRevision(fn.Live) {
 			out.Missing = append(out.Missing, fn.Name)
 			out.Pending = append(out.Pending, Pending{fn.Name, "code", fn.Live.Bundle, rule})
 		}

@@ -18,7 +18,7 @@ import (
 // status. The command counts as one request in the function's usage.
 func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, stdout, stderr io.Writer) (int, error) {
 	r, rev := l.replicator, job.Revision
-	defer r.Use(rev.Bundle)()
+	defer r.UseRevision(rev)()
 	// A spent budget does not stop a release command, because raising the budget takes a deploy.
 	spending, err := l.budgets.For(rev.Manifest.Name).Begin(ctx, nil)
 	if err != nil && !job.Info.Release {
@@ -28,7 +28,13 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return 0, err
 	}
+	if err := r.Fetch(ctx, rev, ""); err != nil { // a revision that was only held for peers has not been checked
+		return 0, err
+	}
 	b, err := r.store.Load(rev.Bundle)
+	if err == nil {
+		err = b.CheckContainer(&rev.Manifest)
+	}
 	if err != nil {
 		return 0, fmt.Errorf("read the bundle: %w", err)
 	}

@@ -148,7 +148,7 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 
 // replicate does the work of Ensure after acquiring a slot in the given queue.
 func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from perigee.NodeID, queue *loadQueue) error {
-	defer r.Use(rev.Bundle)()
+	defer r.UseRevision(rev)()
 	view := r.gossip.View()
 	fn := view.Desired.Functions[rev.Manifest.Name]
 	proven := func() bool {
@@ -157,13 +157,23 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if err := r.canaries.register(rev.ID, proven); err != nil {
 		return err
 	}
+	if err := r.checkCanRun(rev); err != nil {
+		if to != perigee.Held || !r.store.HasRevision(rev) {
+			return err
+		}
+		r.holdForPeers(rev)
+		return nil
+	}
 	ctx, done := r.trackLoad(rev, queue == r.foregroundLoads)
 	defer done()
 	priority := 0.0 // Callers are served in order of arrival.
 	if queue == r.backgroundLoads {
 		priority = r.requestRate(rev.Manifest.Name, time.Now())
 	}
-	err := queue.acquire(ctx, priority)
+	err := r.fetchLayers(ctx, rev, from) // this can take minutes, during which other functions must be able to load
+	if err == nil {
+		err = queue.acquire(ctx, priority)
+	}
 	if err == nil {
 		defer queue.release()
 		err = r.fetchAndLoad(ctx, rev, to, from)
@@ -225,6 +235,9 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 	start := time.Now()
 	b, err := r.store.Load(rev.Bundle)
+	if err == nil {
+		err = b.CheckContainer(&rev.Manifest)
+	}
 	if err != nil {
 		return fmt.Errorf("read the bundle of %s %s: %w", name, rev.ID, err)
 	}
@@ -301,8 +314,11 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 	return err
 }
 
-// Room returns an error with advice if a revision's bundle is not stored and does not fit on disk.
+// Room returns an error with advice if the missing parts of a revision do not fit on disk.
 func (r *Replicator) Room(rev *perigee.Revision) error {
+	if err := r.roomForLayers(&rev.Manifest); err != nil {
+		return err
+	}
 	if r.store.Has(rev.Bundle) {
 		return nil
 	}

@@ -59,6 +59,7 @@ var (
 type bundleDownload struct {
 	replicator      *Replicator
 	rev             *perigee.Revision
+	layer           *perigee.Layer // the layer of rev to download; nil = its bundle
 	preferredSource perigee.NodeID // optional source that may not advertise the bundle yet
 	partialBundle   *bundle.Partial
 	sliceScheduler  *swarm.Swarm
@@ -73,8 +74,11 @@ type bundleDownload struct {
 	fatalErr             error
 }
 
-// Fetch downloads a bundle unless it is already stored. Concurrent calls for the same bundle share the download.
+// Fetch downloads a revision's bundle and layers unless they are already stored. Concurrent calls share the download.
 func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from perigee.NodeID) error {
+	if err := r.fetchLayers(ctx, rev, from); err != nil {
+		return err
+	}
 	if r.store.Has(rev.Bundle) {
 		return nil
 	}
@@ -89,7 +93,7 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 		if r.store.Has(rev.Bundle) {
 			return nil, nil
 		}
-		err := r.fetchSlices(ctx, rev, from)
+		err := r.fetchSlices(ctx, rev, nil, from)
 		r.metrics.countDownload(err)
 		return nil, err
 	})
@@ -99,15 +103,19 @@ func (r *Replicator) Fetch(ctx context.Context, rev *perigee.Revision, from peri
 	return nil
 }
 
-func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, from perigee.NodeID) error {
-	into, err := r.store.Partial(rev.Bundle, int64(rev.Size))
+func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, layer *perigee.Layer, from perigee.NodeID) error {
+	store, d, size := r.store, rev.Bundle, rev.Size
+	if layer != nil {
+		store, d, size = r.store.Layers, layer.Digest, layer.Size
+	}
+	into, err := store.Partial(d, int64(size))
 	if err != nil {
 		return err
 	}
 	defer into.Close()
 	self := r.self()
 	f := &bundleDownload{
-		replicator: r, rev: rev, preferredSource: from, partialBundle: into, sliceScheduler: swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
+		replicator: r, rev: rev, layer: layer, preferredSource: from, partialBundle: into, sliceScheduler: swarm.New(self.ID, self.Region, into.SliceCount(), time.Now()),
 		pendingCallbacks: make(chan func(), 64), cancelBySliceRequest: map[swarm.SliceRequest]context.CancelCauseFunc{},
 		retryAfter: map[perigee.NodeID]time.Time{}, lastErrors: map[perigee.NodeID]error{}, slicesBySource: map[perigee.NodeID]int{},
 	}
@@ -122,7 +130,7 @@ func (r *Replicator) fetchSlices(ctx context.Context, rev *perigee.Revision, fro
 	if err := into.Commit(ctx); err != nil {
 		return err
 	}
-	r.log.Info("bundle fetched", "function", rev.Manifest.Name, "digest", rev.Bundle, "nodes", len(f.slicesBySource), "dur", time.Since(began))
+	r.log.Info("bundle fetched", "function", rev.Manifest.Name, "digest", d, "layer", layer != nil, "nodes", len(f.slicesBySource), "dur", time.Since(began))
 	return nil
 }
 
@@ -195,7 +203,7 @@ func (f *bundleDownload) findSources(now time.Time) {
 		f.addSource(id, true, now)
 	}
 	fn := view.Desired.Functions[f.rev.Manifest.Name]
-	if fn == nil || fn.Live.ID != f.rev.ID {
+	if fn == nil || fn.Live.ID != f.rev.ID || f.layer != nil { // a peer needs all of a layer to check its proof
 		return
 	}
 	others := slices.DeleteFunc(slices.Clone(f.replicator.plans.At(view).Plan(fn).Holders), func(id perigee.NodeID) bool {
@@ -238,6 +246,9 @@ func (f *bundleDownload) queueCallback(event func()) {
 }
 
 func (f *bundleDownload) get(ctx context.Context, from perigee.NodeID, path string) (*http.Response, error) {
+	if f.layer != nil {
+		path = "/layers/" + f.layer.Digest.String() + path
+	}
 	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://perigee/bundles/"+f.rev.Manifest.Name+"/"+string(f.rev.ID)+path, nil)
 	if err != nil {
 		return nil, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -48,6 +49,7 @@ func (r *Replicator) Expect(fn *perigee.Function) error {
 		return fmt.Errorf("%d deploys are in progress on %s, the limit is %d: try again in a few minutes", len(r.pendingDeploys), r.self().ID, maxPendingDeploys)
 	}
 	r.pendingDeploys[id] = pendingDeploy{fn, before, time.Now().Add(pendingBundleRetention)}
+	r.leaseLayersLocked(&fn.Live.Manifest)
 	return nil
 }
 
@@ -85,6 +87,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 			r.needsBundleGC = true
 		}
 	}
+	r.expireLayerLeasesLocked(now)
 	for id := range r.backoffs {
 		if _, known := targets[id]; !known {
 			delete(r.backoffs, id)
@@ -179,10 +182,19 @@ func currentPlacementPolicy(view *perigee.View, rev *perigee.Revision) *perigee.
 // deleteUnusedBundlesLocked deletes unused bundles. The caller holds mu so that no bundle can become needed in the meantime.
 func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	settling := now.Sub(r.startedAt) < bundleGCStartupPeriods*r.unloadDelay
-	needed := map[perigee.Digest]bool{}
+	needed, layers := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
+	need := func(rev *perigee.Revision) {
+		needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
+		for _, l := range rev.Manifest.Layers() {
+			layers[l.Digest] = true
+		}
+	}
+	for lease := range r.layerLeases {
+		layers[lease.layer] = true
+	}
 	for _, fn := range view.Desired.Functions {
 		if targets[fn.Live.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: fn.Live}) {
-			needed[fn.Live.Bundle], needed[fn.Live.Manifest.Engine] = true, true
+			need(fn.Live)
 		}
 		others := fn.Kept
 		if fn.Split != nil {
@@ -190,34 +202,41 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 		}
 		for _, rev := range others {
 			if targets[rev.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: rev}) {
-				needed[rev.Bundle], needed[rev.Manifest.Engine] = true, true
+				need(rev)
 			}
 		}
 	}
 	for _, h := range r.revisions.all() {
-		needed[h.rev.Bundle], needed[h.rev.Manifest.Engine] = true, true
+		need(h.rev)
 	}
 	for _, c := range r.pendingDeploys {
-		needed[c.fn.Live.Bundle], needed[c.fn.Live.Manifest.Engine] = true, true
-	}
-	list, err := r.store.List()
-	if err != nil {
-		r.log.Warn("failed to list bundles", "err", err)
-		return
+		need(c.fn.Live)
 	}
 	r.needsBundleGC, r.lastBundleGC = settling, now
+	r.sweepLocked(r.store, needed)
+	r.sweepLocked(r.store.Layers, layers)
+}
+
+// sweepLocked deletes the files of a store that are neither needed nor in use. The caller holds mu.
+func (r *Replicator) sweepLocked(store *bundle.Store, needed map[perigee.Digest]bool) {
+	list, err := store.List()
+	if err != nil {
+		r.log.Warn("failed to list bundles", "err", err)
+		r.needsBundleGC = true
+		return
+	}
 	for _, d := range list {
 		if needed[d] || r.bundleRefCounts[d] > 0 {
 			continue
 		}
-		if err := r.store.Delete(d); err != nil {
+		if err := store.Delete(d); err != nil {
 			r.log.Warn("failed to delete a bundle", "digest", d, "err", err)
 			r.needsBundleGC = true
 			continue
 		}
 		r.log.Info("bundle deleted", "digest", d)
 	}
-	if err := r.store.PrunePartialDownloads(func(d perigee.Digest) bool { return needed[d] || r.bundleRefCounts[d] > 0 }); err != nil {
+	if err := store.PrunePartialDownloads(func(d perigee.Digest) bool { return needed[d] || r.bundleRefCounts[d] > 0 }); err != nil {
 		r.log.Warn("failed to delete incomplete downloads", "err", err)
 		r.needsBundleGC = true
 	}

@@ -16,6 +16,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
 	"golang.org/x/sync/singleflight"
 
 	"github.com/perigee-edge/perigee"
@@ -65,6 +66,8 @@ type Replicator struct {
 	downloadGroup   singleflight.Group // deduplicates downloads by bundle
 	foregroundLoads *loadQueue         // work that a request or deploy is waiting for
 	backgroundLoads *loadQueue         // the busiest functions first
+	layerLocks      layerLocks
+	layerDownloads  *semaphore.Weighted
 	requestRates    requestRates
 	lifetimeCtx     context.Context // canceled by Stop
 	cancelLifetime  context.CancelFunc
@@ -93,6 +96,7 @@ type Replicator struct {
 	unadvertisedRevisionCount int                                  // revisions that do not fit in the node's gossip status
 	pendingDeploys            map[perigee.RevisionID]pendingDeploy // deploys whose records are not written yet
 	bundleRefCounts           map[perigee.Digest]int               // bundles that are being stored or loaded
+	layerLeases               map[layerLease]time.Time             // when each expires
 	lastBundleGC              time.Time
 	needsBundleGC             bool // there may be unused bundles
 }
@@ -243,6 +247,8 @@ func NewReplicator(cfg Config) *Replicator {
 		peerBannedUntil:       map[perigee.NodeID]time.Time{},
 		pendingDeploys:        map[perigee.RevisionID]pendingDeploy{},
 		bundleRefCounts:       map[perigee.Digest]int{},
+		layerLeases:           map[layerLease]time.Time{},
+		layerDownloads:        semaphore.NewWeighted(maxLayerDownloads),
 		statusChanged:         make(chan struct{}, 1),
 		needsBundleGC:         true,
 		transferLimiter:       transferLimiter{byPeer: map[perigee.NodeID]int{}},
@@ -343,7 +349,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
-		if have < a.replicaState || checkDisk && a.replicaState > perigee.Absent && !r.store.Has(mine.Live.Bundle) {
+		if have < a.replicaState || checkDisk && a.replicaState > perigee.Absent && !r.store.HasRevision(mine.Live) {
 			r.replicateInBackground(mine.Live, a.replicaState, now)
 		}
 		here[mine] = plan
@@ -394,7 +400,7 @@ func (r *Replicator) desiredStateOfLiveRevision(view *perigee.View, fn *perigee.
 	}
 	// Make before break: keep the revision until every planned replica has it. This includes a bundle found on disk
 	// after a restart, which may be the only copy.
-	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.Has(fn.Live.Bundle) {
+	if r.replicaState(fn.Live.ID) == perigee.Absent && r.store.HasRevision(fn.Live) {
 		return desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
 	}
 	return desiredRevisionState{keepBundle: true}
@@ -414,7 +420,7 @@ func (r *Replicator) prefetchLiveBundle(view *perigee.View, fn *perigee.Function
 // advertiseStoredBundle announces a bundle that is already on this node's disk. The planner assigns a node with a full
 // disk only the bundles it already has, and after a restart its peers do not know which those are.
 func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Function, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
-	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.Has(fn.Live.Bundle) {
+	if !r.placementAllows(view, &localRevision{rev: fn.Live}) || !r.store.HasRevision(fn.Live) {
 		return
 	}
 	targets[fn.Live.ID] = desiredRevisionState{replicaState: perigee.Held, keepBundle: true}
@@ -426,6 +432,7 @@ func (r *Replicator) advertiseStoredBundle(view *perigee.View, fn *perigee.Funct
 // keepForRollback makes a replica store the bundles that are kept for rollbacks.
 func (r *Replicator) keepForRollback(view *perigee.View, fn *perigee.Function, plan placement.Plan, targets map[perigee.RevisionID]desiredRevisionState, now time.Time) {
 	if r.Wanted(view, fn, plan) == perigee.Absent {
+		r.keepImagesForRollback(view, fn, plan, targets, now)
 		return
 	}
 	for _, rev := range fn.Kept {
@@ -485,7 +492,10 @@ func (r *Replicator) NeededHere(view *perigee.View) bool {
 // replicateInBackground starts replicating a revision in the background, unless that is in progress, is in backoff, or
 // no node has the bundle.
 func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.Warmth, now time.Time) {
-	onDisk := r.store.Has(rev.Bundle)
+	onDisk := r.store.HasRevision(rev)
+	if (!onDisk || to == perigee.Warm) && r.checkCanRun(rev) != nil {
+		return
+	}
 	if !onDisk && len(r.Holders(rev.ID)) == 0 {
 		return
 	}

@@ -105,7 +105,7 @@ func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
 		http.Error(w, "invalid bundle slice number", http.StatusBadRequest)
 		return
 	}
-	sealed, err := r.store.Slice(rev.Bundle, i)
+	sealed, err := r.readSlice(rev, req.PathValue("layer"), i)
 	if err != nil {
 		if errors.Is(err, bundle.ErrCorrupt) {
 			r.log.Warn("failed to serve a bundle", "function", rev.Manifest.Name, "err", err)
@@ -116,6 +116,22 @@ func (r *Replicator) ServeSlice(w http.ResponseWriter, req *http.Request) {
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(sliceWriteTimeout)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", strconv.Itoa(len(sealed)))
 	_, _ = w.Write(sealed)
+}
+
+// readSlice returns a slice of a revision's layer, or of its bundle if layer is "".
+func (r *Replicator) readSlice(rev *perigee.Revision, layer string, i int) ([]byte, error) {
+	if layer == "" {
+		return r.store.Slice(rev.Bundle, i)
+	}
+	d, err := perigee.ParseDigest(layer)
+	l, ok := findLayer(rev, d)
+	if err != nil || !ok {
+		return nil, errors.New("the revision has no such layer")
+	}
+	if err := r.store.CheckLayer(rev.Manifest.Name, l); err != nil {
+		return nil, err
+	}
+	return r.store.Layers.Slice(d, i)
 }
 
 // ServeList streams the numbers of the available slices until the download is complete.

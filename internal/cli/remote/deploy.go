@@ -28,12 +28,28 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 	if e := engine.Find(m.Engine); e != nil {
 		opt.Engine = e.Component
 	}
-	show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
+	prepared := "compiled"
+	if m.Container != nil {
+		opt.Layer, prepared = archive.OpenLayer, "unpacked"
+		show.ShowPending("looking for the layers of %s in the cluster", m.Name)
+	} else {
+		show.ShowPending("sending %s (%s), to be checked and compiled", m.Name, display.Size(perigee.Bytes(archive.Size)))
+	}
 	var release *admin.DeployEvent // set while the release command runs
 	d, err := p.DeployWith(ctx, opt, m, archive.Digest, perigee.Bytes(archive.Size), body, func(e admin.DeployEvent) {
 		switch e.Step {
+		case admin.StepUploading:
+			if step := e.Total / 10; !show.IsTerminal && step > 0 { // a log gets at most ten lines
+				e.Sent -= e.Sent % step
+			}
+			show.ShowPending("sending layers to %s: %s of %s", e.Node, display.Size(e.Sent), display.Size(e.Total))
+		case admin.StepUploaded:
+			show.PrintStep("sent %s (%s) to %s", e.Detail, display.Size(e.Sent), e.Node)
+			show.ShowPending("unpacking and starting %s", m.Name)
+		case admin.StepCopying:
+			show.ShowPending("copying layers to %s", e.Node)
 		case admin.StepAdmitted:
-			show.PrintStep("checked, compiled and stored on %s", e.Node)
+			show.PrintStep("checked, %s and stored on %s", prepared, e.Node)
 		case admin.StepAnswered:
 			warning := ""
 			if e.Failed {

@@ -38,7 +38,7 @@ const (
 // Size limits for reading.
 const (
 	MaxRecords           = 1 << 30   // total size limit of all records in bytes: four times a cluster's limit
-	MaxBundle            = 1 << 30   // size limit of one bundle in bytes; package bundle is stricter
+	MaxBundle            = 16 << 30  // size limit of one bundle or layer in bytes
 	maxKeyValuePartBytes = 64 << 20  // size limit of one part of a function's key-value data
 	maxHeaderBytes       = 512 << 10 // enough for a genesis record and a certificate chain
 )

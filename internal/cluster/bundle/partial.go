@@ -144,9 +144,7 @@ func (p *Partial) Add(i int, sealed []byte) error {
 	if _, known := p.extentBySlice[i]; known || p.writeFile == nil {
 		return p.err
 	}
-	entry := binary.LittleEndian.AppendUint32(make([]byte, 0, entryHeaderSize+len(sealed)), uint32(i))
-	entry = append(binary.LittleEndian.AppendUint32(entry, uint32(len(sealed))), sealed...)
-	if _, err := p.writeFile.Write(entry); err != nil {
+	if _, err := p.writeFile.Write(encodeSliceEntry(i, sealed)); err != nil {
 		return fmt.Errorf("store a slice of bundle %s: %w", p.blobDigest, errors.Join(err, p.writeFile.Truncate(p.endOffset)))
 	}
 	p.indexSliceLocked(i, extent{p.endOffset + entryHeaderSize, len(sealed)})

@@ -97,9 +97,9 @@ func (api *Backups) backupState(ctx context.Context, b *backup.Writer, allowStal
 	return b.Stale(stale)
 }
 
-// backupRevision adds a revision's bundle and engine, fetching them from other nodes if residency allows it.
+// backupRevision adds a revision's bundle, engine and layers, fetching them from other nodes if residency allows it.
 func (api *Backups) backupRevision(ctx context.Context, b *backup.Writer, rev *perigee.Revision, written map[perigee.Digest]bool) error {
-	defer api.Replicator.Use(rev.Bundle)()
+	defer api.Replicator.UseRevision(rev)()
 	if err := api.Replicator.Fetch(ctx, rev, ""); err != nil {
 		api.Log.Warn("bundle omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
 		return nil // the client reports the omission
@@ -108,20 +108,25 @@ func (api *Backups) backupRevision(ctx context.Context, b *backup.Writer, rev *p
 		defer api.Replicator.Use(engine)()
 		if err := api.Replicator.StoreEngine(ctx, engine); err != nil {
 			api.Log.Warn("engine omitted from the backup", "function", rev.Manifest.Name, "revision", rev.ID, "err", err)
-		} else if err := api.backupBlob(b, engine, written); err != nil {
+		} else if err := backupBlob(b, api.Bundles, engine, written); err != nil {
 			return err
 		}
 	}
-	return api.backupBlob(b, rev.Bundle, written)
+	for _, l := range rev.Manifest.Layers() {
+		if err := backupBlob(b, api.Bundles.Layers, l.Digest, written); err != nil {
+			return err
+		}
+	}
+	return backupBlob(b, api.Bundles, rev.Bundle, written)
 }
 
 // backupBlob adds a file from the bundle store, unless the backup already has it.
-func (api *Backups) backupBlob(b *backup.Writer, d perigee.Digest, written map[perigee.Digest]bool) error {
+func backupBlob(b *backup.Writer, store *bundle.Store, d perigee.Digest, written map[perigee.Digest]bool) error {
 	if written[d] {
 		return nil
 	}
 	written[d] = true
-	r, size, err := api.Bundles.Open(d)
+	r, size, err := store.Open(d)
 	if err != nil {
 		return err
 	}

@@ -116,6 +116,10 @@ func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
 	if err := runner.CheckPlacement(api.View().Desired, fn.Name, api.Claims()); err != nil {
 		return err
 	}
+	caller, _ := api.Gossip.Person(key)
+	if rev.Manifest.Container != nil && caller.Role != record.TokenOperator && !caller.Scope.Containers {
+		return fmt.Errorf("key %s may not run commands in containers: ask an operator for a token created with --containers", key)
+	}
 	return api.Runner.Start(runner.Job{
 		Info:     command.Info{ID: r.ID, Node: api.ID(), Function: fn.Name, Revision: rev.ID, Key: key, Summary: command.Summary(r.Args)},
 		Revision: rev, Residency: fn.Policy().Residency, Commands: [][]string{r.Args}, Timeout: r.Timeout, Signed: r.Time, StartWindow: command.StartWindow,

@@ -127,6 +127,15 @@ func (api *Deploys) serveEngine(w http.ResponseWriter, r *http.Request) {
 	control.WriteJSON(w, http.StatusOK, struct{}{})
 }
 
+func (api *Deploys) serveLayers(w http.ResponseWriter, r *http.Request) {
+	answer, err := api.Deployer.ServeLayers(w, r)
+	if err != nil {
+		WriteError(w, httpStatusForError(err), err)
+		return
+	}
+	control.WriteJSON(w, http.StatusOK, answer)
+}
+
 // serveCompatibility answers any key, because a key for previews needs the release of production.
 func (api *Deploys) serveCompatibility(r *http.Request) (any, error) {
 	return api.Deployer.Compatibility(r.Context(), r.PathValue("name"), perigee.RevisionID(r.URL.Query().Get("revision"))), nil

@@ -85,6 +85,13 @@ func (api *Restores) restoreItem(w http.ResponseWriter, r *http.Request, fn *per
 	if err != nil {
 		return fmt.Errorf("invalid size: %w", err)
 	}
+	for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
+		for _, l := range rev.Manifest.Layers() {
+			if l.Digest == d {
+				return api.Replicator.RestoreLayer(r.Context(), rev, l, body)
+			}
+		}
+	}
 	uses := func(rev *perigee.Revision) bool { return rev.Bundle == d || rev.Manifest.Engine == d }
 	if !uses(fn.Live) && !slices.ContainsFunc(fn.Kept, uses) {
 		return fmt.Errorf("no current revision of %s uses bundle %s", fn.Name, d.Short())

@@ -49,6 +49,8 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/records", signedRecords, api.TrackWrite(jsonHandler(api.Deploys.serveSubmitRecords))},
 		{"POST /v1/deploy", signedRecords, api.TrackWrite(stream(api.Deploys.serveDeploy))},
 		{"POST /v1/engines", signedRecords, api.TrackWrite(stream(api.Deploys.serveEngine))},
+		{"POST /v1/layers", signedRecords, api.TrackWrite(stream(api.Deploys.serveLayers))},
+		{"POST /v1/layers/{digest}", signedRecords, api.TrackWrite(stream(api.Deploys.serveLayers))},
 		{"POST /v1/placement", signedRecords, api.TrackWrite(jsonHandler(api.Deploys.Deployer.ServePlacement))},
 
 		// Requests, logs and costs

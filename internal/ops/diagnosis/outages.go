@@ -48,9 +48,12 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 	}
 	rollout := s.Releases[fn.Name].Rollout
 	stopped := rollout != nil && rollout.Stage == placement.StageStopped
+	unable := whyNoNodeCanRun(s.View, rollout.Function(fn))
 	switch {
 	case !anyAllowedNodeUp(s.View, fn):
 		return unavailable("perigee explain placement", fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name))
+	case unable != "":
+		return unavailable("perigee explain placement", fmt.Sprintf("function %s is unavailable: %s", fn.Name, unable))
 	case stopped && rollout.Before == "":
 		return unavailable("perigee logs", fmt.Sprintf("function %s is unavailable because its rollout failed and there is no revision to fall back to: see `perigee logs %s`, then deploy a fix", fn.Name, fn.Name))
 	case stopped:
@@ -60,6 +63,18 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 		return unavailable("perigee show", fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name))
 	}
 	return nil
+}
+
+// whyNoNodeCanRun returns the cause and the remedy if fn is a container without a replica, and otherwise "".
+func whyNoNodeCanRun(v *perigee.View, fn *perigee.Function) string {
+	if fn.Live.Manifest.Container == nil {
+		return ""
+	}
+	plan := placement.NewPlanner(v).Plan(fn)
+	if len(plan.Holders) > 0 {
+		return ""
+	}
+	return strings.Join(plan.Unsatisfied, "; ")
 }
 
 func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {

@@ -148,6 +148,8 @@ func describeToken(t *record.Token) string {
 	role := string(t.Kind)
 	if t.Scope.PlacementOnly {
 		role = "placement"
+	} else if t.Scope.Containers {
+		role += "+containers"
 	}
 	return joinParts(labeled("role", role), labeled("region", string(t.Region)), labeled("functions", t.Scope.Functions...),
 		labeled("hosts", t.Scope.Hosts...), labeled("placements", t.Scope.Placements...), labeled("accounts", t.Scope.Accounts...))

@@ -13,7 +13,7 @@ import (
 type Restores struct {
 	Claims    func() perigee.NodeClaims // of this node
 	Plans     *worker.Plans
-	HasBundle func(perigee.Digest) bool // on this node
+	HasBundle func(*perigee.Revision) bool // on this node
 }
 
 // Pending lists the functions for which the cluster would accept data from a backup.
@@ -40,6 +40,9 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 			if !rev.Manifest.Engine.IsZero() {
 				need.Engines = append(need.Engines, rev.Manifest.Engine)
 			}
+			for _, l := range rev.Manifest.Layers() {
+				need.Engines = append(need.Engines, l.Digest)
+			}
 		}
 		if need.Lost && fn.Live.Manifest.KeepsState() || state.AwaitsRestore(v, fn.Name) {
 			need.Pending = append(need.Pending, "state")
@@ -64,5 +67,5 @@ func (r *Restores) BundleAvailable(v *perigee.View, rev *perigee.Revision) bool 
 			return true
 		}
 	}
-	return r.HasBundle(rev.Bundle) && state.Allows(v, rev.Manifest.Name, r.Claims()) == nil // a stored bundle may belong to another function, so check the placement too
+	return r.HasBundle(rev) && state.Allows(v, rev.Manifest.Name, r.Claims()) == nil // a stored bundle may belong to another function, so check the placement too
 }

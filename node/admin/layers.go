@@ -1,0 +1,118 @@
+package admin
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+const (
+	layerUploadAttempts   = 4
+	layerProgressInterval = 250 * time.Millisecond
+)
+
+// MissingLayers says which layers of a container a deploy has to upload.
+type MissingLayers struct {
+	Node       perigee.NodeID         `json:"node"`        // the replica that will store them
+	FirstSlice map[perigee.Digest]int `json:"first_slice"` // by layer: where an earlier upload stopped, or 0
+}
+
+// layerUpload sends the layers of one revision.
+type layerUpload struct {
+	client   *Client
+	layers   []perigee.Layer
+	open     func(perigee.Digest) (io.ReadSeekCloser, error)
+	records  bytes.Buffer
+	progress func(DeployEvent)
+}
+
+// uploadLayers uploads the layers that the cluster lacks, and continues after an interruption.
+func (c *Client) uploadLayers(ctx context.Context, m *perigee.Manifest, opt DeployOptions, progress func(DeployEvent), records ...[]byte) error {
+	u := &layerUpload{client: c, layers: m.Layers(), open: opt.Layer, progress: progress}
+	if progress == nil {
+		u.progress = func(DeployEvent) {}
+	}
+	if err := WriteFrames(&u.records, records...); err != nil {
+		return err
+	}
+	for attempt := 1; ; attempt++ {
+		var missing MissingLayers
+		err := c.post(ctx, "/v1/layers", bytes.NewReader(u.records.Bytes()), &missing)
+		if err != nil && attempt == 1 {
+			return err // the deploy is refused
+		}
+		if err == nil {
+			err = u.sendAll(ctx, missing)
+		}
+		if err == nil {
+			return nil
+		}
+		if attempt == layerUploadAttempts || ctx.Err() != nil {
+			return fmt.Errorf("upload the image: %w; run the deploy again: it continues where this one stopped", err)
+		}
+		backoff.Sleep(ctx, time.Duration(attempt-1)*time.Second)
+	}
+}
+
+func (u *layerUpload) sendAll(ctx context.Context, missing MissingLayers) error {
+	event := DeployEvent{Step: StepUploading, Node: missing.Node}
+	var wanted []perigee.Layer
+	for _, l := range u.layers {
+		if first, ok := missing.FirstSlice[l.Digest]; ok {
+			wanted = append(wanted, l)
+			event.Total += max(0, l.Size-perigee.Bytes(first)*digest.SliceSize)
+		}
+	}
+	var sent atomic.Int64
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		for i := 0; i < len(wanted) && err == nil; i++ {
+			err = u.send(ctx, wanted[i], missing, &sent)
+		}
+		done <- err
+	}()
+	for tick := time.Tick(layerProgressInterval); ; {
+		select {
+		case <-tick:
+			event.Sent = min(event.Total, perigee.Bytes(sent.Load()))
+			u.progress(event)
+		case err := <-done:
+			if err == nil {
+				event.Step, event.Sent, event.Detail = StepUploaded, event.Total, fmt.Sprintf("%d of %d layers", len(wanted), len(u.layers))
+				u.progress(event)
+			}
+			return err
+		}
+	}
+}
+
+func (u *layerUpload) send(ctx context.Context, l perigee.Layer, missing MissingLayers, sent *atomic.Int64) error {
+	content, err := u.open(l.Digest)
+	if err != nil {
+		return err
+	}
+	defer content.Close()
+	stream, err := bundle.NewSliceStream(content, l, missing.FirstSlice[l.Digest])
+	if err != nil {
+		return err
+	}
+	body := io.MultiReader(bytes.NewReader(u.records.Bytes()), io.TeeReader(stream, byteCounter{sent}))
+	return u.client.post(ctx, "/v1/layers/"+l.Digest.String()+"?node="+url.QueryEscape(string(missing.Node)), body, nil)
+}
+
+type byteCounter struct{ total *atomic.Int64 }
+
+func (c byteCounter) Write(b []byte) (int, error) {
+	c.total.Add(int64(len(b)))
+	return len(b), nil
+}
