@@ -153,7 +153,7 @@ var libraryUsers = map[string][]string{
 	"filippo.io/age":                       {"internal/ops/offsite"},
 	"golang.org/x/term":                    {"cmd", "internal/cli"},
 	"golang.org/x/text":                    {"internal/cluster/bundle", "internal/host/intl"},
-	"golang.org/x/net":                     {"edgeproxy", "internal/cluster", "internal/host", "internal/sys"},
+	"golang.org/x/net":                     {"edgeproxy", "internal/cluster", "internal/container", "internal/host", "internal/sys"},
 	"golang.org/x/sys":                     nil,
 	"golang.org/x/time":                    nil,
 	"golang.org/x/sync":                    nil,

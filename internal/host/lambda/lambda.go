@@ -67,6 +67,11 @@ func ResponseFromResult(r *http.Request, result []byte, o Options) (Response, er
 	return httpResponse(result, o)
 }
 
+// FunctionARN returns the name by which the event of r invokes the function.
+func FunctionARN(r *http.Request, o Options) string {
+	return formatARN(r, "lambda", "function:"+o.Function)
+}
+
 func formatARN(r *http.Request, service, resource string) string {
 	return "arn:aws:" + service + ":" + r.Header.Get(headerRegion) + ":" + placeholderAccountID + ":" + resource
 }
