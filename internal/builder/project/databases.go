@@ -10,6 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -88,7 +89,7 @@ var prismaEnginePattern = regexp.MustCompile(`query_(compiler|engine)\w*_bg[\w.]
 // prismaWarnings warns about Prisma Client, whose first query would otherwise fail without naming the cause.
 func prismaWarnings(inputs []string) []string {
 	if i := slices.IndexFunc(inputs, prismaEnginePattern.MatchString); i >= 0 {
-		return []string{fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: use Drizzle, Kysely or plain SQL", filepath.Base(inputs[i]))}
+		return []string{fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: use Drizzle, Kysely or plain SQL, or %s", filepath.Base(inputs[i]), advice.Container)}
 	}
 	return nil
 }

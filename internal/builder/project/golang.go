@@ -12,6 +12,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/gobuild"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -125,7 +126,7 @@ func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild
 		return nil, err
 	}
 	if len(module.CgoPackages) > 0 {
-		p.warn("built without the C code of %s, because WebAssembly has no cgo: unless a package has a fallback, it fails when it is used, so replace it with one in pure Go", strings.Join(module.CgoPackages, ", "))
+		p.warn("built without the C code of %s, because WebAssembly has no cgo: unless a package has a fallback, it fails when it is used, so replace it with one in pure Go, or %s", strings.Join(module.CgoPackages, ", "), advice.Container)
 	}
 	if module.UsesSQL && len(m.SQL) == 0 {
 		p.warn("the program imports a SQLite driver, but the function has no database: add [sql.main] to %s, with file set to the path that the program opens", bundle.ManifestName)

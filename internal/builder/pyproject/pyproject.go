@@ -15,6 +15,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 )
 
 // LibDir is the directory of Contents.Files that holds the dependencies.
@@ -120,9 +122,9 @@ var omissionAdvice = []struct{ reason, advice string }{
 
 // unsupportedPackages are popular packages without a fallback for their native modules.
 var unsupportedPackages = []struct{ module, name, advice string }{
-	{"PIL", "Pillow", "process images in another service"},
-	{"numpy", "NumPy", "run such computations in another service"},
-	{"asyncpg", "asyncpg", "use psycopg 3, which also supports asyncio"},
+	{"PIL", "Pillow", advice.Container},
+	{"numpy", "NumPy", advice.Container},
+	{"asyncpg", "asyncpg", "use psycopg 3, which also supports asyncio, or " + advice.Container},
 }
 
 const maxListedFiles = 12
@@ -147,7 +149,7 @@ func (c *collector) warnAboutOmissions() {
 		}
 	}
 	if len(others) > 0 {
-		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s", strings.Join(others, ", "))
+		c.warn("native modules are left out, so their packages work only if they have a pure Python fallback: %s; otherwise %s", strings.Join(others, ", "), advice.Container)
 	}
 }
 

@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 )
 
 // This file replaces packages whose native code the engine lacks with ones that it supports.
@@ -65,7 +67,7 @@ func (c *collector) withholdReplacedPackages(r *requirements) {
 }
 
 func (e Engine) pydanticAdvice() string {
-	return fmt.Sprintf("add the line engine_pydantic = true at the top of perigee.toml to deploy with pydantic %s, or use pydantic==%[1]s and update the lock file or the installed packages", e.Pydantic)
+	return fmt.Sprintf("add the line engine_pydantic = true at the top of perigee.toml to deploy with pydantic %s, or use pydantic==%[1]s and update the lock file or the installed packages; to keep your version, %s", e.Pydantic, advice.Container)
 }
 
 // explainPinnedPydantic adds advice to a failed installation, because an old pydantic-core has no wheels for a new Python.
@@ -99,7 +101,7 @@ func (c *collector) replacePsycopg2(ctx context.Context) error {
 	c.removePackage("psycopg2", "psycopg2_binary")
 	for _, name := range slices.Sorted(maps.Keys(c.Files)) {
 		if c.needsPsycopg2(name, installed) {
-			err := fmt.Errorf("%s imports psycopg2, whose native code cannot run in a function: change the code and the requirements to psycopg 3 (see docs/databases.md), or list the file in .perigeeignore if the app does not use it", name)
+			err := fmt.Errorf("%s imports psycopg2, whose native code cannot run as WebAssembly: change the code and the requirements to psycopg 3 (see docs/databases.md), list the file in .perigeeignore if the app does not use it, or %s", name, advice.Container)
 			if !c.AllowsPsycopg2 {
 				return err
 			}
@@ -109,10 +111,10 @@ func (c *collector) replacePsycopg2(ctx context.Context) error {
 	switch {
 	case installed["psycopg"] != "":
 	case installed["django"] != "":
-		c.warn("Django gets psycopg 3 in place of psycopg2, whose native code cannot run in a function: require psycopg[binary] instead to test with the same driver")
+		c.warn("Django gets psycopg 3 in place of psycopg2, whose native code cannot run as WebAssembly: require psycopg[binary] instead to test with the same driver")
 		return c.replacePackages(ctx, psycopgRequirement)
 	default:
-		c.warn("psycopg2 is left out, because its native code cannot run in a function: require psycopg 3 instead, whose SQLAlchemy URLs start with postgresql+psycopg://")
+		c.warn("psycopg2 is left out, because its native code cannot run as WebAssembly: require psycopg 3 instead, whose SQLAlchemy URLs start with postgresql+psycopg://, or %s", advice.Container)
 	}
 	return nil
 }

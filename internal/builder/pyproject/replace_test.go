@@ -51,6 +51,8 @@ func TestWarningsNameUnsupportedPackagesAndOtherPythonVersions(t *testing.T) {
 	for _, tt := range []struct{ file, text, want string }{
 		{"lib/PIL/_imaging.so", "", "Pillow is not supported"},
 		{"lib/numpy/_core/_umath.so", "", "NumPy is not supported"},
+		{"lib/numpy/_core/_umath.so", "", "[container]"},
+		{"lib/lxml/etree.so", "", "[container]"},
 		{"lib/asyncpg/protocol/protocol.so", "", "asyncpg is not supported"},
 		{"runtime.txt", "python-3.10.2\n", "runtime.txt asks for Python 3.10, but"},
 		{".python-version", "# pinned\n3.12\n", ".python-version asks for Python 3.12"},

@@ -8,6 +8,8 @@ import (
 	"strings"
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
+
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 )
 
 // nodeBuiltinModules are the built-in modules of Node.js that can be imported without the prefix "node:".
@@ -19,7 +21,7 @@ var nodeBuiltinModules = strings.Fields(`assert assert/strict async_hooks buffer
 
 // unsupportedModuleAdvice suggests what to use in place of an unsupported module.
 var unsupportedModuleAdvice = map[string]string{
-	"child_process": "a function cannot start processes",
+	"child_process": "to start processes, " + advice.Container,
 	"cluster":       "start the server directly, because Perigee already runs requests in parallel",
 	"dgram":         "a function can use TCP but not UDP",
 	"domain":        "use AsyncLocalStorage from node:async_hooks",
@@ -29,11 +31,11 @@ var unsupportedModuleAdvice = map[string]string{
 }
 
 func unsupportedMessage(name string) string {
-	advice, ok := unsupportedModuleAdvice[name]
+	remedy, ok := unsupportedModuleAdvice[name]
 	if !ok {
-		advice = "see docs/javascript-compat.md for the available modules"
+		remedy = "see docs/javascript-compat.md for the available modules, or " + advice.Container
 	}
-	return fmt.Sprintf("node:%s is not supported: %s", name, advice)
+	return fmt.Sprintf("node:%s is not supported: %s", name, remedy)
 }
 
 // unsupportedModuleStub exports every name as a function that throws, because packages import many modules that they never

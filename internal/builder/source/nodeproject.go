@@ -10,6 +10,7 @@ import (
 
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -48,7 +49,7 @@ func (p *resolver) setupNodeProject(b esbuild.PluginBuild) {
 	generateModule(b, "perigee-modules", p.computedModulesModule)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `.*`, Namespace: "file"}, p.loadScript)
 	b.OnLoad(esbuild.OnLoadOptions{Filter: `\.node$`, Namespace: "file"}, func(a esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-		return throwingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript"), nil
+		return throwingModule("ERR_DLOPEN_DISABLED", filepath.Base(a.Path)+" is a native addon, which is not supported: use a package written in JavaScript, or "+advice.Container), nil
 	})
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^@nestjs/core$`}, rejectUncompiledNestJS)
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^[@a-z][^:]*$`, Namespace: "file"}, func(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult, err error) {

@@ -8,7 +8,7 @@ class CompileError extends Error {
 }
 
 function refuse(): never {
-  throw new CompileError('WebAssembly is not supported in JavaScript functions: deploy the module as a function of its own');
+  throw new CompileError('WebAssembly is not supported in JavaScript functions: deploy the module as a function of its own, or use [container]');
 }
 
 const reject = async (): Promise<never> => refuse();

@@ -4,12 +4,14 @@ import sys
 
 from .program import settings
 
+CONTAINER = 'To keep the package, run the app natively with [container] in perigee.toml (docs/containers.md).'
+
 # Packages that cannot work without their native code, by the name under which they are imported.
 UNSUPPORTED = {
-    'PIL': 'Pillow needs native code, which cannot run in a function. Process images in another service.',
-    'numpy': 'NumPy needs native code, which cannot run in a function. Neither can pandas or other packages that build on it.',
-    'asyncpg': 'asyncpg needs native code, which cannot run in a function. Use psycopg 3, which also supports asyncio (docs/databases.md).',
-    'psycopg2': 'psycopg2 needs native code, which cannot run in a function. Use psycopg 3, whose SQLAlchemy URLs start with '
+    'PIL': 'Pillow needs native code, which cannot run as WebAssembly.',
+    'numpy': 'NumPy needs native code, which cannot run as WebAssembly. Neither can pandas or other packages that build on it.',
+    'asyncpg': 'asyncpg needs native code, which cannot run as WebAssembly. Use psycopg 3, which also supports asyncio (docs/databases.md).',
+    'psycopg2': 'psycopg2 needs native code, which cannot run as WebAssembly. Use psycopg 3, whose SQLAlchemy URLs start with '
                 'postgresql+psycopg:// (docs/databases.md).',
 }
 
@@ -34,8 +36,8 @@ def explain_native(error: ImportError) -> str | None:
     if not isinstance(error, ModuleNotFoundError):
         name += f'.{getattr(error, "name_from", "")}'
     if package in UNSUPPORTED and (name in native or name == package):
-        return UNSUPPORTED[package]
-    return f'{name} is a native module, which cannot run in a function. Use a pure Python alternative (docs/python.md).' if name in native else None
+        return f'{UNSUPPORTED[package]} {CONTAINER}'
+    return f'{name} is a native module, which cannot run as WebAssembly. Use a pure Python alternative (docs/python.md). {CONTAINER}' if name in native else None
 
 
 def explain_absent(name: str) -> str:
