@@ -61,7 +61,16 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps lab fuzz mutants bombs test-releases release
+	$(MAKE) -k test-apps test-languages lab fuzz mutants bombs test-releases release
+
+.PHONY: test-languages
+test-languages: bin/perigee bin/dotnet ## run the container examples in seven languages (Debian; needs runc, micromamba, npm, pip and Maven); ONLY=NAME for one
+	PATH="$(CURDIR)/bin/dotnet/lib/dotnet:$$PATH" DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE=true \
+		DOTNET_GENERATE_ASPNET_CERTIFICATE=false DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1 NuGetAudit=false \
+		PERIGEE_LANGUAGES=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 -timeout 1h -v -run '/($(ONLY))' ./internal/test/containers
+
+bin/dotnet:
+	micromamba create -y -q -p $(CURDIR)/$@ -c conda-forge 'dotnet-sdk=10.*' 'dotnet-aspnetcore=10.*'
 
 .PHONY: test-compat
 test-compat: bin/perigee ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl and python3)

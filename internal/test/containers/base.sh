@@ -30,6 +30,7 @@ recipe_python() {
 
 recipe_java() {
 	debs default-jre-headless
+	mkdir -p "$root/usr/bin"
 	ln -s ../lib/jvm/default-java/bin/java "$root/usr/bin/java"
 }
 
@@ -44,7 +45,7 @@ recipe_dotnet() {
 
 recipe_powershell() {
 	conda 'powershell=7.6.*'
-	rm -rf "$root"/opt/conda/lib/dotnet/{sdk,packs,templates}
+	ln -sf ../powershell/pwsh "$root/opt/conda/bin/pwsh"
 }
 
 # debs unpacks Debian packages and those of their dependencies that the image debian lacks.
