@@ -142,11 +142,12 @@ var samAPIKeys = gatewaySettings(strict.Table{
 })
 
 var samFunctionKeys = literal(strict.Table{
-	"Runtime CodeUri Handler Timeout MemorySize Layers": strict.Accepted,
+	"Runtime CodeUri Handler Timeout MemorySize Layers PackageType ImageUri": strict.Accepted,
 	`Architectures AutoPublishAlias Description FunctionName LoggingConfig PropagateTags ProvisionedConcurrencyConfig
 	RuntimeManagementConfig SnapStart Tags Tracing VersionDescription`: strict.Accepted,
 
 	"Environment":                  strict.Table{"Variables": strict.Accepted},
+	"ImageConfig":                  literal(strict.Table{"Command EntryPoint WorkingDirectory": strict.Accepted}),
 	"Policies Role":                noRole,
 	"ReservedConcurrentExecutions": reservedConcurrency,
 	"FunctionUrlConfig":            gatewaySettings(strict.Table{"InvokeMode": strict.Accepted}),
@@ -174,14 +175,14 @@ var serverlessKeys = strict.Table{
 	"custom params stages useDotenv": strict.Accepted,
 
 	"provider": gatewaySettings(serverlessSharedKeys.With(strict.Table{
-		"deploymentBucket deploymentMethod logs profile stackName stackTags versionFunctions lambdaHashingVersion": strict.Accepted,
+		"deploymentBucket deploymentMethod ecr logs profile stackName stackTags versionFunctions lambdaHashingVersion": strict.Accepted,
 
 		"region":     strict.Ignored("use [placement] in perigee.toml"),
 		"httpApi":    gatewaySettings(strict.Table{"payload metrics useProviderTags shouldStartNameWithService": strict.Accepted}),
 		"apiGateway": gatewaySettings(strict.Table{"metrics shouldStartNameWithService": strict.Accepted}),
 	})),
 	"functions": strict.Table{"*": literal(serverlessSharedKeys.With(strict.Table{
-		"handler name description tags provisionedConcurrency snapStart disableLogs dependsOn versionFunction": strict.Accepted,
+		"handler image name description tags provisionedConcurrency snapStart disableLogs dependsOn versionFunction": strict.Accepted,
 
 		"condition":           conditional,
 		"reservedConcurrency": reservedConcurrency,

@@ -164,14 +164,24 @@ func (p *Project) addManifestBindings() {
 	}
 	p.bindDatabases(bind)
 	p.bindBlobStores(bind)
-	for i, t := range m.On {
-		id := t.Queue
+	for _, t := range m.On {
 		if t.Queue != "" {
 			bind(bindQueue, t.Queue, t.Queue)
-		} else if s, err := schedule.Parse(&t); err == nil {
+		}
+	}
+	p.describeTriggers()
+}
+
+// describeTriggers completes the details of the manifest's queues and schedules.
+func (p *Project) describeTriggers() {
+	for i, t := range p.Manifest.On {
+		id := t.Queue
+		if id == "" {
+			s, err := schedule.Parse(&t)
+			if err != nil {
+				continue // another kind of trigger, or an error that the manifest check reports
+			}
 			id = s.ID
-		} else {
-			continue // another kind of trigger, or an error that the manifest check reports
 		}
 		if p.triggerAt(i) == nil {
 			p.jsRuntimeConfig.Triggers = append(p.jsRuntimeConfig.Triggers, trigger{Name: t.Queue + t.Cron, manifestIndex: i})

@@ -3,6 +3,8 @@ package project
 import (
 	"context"
 	"io"
+	"os"
+	"regexp"
 	"runtime"
 	"slices"
 
@@ -23,4 +25,12 @@ func (p *Project) packContainer(ctx context.Context, progress io.Writer) (*bundl
 	}
 	archive.Notes = slices.Concat(p.warnings, archive.Notes)
 	return archive, nil
+}
+
+var nativeProjectFile = regexp.MustCompile(`^(Dockerfile|Containerfile|Gemfile|pom\.xml|build\.gradle(\.kts)?|composer\.json|mix\.exs|.+\.(csproj|ps1))$`)
+
+// hasNativeProject reports whether a directory has the project file of an image, or of a language that needs one.
+func hasNativeProject(dir string) bool {
+	entries, _ := os.ReadDir(dir) // the caller reports a missing directory
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return nativeProjectFile.MatchString(e.Name()) })
 }

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -50,44 +51,70 @@ type lambdaStack struct {
 
 const singleHandlerAdvice = "to deploy one handler without this file, set source in perigee.toml"
 
-// detectLambda configures a project that has a SAM template or a serverless.yml.
-func (p *Project) detectLambda() error {
+// lambdaTemplate is a SAM template or a serverless.yml.
+type lambdaTemplate struct {
+	file  string
+	root  yamlValue
+	isSAM bool
+}
+
+// readLambdaTemplate returns the project's template, or nil.
+func (p *Project) readLambdaTemplate() (*lambdaTemplate, error) {
 	for _, name := range []string{"template.yaml", "template.yml", "serverless.yml", "serverless.yaml"} {
-		file := filepath.Join(p.Dir, name)
-		if !exists(file) {
+		t := &lambdaTemplate{file: filepath.Join(p.Dir, name), isSAM: strings.HasPrefix(name, "template")}
+		if !exists(t.file) {
 			continue
 		}
-		text, err := strict.ReadThirdPartyConfig(file)
+		text, err := strict.ReadThirdPartyConfig(t.file)
 		if err != nil {
-			return err
+			return nil, err
 		}
-		stack := &lambdaStack{p, map[string]string{}}
-		apply, keys := stack.applyServerless, serverlessKeys
-		if strings.HasPrefix(name, "template") {
-			if apply, keys = stack.applySAM, samKeys; !strings.Contains(string(text), samFunctionType) {
-				continue
-			}
+		if t.isSAM && !strings.Contains(string(text), samFunctionType) {
+			continue
 		}
-		p.jsRuntimeConfig.Lambda.Routes, p.platform.Modules, p.platform.Node = []lambdaRoute{}, []string{"lambda"}, true
-		root, err := parseYAML(text)
-		if err == nil {
-			removeTrueConditions(root, root.get("Resources"), "Condition")
-			removeTrueConditions(root.get("resources"), root.get("functions"), "condition")
-			if err := p.checkKeys(file, root.value, keys); err != nil {
-				return fmt.Errorf("%w (%s)", err, singleHandlerAdvice)
-			}
-			err = apply(root)
+		if t.root, err = parseYAML(text); err != nil {
+			return nil, fmt.Errorf("%s: %w", t.file, err)
 		}
-		if err == nil && len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) == 0 {
-			err = errors.New("no function has an HTTP, SQS or schedule event")
-		}
-		if err != nil {
-			return fmt.Errorf("%s: %w (%s)", file, err, singleHandlerAdvice)
-		}
-		for name, value := range stack.variables {
-			p.setPlatformVariable(name, value)
-		}
-		return nil
+		return t, nil
+	}
+	return nil, nil
+}
+
+// detectLambda configures a project whose template has Node.js or Python handlers.
+func (p *Project) detectLambda() error {
+	t, err := p.readLambdaTemplate()
+	if t != nil {
+		p.platform.Modules, p.platform.Node = []string{"lambda"}, true
+		t.selectFunction(p)
+		err = p.applyLambdaTemplate(t)
+	}
+	if err != nil {
+		return fmt.Errorf("%w (%s)", err, singleHandlerAdvice)
+	}
+	return nil
+}
+
+// applyLambdaTemplate adds a template's handlers, routes, triggers and variables.
+func (p *Project) applyLambdaTemplate(t *lambdaTemplate) error {
+	stack := &lambdaStack{p, map[string]string{}}
+	apply, keys := stack.applyServerless, serverlessKeys
+	if t.isSAM {
+		apply, keys = stack.applySAM, samKeys
+	}
+	p.jsRuntimeConfig.Lambda.Routes = []lambdaRoute{}
+	removeTrueConditions(t.root, t.root.get("Resources"), "Condition")
+	removeTrueConditions(t.root.get("resources"), t.root.get("functions"), "condition")
+	if err := p.checkKeys(t.file, t.root.value, keys); err != nil {
+		return err
+	}
+	if err := apply(t.root); err != nil {
+		return fmt.Errorf("%s: %w", t.file, err)
+	}
+	if len(p.jsRuntimeConfig.Lambda.Routes)+len(p.jsRuntimeConfig.Triggers) == 0 && p.Manifest.Container == nil {
+		return fmt.Errorf("%s: no function has an HTTP, SQS or schedule event", t.file)
+	}
+	for name, value := range stack.variables {
+		p.setPlatformVariable(name, value)
 	}
 	return nil
 }
@@ -97,6 +124,7 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 	var to handlerRef
 	var err error
 	switch {
+	case s.Manifest.Container != nil: // the image has the code
 	case runtime == "" || strings.HasPrefix(runtime, "nodejs"):
 		to, err = s.addNodeHandler(path.Join(codeDir, handler))
 	case strings.HasPrefix(runtime, "python"):
@@ -105,7 +133,7 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 			s.warn("%s", warning)
 		}
 	default:
-		err = fmt.Errorf("the runtime %s is not supported: expected Node.js or Python", runtime)
+		err = fmt.Errorf("the runtime %s is not supported as WebAssembly, unlike Node.js and Python: %s", runtime, advice.Container)
 	}
 	if err != nil {
 		return handlerRef{}, err
@@ -113,8 +141,10 @@ func (s *lambdaStack) addFunction(runtime, codeDir, handler string, timeoutSecon
 	if s.pythonImportRoot != "" && s.platform.Functions != nil {
 		return handlerRef{}, errors.New("the functions use both Node.js and Python: deploy them separately")
 	}
-	if limits := s.Manifest.Limits; limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout) ||
-		limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory {
+	limits := s.Manifest.Limits
+	needsTime := limits.Timeout == perigee.DefaultTimeout && time.Duration(timeoutSeconds)*time.Second > time.Duration(limits.Timeout)
+	needsMemory := limits.Memory == perigee.DefaultMemory && perigee.Bytes(memoryMB)*perigee.MiB > limits.Memory
+	if s.Manifest.Container == nil && (needsTime || needsMemory) {
 		s.warn("%s has a higher timeout or memory size than Perigee's default: set [limits] in perigee.toml if it needs them", handler)
 	}
 	merged := map[string]yamlValue{}

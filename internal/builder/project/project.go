@@ -19,6 +19,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
@@ -182,12 +183,19 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		return nil, err
 	}
 	named := m.Source != ""
+	isWritten := func(key string) bool { return doc.Has(key) || doc.Has("environments."+o.Environment.Name+"."+key) }
 	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
 		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
-		if p.realDir, err = realPath(dir); err != nil || m.Container != nil || m.Wasm != "" && m.Source == "" {
-			return p, nil // a module or a container needs no detection, and a missing directory is reported below
+		if p.realDir, err = realPath(dir); err != nil || m.Container == nil && m.Wasm != "" && m.Source == "" {
+			return p, nil // a module needs no detection, and a missing directory is reported below
+		}
+		if m.Container != nil || m.Source == "" && file == "" && wrangler.Find(dir) == "" {
+			err = p.detectLambdaContainer(isWritten)
+		}
+		if err != nil || m.Container != nil {
+			return p, err
 		}
 		return p, p.detectPlatform(file, readErr == nil)
 	}
@@ -203,7 +211,14 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	if err != nil {
 		return nil, err
 	}
-	if p.entryFile == "" && p.platform.Functions == nil {
+	if m.Container != nil && m.Container.Protocol == perigee.ProtocolLambda {
+		if err := p.completeLambdaContainer(); err != nil {
+			return nil, err
+		}
+	} else if p.entryFile == "" && p.platform.Functions == nil {
+		if readErr != nil && hasNativeProject(dir) && !pyproject.IsProject(dir) {
+			return nil, fmt.Errorf("found no program in %s that runs as WebAssembly: name its source file, or %s: %w", dir, advice.Container, readErr)
+		}
 		if readErr != nil && pyproject.IsProject(dir) {
 			return nil, fmt.Errorf("cannot detect the entry point of the Python project in %s: name its file or module:attribute on the command line, or as source in %s", dir, bundle.ManifestName)
 		}
@@ -216,7 +231,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	if err = p.nameFunction(""); err == nil && o.Dev {
 		err = p.applyLocalVariables()
 	}
-	if err == nil && !doc.Has("release") && !doc.Has("environments."+o.Environment.Name+".release") {
+	if err == nil && !isWritten("release") {
 		err = p.applyProcfileRelease()
 	}
 	if err != nil {
@@ -303,19 +318,31 @@ func (p *Project) completeManifest(file string, sourceNamed bool) error {
 	if m.Files == "" && p.staticDir != "" {
 		m.Files = manifestPath(p.staticDir, "assets")
 	}
-	if p.Unnamed = m.Name == ""; p.Unnamed && p.options.Name == "" {
-		name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
-		if file == "" || name == "app" || name == "index" || name == "main" || source.IsPython(file) && filepath.Dir(file) != "." {
-			name = filepath.Base(p.realDir)
-		}
-		if m.Name = toDNSLabel(name); perigee.CheckLabel(m.Name) != nil {
-			return fmt.Errorf("cannot name a function after %q: %w: choose a name with --name", name, perigee.CheckLabel(m.Name))
-		}
+	if err := p.nameAfterPath(file); err != nil {
+		return err
 	}
 	if err := p.bindObjects(); err != nil {
 		return err
 	}
 	p.addManifestBindings()
+	return nil
+}
+
+// nameAfterPath names a function after its file or directory, unless it has a name.
+func (p *Project) nameAfterPath(file string) error {
+	m := p.Manifest
+	p.Unnamed = m.Name == ""
+	if !p.Unnamed || p.options.Name != "" {
+		return nil
+	}
+	name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
+	if file == "" || name == "app" || name == "index" || name == "main" || source.IsPython(file) && filepath.Dir(file) != "." {
+		name = filepath.Base(p.realDir)
+	}
+	m.Name = toDNSLabel(name)
+	if err := perigee.CheckLabel(m.Name); err != nil {
+		return fmt.Errorf("cannot name a function after %q: %w: choose a name with --name", name, err)
+	}
 	return nil
 }
 

@@ -25,15 +25,20 @@ const (
 
 // Function is the immutable configuration of a revision.
 type Function struct {
-	name    string
-	memory  perigee.Bytes
-	timeout time.Duration
-	events  perigee.LambdaEvents // its routes are sorted by precedence
+	name     string
+	memory   perigee.Bytes
+	timeout  time.Duration
+	taskRoot string               // this applies if the image names none
+	events   perigee.LambdaEvents // its routes are sorted by precedence
 }
 
 // NewFunction reads the manifest of a container.
 func NewFunction(m *perigee.Manifest) *Function {
 	f := &Function{name: m.Name, memory: m.Limits.Memory, timeout: cmp.Or(time.Duration(m.Limits.Timeout), maxTimeout)}
+	f.taskRoot = "/var/task"
+	if m.Container.Add != "" {
+		f.taskRoot = "/app"
+	}
 	if m.Container.Events != nil {
 		f.events = *m.Container.Events
 		f.events.Routes = slices.SortedStableFunc(slices.Values(f.events.Routes), func(a, b perigee.LambdaRoute) int {
@@ -65,7 +70,7 @@ func (f *Function) Env(apiAddr string, env []string) []string {
 		{"AWS_DEFAULT_REGION", region},
 		{"AWS_EC2_METADATA_DISABLED", "true"}, // an SDK without credentials then fails at once
 		{"AWS_XRAY_CONTEXT_MISSING", "LOG_ERROR"},
-		{"LAMBDA_TASK_ROOT", "/var/task"},
+		{"LAMBDA_TASK_ROOT", f.taskRoot},
 		{"LAMBDA_RUNTIME_DIR", "/var/runtime"},
 	} {
 		if _, ok := defined[variable[0]]; !ok {
