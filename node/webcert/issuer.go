@@ -73,7 +73,8 @@ const (
 	accountCreationDelayPerIssuer = 3 * time.Second // delay before the next issuer in line tries to create the account
 	initialOrderBackoff           = 30 * time.Second
 	maxOrderBackoff               = 2 * time.Hour
-	issuerQueryTimeout            = time.Second // timeout for querying another issuer
+	issuerQueryTimeout            = time.Second      // timeout for querying another issuer
+	certSpreadTime                = 30 * time.Second // how long other issuers wait for a new certificate to reach them
 )
 
 // NewIssuer returns an Issuer. client is nil if this node has no CA configured.

@@ -151,6 +151,9 @@ func (s *Issuer) orderSnapshot() map[string]certOrder {
 	defer s.mu.Unlock()
 	out := make(map[string]certOrder, len(s.orders))
 	for name, o := range s.orders {
+		if time.Since(o.publishedAt) > certSpreadTime {
+			o.NewExpiry = time.Time{}
+		}
 		out[name] = *o
 	}
 	return out

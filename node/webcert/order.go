@@ -21,7 +21,9 @@ type certOrder struct {
 	NextAttempt time.Time `json:"next,omitzero"`   // earliest time of the next attempt
 
 	TakenOverBy perigee.NodeID `json:"taken_over_by,omitempty"` // the issuer that orders the name while this one cannot reach the CA
+	NewExpiry   time.Time      `json:"new_expiry,omitzero"`     // the expiry of a certificate that may not have reached all nodes yet
 
+	publishedAt      time.Time // when this node last published a certificate
 	takenOverUntil   time.Time // until when this node orders the name for another issuer
 	failures         int
 	recentOrders     []time.Time // times of the orders in the last day, excluding failures
@@ -174,6 +176,9 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	if err := s.publishEncrypted(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: name}, parsed.Leaf.NotAfter, cert); err != nil {
 		return err
 	}
+	s.mu.Lock()
+	o.NewExpiry, o.publishedAt = parsed.Leaf.NotAfter, time.Now()
+	s.mu.Unlock()
 	s.log.Info("obtained a certificate from the public CA", "host", name, "dur", time.Since(began))
 	return nil
 }
@@ -233,15 +238,25 @@ func earliestRenewal(shared time.Time, leaf *x509.Certificate) time.Time {
 	return shared.Add(min(leaf.NotAfter.Sub(leaf.NotBefore)/6, 24*time.Hour))
 }
 
-// otherIssuerIsOrdering reports whether another issuer is ordering any of the names.
+// otherIssuerIsOrdering reports whether another issuer is ordering any of the names, or has just obtained a
+// certificate that gossip has not delivered yet.
 func (s *Issuer) otherIssuerIsOrdering(ctx context.Context, names ...string) bool {
 	for _, o := range s.queryIssuers(ctx, "/web/orders") {
 		var all map[string]certOrder
-		if json.Unmarshal(o, &all) == nil && slices.ContainsFunc(names, func(name string) bool { return all[name].Running }) {
+		pending := func(name string) bool { return all[name].Running || all[name].NewExpiry.After(s.knownExpiry(name)) }
+		if json.Unmarshal(o, &all) == nil && slices.ContainsFunc(names, pending) {
 			return true
 		}
 	}
 	return false
+}
+
+// knownExpiry returns when the certificate in this node's View expires, or the zero time if there is none.
+func (s *Issuer) knownExpiry(name string) time.Time {
+	if e := s.gossip.View().Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]; e != nil {
+		return e.Expires
+	}
+	return time.Time{}
 }
 
 // maxTime returns the later of two times.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto/x509"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"slices"
@@ -116,6 +117,32 @@ func TestOneNodeOrdersCertificateAndOtherNodesServeIt(t *testing.T) {
 	w.view = func() *perigee.View { return &perigee.View{Desired: perigee.NewDesired(d), Observed: moved.Observed} }
 	if w.Update(moved.Desired.Web); w.ForHost(host) != nil {
 		t.Error("a node outside the residency has the key")
+	}
+}
+
+// A returning issuer can become responsible for a name between another issuer's order and the gossip about its result.
+func TestIssuerWaitsForCertificateThatAnotherIssuerJustObtained(t *testing.T) {
+	t.Parallel()
+	ca := acmetest.NewCA(t)
+	s, _ := certified(t, ca, "wdc")
+	name := s.hostOf(s.ID())
+	s.declare(name, perigee.Policy{})
+	known, unknown := name+".shop.example", "unknown.shop.example"
+	var finished certOrder
+	member.Wait(t, time.Minute, "the order has ended", func() bool {
+		finished = s.issuer.orderSnapshot()[known]
+		return !finished.Running && !finished.NewExpiry.IsZero()
+	})
+	s.shared(known, 0, "fra-1", "wdc-1")
+	i := NewIssuer(s.config, s.issuer.acmeClient.Load())
+	i.fetchFromPeer = func(context.Context, perigee.NodeID, string) ([]byte, error) {
+		return json.Marshal(map[string]certOrder{known: finished, unknown: finished})
+	}
+	member.Wait(t, time.Minute, "the issuer waits for the missing certificate", func() bool {
+		return i.otherIssuerIsOrdering(t.Context(), unknown)
+	})
+	if i.otherIssuerIsOrdering(t.Context(), known) {
+		t.Error("the issuer waits for a certificate that it has")
 	}
 }
 
