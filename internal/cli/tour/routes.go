@@ -78,7 +78,7 @@ func counterPrimary(f *devcluster.Cluster) *devcluster.Member {
 }
 
 // awaitRoutes sends requests to both routes until each runs where it is fastest. It prints the first response of a
-// route, and the first from where it belongs.
+// route, the first from where it belongs, which may include a cold start, and the median of the checkouts there.
 func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*stepTimeout)
 	var clients sync.WaitGroup
@@ -105,7 +105,8 @@ func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error
 	}
 	began, seen, settled := time.Now(), map[string]bool{}, map[string]bool{}
 	var last result
-	for checkouts := 0; !settled[pagePath] || checkouts < settledCheckouts; {
+	var checkouts []time.Duration
+	for !settled[pagePath] || len(checkouts) < settledCheckouts {
 		select {
 		case last = <-results:
 		case <-ctx.Done():
@@ -120,12 +121,14 @@ func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error
 			right = last.receipt.Region == data && last.receipt.Reason == string(placement.ReasonNearData)
 		}
 		if right && last.path == checkoutPath {
-			checkouts++
+			checkouts = append(checkouts, last.duration)
 		}
 		if !seen[last.path] || right && !settled[last.path] {
 			fmt.Fprintf(t.out, "after %2.0f s: %-9s ran on %s in %s (%s)\n", time.Since(began).Seconds(), last.path, last.receipt.Node, display.MillisRounded(last.duration), last.receipt.Reason)
 		}
 		seen[last.path], settled[last.path] = true, settled[last.path] || right
 	}
+	slices.Sort(checkouts)
+	fmt.Fprintf(t.out, "the clients measure a median of %s for %s there\n", display.MillisRounded(checkouts[len(checkouts)/2]), checkoutPath)
 	return nil
 }
