@@ -3,7 +3,10 @@
 package sandbox
 
 // addressSpace is memory that grows by copying, for systems that cannot reserve an address range.
-type addressSpace struct{ b []byte }
+type addressSpace struct {
+	b          []byte
+	smallPages bool // never set
+}
 
 func reserveAddressSpace(int64) (addressSpace, error) { return addressSpace{}, nil }
 

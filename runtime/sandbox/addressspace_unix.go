@@ -10,8 +10,9 @@ import (
 
 // addressSpace is a reserved address range whose pages become accessible as it grows.
 type addressSpace struct {
-	mapping []byte
-	size    int64
+	mapping    []byte
+	size       int64
+	smallPages bool // the kernel never uses huge pages for it
 }
 
 func reserveAddressSpace(limit int64) (addressSpace, error) {

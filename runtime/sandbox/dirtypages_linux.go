@@ -54,6 +54,7 @@ type dirtyPageTracker struct {
 	pagemap           *os.File
 	fd                uintptr
 	forEachDirtyRange func(start uint64, size int64, found func(from, to int64)) error
+	countsFaults      bool      // knownPages may replace a scan
 	scanBuffers       sync.Pool // of *pagemapScanBuffer
 	readBuffers       sync.Pool // of *[]byte, for reading pagemap entries
 }
@@ -71,8 +72,9 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 	}
 	t.forEachDirtyRange = t.scanDirtyPages
 	probe := make([]byte, t.pageSize)
-	at := uint64(uintptr(unsafe.Pointer(unsafe.SliceData(probe)))) &^ uint64(t.pageSize-1)
+	at := addressOf(probe) &^ uint64(t.pageSize-1)
 	if t.scanDirtyPages(at, t.pageSize, func(int64, int64) {}) == nil {
+		t.countsFaults = kernelCountsFaults() // much older kernels omit some faults of their own writes
 		return t, nil
 	}
 	t.forEachDirtyRange = t.readDirtyPages
@@ -85,22 +87,11 @@ func openDirtyPageTracker() (*dirtyPageTracker, error) {
 
 func (t *dirtyPageTracker) close() { _ = t.pagemap.Close() }
 
-// restore resets the dirty pages of b to the image, and zeroes those beyond its end. They stay private, and the result is
-// their size in bytes.
-func (t *dirtyPageTracker) restore(b []byte, img *memoryImage) (dirty int64, err error) {
-	if len(b) == 0 {
-		return 0, nil
-	}
-	err = t.forEachDirtyRange(uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))), int64(len(b)), func(from, to int64) {
-		img.restore(b[from:to], from)
-		dirty += to - from
-	})
-	return dirty, err
-}
+func addressOf(b []byte) uint64 { return uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))) }
 
 // privateBytes returns the size of the dirty pages of b.
 func (t *dirtyPageTracker) privateBytes(b []byte) (dirty int64, err error) {
-	err = t.forEachDirtyRange(uint64(uintptr(unsafe.Pointer(unsafe.SliceData(b)))), int64(len(b)), func(from, to int64) { dirty += to - from })
+	err = t.forEachDirtyRange(addressOf(b), int64(len(b)), func(from, to int64) { dirty += to - from })
 	return dirty, err
 }
 

@@ -51,7 +51,7 @@ func findsAll(t *testing.T, tracker *dirtyPageTracker) {
 		if bytes.Equal(got, want) {
 			t.Fatal("nothing was written")
 		}
-		if _, err := tracker.restore(got, img); err != nil {
+		if _, err := tracker.restore(got, img, new(knownPages)); err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got, want) {

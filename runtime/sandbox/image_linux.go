@@ -74,7 +74,8 @@ func (s *addressSpace) load(img *memoryImage) error {
 		}
 	}
 	s.size = img.mappedBytes
-	_ = unix.Madvise(s.mapping, unix.MADV_NOHUGEPAGE) // avoids dirtying 2 MiB per write; fails harmlessly without huge pages
+	err := unix.Madvise(s.mapping, unix.MADV_NOHUGEPAGE) // avoids dirtying 2 MiB per write
+	s.smallPages = err == nil || err == unix.EINVAL      // EINVAL means that the kernel has no huge pages
 	return nil
 }
 

@@ -31,6 +31,7 @@ type Instance struct {
 	hasCopyOfImage     bool                    // the image is copied instead of mapped; see loadImage
 	resets             int                     // times that the memory was reset to the image
 	privateBytes       int64                   // bytes of memory that the instance did not share with its image after the last reset
+	dirtyPages         knownPages              // the ranges of those bytes
 	idleSince          time.Time               // when the instance entered the pool
 
 	flatImage *memoryImage // mapped instead of image, or nil; see loadImage
@@ -242,9 +243,13 @@ const resetsPerRelease = 256
 func (i *Instance) restoreMemory(t *dirtyPageTracker, b []byte) (err error) {
 	if i.resets++; i.resets%resetsPerRelease == 0 && !i.hasCopyOfImage {
 		i.privateBytes = 0
+		i.dirtyPages.forget()
 		return t.release(b)
 	}
-	i.privateBytes, err = t.restore(b, i.image)
+	if !i.memory.space.smallPages {
+		i.dirtyPages.forget()
+	}
+	i.privateBytes, err = t.restore(b, i.image, &i.dirtyPages)
 	return err
 }
 

@@ -50,7 +50,7 @@ func TestMemoryResetRestoresWrittenPagesThatWereSwappedOut(t *testing.T) {
 		if n := swapped(t, got); n < len(got)/smallPageBytes/2 {
 			t.Skipf("needs kernel support: swapping on demand (%d of %d frames were swapped out)", n, len(got)/smallPageBytes)
 		}
-		if _, err := tracker.restore(got, img); err != nil {
+		if _, err := tracker.restore(got, img, new(knownPages)); err != nil {
 			t.Fatal(err)
 		}
 		if !bytes.Equal(got, want) {
