@@ -31,6 +31,8 @@ func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 	}
 	resp, err := s.serveLocal(c)
 	switch {
+	case err != nil && !c.started && s.isClosed(): // another replica may be about to take over
+		return nil, RetryLater("%v", err)
 	case c.Kind.CarriesProofs || c.confirmation == replica.Confirmation{}:
 	case err == nil:
 		resp.Header.Set(headerProof, encodeJSON(c.confirmation))

@@ -44,6 +44,12 @@ func (s *Service) OpenExisting() (*Storage, error) {
 	return s.Open()
 }
 
+func (s *Service) isClosed() bool {
+	s.openMu.Lock()
+	defer s.openMu.Unlock()
+	return s.closed && !s.dirReleased.Load()
+}
+
 // Open takes the state directory and starts its replicas. It returns ErrLocked if the directory belongs to the
 // other process of an upgrade.
 func (s *Service) Open() (*Storage, error) {
