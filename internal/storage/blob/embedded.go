@@ -40,11 +40,18 @@ const (
 
 var errPaused = unavailable("nothing was written, because the store is being moved: try again")
 
-// write applies an operation. It waits while a move holds writes back.
-func (e embedded) write(ctx context.Context, op store.Op) error {
+// write applies an operation.
+func (e embedded) write(ctx context.Context, op store.Op) error { return e.submit(ctx, e.newWrite(op)) }
+
+func (e embedded) newWrite(op store.Op) *request {
 	op.Blob.Limit, op.Blob.Location, op.Blob.Mover = SizeLimit(e.declaration), e.declaration.Store, e.mover
-	for began := time.Now(); ; {
-		out, err := e.call(ctx, e.storeID, &request{Op: &op})
+	return &request{Op: &op}
+}
+
+// submit sends a write to the primary. It waits while a move holds writes back.
+func (e embedded) submit(ctx context.Context, req *request) error {
+	for began := time.Now(); ; req = (&request{Op: req.Op}) { // the same ID would get the same refusal
+		out, err := e.call(ctx, e.storeID, req)
 		switch {
 		case err != nil:
 			return err

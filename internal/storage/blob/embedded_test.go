@@ -31,7 +31,7 @@ func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
 			outsider = id
 		}
 	}
-	g, data := guest{t, w, outsider}, noise(1, 10*chunk)
+	g, data := guest{t, w, outsider}, noise(1, 14*chunk)
 	var calls atomic.Int32
 	w.loseResponse.Store(new(func(r *http.Request) bool { return strings.HasPrefix(r.URL.Path, "/blobs/") && calls.Add(1)%3 == 0 }))
 	g.want("PUT", "/first", data, 200, md5Of(data), "If-None-Match", "*")
@@ -39,8 +39,9 @@ func TestTransfersSurviveTheLossOfThePrimary(t *testing.T) {
 	defer download.Body.Close()
 
 	failover := readerFunc(func() error { w.Stop("fra"); return nil })
-	if resp := g.send("PUT", "/second", io.MultiReader(unsized(data[:3*chunk]), failover, unsized(data[3*chunk:]))); resp.StatusCode != 200 {
-		t.Errorf("the upload: %s", resp.Status)
+	if resp := g.send("PUT", "/second", io.MultiReader(unsized(data[:10*chunk]), failover, unsized(data[10*chunk:]))); resp.StatusCode != 200 {
+		text, _ := io.ReadAll(resp.Body)
+		t.Errorf("the upload: %s: %s", resp.Status, text)
 	}
 	if got, err := io.ReadAll(download.Body); err != nil || string(got) != data {
 		t.Errorf("the download: %d bytes, %v", len(got), err)

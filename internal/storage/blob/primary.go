@@ -73,7 +73,11 @@ func (s *Service) streamData(g *replica.Group, c *group.Call, req *request, firs
 			}
 		}
 	}()
-	resp := group.Respond(c.Request, http.StatusOK, http.Header{}, nil)
+	return respondStream(c.Request, body)
+}
+
+func respondStream(r *http.Request, body io.ReadCloser) *http.Response {
+	resp := group.Respond(r, http.StatusOK, http.Header{}, nil)
 	resp.Header.Del("Content-Length")
 	resp.ContentLength, resp.Body = -1, body
 	return resp

@@ -2,6 +2,7 @@ package blob
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/hex"
 	"fmt"
@@ -20,6 +21,8 @@ import (
 
 // request is a write if it has an Op, and a read otherwise.
 type request struct {
+	id string // the ID of an earlier attempt at the write, if there was one
+
 	Op *store.Op `cbor:"1,keyasint,omitempty"`
 
 	Read       readKind   `cbor:"2,keyasint,omitempty"`
@@ -67,7 +70,7 @@ var decoder, _ = cbor.DecOptions{UTF8: cbor.UTF8DecodeInvalid}.DecMode() // the 
 // call sends a request to the primary, and repeats it during a failover.
 func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply, err error) {
 	if op := req.Op; op != nil && len(op.Value) > 0 {
-		done, err := s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: id.function, Stores: "blob stores", Bytes: len(op.Value), Continues: op.Blob.Offset > 0})
+		done, err := s.admit(ctx, id.function, op)
 		if err != nil {
 			return nil, err
 		}
@@ -84,7 +87,7 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 	if err != nil {
 		return nil, err
 	}
-	r := newPost(ctx)
+	r := newPost(ctx, req)
 	for range 3 { // a failover or an upgrade can cut a reply off after it has begun
 		var resp *http.Response
 		if resp, err = s.cfg.Groups.Route(s.newCall(id, r, req, body)); err != nil {
@@ -105,10 +108,18 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 }
 
 // newPost returns the request for one call and its repetitions.
-func newPost(ctx context.Context) *http.Request {
-	id := store.NewRequestID(time.Now())
-	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {hex.EncodeToString(id[:])}}}
+func newPost(ctx context.Context, req *request) *http.Request {
+	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {cmp.Or(req.id, newRequestID())}}}
 	return r.WithContext(ctx)
+}
+
+func newRequestID() string {
+	id := store.NewRequestID(time.Now())
+	return hex.EncodeToString(id[:])
+}
+
+func (s *Service) admit(ctx context.Context, function string, op *store.Op) (done func(), err error) {
+	return s.cfg.Groups.Admit(ctx, group.PendingWrite{Function: function, Stores: "blob stores", Bytes: len(op.Value), Continues: op.Blob.Offset > 0})
 }
 
 // isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.

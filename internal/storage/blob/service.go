@@ -72,7 +72,10 @@ func New(c Config) *Service {
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("blob stores"),
 		Serve:       s.servePrimary, ServeStale: serveCopy, Upkeep: s.startUpkeep, Expire: s.tick, Warnings: s.warnings,
-		Routes: map[string]group.PeerHandler{"POST /blob-locations/{function}": s.serveLocations},
+		Routes: map[string]group.PeerHandler{
+			"POST /blob-locations/{function}":     s.serveLocations,
+			"POST /blob-chunks/{function}/{name}": c.Groups.FromAllowedNode(s.serveChunkStream),
+		},
 	}
 	c.Groups.Register(s.kind)
 	return s

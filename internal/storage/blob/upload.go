@@ -19,6 +19,9 @@ import (
 // unless its window has grown.
 const chunksInFlight = 4
 
+// maxUnstreamedBytes is the size up to which concurrent calls are faster than a chunkStream, which must first open a lane.
+const maxUnstreamedBytes = 2 * chunksInFlight * store.BlobChunkBytes
+
 var errMovedDuringUpload = unavailable("nothing was written, because the store was moved during the upload: upload it again")
 
 func (e embedded) Put(ctx context.Context, key string, body io.Reader, size int64, o PutOptions) (*Object, error) {
@@ -52,6 +55,7 @@ func (e embedded) PutPart(ctx context.Context, key, id string, number int, body 
 func (e embedded) upload(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
 	chunks, chunksCtx := errgroup.WithContext(ctx)
 	flight := e.newTransfer()
+	var stream *chunkStream // chunks.Wait closes it
 	sum := md5.New()
 	defer func() {
 		if err != nil && args.Offset > 0 {
@@ -78,14 +82,10 @@ func (e embedded) upload(ctx context.Context, key string, body io.Reader, size i
 			finish(op.Blob)
 		} else if args.Offset > 0 {
 			op.Blob.Conditions = Conditions{}
-			busy := flight.start()
-			chunks.Go(func() error {
-				defer flight.finish()
-				began := time.Now()
-				err := e.write(chunksCtx, op)
-				flight.observe(time.Since(began), busy)
-				return err
-			})
+			if stream == nil && (size > maxUnstreamedBytes || args.Offset >= maxUnstreamedBytes) {
+				stream = e.openChunkStream(chunksCtx)
+			}
+			chunks.Go(e.startChunk(chunksCtx, e.newWrite(op), flight, stream))
 			continue
 		}
 		began := time.Now()
@@ -105,6 +105,33 @@ func (e embedded) upload(ctx context.Context, key string, body io.Reader, size i
 		return errMovedDuringUpload
 	}
 	return err
+}
+
+// startChunk waits for a chunk's turn, and returns the function that completes it. stream may be nil.
+func (e embedded) startChunk(ctx context.Context, req *request, flight *transfer, stream *chunkStream) func() error {
+	busy := flight.start()
+	streamed := func() bool { return false }
+	if stream != nil && stream.isOpen() {
+		flight.widen()
+		if done, err := e.admit(ctx, e.function, req.Op); err == nil { // submit reports an error
+			req.id = newRequestID()
+			await := stream.send(req)
+			streamed = func() bool {
+				defer done()
+				return await()
+			}
+		}
+	}
+	return func() error {
+		defer flight.finish()
+		if streamed() {
+			return nil
+		}
+		began := time.Now()
+		err := e.submit(ctx, req)
+		flight.observe(time.Since(began), busy)
+		return err
+	}
 }
 
 // abandon frees the space of a failed upload at once. If that fails too, the upload expires.

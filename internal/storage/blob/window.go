@@ -13,7 +13,7 @@ import (
 )
 
 const (
-	maxWindowBytes = 16 << 20 // Raft has no more in flight to a member
+	maxWindowChunks = 16 << 20 / store.BlobChunkBytes // Raft has no more in flight to a member
 	// nodeWindowBytes is the memory that all uploads of a node may hold beyond their smallest windows.
 	nodeWindowBytes = 64 << 20
 	// longTrip is the time of a part below which the smallest window is enough.
@@ -31,7 +31,7 @@ type window struct {
 }
 
 func newWindow(least int) window {
-	return window{size: float64(least), least: float64(least), most: maxWindowBytes / store.BlobChunkBytes, growth: 1}
+	return window{size: float64(least), least: float64(least), most: maxWindowChunks, growth: 1}
 }
 
 func (w *window) hasRoom(inFlight int) bool { return inFlight < int(w.size) }
@@ -93,6 +93,13 @@ func (t *transfer) observe(took time.Duration, busy bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.window.observe(took, busy)
+}
+
+// widen opens the window fully, for a transfer that flow control paces.
+func (t *transfer) widen() {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.window.size = t.window.most
 }
 
 func (t *transfer) finish() {

@@ -38,6 +38,7 @@ type world struct {
 
 	cutResponses atomic.Int64 // if not zero, the responses to blob calls end after so many bytes
 	loseResponse atomic.Pointer[func(*http.Request) bool]
+	sendChunks   atomic.Pointer[func(http.RoundTripper, *http.Request) (*http.Response, error)]
 }
 
 type member struct {
@@ -76,6 +77,9 @@ func (w *world) node(id perigee.NodeID) *member {
 }
 
 func (w *world) send(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+	if send := w.sendChunks.Load(); send != nil && strings.HasPrefix(r.URL.Path, "/blob-chunks/") {
+		return (*send)(next, r)
+	}
 	resp, err := next.RoundTrip(r)
 	if lose := w.loseResponse.Load(); err == nil && lose != nil && (*lose)(r) {
 		resp.Body.Close()

@@ -208,6 +208,17 @@ func (s *Service) Stream(ctx context.Context, function, path string, local func(
 	})
 }
 
+// LinkToPrimary returns the link for a single attempt at one of the primary's routes. It returns nil if this node is the primary,
+// or if no other node may get the function's data as the primary.
+func (s *Service) LinkToPrimary(function string) http.RoundTripper {
+	v := s.cfg.View()
+	primary := s.primaryOf(v, function)
+	if _, ok := mayStoreOn(v, function, primary); !ok || primary == s.cfg.Self.ID {
+		return nil
+	}
+	return s.cfg.Control(primary)
+}
+
 func askPrimary[T any](ctx context.Context, s *Service, function string, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
 	for began := time.Now(); ; {
 		v := s.cfg.View()
