@@ -73,7 +73,7 @@ type Node struct {
 	NATSCredentials string   `toml:"nats_credentials"` // path of the NATS credentials file; "" = none
 	NATSCA          string   `toml:"nats_ca"`          // path of the CA certificates that verify the NATS servers; "" = the system's
 
-	S3Services []S3Service `toml:"s3_services"` // for blob stores with store = "s3:NAME"
+	S3Services []S3Service `toml:"s3_services"` // for blob stores with store = "s3:NAME", and for continuous backup
 
 	Memory       perigee.Bytes    `toml:"memory"`        // total for all guests; 0 = half of the machine
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full

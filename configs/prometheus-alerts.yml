@@ -272,6 +272,22 @@ groups:
           summary: "{{ $labels.instance }} cannot write its cluster metadata, or found it damaged."
           description: "The disk is full or failing. Check the node's log."
 
+      - alert: PerigeeBackupBehind
+        expr: max by (job, instance, service) (perigee_backup_lag_seconds) > 60
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "The backup from {{ $labels.instance }} to {{ $labels.service }} is {{ $value | humanizeDuration }} behind."
+          description: "Run `perigee backup status` to see the cause."
+
+      - alert: PerigeeBackupUncovered
+        expr: max by (job, reason, name) (perigee_backup_uncovered{reason!="s3_blobs"}) > 0
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "Continuous backup omits {{ $labels.name }} ({{ $labels.reason }})."
+          description: "Run `perigee status` to see the remedy."
+
       - alert: PerigeeClockOffset
         expr: abs(perigee_gossip_clock_offset_seconds) > 0.5
         for: 5m

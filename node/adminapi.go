@@ -19,6 +19,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 	n.adminAPI = &adminapi.API{
 		Member:  member,
 		Traffic: n.traffic,
+		Offsite: &adminapi.ContinuousBackup{Member: member, Monitor: n.monitor},
 		Backups: &adminapi.Backups{
 			Member:     member,
 			Membership: n.membership,

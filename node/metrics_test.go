@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
+	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
 	"github.com/perigee-edge/perigee/node/deploy"
@@ -102,6 +103,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
 	newBlobRequestMetrics(&reg)
+	reg.MustRegister(upload.New(upload.Config{}))
 	var made []metric
 	for _, c := range reg.all {
 		list, help := described(t, c)
@@ -137,7 +139,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 	var doc strings.Builder
 	for _, group := range []struct{ pkg, title string }{
 		{"function", "Functions"}, {"bucket", "Buckets"}, {"sql", "SQL databases"}, {"blob", "Blob stores"}, {"object", "Durable Objects"},
-		{"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"},
+		{"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"}, {"backup", "Continuous backup"},
 		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
 		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
 	} {
@@ -161,7 +163,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 // checkName checks that a metric is named perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
-	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|object|queue|cron|budget|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
+	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|object|queue|cron|budget|backup|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
 		t.Errorf("%s: want perigee_<package>_<noun>_<unit>", m.name)
 	}
 	if total := strings.HasSuffix(m.name, "_total"); total != (m.kind == "counter") {

@@ -24,6 +24,7 @@ func (n *Node) initMonitor(mux *http.ServeMux) {
 		Restores:     n.restores,
 		Traffic:      n.traffic,
 		History:      n.history,
+		Backups:      n.backups,
 		Local:        n.localFacts,
 		Ejected:      n.proxy.Ejected,
 		RestoreErr:   n.backupLoader.Err,
@@ -32,6 +33,7 @@ func (n *Node) initMonitor(mux *http.ServeMux) {
 	}
 	n.metricsRegistry.MustRegister(n.monitor.Collector(n.handedOver.Load))
 	mux.Handle("GET /problems", control.MembersOnly(n.monitor.ServeProblems))
+	mux.Handle("GET /backup-progress", control.MembersOnly(n.monitor.ServeBackupProgress))
 }
 
 // localFacts reads the condition of this node's components.

@@ -47,6 +47,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
+	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
@@ -105,6 +106,7 @@ type Node struct {
 	plans           *worker.Plans
 	canaries        *worker.Trials
 	rollouts        *worker.Rollouts
+	backups         *upload.Service
 	backupLoader    *restore.Loader
 	secrets         *worker.Secrets
 	state           *state.Service
@@ -304,6 +306,7 @@ func (n *Node) initComponents() error {
 	if err := n.initGateway(); err != nil {
 		return err
 	}
+	n.initBackups()
 	n.initMonitor(mux)
 	n.initAdminAPI(mux)
 	return nil

@@ -81,6 +81,7 @@ func (n *Node) Run(ctx context.Context) error {
 	// Components stop in reverse order. The health endpoint stops last so that it can report why the node is not ready.
 	inner := []runningComponent{
 		start("commands", n.commands.Run),
+		start("backups", n.backups.Run),
 		start("restore", n.runRestore),
 		start("history", n.runHistory),
 		start("route profiles", n.routeProfiles.Run),
@@ -156,6 +157,7 @@ func (n *Node) drain(ctx context.Context) {
 	}
 	n.commands.Drain(ctx)
 	n.objects.Close()
+	n.backups.Flush(ctx)
 	n.replicateUsageOnExit(ctx)
 	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
 	defer cancel()

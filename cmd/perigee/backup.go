@@ -70,6 +70,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 				args[0], b.Node, display.List(b.Unreached), next)
 		},
 	}
+	c.AddCommand(newBackupEnable(t), newBackupDisable(t), newBackupStatus(t))
 	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
 	c.Flags().BoolVar(&allowStale, "allow-stale", false, "if a function's state has no reachable primary, save the node's replica, marked with its age")
 	return c

@@ -101,6 +101,9 @@ func statusTable(s admin.Status) *display.Table {
 	out.AddRow("functions", fmt.Sprint(s.Functions))
 	out.AddRow("metadata", fmt.Sprintf("digest %s, in sync on %d of %d running nodes", s.State.Short(), s.Agree, s.Alive))
 	out.AddRow("metadata size", fmt.Sprintf("%s, %.1f of %.0f MiB", display.Plural(s.Records.Records, "record"), toMiB(s.Records.Bytes), toMiB(s.Records.Max)))
+	for _, d := range s.Backups {
+		out.AddRow("backup", describeDestination(d))
+	}
 	out.AddRow("version", s.Version)
 	return out
 }

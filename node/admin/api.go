@@ -92,6 +92,8 @@ type Status struct {
 	Upgrade   string            `json:"upgrade,omitempty"` // why the last upgrade failed
 	// FounderNames has the names of the keys that created or restored the cluster. TokenStatus names all other keys.
 	FounderNames map[perigee.KeyID]string `json:"founder_names,omitempty"`
+	// Backups has the destinations of continuous backup, without their functions. Only ClusterStatus sets it.
+	Backups []BackupDestination `json:"backups,omitempty"`
 	Health
 }
 

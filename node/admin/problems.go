@@ -140,6 +140,10 @@ const (
 	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic
 	ProblemReadReplica       ProblemKind = "read_replica"        // a read replica is not current, so reads on its node go to the primary
 
+	ProblemBackupBehind    ProblemKind = "backup_behind"    // continuous backup is incomplete, or lacks older changes
+	ProblemBackupUncovered ProblemKind = "backup_uncovered" // continuous backup omits data, or has been off since a restore
+	ProblemBackupStranded  ProblemKind = "backup_stranded"  // a destination has state that the hard rules no longer allow there
+
 	ProblemOther ProblemKind = "other" // a warning from a node of an earlier release, which reports only text
 )
 

@@ -40,6 +40,8 @@ tests:
       - {series: 'perigee_node_disk_full', values: '0x60'}
       - {series: 'perigee_gossip_log_append_failures_total', values: '4x60'}
       - {series: 'perigee_gossip_clock_offset_seconds', values: '0.1x60'}
+      - {series: 'perigee_backup_lag_seconds', values: '1x60'}
+      - {series: 'perigee_backup_uncovered{reason="s3_blobs"}', values: '1x60'}
       - {series: 'perigee_node_certificate_left_seconds', values: '2000000x60'}
       - {series: 'perigee_node_web_certificate_left_seconds', values: '2000000x60'}
       - {series: 'perigee_peerlink_handler_panics_total', values: '0x60'}
@@ -87,6 +89,8 @@ tests:
       - {series: 'perigee_node_disk_full', values: '1x60'}
       - {series: 'perigee_gossip_log_append_failures_total', values: '0+1x60'}
       - {series: 'perigee_gossip_clock_offset_seconds', values: '-2x60'}
+      - {series: 'perigee_backup_lag_seconds', values: '0+60x60'}
+      - {series: 'perigee_backup_uncovered{reason="rules"}', values: '1x60'}
       - {series: 'perigee_node_certificate_left_seconds', values: '500000x60'}
       - {series: 'perigee_node_web_certificate_left_seconds', values: '500000x60'}
       - {series: 'perigee_peerlink_handler_panics_total', values: '0x55 1x5'}
@@ -122,6 +126,8 @@ tests:
           - {labels: '{alertname="PerigeeRevisionMissing"}', value: 1}
           - {labels: '{alertname="PerigeeDiskFull"}', value: 1}
           - {labels: '{alertname="PerigeeDiskErrors"}', value: 1}
+          - {labels: '{alertname="PerigeeBackupBehind"}', value: 1}
+          - {labels: '{alertname="PerigeeBackupUncovered"}', value: 1}
           - {labels: '{alertname="PerigeeClockOffset"}', value: 1}
           - {labels: '{alertname="PerigeeNodeCertificateExpires"}', value: 1}
           - {labels: '{alertname="PerigeeWebCertificateExpires"}', value: 1}

@@ -2,6 +2,7 @@ package worker
 
 import (
 	"context"
+	"io"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -12,4 +13,32 @@ func (r *Replicator) StoreEngine(ctx context.Context, d perigee.Digest) error {
 		return err
 	}
 	return r.fetchEngine(ctx, d)
+}
+
+// HasFile reports whether this node can back up the bundle, the engine or an image layer of a revision.
+func (r *Replicator) HasFile(rev *perigee.Revision, d perigee.Digest) bool {
+	if d == rev.Bundle || d == rev.Manifest.Engine {
+		return r.store.Has(rev.Bundle)
+	}
+	return r.store.Layers.Has(d)
+}
+
+// OpenFile opens a file for which HasFile is true.
+func (r *Replicator) OpenFile(ctx context.Context, rev *perigee.Revision, d perigee.Digest) (io.ReadCloser, int64, error) {
+	defer r.Use(d)()
+	for _, layer := range rev.Manifest.Layers() {
+		if layer.Digest != d {
+			continue
+		}
+		if err := r.store.CheckLayer(rev.Manifest.Name, layer); err != nil {
+			return nil, 0, err
+		}
+		return r.store.Layers.Open(d)
+	}
+	if d != rev.Bundle {
+		if err := r.StoreEngine(ctx, d); err != nil {
+			return nil, 0, err
+		}
+	}
+	return r.store.Open(d)
 }

@@ -34,6 +34,7 @@ type API struct {
 	History     *History
 	Invocations *Invocations
 	Objects     *Objects
+	Offsite     *ContinuousBackup
 	Queues      *Queues
 	Removals    *Removals
 	Restores    *Restores

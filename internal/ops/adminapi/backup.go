@@ -51,7 +51,7 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, allowStale bool) er
 			return err
 		}
 	}
-	if err := b.Fallbacks(api.failedRolloutFallbacks()); err != nil {
+	if err := b.Fallbacks(api.FailedRolloutFallbacks()); err != nil {
 		return err
 	}
 	if err := b.History(journal); err != nil {
@@ -134,9 +134,9 @@ func backupBlob(b *backup.Writer, store *bundle.Store, d perigee.Digest, written
 	return b.Bundle(d, size, r)
 }
 
-// failedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed, or
+// FailedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed, or
 // has no result yet. A restored cluster has little traffic at first, so its canary could not judge the revision.
-func (api *Backups) failedRolloutFallbacks() (list []backup.Fallback) {
+func (api *Backups) FailedRolloutFallbacks() (list []backup.Fallback) {
 	v := api.View()
 	for _, fn := range v.Desired.ByName() {
 		r := api.Rollouts.Of(v, fn)

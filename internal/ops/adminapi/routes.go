@@ -109,6 +109,8 @@ func (api *API) routes() []adminRoute {
 
 		// Backups
 		{"GET /v1/backup", api.operatorOnly("back up"), stream(api.Backups.serveBackup)},
+		{"GET /v1/backup/status", api.operatorOnly("manage backups"), jsonHandler(api.Offsite.serveStatus)},
+		{"POST /v1/backup/check/{service}", api.operatorOnly("manage backups"), jsonHandler(api.Offsite.serveCheck)},
 		{"GET /v1/restore", api.operatorOnly("restore"), jsonHandler(api.Restores.servePendingRestores)},
 		{"PUT /v1/restore/{function}/{item}", api.operatorOnly("restore"), api.TrackWrite(stream(api.Restores.receiveRestore))},
 	}

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/history"
+	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -42,6 +43,7 @@ type Monitor struct {
 	Restores   *Restores
 	Traffic    *traffic.Service
 	History    *history.Journal
+	Backups    *upload.Service
 
 	// Local reads the facts that only this node knows.
 	Local        func(v *perigee.View, now time.Time) diagnosis.Local
@@ -63,15 +65,21 @@ func (mon *Monitor) ClusterStatus(ctx context.Context, key perigee.KeyID) admin.
 	limited, cancel := context.WithTimeout(ctx, peerProblemsTimeout)
 	defer cancel()
 	var errorRates, budgets, certificates, fromPeers []admin.Problem
+	var backups admin.BackupStatus
 	var all sync.WaitGroup
 	all.Go(func() { errorRates = mon.errorRateProblems(ctx, key) })
 	all.Go(func() { budgets = mon.budgetProblems(limited, key) })
 	all.Go(func() { certificates = mon.missingCertificateProblems(limited) })
 	all.Go(func() { fromPeers = mon.peerProblems(ctx) })
+	all.Go(func() { backups = mon.BackupStatus(limited) })
 	survey := mon.States.Survey(ctx, "")
 	all.Wait()
 	s := mon.statusWith(survey)
-	s.Problems = slices.Concat(s.Problems, errorRates, budgets, certificates, fromPeers)
+	s.Problems = slices.Concat(s.Problems, errorRates, budgets, certificates, fromPeers, diagnosis.BackupProblems(backups))
+	for _, d := range backups.Destinations {
+		d.Functions, d.Error = nil, "" // the key may have a scope
+		s.Backups = append(s.Backups, d)
+	}
 	return mon.judge(s, key)
 }
 

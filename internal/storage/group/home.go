@@ -124,6 +124,9 @@ func numberAfter(h *perigee.Home) uint64 { return min(h.Number+1, (IDOf(h)+1)<<r
 // IDOf returns the ID of the Raft group that a Home record names.
 func IDOf(h *perigee.Home) uint64 { return h.Number >> raftTermBits }
 
+// GenerationOf returns the generation in the ID of a Raft group.
+func GenerationOf(id uint64) uint64 { return id >> groupIDRandomBits }
+
 // IsLegacyHome reports whether a Home record was written by a release that stored state in embedded NATS.
 func IsLegacyHome(h *perigee.Home) bool { return IDOf(h)>>groupIDRandomBits == 0 }
 

@@ -1,0 +1,203 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+const defaultBackupRetention = 7 * 24 * time.Hour
+
+func newBackupEnable(t *clusterTarget) *cobra.Command {
+	var retention string
+	c := &cobra.Command{
+		Use: "enable SERVICE", Short: "Back up the cluster continuously to an S3 service", Args: exactArgs("SERVICE"),
+		Long: "SERVICE is a name in s3_services of node.toml. The nodes upload a full copy of the cluster's records, code\n" +
+			"and state, and then the changes of each second. Everything is signed, and encrypted to the operator keys.\n" +
+			"A function is included only if its hard rules allow the region of the service, so you can enable several.\n\n" +
+			"Running the command again starts new full copies, and can change the retention period.",
+		Example: "  perigee backup enable vault\n  perigee backup enable vault --retention 30d",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			service := strings.TrimPrefix(args[0], "s3:")
+			if err := perigee.CheckLabel(service); err != nil {
+				return usageErrorf("SERVICE is a name in s3_services of node.toml: %w", err)
+			}
+			var period perigee.Duration
+			if cmd.Flags().Changed("retention") {
+				err := period.UnmarshalText([]byte(strings.ToLower(retention)))
+				if err != nil || time.Duration(period) < record.MinBackupRetention || time.Duration(period) > record.MaxBackupRetention {
+					return usageErrorf("--retention %q: want a period from 1h to 3650d, like 30d", retention)
+				}
+			}
+			p, err := t.signingClient(cmd.Context())
+			if err != nil {
+				return err
+			}
+			s, err := p.BackupStatus(cmd.Context())
+			if err != nil {
+				return err
+			}
+			for _, d := range s.Destinations {
+				if d.Service == service {
+					period = cmp.Or(period, d.Retention)
+				}
+			}
+			period = cmp.Or(period, perigee.Duration(defaultBackupRetention))
+			if _, err := p.EnableBackup(cmd.Context(), service, time.Duration(period)); err != nil {
+				return err
+			}
+			if s, err = p.BackupStatus(cmd.Context()); err != nil {
+				return err
+			}
+			for _, omission := range backupOmissions(s) {
+				fmt.Fprintln(cmd.ErrOrStderr(), "warning: not covered:", omission)
+			}
+			return t.printResult(cmd, s, "continuous backup to %s is on, and keeps %s; wait for the first copy with `perigee backup status --wait 10m`\n"+
+				"keep an operator key and this fingerprint away from the cluster: %s\n", service, formatRetention(period), s.Fingerprint)
+		},
+	}
+	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the present one, or 7d)")
+	return c
+}
+
+func newBackupDisable(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "disable SERVICE", Short: "Stop the continuous backup to an S3 service", Args: exactArgs("SERVICE"),
+		Long:    "The existing backup stays in the bucket and can be restored. It no longer expires.",
+		Example: "  perigee backup disable vault",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := t.signingClient(cmd.Context())
+			if err != nil {
+				return err
+			}
+			s, err := p.BackupStatus(cmd.Context())
+			if err != nil {
+				return err
+			}
+			service := strings.TrimPrefix(args[0], "s3:")
+			if !slices.Contains(s.Suspended, service) && !slices.ContainsFunc(s.Destinations, func(d admin.BackupDestination) bool { return d.Service == service }) {
+				return fmt.Errorf("continuous backup to %s is not on: `perigee backup status` lists the destinations", service)
+			}
+			ack, err := p.DisableBackup(cmd.Context(), service)
+			if err != nil {
+				return err
+			}
+			return t.printResult(cmd, ack, "continuous backup to %s is off; the existing backup stays in the bucket\n", service)
+		},
+	}
+}
+
+func newBackupStatus(t *clusterTarget) *cobra.Command {
+	var wait time.Duration
+	c := &cobra.Command{
+		Use: "status", Short: "Show the age of the continuous backup, and what it omits", Args: exactArgs(),
+		Long: "A backup is behind by the age of the oldest change that it lacks. With --wait, the command succeeds once\n" +
+			"all destinations have every change that was made before it started.",
+		Example: "  perigee backup status\n  perigee backup status --wait 10m",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			p, err := t.adminClient(cmd.Context())
+			if err != nil {
+				return err
+			}
+			s, saved, err := awaitBackup(cmd.Context(), p, wait)
+			const off = "continuous backup is off: start it with `perigee backup enable SERVICE`"
+			switch {
+			case err != nil:
+				return err
+			case len(s.Destinations) == 0 && wait > 0:
+				return errors.New(off)
+			case len(s.Destinations) == 0:
+				return t.printResult(cmd, s, "%s\n", off)
+			}
+			if err := t.printTable(cmd, s, backupTable(s)); err != nil || saved || wait <= 0 {
+				return err
+			}
+			return fmt.Errorf("the backup is still behind after %v", wait)
+		},
+	}
+	c.Flags().DurationVar(&wait, "wait", 0, "wait up to this `DURATION` for all earlier changes to be saved")
+	return c
+}
+
+// awaitBackup reports whether all destinations have received the changes from before the call within a time.
+func awaitBackup(ctx context.Context, p *admin.Person, limit time.Duration) (s admin.BackupStatus, saved bool, err error) {
+	const unnoticed = 2 * time.Second // a node may take this long to start counting the age of a change
+	for began := time.Now(); ; backoff.Sleep(ctx, 250*time.Millisecond) {
+		waited := time.Since(began)
+		s, err = p.BackupStatus(ctx)
+		saved = !slices.ContainsFunc(s.Destinations, func(d admin.BackupDestination) bool {
+			return !d.Complete || time.Duration(d.Lag) > max(0, waited-unnoticed)
+		})
+		if err != nil || saved || waited >= limit {
+			return s, saved, err
+		}
+	}
+}
+
+func backupTable(s admin.BackupStatus) *display.Table {
+	out := display.NewTable("fingerprint", s.Fingerprint)
+	for _, d := range s.Destinations {
+		out.AddRow("destination", describeDestination(d))
+		out.AddRow("  records", describeBackupProgress(d.Records))
+		for _, f := range d.Functions {
+			text := describeBackupProgress(f.BackupProgress)
+			if f.Excluded != "" {
+				text = "excluded by " + f.Excluded
+			}
+			out.AddRow("  function "+f.Function, text)
+		}
+	}
+	for _, omission := range backupOmissions(s) {
+		out.AddRow("not covered", omission)
+	}
+	out.AddRow("never covered", "secret values, imported certificates, usage and buckets in your own NATS cluster")
+	return out
+}
+
+func describeDestination(d admin.BackupDestination) string {
+	d.Error = "" // it is shown with the part that has it
+	return fmt.Sprintf("%s in %s, keeps %s, %s", d.Service, d.Region, formatRetention(d.Retention), describeBackupProgress(d.BackupProgress))
+}
+
+func describeBackupProgress(p admin.BackupProgress) string {
+	text := "up to date"
+	if !p.Complete {
+		text = "incomplete"
+	} else if p.Lag > 0 {
+		text = fmt.Sprintf("%v behind", max(time.Second, time.Duration(p.Lag).Round(time.Second)))
+	}
+	if p.Error != "" {
+		text += ": " + p.Error
+	}
+	return text
+}
+
+func backupOmissions(s admin.BackupStatus) (list []string) {
+	for _, name := range s.Uncovered {
+		list = append(list, "function "+name+", whose hard rules allow no destination")
+	}
+	for _, name := range s.External {
+		list = append(list, "blob store "+name+", which is in S3")
+	}
+	return list
+}
+
+func formatRetention(d perigee.Duration) string {
+	const day = perigee.Duration(24 * time.Hour)
+	if d%day == 0 {
+		return display.Plural(int(d/day), "day")
+	}
+	return d.String()
+}

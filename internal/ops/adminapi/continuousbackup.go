@@ -1,0 +1,30 @@
+package adminapi
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/monitor"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// ContinuousBackup reports on continuous backup. A signed record switches it on and off.
+type ContinuousBackup struct {
+	*Member
+
+	Monitor *monitor.Monitor
+}
+
+func (api *ContinuousBackup) serveStatus(r *http.Request) (any, error) {
+	return api.Monitor.BackupStatus(r.Context()), nil
+}
+
+func (api *ContinuousBackup) serveCheck(r *http.Request) (any, error) {
+	if old := feature.Lacking(api.View(), feature.ContinuousBackup); len(old) > 0 {
+		return nil, fmt.Errorf("continuous backup needs a newer release on %s: upgrade all nodes first", strings.Join(old, ", "))
+	}
+	region, err := api.Monitor.Backups.Check(r.Context(), r.PathValue("service"))
+	return admin.BackupService{Region: region, Genesis: api.Monitor.Membership.GenesisDigest}, err
+}

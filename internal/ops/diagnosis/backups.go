@@ -1,0 +1,77 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// A backup counts as behind after these times. The shorter one applies if uploads are known to fail.
+const (
+	maxBackupLag        = time.Minute
+	maxFailingBackupLag = 10 * time.Second
+)
+
+// BackupProblems reports a continuous backup that is behind, and the data that it omits.
+func BackupProblems(s admin.BackupStatus) (out []admin.Problem) {
+	for _, d := range s.Destinations {
+		out = append(out, destinationProblems(d)...)
+	}
+	for _, service := range s.Suspended {
+		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, nil,
+			"continuous backup to %s has been off since the cluster was restored: run `perigee backup enable %[1]s`, or `perigee backup disable %[1]s` to do without it", service))
+	}
+	if len(s.Uncovered) > 0 {
+		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, s.Uncovered,
+			"continuous backup omits the code and state of %s, whose hard rules allow none of its destinations: enable an S3 service in an allowed region", Abbreviate(s.Uncovered)))
+	}
+	for _, name := range s.External {
+		function, store, _ := strings.Cut(name, "/")
+		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityInfo, []string{function},
+			"continuous backup omits the blob store %s of %s, which is in S3: use the versioning or replication of that service", store, function))
+	}
+	return out
+}
+
+func destinationProblems(d admin.BackupDestination) (out []admin.Problem) {
+	if isBackupBehind(d.Records) {
+		out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, nil, "the backup of the cluster's records to %s %s", d.Service, describeLag(d.Records)))
+	}
+	var stranded []string
+	for _, f := range d.Functions {
+		if isBackupBehind(f.BackupProgress) {
+			out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, []string{f.Function}, "the backup of %s to %s %s", f.Function, d.Service, describeLag(f.BackupProgress)))
+		}
+		if f.Stranded {
+			stranded = append(stranded, f.Function)
+		}
+	}
+	if len(stranded) > 0 {
+		out = append(out, backupProblem(admin.ProblemBackupStranded, admin.SeverityWarning, stranded,
+			"the S3 service %s has earlier backups of %s, whose hard rules now forbid %s: they expire once an allowed destination has a copy, or you can delete them from the bucket", d.Service, Abbreviate(stranded), d.Region))
+	}
+	return out
+}
+
+func isBackupBehind(p admin.BackupProgress) bool {
+	return time.Duration(p.Lag) > maxBackupLag || p.Error != "" && time.Duration(p.Lag) > maxFailingBackupLag
+}
+
+func describeLag(p admin.BackupProgress) string {
+	lag, cause := time.Duration(p.Lag).Round(time.Second), cmp.Or(p.Error, "the upload is still running")
+	if !p.Complete {
+		return fmt.Sprintf("has been incomplete for %v: %s", lag, cause)
+	}
+	return fmt.Sprintf("is %v behind: %s", lag, cause)
+}
+
+func backupProblem(kind admin.ProblemKind, severity admin.Severity, functions []string, format string, args ...any) admin.Problem {
+	p := admin.Problem{Kind: kind, Severity: severity, Functions: functions, Message: fmt.Sprintf(format, args...), Command: "perigee backup status"}
+	if len(functions) == 1 {
+		p.Subject.Function = functions[0]
+	}
+	return p
+}

@@ -1,0 +1,176 @@
+package upload
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// scanShare keeps the periodic comparisons of a very large cluster below one part in this many of a CPU.
+const scanShare = 20
+
+// recordUploader writes this node's stream. It cannot read the stream, so each process begins with a full copy.
+type recordUploader struct {
+	progress
+	d     *destination
+	saved atomic.Pointer[inventory] // the contents of the stream after head
+
+	// Only run uses the remaining fields.
+	stream     offsite.Stream
+	pruner     *pruner
+	head       *offsite.Segment
+	headReadAt time.Time
+	scanTime   time.Duration
+}
+
+// inventory identifies the metadata of a node at one moment.
+type inventory struct {
+	desired          perigee.Digest
+	records, journal map[perigee.Digest]bool
+	fallbacks        []backup.Fallback
+}
+
+func (u *recordUploader) run(ctx context.Context) {
+	cfg := &u.d.cfg
+	u.stream = u.d.site.Node(cfg.Self)
+	u.pruner = u.d.startPruner(ctx, u.stream)
+	for u.d.retry(ctx, &u.progress, u.attempt) && backoff.Sleep(ctx, scanShare*u.scanTime) {
+		for due := false; !due; {
+			if !backoff.Sleep(ctx, cfg.Interval) {
+				return
+			}
+			due = u.isBehind() || !slices.Equal(u.saved.Load().fallbacks, cfg.Fallbacks()) || time.Since(u.head.Time) > offsite.Heartbeat
+		}
+		u.changed(time.Now())
+	}
+}
+
+func (u *recordUploader) isBehind() bool {
+	saved := u.saved.Load()
+	return saved == nil || saved.desired != u.d.cfg.View().Desired.Digest
+}
+
+func (u *recordUploader) attempt(ctx context.Context) error {
+	if err := u.step(ctx); err != nil {
+		u.headReadAt = time.Time{}
+		return fmt.Errorf("records: %w", err)
+	}
+	u.setComplete(true)
+	u.savedUntil(time.Time{})
+	return nil
+}
+
+func (u *recordUploader) step(ctx context.Context) error {
+	if time.Since(u.headReadAt) > headLifetime {
+		head, err := u.stream.Head(ctx)
+		if err != nil {
+			return err
+		}
+		if u.head == nil || head.ID != u.head.ID {
+			u.saved.Store(nil)
+		}
+		u.head, u.headReadAt = head, time.Now().Round(0)
+	}
+	at, due := u.head.CopyDue(u.d.sealer.Edition, u.d.settings.Retention)
+	if u.saved.Load() == nil || due && time.Now().After(at) {
+		return u.writeCopy(ctx)
+	}
+	items, now, next := u.compare(u.saved.Load())
+	var changes bytes.Buffer
+	if err := writeItems(&changes, items); err != nil {
+		return err
+	}
+	if changes.Len() > offsite.PartBytes {
+		return u.writeCopy(ctx)
+	}
+	head, err := u.stream.Append(ctx, u.d.sealer, u.head, next, changes.Bytes())
+	if err != nil {
+		return err
+	}
+	u.head = head
+	u.saved.Store(now)
+	return nil
+}
+
+func (u *recordUploader) writeCopy(ctx context.Context) (err error) {
+	items, now, next := u.compare(&inventory{})
+	next.Copy, err = u.stream.WriteCopy(ctx, u.d.sealer, u.head, func(w io.Writer) error { return writeItems(w, items) })
+	if err != nil {
+		return err
+	}
+	head, err := u.stream.Adopt(ctx, u.d.sealer, u.head, next)
+	if err != nil {
+		return err
+	}
+	u.head = head
+	u.saved.Store(now)
+	u.pruner.schedule()
+	return nil
+}
+
+// compare returns the changes since an inventory, the present inventory, and the header of a segment that leads to it.
+func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inventory, next offsite.Segment) {
+	cfg, began := &u.d.cfg, time.Now()
+	now = &inventory{cfg.View().Desired.Digest, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, cfg.Fallbacks()}
+	for line := range bytes.Lines(cfg.Journal()) { // before the records, so that it lists no change that they lack
+		id := digest.Sum(line)
+		now.journal[id] = true
+		if !old.journal[id] {
+			items = append(items, offsite.Item{Journal: line})
+		}
+	}
+	records, all := cfg.Records(), digest.New()
+	next.Time = time.Now()
+	for _, raw := range records {
+		id := record.ID(raw)
+		now.records[id] = true
+		all.Write(id[:])
+		if !old.records[id] {
+			items = append(items, offsite.Item{Record: raw})
+		}
+	}
+	for id := range old.records {
+		if !now.records[id] {
+			items = append(items, offsite.Item{Removed: id})
+		}
+	}
+	facts := &offsite.Facts{Fallbacks: now.fallbacks, Services: slices.Sorted(maps.Keys(cfg.S3)), Region: u.d.settings.Region}
+	fmt.Fprint(all, facts.Services) // a reader skips streams with equal digests
+	next.Records, u.scanTime = digest.FromHash(all), time.Since(began)
+	return append(items, offsite.Item{Facts: facts}), now, next
+}
+
+func writeItems(w io.Writer, items []offsite.Item) error {
+	out := json.NewEncoder(w)
+	for _, item := range items {
+		if err := out.Encode(item); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (u *recordUploader) report() admin.BackupProgress {
+	r := u.progress.report()
+	if u.isBehind() { // run may not have noticed yet
+		r.Lag = max(r.Lag, perigee.Duration(time.Millisecond))
+	}
+	if !u.d.isReady() {
+		r.Error = u.d.connection.report().Error
+	}
+	return r
+}

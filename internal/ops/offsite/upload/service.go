@@ -1,0 +1,154 @@
+// Package upload is one node's part of continuous backup. For each enabled destination, the node uploads the records that it
+// knows (records.go), the code that it stores (files.go) and the state of the groups that it leads (group.go). Package
+// offsite defines the format.
+//
+// Nothing waits for an upload, and nothing is spooled: changes are read from the Raft log, which a group keeps up to a
+// limit. After a longer outage, the group is copied again. Run owns all goroutines.
+package upload
+
+import (
+	"context"
+	"crypto/ed25519"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+// flushTimeout is how long a node that stops waits for its last uploads.
+const flushTimeout = 3 * time.Second
+
+// Config holds the dependencies of a Service.
+type Config struct {
+	Self      perigee.NodeID
+	Signer    offsite.Signer
+	Genesis   []byte
+	View      func() *perigee.View
+	Backups   func() []gossip.Backup
+	Operators func() []ed25519.PublicKey
+	Records   func() [][]byte
+	Journal   func() []byte
+	Fallbacks func() []backup.Fallback
+	Groups    *group.Service
+	Files     FileStore
+	Room      func() int64 // returns the bytes that can be written before the disk counts as full
+	S3        map[string]blob.S3Config
+	Logger    *slog.Logger
+
+	OpenBucket func(name string, c blob.S3Config) (Bucket, error) // default blob.OpenBucket
+	Interval   time.Duration                                      // the time between two segments of a stream; default 1 s
+}
+
+// Bucket is a destination. See blob.Bucket.
+type Bucket interface {
+	offsite.Bucket
+	Check(context.Context) error
+}
+
+// FileStore has the bundles, engines and image layers of revisions.
+type FileStore interface {
+	HasFile(rev *perigee.Revision, d perigee.Digest) bool
+	OpenFile(ctx context.Context, rev *perigee.Revision, d perigee.Digest) (io.ReadCloser, int64, error)
+}
+
+// Service uploads to all destinations. Its methods are safe for concurrent use.
+type Service struct {
+	cfg     Config
+	metrics metrics
+
+	mu           sync.Mutex // guards destinations
+	destinations map[string]*destination
+}
+
+// New returns a Service. It starts nothing.
+func New(c Config) *Service {
+	if c.Interval == 0 {
+		c.Interval = time.Second
+	}
+	if c.OpenBucket == nil {
+		c.OpenBucket = func(name string, c blob.S3Config) (Bucket, error) { return blob.OpenBucket(name, c) }
+	}
+	return &Service{cfg: c, metrics: newMetrics()}
+}
+
+// Run follows the settings and the leaderships until ctx is canceled.
+func (s *Service) Run(ctx context.Context) error {
+	defer s.configure(ctx, nil)
+	var desired *perigee.Desired
+	for changed := s.cfg.Groups.WatchLed(ctx); ctx.Err() == nil; {
+		v := s.cfg.View()
+		if v.Desired != desired {
+			desired = v.Desired
+			s.configure(ctx, s.enabled())
+		}
+		for _, d := range s.running() {
+			d.assignGroups(v)
+		}
+		backoff.Sleep(ctx, s.cfg.Interval/10)
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return nil
+}
+
+func (s *Service) enabled() []gossip.Backup {
+	return slices.DeleteFunc(slices.Clone(s.cfg.Backups()), func(b gossip.Backup) bool { return b.Former })
+}
+
+// configure starts and stops destinations. One whose settings or recipients have changed starts again.
+func (s *Service) configure(ctx context.Context, enabled []gossip.Backup) {
+	var operators []ed25519.PublicKey
+	if len(enabled) > 0 {
+		operators = slices.SortedFunc(slices.Values(s.cfg.Operators()), slices.Compare)
+	}
+	next := map[string]*destination{}
+	for _, d := range s.running() {
+		if slices.Contains(enabled, d.settings) && slices.EqualFunc(operators, d.operators, slices.Equal) {
+			next[d.settings.Service] = d
+		} else {
+			d.stop()
+		}
+	}
+	for _, b := range enabled {
+		if next[b.Service] == nil {
+			next[b.Service] = s.startDestination(ctx, b, operators)
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.destinations = next
+}
+
+func (s *Service) running() []*destination {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return slices.Collect(maps.Values(s.destinations))
+}
+
+// Flush waits briefly for the uploads of state that are about to succeed.
+func (s *Service) Flush(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
+	defer cancel()
+	for _, d := range s.running() {
+		for _, u := range d.groupUploaders() {
+			for ctx.Err() == nil && u.ctx.Err() == nil {
+				if p := u.report(); p.Lag == 0 || p.Error != "" {
+					break
+				}
+				backoff.Sleep(ctx, s.cfg.Interval/50)
+			}
+		}
+	}
+}

@@ -1,0 +1,181 @@
+package upload
+
+import (
+	"cmp"
+	"maps"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// Report is the progress of one node, by destination. Nodes exchange it as JSON.
+type Report map[string]DestinationReport
+
+// DestinationReport is the progress of one node at one destination.
+type DestinationReport struct {
+	Enabled  time.Time                               `json:"enabled"`           // identifies the settings that the node has
+	Records  *admin.BackupProgress                   `json:"records,omitempty"` // nil if the node does not have the service
+	Desired  perigee.Digest                          `json:"desired"`           // identifies the records that the node has
+	Files    map[perigee.Digest]admin.BackupProgress `json:"files"`
+	Groups   map[string]admin.BackupProgress         `json:"groups"`
+	Stranded []string                                `json:"stranded,omitempty"`
+	External []string                                `json:"external,omitempty"` // the blob stores in S3, as FUNCTION/STORE
+}
+
+// Report returns the progress of this node.
+func (s *Service) Report() Report {
+	out, v := Report{}, s.cfg.View()
+	for _, d := range s.running() {
+		r := DestinationReport{Enabled: d.settings.Since, Desired: v.Desired.Digest, Files: d.files.report(), Groups: map[string]admin.BackupProgress{}}
+		if _, ok := s.cfg.S3[d.settings.Service]; ok {
+			r.Records = new(d.records.report())
+		}
+		for name, u := range d.groupUploaders() {
+			if s.cfg.Groups.ReplicaOf(v, name) == u.replica {
+				r.Groups[name] = u.report()
+				r.External = append(r.External, u.externalStores(v.Desired.Functions[name])...)
+			}
+		}
+		d.mu.Lock()
+		r.Stranded = d.stranded
+		d.mu.Unlock()
+		out[d.settings.Service] = r
+	}
+	return out
+}
+
+// externalStores includes the stores that were moved to S3 without a change of the manifest. fn may be nil.
+func (u *groupUploader) externalStores(fn *perigee.Function) (names []string) {
+	if fn == nil || len(fn.Live.Manifest.Blobs) == 0 {
+		return nil
+	}
+	summary, err := u.replica.Summary()
+	if err != nil {
+		return nil // the replica reports its own faults
+	}
+	for _, b := range summary.BlobStores {
+		if b.Location != "" && b.Removed.IsZero() {
+			names = append(names, fn.Name+"/"+b.Name)
+		}
+	}
+	return names
+}
+
+// Status combines the reports of the nodes that have answered.
+func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
+	v, enabled := s.cfg.View(), s.enabled()
+	out := admin.BackupStatus{Fingerprint: offsite.Fingerprint(record.ID(s.cfg.Genesis)), Destinations: []admin.BackupDestination{}}
+	for _, b := range s.cfg.Backups() {
+		if b.Former {
+			out.Suspended = append(out.Suspended, b.Service)
+		}
+	}
+	if len(enabled) == 0 {
+		return out
+	}
+	for _, b := range enabled {
+		byNode := map[perigee.NodeID]DestinationReport{}
+		for id, report := range reports {
+			if r := report[b.Service]; r.Enabled.Equal(b.Since) {
+				byNode[id], out.External = r, append(out.External, r.External...)
+			}
+		}
+		out.Destinations = append(out.Destinations, destinationStatus(v, b, byNode))
+	}
+	for _, fn := range v.Desired.ByName() {
+		if !slices.ContainsFunc(enabled, func(b gossip.Backup) bool { _, ok := allows(v, fn.Name, b); return ok }) {
+			out.Uncovered = append(out.Uncovered, fn.Name)
+		}
+		for name, store := range fn.Live.Manifest.Blobs {
+			if store.Store != "" {
+				out.External = append(out.External, fn.Name+"/"+name)
+			}
+		}
+	}
+	out.External = slices.Compact(slices.Sorted(slices.Values(out.External)))
+	return out
+}
+
+func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.NodeID]DestinationReport) admin.BackupDestination {
+	out := admin.BackupDestination{Service: b.Service, Region: b.Region, Retention: perigee.Duration(b.Retention), Enabled: b.Since}
+	var records []admin.BackupProgress
+	files, stranded := map[perigee.Digest][]admin.BackupProgress{}, map[string]bool{}
+	for _, id := range slices.Sorted(maps.Keys(reports)) {
+		r := reports[id]
+		if r.Records != nil {
+			p := *r.Records
+			if r.Desired != v.Desired.Digest {
+				p.Lag = max(p.Lag, perigee.Duration(time.Millisecond))
+			}
+			records = append(records, p)
+		}
+		for d, p := range r.Files {
+			files[d] = append(files[d], p)
+		}
+		for _, name := range r.Stranded {
+			stranded[name] = true
+		}
+	}
+	out.Records = best(records, unreported(b, b.Since, "no running node has the S3 service "+b.Service+" in its node.toml"))
+	out.BackupProgress = out.Records
+	for _, fn := range v.Desired.ByName() {
+		f := admin.BackupFunction{Function: fn.Name}
+		if rule, ok := allows(v, fn.Name, b); ok {
+			f.BackupProgress = stateProgress(v, b, fn.Name, reports)
+			for _, d := range filesOf(fn.Live) {
+				f.BackupProgress = worst(f.BackupProgress, best(files[d], unreported(b, fn.Live.Created, "no running node uploads its code")))
+			}
+			out.BackupProgress = worst(out.BackupProgress, f.BackupProgress)
+		} else {
+			f.Excluded, f.Stranded = rule, stranded[fn.Name]
+		}
+		out.Functions = append(out.Functions, f)
+	}
+	return out
+}
+
+func stateProgress(v *perigee.View, b gossip.Backup, function string, reports map[perigee.NodeID]DestinationReport) admin.BackupProgress {
+	h := group.LatestHome(v, function)
+	switch {
+	case h == nil && group.AwaitsRestore(v, function):
+		return unreported(b, b.Since, "its state has not been restored yet")
+	case h == nil:
+		return admin.BackupProgress{Complete: true}
+	}
+	if p, ok := reports[h.Node].Groups[function]; ok {
+		return p
+	}
+	if p := v.Observed.Nodes[h.Node]; p != nil && feature.Predates(p, feature.ContinuousBackup) {
+		return unreported(b, h.Since, "its primary, "+string(h.Node)+", runs an earlier release: upgrade that node")
+	}
+	// The primary is down or changing, which has its own problem. Nothing is written meanwhile.
+	return admin.BackupProgress{Error: "its primary, " + string(h.Node) + ", does not report"}
+}
+
+// unreported returns the progress of something that nobody may have uploaded since a time.
+func unreported(b gossip.Backup, since time.Time, why string) admin.BackupProgress {
+	return admin.BackupProgress{Lag: perigee.Duration(max(time.Millisecond, min(time.Since(since), time.Since(b.Since)).Round(time.Millisecond))), Error: why}
+}
+
+// best returns the progress of something that any one node can upload.
+func best(list []admin.BackupProgress, otherwise admin.BackupProgress) admin.BackupProgress {
+	if len(list) == 0 {
+		return otherwise
+	}
+	return slices.MinFunc(list, func(a, b admin.BackupProgress) int { return cmp.Compare(a.Lag, b.Lag) })
+}
+
+// worst returns the progress of two things together.
+func worst(a, b admin.BackupProgress) admin.BackupProgress {
+	if b.Lag > a.Lag {
+		a, b = b, a
+	}
+	return admin.BackupProgress{Complete: a.Complete && b.Complete, Lag: a.Lag, Error: cmp.Or(a.Error, b.Error)}
+}

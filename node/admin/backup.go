@@ -1,0 +1,75 @@
+package admin
+
+import (
+	"context"
+	"net/url"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+)
+
+// BackupStatus describes the continuous backup of a cluster.
+type BackupStatus struct {
+	Fingerprint  string              `json:"fingerprint"` // identifies the cluster at a destination
+	Destinations []BackupDestination `json:"destinations"`
+	Uncovered    []string            `json:"uncovered,omitempty"` // the functions whose hard rules allow no destination
+	External     []string            `json:"external,omitempty"`  // the blob stores in S3, as FUNCTION/STORE; no backup has their objects
+	Suspended    []string            `json:"suspended,omitempty"` // the services that were destinations until the cluster was restored
+}
+
+// BackupDestination is an S3 service to which the cluster is backed up. Its progress is the worst of its parts.
+type BackupDestination struct {
+	Service   string           `json:"service"`
+	Region    perigee.Region   `json:"region"`
+	Retention perigee.Duration `json:"retention"`
+	Enabled   time.Time        `json:"enabled"`
+	BackupProgress
+	Records   BackupProgress   `json:"records"`
+	Functions []BackupFunction `json:"functions,omitempty"`
+}
+
+// BackupFunction is the progress of a function's live code and state at one destination.
+type BackupFunction struct {
+	Function string `json:"function"`
+	BackupProgress
+	Excluded string `json:"excluded,omitempty"` // the hard rule that forbids the destination
+	Stranded bool   `json:"stranded,omitempty"` // the destination has state from before that rule
+}
+
+// BackupProgress says how current a part of a backup is.
+type BackupProgress struct {
+	Complete bool             `json:"complete"` // the destination is known to have a full copy
+	Lag      perigee.Duration `json:"lag"`      // the age of the oldest change that the destination lacks, or 0
+	Error    string           `json:"error,omitempty"`
+}
+
+// BackupService is an S3 service that has passed the check for continuous backup.
+type BackupService struct {
+	Region  perigee.Region `json:"region"`
+	Genesis perigee.Digest `json:"genesis"`
+}
+
+// BackupStatus asks all running nodes for the progress of continuous backup.
+func (c *Client) BackupStatus(ctx context.Context) (s BackupStatus, err error) {
+	return s, c.getRecent(ctx, "/v1/backup/status", &s)
+}
+
+// EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies.
+func (p *Person) EnableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
+	var checked BackupService
+	if err := p.post(ctx, "/v1/backup/check/"+url.PathEscape(service), nil, &checked); err != nil {
+		return Ack{}, err
+	}
+	seconds := max(1, int64(retention.Seconds())) // 0 would switch the backup off instead of being refused
+	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, Region: checked.Region, Retention: seconds, Genesis: checked.Genesis})
+}
+
+// DisableBackup stops the uploads to an S3 service, and the deletions there.
+func (p *Person) DisableBackup(ctx context.Context, service string) (Ack, error) {
+	s, err := p.Status(ctx)
+	if err != nil {
+		return Ack{}, err
+	}
+	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, Genesis: s.Genesis})
+}

@@ -1,0 +1,36 @@
+package node
+
+import (
+	"crypto/ed25519"
+
+	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
+)
+
+// initBackups sets up continuous backup, which does nothing until an operator enables it.
+func (n *Node) initBackups() {
+	n.backups = upload.New(upload.Config{
+		Self:    n.ID(),
+		Signer:  n.membership.Identity,
+		Genesis: n.membership.GenesisRecord,
+		View:    n.View,
+		Backups: n.gossip.Backups,
+		Operators: func() (keys []ed25519.PublicKey) {
+			for _, id := range n.gossip.Operators() {
+				if p, ok := n.gossip.Person(id); ok {
+					keys = append(keys, p.Public)
+				}
+			}
+			return keys
+		},
+		Records:   n.gossip.Records,
+		Journal:   n.history.Export,
+		Fallbacks: func() []backup.Fallback { return n.adminAPI.Backups.FailedRolloutFallbacks() },
+		Groups:    n.state.Groups(),
+		Files:     n.replicator,
+		Room:      n.disk.Room,
+		S3:        n.cfg.S3,
+		Logger:    n.log,
+	})
+	n.metricsRegistry.MustRegister(n.backups)
+}
