@@ -77,7 +77,8 @@ state-part-move:
 state-part-guest:
 	$(call state_test,TestMeasuresBucketLatencyOnPrimary,./internal/cli/devcluster)
 
-SQL_PROGRAM := kills power upgrades latency throughput query runaway blobs
+SQL_BACKUP  := backup-loss backup-rate backup-idle backup-size backup-leaks
+SQL_PROGRAM := kills power upgrades latency throughput query runaway blobs $(SQL_BACKUP)
 SQL_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(SQL_PROGRAM) simulated size django forbidden)
 
 .PHONY: bench-sql
@@ -86,6 +87,8 @@ bench-sql: bin/perigee ## durability and speed of SQL databases and blobs (Linux
 
 $(addprefix sql-part-,$(SQL_PROGRAM)): sql-part-%:
 	$(call benchmark,state) sql-$*
+sql-part-backup: $(addprefix sql-part-,$(SQL_BACKUP))
+$(addprefix sql-part-,$(SQL_BACKUP)): bin/seaweedfs/bin/weed
 sql-part-query: bin/sql/node_modules/miniflare
 bin/sql/node_modules/miniflare:
 	mkdir -p bin/sql && echo '{}' >bin/sql/package.json

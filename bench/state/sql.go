@@ -81,19 +81,25 @@ func (c client) insert(ctx context.Context, key string) error {
 
 // run sends a statement as a request of its own, like a put.
 func (c client) run(ctx context.Context, s sqlapi.Statement) error {
+	_, err := c.query(ctx, s)
+	return err
+}
+
+// query is like run, and returns the response in JSON.
+func (c client) query(ctx context.Context, s sqlapi.Statement) ([]byte, error) {
 	request, err := json.Marshal(sqlapi.Request{Statements: []sqlapi.Statement{s}})
 	if err != nil {
-		return err
+		return nil, err
 	}
 	body, err := c.SQL(ctx, http.MethodPost, function, "main", "run", nil, bytes.NewReader(request))
 	if err != nil {
-		return err
+		return nil, err
 	}
 	defer body.Close()
 	text, err := io.ReadAll(body)
 	var response sqlapi.Response
 	if err := errors.Join(err, json.Unmarshal(text, &response)); err != nil || response.Error == nil {
-		return err
+		return text, err
 	}
-	return response.Error
+	return nil, response.Error
 }

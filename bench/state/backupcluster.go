@@ -1,0 +1,134 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/test/freeport"
+	"github.com/perigee-edge/perigee/internal/test/launch"
+	"github.com/perigee-edge/perigee/internal/test/s3test"
+	"github.com/perigee-edge/perigee/internal/test/survive"
+)
+
+// withS3 gives a part a SeaweedFS server.
+func withS3(part func(context.Context, string, *s3test.Server) error) func(context.Context, string) error {
+	return func(ctx context.Context, dir string) error {
+		weed, err := filepath.Abs("bin/seaweedfs/bin/weed")
+		if err := errors.Join(err, os.Mkdir(filepath.Join(dir, "s3"), 0o700)); err != nil {
+			return err
+		}
+		s3, err := s3test.Run(ctx, weed, filepath.Join(dir, "s3"))
+		if err != nil {
+			return err
+		}
+		defer s3.Stop()
+		return part(ctx, dir, s3)
+	}
+}
+
+// backupCluster has one function with sqlSchema, and the S3 services "vault" in fra and "abroad" in wdc.
+type backupCluster struct {
+	*survive.Cluster
+	cfg     survive.ClusterConfig
+	proxy   *s3test.Proxy
+	client  client // at the first primary
+	enabled bool
+}
+
+func (b *bench) withBackup(ctx context.Context, dir string, s3 *s3test.Server, nodes int, manifest string, use func(*backupCluster) error) error {
+	return b.withCluster(dir, nodes, func(cfg survive.ClusterConfig) (err error) {
+		c := &backupCluster{cfg: cfg, proxy: s3.Proxy()}
+		defer c.proxy.Close()
+		c.proxy.Prefix = rand.Text()
+		if c.Cluster, err = cfg.Start(ctx); err != nil {
+			return err
+		}
+		defer c.Kill()
+		c.Kill()
+		if err := errors.Join(c.addServices(), c.Restart(ctx), c.Deploy(ctx, function, manifest)); err != nil {
+			return err
+		}
+		primary, err := c.WaitReplicated(ctx, function)
+		if err != nil {
+			return err
+		}
+		c.client = newClient(c.DataDir(primary))
+		if err := c.client.run(ctx, sqlapi.Statement{SQL: sqlSchema}); err != nil {
+			return err
+		}
+		return use(c)
+	})
+}
+
+func (c *backupCluster) nodeFile(i int, name string) string {
+	return filepath.Join(filepath.Dir(string(c.DataDir(i))), name)
+}
+
+func (c *backupCluster) addServices() error {
+	service := func(name, region string) string {
+		p := c.proxy
+		return fmt.Sprintf("{name = %q, region = %q, endpoint = %q, bucket = %q, prefix = %q, credentials = %q}", name, region, p.Endpoint, p.Bucket, p.Prefix+"/"+name, p.Credentials)
+	}
+	for i := range c.cfg.Nodes {
+		text, err := os.ReadFile(c.nodeFile(i, "node.toml"))
+		if err != nil {
+			return err
+		}
+		text = regexp.MustCompile(`(?m)^s3_services.*`).ReplaceAll(text, nil)
+		text = fmt.Appendf(nil, "s3_services = [%s, %s]\n%s", service("vault", "fra"), service("abroad", "wdc"), text)
+		if err := os.WriteFile(c.nodeFile(i, "node.toml"), text, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (c *backupCluster) command(ctx context.Context, args ...string) error {
+	if out, err := c.Command(ctx, args...).CombinedOutput(); err != nil {
+		return fmt.Errorf("perigee %v: %w\n%s", args, err, out)
+	}
+	return nil
+}
+
+// switchBackup returns once the backup to vault is current, or off.
+func (c *backupCluster) switchBackup(ctx context.Context, on bool) error {
+	if on == c.enabled {
+		return nil
+	}
+	c.enabled = on
+	if !on {
+		return c.command(ctx, "backup", "disable", "vault")
+	}
+	return errors.Join(c.command(ctx, "backup", "enable", "vault"), c.awaitBackup(ctx))
+}
+
+func (c *backupCluster) awaitBackup(ctx context.Context) error {
+	return c.command(ctx, "backup", "status", "--wait", "15m")
+}
+
+// restore runs `perigee restore` in an empty directory.
+func (c *backupCluster) restore(ctx context.Context, flags ...string) (launch.Node, *os.ProcessState, error) {
+	n, p := launch.Node{Program: c.cfg.Program, Dir: filepath.Join(c.cfg.Dir, "restored"), Log: c.cfg.Log}, c.proxy
+	mesh, err := freeport.Addr(c.cfg.Host)
+	if err := errors.Join(err, os.Mkdir(n.Dir, 0o700)); err != nil {
+		return n, nil, err
+	}
+	args := []string{
+		"restore", "s3://" + p.Bucket + "/" + p.Prefix + "/vault", "--endpoint", p.Endpoint, "--credentials", p.Credentials,
+		"--region", "fra", "--key", c.nodeFile(0, "operator.key"),
+	}
+	cmd := n.Command(ctx, slices.Concat(args, flags, launch.Listeners{Mesh: mesh}.Flags())...)
+	if out, err := cmd.CombinedOutput(); err != nil {
+		return n, nil, fmt.Errorf("perigee restore: %w\n%s", err, out)
+	}
+	return n, cmd.ProcessState, nil
+}
