@@ -151,14 +151,14 @@ func TestNodeConnectsToTheProgram(t *testing.T) {
 
 func TestContainerSeesNeitherTheHostNorItsNeighbor(t *testing.T) {
 	c, info := newClient(t)
-	file := filepath.Join(t.TempDir(), "canary")
-	must(t, os.WriteFile(file, nil, 0o644))
+	canary := filepath.Join(t.TempDir(), "canary")
+	must(t, os.WriteFile(canary, nil, 0o644))
 	host, err := net.Listen("tcp", "127.0.0.1:0")
 	must(t, err)
 	defer host.Close()
 	sandboxtest.NewProbe(t, c, sandbox.Spec{}, "write /tmp/neighbor", "write /dev/shm/neighbor", "write /bin/neighbor", "serve :8080").Ready()
 
-	p := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "ls "+file, "ls /tmp/*", "ls /dev/shm/*", "ls /bin/*", "dial 127.0.0.1:8080", "dial "+host.Addr().String())
+	p := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "ls "+canary, "ls /tmp/*", "ls /dev/shm/*", "ls /bin/*", "dial 127.0.0.1:8080", "dial "+host.Addr().String())
 	wantLines(t, p.Run(), "[]", "[]", "[]", "[/bin/probe]",
 		"dial tcp 127.0.0.1:8080: connect: connection refused", "dial tcp "+host.Addr().String()+": connect: connection refused")
 	if info.Runtime == "runsc" { // gVisor emulates /proc

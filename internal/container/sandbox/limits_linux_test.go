@@ -1,0 +1,45 @@
+package sandbox_test
+
+import (
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/internal/test/sandboxtest"
+)
+
+func TestLimitsStopOnlyTheirOwnContainer(t *testing.T) {
+	c, info := newClient(t)
+	if !info.Limits {
+		t.Skip("lab test: run `make test-systemd`")
+	}
+	neighbor := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "trap").Ready()
+	for _, command := range []string{"allocate 200", "spawn allocate 200", "fill 80"} {
+		p := sandboxtest.NewProbe(t, c, sandbox.Spec{Memory: 128 << 20}, "echo started", command, "sleep")
+		wantLines(t, p.Run(), "started")
+		wantLines(t, p.Exit().String(), "out of memory")
+	}
+
+	forking := sandboxtest.NewProbe(t, c, sandbox.Spec{Processes: 100}, "spawn-many 200")
+	if output := forking.Run(); !strings.Contains(output, "resource temporarily unavailable") && forking.Exit().Code == 0 {
+		t.Errorf("200 processes started despite a limit of 100: %q", output)
+	}
+
+	throttled := sandboxtest.NewProbe(t, c, sandbox.Spec{CPU: 0.2}, "echo ready", "spin 600000").Ready()
+	began := time.Now()
+	before, err := throttled.Usage()
+	must(t, err)
+	time.Sleep(5 * time.Second)
+	after, err := throttled.Usage()
+	must(t, err)
+	if cores := float64(after.CPU-before.CPU) / float64(time.Since(began)); cores == 0 || cores > 0.3 {
+		t.Errorf("a container with a limit of 0.2 cores used %.2f", cores)
+	}
+
+	select {
+	case <-neighbor.Done():
+		t.Errorf("the neighbor ended with %s", neighbor.Exit())
+	default:
+	}
+}
