@@ -61,7 +61,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages lab fuzz mutants bombs test-releases release
+	$(MAKE) -k test-apps test-languages lab fuzz mutants bombs test-releases release test-systemd
 
 .PHONY: test-languages
 test-languages: bin/perigee bin/dotnet ## run the container examples in seven languages (Debian; needs runc, micromamba, npm, pip and Maven); ONLY=NAME for one
@@ -168,6 +168,10 @@ release: ## build the archives, Debian packages, images, SBOMs and checksums for
 test-release: release ## install and run this machine's release files in a private namespace (Debian, root; needs curl and jq)
 	go test -C packaging -trimpath -vet=off .
 	packaging/test.sh
+
+.PHONY: test-systemd
+test-systemd: release ## check both units and the limits of containers in a virtual machine (Debian on amd64, root; needs QEMU and mmdebstrap)
+	packaging/systemd.sh
 
 .PHONY: bench bench-help
 bench: bin/perigee ## measure a whole cluster; docs/bench.md explains the results

@@ -2,7 +2,7 @@
 // documents every setting and is the source of docs/config.md. A node's region, zone and roles are not settings: they
 // come from its certificate.
 //
-// The directory also contains the systemd unit, perigee.service.
+// The directory also contains the systemd units and the AppArmor profile.
 package configs
 
 import (

@@ -13,11 +13,12 @@ import (
 
 // writeDeb writes the Debian package that deb/nfpm.yaml describes.
 func (b build) writeDeb(w io.Writer) error {
-	unit, err := packagedUnit()
-	if err != nil {
+	binary := [2]string{"/usr/local/bin/perigee", "/usr/bin/perigee"}
+	user := [2]string{"# Run as a dynamically allocated user that owns /var/lib/perigee.\nDynamicUser=yes\n", "User=perigee\nGroup=perigee\n"}
+	if err := b.writeUnit("perigee.service", binary, user); err != nil {
 		return err
 	}
-	if err := os.WriteFile(filepath.Join(b.workDir, "perigee.service"), []byte(unit), 0o644); err != nil {
+	if err := b.writeUnit("perigee-sandbox.service", binary); err != nil {
 		return err
 	}
 	variables := map[string]string{"ARCH": b.arch, "VERSION": b.debianVersion(), "BUILD": b.workDir, "MANUAL": b.manualDir, "MAINTAINER": maintainer}
@@ -33,22 +34,19 @@ func (b build) writeDeb(w io.Writer) error {
 	return deb.Default.Package(nfpm.WithDefaults(info), w)
 }
 
-// packagedUnit adapts configs/perigee.service, which is written for a manual installation, to the package's binary and
-// system user.
-func packagedUnit() (string, error) {
-	text, err := os.ReadFile("configs/perigee.service")
+// writeUnit adapts a unit in configs, which is written for a manual installation, to the package. Each change is a text
+// and its replacement.
+func (b build) writeUnit(name string, changes ...[2]string) error {
+	text, err := os.ReadFile("configs/" + name)
 	if err != nil {
-		return "", err
+		return err
 	}
 	_, unit, _ := strings.Cut(string(text), "\n[Unit]\n") // drops the installation instructions
-	for _, change := range [][2]string{
-		{"/usr/local/bin/perigee", "/usr/bin/perigee"},
-		{"# Run as a dynamically allocated user that owns /var/lib/perigee.\nDynamicUser=yes\n", "User=perigee\nGroup=perigee\n"},
-	} {
+	for _, change := range changes {
 		if !strings.Contains(unit, change[0]) {
-			return "", fmt.Errorf("configs/perigee.service no longer contains %q: update packagedUnit", change[0])
+			return fmt.Errorf("configs/%s no longer contains %q: update writeDeb", name, change[0])
 		}
 		unit = strings.ReplaceAll(unit, change[0], change[1])
 	}
-	return "[Unit]\n" + unit, nil
+	return os.WriteFile(filepath.Join(b.workDir, name), []byte("[Unit]\n"+unit), 0o644)
 }

@@ -7,24 +7,7 @@
 set -euo pipefail
 
 fail() { echo "FAIL: $*" >&2; tail -n 20 /tmp/*.log >&2 || true; exit 1; }
-step() { printf '%4ss %s\n' "$SECONDS" "$*"; }
-
-# expect checks that a command succeeds and that its output matches a regular expression.
-expect() {
-	local pattern=$1 output
-	shift
-	output=$("$@" 2>&1) || fail "$*: $output"
-	grep -qE -- "$pattern" <<<"$output" || fail "$*: expected $pattern in: $output"
-}
-
-# await repeats a command until it succeeds, for up to two minutes.
-await() {
-	local deadline=$((SECONDS + 120))
-	until "$@" >/dev/null 2>&1; do
-		((SECONDS < deadline)) || fail "timed out: $*"
-		sleep 0.1
-	done
-}
+source "$(dirname "$0")/checks.sh"
 
 enter_namespaces() {
 	cd "$(dirname "$0")/.."
@@ -53,7 +36,7 @@ enter_overlay() {
 	share "$code" /release/code ro
 	share "$goroot" "$goroot" ro
 	share "$gocache" "$gocache" rw
-	cp packaging/test.sh "$root/release/"
+	cp packaging/{test,checks}.sh "$root/release/"
 	ip link set lo up
 	exec chroot "$root" env -i HOME=/tmp/home GOCACHE="$gocache" GOPROXY=off PATH="/tmp/bin:/usr/sbin:/usr/bin:/sbin:/bin:$goroot/bin" \
 		COMMIT="$(git rev-parse --short=12 HEAD)" bash /release/test.sh run_tests
@@ -105,6 +88,7 @@ stopped() { ! node_pid "$1"; }
 systemctl() {
 	echo "$*" >>/tmp/systemctl.log
 	case " $* " in
+	*" perigee-sandbox.service "*) return 3 ;; # inactive; systemd.sh tests this unit
 	*" is-active "*) node_pid "$(unit ExecStart)" >/dev/null ;;
 	*" is-enabled "*) echo enabled ;;
 	*" start "*) (as_service ExecStart) </dev/null >>/tmp/service.log 2>&1 & ;;
@@ -125,7 +109,7 @@ test_package() {
 	! grep -E ' (start|enable) ' /tmp/systemctl.log || fail "the package started a node without a cluster"
 	expect "commit $COMMIT" perigee --version
 	if type -P systemd-analyze >/dev/null; then
-		systemd-analyze verify --man=no --generators=no /lib/systemd/system/perigee.service || fail "invalid unit"
+		systemd-analyze verify --man=no --generators=no /lib/systemd/system/perigee{,-sandbox}.service || fail "invalid unit"
 	fi
 
 	expect 'systemctl enable --now perigee' perigee cluster init --dir /etc/perigee --region fra
@@ -142,6 +126,10 @@ test_package() {
 	expect '^/usr/bin/perigee$' readlink "/proc/$(node_pid "$(unit ExecStart)")/exe"
 	! grep -E 'stop|restart' /tmp/systemctl.log || fail "the upgrade stopped the node"
 	answers hello-ts 443
+	expect perigee-sandbox id -nG perigee
+	for ranges in /etc/subuid /etc/subgid; do
+		expect '^1$' grep -c '^perigee-sandbox:[0-9]*:65536$' $ranges
+	done
 
 	step "  remove and reinstall"
 	dpkg --remove perigee >>/tmp/dpkg.log 2>&1 || fail "remove"

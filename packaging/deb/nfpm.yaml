@@ -11,14 +11,18 @@ description: |-
   edge-distributed function gateway
   Perigee runs JavaScript, TypeScript, Python, Go and other WebAssembly
   functions on a cluster of your own machines. This package contains the node,
-  the command line and a systemd unit.
-depends: [adduser, ca-certificates, "init-system-helpers (>= 1.54~)"]
+  the command line and systemd units. With the suggested packages, functions
+  can also be container images.
+depends: [adduser, ca-certificates, "init-system-helpers (>= 1.54~)", passwd]
+suggests: [runc, tini, uidmap]
 
 # The package has no node.toml. `perigee cluster init` and `perigee cluster join` write it, and on a machine that only
 # uses the command line, an existing file would select a local node that does not exist.
 contents:
   - {dst: /usr/bin/perigee, src: "${BUILD}/perigee", expand: true, file_info: {mode: 0755}}
   - {dst: /lib/systemd/system/perigee.service, src: "${BUILD}/perigee.service", expand: true, file_info: {mode: 0644}}
+  - {dst: /lib/systemd/system/perigee-sandbox.service, src: "${BUILD}/perigee-sandbox.service", expand: true, file_info: {mode: 0644}}
+  - {dst: /usr/share/perigee/perigee-sandbox.apparmor, src: configs/perigee-sandbox.apparmor, file_info: {mode: 0644}}
   - {dst: /etc/perigee, type: dir, file_info: {mode: 0755}}
   - {dst: /usr/share/doc/perigee/copyright, src: packaging/deb/copyright, file_info: {mode: 0644}}
   - {dst: /usr/share/doc/perigee/changelog.gz, src: "${MANUAL}/changelog.gz", expand: true, file_info: {mode: 0644}}

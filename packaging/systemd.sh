@@ -1,0 +1,158 @@
+#!/usr/bin/env bash
+# Installs the Debian package from dist/ in a virtual machine, and tests both units and the limits of containers there.
+# These need systemd and cgroup v2 controllers, which test.sh cannot provide.
+#
+# The machine is emulated and has no network. Its Debian system is built once and cached. SUITE selects the release
+# (default trixie), and RUNTIMES the OCI runtimes (default "runc crun runsc").
+set -euo pipefail
+
+fail() { echo "FAIL: $*" >&2; exit 1; }
+source "$(dirname "$0")/checks.sh"
+
+# build_system prints the directory of the machine's root file system.
+build_system() {
+	local suite=${SUITE:-trixie} packages=adduser,apparmor,busybox-static,ca-certificates,crun,curl,linux-image-cloud-amd64
+	packages+=,procps,runc,runsc,systemd-sysv,tini,tiny-initramfs,uidmap
+	local system=${XDG_CACHE_HOME:-$HOME/.cache}/perigee-systemd/$suite-$(cksum <<<$packages | cut -d ' ' -f 1)
+	if [ ! -d "$system" ]; then
+		rm -rf --one-file-system "$system.new" && mkdir -p "$system.new"
+		unshare --mount mmdebstrap --quiet --variant=essential --include=$packages --dpkgopt=force-unsafe-io "$suite" "$system.new" >&2 ||
+			fail "cannot build the Debian system"
+		mv "$system.new" "$system"
+	fi
+	echo "$system"
+}
+
+run_machine() {
+	cd "$(dirname "$0")/.."
+	[ "$(id -u)" = 0 ] || fail "$0 must run as root"
+	for tool in mmdebstrap mke2fs qemu-system-x86_64; do
+		type -P $tool >/dev/null || fail "$0 needs $tool"
+	done
+	local system root
+	system=$(build_system)
+	scratch=$(mktemp -d "$system.XXXXXX")
+	trap 'rm -rf "$scratch"' EXIT
+	root=$scratch/root
+	cp -al "$system" "$root"
+	mkdir "$root/test"
+	cp packaging/{systemd,checks}.sh dist/perigee_*_linux_amd64.deb "$root/test/"
+	CGO_ENABLED=0 go test -c -trimpath -vet=off -o "$root/test/" ./internal/container/{sandbox,network}
+	CGO_ENABLED=0 go build -trimpath -ldflags=-s -o "$root/test/" ./internal/test/sandboxtest/testdata/probe
+	cat >"$root/etc/systemd/system/test.service" <<-END
+		[Unit]
+		SuccessAction=poweroff-immediate
+		FailureAction=poweroff-immediate
+		[Service]
+		Environment=HOME=/root SYSTEMD_PAGER=
+		ExecStart=bash /test/systemd.sh run_tests ${RUNTIMES:-runc crun runsc}
+		StandardOutput=tty
+	END
+	mke2fs -q -t ext4 -d "$root" "$scratch/disk" 8G
+	timeout --foreground 1h qemu-system-x86_64 -accel tcg -m 2G -smp 2 -nic none -display none -serial stdio -no-reboot \
+		-drive "file=$scratch/disk,format=raw,cache=unsafe,if=none,id=disk" -device nvme,drive=disk,serial=disk -kernel "$root/vmlinuz" \
+		-append "root=/dev/nvme0n1 rootwait rw console=ttyS0 loglevel=1 panic=-1 mitigations=off systemd.unit=test.service systemd.show_status=0 systemd.firstboot=0" \
+		</dev/null | tee "$scratch/console"
+	grep -q 'all tests passed' "$scratch/console"
+}
+
+# The functions below run in the machine.
+
+fails() { ! "$@"; }
+as_user() { setpriv --reuid "$1" --regid "$1" --init-groups "${@:2}"; }
+get() { curl -sSfk --max-time 120 --resolve site.perigee.internal:443:127.0.0.1 "https://site.perigee.internal$1"; }
+no_containers() { ! compgen -G '/sys/fs/cgroup/system.slice/perigee-sandbox.service/perigee-*'; }
+
+test_refusals() {
+	step "the service refuses to run without limits"
+	expect 'must not run as root' fails perigee sandbox
+	expect 'limits cannot be enforced.*Delegate=' fails as_user perigee-sandbox perigee sandbox
+	expect 'systemctl enable --now perigee-sandbox' fails perigee sandbox --check
+}
+
+# test_runtime runs the Go tests as the node's user against the installed service.
+test_runtime() {
+	step "containers with $1"
+	printf '[Service]\nEnvironment=RUNTIME=%s\n' "$1" | install -D -m 0644 /dev/stdin /run/systemd/system/perigee-sandbox.service.d/runtime.conf
+	systemctl daemon-reload
+	systemctl restart perigee-sandbox
+	expect "\"$1\".*\"limits\": ?true.*\"users\": ?true" echo $(perigee sandbox --check --json)
+	for tests in /test/*.test; do
+		PERIGEE_TEST_SANDBOX=/run/perigee-sandbox/socket PERIGEE_TEST_PROBE=/test/probe as_user perigee "$tests" -test.skip 'Service|Fuzz'
+	done
+	await no_containers
+	rm -r /run/systemd/system/perigee-sandbox.service.d
+}
+
+# write_project writes a function whose image has BusyBox's web server, which switches to another user.
+write_project() {
+	mkdir -p site image/root/{bin,www/cgi-bin}
+	cp /bin/busybox image/root/bin/
+	ln -s busybox image/root/bin/sh
+	printf '#!/bin/sh\nprintf "Content-Type: text/plain\\r\\n\\r\\n"\necho user $(id -u), limit $(cat /sys/fs/cgroup/memory.max)\n' |
+		install /dev/stdin image/root/www/cgi-bin/index.cgi
+	tar -cf image/layer.tar -C image/root .
+	printf '{"os":"linux","architecture":"amd64","rootfs":{"type":"layers","diff_ids":["sha256:%.64s"]}}' "$(sha256sum image/layer.tar)" >image/config.json
+	echo '[{"Config":"config.json","RepoTags":["site:1"],"Layers":["layer.tar"]}]' >image/manifest.json
+	tar -cf site/image.tar -C image manifest.json config.json layer.tar
+	cat >site/perigee.toml <<-END
+		name = "site"
+		[container]
+		image = "docker-archive:image.tar"
+		command = ["busybox", "httpd", "-f", "-p", "8080", "-h", "/www", "-u", "1000:1000"]
+		[limits]
+		memory = "64MiB"
+	END
+}
+
+test_node() {
+	step "a node serves a container"
+	expect created perigee cluster init --dir /etc/perigee --region fra
+	printf '\n[containers]\nsocket = "/run/perigee-sandbox/socket"\n' >>/etc/perigee/node.toml
+	systemctl --quiet enable perigee-sandbox perigee
+	systemctl restart perigee-sandbox perigee
+	await perigee node ls
+	expect 'group perigee-sandbox' fails as_user daemon perigee sandbox --check
+	if [ -e /etc/apparmor.d/abi/4.0 ]; then
+		expect '^perigee-sandbox' cat "/proc/$(main_pid perigee-sandbox)/attr/current"
+	fi
+	write_project
+	expect 'is live' perigee deploy site
+	expect 'user 1000, limit 67108864' get /
+
+	local unit server
+	for unit in perigee perigee-sandbox; do
+		step "  no process survives a crash of $unit"
+		server=$(pgrep --oldest --exact busybox)
+		kill -KILL "$(main_pid $unit)"
+		await test ! -e "/proc/$server"
+		await get /
+	done
+
+	step "  upgrade"
+	server=$(main_pid perigee-sandbox)
+	expect 'keeps its previous version' dpkg -i /test/*.deb
+	expect "^$server\$" main_pid perigee-sandbox
+	expect 'user 1000' get /
+
+	step "  purge"
+	expect 'was not deleted' dpkg --purge perigee
+	no_containers && [ ! -e /var/cache/perigee-sandbox ] || fail "the purge left containers or layers"
+}
+
+main_pid() { systemctl show --value --property MainPID "$1"; }
+
+run_tests() {
+	trap '[ $? = 0 ] || journalctl --lines 40 --output cat --unit "perigee*"; sleep 1' EXIT # the console needs time to drain
+	cd /test
+	step "install"
+	expect 'cluster init' dpkg -i ./*.deb
+	test_refusals
+	for runtime; do
+		test_runtime "$runtime"
+	done
+	test_node
+	step "all tests passed"
+}
+
+"${@:-run_machine}"
