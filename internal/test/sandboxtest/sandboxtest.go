@@ -11,6 +11,7 @@ import (
 	"os"
 	"os/exec"
 	"runtime"
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
@@ -48,7 +49,9 @@ func StartService(t testing.TB) *sandbox.Service {
 	t.Helper()
 	Need(t)
 	service, err := sandbox.StartDevelopment(t.Context(), slog.New(slog.NewTextHandler(t.Output(), nil)))
-	if err != nil {
+	if err != nil && (strings.Contains(err.Error(), "modprobe") || strings.Contains(err.Error(), "need Linux")) {
+		t.Skipf("needs kernel support: %v", err)
+	} else if err != nil {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { service.Close() })
