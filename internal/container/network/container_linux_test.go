@@ -253,6 +253,7 @@ func (describingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func TestInternalHostsReachTheBindings(t *testing.T) {
 	c := startContainer(t, Config{Egress: newTransport(t, new(fakeResolver), nil), Outbound: describingTransport{}})
+	wantText(t, c.post("http://main.sql.internal/empty", ""), "200 HTTP/1.1 http://main.sql.internal/empty")
 	for range 20 {
 		wantText(t, c.post("http://Photos.s3.blob.internal:80/a/../b", "body"), "200 HTTP/1.1 http://photos.s3.blob.internal/a/../b body")
 		wantText(t, c.post("http://Photos.s3.blob.internal:80/refuse", "body"), "400 unread")

@@ -78,6 +78,9 @@ func (p *httpProxy) rewrite(r *httputil.ProxyRequest) {
 	if strings.HasSuffix(to.Host, internalSuffix) {
 		r.Out.Host = r.Out.URL.Host
 	}
+	if r.Out.Body == nil {
+		r.Out.Body = http.NoBody
+	}
 	r.Out.URL.RawQuery = r.In.URL.RawQuery // keep the parts that Go cannot parse
 	r.Out.Trailer = r.In.Trailer           // the server fills this map at the end of the body
 	for _, name := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {

@@ -98,7 +98,7 @@ func (m idMapping) writeMap(pid int, kind string, own int, subordinate int64) er
 	}
 	output, err := exec.Command(program, append([]string{strconv.Itoa(pid)}, strings.Fields(lines)...)...).CombinedOutput()
 	if err != nil {
-		return fmt.Errorf("map subordinate IDs: %s (%w): run the service without systemd's NoNewPrivileges and the settings that imply it", bytes.TrimSpace(output), err)
+		return fmt.Errorf("map subordinate IDs: %s (%w): it is a setuid program, so use the CapabilityBoundingSet of perigee-sandbox.service, without NoNewPrivileges", bytes.TrimSpace(output), err)
 	}
 	return nil
 }
