@@ -371,6 +371,11 @@ func (d *Deployer) offerBundle(ctx context.Context, to perigee.NodeID, records .
 // copyToSecondReplica copies the bundle to a second replica so that it survives the loss of the first. Failure is not
 // an error, because background replication keeps retrying.
 func (d *Deployer) copyToSecondReplica(ctx context.Context, fn *perigee.Function, plan placement.Plan, first perigee.NodeID, progress func(admin.DeployEvent), records ...[]byte) {
+	if fn.Live.Manifest.Container != nil {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, secondImageCopyWait)
+		defer cancel()
+	}
 	for _, id := range d.replicator.Nearest(plan.Holders) {
 		if id == first || id == d.self {
 			continue

@@ -23,6 +23,10 @@ import (
 // layerUploadTimeout limits the upload of one layer. A stalled upload fails much sooner.
 const layerUploadTimeout = 12 * time.Hour
 
+// secondImageCopyWait is how long a deploy waits for the second copy of an image, which then continues in the background.
+// Over a slow link, it could otherwise use up the time of the whole deploy.
+const secondImageCopyWait = 2 * time.Minute
+
 var errLayersMissing = errors.New("it lacks layers of the image: deploy again to upload them")
 
 // layerRequest is a request whose body starts with the records of a deploy.
