@@ -145,7 +145,10 @@ func (k *cachedPlan) matches(fn *perigee.Function) bool {
 // revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
 // because that node can host only the revisions it already has, and for a container, which not every node can run.
 func (pl *Planner) revisionAffectsPlan(a, b *perigee.Function) bool {
-	return a != b && (pl.anyDiskFull && liveRevisionID(a) != liveRevisionID(b) || a.Live != b.Live && (isContainer(a) || isContainer(b)))
+	if a.Live != b.Live && (isContainer(a) || isContainer(b)) {
+		return true
+	}
+	return pl.anyDiskFull && a != b && liveRevisionID(a) != liveRevisionID(b)
 }
 
 func liveRevisionID(fn *perigee.Function) perigee.RevisionID {
@@ -251,7 +254,10 @@ func requirementOrder(open []int32) []int {
 
 // stillValid reports whether replanning is certain to produce the same plan.
 func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
-	if k.dependsOnNearTarget || k.dependsOnCallees || (k.hasUnmetRequirements || isContainer(k.fn)) && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
+	if changes > 0 && isContainer(k.fn) {
+		return false
+	}
+	if k.dependsOnNearTarget || k.dependsOnCallees || k.hasUnmetRequirements && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
 		return false
 	}
 	for _, m := range e.removed {

@@ -61,7 +61,9 @@ func (r *routeRequest) eligibilityOf(p *perigee.Peer) eligibility {
 	switch {
 	case r.view.Desired.Revoked[p.ID] || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
 		return nodeUnavailable
-	case !r.rules.isEmpty() && r.rules.excludingRule(p.NodeClaims) != notExcluded, cannotRun(r.functionOn(p), p):
+	case !r.rules.isEmpty() && r.rules.excludingRule(p.NodeClaims) != notExcluded:
+		return nodeExcludedByRule
+	case cannotRun(r.functionOn(p), p):
 		return nodeExcludedByRule
 	case !p.Routable():
 		return nodeDraining
