@@ -25,6 +25,8 @@ type destinationSet uint16
 // Trace collects the calls of one request. A call belongs to the step after the last one that was complete when the call
 // began, so concurrent calls share a step. The zero value is ready, and it is safe for concurrent use.
 type Trace struct {
+	shared *Shared // if this is set, the Trace only passes calls on to it
+
 	mu           sync.Mutex // guards the fields below
 	destinations []string
 	steps        []destinationSet
@@ -65,14 +67,18 @@ func From(ctx context.Context) *Trace {
 // Call is a call that has begun. One that never ends is not counted.
 type Call struct {
 	trace       *Trace
-	step        int
+	step        int // for a Shared, this is its clock
 	destination destinationSet
+	name        string // only a Shared uses the name of the destination
 }
 
 // Begin starts a call to a destination.
 func (t *Trace) Begin(destination string) Call {
 	if t == nil {
 		return Call{}
+	}
+	if t.shared != nil {
+		return t.shared.begin(destination)
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,13 +92,17 @@ func (t *Trace) Begin(destination string) Call {
 		}
 		t.destinations = append(t.destinations, destination)
 	}
-	return Call{t, len(t.steps), 1 << i}
+	return Call{trace: t, step: len(t.steps), destination: 1 << i}
 }
 
 // End completes a call that took the given number of round trips.
 func (c Call) End(roundTrips int) {
 	t := c.trace
 	if t == nil {
+		return
+	}
+	if t.shared != nil {
+		t.shared.end(c, roundTrips)
 		return
 	}
 	t.mu.Lock()
@@ -107,6 +117,7 @@ func (c Call) End(roundTrips int) {
 
 // Connected records how long a TCP handshake with a destination took, which is one round trip and nothing else.
 func (t *Trace) Connected(destination string, took time.Duration) {
+	t = t.request()
 	if t == nil {
 		return
 	}
@@ -123,6 +134,7 @@ func (t *Trace) Connected(destination string, took time.Duration) {
 
 // NoteWriteLock records that the request has kept the write lock of its function's database across round trips.
 func (t *Trace) NoteWriteLock() {
+	t = t.request()
 	if t == nil {
 		return
 	}
