@@ -90,6 +90,8 @@ type Config struct {
 	// WarmUp loads a function on this node in the background. It is called whenever a request is forwarded only because
 	// the function is cold here, and must not block. It may be nil.
 	WarmUp func(*perigee.Function)
+	// Wake is like WarmUp, for a container that has stopped on any node.
+	Wake func(perigee.NodeID, perigee.RevisionID)
 	// Peer returns the authenticated node that forwarded a request. Forwarded requests that claim a different entry
 	// node are rejected. If Peer is nil, the claim is trusted.
 	Peer func(*http.Request) (perigee.NodeClaims, bool)

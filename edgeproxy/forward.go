@@ -63,6 +63,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			candidates = d.Candidates
 		}
 		v.warmUpLocally(candidates)
+		v.wakeNearer(candidates)
 		candidates[0].Reason = v.reasonWithData(&candidates[0])
 		stays := v.stayAtPrimary(candidates, now)
 		if v.chooseRegion(candidates, stays, now) && !stays {

@@ -72,7 +72,7 @@ func reuseUnchangedPeers(old, new map[perigee.NodeID]*perigee.Peer) bool {
 // samePeer reports whether p and q are equal. Sequence numbers alone are not enough, because this node's own status
 // changes before it is signed again.
 func samePeer(p, q *perigee.Peer) bool {
-	return p.Incarnation == q.Incarnation && p.Seq == q.Seq && p.State == q.State && p.Expires.Equal(q.Expires) &&
+	return p.Incarnation == q.Incarnation && p.Seq == q.Seq && p.State == q.State && p.Expires.Equal(q.Expires) && maps.Equal(p.Stopped, q.Stopped) &&
 		p.Load == q.Load && p.Draining == q.Draining && p.Full == q.Full && p.HTTPS == q.HTTPS && p.Addr == q.Addr && p.Version == q.Version && p.Twin == q.Twin && p.ClockOff == q.ClockOff &&
 		p.Row.Digest == q.Row.Digest && maps.Equal(p.Revisions, q.Revisions) && maps.Equal(p.Trials, q.Trials) && p.Memory == q.Memory &&
 		maps.Equal(p.Near, q.Near) && maps.Equal(p.Traffic, q.Traffic) && maps.EqualFunc(p.Optional, q.Optional, slices.Equal) && maps.Equal(p.Splits, q.Splits) &&

@@ -39,7 +39,7 @@ func NewChoices(fn *perigee.Function, entry perigee.NodeID, caller perigee.Regio
 			continue
 		}
 		known := fact(p.ID)
-		one := c.parsedRequest.newCandidateNode(p, warmth)
+		one := c.parsedRequest.newCandidateNode(p, fn.Live, warmth)
 		idle := one // a copy that is ranked as if the node were idle; Pick accounts for the current load
 		quiet := *p
 		quiet.Load = perigee.Load{Service: p.Load.Service}

@@ -38,6 +38,8 @@ const (
 	defaultServiceTime   = 10 * time.Millisecond
 	defaultColdStartTime = 150 * time.Millisecond // time to load and compile the code, or to load it from the cache
 	defaultDownloadTime  = 350 * time.Millisecond // additional time to download the bundle
+
+	defaultContainerStartTime = 2 * time.Second
 )
 
 // queueTimeWeight scales the estimated queueing time. The estimate is too low, because other entry nodes also send

@@ -112,18 +112,27 @@ func (r *routeRequest) rttTo(p *perigee.Peer, f *Fact) time.Duration {
 type candidateNode struct {
 	peer                      *perigee.Peer
 	warmth                    perigee.Warmth
-	preferListIndex           int  // index of the first matching prefer entry, or len(prefer) if none matches
-	preferListLength          int  // preferListIndex of a node that matches no prefer entry, which is len(prefer)
-	clientHasPreference       bool // the client prefers a location
-	inClientPreferredLocation bool // the node is in the client's preferred location
+	containerStart            time.Duration // the expected start time of a container without a running instance, or 0
+	preferListIndex           int           // index of the first matching prefer entry, or len(prefer) if none matches
+	preferListLength          int           // preferListIndex of a node that matches no prefer entry, which is len(prefer)
+	clientHasPreference       bool          // the client prefers a location
+	inClientPreferredLocation bool          // the node is in the client's preferred location
 	isEntryNode               bool
 	estimatedRTT              time.Duration // estimated round-trip time from the entry node
 	nearTargetRTT             time.Duration // round-trip time from the node to the near target
 }
 
-func (r *routeRequest) newCandidateNode(p *perigee.Peer, warmth perigee.Warmth) candidateNode {
+func (r *routeRequest) newCandidateNode(p *perigee.Peer, rev *perigee.Revision, warmth perigee.Warmth) candidateNode {
+	var containerStart time.Duration
+	switch {
+	case rev.Manifest.Container == nil:
+	case warmth == perigee.Warm:
+		containerStart = time.Duration(p.Stopped[rev.ID]) * time.Millisecond
+	default:
+		containerStart = defaultContainerStartTime
+	}
 	return candidateNode{
-		peer: p, warmth: warmth,
+		peer: p, warmth: warmth, containerStart: containerStart,
 		preferListIndex: preferListIndex(r.prefer, p.NodeClaims, r.rules.regions), preferListLength: len(r.prefer),
 		clientHasPreference:       r.Steer.Mode == SteerPrefer,
 		inClientPreferredLocation: r.Steer.Mode == SteerPrefer && r.inSteeredLocation(p.NodeClaims),
@@ -158,10 +167,9 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	if s.Way = c.estimatedRTT; f.Measured && !c.isEntryNode {
 		s.Way = f.RTT
 	}
+	s.Start = c.containerStart
 	if c.warmth < perigee.Warm {
-		if s.Start = defaultColdStartTime; f.Start > 0 {
-			s.Start = f.Start
-		}
+		s.Start = cmp.Or(f.Start, c.containerStart, defaultColdStartTime)
 	}
 	s.Target, s.Penalty = c.nearTargetRTT+f.Target, f.Penalty
 	s.Total = max(s.Way+s.Service+queueTimeWeight*s.Wait+s.Start+s.Target, s.Penalty)

@@ -114,7 +114,7 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 			continue
 		}
 		f := facts(p.ID)
-		one := r.newCandidateNode(p, warmth)
+		one := r.newCandidateNode(p, fn.Live, warmth)
 		var o rankedNode
 		one.computeScore(&f, now, &o)
 		if warmth == perigee.Absent {
