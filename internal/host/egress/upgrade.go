@@ -44,6 +44,28 @@ func OpenWebSocket(rt http.RoundTripper, r *http.Request) (*http.Response, io.Re
 	return resp, u.TakeConn(), err
 }
 
+// IsHandshake reports whether r is a client's WebSocket handshake with a context from WithUpgrade.
+func IsHandshake(r *http.Request) bool {
+	return r.Header["Upgrade"] != nil && webSocketUpgradeOf(r) != nil
+}
+
+// ForwardHandshake sends such a handshake to a server on this node. If the response has status 101, the request's Upgrade
+// holds the connection. closed is called when there is no connection any more.
+func ForwardHandshake(rt http.RoundTripper, r *http.Request, closed func()) (*http.Response, error) {
+	u := webSocketUpgradeOf(r)
+	r = r.Clone(r.Context())
+	key := u.addHandshake(r.Header)
+	resp, err := rt.RoundTrip(r)
+	if err == nil && resp.StatusCode == http.StatusSwitchingProtocols {
+		err = u.acceptHandshake(resp, key, closed, nil)
+		resp.StatusCode = http.StatusSwitchingProtocols
+	}
+	if !u.hasConn() {
+		closed()
+	}
+	return resp, err
+}
+
 // TakeConn returns the connection, or nil if there is none. The caller must close it.
 func (u *Upgrade) TakeConn() io.ReadWriteCloser {
 	u.mu.Lock()
@@ -105,13 +127,15 @@ func (u *Upgrade) acceptHandshake(resp *http.Response, key string, release func(
 type upgradedConn struct {
 	io.ReadWriteCloser
 	release func()
-	metrics *Metrics
+	metrics *Metrics // this is nil for a server on this node
 }
 
 // Read implements io.Reader.
 func (c *upgradedConn) Read(p []byte) (int, error) {
 	n, err := c.ReadWriteCloser.Read(p)
-	c.metrics.receivedBytes.Add(float64(n))
+	if c.metrics != nil {
+		c.metrics.receivedBytes.Add(float64(n))
+	}
 	return n, err
 }
 

@@ -61,6 +61,14 @@ func SessionOf(ctx context.Context, function string) *Session {
 	return nil
 }
 
+// Caller returns where the request comes from. The Session may be nil.
+func (s *Session) Caller() placement.StateCaller {
+	if s == nil {
+		return placement.StateCaller{}
+	}
+	return s.caller
+}
+
 // MarkSafe notes that the request has a safe method, such as GET. It must be called before the Session is used.
 func (s *Session) MarkSafe() { s.safe = true }
 

@@ -111,6 +111,9 @@ func (t *Transport) serve(r *http.Request) *reply {
 		defer t.Trace(ctx, owner.Function)()
 	}
 	answer := conn.run(ctx, &request, traits, body)
+	if answer.Transaction && !answer.Failed && conn.guest.scope.OneCall {
+		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "the transaction is rolled back, because a container must end it in the same request: add COMMIT, or use a libSQL client"))
+	}
 	if t.Locked != nil && answer.Transaction && !answer.Snapshot {
 		t.Locked(ctx, owner.Function)
 	}

@@ -21,6 +21,8 @@ type Scope struct {
 	Isolate func() Isolation
 	// Gated is set before the guest runs, if all of its output is preceded by AwaitOutput.
 	Gated bool
+	// OneCall is set if the Scope ends with the call that carries it, as for a container.
+	OneCall bool
 
 	gate        atomic.Pointer[Gate]
 	inputs      atomic.Uint64

@@ -1,0 +1,183 @@
+// Package process runs the revisions of container functions as native processes, through the sandbox service.
+//
+// A loaded revision has a pool of instances. An HTTP server has at most one, which takes concurrent requests. A Lambda
+// runtime takes one request at a time, so its pool grows with the load. An idle instance stops, and the next request
+// starts another. The revision stays loaded meanwhile, and Executor.Stopped says what that start will cost.
+//
+// Each instance has one goroutine, which starts, meters and stops it. Close waits for them. One lock guards all pools,
+// because a start may stop the idle instance of another function to get its memory.
+package process
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// Executor runs the containers of one node. Its methods are safe for concurrent use.
+type Executor struct {
+	cfg        Config
+	goroutines sync.WaitGroup
+	closing    chan struct{} // Close closes this channel
+
+	mu        sync.Mutex // guards the fields below, and the marked fields of pools and instances
+	pools     map[perigee.RevisionID]*pool
+	instances map[*instance]bool // the instances whose memory is reserved
+	closed    bool
+}
+
+// Config holds the dependencies of an Executor. All fields are required.
+type Config struct {
+	Sandbox *sandbox.Client
+	Memory  perigee.Bytes      // the limit for the sum of limits.memory over all instances
+	Lines   func(runtime.Line) // receives the output of instances
+	Changed func()             // is called when the result of Stopped may have changed; it must not block or use the Executor
+	Metrics *Metrics
+	Logger  *slog.Logger
+}
+
+// Spec describes a revision.
+type Spec struct {
+	Revision *perigee.Revision
+	Process  bundle.Process // its Env includes the function's variables and secrets
+	Layers   []sandbox.Layer
+
+	Egress   *egress.Transport // authorizes DNS queries and TCP connections
+	Outbound http.RoundTripper // serves plain HTTP requests, including those to bindings
+
+	// CallContext returns the context of an outbound call. request is the context of the instance's latest request, which
+	// may have ended.
+	CallContext func(call, request context.Context) context.Context
+	// Record receives what an instance has used since the previous call. An error stops the instance.
+	Record func(Usage) error
+
+	Lazy bool // Load starts no instance, because the revision is known to work
+}
+
+// Usage is what an instance has used, apart from the requests and their bytes.
+type Usage struct {
+	Time time.Duration // the time for which the instance existed
+	CPU  time.Duration
+	Fuel uint64 // the computation of its SQL statements
+}
+
+// ErrDown means that a revision cannot start on this node at the moment. The request has not run.
+var ErrDown = errors.New("the container is not running")
+
+// New returns an Executor. It does not contact the sandbox service.
+func New(cfg Config) *Executor {
+	cfg.Metrics.budgetBytes.Set(float64(cfg.Memory))
+	return &Executor{
+		cfg:       cfg,
+		closing:   make(chan struct{}),
+		pools:     map[perigee.RevisionID]*pool{},
+		instances: map[*instance]bool{},
+	}
+}
+
+// Load returns once an instance of the revision is ready. Otherwise the error includes the end of the instance's output.
+func (e *Executor) Load(ctx context.Context, spec Spec) error {
+	id := spec.Revision.ID
+	e.mu.Lock()
+	p := e.pools[id]
+	if p == nil {
+		p = e.newPool(spec)
+		e.pools[id] = p
+	}
+	e.mu.Unlock()
+	var err error
+	if !spec.Lazy {
+		err = p.awaitReady(ctx)
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	switch {
+	case err == nil:
+		p.loaded = true
+	case !p.loaded && e.pools[id] == p:
+		delete(e.pools, id)
+		p.closeLocked()
+	}
+	return err
+}
+
+// Reload replaces the instances of a revision, for example to change its secrets. The old ones serve until a new one is
+// ready, and go on serving if it fails.
+func (e *Executor) Reload(ctx context.Context, spec Spec) (err error) {
+	id, p := spec.Revision.ID, e.newPool(spec)
+	if e.Running(id) {
+		err = p.awaitReady(ctx)
+	}
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if err != nil {
+		p.closeLocked()
+		return err
+	}
+	if old := e.pools[id]; old != nil {
+		p.pinned, p.startTime = old.pinned, max(p.startTime, old.startTime)
+		old.closeLocked()
+	}
+	e.pools[id], p.loaded = p, true
+	return nil
+}
+
+// Unload removes a revision. Its instances stop in the background, after their requests have ended.
+func (e *Executor) Unload(id perigee.RevisionID) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if p := e.pools[id]; p != nil {
+		delete(e.pools, id)
+		p.closeLocked()
+	}
+}
+
+// Wake starts an instance of a loaded revision in the background, unless it has one.
+func (e *Executor) Wake(id perigee.RevisionID) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if p := e.pools[id]; p != nil {
+		p.usedAt = time.Now()
+		p.wakeLocked()
+	}
+}
+
+// Pin sets the revisions that keep one instance running while they are idle.
+func (e *Executor) Pin(ids map[perigee.RevisionID]bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for id, p := range e.pools {
+		p.pinned = ids[id]
+		if p.pinned {
+			p.wakeLocked()
+		}
+	}
+}
+
+// Close stops all instances and waits for them. They get their grace period, but requests no longer delay it. Close may
+// be called more than once.
+func (e *Executor) Close() {
+	e.mu.Lock()
+	if !e.closed {
+		e.closed = true
+		close(e.closing)
+	}
+	for _, p := range e.pools {
+		p.closeLocked()
+	}
+	for in := range e.instances { // commands and reloads have pools of their own
+		in.pool.closeLocked()
+	}
+	clear(e.pools)
+	e.mu.Unlock()
+	e.goroutines.Wait()
+}

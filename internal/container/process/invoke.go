@@ -1,0 +1,200 @@
+package process
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/lambdaapi"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// maxInFlight limits the concurrent requests of a revision without limits.concurrency.
+const maxInFlight = 10_000
+
+// ColdStarter is implemented by response writers that want to know whether a request has waited for a start.
+type ColdStarter interface{ ColdStart(took time.Duration) }
+
+// Invoke serves one request, with the outcomes of runtime.Runtime.Invoke. It may also return ErrDown, unless this node is
+// the request's last candidate. The usage has no memory or fuel, which count for the instance instead.
+func (e *Executor) Invoke(ctx context.Context, id perigee.RevisionID, w http.ResponseWriter, r *http.Request) (runtime.Usage, error) {
+	p := e.poolOf(id)
+	if p == nil {
+		return runtime.Usage{}, runtime.ErrNotLoaded
+	}
+	inFlight := int(p.inFlight.Add(1))
+	defer p.inFlight.Add(-1)
+	if limit := cmp.Or(p.manifest.Limits.Concurrency, maxInFlight); inFlight > limit {
+		return runtime.Usage{}, &runtime.Overload{Limit: runtime.LimitConcurrency, Detail: fmt.Sprintf("%d requests are running, which is the function's limit", limit)}
+	}
+	if a, ok := w.(runtime.Accepter); ok {
+		a.Accept()
+	}
+	x := &exchange{ResponseWriter: w, pool: p, began: time.Now()}
+	r = r.WithContext(ctx)
+	if r.Body != nil && r.Body != http.NoBody {
+		x.body.Reader = r.Body
+		r.Body = &x.body
+		defer x.body.ended.Store(true)
+		defer interruptReadOnCancel(ctx, w)()
+	}
+	var err error
+	if p.lambda != nil {
+		err = x.invokeLambda(r)
+	} else {
+		err = x.proxy(r)
+	}
+	if err != nil && ctx.Err() != nil {
+		err = context.Cause(ctx)
+		if errors.Is(err, context.DeadlineExceeded) {
+			err = &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the container did not respond within limits.timeout"}
+		}
+	}
+	if _, failed := errors.AsType[*runtime.GuestError](err); failed {
+		x.meter()
+	}
+	return x.usage(), err
+}
+
+func (e *Executor) poolOf(id perigee.RevisionID) *pool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.pools[id]
+}
+
+// interruptReadOnCancel ends a read from a stalled client when ctx is done, until stop is called.
+func interruptReadOnCancel(ctx context.Context, w http.ResponseWriter) (stop func()) {
+	done := make(chan struct{})
+	cancel := context.AfterFunc(ctx, func() {
+		defer close(done)
+		_ = http.NewResponseController(w).SetReadDeadline(time.Unix(1, 0)) // not all writers support deadlines
+	})
+	return func() {
+		if !cancel() {
+			<-done
+		}
+	}
+}
+
+// exchange is one request, and the writer of its response.
+type exchange struct {
+	http.ResponseWriter
+	pool     *pool
+	began    time.Time
+	body     requestBody
+	event    *lambdaapi.Event // this is nil for a server
+	cold     bool             // the request has waited for a start
+	metered  bool             // the request counts in the usage
+	sent     bool             // the final response header is written
+	bytesOut int64
+}
+
+// acquire waits for an instance. The caller must release it.
+func (x *exchange) acquire(ctx context.Context) (*instance, error) {
+	began := time.Now()
+	g := x.pool.acquire(ctx)
+	for errors.Is(g.err, runtime.ErrNotLoaded) {
+		reloaded := x.pool.executor.poolOf(x.pool.spec.Revision.ID)
+		if reloaded == nil || reloaded == x.pool {
+			return nil, ErrDown
+		}
+		x.pool = reloaded
+		g = reloaded.acquire(ctx)
+	}
+	if g.err != nil {
+		return nil, x.refusal(g.err)
+	}
+	x.cold = g.cold
+	if w, ok := x.ResponseWriter.(ColdStarter); ok && g.cold {
+		w.ColdStart(time.Since(began))
+	}
+	x.meter()
+	return g.instance, nil
+}
+
+// refusal returns the error of a request that got no instance. The cause may be local, so other nodes get their chance.
+func (x *exchange) refusal(err error) error {
+	if errors.Is(err, runtime.ErrOverloaded) {
+		return err
+	}
+	if w, ok := x.ResponseWriter.(runtime.Lone); ok && !w.Alone() {
+		return fmt.Errorf("%w: %s", ErrDown, Reason(err))
+	}
+	return asGuestError(err)
+}
+
+// meter makes the request count in the usage. A request that is passed on to another node must not.
+func (x *exchange) meter() {
+	if w, ok := x.ResponseWriter.(runtime.Metered); ok && !x.metered {
+		x.metered = true
+		w.Meter(x.usage)
+	}
+}
+
+func (x *exchange) usage() runtime.Usage {
+	u := runtime.Usage{
+		Start:    runtime.StartShared,
+		Wall:     time.Since(x.began),
+		Sent:     x.sent,
+		BytesIn:  x.body.bytes.Load(),
+		BytesOut: x.bytesOut,
+		Final:    true,
+	}
+	if x.cold {
+		u.Start = runtime.StartFresh
+	}
+	if x.event != nil {
+		u.Exception = x.event.Exception
+	}
+	return u
+}
+
+// WriteHeader implements http.ResponseWriter.
+func (x *exchange) WriteHeader(status int) {
+	x.meter()
+	x.sent = status != http.StatusEarlyHints
+	x.ResponseWriter.WriteHeader(status)
+}
+
+// Write implements http.ResponseWriter.
+func (x *exchange) Write(p []byte) (int, error) {
+	if !x.sent {
+		x.WriteHeader(http.StatusOK)
+	}
+	x.bytesOut += int64(len(p))
+	return x.ResponseWriter.Write(p)
+}
+
+// Unwrap is for http.ResponseController.
+func (x *exchange) Unwrap() http.ResponseWriter { return x.ResponseWriter }
+
+// requestBody counts the bytes of a request. A transport reads it in another goroutine, which may outlive Invoke.
+type requestBody struct {
+	io.Reader
+	bytes   atomic.Int64
+	touched atomic.Bool // a read has begun
+	failed  atomic.Bool // the client's upload has broken off
+	ended   atomic.Bool // Invoke has returned
+}
+
+func (b *requestBody) Read(p []byte) (int, error) {
+	if b.ended.Load() {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	b.touched.Store(true)
+	n, err := b.Reader.Read(p)
+	b.bytes.Add(int64(n))
+	if err != nil && err != io.EOF {
+		b.failed.Store(true)
+	}
+	return n, err
+}
+
+// Close does nothing, because the gateway owns the body.
+func (b *requestBody) Close() error { return nil }

@@ -1,0 +1,164 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"syscall"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+const (
+	// idleConnTimeout is below the keep-alive time of common servers, of which gunicorn's 2 s is the shortest. A request
+	// that crosses the server's close could not be repeated safely.
+	idleConnTimeout = time.Second
+
+	maxResponseHeaderBytes = 64 << 10
+
+	// refusedTimeout is how long a running server may refuse connections before it is restarted.
+	refusedTimeout = 5 * time.Second
+	// acceptTimeout limits the wait for a server that ignores a closed connection.
+	acceptTimeout = 10 * time.Second
+)
+
+// server is the HTTP server in an instance.
+type server struct {
+	instance  *instance
+	port      int
+	transport *http.Transport
+	http1     *http.Transport // WebSockets use this transport, also with h2c
+}
+
+// errNotListening means that a server which was ready takes no connections any more.
+var errNotListening = errors.New("the container has stopped listening on its port")
+
+func newServer(in *instance) *server {
+	s := &server{instance: in, port: in.pool.spec.Process.Port}
+	s.http1 = s.newTransport()
+	s.transport = s.http1
+	if in.pool.manifest.Container.Protocol == perigee.ProtocolH2C {
+		s.transport = s.newTransport()
+		s.transport.Protocols = &http.Protocols{}
+		s.transport.Protocols.SetUnencryptedHTTP2(true)
+	}
+	return s
+}
+
+func (s *server) newTransport() *http.Transport {
+	return &http.Transport{
+		DialContext:            s.dial,
+		DisableCompression:     true,
+		IdleConnTimeout:        idleConnTimeout,
+		MaxIdleConnsPerHost:    maxInFlight,
+		MaxResponseHeaderBytes: maxResponseHeaderBytes,
+	}
+}
+
+// dial connects to the server. It waits for one that reopens its port, as some do when they replace a worker.
+func (s *server) dial(ctx context.Context, _, _ string) (net.Conn, error) {
+	for began := time.Now(); ; {
+		conn, err := s.instance.box.Dial(ctx, s.port)
+		refused := errors.Is(err, syscall.ECONNREFUSED)
+		switch {
+		case err == nil || ctx.Err() != nil:
+			return conn, err
+		case !refused && !s.instance.awaitExit():
+			return nil, err
+		case s.instance.hasExited() || time.Since(began) > refusedTimeout:
+			return nil, errNotListening
+		}
+		backoff.Sleep(ctx, pollInterval(began))
+	}
+}
+
+// pollInterval adds at most a few percent to the time that has passed.
+func pollInterval(began time.Time) time.Duration {
+	return min(max(time.Since(began)/32, 2*time.Millisecond), 250*time.Millisecond)
+}
+
+func (s *server) closeIdleConnections() {
+	s.transport.CloseIdleConnections()
+	s.http1.CloseIdleConnections()
+}
+
+// awaitReady waits until the server accepts connections and passes its health check.
+func (s *server) awaitReady(ctx context.Context) error {
+	began := time.Now()
+	for !s.accepts(ctx) {
+		if !backoff.Sleep(ctx, pollInterval(began)) {
+			return fmt.Errorf("nothing accepts connections on port %d: listen on $PORT, or set container.port", s.port)
+		}
+	}
+	path := s.instance.pool.manifest.Health
+	if path == "" {
+		return nil
+	}
+	failure := errors.New("no response")
+	for {
+		err := s.checkHealth(ctx, path)
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() == nil {
+			failure = err
+		}
+		if !backoff.Sleep(ctx, 4*pollInterval(began)) {
+			return fmt.Errorf("GET %s: %w", path, failure)
+		}
+	}
+}
+
+// accepts reports whether the server takes connections. An open port does not show that: gunicorn and Puma open theirs
+// before they load the app, which may then fail. So the check ends a connection without a request, and waits until the
+// server does the same. A reset comes from a port that was closed meanwhile, unless it happens again.
+func (s *server) accepts(ctx context.Context) bool {
+	for range 2 {
+		conn, err := s.instance.box.Dial(ctx, s.port)
+		if err != nil {
+			return false
+		}
+		err = s.awaitClose(ctx, conn)
+		if !errors.Is(err, syscall.ECONNRESET) {
+			break
+		}
+	}
+	return ctx.Err() == nil
+}
+
+func (s *server) awaitClose(ctx context.Context, conn net.Conn) error {
+	defer conn.Close()
+	ctx, cancel := context.WithTimeout(ctx, min(acceptTimeout, s.instance.pool.manifest.Container.StartupTimeout()/2))
+	defer cancel()
+	defer context.AfterFunc(ctx, func() { conn.Close() })()
+	if tcp, ok := conn.(interface{ CloseWrite() error }); ok {
+		_ = tcp.CloseWrite() // the read reports any error
+	}
+	_, err := conn.Read(make([]byte, 1))
+	return err
+}
+
+// checkHealth applies the rule of a canary run's probe: any status below 500 passes.
+func (s *server) checkHealth(ctx context.Context, path string) error {
+	r := &http.Request{
+		Method: http.MethodGet,
+		URL:    &url.URL{Scheme: "http", Host: serverHost, Path: path},
+		Host:   s.instance.pool.manifest.Name + ".internal",
+		Header: http.Header{"User-Agent": {"perigee/" + perigee.Version}, "X-Forwarded-Proto": {"https"}},
+		Close:  true,
+	}
+	resp, err := s.transport.RoundTrip(r.WithContext(ctx))
+	if err != nil {
+		return err
+	}
+	resp.Body.Close()
+	if resp.StatusCode >= http.StatusInternalServerError {
+		return fmt.Errorf("status %d", resp.StatusCode)
+	}
+	return nil
+}

@@ -1,0 +1,74 @@
+package process
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+const (
+	// assumedStartTime stands for a start that this process has not measured. Interpreters need 0.4 to 1.2 s.
+	assumedStartTime = time.Second
+	// failureMemory is how long Failures reports a failure.
+	failureMemory = 5 * time.Minute
+)
+
+// Failure describes the latest crash or failed start of a revision.
+type Failure struct {
+	Function string
+	Revision perigee.RevisionID
+	Reason   string
+	At       time.Time
+	Down     bool // no instance has become ready since
+}
+
+// Stats returns the requests and the capacity of a loaded revision.
+func (e *Executor) Stats(id perigee.RevisionID) (_ perigee.Load, loaded bool) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	p := e.pools[id]
+	if p == nil || !p.loaded {
+		return perigee.Load{}, false
+	}
+	return perigee.Load{InFlight: p.inFlight.Load(), Slots: int32(p.slots())}, true
+}
+
+// Running reports whether a revision has an instance that is starting or ready.
+func (e *Executor) Running(id perigee.RevisionID) bool {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	return e.pools[id] != nil && len(e.pools[id].instances) > 0
+}
+
+// Stopped returns the value of perigee.Row.Stopped.
+func (e *Executor) Stopped() map[perigee.RevisionID]uint32 {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	stopped := map[perigee.RevisionID]uint32{}
+	for id, p := range e.pools {
+		if !p.loaded || p.isUpLocked() {
+			continue
+		}
+		cost := cmp.Or(p.startTime, assumedStartTime)
+		if p.down { // a replica that has merely scaled to zero is the better choice
+			cost += maxStartBackoff
+		}
+		stopped[id] = uint32(max(1, cost.Milliseconds()))
+	}
+	return stopped
+}
+
+// Failures returns the recent failures of loaded revisions, ordered by function.
+func (e *Executor) Failures() (failures []Failure) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for id, p := range e.pools {
+		if p.loaded && p.failure != nil && time.Since(p.failedAt) < failureMemory {
+			failures = append(failures, Failure{p.manifest.Name, id, Reason(p.failure), p.failedAt, p.down})
+		}
+	}
+	slices.SortFunc(failures, func(a, b Failure) int { return cmp.Compare(a.Function, b.Function) })
+	return failures
+}
