@@ -75,6 +75,8 @@ type Node struct {
 
 	S3Services []S3Service `toml:"s3_services"` // for blob stores with store = "s3:NAME", and for continuous backup
 
+	Containers Containers `toml:"containers"`
+
 	Memory       perigee.Bytes    `toml:"memory"`        // total for all guests; 0 = half of the machine
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full
 	MaxResponse  perigee.Bytes    `toml:"max_response"`  // maximum size of one response body
@@ -130,6 +132,7 @@ func Default() Node {
 		Compress:            true,
 		LogLevel:            "info",
 		LogFormat:           "text",
+		Containers:          Containers{MaxImage: 10 * perigee.GiB},
 	}
 }
 
@@ -198,6 +201,7 @@ func (n Node) Check() error {
 	n.checkNearerGateway(&ps)
 	n.checkNATS(&ps)
 	n.checkS3(&ps)
+	n.Containers.check(&ps)
 	checkNetworks(&ps, "outbound_allow", n.OutboundAllow)
 	checkNetworks(&ps, "outbound_deny", n.OutboundDeny)
 	if n.Memory != 0 && n.Memory < minMemory {

@@ -33,7 +33,7 @@ func TestSampleConfigShowsEveryDefault(t *testing.T) {
 		t.Errorf("node.toml and Default differ:\n%+v\n%+v", shown, Default())
 	}
 	for _, key := range strict.Keys(Node{}) {
-		if strings.Contains(key, "[") { // the keys of a table are in the comment or the page that it names
+		if strings.Contains(key, "[") || key == "containers" { // the keys of a table are in the comment or the page that it names
 			continue
 		}
 		line := regexp.MustCompile(`(?m)^# .*\n` + key + ` = `)

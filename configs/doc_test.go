@@ -21,7 +21,10 @@ func TestDocListsAllSettings(t *testing.T) {
 	for field := range reflect.TypeFor[Node]().Fields() {
 		types[field.Tag.Get("toml")] = typeNames[field.Type.String()]
 	}
-	entry := regexp.MustCompile(`(?m)^# --- (.+) ---$|^# (.+(?:\n# .+)*)\n(\w+) = (.+)$`)
+	for field := range reflect.TypeFor[Containers]().Fields() {
+		types["containers."+field.Tag.Get("toml")] = typeNames[field.Type.String()]
+	}
+	entry := regexp.MustCompile(`(?m)^# --- (.+) ---$|^# (.+(?:\n# .+)*)\n([\w.]+) = (.+)$`)
 	page := regexp.MustCompile(`docs/([\w-]+\.md)`)
 	var doc strings.Builder
 	for _, m := range entry.FindAllStringSubmatch(string(sample), -1) {

@@ -58,6 +58,8 @@ type Config struct {
 	S3         map[string]S3Service // services for blob stores with store = "s3:NAME", by name; default: none
 	EmbedBlobs bool                 // keeps those stores on the nodes instead, for development
 
+	Containers worker.ContainerConfig // default: no containers; the default Memory is like that of MemoryBudget
+
 	MaxConns      int            // limit on open client connections; default: set by edgeproxy
 	MaxConnsPerIP int            // limit on open connections per client; default: set by edgeproxy
 	MinBodyRate   int64          // minimum upload rate in bytes/s; default: set by edgeproxy; negative = no minimum
@@ -119,6 +121,9 @@ func (c Config) withDefaults() (Config, error) {
 	}
 	if c.MemoryBudget == 0 {
 		c.MemoryBudget = perigee.Bytes(machine.Memory() / 2) // 0 if unknown, which selects the runtime's default
+	}
+	if c.Containers.Memory == 0 {
+		c.Containers.Memory = max(perigee.Bytes(machine.Memory()/2), perigee.DefaultContainerMemory)
 	}
 	if c.DiskReserve < 0 {
 		return c, fmt.Errorf("node: invalid DiskReserve %s: must not be negative", c.DiskReserve)

@@ -61,6 +61,8 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		LockedDatabases:     n.files.Set().Contended(now),
 		ObjectFailures:      n.objects.Failures(),
 		InstanceFailures:    n.replicator.InstanceFailures(),
+		ContainerFailures:   n.replicator.ContainerFailures(),
+		SandboxError:        n.replicator.SandboxError(),
 	}
 	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
 	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()

@@ -277,6 +277,7 @@ func (n *Node) initComponents() error {
 		Self: n.Claims, Gossip: n.gossip, Plans: n.plans, Rollouts: n.rollouts, Trials: n.canaries, Secrets: n.secrets, State: n.state, SQL: n.sql, Files: n.files, Blobs: n.blobs, Objects: n.objects.For, RevisionMessages: n.queue.RevisionTransport,
 		Store: n.bundleStore, Disk: n.disk, Runtime: n.runtime, Egress: n.egress, Routes: n.routeProfiles, Usage: n.usage, Control: n.meshLink.Control, RTT: n.meshLink.RTT,
 		Metrics: worker.NewMetrics(n.metricsRegistry), Logger: n.log, Disposable: n.cfg.Disposable, UnloadDelay: n.cfg.UnloadDelay, SignGood: n.signGoodRevision,
+		Containers: n.cfg.Containers, SandboxOwner: fmt.Sprint(n.membership.Genesis.Cluster, "/", n.ID()), Lines: n.logBuffer.Keep, Budgets: n.budgets,
 	})
 	n.initCommands()
 	n.deployer = deploy.New(deploy.Config{
@@ -291,6 +292,7 @@ func (n *Node) initComponents() error {
 	mux.Handle("/bundles/", n.deployer.BundleHandler(n.trackPendingWrite))
 	mux.Handle("POST /placement", n.trackPendingWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
+	mux.Handle("POST /containers/wake/{revision}", control.MembersOnly(n.replicator.ServeWake))
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
 	mux.Handle("POST /web/ca", control.MembersOnly(n.webCertSigner.ServeRoot))
@@ -333,7 +335,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	if err != nil {
 		return err
 	}
-	status := perigee.Row{Version: perigee.Version, Manifests: feature.Level, HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget}
+	status := perigee.Row{Version: perigee.Version, Manifests: feature.Level, HTTPS: n.HTTPSAddr(), Memory: n.cfg.MemoryBudget, Containers: n.cfg.Containers.Support()}
 	if err := n.describeIngress(&status); err != nil {
 		return err
 	}
@@ -381,7 +383,7 @@ func (n *Node) initGateway() error {
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,
 		Split: n.rollouts.SplitOf, CountSplitClient: n.replicator.CountSplitClientRequest, ClassCost: n.routeProfiles.RouteCost,
-		CallFree: n.routeProfiles.CallFree, Vote: n.state.Groups().Vote,
+		CallFree: n.routeProfiles.CallFree, Vote: n.state.Groups().Vote, Wake: n.replicator.Wake,
 		Hops: meshForwarder{n.meshLink}, LoadOf: peerlink.LoadOf, RelayOf: n.relayRegion, WithAccepted: peerlink.WithAcceptCallback,
 		WithPatience: peerlink.WithoutAcceptTimeout, Peer: control.PeerOf, Client: n.geoLocator.Client,
 		Measured: n.clientLatencies.observe, NearerGateway: n.cfg.NearerGateway, Gateways: n.gatewayChooser,
@@ -516,6 +518,7 @@ func (n *Node) Close() {
 	n.closeOnce.Do(func() {
 		if n.replicator != nil {
 			n.replicator.Stop()
+			n.replicator.StopContainers()
 		}
 		if n.canaries != nil {
 			n.canaries.Rest()

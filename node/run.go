@@ -156,6 +156,7 @@ func (n *Node) drain(ctx context.Context) {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
 	n.commands.Drain(ctx)
+	n.replicator.StopContainers() // while their bindings still work
 	n.objects.Close()
 	n.backups.Flush(ctx)
 	n.replicateUsageOnExit(ctx)

@@ -85,13 +85,15 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			}
 			out := display.NewTable("NODE", "REGION", "STATE", "REPLICA", "REASON")
 			for _, v := range f.Plan.Verdicts {
-				warm := perigee.Absent
+				state := formatReplicaState(perigee.Absent)
 				for _, h := range f.Holders {
-					if h.Node == v.Node {
-						warm = h.Warmth
+					if h.Node == v.Node && h.Stopped {
+						state = "stopped"
+					} else if h.Node == v.Node {
+						state = formatReplicaState(h.Warmth)
 					}
 				}
-				out.AddRow(string(v.Node), string(v.Region), string(v.State), formatReplicaState(warm), v.Text())
+				out.AddRow(string(v.Node), string(v.Region), string(v.State), state, v.Text())
 			}
 			if err := out.Write(w); err != nil {
 				return err

@@ -29,6 +29,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/worker"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -311,8 +312,16 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
 		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
 		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost,
-		NATS: r.natsConfig(), S3: r.s3Config(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
+		NATS: r.natsConfig(), S3: r.s3Config(), Containers: r.containerConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
 	}
+}
+
+func (r *nodeRunner) containerConfig() worker.ContainerConfig {
+	c := r.cfg.Containers
+	if c.Socket == "" {
+		return worker.ContainerConfig{}
+	}
+	return worker.ContainerConfig{Socket: resolvePath(r.configPath, c.Socket), Memory: c.Memory, MaxImage: c.MaxImage}
 }
 
 func (r *nodeRunner) s3Config() map[string]node.S3Service {

@@ -173,6 +173,8 @@ type Holder struct {
 	Wanted  perigee.Warmth    `json:"wanted"` // planned state: Warm (loaded), Held (stored) or Absent
 	Warmth  perigee.Warmth    `json:"warmth"`
 	Trial   perigee.Trial     `json:"trial,omitempty"` // state of the canary run on this node; 0 = passed
+
+	Stopped bool `json:"stopped,omitempty"` // the replica of a container function is warm, but has no running instance
 }
 
 // Ready reports whether at least one planned replica is alive and all live ones have reached their planned state.

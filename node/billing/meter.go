@@ -74,6 +74,12 @@ func (m *Meter) Begin(ctx context.Context, onWait func()) (*Spending, error) {
 	return s, nil
 }
 
+// Charge adds usage that has happened although Begin has not admitted it.
+func (m *Meter) Charge(c *usage.Counts) {
+	s := Spending{meter: m, spentPerBudget: make([]float64, len(m.enforcedBudgets))}
+	s.Add(c)
+}
+
 // Add charges additional usage to the request's budgets.
 func (s *Spending) Add(c *usage.Counts) {
 	if s == nil {

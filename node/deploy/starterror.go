@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"net/url"
 
+	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/runtime"
@@ -24,7 +25,8 @@ func StartOutput(err error) string {
 	if refused, ok := errors.AsType[*runtime.ErrRefused](err); ok && refused.Rule == "start" {
 		return refused.Detail[:min(len(refused.Detail), maxStartOutputBytes)]
 	}
-	return ""
+	output := process.StartOutput(err)
+	return output[:min(len(output), maxStartOutputBytes)]
 }
 
 func setStartOutput(h http.Header, err error) {

@@ -111,6 +111,12 @@ func (m *meteredWriter) markAnswered() {
 // Meter implements runtime.Metered.
 func (m *meteredWriter) Meter(f func() runtime.Usage) { m.readUsage = f }
 
+// ColdStart implements process.ColdStarter.
+func (m *meteredWriter) ColdStart(took time.Duration) {
+	m.coldStart, m.result.Start = true, edgeproxy.StartCold
+	m.result.StartTook += took
+}
+
 // Accept implements runtime.Accepter.
 func (m *meteredWriter) Accept() { signalAccepted(m.ResponseWriter) }
 

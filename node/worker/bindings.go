@@ -13,7 +13,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
-	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -46,7 +45,7 @@ func newBindings(cfg Config) *bindings {
 }
 
 // connectGuest adds a revision's variables, secrets and transports to spec.
-func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *runtime.Spec) (t guestTransports, err error) {
+func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *bundle.Bundle, spec *guestSpec) (t guestTransports, err error) {
 	if t, err = bs.newGuestTransports(rev, b); err != nil {
 		return t, err
 	}
@@ -55,7 +54,8 @@ func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *
 	if spec.Env, err = bs.secrets.guestEnv(ctx, &rev.Manifest); err != nil {
 		return t, err
 	}
-	if spec.Outbound, spec.Dial = t.guestRoundTripper, t.dialer(); b.Source != nil {
+	spec.Outbound, spec.Dial, spec.egress = t.guestRoundTripper, t.dialer(), t.outbound
+	if b.Source != nil {
 		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), bs.databaseFiles(&rev.Manifest)
 		if bs.objectsFor != nil {
 			spec.Objects = bs.objectsFor(&rev.Manifest)

@@ -49,12 +49,12 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	asCaller := *rev
 	asCaller.Author = job.Info.Key
 	spec := r.newSpec(rev, b)
-	transports, err := r.bindings.connectGuest(ctx, &asCaller, b, &spec)
+	transports, err := r.bindings.connectGuest(ctx, &asCaller, b, spec)
 	defer transports.close()
 	if err != nil {
 		return 0, err
 	}
-	status, used, err := r.executor.RunCommand(sqldb.WithCommand(ctx), rev.ID, spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
+	status, used, err := r.executorOf(rev).RunCommand(sqldb.WithCommand(ctx), spec, runtime.Command{Args: args, Stdout: stdout, Stderr: stderr})
 	if used.Start != "" {
 		region := r.self().Region
 		meter := requestUsage{table: l.usage, spending: spending, key: usage.Key{

@@ -170,6 +170,9 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if queue == r.backgroundLoads {
 		priority = r.requestRate(rev.Manifest.Name, time.Now())
 	}
+	if rev.Manifest.Container != nil {
+		queue = r.containerLoads[queue]
+	}
 	err := r.fetchLayers(ctx, rev, from) // this can take minutes, during which other functions must be able to load
 	if err == nil {
 		err = queue.acquire(ctx, priority)
@@ -248,7 +251,7 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	}
 	spec := r.newSpec(rev, b)
 	if state, _ := r.canaries.state(rev.ID); to == perigee.Held || state != perigee.TrialNone { // otherwise loading compiles it
-		if err := r.executor.Prepare(ctx, &spec); err != nil {
+		if err := r.executorOf(rev).Prepare(ctx, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
@@ -258,16 +261,15 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 		h.lastRequestUnixNanos.Store(old.lastRequestUnixNanos.Load()) // a revision that is loaded ahead of expected traffic keeps its last request time
 	}
 	if to == perigee.Warm {
-		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, &spec); err != nil {
+		if h.transports, err = r.bindings.connectGuest(ctx, rev, b, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
+		spec.lazy = r.takeDormant(rev.ID)
 		load := r.loadAsCanary
 		if again {
-			load = func(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
-				return r.executor.Reload(ctx, rev.ID, spec)
-			}
+			load = r.executorOf(rev).Reload
 		}
-		if err := load(ctx, rev, spec); err != nil {
+		if err := load(ctx, spec); err != nil {
 			return fmt.Errorf("%s %s on %s: %w", name, rev.ID, r.self().ID, err)
 		}
 	}
@@ -283,18 +285,19 @@ func (r *Replicator) load(ctx context.Context, rev *perigee.Revision, to perigee
 	return nil
 }
 
-// newSpec describes a revision to the runtime, which is enough to compile it.
-func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) runtime.Spec {
+// newSpec describes a revision to an executor, which is enough to prepare it.
+func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec {
 	m := &rev.Manifest
-	return runtime.Spec{
+	return &guestSpec{rev: rev, processes: b.Processes, Spec: runtime.Spec{
 		Function: m.Name, Digest: rev.Bundle, Wasm: b.Wasm, Program: r.sourceProgram(rev, b), Files: zoneinfo.Files(b.Files),
 		Limits: m.Limits, Isolation: m.Isolation, Args: m.Args, Patient: defaults.IsPatient(m),
-	}
+	}}
 }
 
 // loadAsCanary loads a revision, as a canary run if it is the first time. The canary run is saved to disk and announced to
 // peers before any of the revision's code executes.
-func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, spec runtime.Spec) error {
+func (r *Replicator) loadAsCanary(ctx context.Context, spec *guestSpec) error {
+	rev := spec.rev
 	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
 	first := fn == nil || fn.Live.ID == rev.ID && len(fn.Kept) == 0
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
@@ -306,7 +309,7 @@ func (r *Replicator) loadAsCanary(ctx context.Context, rev *perigee.Revision, sp
 		r.publishStatus()
 		backoff.Sleep(ctx, HeadStart)
 	}
-	err := r.executor.Load(ctx, rev.ID, spec)
+	err := r.executorOf(rev).Load(ctx, spec)
 	if errors.Is(err, runtime.ErrQuarantined) {
 		r.canaries.fail(rev.ID, err.Error())
 	}

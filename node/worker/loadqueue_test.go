@@ -83,7 +83,7 @@ func TestCompilationOfAbandonedDeployContinuesUntilAnotherFunctionWaits(t *testi
 	}
 	defer slow.Close(context.Background())
 	defer s.rep.Stop()
-	s.rep.executor = wasmExecutor{slow}
+	s.rep.wasm = wasmExecutor{slow}
 	deploy := func(ctx context.Context, name, text string) <-chan error {
 		p, done := s.pack(name, guest(text), perigee.Policy{}), make(chan error, 1)
 		rev, _, _ := s.sign(p)

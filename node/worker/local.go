@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/node/billing"
@@ -122,16 +123,18 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
 	defer m.markAnswered()
-	used, err := l.replicator.executor.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
+	used, err := l.replicator.executorOf(h.rev).Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
 		l.replicator.markUnloaded(h)
 		if res, h, err = l.ensureLoaded(ctx, fn, rev, w); err != nil {
 			return res, err
 		}
 		m.result, m.coldStart, began = res, true, time.Now()
-		used, err = l.replicator.executor.Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
+		used, err = l.replicator.executorOf(h.rev).Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	}
 	m.finishMetering(used, err)
+	began = began.Add(m.result.StartTook - res.StartTook) // the start of a container is no part of the request's duration
+	res = m.result
 	h.recordDuration(began, m.status, err)
 	l.replicator.recordRoundTrips(ctx, fn, rev, r, trace, m.status, err)
 	guest := (*runtime.GuestError)(nil)
@@ -219,6 +222,8 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 		return &edgeproxy.GuestError{Kind: edgeproxy.FaultBudget, Detail: spent.Error()}
 	case errors.Is(err, runtime.ErrNotLoaded):
 		return l.notLoadedError(nil)
+	case errors.Is(err, process.ErrDown):
+		return l.notLoadedError(err)
 	case errors.As(err, &full):
 		load := l.Load(rev)
 		return &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedOverloaded, Load: &load, Limit: full.Limit}
@@ -230,8 +235,9 @@ func (l *Local) translateError(rev perigee.RevisionID, err error) error {
 
 // Load returns a revision's in-flight requests, capacity and median request duration on this node.
 func (l *Local) Load(rev perigee.RevisionID) perigee.Load {
-	load, _ := l.replicator.executor.Stats(rev)
-	if h := l.replicator.lookup(rev); h != nil {
+	h := l.replicator.lookup(rev)
+	load := l.replicator.loadOf(rev, h)
+	if h != nil {
 		load.Service = h.requestDuration.get(time.Now())
 	}
 	return load

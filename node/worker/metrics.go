@@ -6,6 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/process"
 )
 
 // Metrics holds the replicator's metrics.
@@ -13,6 +14,7 @@ type Metrics struct {
 	fetches          *prometheus.CounterVec
 	slices           *prometheus.CounterVec
 	revisionsByState *prometheus.GaugeVec
+	containers       *process.Metrics
 }
 
 // NewMetrics creates and registers the metrics.
@@ -33,6 +35,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Help: "Revisions on this node. " +
 				"Label state: warm (loaded), held (on disk only), missing (assigned to this node but not available yet).",
 		}, []string{"state"}),
+		containers: process.NewMetrics(reg),
 	}
 	reg.MustRegister(m.fetches, m.slices, m.revisionsByState)
 	return m

@@ -39,7 +39,7 @@ func (l *Local) ObjectRevision(function, namespace string) (_ *perigee.Revision,
 func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox.Object) error {
 	r, m := l.replicator, &rev.Manifest
 	key := usage.Key{Function: m.Name, Revision: rev.ID, Region: r.self().Region, Caller: "fn:" + m.Name, Account: m.Account}
-	if err := l.recordResident(key, mailbox.Usage{}); err != nil {
+	if err := recordInstance(l.usage, l.budgets, key, mailbox.Usage{}); err != nil {
 		return &mailbox.Reset{Code: socket.CloseOverloaded, Reason: err.Error()}
 	}
 	defer r.leases.keepLoaded(rev.ID)()
@@ -49,9 +49,11 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	}
 	r.idleStats.recordRequest(h, time.Now())
 	observe := o.Lease.Record
-	o.Lease.Record = func(u mailbox.Usage) error { return errors.Join(l.recordResident(key, u), observe(u)) }
+	o.Lease.Record = func(u mailbox.Usage) error {
+		return errors.Join(recordInstance(l.usage, l.budgets, key, u), observe(u))
+	}
 	o.Lease.Release = func() {}
-	err = r.executor.RunObject(ctx, rev.ID, o)
+	err = r.wasm.RunObject(ctx, rev.ID, o)
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache
 		r.markUnloaded(h)
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}

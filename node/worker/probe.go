@@ -65,7 +65,7 @@ func (r *Replicator) Answered(ctx context.Context, id perigee.RevisionID) (probe
 }
 
 // StartWarning returns a warning about the startup of a loaded revision for its author, or "".
-func (r *Replicator) StartWarning(id perigee.RevisionID) string { return r.executor.StartWarning(id) }
+func (r *Replicator) StartWarning(id perigee.RevisionID) string { return r.wasm.StartWarning(id) }
 
 func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.lifetimeCtx, healthProbeTimeout)
@@ -154,7 +154,7 @@ func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *lo
 	}
 	asked := stripRoutePrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
 	w := &statusRecorder{header: http.Header{}, onHeader: onResponseStart}
-	used, err := r.executor.Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(req.URL.Path, asked.URL.Path))
+	used, err := r.executorOf(rev).Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(req.URL.Path, asked.URL.Path))
 	if err == nil && used.Exception != "" {
 		return w.code, uncaughtException(used.Exception)
 	}

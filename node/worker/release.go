@@ -130,13 +130,17 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 // for rollbacks is unloaded after unloadGracePeriod. The caller holds mu.
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
-	if load, _ := r.executor.Stats(id); load.InFlight > 0 || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
+	busy := r.loadOf(id, h).InFlight > 0
+	if h.rev.Manifest.Container != nil { // an instance has its own idle time, and finishes its requests after Unload
+		busy = !rollbackOnly && r.containers.Running(id)
+	}
+	if busy || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
 	held := &localRevision{rev: h.rev, replicaState: perigee.Held}
 	held.lastRequestUnixNanos.Store(h.lastRequestUnixNanos.Load())
 	r.revisions.set(id, held)
-	r.executor.Unload(id)
+	r.executorOf(h.rev).Unload(id)
 	h.transports.close()
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Held.String())
 }
@@ -144,7 +148,7 @@ func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision,
 // dropLocked removes a revision from this node. The caller holds mu.
 func (r *Replicator) dropLocked(id perigee.RevisionID, h *localRevision) {
 	r.revisions.set(id, nil)
-	r.executor.Unload(id)
+	r.executorOf(h.rev).Unload(id)
 	h.transports.close()
 	r.needsBundleGC = true
 	r.log.Info("revision unloaded", "function", h.rev.Manifest.Name, "revision", id, "warmth", perigee.Absent.String())

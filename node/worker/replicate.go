@@ -30,6 +30,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/state"
@@ -38,11 +39,12 @@ import (
 
 // Replicator reconciles this node's revisions with the placement plan. It downloads, compiles and loads the assigned
 // revisions (ensure.go) and removes others once their new replicas are ready (release.go). It advertises the result in
-// the node's gossip status. Running them is left to the executor, with the bindings and within the leases.
+// the node's gossip status. Running them is left to the executors, with the bindings and within the leases.
 type Replicator struct {
-	executor executor
-	bindings *bindings
-	leases   *residentLeases
+	wasm       wasmExecutor
+	containers *containerExecutor
+	bindings   *bindings
+	leases     *residentLeases
 
 	self             func() perigee.NodeClaims
 	gossip           *gossip.Gossip
@@ -72,6 +74,10 @@ type Replicator struct {
 	lifetimeCtx     context.Context // canceled by Stop
 	cancelLifetime  context.CancelFunc
 
+	// Each queue has a twin for containers, so that a large image or a slow start holds up no WebAssembly function.
+	containerLoads map[*loadQueue]*loadQueue
+	wakeCalls      sync.Map // the keys are the recent wakeCall values
+
 	idleStats       idleTimeStats   // time between requests, by function
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
 	splitMeter      splitMeter      // requests of traffic splits
@@ -99,6 +105,9 @@ type Replicator struct {
 	layerLeases               map[layerLease]time.Time             // when each expires
 	lastBundleGC              time.Time
 	needsBundleGC             bool // there may be unused bundles
+
+	dormant    map[perigee.RevisionID]bool // see dormantContainers
+	sandboxErr error                       // the result of the latest check of the sandbox service
 }
 
 // localRevision is a revision that is stored or loaded on this node.
@@ -209,6 +218,12 @@ type Config struct {
 	Metrics *Metrics
 	Logger  *slog.Logger
 
+	// Containers also need Usage.
+	Containers   ContainerConfig
+	SandboxOwner string             // identifies the node to the sandbox service, across restarts
+	Lines        func(runtime.Line) // receives the output of containers
+	Budgets      *billing.Budgets
+
 	SignGood func(*record.GoodRevision) ([]byte, error) // adds this node's certificates and signs; nil = write no such records
 
 	Disposable  bool          // see node.Config
@@ -218,7 +233,7 @@ type Config struct {
 // NewReplicator returns a Replicator. Background reconciliation starts with Run.
 func NewReplicator(cfg Config) *Replicator {
 	r := &Replicator{
-		executor:              wasmExecutor{cfg.Runtime},
+		wasm:                  wasmExecutor{cfg.Runtime},
 		bindings:              newBindings(cfg),
 		leases:                newResidentLeases(cfg),
 		self:                  cfg.Self,
@@ -253,6 +268,9 @@ func NewReplicator(cfg Config) *Replicator {
 		needsBundleGC:         true,
 		transferLimiter:       transferLimiter{byPeer: map[perigee.NodeID]int{}},
 	}
+	r.containers = newContainerExecutor(cfg, r.requestRound)
+	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
+	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now())
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
 	r.publishStatus()
@@ -264,6 +282,9 @@ func (r *Replicator) Run(ctx context.Context) error {
 	defer r.Stop()
 	r.mu.Lock()
 	r.startedAt = time.Now()
+	if r.containers.cfg.Socket != "" && !r.stopped {
+		r.goroutines.Go(func() { r.watchSandbox(r.lifetimeCtx) })
+	}
 	r.mu.Unlock()
 	changed := r.gossip.Watch(ctx)
 	tick := time.NewTicker(periodicReconcileInterval)
@@ -370,6 +391,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	for fn, plan := range here {
 		r.keepForRollback(view, fn, plan, targets, now)
 	}
+	r.pinContainers(here)
 	r.cancelAbandonedLoads(view, now)
 	r.releaseUnneededRevisions(view, targets, now)
 	r.publishStatus()
@@ -551,12 +573,15 @@ func (r *Replicator) publishStatus() {
 	for id, h := range r.revisions.all() {
 		warmth[id] = h.replicaState
 	}
-	r.unadvertisedRevisionCount = len(warmth) - gossip.MaxRevisions
+	stopped := r.containers.Stopped() // an entry takes less room than two revisions
+	r.unadvertisedRevisionCount = len(warmth) + 2*len(stopped) - gossip.MaxRevisions
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)
 	}
 	trials, splits := r.canaries.publishedStates(), r.splitMeter.reports()
-	r.gossip.SetRow(func(row *perigee.Row) { row.Revisions, row.Trials, row.Splits = warmth, trials, splits })
+	r.gossip.SetRow(func(row *perigee.Row) {
+		row.Revisions, row.Trials, row.Splits, row.Stopped = warmth, trials, splits, stopped
+	})
 }
 
 // rollbackRevisionsLocked returns a limited number of the revisions kept for rollbacks, oldest first. The caller holds

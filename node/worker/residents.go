@@ -98,7 +98,7 @@ func (l *Local) bindResident(ctx context.Context, fn *perigee.Function, h *local
 		}
 		return l.newBinding(group.WithSession(shared, fn.Name, placement.StateCaller{Region: key.Region}, true), h, key, fn.Name)
 	}
-	if !upgrade || h.transports.originProxy != nil && m.Source == "" { // the guest may pass the handshake on to its origin
+	if !upgrade || m.Container != nil || h.transports.originProxy != nil && m.Source == "" { // the guest may pass the handshake on to its origin
 		return nil
 	}
 	return l.newBinding(ctx, h, key, "")
@@ -115,7 +115,7 @@ func (l *Local) newBinding(ctx context.Context, h *localRevision, key usage.Key,
 		stop := context.AfterFunc(lease, cancel)
 		return mailbox.Lease{
 			Context: ctx,
-			Record:  func(u mailbox.Usage) error { return l.recordResident(key, u) },
+			Record:  func(u mailbox.Usage) error { return recordInstance(l.usage, l.budgets, key, u) },
 			Release: func() { stop(); cancel(); release() },
 			Failed: func(err error) {
 				if instance != "" {
@@ -127,16 +127,20 @@ func (l *Local) newBinding(ctx context.Context, h *localRevision, key usage.Key,
 	return b
 }
 
-// recordResident adds the usage of a resident instance. It fails once the function's budget is spent.
-func (l *Local) recordResident(key usage.Key, u mailbox.Usage) error {
+// recordInstance adds the usage of a resident instance or a container. It fails once the function's budget is spent.
+func recordInstance(table *usage.Table, budgets *billing.Budgets, key usage.Key, u mailbox.Usage) error {
 	c := usage.Counts{
 		Requests: uint64(u.Calls), Fuel: u.Fuel, Guest: uint64(u.Guest), BytesIn: uint64(u.BytesIn), BytesOut: uint64(u.BytesOut),
 		PageMicros: uint64(u.MemoryPages) * uint64(u.Wall/time.Microsecond), PeakPages: uint64(u.MemoryPages),
 	}
-	l.usage.Add(key, &c, time.Now())
+	table.Add(key, &c, time.Now())
 	ctx, cancel := context.WithTimeout(context.Background(), budgetWait)
 	defer cancel()
-	spending, err := l.budgets.For(key.Function).Begin(ctx, func() {})
+	meter := budgets.For(key.Function)
+	spending, err := meter.Begin(ctx, func() {})
+	if err != nil {
+		meter.Charge(&c)
+	}
 	spending.Add(&c)
 	spending.End()
 	if _, spent := errors.AsType[*billing.SpentError](err); spent {

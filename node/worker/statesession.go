@@ -31,6 +31,9 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	if !safe && (isSingle(m) || m.HasObjects()) { // such an instance writes outside the request's context
 		group.NoteWrite(ctx, fn.Name, bookmark.Unknown)
 	}
+	if !safe && m.Container != nil {
+		noteContainerWrites(ctx, m)
+	}
 	if !m.KeepsState() {
 		return ctx
 	}

@@ -108,8 +108,7 @@ func (m *trafficMeter) update(revisions iter.Seq2[perigee.RevisionID, *localRevi
 // It is not safe for concurrent use.
 func (r *Replicator) Traffic(requestCounts iter.Seq2[string, uint64], now time.Time) (out map[string]perigee.Traffic, spike bool) {
 	return r.trafficMeter.update(r.revisions.all(), requestCounts, func(id perigee.RevisionID) uint32 {
-		l, _ := r.executor.Stats(id)
-		return uint32(max(0, l.Slots))
+		return uint32(max(0, r.loadOf(id, r.lookup(id)).Slots))
 	}, now)
 }
 

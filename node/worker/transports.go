@@ -36,7 +36,7 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.nextHandler = o.originProxy
 		o.originProxy.AllowWait(longestWait(m))
 	}
-	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" {
+	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" && m.Container == nil {
 		return o, err
 	}
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {

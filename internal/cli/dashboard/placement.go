@@ -32,15 +32,15 @@ type rule struct{ Key, Value string }
 
 type verdictRow struct {
 	placement.Verdict
-	Actual perigee.Warmth
+	Actual admin.Holder
 }
 
 func placementTab(v *visit, f *admin.FunctionStatus) page {
 	t := placementView{Rules: rulesOf(f.Policy()), Routes: loadRoutes(v, f), Regions: v.regions(), Catalogue: v.catalogue.All()}
 	slices.SortFunc(t.Catalogue, func(a, b perigee.RegionInfo) int { return cmp.Compare(a.City, b.City) })
-	actual := map[perigee.NodeID]perigee.Warmth{}
+	actual := map[perigee.NodeID]admin.Holder{}
 	for _, h := range f.Holders {
-		actual[h.Node] = h.Warmth
+		actual[h.Node] = h
 	}
 	for _, chosen := range []bool{true, false} {
 		for _, verdict := range f.Plan.Verdicts {

@@ -112,7 +112,9 @@ func (d *session) run(ctx context.Context) (err error) {
 		return err
 	}
 	fmt.Fprintf(d.Stderr, "starting %s: %s\n", display.Plural(len(regions), "node"), strings.Join(d.Regions, ", "))
-	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.Address.ip, Port: d.Port, Disposable: !d.Tour, OutboundAllow: d.OutboundAllow, Logger: logger})
+	containers := &lazySandbox{socket: filepath.Join(tmp, "sandbox"), logger: logger, stderr: d.Stderr}
+	defer containers.close()
+	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.Address.ip, Port: d.Port, Disposable: !d.Tour, OutboundAllow: d.OutboundAllow, Containers: containers.config(), Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}

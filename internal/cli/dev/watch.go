@@ -115,7 +115,15 @@ func (d *session) inputsChanged() (changed bool) {
 func (d *session) isBuildOutput(path string) bool {
 	rel, err := filepath.Rel(d.project.Dir, path)
 	m := d.project.Manifest
-	return err == nil && m.Build != "" && m.Source != "" && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
+	if c := m.Container; err == nil && c != nil && m.Build != "" {
+		top, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
+		_, image, _ := strings.Cut(c.Image, ":")
+		isBelow := func(dir string) bool { return strings.HasPrefix(rel+"/", filepath.Clean(dir)+"/") }
+		if isBelow(c.Add) || isBelow(image) || slices.Contains([]string{"target", "bin", "obj", "vendor"}, top) {
+			return true
+		}
+	}
+	return err == nil && m.Build != "" && (m.Source != "" || m.Container != nil) && slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
 		return name == "dist" || name == "build" || name == "out" || strings.Contains(name, ".timestamp-") // Vite's temporary configuration
 	})
 }

@@ -31,6 +31,7 @@ import (
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/node/worker"
 )
 
 // Config describes the cluster to start.
@@ -51,6 +52,7 @@ type Config struct {
 	OutboundAllow  []string // OutboundAllow and the fields below it are passed to node.Config
 	TraceEndpoint  string
 	TrustedProxies []netip.Prefix
+	Containers     worker.ContainerConfig
 
 	GeoDatabases   []string
 	NearerGateway  string
@@ -227,7 +229,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit, Disposable: f.cfg.Disposable,
 		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
-		UnloadDelay: f.cfg.UnloadDelay,
+		UnloadDelay: f.cfg.UnloadDelay, Containers: f.cfg.Containers,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
 	cfg.EmbedBlobs = true // nor an S3 service

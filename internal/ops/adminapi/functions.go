@@ -109,7 +109,7 @@ func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan
 	for _, p := range v.Observed.ByID() {
 		h := admin.Holder{
 			Node: p.ID, Region: p.Region, Groups: v.Desired.Regions.Groups(p.Region), State: p.State,
-			Warmth: p.Revisions[fn.Live.ID], Wanted: worker.Wanted(plan, p.ID), Trial: p.Trials[fn.Live.ID],
+			Warmth: p.Revisions[fn.Live.ID], Wanted: worker.Wanted(plan, p.ID), Trial: p.Trials[fn.Live.ID], Stopped: p.Stopped[fn.Live.ID] > 0,
 		}
 		h.Planned = h.Wanted > perigee.Absent
 		if h.Planned || h.Warmth > perigee.Absent {

@@ -100,6 +100,9 @@ type Local struct {
 	LockedDatabases  []pagedb.Contention
 	ObjectFailures   []object.Failure
 	InstanceFailures []worker.InstanceFailure
+
+	ContainerFailures []worker.ContainerFailure
+	SandboxError      error // why the sandbox service does not respond
 }
 
 // Problems returns all problems, and the messages that also belong in Status.Worries.

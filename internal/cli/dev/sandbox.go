@@ -1,0 +1,51 @@
+package dev
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/node/worker"
+)
+
+// lazySandbox starts a private sandbox service when the first container is deployed. Other projects need no OCI runtime.
+type lazySandbox struct {
+	socket string // the nodes use this path, which becomes a link to the service's socket
+	logger *slog.Logger
+	stderr io.Writer
+
+	mu      sync.Mutex // guards service
+	service *sandbox.Service
+}
+
+// config sets no real memory budget, because the limits are not enforced here.
+func (s *lazySandbox) config() worker.ContainerConfig {
+	return worker.ContainerConfig{Socket: s.socket, Memory: 1024 * perigee.GiB, StartService: s.start}
+}
+
+func (s *lazySandbox) start(ctx context.Context) (err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.service != nil {
+		return nil
+	}
+	s.service, err = sandbox.StartDevelopment(context.WithoutCancel(ctx), s.logger)
+	if err != nil {
+		return err
+	}
+	fmt.Fprintln(s.stderr, "note: containers run without their memory and CPU limits in development")
+	return os.Symlink(s.service.Socket, s.socket)
+}
+
+func (s *lazySandbox) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.service != nil {
+		s.service.Close()
+	}
+}

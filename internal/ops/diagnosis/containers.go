@@ -1,0 +1,24 @@
+package diagnosis
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// containerWarnings reports the containers that fail on this node. If the sandbox service is down, that explains all of them.
+func (s *Snapshot) containerWarnings() (out []admin.Problem) {
+	self := s.View.Observed.Self
+	if s.SandboxError != nil {
+		return s.ownProblems(admin.ProblemSandboxDown, admin.SeverityWarning, "", []string{fmt.Sprintf("%s cannot run containers: %v", self, s.SandboxError)})
+	}
+	for _, f := range s.ContainerFailures {
+		message := fmt.Sprintf("the container of %s is down on %s: %.300q", f.Function, self, f.Reason)
+		if !f.Down {
+			message = fmt.Sprintf("a container of %s failed on %s at %s, and was replaced: %.300q", f.Function, self, f.At.UTC().Format(time.RFC3339), f.Reason)
+		}
+		out = append(out, functionProblem(admin.ProblemContainerFailing, admin.SeverityWarning, f.Function, "perigee logs", message))
+	}
+	return out
+}

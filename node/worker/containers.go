@@ -1,0 +1,206 @@
+package worker
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	goruntime "runtime"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
+	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/node/billing"
+	"github.com/perigee-edge/perigee/runtime"
+	"github.com/perigee-edge/perigee/usage"
+)
+
+// ContainerConfig configures the containers of a node. The zero value runs none.
+type ContainerConfig struct {
+	Socket   string        // the path of the sandbox service's socket
+	Memory   perigee.Bytes // the limit for the sum of limits.memory over all instances
+	MaxImage perigee.Bytes // the limit for the unpacked size of an image; 0 = none
+
+	// StartService, if it is set, starts the service unless it is running. It is called when a container is first needed.
+	StartService func(context.Context) error
+}
+
+// Support returns what a node advertises to its peers.
+func (c ContainerConfig) Support() perigee.ContainerSupport {
+	if c.Socket == "" {
+		return perigee.ContainerSupport{}
+	}
+	return perigee.ContainerSupport{Arch: goruntime.GOARCH, MaxImage: c.MaxImage, Memory: c.Memory}
+}
+
+// containerExecutor runs the revisions that have a container image.
+type containerExecutor struct {
+	*process.Executor
+	cfg     ContainerConfig
+	sandbox *sandbox.Client
+	store   *bundle.Store
+	self    func() perigee.NodeClaims
+	usage   *usage.Table
+	budgets *billing.Budgets
+}
+
+func newContainerExecutor(cfg Config, changed func()) *containerExecutor {
+	client := sandbox.NewClient(cfg.Containers.Socket, cfg.SandboxOwner)
+	return &containerExecutor{
+		Executor: process.New(process.Config{
+			Sandbox: client,
+			Memory:  cfg.Containers.Support().Memory,
+			Lines:   cfg.Lines,
+			Changed: changed,
+			Metrics: cfg.Metrics.containers,
+			Logger:  cfg.Logger,
+		}),
+		cfg:     cfg.Containers,
+		sandbox: client,
+		store:   cfg.Store,
+		self:    cfg.Self,
+		usage:   cfg.Usage,
+		budgets: cfg.Budgets,
+	}
+}
+
+// Prepare unpacks a revision's layers.
+func (e *containerExecutor) Prepare(ctx context.Context, g *guestSpec) error {
+	spec, err := e.newSpec(ctx, g)
+	if err != nil {
+		return err
+	}
+	return e.sandbox.Unpack(ctx, spec.Layers)
+}
+
+func (e *containerExecutor) Load(ctx context.Context, g *guestSpec) error {
+	spec, err := e.newSpec(ctx, g)
+	if err != nil {
+		return err
+	}
+	return e.Executor.Load(ctx, spec)
+}
+
+func (e *containerExecutor) Reload(ctx context.Context, g *guestSpec) error {
+	spec, err := e.newSpec(ctx, g)
+	if err != nil {
+		return err
+	}
+	return e.Executor.Reload(ctx, spec)
+}
+
+func (e *containerExecutor) Invoke(ctx context.Context, id perigee.RevisionID, w http.ResponseWriter, r *http.Request, _ http.Handler) (runtime.Usage, error) {
+	return e.Executor.Invoke(ctx, id, w, r)
+}
+
+func (e *containerExecutor) RunCommand(ctx context.Context, g *guestSpec, c runtime.Command) (int, runtime.Usage, error) {
+	spec, err := e.newSpec(ctx, g)
+	if err != nil {
+		return 0, runtime.Usage{}, err
+	}
+	spec.CallContext = func(call, _ context.Context) context.Context { return sqldb.WithCommand(call) }
+	return e.Executor.RunCommand(ctx, spec, c)
+}
+
+func (e *containerExecutor) newSpec(ctx context.Context, g *guestSpec) (spec process.Spec, err error) {
+	m := &g.rev.Manifest
+	image := m.Container.ImageFor(goruntime.GOARCH)
+	switch {
+	case e.cfg.Socket == "":
+		err = errors.New("this node runs no containers: set containers.socket in its node.toml")
+	case image == nil:
+		err = fmt.Errorf("the revision has no image for this node's architecture, %s", goruntime.GOARCH)
+	case e.cfg.StartService != nil:
+		err = e.cfg.StartService(ctx)
+	}
+	if err != nil {
+		return spec, err
+	}
+	spec = process.Spec{
+		Revision:    g.rev,
+		Process:     g.processes[goruntime.GOARCH],
+		Egress:      g.egress,
+		Outbound:    g.Outbound,
+		CallContext: containerCalls(m),
+		Record:      e.recorder(g.rev),
+		Lazy:        g.lazy,
+	}
+	spec.Process.Env = containerEnv(m, spec.Process, g.Env)
+	for _, l := range image.Layers {
+		spec.Layers = append(spec.Layers, sandbox.Layer{Digest: l.Digest, Unpacked: int64(l.Unpacked), Open: func() (io.ReadCloser, error) {
+			layer, _, err := e.store.Layers.Open(l.Digest)
+			return layer, err
+		}})
+	}
+	return spec, nil
+}
+
+// containerEnv merges the variables for the bindings, those of the image, and the function's own, which take precedence.
+func containerEnv(m *perigee.Manifest, p bundle.Process, own map[string]string) (env []string) {
+	values := map[string]string{}
+	for _, pair := range slices.Concat(protocolenv.For(m), p.Env) {
+		name, value, _ := strings.Cut(pair, "=")
+		values[name] = value
+	}
+	maps.Copy(values, own)
+	if m.Container.Protocol != perigee.ProtocolLambda {
+		values["PORT"] = strconv.Itoa(p.Port)
+	}
+	for _, name := range slices.Sorted(maps.Keys(values)) {
+		env = append(env, name+"="+values[name])
+	}
+	return env
+}
+
+// containerCalls returns a revision's process.Spec.CallContext. A call may be for any of an instance's requests, so it has
+// to see all acknowledged writes, also in the functions that it calls.
+func containerCalls(m *perigee.Manifest) func(call, request context.Context) context.Context {
+	usesOthers := callgraph.UsesOthers(m)
+	return func(call, request context.Context) context.Context {
+		if usesOthers {
+			everything := &bookmark.Set{}
+			everything.Add(bookmark.Received, bookmark.AllFunctions, bookmark.Unknown)
+			call = bookmark.With(call, everything)
+		}
+		return group.WithSession(call, m.Name, group.SessionOf(request, m.Name).Caller(), true)
+	}
+}
+
+// noteContainerWrites assumes that a request has written all that its function can reach. The calls of a container do not
+// carry the request's context, in which they would report their writes.
+func noteContainerWrites(ctx context.Context, m *perigee.Manifest) {
+	if m.KeepsState() {
+		group.NoteWrite(ctx, m.Name, bookmark.Unknown)
+	}
+	if callgraph.UsesOthers(m) {
+		bookmark.From(ctx).Add(bookmark.Written, bookmark.AllFunctions, bookmark.Unknown)
+	}
+}
+
+// recorder returns a revision's process.Spec.Record. It uses the units that tariffs and budgets already price: the memory
+// limit for the instance's lifetime, and one unit of fuel for each nanosecond of CPU time, as for host operations.
+func (e *containerExecutor) recorder(rev *perigee.Revision) func(process.Usage) error {
+	m, region := &rev.Manifest, e.self().Region
+	key := usage.Key{Function: m.Name, Revision: rev.ID, Region: region, Caller: string(region), Account: m.Account}
+	return func(u process.Usage) error {
+		return recordInstance(e.usage, e.budgets, key, mailbox.Usage{
+			Fuel:        u.Fuel + uint64(u.CPU/time.Nanosecond),
+			Guest:       u.CPU,
+			Wall:        u.Time,
+			MemoryPages: int(m.Limits.Memory / (64 * perigee.KiB)),
+		})
+	}
+}

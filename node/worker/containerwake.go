@@ -1,0 +1,132 @@
+package worker
+
+import (
+	"context"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/usage"
+)
+
+// A replica of a container function stays warm when its last instance stops. This file decides which revisions get an
+// instance without a request.
+
+const (
+	// resumePeriod is how recently an instance must have run for the node's next process to start it again.
+	resumePeriod = 12 * process.MeterInterval
+	// wakeInterval limits how often a gateway asks a peer to start the same revision.
+	wakeInterval = 2 * time.Second
+)
+
+// dormantContainers returns the live revisions that had no instance when the node's previous process ended. They are loaded
+// without one, so that a restart or an upgrade does not start every container at once.
+func dormantContainers(view *perigee.View, table *usage.Table, now time.Time) map[perigee.RevisionID]bool {
+	dormant := map[perigee.RevisionID]bool{}
+	for _, fn := range view.Desired.Functions {
+		if fn.Live.Manifest.Container != nil && len(fn.Policy().Warm) == 0 {
+			dormant[fn.Live.ID] = true
+		}
+	}
+	if table == nil || len(dormant) == 0 {
+		return dormant
+	}
+	for _, row := range table.Rows() {
+		if now.Sub(row.Last) < resumePeriod {
+			delete(dormant, row.Revision)
+		}
+	}
+	return dormant
+}
+
+// takeDormant reports whether this is the first load of a dormant revision that has passed its canary run.
+func (r *Replicator) takeDormant(id perigee.RevisionID) bool {
+	state, _ := r.canaries.state(id)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	defer delete(r.dormant, id)
+	return r.dormant[id] && state == perigee.TrialNone
+}
+
+// pinContainers keeps the instances running that placement.warm asks for. serving has the revisions that this node serves.
+func (r *Replicator) pinContainers(serving map[*perigee.Function]placement.Plan) {
+	pinned := map[perigee.RevisionID]bool{}
+	for fn, plan := range serving {
+		if fn.Live.Manifest.Container == nil || len(fn.Policy().Warm) == 0 {
+			continue
+		}
+		pinned[fn.Live.ID] = plan.Warm[r.self().ID]
+	}
+	r.containers.Pin(pinned)
+}
+
+type wakeCall struct {
+	node     perigee.NodeID
+	revision perigee.RevisionID
+}
+
+// Wake implements edgeproxy.Config.Wake.
+func (r *Replicator) Wake(node perigee.NodeID, id perigee.RevisionID) {
+	if node == r.self().ID {
+		r.containers.Wake(id)
+		return
+	}
+	call := wakeCall{node, id}
+	_, recent := r.wakeCalls.LoadOrStore(call, true)
+	if recent || !r.tryAddBackgroundTask() {
+		return
+	}
+	go func() {
+		defer r.goroutines.Done()
+		defer r.wakeCalls.Delete(call)
+		ctx, cancel := context.WithTimeout(r.lifetimeCtx, wakeInterval)
+		defer cancel()
+		if _, err := control.Post(ctx, r.controlTransport(node), "/containers/wake/"+string(id), nil); err != nil {
+			r.log.Debug("failed to ask a peer to start a container", "peer", node, "revision", id, "err", err)
+		}
+		backoff.Sleep(ctx, wakeInterval)
+	}()
+}
+
+// ServeWake starts an instance for a peer whose requests would come here if it were running.
+//
+//	POST /containers/wake/{revision}
+func (r *Replicator) ServeWake(_ http.ResponseWriter, req *http.Request) {
+	id := perigee.RevisionID(req.PathValue("revision"))
+	r.containers.Wake(id)
+	r.mu.Lock()
+	h := r.lookup(id)
+	unloaded := h != nil && h.replicaState == perigee.Held && !h.rollbackOnly
+	r.mu.Unlock()
+	if unloaded {
+		r.warmUp(h.rev)
+	}
+}
+
+// StopContainers stops all instances, and returns when they have exited. None starts afterwards.
+func (r *Replicator) StopContainers() { r.containers.Close() }
+
+// ContainerFailure describes the latest crash or failed start of a container.
+type ContainerFailure = process.Failure
+
+// ContainerFailures returns the recent failures of the revisions that serve clients.
+func (r *Replicator) ContainerFailures() []ContainerFailure {
+	failures := r.containers.Failures()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	failures = slices.DeleteFunc(failures, func(f ContainerFailure) bool {
+		h := r.lookup(f.Revision)
+		return h == nil || h.rollbackOnly
+	})
+	for name, fn := range r.gossip.View().Desired.Functions {
+		if b := r.backoffs[fn.Live.ID]; b.err != nil && fn.Live.Manifest.Container != nil {
+			failures = append(failures, ContainerFailure{Function: name, Revision: fn.Live.ID, Reason: process.Reason(b.err), Down: true})
+		}
+	}
+	return failures
+}
