@@ -140,7 +140,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 	for _, group := range []struct{ pkg, title string }{
 		{"function", "Functions"}, {"bucket", "Buckets"}, {"sql", "SQL databases"}, {"blob", "Blob stores"}, {"object", "Durable Objects"},
 		{"queue", "Queues"}, {"cron", "Schedules"}, {"budget", "Budgets"}, {"backup", "Continuous backup"},
-		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
+		{"edgeproxy", "Gateway"}, {"runtime", "Function runtime"}, {"container", "Containers"}, {"usage", "Usage"}, {"egress", "Outbound requests"},
 		{"node", "Node"}, {"gossip", "Membership and cluster metadata"}, {"peerlink", "Cluster network"},
 	} {
 		fmt.Fprintf(&doc, "\n## %s\n\n| Metric | Type | Description |\n|---|---|---|\n", group.title)
@@ -163,7 +163,7 @@ func metricTables(t *testing.T, metrics []metric) string {
 // checkName checks that a metric is named perigee_<package>_<noun>_<unit>.
 func checkName(t *testing.T, m metric, help string) {
 	t.Helper()
-	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|object|queue|cron|budget|backup|runtime|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
+	if !regexp.MustCompile(`^perigee_(function|bucket|sql|blob|object|queue|cron|budget|backup|runtime|container|gossip|peerlink|edgeproxy|egress|usage|node)(_[a-z]+)+$`).MatchString(m.name) {
 		t.Errorf("%s: want perigee_<package>_<noun>_<unit>", m.name)
 	}
 	if total := strings.HasSuffix(m.name, "_total"); total != (m.kind == "counter") {

@@ -322,7 +322,7 @@ func TestFetchRejectsDataNotMatchingRevision(t *testing.T) {
 		<-r.Context().Done()
 		return nil, context.Cause(r.Context())
 	}})
-	if err := s.rep.fetchSlices(ctx, rev, "silent"); !errors.Is(err, errStopping) {
+	if err := s.rep.fetchSlices(ctx, rev, nil, "silent"); !errors.Is(err, errStopping) {
 		t.Errorf("from a silent one: %v", err)
 	}
 	s.serveFrom(map[perigee.NodeID]member.Peer{"honest": right})
