@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"log/slog"
 	"maps"
+	"path"
+	"strings"
 	"sync"
 	"time"
 
@@ -14,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
@@ -101,6 +104,12 @@ func (d *destination) connect(ctx context.Context) error {
 
 // Check returns the region of an S3 service, or an error if this node cannot back up to it.
 func (s *Service) Check(ctx context.Context, name string) (perigee.Region, error) {
+	place := func(c blob.S3Config) string { return path.Join(strings.ToLower(c.Endpoint), c.Bucket, c.Prefix) }
+	for _, b := range s.enabled() {
+		if other, ok := s.cfg.S3[b.Service]; ok && b.Service != name && place(other) == place(s.cfg.S3[name]) {
+			return "", fmt.Errorf("the S3 service %s has the same bucket and prefix as %s, which is enabled: give it another prefix", name, b.Service)
+		}
+	}
 	_, err := s.openChecked(ctx, name)
 	return s.cfg.S3[name].Region, err
 }
