@@ -44,7 +44,7 @@ var groups = map[string][]string{
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
 	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/replicastats", "internal/cluster/routestats", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
-	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/storename", "placement", "queue"},
+	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/cluster/origin"},
 
@@ -83,6 +83,9 @@ var groups = map[string][]string{
 
 	// The storage of a Durable Object is a set of host operations.
 	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
+
+	// A restore rebuilds the data of functions outside any node.
+	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/offsite", "internal/storage", "placement", "state", "node/admin", "node/join"},
 
 	// The region of a call depends on which callers rules apply.
 	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},

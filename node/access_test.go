@@ -108,6 +108,8 @@ var adminRoutes = []struct {
 	{route: "POST /v1/state-promote/{function}", request: "POST /v1/state-promote/shop?at=wdc-1&force=1", needs: deployKey, status: 409},
 	{route: "GET /v1/state-promote/{function}", request: "GET /v1/state-promote/shop?at=nowhere", needs: deployKey, status: 409},
 	{route: "POST /v1/state-reinstate/{function}/{node}/{id}", request: "POST /v1/state-reinstate/shop/wdc-1/none", needs: deployKey, status: 409},
+	{route: "POST /v1/state-replace/{function}", request: "POST /v1/state-replace/shop", needs: operatorKey, status: 409},
+	{route: "POST /v1/state-copy/{function}", request: "POST /v1/state-copy/shop", needs: deployKey, status: 409},
 	{route: "POST /v1/state-discard/{function}/{node}/{id}", request: "POST /v1/state-discard/shop/wdc-1/none", needs: deployKey, status: 409},
 	{route: "POST /v1/sql/{function}/{database}/run", body: literalBody(`{"statements":[{"sql":"CREATE TABLE IF NOT EXISTS t AS SELECT '` + private + `'; SELECT * FROM t"}]}`), needs: deployKey, reads: true, resident: true},
 	{route: "POST /v1/sql/{function}/{database}/migrations", body: literalBody(`[{"name":"1.sql","sql":"CREATE TABLE u (v)"}]`), needs: deployKey, resident: true},

@@ -51,6 +51,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			State:      n.state,
 			Replicator: n.replicator,
 			Needs:      n.restores,
+			Changes:    n.changes,
 			Reports:    n.monitor.States,
 		},
 		Routing: &adminapi.Routing{

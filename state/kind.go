@@ -22,6 +22,7 @@ func (s *Service) peerRoutes() map[string]group.PeerHandler {
 		"POST /state/log/{function}":        s.groups.FromAllowedNode(s.serveDumpPart),
 		"POST /state/snapshot/{function}":   s.groups.FromAllowedNode(s.serveSnapshot),
 		"GET /state/export/{function}/{id}": s.groups.FromAllowedNode(s.serveExport),
+		"POST /state/provenance/{function}": s.serveProvenance,
 		"GET /state/kept":                   s.serveBucketList,
 	}
 }

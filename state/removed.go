@@ -33,17 +33,6 @@ func (k Kept) HasData() bool {
 
 // Describe names the store with its size, as in "database main of shop (12.0 KiB)".
 func (k Kept) Describe() string {
-	what := "bucket " + k.Bucket
-	switch {
-	case k.Kind == KindSQL:
-		what = "database " + k.Bucket
-	case k.Kind == KindBlob:
-		what = "blob store " + k.Bucket
-	case k.Kind == KindObjects:
-		what = "object namespace " + k.Bucket
-	case k.Bucket == Messages:
-		what = "the queue storage"
-	}
 	size := fmt.Sprintf("%d B", k.Bytes)
 	for i, unit := range []string{"KiB", "MiB", "GiB"} {
 		if scale := int64(1024) << (10 * i); k.Bytes >= scale {
@@ -53,5 +42,22 @@ func (k Kept) Describe() string {
 	if k.Location != "" {
 		size = "in " + k.Location
 	}
-	return fmt.Sprintf("%s of %s (%s)", what, k.Function, size)
+	return fmt.Sprintf("%s of %s (%s)", storeName{k.Kind, k.Bucket}, k.Function, size)
+}
+
+// storeName identifies a store within its function, by its Kept.Kind and its stored name.
+type storeName struct{ kind, name string }
+
+func (n storeName) String() string {
+	switch {
+	case n.kind == KindSQL:
+		return "database " + n.name
+	case n.kind == KindBlob:
+		return "blob store " + n.name
+	case n.kind == KindObjects:
+		return "object namespace " + n.name
+	case n.name == Messages:
+		return "the queue storage"
+	}
+	return "bucket " + n.name
 }

@@ -3,6 +3,7 @@ package state
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -32,40 +33,64 @@ func (s *Service) Restore(ctx context.Context, function string, next func() ([]b
 	if err := s.checkRestorable(function); err != nil {
 		return err
 	}
-	db, err := st.Replicas.Stage()
+	db, err := s.stageDump(st, function, partsOf(next))
 	if err != nil {
 		return err
 	}
 	defer st.Replicas.Discard(db)
-	loader, empty := &dumpLoader{db: db}, true
-	defer loader.close()
-	for ; ; empty = false {
-		part, err := next()
-		if err == io.EOF {
-			break
-		}
-		if err := errors.Join(err, s.cfg.Full()); err != nil {
-			return err
-		}
-		if err := loader.add(part); err != nil {
-			return fmt.Errorf("restore the state of %s: %w", function, err)
-		}
-	}
-	if loader.snapshot != nil {
-		return fmt.Errorf("restore the state of %s: the last part of its snapshot is missing", function)
-	}
-	if empty {
-		if err := db.Update(false, func(tx *store.Tx) error {
-			tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
-			return nil
-		}); err != nil {
-			return err
-		}
-	}
 	if err := s.checkRestorable(function); err != nil {
 		return err
 	}
 	return s.createGroupFromDump(ctx, st, function, db)
+}
+
+// dumpSource passes the parts of a dump to its argument.
+type dumpSource func(part func([]byte) error) error
+
+// partsOf adapts a function that returns each part and then io.EOF.
+func partsOf(next func() ([]byte, error)) dumpSource {
+	return func(add func([]byte) error) error {
+		for {
+			part, err := next()
+			if err == io.EOF {
+				return nil
+			}
+			if err == nil {
+				err = add(part)
+			}
+			if err != nil {
+				return err
+			}
+		}
+	}
+}
+
+// stageDump loads a dump into a staged database, which the caller discards.
+func (s *Service) stageDump(st *group.Storage, function string, dump dumpSource) (*store.DB, error) {
+	db, err := st.Replicas.Stage()
+	if err != nil {
+		return nil, err
+	}
+	loader, empty := &dumpLoader{db: db}, true
+	err = dump(func(part []byte) error {
+		if err := s.cfg.Full(); err != nil {
+			return err
+		}
+		empty = false
+		return loader.add(part)
+	})
+	err = cmp.Or(err, loader.finish())
+	if err == nil && empty {
+		err = db.Update(false, func(tx *store.Tx) error {
+			tx.SetSettings(store.Settings{Chooser: store.ChosenAutomatically})
+			return nil
+		})
+	}
+	if err != nil {
+		st.Replicas.Discard(db)
+		return nil, fmt.Errorf("restore the state of %s: %w", function, err)
+	}
+	return db, nil
 }
 
 func (s *Service) checkRestorable(function string) error {
@@ -183,17 +208,34 @@ func (r *Restorer) add(function string, part []byte) error {
 			}
 			other.db.Release()
 		}
-		path := restoredPath(r.dir, function)
-		db, err := store.Create(path)
+		db, err := store.Create(restoredPath(r.dir, function))
 		if err != nil {
 			return err
 		}
 		r.databases[function] = &dumpLoader{db: db, durable: true}
-		if err := errors.Join(atomicfile.SyncDir(filepath.Dir(path)), atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir))); err != nil {
+		if err := r.syncDirs(); err != nil {
 			return err
 		}
 	}
 	return r.databases[function].add(part)
+}
+
+// Rebuild is the alternative to Add for a source that creates a function's whole database in a directory. Its argument is
+// internal to Perigee.
+func (r *Restorer) Rebuild(function string, create func(dir string) (*store.DB, error)) error {
+	if err := perigee.CheckLabel(function); err != nil {
+		return err
+	}
+	db, err := create(restoredPath(r.dir, function))
+	if err != nil {
+		return err
+	}
+	defer db.Close()
+	return errors.Join(db.Update(true, forkSnapshot), r.syncDirs())
+}
+
+func (r *Restorer) syncDirs() error {
+	return errors.Join(atomicfile.SyncDir(filepath.Join(r.dir, restoredDir)), atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir)))
 }
 
 // startRestoredGroups starts the databases that a Restorer has written.

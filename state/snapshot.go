@@ -12,7 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
-	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -41,8 +41,8 @@ func splitSnapshot(snapshot io.ReadCloser, part func([]byte) error) error {
 	}
 }
 
-// openSnapshot streams this node's replica. Its read transaction ends when the stream is closed.
-func openSnapshot(g *replica.Group) io.ReadCloser {
+// openSnapshot streams a copy. Its read transaction ends when the stream is closed.
+func openSnapshot(g group.Copy) io.ReadCloser {
 	r, w := io.Pipe()
 	go func() { w.CloseWithError(g.View(func(tx *store.Tx) error { return tx.WriteSnapshot(w) })) }()
 	return r
@@ -103,13 +103,26 @@ func (l *dumpLoader) add(part []byte) error {
 	if err := l.close(); err != nil {
 		return err
 	}
-	return l.db.Update(l.durable, func(tx *store.Tx) error {
-		tx.Fork(0, time.Now()) // the original may have gone on, so its ETags and bookmarks must not be reused
-		settings := tx.Settings()
-		settings.Moved = store.Move{}
-		tx.SetSettings(settings)
+	return l.db.Update(l.durable, forkSnapshot)
+}
+
+// forkSnapshot lets a copy continue on its own. The original may have gone on, so its ETags and bookmarks must not be reused.
+func forkSnapshot(tx *store.Tx) error {
+	tx.Fork(0, time.Now())
+	tx.DropSigningKeys()
+	settings := tx.Settings()
+	settings.Moved = store.Move{}
+	tx.SetSettings(settings)
+	return nil
+}
+
+// finish is close for a dump that should be complete.
+func (l *dumpLoader) finish() error {
+	if l.snapshot == nil {
 		return nil
-	})
+	}
+	_ = l.close() // it can only say the same
+	return errors.New("the last part of its snapshot is missing")
 }
 
 // close waits until the database is no longer in use. It returns an error if a snapshot is incomplete.

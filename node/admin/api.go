@@ -36,6 +36,8 @@
 //	POST /v1/state-promote/{function}  Promotion; ?at= a node with a copy, &force=1
 //	GET  /v1/state-promote/{function}  the Promotion that a POST would make
 //	POST /v1/state-reinstate/{function}/{node}/{id}  put a set-aside copy back into service
+//	POST /v1/state-replace/{function}  a dump in, ReplacedState out (socket and operators)
+//	POST /v1/state-copy/{function}  a preview's manifest in, state.Copied out
 //	POST /v1/state-discard/{function}/{node}/{id}  delete a set-aside copy
 //	GET  /v1/cron                 []cron.Status; ?function=
 //	GET  /v1/certs                []CertStatus

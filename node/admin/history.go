@@ -62,6 +62,8 @@ func (c Change) Description() string {
 		ActionCommandEnd:      "ended command " + target + " of " + revision,
 		ActionStateMove:       "moved the state of " + c.Function + " to " + target,
 		ActionStateAuto:       "let the state of " + c.Function + " follow its traffic",
+		ActionStateRestore:    "restored the data of " + c.Function + " from a backup",
+		ActionStateCopy:       "copied the data of " + c.Function + " to " + target,
 		ActionSQLImport:       "imported database " + target + " of " + c.Function,
 		ActionSQLRestore:      "restored database " + target + " of " + c.Function,
 		ActionSQLMigrate:      "migrated database " + target + " of " + c.Function,
@@ -117,6 +119,9 @@ const (
 
 	ActionStateMove Action = "state_move" // the primary of the function's state moved to the node in Target
 	ActionStateAuto Action = "state_auto" // the primary may follow its traffic again
+
+	ActionStateRestore Action = "state_restore" // a backup replaced the function's state
+	ActionStateCopy    Action = "state_copy"    // the function's data was copied to the preview in Target
 
 	// Target is the name of the database. Statements are not recorded.
 	ActionSQLImport       Action = "sql_import"

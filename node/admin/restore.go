@@ -1,7 +1,9 @@
 package admin
 
 import (
+	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
+	"github.com/perigee-edge/perigee/state"
 )
 
 // RestoreNeed describes the data of one function that a backup could supply.
@@ -37,6 +40,26 @@ func (c *Client) RestoreBundle(ctx context.Context, function string, d perigee.D
 // big-endian uint32, and a length of zero ends the dump.
 func (c *Client) RestoreState(ctx context.Context, function string, dump io.Reader) error {
 	return c.uploadRestoreItem(ctx, function, "state", dump)
+}
+
+// ReplacedState names the set-aside copy with which ReinstateState undoes ReplaceState.
+type ReplacedState struct {
+	Node perigee.NodeID `json:"node"`
+	Copy string         `json:"copy,omitempty"` // the copy's ID; "" if the node had no state of the function
+}
+
+// ReplaceState is like RestoreState, but also replaces state that is in use. The node must then be its primary.
+func (c *Client) ReplaceState(ctx context.Context, function string, dump io.Reader) (r ReplacedState, err error) {
+	return r, c.post(ctx, "/v1/state-replace/"+url.PathEscape(function), dump, &r)
+}
+
+// CopyState copies a function's data to a preview that is about to be deployed. The node becomes the preview's primary.
+func (c *Client) CopyState(ctx context.Context, source string, preview *perigee.Manifest) (copied state.Copied, err error) {
+	manifest, err := json.Marshal(preview)
+	if err != nil {
+		return copied, err
+	}
+	return copied, c.post(ctx, "/v1/state-copy/"+url.PathEscape(source), bytes.NewReader(manifest), &copied)
 }
 
 func (c *Client) uploadRestoreItem(ctx context.Context, function, item string, body io.Reader) error {

@@ -188,6 +188,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := d.checkObjects(ctx, view, fn); err != nil {
 		return fn, plan, err
 	}
+	if err := d.state.CheckCopiedData(ctx, fn); err != nil {
+		return fn, plan, err
+	}
 	if len(plan.Unsatisfied) > 0 && !samePlacement(view.Desired.Functions[fn.Name], fn) {
 		return fn, plan, errUnsatisfied(plan)
 	}

@@ -98,6 +98,9 @@ func (d *Deployer) CheckPromotions(ctx context.Context, records ...[]byte) error
 			return fmt.Errorf("nothing was changed: revision %s cannot serve: %w", id, err)
 		}
 		err = d.checkObjects(ctx, v, next)
+		if err == nil {
+			err = d.state.CheckCopiedData(ctx, next)
+		}
 		if err == nil && d.blobs != nil {
 			err = d.blobs.CheckPromotion(ctx, next)
 		}

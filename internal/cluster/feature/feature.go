@@ -39,6 +39,8 @@ const (
 	Objects Feature = 7
 	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
 	UndoPoints Feature = 8
+	// ReplacedState replaces a function's state with a backup, and copies it to a preview within its hard rules.
+	ReplacedState Feature = 8
 	// Votes lets a primary take another voter's term, which comes with a request, in place of a round trip to a majority.
 	Votes Feature = 8
 	// QuorumRounds lists the rounds in which a primary waits for a replica in the profiles of routes.

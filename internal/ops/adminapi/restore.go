@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/control"
@@ -29,6 +30,7 @@ type Restores struct {
 	Replicator *worker.Replicator
 	Needs      *monitor.Restores
 	Reports    *monitor.States
+	Changes    *history.Recorder
 }
 
 // handlePeers lets the first node of a restored cluster send backup data to the others.

@@ -71,6 +71,8 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/state-promote/{function}", api.functionInScope, jsonHandler(api.State.serveStatePromote)},
 		{"GET /v1/state-promote/{function}", api.functionInScope, jsonHandler(api.State.serveStatePromote)},
 		{"POST /v1/state-reinstate/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateReinstate)},
+		{"POST /v1/state-replace/{function}", api.operatorOnly("restore"), api.TrackWrite(stream(api.Restores.serveStateReplace))},
+		{"POST /v1/state-copy/{function}", api.functionInScope, api.TrackWrite(stream(api.Restores.serveStateCopy))},
 		{"POST /v1/state-discard/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateDiscard)},
 		{"/v1/blob/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlob)},
 		{"POST /v1/blob-move/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlobMove)},

@@ -57,6 +57,8 @@ func (c AsideCopy) Describe(node perigee.NodeID, origin replica.Origin) (text st
 		text += " with acknowledged writes that may be nowhere else"
 	case c.Note.Group == 0:
 		text += ", whose writes may be nowhere else"
+	case origin.Restored && c.Note.Group == origin.Group:
+		text += ", which a restore has replaced"
 	default:
 		text += ", which is only an older copy"
 	}

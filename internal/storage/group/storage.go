@@ -150,6 +150,10 @@ func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
 
 // CreateGroup starts a new group from a staged database, with this node as its primary.
 func (s *Service) CreateGroup(st *Storage, function string, generation uint64, db *store.DB) error {
+	return s.createGroup(st, function, generation, db, replica.Origin{})
+}
+
+func (s *Service) createGroup(st *Storage, function string, generation uint64, db *store.DB, origin replica.Origin) error {
 	if err := db.Update(false, func(tx *store.Tx) error {
 		settings := tx.Settings()
 		settings.Number, settings.Primary = max(settings.Number, generation), string(s.cfg.Self.ID)
@@ -158,5 +162,5 @@ func (s *Service) CreateGroup(st *Storage, function string, generation uint64, d
 	}); err != nil {
 		return err
 	}
-	return st.Replicas.Found(function, newGroupID(generation), db)
+	return st.Replicas.FoundAfter(origin, function, newGroupID(generation), db)
 }

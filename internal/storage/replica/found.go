@@ -34,12 +34,17 @@ func (h *Host) foundingState(group uint64) persistentState {
 // Found starts a new group whose only member is this node. It takes over db, which must be on the same file system, and
 // sets aside any replica of a lower group.
 func (h *Host) Found(name string, group uint64, db *store.DB) error {
+	return h.FoundAfter(Origin{}, name, group, db)
+}
+
+// FoundAfter is like Found, for a group that takes the place of a known one.
+func (h *Host) FoundAfter(origin Origin, name string, group uint64, db *store.DB) error {
 	return h.replacing(func() error {
 		if old := h.Group(name); old != nil && old.group >= group {
 			return fmt.Errorf("%s already has a replica of %s", h.cfg.Self, name)
 		}
 		state := h.foundingState(group)
-		if err := db.Update(false, func(tx *store.Tx) error { tx.SetMeta(lineageRecord, foundingLineage(state.ID, Origin{})); return nil }); err != nil {
+		if err := db.Update(false, func(tx *store.Tx) error { tx.SetMeta(lineageRecord, foundingLineage(state.ID, origin)); return nil }); err != nil {
 			return err
 		}
 		return h.create(name, db, state)
@@ -103,7 +108,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		if !errors.Is(err, store.ErrDamaged) {
 			err = db.Update(true, func(tx *store.Tx) error {
 				last, err := applyRemainingLog(tx, tx, g.state.Applied)
-				h.fork(tx, state, number, Origin{g.group, last, complete})
+				h.fork(tx, state, number, Origin{Group: g.group, Index: last, Complete: complete})
 				return err
 			})
 		}

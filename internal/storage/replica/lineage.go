@@ -64,6 +64,8 @@ type Origin struct {
 	Index uint64 `json:"index"` // its last entry
 	// Complete is set if that copy was the working leader's, so that nothing was given up.
 	Complete bool `json:"complete,omitempty"`
+	// Restored is set if an operator has replaced that copy with a backup, and so given up its writes on purpose.
+	Restored bool `json:"restored,omitempty"`
 }
 
 // loadLineage reads a replica's lineage. If an earlier release wrote the state last, it starts one from the log.

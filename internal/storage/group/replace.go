@@ -1,0 +1,36 @@
+package group
+
+import (
+	"context"
+	"math"
+
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// Replace puts a staged database into service in place of a function's state, if it has any, with this node as the primary.
+// If keep is set, the present replicas are set aside, and aside is the AsideCopy.ID of the one on this node. Otherwise they
+// are deleted.
+func (s *Service) Replace(ctx context.Context, st *Storage, function string, db *store.DB, keep bool) (aside string, err error) {
+	var origin replica.Origin
+	if h := LatestHome(s.cfg.View(), function); h != nil {
+		origin = replica.Origin{Group: IDOf(h), Index: math.MaxInt64, Complete: !keep, Restored: keep}
+	}
+	generation := s.nextGeneration(st, function)
+	if err := db.View(func(tx *store.Tx) error {
+		generation = max(generation, tx.Settings().Number%GenerationLimit)
+		return nil
+	}); err != nil {
+		return "", err
+	}
+	if err := s.createGroup(st, function, generation, db, origin); err != nil {
+		return "", err
+	}
+	s.AnnounceNewGroup(context.WithoutCancel(ctx), function)
+	for _, stored := range unusedCopies(st, function, false) {
+		if origin.Restored && stored.Note().Group == origin.Group {
+			aside = AsideID(stored)
+		}
+	}
+	return aside, nil
+}
