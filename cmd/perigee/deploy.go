@@ -30,6 +30,7 @@ type deployCommand struct {
 
 	// Flags.
 	until, name  string
+	copyData     string
 	timeout      time.Duration
 	ttl          previewTTLFlag
 	split        *splitFlags
@@ -82,6 +83,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 	f.StringVar(&d.name, "name", "", "deploy under this `NAME` instead of the manifest's")
 	f.StringVarP(&d.opt.Message, "message", "m", "", "one line of `TEXT` that says what changed (default: the subject of the Git commit)")
 	f.Var(&d.ttl, "ttl", "with --preview, the `DURATION` after this deploy at which the preview expires (default 7d)")
+	f.StringVar(&d.copyData, "copy-data", "", "start a new preview with a copy of the data of this `ENVIRONMENT`, such as production or staging")
 	f.BoolVar(&d.noBuild, "no-build", false, "skip the manifest's build command")
 	f.BoolVar(&d.dry, "dry-run", false, "build the function and list the files that would be sent, without contacting a cluster")
 	return c
@@ -120,6 +122,11 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	}
 	if err := confirmStoreChanges(cmd, p, m); err != nil {
 		return err
+	}
+	if d.copyData != "" {
+		if p, err = d.copyDataToPreview(ctx, p, m, stderr); err != nil {
+			return err
+		}
 	}
 	if m.Release != "" || m.Container != nil { // the command's output and the layers are subject to residency
 		if p, err = d.target.viaResidency(ctx, p, m.Name, m.Placement.Residency); err != nil {
@@ -165,6 +172,9 @@ func (d *deployCommand) parse(cmd *cobra.Command, args []string) (err error) {
 		return usageErrorf("--message: use one line of at most %d bytes, without control characters", record.MaxNoteBytes)
 	}
 	d.dir, d.project = pathArgOrDot(args), d.target.projectOptions(d.name)
+	if cmd.Flags().Changed("copy-data") {
+		return d.checkCopyFlag()
+	}
 	return nil
 }
 
