@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -101,6 +102,38 @@ func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function st
 	}
 	p.records = append(p.records, raw)
 	return nil
+}
+
+// Revoked reports whether a key or a token had been revoked at the time of the backup.
+func (p *Past) Revoked(id perigee.KeyID) bool {
+	_, revoked := p.core.state.auth.keyRevokedAt[id]
+	return revoked
+}
+
+// KeepRevocations revokes the users' keys that are valid in this backup and revoked in a later one, except for the operator's
+// own. It signs the revocations again for the new epoch started by genesis. They take effect in Continue.
+func (p *Past) KeepRevocations(genesis []byte, operator ed25519.PrivateKey, later []*Past) (revoked []perigee.KeyID, err error) {
+	first, err := record.Decode(genesis)
+	if err != nil {
+		return nil, err
+	}
+	for _, other := range later {
+		for id := range other.core.state.auth.keyRevokedAt {
+			if _, valid := p.Person(id); valid && id != first.Key {
+				revoked = append(revoked, id)
+			}
+		}
+	}
+	slices.Sort(revoked)
+	revoked = slices.Compact(revoked)
+	for _, id := range revoked {
+		_, raw, err := record.Sign(operator, first.Cluster, first.Epoch, first.HLC+1, nil, &record.Revoke{Key: id})
+		if err != nil {
+			return nil, err
+		}
+		p.records = append(p.records, raw)
+	}
+	return revoked, nil
 }
 
 // Continue writes the records that remain valid in the new epoch started by genesis to dir, and returns the resulting

@@ -70,7 +70,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 				args[0], b.Node, display.List(b.Unreached), next)
 		},
 	}
-	c.AddCommand(newBackupEnable(t), newBackupDisable(t), newBackupStatus(t))
+	c.AddCommand(newBackupEnable(t), newBackupDisable(t), newBackupStatus(t), newBackupVerify(t))
 	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
 	c.Flags().BoolVar(&allowStale, "allow-stale", false, "if a function's state has no reachable primary, save the node's replica, marked with its age")
 	return c
@@ -127,7 +127,7 @@ func (d *backupDownload) Read(p []byte) (int, error) {
 }
 
 // reportBackup summarizes a backup. It warns about omitted functions unless one of the other files has them.
-func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix string, others []*restore.File) error {
+func reportBackup(t *clusterTarget, cmd *cobra.Command, b *join.Backup, prefix string, others []*restore.Source) error {
 	missing, stateless := slices.Clone(b.Missing), slices.Clone(b.Stateless)
 	for _, f := range others {
 		missing = slices.DeleteFunc(missing, func(name string) bool { return f.Backup.HasBundle(b.LiveBundle(name)) })

@@ -155,7 +155,7 @@ func (r *nodeRunner) openConfiguredFiles() (err error) {
 			return fmt.Errorf("%s: %w", key, err)
 		}
 	}
-	for name, service := range r.s3Config() {
+	for name, service := range s3Services(r.configPath, r.cfg) {
 		if _, err := os.ReadFile(service.Credentials); err != nil {
 			return fmt.Errorf("the credentials of the S3 service %s: %w", name, err)
 		}
@@ -312,7 +312,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
 		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
 		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost,
-		NATS: r.natsConfig(), S3: r.s3Config(), Containers: r.containerConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
+		NATS: r.natsConfig(), S3: s3Services(r.configPath, r.cfg), Containers: r.containerConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
 	}
 }
 
@@ -324,12 +324,12 @@ func (r *nodeRunner) containerConfig() worker.ContainerConfig {
 	return worker.ContainerConfig{Socket: resolvePath(r.configPath, c.Socket), Memory: c.Memory, MaxImage: c.MaxImage}
 }
 
-func (r *nodeRunner) s3Config() map[string]node.S3Service {
+func s3Services(configPath string, cfg configs.Node) map[string]node.S3Service {
 	services := map[string]node.S3Service{}
-	for _, s := range r.cfg.S3Services {
+	for _, s := range cfg.S3Services {
 		services[s.Name] = node.S3Service{
 			Endpoint: s.Endpoint, Bucket: s.Bucket, Prefix: s.Prefix, Region: perigee.Region(s.Region), SigningRegion: s.SigningRegion,
-			Credentials: resolvePath(r.configPath, s.Credentials),
+			Credentials: resolvePath(configPath, s.Credentials),
 		}
 	}
 	return services

@@ -18,15 +18,8 @@ import (
 )
 
 // resumeRestore loads missing code and state into a running cluster. It fails if anything is still pending afterwards.
-func (t *clusterTarget) resumeRestore(cmd *cobra.Command, files []*restore.File) error {
+func (t *clusterTarget) resumeRestore(cmd *cobra.Command, p *admin.Person, files []*restore.Source) error {
 	ctx := cmd.Context()
-	p, err := t.adminClient(ctx)
-	if err != nil {
-		return err
-	}
-	if b := files[0].Backup; b.Cluster != p.Cluster {
-		return fmt.Errorf("%s is a backup of cluster %s, but this is cluster %s: select the cluster with --context or --config", files[0].Path, b.Cluster, p.Cluster)
-	}
 	needs, err := p.RestoreNeeds(ctx)
 	if err != nil {
 		return err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -25,6 +26,9 @@ import (
 const (
 	importConcurrency = 32 // concurrent writes, to hide the network latency
 	progressInterval  = 2 * time.Second
+
+	// blobPrefix selects a blob store that has the name of another store.
+	blobPrefix = "blob."
 )
 
 func newStateImport(t *clusterTarget) *cobra.Command {
@@ -41,7 +45,8 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			"On a terminal, this is the default for a bucket with data, unless the function has hard placement rules.\n\n" +
 			"If BUCKET names a blob store, the input is a tar archive, and each file becomes an object with a new upload\n" +
 			"time. If it names a class of Durable Objects, the input is an export of the same namespace, and replaces\n" +
-			"the objects that it contains. For a SQL database, use `perigee sql import`.",
+			"the objects that it contains. For a SQL database, use `perigee sql import`. Write blob.NAME for a blob store\n" +
+			"that has the name of another store.",
 		Example: "  perigee state import shop carts < carts.jsonl",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil && !internal {
@@ -53,7 +58,11 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 			}
 			kind, stored := "", args[1]
 			if fn, _, err := p.Function(cmd.Context(), args[0]); err == nil { // the bucket request explains any error
-				kind, stored = findStore(&fn.Live.Manifest, args[1])
+				m := fn.Live.Manifest
+				if name, ok := strings.CutPrefix(args[1], blobPrefix); ok {
+					m, args[1] = perigee.Manifest{Blobs: m.Blobs}, name
+				}
+				kind, stored = findStore(&m, args[1])
 				if undoPath, err = announceOverwriting(cmd, p, fn.Function, kind, stored, undoPath); err != nil {
 					return err
 				}

@@ -3,6 +3,7 @@ package main
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,6 +31,12 @@ type importReader struct {
 type importRecord struct {
 	state.Exported
 	Deleted bool
+}
+
+// sameValue reports whether a reader could not tell the values apart.
+func (e importRecord) sameValue(other importRecord) bool {
+	const untyped = "application/octet-stream"
+	return e.Deleted == other.Deleted && cmp.Or(e.Type, untyped) == cmp.Or(other.Type, untyped) && bytes.Equal(e.Data(), other.Data())
 }
 
 func newImportReader(from io.Reader) (*importReader, error) {

@@ -33,12 +33,16 @@ func defaultUndoPath(fn *perigee.Function, bucket string, now time.Time) (string
 	if p := fn.Policy(); len(p.Residency)+len(p.Pin)+len(p.Forbid)+len(p.Callers) > 0 {
 		return "", nil
 	}
+	return newUndoPath(fn.Name, bucket, ".jsonl", now)
+}
+
+func newUndoPath(function, store, extension string, now time.Time) (string, error) {
 	home, err := configHomeDir()
 	if err != nil {
 		return "", err
 	}
 	dir := filepath.Join(home, "undo")
-	return filepath.Join(dir, fmt.Sprintf("%s-%s-%s.jsonl", fn.Name, bucket, now.UTC().Format("20060102T150405.000"))), os.MkdirAll(dir, 0o700)
+	return filepath.Join(dir, fmt.Sprintf("%s-%s-%s%s", function, store, now.UTC().Format("20060102T150405.000"), extension)), os.MkdirAll(dir, 0o700)
 }
 
 // createUndoFile refuses an existing file, which may have the only copy of the values from before an earlier attempt.
@@ -56,42 +60,55 @@ func undoFileError(err error) error {
 
 // save records the present value of a key, unless an earlier one is recorded. Calls for different keys may overlap.
 func (u *undoFile) save(key string) error {
-	record, err := u.read(key)
+	present, err := readRecord(u.send, key)
 	if err != nil {
 		return err
 	}
 	u.mu.Lock()
-	defer u.mu.Unlock()
-	if u.saved[key] {
+	repeated := u.saved[key]
+	u.saved[key] = true
+	u.mu.Unlock()
+	if repeated {
 		return nil
 	}
-	u.saved[key] = true
-	return json.NewEncoder(u.file).Encode(record)
+	return u.add(present)
 }
 
-// read leaves out the modification time, because an import would skip an expired record and keep the wrong value.
-func (u *undoFile) read(key string) (map[string]any, error) {
-	resp, err := u.send(remote.KeyRequest(http.MethodGet, key, "", nil))
-	if errors.Is(err, fs.ErrNotExist) {
-		return map[string]any{"key": key, "deleted": true}, nil
-	} else if err != nil {
-		return nil, err
+// add leaves out the modification time, because an import would skip an expired record and keep the wrong value.
+func (u *undoFile) add(e importRecord) error {
+	record := map[string]any{"key": e.Key}
+	switch value := e.Data(); {
+	case e.Deleted:
+		record["deleted"] = true
+	case utf8.Valid(value):
+		record["type"], record["value"] = e.Type, string(value)
+	default:
+		record["type"], record["base64"] = e.Type, value
 	}
-	defer resp.Body.Close()
-	value, err := io.ReadAll(resp.Body)
-	record := map[string]any{"key": key, "type": resp.Header.Get("Content-Type")}
-	if utf8.Valid(value) {
-		record["value"] = string(value)
-	} else {
-		record["base64"] = value
-	}
-	return record, err
+	u.mu.Lock()
+	defer u.mu.Unlock()
+	return json.NewEncoder(u.file).Encode(record)
 }
 
 // close deletes the file if it is empty.
 func (u *undoFile) close() error {
-	if len(u.saved) == 0 {
+	if info, err := u.file.Stat(); err == nil && info.Size() == 0 {
 		return errors.Join(u.file.Close(), os.Remove(u.file.Name()))
 	}
 	return errors.Join(u.file.Sync(), u.file.Close())
+}
+
+// readRecord returns the present value of a key, or its absence.
+func readRecord(send func(*http.Request) (*http.Response, error), key string) (e importRecord, err error) {
+	resp, err := send(remote.KeyRequest(http.MethodGet, key, "", nil))
+	e.Key, e.Deleted = key, errors.Is(err, fs.ErrNotExist)
+	if e.Deleted {
+		return e, nil
+	} else if err != nil {
+		return e, err
+	}
+	defer resp.Body.Close()
+	e.Type = resp.Header.Get("Content-Type")
+	e.Base64, err = io.ReadAll(resp.Body)
+	return e, err
 }

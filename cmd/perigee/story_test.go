@@ -88,19 +88,23 @@ func TestStory(t *testing.T) {
 			env.Setenv("ENGINE_CODE", engineCode)
 			return setupStory(env)
 		},
-		Cmds: map[string]func(*testscript.TestScript, bool, []string){
-			"until":   until,
-			"within":  within,
-			"saveas":  saveAs,
-			"capture": capture,
-			"guest":   writeGuest,
-			"hello":   copyHello,
-			"wasm":    writeWasm,
-			"edit":    edit,
-			"sigterm": sigterm,
-			"unset":   unset,
-		},
+		Cmds: storyCommands(),
 	})
+}
+
+func storyCommands() map[string]func(*testscript.TestScript, bool, []string) {
+	return map[string]func(*testscript.TestScript, bool, []string){
+		"until":   until,
+		"within":  within,
+		"saveas":  saveAs,
+		"capture": capture,
+		"guest":   writeGuest,
+		"hello":   copyHello,
+		"wasm":    writeWasm,
+		"edit":    edit,
+		"sigterm": sigterm,
+		"unset":   unset,
+	}
 }
 
 // mainStories are the scripts that `make test` runs. They cover the main paths, and the other scripts are long tests.

@@ -9,6 +9,7 @@ import (
 	"io"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -42,6 +43,8 @@ type Backup struct {
 	Unfetched []string `json:"unfetched,omitempty"`
 	// External lists the blob stores whose manifests name an S3 service, as FUNCTION/STORE. No backup has objects that are in S3.
 	External []string `json:"external,omitempty"`
+	// Services lists the names that the nodes need in s3_services. A backup file knows only those in manifests.
+	Services []string `json:"s3_services,omitempty"`
 	// Stale lists the state that was read from the node's own replica during an outage, and may lack the last writes.
 	Stale []backup.StaleState `json:"stale,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
@@ -64,6 +67,18 @@ func (b *Backup) LiveBundle(function string) (d perigee.Digest) {
 		d = fn.Live.Bundle
 	}
 	return d
+}
+
+// Desired returns the cluster's configuration at the time of the backup.
+func (b *Backup) Desired() *perigee.Desired { return b.metadataHistory.Desired() }
+
+// Revoked reports whether a key had been revoked at the time of the backup.
+func (b *Backup) Revoked(id perigee.KeyID) bool { return b.metadataHistory.Revoked(id) }
+
+// MayHold reports whether a function's hard rules allow the node that wrote the file, or the destination.
+func (b *Backup) MayHold(fn *perigee.Function) bool {
+	_, allowed := placement.Allowed(fn.Policy(), b.author, b.Desired().Regions)
+	return allowed
 }
 
 // HasState reports whether the backup contains the state of a function.
@@ -110,16 +125,28 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 	if err != nil {
 		return nil, err
 	}
-	if b.metadataHistory, err = gossip.OpenPast(b.genesis, records, func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) }); err != nil {
+	if err := b.openRecords(records); err != nil {
 		return nil, err
 	}
+	b.summarize(bundles, kept)
+	return b, nil
+}
+
+func (b *Backup) openRecords(records [][]byte) (err error) {
+	b.Records = len(records)
+	b.metadataHistory, err = gossip.OpenPast(b.genesis, slices.Clip(records), func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) })
+	return err
+}
+
+// summarize compares the records with the bundles and the state that the backup has.
+func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool) {
 	past := b.metadataHistory.Desired()
 	b.Fallbacks = slices.DeleteFunc(b.Fallbacks, func(f backup.Fallback) bool {
 		fn := past.Functions[f.Function]
 		return fn == nil || fn.Live.ID != f.Failed // it was deployed while the backup was being written
 	})
 	b.bundles, b.functionsWithState = bundles, kept
-	b.Records, b.Functions, b.Bundles = len(records), len(past.Functions), len(bundles)
+	b.Functions, b.Bundles = len(past.Functions), len(bundles)
 	for _, fn := range past.ByName() {
 		if !bundles[fn.Live.Bundle] {
 			b.Missing = append(b.Missing, fn.Name)
@@ -130,9 +157,10 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 		for _, name := range slices.Sorted(maps.Keys(fn.Live.Manifest.Blobs)) {
 			if fn.Live.Manifest.Blobs[name].Store != "" {
 				b.External = append(b.External, fn.Name+"/"+name)
+				b.Services = append(b.Services, strings.TrimPrefix(fn.Live.Manifest.Blobs[name].Store, "s3:"))
 			}
 		}
-		_, allowed := placement.Allowed(fn.Policy(), b.author, past.Regions)
+		allowed := b.MayHold(fn)
 		if allowed && !kept[fn.Name] && (fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0) {
 			b.Unreached = append(b.Unreached, fn.Name)
 		}
@@ -140,7 +168,8 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			b.Unfetched = append(b.Unfetched, fn.Name)
 		}
 	}
-	return b, nil
+	slices.Sort(b.Services)
+	b.Services = slices.Compact(b.Services)
 }
 
 // verifyHeader verifies a backup's header and returns the key of the node that wrote it.

@@ -7,14 +7,17 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"os"
 	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/history"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -25,6 +28,13 @@ type RestoreConfig struct {
 	FoundConfig                    // describes the first node; the domain comes from the backup
 	Operator    ed25519.PrivateKey // an operator key that was valid at the time of the backup
 	Backup      io.ReadSeeker      // read twice: once to verify it and once to restore it
+
+	// Offsite is a continuous backup to use in place of Backup. It is internal to Perigee.
+	Offsite *offsite.Reader
+	// Later has newer backups of the cluster. The keys that they revoke stay revoked, except for Operator.
+	Later []*Backup
+	// Progress, unless it is nil, is called before a function is downloaded from Offsite.
+	Progress func(function string)
 }
 
 // Restored describes a cluster that was recreated from a backup.
@@ -40,6 +50,10 @@ type Restored struct {
 	EndedSplits []string
 	// NotRolledBack lists the failed rollouts whose fallback would have admitted callers that the live revision refuses.
 	NotRolledBack []backup.Fallback
+	// Revoked lists the keys that were valid at the time of the backup, and that RestoreConfig.Later revokes.
+	Revoked []perigee.KeyID
+	// Unreadable describes the damage that has left functions pending, and Bypassed lists the damaged objects that have not.
+	Unreadable, Bypassed []string
 }
 
 // Pending is a part of a function that Restore could not put on the first node.
@@ -57,7 +71,7 @@ type Pending struct {
 // stay valid, which preserves the authorship of each deploy. A backup contains neither CA keys nor secrets encrypted to
 // the operator, since anyone who found the file could then impersonate the cluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
-	b, err := ReadBackup(cfg.Backup)
+	b, err := cfg.readBackup(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -72,22 +86,58 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	cfg.Domain = past.Domain
 	out := &Restored{Backup: b, Missing: []string{}, Unset: []string{}}
 	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.metadataHistory.Until(), operatorKey: cfg.Operator}
-	out.Founded, err = cfg.createCluster(&c, past.Regions, time.Now(), func(c *clusterBootstrap) error { return cfg.writeRestoredData(ctx, c, out) })
+	out.Founded, err = cfg.createCluster(&c, past.Regions, time.Now(), func(c *clusterBootstrap) error {
+		if err := cfg.beginAttempt(); err != nil {
+			return err
+		}
+		if err := cfg.writeRestoredData(ctx, c, out); err != nil {
+			return err
+		}
+		return os.Remove(cfg.Dir.Path(attemptFile))
+	})
 	return out, err
 }
 
-// opensAccess reports whether a rollback to a kept revision would admit callers that the live revision refuses. As a
-// fallback, that revision was subject to the rules of both.
-func opensAccess(fn *perigee.Function, to perigee.RevisionID) bool {
-	live := &fn.Live.Manifest
-	return live.Private && slices.ContainsFunc(fn.Kept, func(rev *perigee.Revision) bool {
-		refused := func(caller string) bool { return !slices.Contains(live.AllowedCallers, caller) }
-		return rev.ID == to && (!rev.Manifest.Private || slices.ContainsFunc(rev.Manifest.AllowedCallers, refused))
-	})
+func (cfg RestoreConfig) readBackup(ctx context.Context) (*Backup, error) {
+	if cfg.Offsite != nil {
+		return ReadOffsite(ctx, cfg.Offsite)
+	}
+	return ReadBackup(cfg.Backup)
 }
 
-// writeRestoredData writes the cluster metadata and the bundles that the node may store.
-func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootstrap, out *Restored) error {
+// attemptFile marks a data directory whose records and state are the work of an unfinished restore.
+const attemptFile = "restoring"
+
+// beginAttempt deletes what an interrupted restore has left, and refuses to overwrite any other data.
+func (cfg RestoreConfig) beginAttempt() error {
+	_, unmarked := os.Stat(cfg.Dir.Path(attemptFile))
+	for _, path := range []string{cfg.Dir.Path("state"), cfg.Dir.Path("buckets")} {
+		if entries, _ := os.ReadDir(path); len(entries) == 0 {
+			continue
+		}
+		if unmarked != nil {
+			return fmt.Errorf("%s has data of another node: move it away, or restore into another directory", path)
+		}
+		if err := os.RemoveAll(path); err != nil {
+			return err
+		}
+	}
+	return vfs.Replace(vfs.OS{}, cfg.Dir.Path(attemptFile), nil)
+}
+
+// OpensAccess reports whether an earlier manifest admits callers that the live one refuses.
+func OpensAccess(live, earlier *perigee.Manifest) bool {
+	refused := func(caller string) bool { return !slices.Contains(live.AllowedCallers, caller) }
+	return live.Private && (!earlier.Private || slices.ContainsFunc(earlier.AllowedCallers, refused))
+}
+
+// opensAccess is OpensAccess for a rollback to a kept revision. As a fallback, that revision was subject to the rules of both.
+func opensAccess(fn *perigee.Function, to perigee.RevisionID) bool {
+	return slices.ContainsFunc(fn.Kept, func(rev *perigee.Revision) bool { return rev.ID == to && OpensAccess(&fn.Live.Manifest, &rev.Manifest) })
+}
+
+// amendRecords adds the first records of the new epoch.
+func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err error) {
 	out.Backup.Fallbacks = slices.DeleteFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool {
 		if !opensAccess(out.Backup.metadataHistory.Desired().Functions[f.Function], f.Serving) {
 			return false
@@ -110,6 +160,19 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 		}
 		out.EndedSplits = append(out.EndedSplits, fn.Name)
 	}
+	var later []*gossip.Past
+	for _, b := range cfg.Later {
+		later = append(later, b.metadataHistory)
+	}
+	out.Revoked, err = out.Backup.metadataHistory.KeepRevocations(c.firstNode.GenesisRecord, c.operatorKey, later)
+	return err
+}
+
+// writeRestoredData writes the cluster metadata, and the code and state that the node may store.
+func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootstrap, out *Restored) error {
+	if err := cfg.amendRecords(c, out); err != nil {
+		return err
+	}
 	now, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())
 	if err != nil {
 		return err
@@ -117,11 +180,13 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	if err := vfs.Replace(vfs.OS{}, cfg.Dir.Path(history.FileName), out.Backup.journal); err != nil {
 		return err
 	}
+	var functions []*perigee.Function
 	wanted, layers := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
 	for _, fn := range now.ByName() {
 		if _, ok := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions); !ok {
 			continue
 		}
+		functions = append(functions, fn)
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
 			wanted[rev.Bundle], wanted[rev.Manifest.Engine] = true, true
 			for _, l := range rev.Manifest.Layers() {
@@ -133,42 +198,18 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	if err != nil {
 		return err
 	}
-	if _, err := cfg.Backup.Seek(0, io.SeekStart); err != nil {
-		return err
+	unpack := cfg.unpackFile
+	if cfg.Offsite != nil {
+		unpack = cfg.download
 	}
-	var kept *state.Restorer
-	defer func() {
-		if kept != nil {
-			kept.Close()
+	err = unpack(ctx, functions, out, func(d perigee.Digest, size int64, r io.Reader) error {
+		if layers[d] {
+			return store.Layers.Put(ctx, d, size, r)
 		}
-	}()
-	err = backup.Read(cfg.Backup, backup.Handler{
-		Head:   out.Backup.SameHead,
-		Record: func([]byte) error { return nil },
-		Bundle: func(d perigee.Digest, size int64, r io.Reader) error {
-			if layers[d] {
-				return store.Layers.Put(ctx, d, size, r)
-			}
-			if !wanted[d] {
-				return nil
-			}
-			return store.Put(ctx, d, size, r)
-		},
-		State: func(function string, part []byte) (err error) {
-			fn := now.Functions[function]
-			if fn == nil {
-				return nil
-			}
-			if _, ok := placement.Allowed(fn.Policy(), c.firstNode.Identity.Claims(), now.Regions); !ok {
-				return nil
-			}
-			if kept == nil {
-				if kept, err = state.OpenRestorer(cfg.Dir.Path("buckets")); err != nil {
-					return err
-				}
-			}
-			return kept.Add(function, part)
-		},
+		if !wanted[d] {
+			return nil
+		}
+		return store.Put(ctx, d, size, r)
 	})
 	if err != nil {
 		return err
@@ -187,4 +228,33 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 		}
 	}
 	return nil
+}
+
+// unpackFile passes each bundle of the backup file to put, and writes the state of some functions.
+func (cfg RestoreConfig) unpackFile(ctx context.Context, functions []*perigee.Function, out *Restored, put func(perigee.Digest, int64, io.Reader) error) error {
+	if _, err := cfg.Backup.Seek(0, io.SeekStart); err != nil {
+		return err
+	}
+	var kept *state.Restorer
+	defer func() {
+		if kept != nil {
+			kept.Close()
+		}
+	}()
+	return backup.Read(cfg.Backup, backup.Handler{
+		Head:   out.Backup.SameHead,
+		Record: func([]byte) error { return nil },
+		Bundle: put,
+		State: func(function string, part []byte) (err error) {
+			if ctx.Err() != nil || !slices.ContainsFunc(functions, func(fn *perigee.Function) bool { return fn.Name == function }) {
+				return ctx.Err()
+			}
+			if kept == nil {
+				if kept, err = state.OpenRestorer(cfg.Dir.Path("buckets")); err != nil {
+					return err
+				}
+			}
+			return kept.Add(function, part)
+		},
+	})
 }

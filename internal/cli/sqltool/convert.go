@@ -184,14 +184,33 @@ func authorizeDump(action sqlite3.AuthorizerActionCode, name, _, _, _ string) sq
 	return sqlite3.AUTH_OK
 }
 
-func check(c *sqlite3.Conn) (result Converted, err error) {
-	if err := eachRow(c, "PRAGMA integrity_check(1)", func(row *sqlite3.Stmt) error {
+// CheckIntegrity checks a database from a cluster. It does not compare indexes with their tables if that needs a collation or
+// a function that only the application has.
+func CheckIntegrity(ctx context.Context, path string) error {
+	return withLocal(ctx, path, "mode=ro", func(c *sqlite3.Conn) error {
+		err := runCheck(c, "integrity_check")
+		if errors.Is(err, sqlite3.ERROR) {
+			err = errors.Join(c.AnyCollationNeeded(), c.Exec("PRAGMA ignore_check_constraints = ON"), runCheck(c, "quick_check"))
+		}
+		return err
+	})
+}
+
+func runCheck(c *sqlite3.Conn, pragma string) error {
+	if err := eachRow(c, "PRAGMA "+pragma+"(1)", func(row *sqlite3.Stmt) error {
 		if text := row.ColumnText(0); text != "ok" {
 			return errors.New(strings.ReplaceAll(text, "\n", " "))
 		}
 		return nil
 	}); err != nil {
-		return result, fmt.Errorf("the integrity check failed: %w", err)
+		return fmt.Errorf("the integrity check failed: %w", err)
+	}
+	return nil
+}
+
+func check(c *sqlite3.Conn) (result Converted, err error) {
+	if err := runCheck(c, "integrity_check"); err != nil {
+		return result, err
 	}
 	// This fails for a foreign key whose parent has no matching index, which SQLite otherwise reports only on a write.
 	_ = eachRow(c, "PRAGMA foreign_key_check", func(*sqlite3.Stmt) error { result.Orphans++; return nil })

@@ -26,7 +26,7 @@ const (
 )
 
 // SavePendingBackups records the backups that the node in dir will load from. Earlier files take precedence.
-func SavePendingBackups(dir join.Dir, files []*File) error {
+func SavePendingBackups(dir join.Dir, files []*Source) error {
 	text, err := json.Marshal(files)
 	if err != nil {
 		return err
@@ -87,7 +87,7 @@ func (l *Loader) Err() error {
 
 // Run returns when the backups have nothing more to offer, or when ctx ends.
 func (l *Loader) Run(ctx context.Context) {
-	var files []*File
+	var files []*Source
 	text, err := os.ReadFile(l.Dir.Path(pendingBackupsFile))
 	if errors.Is(err, fs.ErrNotExist) {
 		return
@@ -121,7 +121,7 @@ func (l *Loader) Run(ctx context.Context) {
 
 // sendAvailable sends everything that can be sent now, and reports whether more data is waiting for a node. It stops at the
 // first file that fails, so that an older backup is not used in place of a newer one.
-func (l *Loader) sendAvailable(ctx context.Context, files []*File, progress Progress) (waiting bool, err error) {
+func (l *Loader) sendAvailable(ctx context.Context, files []*Source, progress Progress) (waiting bool, err error) {
 	// Only the operator may decide to replace state that was lost after the restore.
 	all := slices.DeleteFunc(l.Needs(), func(n admin.RestoreNeed) bool { return n.Lost })
 	for _, f := range files {
@@ -149,7 +149,7 @@ func (l *Loader) sendAvailable(ctx context.Context, files []*File, progress Prog
 }
 
 // verify reads and checks the backup file again, because days may have passed since it was opened.
-func (f *File) verify() error {
+func (f *Source) verify() error {
 	now, err := Open(f.Path)
 	if err != nil {
 		return err

@@ -1,55 +1,28 @@
-// Package restore sends bundles and state from a backup file to the running nodes that are allowed to store them. It
-// completes a restore whose first node is outside the residency of some functions. The data goes straight from the file
-// to an allowed node and is never written anywhere else.
+// Package restore reads a backup file or a continuous backup as a Source. It sends code and state to the running nodes that
+// may store them, unpacks a function's data on the operator's machine, and verifies backups. Package join creates the first
+// node of a restored cluster.
+//
+// The Loader completes a restore from files whose first node is outside the residency of some functions. That data goes
+// straight from the file to an allowed node and is never written anywhere else. No node can decrypt a continuous backup.
 //
 // The file restore.json in the first node's data directory lists the backups that are still needed, as a JSON array of
 // objects with the absolute "path" of a backup and the time at which it was "made".
 package restore
 
 import (
-	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"path/filepath"
 	"slices"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/node/join"
 )
 
-// File is a verified backup file.
-type File struct {
-	Path      string       `json:"path"`
-	CreatedAt time.Time    `json:"made"`
-	Backup    *join.Backup `json:"-"`
-}
-
-// Open reads and verifies a backup file.
-func Open(path string) (*File, error) {
-	abs, err := filepath.Abs(path)
-	if err != nil {
-		return nil, err
-	}
-	in, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer in.Close()
-	b, err := join.ReadBackup(bufio.NewReader(in))
-	if err != nil {
-		return nil, fmt.Errorf("verify %s: %w", path, err)
-	}
-	return &File{Path: abs, CreatedAt: b.Made, Backup: b}, nil
-}
-
 // AvailableData reduces a list of needs to the data that the file contains.
-func (f *File) AvailableData(needs []admin.RestoreNeed) (offers []admin.RestoreNeed) {
+func (f *Source) AvailableData(needs []admin.RestoreNeed) (offers []admin.RestoreNeed) {
 	absent := func(d perigee.Digest) bool { return !f.Backup.HasBundle(d) }
 	for _, n := range needs {
 		n.State = n.State && f.Backup.HasState(n.Function)
@@ -66,15 +39,29 @@ type Dialer func(context.Context, perigee.NodeID) (c *admin.Client, close func()
 
 // Send delivers each offer that has a target node, and returns the offers that were delivered. A failure affects only
 // the function concerned.
-func (f *File) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer) (sent []admin.RestoreNeed, err error) {
-	byNode := map[perigee.NodeID][]admin.RestoreNeed{}
-	for _, o := range offers {
-		if o.Node != "" {
-			byNode[o.Node] = append(byNode[o.Node], o)
-		}
+func (f *Source) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer) (sent []admin.RestoreNeed, err error) {
+	type batch struct {
+		node     perigee.NodeID
+		function string // the function is "" for a file, where one pass serves all
 	}
 	var errs []error
-	for id, offers := range byNode {
+	batches := map[batch][]admin.RestoreNeed{}
+	for _, o := range offers {
+		b := batch{node: o.Node}
+		if o.Node == "" {
+			continue
+		}
+		if f.Offsite != nil {
+			if err := f.CheckMachine(o.Function); err != nil {
+				errs = append(errs, err)
+				continue
+			}
+			b.function = o.Function
+		}
+		batches[b] = append(batches[b], o)
+	}
+	for b, offers := range batches {
+		id := b.node
 		d := nodeTransfer{file: f, availableData: offers, failed: map[string]error{}}
 		if err := d.run(ctx, id, dial); err != nil {
 			errs = append(errs, err)
@@ -93,7 +80,7 @@ func (f *File) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dialer
 
 // nodeTransfer is the transfer from one file to one node.
 type nodeTransfer struct {
-	file          *File
+	file          *Source
 	client        *admin.Client
 	availableData []admin.RestoreNeed
 	failed        map[string]error // by function
@@ -117,9 +104,6 @@ func (d *nodeTransfer) run(ctx context.Context, id perigee.NodeID, dial Dialer) 
 	err = d.scanBackup(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Engines }, func(function string, part []byte) error {
 		if current == nil || current.function != function { // the parts of a function are consecutive
 			finish(nil)
-			if !slices.ContainsFunc(d.availableData, func(o admin.RestoreNeed) bool { return o.State && o.Function == function }) {
-				return ctx.Err()
-			}
 			current = startStateUpload(ctx, client, function)
 		}
 		current.write(part)
@@ -133,15 +117,16 @@ func (d *nodeTransfer) run(ctx context.Context, id perigee.NodeID, dial Dialer) 
 
 // scanBackup makes one pass over the file. It sends the wanted archives and passes the parts of all dumps to state.
 func (d *nodeTransfer) scanBackup(ctx context.Context, wanted func(admin.RestoreNeed) []perigee.Digest, state func(string, []byte) error) error {
-	in, err := os.Open(d.file.Path)
-	if err != nil {
-		return err
+	var files []perigee.Digest
+	var functions []string
+	for _, o := range d.availableData {
+		files = append(files, wanted(o)...)
+		if o.State && state != nil {
+			functions = append(functions, o.Function)
+		}
 	}
-	defer in.Close()
-	return backup.Read(bufio.NewReader(in), backup.Handler{
-		Head:   d.file.Backup.SameHead,
-		Record: func([]byte) error { return nil },
-		State:  state,
+	return d.file.scan(ctx, files, functions, backup.Handler{
+		State: state,
 		Bundle: func(digest perigee.Digest, size int64, r io.Reader) error {
 			var users []string
 			for _, o := range d.availableData {

@@ -1,0 +1,95 @@
+package main
+
+import (
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+	"github.com/perigee-edge/perigee/internal/ops/restore"
+)
+
+func newBackupVerify(t *clusterTarget) *cobra.Command {
+	var flags backupFlags
+	var function string
+	c := &cobra.Command{
+		Use: "verify SOURCE", Short: "Test a backup by restoring it to a temporary directory", Args: exactArgs("SOURCE"),
+		Long: backupSourceHelp + "\n\n" +
+			"Verify checks all signatures and digests, rebuilds the data of one function at a time in TMPDIR, reads every\n" +
+			"value, blob and object, and runs SQLite's integrity check on each database. It needs no cluster, runs no\n" +
+			"function, trigger or alarm, and writes nothing to S3. A function with hard rules is unpacked only if they\n" +
+			"allow --region.\n\n" +
+			"The exit status is 1 if anything is damaged, missing or not allowed on this machine.",
+		Example: "  perigee backup verify s3:vault --region fra\n  perigee backup verify eu.backup --function shop",
+		RunE: func(cmd *cobra.Command, args []string) (err error) {
+			var key ed25519.PrivateKey
+			if isDestination(args[0]) {
+				if key, err = t.loadLocalKey(t.nodeConfigPath()); err != nil {
+					return err
+				}
+			}
+			sources, err := flags.open(cmd, t, args, key, nil)
+			if err != nil {
+				return err
+			}
+			source, functions := sources[0], sources[0].Backup.Desired().ByName()
+			if function != "" {
+				functions = slices.DeleteFunc(slices.Clone(functions), func(fn *perigee.Function) bool { return fn.Name != function })
+				if len(functions) == 0 {
+					return fmt.Errorf("%s has no function %s as of %s", source.Path, function, flags.moment(source))
+				}
+			}
+			show := display.NewProgress(cmd.ErrOrStderr())
+			verifier := restore.Verifier{Source: source, CheckDatabase: sqltool.CheckIntegrity, Progress: func(name string) { show.ShowPending("verifying %s", name) }}
+			verdicts, err := verifier.Verify(cmd.Context(), functions)
+			show.ClearPending()
+			if err != nil {
+				return err
+			}
+			noteExternalStores(cmd, source.Backup, function)
+			return reportVerdicts(t, cmd, source, verdicts, function != "")
+		},
+	}
+	flags.register(c.Flags())
+	c.Flags().StringVar(&function, "function", "", "verify only this `FUNCTION`")
+	return c
+}
+
+// reportVerdicts returns an error that lists the problems. If the functions were named, an excluded one is a problem too.
+func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source, verdicts []*restore.Verdict, named bool) error {
+	var errs []error
+	out := display.NewTable("FUNCTION", "STORES", "SIZE", "DATA AS OF", "RESULT")
+	out.EmptyMessage = "the records are intact, and the cluster has no functions"
+	for _, v := range verdicts {
+		warnIfStale(cmd, source.Backup, v.Function)
+		result, asOf := "ok", "-"
+		if v.Excluded {
+			result = "kept out of this backup by its hard rules"
+		}
+		if v.Excluded && named {
+			errs = append(errs, fmt.Errorf("%s is %s", v.Function, result))
+		}
+		for _, problem := range v.Problems {
+			result, errs = "not verified", append(errs, errors.New(problem))
+		}
+		if !v.Time.IsZero() {
+			asOf = v.Time.Format(time.RFC3339)
+		}
+		out.AddRow(v.Function, strconv.Itoa(v.Stores), display.Size(perigee.Bytes(v.Bytes)), asOf, result)
+	}
+	for _, object := range source.Bypassed {
+		errs = append(errs, fmt.Errorf("backup object %s is damaged or missing, although a restore can do without it", object))
+	}
+	if source.LaterErr != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: later changes of the hard rules are unknown: %v\n", source.LaterErr)
+	}
+	result := map[string]any{"cluster": source.Backup.Cluster, "functions": verdicts, "bypassed": append([]string{}, source.Bypassed...), "ok": len(errs) == 0}
+	return errors.Join(append(errs, t.printTable(cmd, result, out))...)
+}

@@ -1,0 +1,230 @@
+package main
+
+import (
+	"cmp"
+	"crypto/ed25519"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// restoreCluster makes this machine the first node of a restored cluster.
+func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error {
+	if r.region == "" {
+		return usageErrorf("--region is missing: give the region of this machine, for example --region fra, or restore into a running cluster with --function")
+	}
+	m := restoredCluster{clusterFiles: newClusterFiles(r.dir, r.region), Pending: []pendingRestore{}}
+	if _, err := r.settings.parse(m.Config); err != nil {
+		return err
+	}
+	keyPath := cmp.Or(r.target.keyFile, m.OperatorKey)
+	if !exists(keyPath) {
+		return fmt.Errorf("%s not found: a restore needs an operator key of the cluster: name the key file with --key", keyPath)
+	}
+	key, err := identity.LoadKey(keyPath)
+	if err != nil {
+		return err
+	}
+	if m.files, err = r.open(cmd, r.target, args, key, nil); err != nil {
+		return err
+	}
+	source, show := m.files[0], display.NewProgress(cmd.ErrOrStderr())
+	if err := r.checkLaterChanges(cmd, source, record.KeyIDOf(key.Public().(ed25519.PublicKey))); err != nil {
+		return err
+	}
+	cfg := join.RestoreConfig{
+		FoundConfig: join.FoundConfig{Dir: join.Dir(m.Data), ID: perigee.NodeID(r.id), Region: perigee.Region(r.region), Zone: r.zone, Labels: r.labels},
+		Operator:    key,
+		Offsite:     source.Offsite,
+		Later:       source.Later,
+		Progress:    func(function string) { show.ShowPending("downloading %s", function) },
+	}
+	if source.Offsite != nil {
+		m.resumeArgs = r.repeat(source)
+	} else {
+		f, err := os.Open(source.Path)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		cfg.Backup = f
+	}
+	err = m.write(cmd, &r.settings, cfg)
+	show.ClearPending()
+	if err != nil {
+		return err
+	}
+	m.printWarnings(cmd)
+	if err := m.printRestoreSummary(r.target, cmd); err != nil || len(m.Unreadable) == 0 {
+		return err
+	}
+	return fmt.Errorf("the cluster is restored, except for:\n%s\nstart the node, then run `perigee restore --resume %s --at TIME` with a good time", strings.Join(m.Unreadable, "\n"), m.resumeArgs)
+}
+
+// checkLaterChanges keeps a restore to an earlier time from silently reviving a key or lifting a hard rule.
+func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.Source, key perigee.KeyID) error {
+	var problem error
+	if source.LaterErr != nil {
+		problem = fmt.Errorf("keys that were revoked after %s may become valid again, because the newest records cannot be read: %w", r.at, source.LaterErr)
+	} else if slices.ContainsFunc(source.Later, func(b *join.Backup) bool { return b.Revoked(key) }) {
+		problem = fmt.Errorf("key %s was revoked later, and the restore makes it valid again", key)
+	}
+	if problem != nil && !r.allowRevokedKey {
+		return fmt.Errorf("%w: use another operator key, or accept this with --allow-revoked-key", problem)
+	} else if problem != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v\n", problem)
+	}
+	for _, fn := range source.Backup.Desired().ByName() {
+		newest, regions := source.Rules(fn.Name)
+		if rule := placement.Loosens(fn.Policy(), newest, regions); rule != "" {
+			if _, allowed := placement.Allowed(fn.Policy(), source.Machine.Claims, regions); allowed {
+				if err := source.CheckMachine(fn.Name); err != nil {
+					return fmt.Errorf("by a rule from after %s, %w", r.at, err)
+				}
+			}
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s got the rule %s later: set it again with `perigee placement set` before other nodes join\n", fn.Name, rule)
+		}
+	}
+	return nil
+}
+
+// pendingRestore is the code or the state of a function that is not on the first node.
+type pendingRestore struct {
+	Function string `json:"function"`
+	Kind     string `json:"kind"`
+	Rule     string `json:"rule,omitempty"` // the placement rule that excludes the first node
+	File     string `json:"file,omitempty"` // the backup that contains it, if any
+}
+
+func (p pendingRestore) nextStep(resumeArgs string) string {
+	switch {
+	case p.File != "" && resumeArgs != "":
+		return fmt.Sprintf("join an allowed node (%s), and run there: perigee restore --resume %s", p.Rule, resumeArgs)
+	case p.File != "" && p.Rule != "":
+		return fmt.Sprintf("will be loaded from %s when an allowed node joins (%s); leave the file in place until then", p.File, p.Rule)
+	case p.File != "":
+		return fmt.Sprintf("will be loaded from %s when the node starts; leave the file in place until then", p.File)
+	case p.Kind == "code":
+		return "not in this backup; load another with `perigee restore --resume FILE`, or deploy again"
+	}
+	return fmt.Sprintf("not in this backup; load another with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", p.Function)
+}
+
+// restoredCluster is the result of a restore.
+type restoredCluster struct {
+	clusterFiles
+	Epoch          uint32           `json:"epoch"`
+	Backup         *join.Backup     `json:"backup"`
+	MissingBundles []string         `json:"missing"` // functions whose bundle is not on the first node
+	SecretsToSet   []string         `json:"unset"`   // secrets to set again
+	Pending        []pendingRestore `json:"pending"`
+	EndedSplits    []string         `json:"ended_splits,omitempty"` // functions whose traffic split the restore ended
+
+	NotRolledBack []backup.Fallback `json:"not_rolled_back,omitempty"`
+	Revoked       []perigee.KeyID   `json:"revoked,omitempty"`    // the keys that were revoked after the restored time
+	Unreadable    []string          `json:"unreadable,omitempty"` // the damage that has left functions pending
+
+	files      []*restore.Source
+	resumeArgs string // the arguments that select the continuous backup; "" for files
+}
+
+// write creates the files of the first node. It never overwrites existing files.
+func (m *restoredCluster) write(cmd *cobra.Command, set *nodeConfigFlags, cfg join.RestoreConfig) error {
+	if err := m.prepareDir(m.Config, m.Root); err != nil {
+		return err
+	}
+	done, err := join.Restore(cmd.Context(), cfg)
+	if err != nil {
+		return err
+	}
+	m.Epoch, m.Backup, m.MissingBundles, m.SecretsToSet = done.Epoch, done.Backup, done.Missing, done.Unset
+	m.EndedSplits, m.NotRolledBack = done.EndedSplits, done.NotRolledBack
+	m.Revoked, m.Unreadable = done.Revoked, done.Unreadable
+	m.files[0].Backup, m.files[0].Bypassed = done.Backup, append(m.files[0].Bypassed, done.Bypassed...)
+	for _, p := range done.Pending {
+		pending := pendingRestore{Function: p.Function, Kind: p.Kind, Rule: p.Rule}
+		for _, f := range slices.Backward(m.files) {
+			if f.Offsite != nil && p.Rule == "" { // the download has failed
+				continue
+			}
+			if f.Backup.HasBundle(p.Bundle) || p.Kind == "state" && f.Backup.HasState(p.Function) {
+				pending.File = f.Path
+			}
+		}
+		m.Pending = append(m.Pending, pending)
+	}
+	if err := m.saveCAAndConfig(set, done.Founded); err != nil || len(m.Pending) == 0 || cfg.Offsite != nil {
+		return err
+	}
+	return restore.SavePendingBackups(cfg.Dir, m.files)
+}
+
+func (m *restoredCluster) printWarnings(cmd *cobra.Command) {
+	warnOfBypassed(cmd, m.files[0])
+	noteExternalStores(cmd, m.Backup, "")
+	for i, f := range m.files {
+		for _, s := range f.Backup.Stale {
+			if !slices.ContainsFunc(m.files[:i], func(newer *restore.Source) bool { return newer.Backup.HasState(s.Function) }) {
+				warnIfStale(cmd, f.Backup, s.Function)
+			}
+		}
+	}
+}
+
+func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Command) error {
+	if t.jsonOutput {
+		return printJSON(cmd.OutOrStdout(), m)
+	}
+	w := cmd.OutOrStdout()
+	from := fmt.Sprintf("the backup that %s took at", m.Backup.Node)
+	if m.resumeArgs != "" {
+		from = m.files[0].Path + ", with the changes until"
+	}
+	fmt.Fprintf(w, "cluster %s restored to epoch %d from %s %s; this machine is its first node, %s in %s\n",
+		m.Cluster, m.Epoch, from, m.Backup.Made.Format("2006-01-02 15:04:05 MST"), m.Node, m.Region)
+	for _, f := range m.Backup.Fallbacks {
+		fmt.Fprintf(w, "%s: rolled back to revision %s, which was serving because the rollout of %s had failed or had no result yet\n", f.Function, f.Serving, f.Failed)
+	}
+	for _, f := range m.NotRolledBack {
+		fmt.Fprintf(w, "%s: revision %s had not passed its canary, but stays live because %s admits more callers: deploy a fix, or accept that with `perigee promote %[1]s %[3]s`\n", f.Function, f.Failed, f.Serving)
+	}
+	for _, name := range m.EndedSplits {
+		fmt.Fprintf(w, "%s: its traffic split has ended, and the live revision serves all clients\n", name)
+	}
+	for _, p := range m.Pending {
+		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep(m.resumeArgs))
+	}
+	for _, key := range m.Revoked {
+		fmt.Fprintf(w, "key %s was revoked later, and stays revoked\n", key)
+	}
+	if len(m.Backup.Services) > 0 {
+		fmt.Fprintf(w, "add these s3_services to the node.toml of each node before you start it: %s\n", strings.Join(m.Backup.Services, ", "))
+	}
+	if m.resumeArgs != "" {
+		fmt.Fprintln(w, "continuous backup is off: unless this is a drill, run `perigee backup enable SERVICE` once the node is up")
+	}
+	keyFlag := ""
+	if key, err := filepath.Abs(t.keyFile); err == nil && t.keyFile != "" && !exists(m.OperatorKey) {
+		keyFlag = " --key " + key // later commands look for a key only next to node.toml
+	}
+	for _, s := range m.SecretsToSet {
+		function, name, _ := strings.Cut(s, "/")
+		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s%s\n", function, name, keyFlag)
+	}
+	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
+		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)
+	return err
+}

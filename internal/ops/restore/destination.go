@@ -1,0 +1,69 @@
+package restore
+
+import (
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/node/join"
+)
+
+// Destination is a bucket with a continuous backup.
+type Destination struct {
+	Name   string // its name for messages
+	Bucket offsite.Bucket
+	// Keys are operator keys. Each part of a backup is encrypted to the keys that were valid when it was written.
+	Keys []ed25519.PrivateKey
+}
+
+// Open reads the records as of the time in o, and the newest ones. It ignores o.Key.
+func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, error) {
+	r, b, err := d.read(ctx, o)
+	if err != nil {
+		return nil, fmt.Errorf("read %s: %w", d.Name, err)
+	}
+	s := &Source{Path: d.Name, CreatedAt: b.Made, Backup: b, Offsite: r}
+	s.noteBypassed(r.Cluster.Damaged)
+	if o.At.IsZero() {
+		return s, nil
+	}
+	// The cluster may have been restored since. If no single later epoch can be trusted, only this one counts.
+	o.At = time.Time{}
+	if _, newest, err := d.read(ctx, o); err == nil && newest.Cluster == b.Cluster {
+		s.Later = append(s.Later, newest)
+		if newest.Epoch == b.Epoch {
+			return s, nil
+		}
+	}
+	_, last, err := d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis})
+	s.LaterErr = err
+	if damage, ok := errors.AsType[*offsite.DamageError](err); ok && !damage.LastGood.IsZero() {
+		_, last, err = d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, At: damage.LastGood})
+	}
+	if err == nil {
+		s.Later = append(s.Later, last)
+	}
+	return s, nil
+}
+
+// read returns the result of the first key that works, or else the most telling error.
+func (d Destination) read(ctx context.Context, o offsite.Options) (*offsite.Reader, *join.Backup, error) {
+	failure := offsite.ErrWrongKey
+	for _, o.Key = range d.Keys {
+		r, err := offsite.Open(ctx, d.Bucket, o)
+		if err == nil {
+			b, err := join.ReadOffsite(ctx, r)
+			return r, b, err
+		}
+		if errors.Is(failure, offsite.ErrWrongKey) {
+			failure = err
+		}
+	}
+	if errors.Is(failure, offsite.ErrWrongKey) {
+		failure = fmt.Errorf("%w (--other-key adds a second key)", failure)
+	}
+	return nil, nil, failure
+}

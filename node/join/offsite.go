@@ -1,0 +1,125 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// ReadOffsite is ReadBackup for a continuous backup. It verifies only the records, and assumes that the listed files and
+// groups are complete. Its argument is internal to Perigee.
+func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
+	c := r.Cluster
+	b := &Backup{
+		Cluster:   c.ID,
+		Epoch:     c.Epoch,
+		Node:      c.Node,
+		Made:      c.Time.UTC(),
+		Missing:   []string{},
+		Fallbacks: slices.Clone(c.Fallbacks),
+		Services:  slices.Clone(c.Services),
+		genesis:   c.Genesis,
+		author:    perigee.NodeClaims{Region: c.Region},
+		journal:   c.Journal,
+	}
+	if err := b.openRecords(c.Records); err != nil {
+		return nil, err
+	}
+	groups, err := r.Groups(ctx)
+	if err != nil {
+		return nil, err
+	}
+	files, kept := map[perigee.Digest]bool{}, map[string]bool{}
+	for _, name := range groups {
+		kept[name] = len(b.Desired().Homes[name]) > 0
+	}
+	for _, fn := range b.Desired().Functions {
+		for _, d := range FilesOf(append([]*perigee.Revision{fn.Live}, fn.Kept...)...) {
+			if r.HasFile(d) {
+				files[d] = true
+			}
+		}
+	}
+	b.summarize(files, kept)
+	return b, nil
+}
+
+// FilesOf lists the bundles, engines and image layers of revisions, each once.
+func FilesOf(revisions ...*perigee.Revision) (files []perigee.Digest) {
+	add := func(d perigee.Digest) {
+		if !d.IsZero() && !slices.Contains(files, d) {
+			files = append(files, d)
+		}
+	}
+	for _, rev := range revisions {
+		add(rev.Bundle)
+		add(rev.Manifest.Engine)
+		for _, layer := range rev.Manifest.Layers() {
+			add(layer.Digest)
+		}
+	}
+	return files
+}
+
+// download passes the files of some functions to put, and rebuilds their state in the node's directory. Damage leaves that part
+// of a function pending, so that it does not hold up the others.
+func (cfg RestoreConfig) download(ctx context.Context, functions []*perigee.Function, out *Restored, put func(perigee.Digest, int64, io.Reader) error) error {
+	restorer, err := state.OpenRestorer(cfg.Dir.Path("buckets"))
+	if err != nil {
+		return err
+	}
+	defer restorer.Close()
+	b, tried := out.Backup, map[perigee.Digest]bool{}
+	for _, fn := range functions {
+		if cfg.Progress != nil {
+			cfg.Progress(fn.Name)
+		}
+		for _, d := range FilesOf(append([]*perigee.Revision{fn.Live}, fn.Kept...)...) {
+			if tried[d] || !b.HasBundle(d) {
+				continue
+			}
+			r, size, err := cfg.Offsite.File(ctx, d)
+			if err == nil {
+				err = errors.Join(put(d, size, r), r.Close())
+			}
+			tried[d], b.bundles[d], b.Bytes = true, err == nil, b.Bytes+size
+			if err != nil && !out.tolerate(fmt.Errorf("code of %s: %w", fn.Name, err)) {
+				return err
+			}
+		}
+		if !b.HasState(fn.Name) {
+			continue
+		}
+		err := restorer.Rebuild(fn.Name, func(dir string) (*store.DB, error) {
+			db, info, err := cfg.Offsite.Group(ctx, fn.Name, dir)
+			if info.Time.After(b.Made) {
+				b.Made = info.Time.UTC()
+			}
+			for _, damage := range info.Damaged {
+				out.Bypassed = append(out.Bypassed, damage.Object)
+			}
+			return db, err
+		})
+		b.functionsWithState[fn.Name] = err == nil
+		if err != nil && !out.tolerate(err) {
+			return err
+		}
+	}
+	return nil
+}
+
+// tolerate notes an error that another attempt would not cure, and reports whether err is one.
+func (r *Restored) tolerate(err error) bool {
+	lasting := errors.Is(err, offsite.ErrNoCopy) || errors.Is(err, offsite.ErrWrongKey) || errors.As(err, new(*offsite.DamageError))
+	if lasting {
+		r.Unreadable = append(r.Unreadable, err.Error())
+	}
+	return lasting
+}
