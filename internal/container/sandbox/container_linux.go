@@ -36,7 +36,7 @@ func (c *container) create() (pipes []int, err error) {
 	if err := checkSpec(c.spec); err != nil {
 		return nil, err
 	}
-	c.id = "perigee-" + strings.ToLower(rand.Text()[:12])
+	c.id = strings.ToLower(rand.Text()[:12])
 	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_NEWNET); err != nil {
 		return nil, fmt.Errorf("create namespaces: %w: check the sysctls user.max_net_namespaces and user.max_mnt_namespaces", err)
 	}
@@ -50,7 +50,8 @@ func (c *container) create() (pipes []int, err error) {
 		return nil, err
 	}
 	if c.server.cgroups != nil {
-		if c.cgroup, err = newCgroup(c.server.cgroups, c.id, c.spec); err != nil {
+		// runc would try to manage a group that is named like the container.
+		if c.cgroup, err = newCgroup(c.server.cgroups, "perigee-"+c.id, c.spec); err != nil {
 			return nil, fmt.Errorf("set the container's limits: %w", err)
 		}
 	}
