@@ -237,6 +237,7 @@ type describingTransport struct{}
 
 func (describingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	w := httptest.NewRecorder()
+	w.Header()["x-amz-meta-color"] = []string{"red"}
 	if r.URL.Path == "/refuse" {
 		http.Error(w, "unread", http.StatusBadRequest)
 	} else {
@@ -248,6 +249,9 @@ func (describingTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 func TestInternalHostsReachTheBindings(t *testing.T) {
 	c := startContainer(t, Config{Egress: newTransport(t, new(fakeResolver), nil), Outbound: describingTransport{}})
 	wantText(t, c.post("http://main.sql.internal/empty", ""), "200 HTTP/1.1 http://main.sql.internal/empty")
+	reply := c.exchange("s3.blob.internal:80", "PUT /a/b HTTP/1.1\r\nHost: s3.blob.internal\r\nExpect: 100-continue\r\nContent-Length: 0\r\n\r\n")
+	wantText(t, reply, "100 Continue")
+	wantText(t, reply, "x-amz-meta-color: red")
 	for range 20 {
 		wantText(t, c.post("http://Photos.s3.blob.internal:80/a/../b", "body"), "200 HTTP/1.1 http://photos.s3.blob.internal/a/../b body")
 		wantText(t, c.post("http://Photos.s3.blob.internal:80/refuse", "body"), "400 unread")

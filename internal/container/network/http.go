@@ -59,12 +59,14 @@ func (p *httpProxy) serve(conn net.Conn, r io.Reader, to origin.Origin) {
 
 // ServeHTTP implements http.Handler.
 func (p *httpProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	w.Header()["Content-Type"] = nil // do not guess one
-	if r.ContentLength != 0 && r.Header.Get("Expect") == "" {
+	switch waits := r.Header.Get("Expect") != ""; {
+	case waits && r.ContentLength == 0:
+		w.WriteHeader(http.StatusContinue) // without it, botocore misreads the next response on the connection
+	case !waits && r.ContentLength != 0:
 		_ = http.NewResponseController(w).EnableFullDuplex() // both protocols support it
 		defer r.Body.Close()                                 // otherwise the server would race with its own next read
 	}
-	p.proxy.ServeHTTP(w, r.WithContext(p.network.config.Context(r.Context())))
+	p.proxy.ServeHTTP(verbatimWriter{w}, r.WithContext(p.network.config.Context(r.Context())))
 }
 
 // rewrite addresses a request to the destination of its connection, whatever its URL and Host say.
@@ -117,6 +119,27 @@ func (p *httpProxy) fail(w http.ResponseWriter, r *http.Request, err error) {
 	err = explain(destinationOf(r), err)
 	p.network.log(err)
 	http.Error(w, err.Error(), status)
+}
+
+// verbatimWriter undoes changes that net/http makes to the headers of a response.
+type verbatimWriter struct{ http.ResponseWriter }
+
+// Unwrap is for http.ResponseController.
+func (w verbatimWriter) Unwrap() http.ResponseWriter { return w.ResponseWriter }
+
+// WriteHeader implements http.ResponseWriter.
+func (w verbatimWriter) WriteHeader(status int) {
+	h := w.Header()
+	if _, ok := h["Content-Type"]; !ok {
+		h["Content-Type"] = nil // do not guess one
+	}
+	for name, values := range h {
+		if strings.HasPrefix(name, "X-Amz-Meta-") { // S3 sends lower case, and boto3 takes its keys from the spelling
+			delete(h, name)
+			h[strings.ToLower(name)] = values
+		}
+	}
+	w.ResponseWriter.WriteHeader(status)
 }
 
 // sniffedConn is a connection whose first bytes are buffered in r.
