@@ -66,7 +66,7 @@ test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants
 .PHONY: test-languages
 test-languages: bin/perigee bin/dotnet ## run the container examples in seven languages (Debian; needs runc, micromamba, npm, pip and Maven); ONLY=NAME for one
 	PATH="$(CURDIR)/bin/dotnet/lib/dotnet:$$PATH" DOTNET_CLI_TELEMETRY_OPTOUT=1 DOTNET_CLI_WORKLOAD_UPDATE_NOTIFY_DISABLE=true \
-		DOTNET_GENERATE_ASPNET_CERTIFICATE=false DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1 NuGetAudit=false \
+		DOTNET_GENERATE_ASPNET_CERTIFICATE=false DOTNET_SYSTEM_GLOBALIZATION_INVARIANT=1 NuGetAudit=false RestoreSources=$(CURDIR)/bin/dotnet/lib/dotnet/packs \
 		PERIGEE_LANGUAGES=$(CURDIR)/bin/perigee go test -trimpath -vet=off -count=1 -timeout 1h -v -run '/($(ONLY))' ./internal/test/containers
 
 bin/dotnet:

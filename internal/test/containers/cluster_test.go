@@ -2,8 +2,11 @@ package containers
 
 import (
 	"context"
+	"crypto/tls"
+	"crypto/x509"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"os"
 	"os/exec"
@@ -13,7 +16,6 @@ import (
 	"testing"
 	"time"
 
-	"github.com/perigee-edge/perigee/internal/test/freeport"
 	"github.com/perigee-edge/perigee/internal/test/launch"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -22,8 +24,8 @@ const patience = 5 * time.Minute
 
 // cluster is a `perigee dev` whose gateway is in fra, and whose containers run in wdc.
 type cluster struct {
-	node    launch.Node
-	gateway string
+	node   launch.Node
+	client *http.Client // it connects to fra for every host
 }
 
 func startCluster(t *testing.T) cluster {
@@ -31,21 +33,38 @@ func startCluster(t *testing.T) cluster {
 	if program == "" {
 		t.Skip("very long test: run `make test-languages`")
 	}
-	gateway, err := freeport.Addr("127.0.0.1")
+	c := cluster{node: launch.Node{Program: program, Dir: t.TempDir()}}
+	log, err := os.Create(filepath.Join(c.node.Dir, "log"))
 	must(t, err)
-	c := cluster{launch.Node{Program: program, Dir: t.TempDir()}, gateway}
+	defer log.Close()
 	first := c.example(t, "ruby", "ruby") // dev needs a project, and this one has no build
 	first.editManifest(`name = .*`, "name = 'first'")
-	dev := c.node.Command(context.Background(), "dev", "--regions", "fra,wdc", "--port", "0", "--listen", gateway, first.dir)
-	dev.Stdout, dev.Stderr = t.Output(), t.Output()
+	dev := c.node.Command(context.Background(), "dev", "--regions", "fra,wdc", "--port", "0", "--listen", "127.0.0.1:0", first.dir)
+	dev.Stdout, dev.Stderr = log, log
 	process, err := launch.Start(dev)
 	must(t, err)
 	t.Cleanup(func() { must(t, process.Stop(patience)) })
-	must(t, process.Await(t.Context(), patience, func(ctx context.Context) error {
-		_, err := c.node.Run(ctx, "--context", "dev", "invoke", "first")
-		return err
+	must(t, process.Await(t.Context(), patience, func(context.Context) error {
+		output, _ := os.ReadFile(log.Name())
+		match := regexp.MustCompile(`--cacert (\S+) --resolve [^:]+:(\d+):`).FindStringSubmatch(string(output))
+		if match == nil {
+			return fmt.Errorf("perigee dev has not printed its address:\n%s", output)
+		}
+		c.client = newClient(t, match[1], "127.0.0.1:"+match[2])
+		return nil
 	}))
 	return c
+}
+
+func newClient(t *testing.T, caFile, gateway string) *http.Client {
+	ca, err := os.ReadFile(caFile)
+	must(t, err)
+	roots := x509.NewCertPool()
+	roots.AppendCertsFromPEM(ca)
+	dial := func(ctx context.Context, network, _ string) (net.Conn, error) {
+		return new(net.Dialer).DialContext(ctx, network, gateway)
+	}
+	return &http.Client{Timeout: patience, Transport: &http.Transport{DialContext: dial, TLSClientConfig: &tls.Config{RootCAs: roots}}}
 }
 
 func must(t *testing.T, err error) {
@@ -97,12 +116,11 @@ func (a app) send(path, body string) (*http.Response, string, error) {
 	if body != "" {
 		method = http.MethodPost
 	}
-	r, err := http.NewRequestWithContext(a.t.Context(), method, "http://"+a.gateway+path, strings.NewReader(body))
+	r, err := http.NewRequestWithContext(a.t.Context(), method, "https://"+a.name+".localhost"+path, strings.NewReader(body))
 	if err != nil {
 		return nil, "", err
 	}
-	r.Host = a.name + ".localhost"
-	resp, err := http.DefaultClient.Do(r)
+	resp, err := a.client.Do(r)
 	if err != nil {
 		return nil, "", err
 	}

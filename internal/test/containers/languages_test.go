@@ -42,7 +42,8 @@ func checkJavaClient(a app) {
 	a.expect("/", 404, "Not Found")
 	a.expect("/primes/x", 502, "Internal server error")
 	a.expectLog("NumberFormatException")
-	expectInitError(a, `\[container\]`, "[container]\ncommand = ['Missing::handleRequest']", "ClassNotFoundException")
+	// This client reports a missing class only with the first event.
+	expectFailedDeploy(a, `\[container\]`, "health = '/primes/1'\n[container]\ncommand = ['Missing::handleRequest']", "ClassNotFoundException")
 }
 
 func checkGoClient(a app) {
@@ -86,11 +87,11 @@ func checkPythonClient(a app) {
 		a.expect("/context", 200, "python")
 		a.expectLog(failure.log)
 	}
-	expectInitError(a, `events\.handler`, "missing.handler", "Runtime.ImportModuleError")
+	expectFailedDeploy(a, `events\.handler`, "missing.handler", "Runtime.ImportModuleError")
 }
 
-// expectInitError checks that a change to the manifest fails the deploy with the runtime's own error.
-func expectInitError(a app, pattern, replacement, want string) {
+// expectFailedDeploy checks that a change to the manifest fails the deploy with the runtime's own error.
+func expectFailedDeploy(a app, pattern, replacement, want string) {
 	a.editManifest(pattern, replacement)
 	if err := a.deploy("--no-build"); err == nil || !strings.Contains(err.Error(), want) {
 		a.t.Errorf("the deploy must fail with %s: got %v", want, err)
