@@ -16,10 +16,12 @@ GRPCVERSION := v1.83.1
 # Extracts the results from the output of go test -trimpath -v, and passes failures and skips on to standard error.
 FIGURES := awk 'sub(/^.*FIGURE /, ""); /FAIL|SKIP/ { print >"/dev/stderr" }'
 
-.PHONY: bin/front
-bin/front: bin/perigee bin/pebble
-	cd bench/front && go build -o ../../bin/front .
+bin/caddy:
 	GOBIN=$(CURDIR)/bin go install $(CADDY)
+
+.PHONY: bin/front
+bin/front: bin/perigee bin/pebble bin/caddy
+	cd bench/front && go build -o ../../bin/front .
 	GOBIN=$(CURDIR)/bin go install $(H2SPEC)
 
 .PHONY: bench-readme
@@ -225,6 +227,10 @@ bench-http: bin/perigee ## real programs compared with workerd, Node.js, gunicor
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
 	cd bench && go build -trimpath -o ../bin/benchmarks/http ./http && ../bin/benchmarks/http $(BENCH)
+
+.PHONY: bench-containers
+bench-containers: bin/perigee bin/caddy ## containers compared with Caddy, and their lifecycle (needs Debian, runc, tini, wrk, npm, pip and micromamba); BENCH="-only express,start" selects
+	cd bench && CGO_ENABLED=0 go build -trimpath -o ../bin/benchmarks/containers ./containers && ../bin/benchmarks/containers $(BENCH)
 
 .PHONY: bench-fuel
 bench-fuel: ## slowdown from fuel metering in compiled programs and interpreters (needs npm)

@@ -38,6 +38,7 @@ func MedianRatio(a, b []Sample, of func(Sample) float64) float64 {
 
 var (
 	wrkErrorPattern   = regexp.MustCompile(`Non-2xx|Socket errors`)
+	wrkCountPattern = regexp.MustCompile(`(\d+) requests in`)
 	wrkRatePattern    = regexp.MustCompile(`Requests/sec: +([\d.]+)`)
 	wrkLatencyPattern = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s) *$`)
 )
@@ -48,21 +49,29 @@ func Load(ctx context.Context, addr, host, path string, connections int) (Sample
 }
 
 // LoadFor is like Load, for the given number of seconds.
-func LoadFor(ctx context.Context, seconds int, addr, host, path string, connections int) (s Sample, err error) {
+func LoadFor(ctx context.Context, seconds int, addr, host, path string, connections int) (Sample, error) {
+	s, _, err := CountLoad(ctx, seconds, addr, host, path, connections)
+	return s, err
+}
+
+// CountLoad is like LoadFor, and also returns the number of completed requests.
+func CountLoad(ctx context.Context, seconds int, addr, host, path string, connections int) (s Sample, requests int, err error) {
 	out, err := exec.CommandContext(ctx, "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d"+strconv.Itoa(seconds), "--timeout", "30s", "--latency", "-H", "Host: "+host, "http://"+addr+path).CombinedOutput()
 	r, t := wrkRatePattern.FindSubmatch(out), wrkLatencyPattern.FindAllSubmatch(out, -1)
-	if err != nil || wrkErrorPattern.Match(out) || r == nil || len(t) != 2 {
-		return s, fmt.Errorf("wrk: %v\n%s", err, out)
+	count := wrkCountPattern.FindSubmatch(out)
+	if err != nil || count == nil || wrkErrorPattern.Match(out) || r == nil || len(t) != 2 {
+		return s, 0, fmt.Errorf("wrk: %v\n%s", err, out)
 	}
 	if s[0], err = strconv.ParseFloat(string(r[1]), 64); err != nil {
-		return s, err
+		return s, 0, err
 	}
 	for i, m := range t {
 		d, err := time.ParseDuration(string(m[1]))
 		if err != nil {
-			return s, err
+			return s, 0, err
 		}
 		s[1+i] = d.Seconds() * 1e3
 	}
-	return s, nil
+	requests, err = strconv.Atoi(string(count[1]))
+	return s, requests, err
 }
