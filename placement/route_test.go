@@ -127,6 +127,22 @@ func TestRoutePicksColdLocalNodeOnlyIfStartIsFasterThanHop(t *testing.T) {
 	}
 }
 
+func TestRouteCountsTheStartTimeOfAStoppedContainer(t *testing.T) {
+	v := cluster(t, "syd-1 warm", "wdc-1 warm")
+	d := Demand{Function: function(perigee.Policy{}), Entry: "syd-1"}
+	d.Function.Live.Manifest.Container = &perigee.Container{Images: []perigee.Image{{Arch: "amd64"}}}
+	for _, p := range v.Observed.Nodes {
+		p.Containers.Arch = "amd64"
+	}
+	for millis, want := range map[uint32]string{0: "syd-1 local-warm", 50: "syd-1 cold-sooner", 400: "wdc-1 nearest-warm"} {
+		v.Observed.Nodes["syd-1"].Stopped = map[perigee.RevisionID]uint32{d.Function.Live.ID: millis}
+		c := Route(d, v, func(perigee.NodeID) Fact { return Fact{RTT: 200 * time.Millisecond, Measured: true} }, noon, 0).Candidates[0]
+		if got := fmt.Sprint(c.Node, " ", c.Reason); got != want {
+			t.Errorf("a start of %d ms: %s, want %s", millis, got, want)
+		}
+	}
+}
+
 // A node's measured service time is added to its network latency.
 func TestRouteAvoidsNodeWithSlowServiceTime(t *testing.T) {
 	v := cluster(t, "fra-1 warm", "fra-2 warm", "wdc-1")

@@ -38,7 +38,7 @@ func MedianRatio(a, b []Sample, of func(Sample) float64) float64 {
 
 var (
 	wrkErrorPattern   = regexp.MustCompile(`Non-2xx|Socket errors`)
-	wrkCountPattern = regexp.MustCompile(`(\d+) requests in`)
+	wrkCountPattern   = regexp.MustCompile(`(\d+) requests in`)
 	wrkRatePattern    = regexp.MustCompile(`Requests/sec: +([\d.]+)`)
 	wrkLatencyPattern = regexp.MustCompile(`(?m)^ +(?:50|99)% +([\d.]+[mu]?s) *$`)
 )

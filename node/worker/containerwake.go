@@ -3,7 +3,6 @@ package worker
 import (
 	"context"
 	"net/http"
-	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -110,23 +109,3 @@ func (r *Replicator) ServeWake(_ http.ResponseWriter, req *http.Request) {
 
 // StopContainers stops all instances, and returns when they have exited. None starts afterwards.
 func (r *Replicator) StopContainers() { r.containers.Close() }
-
-// ContainerFailure describes the latest crash or failed start of a container.
-type ContainerFailure = process.Failure
-
-// ContainerFailures returns the recent failures of the revisions that serve clients.
-func (r *Replicator) ContainerFailures() []ContainerFailure {
-	failures := r.containers.Failures()
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	failures = slices.DeleteFunc(failures, func(f ContainerFailure) bool {
-		h := r.lookup(f.Revision)
-		return h == nil || h.rollbackOnly
-	})
-	for name, fn := range r.gossip.View().Desired.Functions {
-		if b := r.backoffs[fn.Live.ID]; b.err != nil && fn.Live.Manifest.Container != nil {
-			failures = append(failures, ContainerFailure{Function: name, Revision: fn.Live.ID, Reason: process.Reason(b.err), Down: true})
-		}
-	}
-	return failures
-}

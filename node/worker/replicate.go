@@ -382,6 +382,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		}
 	}
 	r.splitMeter.setReports(splitReports)
+	r.failCrashedCanaries()
 	nextCanaryResult = r.canaries.timeCanaryRuns(serving, now)
 	r.canaries.finishDueCanaryRuns(now)
 	r.recordGoodRevisions(view, now)

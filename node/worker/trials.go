@@ -206,6 +206,17 @@ func (t *Trials) recordRequest(id perigee.RevisionID, failed bool) (due bool) {
 	return due
 }
 
+// recordCrash fails the canary run of a container whose server has exited, even if no request has noticed that.
+func (t *Trials) recordCrash(id perigee.RevisionID, why string) {
+	t.mu.Lock()
+	tr := t.byRev[id]
+	fails := tr != nil && tr.State == perigee.Trying && !tr.isFirstRevision
+	t.mu.Unlock()
+	if fails {
+		t.fail(id, why)
+	}
+}
+
 // probePending reports whether a revision's probe is still pending.
 func (t *Trials) probePending(id perigee.RevisionID) bool {
 	t.mu.Lock()

@@ -15,6 +15,7 @@ import (
 	"github.com/fsnotify/fsnotify"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/image"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
@@ -117,9 +118,9 @@ func (d *session) isBuildOutput(path string) bool {
 	m := d.project.Manifest
 	if c := m.Container; err == nil && c != nil && m.Build != "" {
 		top, _, _ := strings.Cut(filepath.ToSlash(rel), "/")
-		_, image, _ := strings.Cut(c.Image, ":")
+		archive, _ := image.LocalPath(".", c.Image)
 		isBelow := func(dir string) bool { return strings.HasPrefix(rel+"/", filepath.Clean(dir)+"/") }
-		if isBelow(c.Add) || isBelow(image) || slices.Contains([]string{"target", "bin", "obj", "vendor"}, top) {
+		if isBelow(c.Add) || isBelow(archive) || slices.Contains([]string{"target", "bin", "obj", "vendor"}, top) {
 			return true
 		}
 	}

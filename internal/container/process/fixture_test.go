@@ -33,18 +33,12 @@ type cluster struct {
 
 // startCluster starts one node for each region, with the given memory for containers.
 func startCluster(t *testing.T, memory perigee.Bytes, regions ...perigee.Region) cluster {
-	socket := sandboxtest.Start(t)
-	return cluster{
-		Cluster: clustertest.Start(t, devcluster.Config{
-			Regions:       regions,
-			NoLatency:     true,
-			UnloadDelay:   time.Second,
-			OutboundAllow: []string{"127.0.0.1/32"},
-			Containers:    worker.ContainerConfig{Socket: socket, Memory: memory},
-		}),
-		t:     t,
-		image: imagetest.Push(t, imagetest.Program(t, "./testdata/app")),
-	}
+	return startClusterWith(t, devcluster.Config{Regions: regions, Containers: worker.ContainerConfig{Socket: sandboxtest.Start(t), Memory: memory}})
+}
+
+func startClusterWith(t *testing.T, cfg devcluster.Config) cluster {
+	cfg.NoLatency, cfg.UnloadDelay, cfg.OutboundAllow = true, time.Second, []string{"127.0.0.1/32"}
+	return cluster{clustertest.Start(t, cfg), t, imagetest.Push(t, imagetest.Program(t, "./testdata/app"))}
 }
 
 // run runs a subtest.
@@ -163,5 +157,5 @@ func (c cluster) get(gateway perigee.NodeID, target string) response {
 
 func (c cluster) awaitGreeting(name, greeting string) {
 	c.t.Helper()
-	c.await("the greeting "+greeting, func() bool { return strings.HasPrefix(c.get("fra-1", name).body, greeting+" ") })
+	c.await("the greeting "+greeting, func() bool { return strings.HasPrefix(c.request("fra-1", http.MethodGet, name, "").body, greeting+" ") })
 }

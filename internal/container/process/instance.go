@@ -89,15 +89,15 @@ func (in *instance) run() {
 func (in *instance) create(ctx context.Context, args, env []string, stdout, stderr io.Writer) (err error) {
 	p := in.pool
 	in.box, err = p.executor.cfg.Sandbox.Create(ctx, sandbox.Spec{
-		Layers:   p.spec.Layers,
-		Args:     args,
-		Env:      env,
-		Dir:      p.spec.Process.Dir,
-		User:     p.spec.Process.User,
-		Memory:   int64(p.memory()),
-		CPU:      p.manifest.Limits.CPU,
-		Stdout:   stdout,
-		Stderr:   stderr,
+		Layers: p.spec.Layers,
+		Args:   args,
+		Env:    env,
+		Dir:    p.spec.Process.Dir,
+		User:   p.spec.Process.User,
+		Memory: int64(p.memory()),
+		CPU:    p.manifest.Limits.CPU,
+		Stdout: stdout,
+		Stderr: stderr,
 	})
 	if err != nil {
 		return err

@@ -15,8 +15,11 @@ import (
 	"github.com/perigee-edge/perigee/runtime"
 )
 
-// maxInFlight limits the concurrent requests of a revision without limits.concurrency.
-const maxInFlight = 10_000
+// These limit the concurrent requests of a revision without limits.concurrency. An event waits with its body in memory.
+const (
+	maxInFlight       = 10_000
+	maxEventsInFlight = 512
+)
 
 // ColdStarter is implemented by response writers that want to know whether a request has waited for a start.
 type ColdStarter interface{ ColdStart(took time.Duration) }
@@ -30,7 +33,7 @@ func (e *Executor) Invoke(ctx context.Context, id perigee.RevisionID, w http.Res
 	}
 	inFlight := int(p.inFlight.Add(1))
 	defer p.inFlight.Add(-1)
-	if limit := cmp.Or(p.manifest.Limits.Concurrency, maxInFlight); inFlight > limit {
+	if limit := p.requestLimit(); inFlight > limit {
 		return runtime.Usage{}, &runtime.Overload{Limit: runtime.LimitConcurrency, Detail: fmt.Sprintf("%d requests are running, which is the function's limit", limit)}
 	}
 	if a, ok := w.(runtime.Accepter); ok {
@@ -60,6 +63,13 @@ func (e *Executor) Invoke(ctx context.Context, id perigee.RevisionID, w http.Res
 		x.meter()
 	}
 	return x.usage(), err
+}
+
+func (p *pool) requestLimit() int {
+	if p.lambda != nil {
+		return cmp.Or(p.manifest.Limits.Concurrency, maxEventsInFlight)
+	}
+	return cmp.Or(p.manifest.Limits.Concurrency, maxInFlight)
 }
 
 func (e *Executor) poolOf(id perigee.RevisionID) *pool {

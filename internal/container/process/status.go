@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
 const (
@@ -22,6 +23,7 @@ type Failure struct {
 	Reason   string
 	At       time.Time
 	Down     bool // no instance has become ready since
+	Crashed  bool // a server has exited after it was ready, through no fault of the node
 }
 
 // Stats returns the requests and the capacity of a loaded revision.
@@ -66,7 +68,8 @@ func (e *Executor) Failures() (failures []Failure) {
 	defer e.mu.Unlock()
 	for id, p := range e.pools {
 		if p.loaded && p.failure != nil && time.Since(p.failedAt) < failureMemory {
-			failures = append(failures, Failure{p.manifest.Name, id, Reason(p.failure), p.failedAt, p.down})
+			_, exited := p.failure.(*runtime.GuestError)
+			failures = append(failures, Failure{p.manifest.Name, id, Reason(p.failure), p.failedAt, p.down, exited && p.lambda == nil})
 		}
 	}
 	slices.SortFunc(failures, func(a, b Failure) int { return cmp.Compare(a.Function, b.Function) })
