@@ -9,7 +9,7 @@ import (
 
 // containerWarnings reports the containers that fail on this node. If the sandbox service is down, that explains all of them.
 func (s *Snapshot) containerWarnings() (out []admin.Problem) {
-	self := s.View.Observed.Self
+	self := s.Self.ID
 	if s.SandboxError != nil {
 		return s.ownProblems(admin.ProblemSandboxDown, admin.SeverityWarning, "", []string{fmt.Sprintf("%s cannot run containers: %v", self, s.SandboxError)})
 	}
