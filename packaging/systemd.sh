@@ -81,7 +81,6 @@ test_runtime() {
 		PERIGEE_TEST_SANDBOX=/run/perigee-sandbox/socket PERIGEE_TEST_PROBE=/test/probe as_user perigee "$tests" -test.skip 'Service|Fuzz'
 	done
 	await no_containers
-	rm -r /run/systemd/system/perigee-sandbox.service.d
 }
 
 # write_project writes a function whose image has BusyBox's web server, which switches to another user.
@@ -108,7 +107,7 @@ write_project() {
 test_node() {
 	step "a node serves a container"
 	expect created perigee cluster init --dir /etc/perigee --region fra
-	printf '\n[containers]\nsocket = "/run/perigee-sandbox/socket"\n' >>/etc/perigee/node.toml
+	printf 'containers.socket = "/run/perigee-sandbox/socket"\n' >>/etc/perigee/node.toml
 	systemctl --quiet enable perigee-sandbox perigee
 	systemctl restart perigee-sandbox perigee
 	await perigee node ls
@@ -134,8 +133,11 @@ test_node() {
 	expect 'keeps its previous version' dpkg -i /test/*.deb
 	expect "^$server\$" main_pid perigee-sandbox
 	expect 'user 1000' get /
+	systemctl stop perigee
+}
 
-	step "  purge"
+test_purge() {
+	step "purge"
 	expect 'was not deleted' dpkg --purge perigee
 	no_containers && [ ! -e /var/cache/perigee-sandbox ] || fail "the purge left containers or layers"
 }
@@ -148,10 +150,11 @@ run_tests() {
 	step "install"
 	expect 'cluster init' dpkg -i ./*.deb
 	test_refusals
+	test_node
 	for runtime; do
 		test_runtime "$runtime"
 	done
-	test_node
+	test_purge
 	step "all tests passed"
 }
 

@@ -15,7 +15,7 @@ func TestLimitsStopOnlyTheirOwnContainer(t *testing.T) {
 		t.Skip("lab test: run `make test-systemd`")
 	}
 	neighbor := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "trap").Ready()
-	for _, command := range []string{"allocate 200", "spawn allocate 200", "fill 80"} {
+	for _, command := range []string{"allocate 200", "spawn allocate 200", "fill 200"} {
 		p := sandboxtest.NewProbe(t, c, sandbox.Spec{Memory: 128 << 20}, "echo started", command, "sleep")
 		wantLines(t, p.Run(), "started")
 		wantLines(t, p.Exit().String(), "out of memory")
