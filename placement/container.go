@@ -37,6 +37,29 @@ func CanRun(m *perigee.Manifest, p *perigee.Peer) (why string, ok bool) {
 	return "", true
 }
 
+// CopySize returns the bytes that a new replica of a revision downloads: the bundle, and the layers of a container.
+func CopySize(rev *perigee.Revision) perigee.Bytes {
+	size := rev.Size
+	for _, l := range rev.Manifest.Layers() {
+		size += l.Size
+	}
+	return size
+}
+
+// usualContainerSupport returns the most common setting among the nodes that run containers.
+func usualContainerSupport(v *perigee.View) (usual perigee.ContainerSupport) {
+	counts := map[perigee.ContainerSupport]int{}
+	for _, p := range v.Observed.ByID() {
+		if p.Containers.Arch != "" {
+			counts[p.Containers]++
+		}
+		if counts[p.Containers] > counts[usual] {
+			usual = p.Containers
+		}
+	}
+	return usual
+}
+
 // isContainer reports whether the live revision of fn, which may be nil, is a container.
 func isContainer(fn *perigee.Function) bool {
 	return fn != nil && fn.Live != nil && fn.Live.Manifest.Container != nil
@@ -75,7 +98,7 @@ func (r *hardRules) formatRuleFor(fn *perigee.Function, p *perigee.Peer) string 
 func containerRemedy(c *perigee.Container, p *perigee.Peer) string {
 	switch arch := p.Containers.Arch; {
 	case arch == "":
-		return fmt.Sprintf("start `perigee sandbox` on %s and set [containers] in its node.toml", p.ID)
+		return fmt.Sprintf("start `perigee sandbox` on %s and set containers.socket in its node.toml", p.ID)
 	case c.ImageFor(arch) == nil && len(c.Images) > 0:
 		return "build the image with --platform linux/" + arch
 	}

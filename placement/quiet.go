@@ -174,7 +174,10 @@ func (d *scalingRound) servesPastDemand(i int) bool {
 	return past.totalLatency(without, d.rtts)-past.totalLatency(d.replicas, d.rtts) >= minPastGainToKeep
 }
 
-func (d *scalingRound) isSmall() bool { return d.fn.Live.Size > 0 && d.fn.Live.Size <= maxSmallBundle }
+// isSmall reports whether a further replica costs almost nothing. That of a container needs an image and a process.
+func (d *scalingRound) isSmall() bool {
+	return !isContainer(d.fn) && d.fn.Live.Size > 0 && d.fn.Live.Size <= maxSmallBundle
+}
 
 // hasRoom reports whether a node has disk space, and the given memory for each of its loaded revisions and one more.
 func (d *scalingRound) hasRoom(id perigee.NodeID, perRevision perigee.Bytes) bool {

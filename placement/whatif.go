@@ -95,7 +95,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		}
 		for _, id := range f.After {
 			if p := v.Observed.Nodes[id]; p == nil || p.Revisions[fn.Live.ID] == perigee.Absent {
-				f.Copy += fn.Live.Size
+				f.Copy += CopySize(fn.Live)
 				out.Copies++
 			}
 		}
@@ -154,6 +154,7 @@ func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 			return nil, fmt.Errorf("lose: no node in service is in %q: `perigee node ls` shows where they are", s)
 		}
 	}
+	containers := usualContainerSupport(v)
 	for _, a := range c.Add {
 		if _, ok := v.Desired.Regions.Lookup(a.Region); !ok {
 			return nil, fmt.Errorf("add: this cluster has no region %q: `perigee region ls` lists them", a.Region)
@@ -166,7 +167,7 @@ func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 				continue
 			}
 			p := &perigee.Peer{State: perigee.NodeAlive}
-			p.ID, p.Node, p.Region = id, id, a.Region
+			p.ID, p.Node, p.Region, p.Containers = id, id, a.Region, containers
 			nodes[id] = p
 			out.Added = append(out.Added, id)
 		}

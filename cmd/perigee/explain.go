@@ -115,6 +115,7 @@ func explainPlacement(cmd *cobra.Command, s *admin.FunctionStatus, routes *admin
 	if len(rules) == 0 {
 		rules = []string{"no [placement]: two replicas, on any nodes"}
 	}
+	rules = append(rules, describeImages(s.Live.Manifest.Container)...)
 	fmt.Fprintf(w, "%s, revision %s, %s\n  %s\n\n", s.Name, s.Live.ID, s.Live.Size, strings.Join(rules, "\n  "))
 	is := map[perigee.NodeID]perigee.Warmth{}
 	for _, h := range s.Holders {

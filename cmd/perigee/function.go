@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -69,6 +70,9 @@ func newShowCommand(t *clusterTarget) *cobra.Command {
 			fmt.Fprintf(w, "%s: revision %s by key %s, %s ago, bundle %s (%s)\n", f.Name, f.Live.ID, formatAuthor(f, f.Live.Author), display.Age(f.Live.Created), f.Live.Bundle, display.Size(f.Live.Size))
 			for _, u := range f.URLs {
 				fmt.Fprintf(w, "  %s\n", u)
+			}
+			for _, line := range describeImages(f.Live.Manifest.Container) {
+				fmt.Fprintln(w, line)
 			}
 			printPrivateAccess(w, &f.Live.Manifest)
 			if e := f.Live.Manifest.Environment; e.IsPreview() {
@@ -163,4 +167,15 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], display.List(ack.Stored))
 		},
 	})
+}
+
+// describeImages returns a line for each architecture of a container, which may be nil.
+func describeImages(c *perigee.Container) (lines []string) {
+	if c == nil {
+		return nil
+	}
+	for _, image := range c.Images {
+		lines = append(lines, record.OneLine(fmt.Sprintf("container for %s, %s unpacked, from %s (%.19s)", image.Arch, display.Size(image.Unpacked()), c.Image, image.ID)))
+	}
+	return lines
 }

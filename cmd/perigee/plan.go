@@ -51,7 +51,7 @@ func newPlan(t *clusterTarget) *cobra.Command {
 func planTable(plan *placement.Plan, live *admin.FunctionStatus) *display.Table {
 	now, size := map[perigee.NodeID]bool{}, perigee.Bytes(0)
 	if live != nil {
-		size = live.Live.Size
+		size = placement.CopySize(live.Live)
 		for _, id := range live.Plan.Holders {
 			now[id] = true
 		}

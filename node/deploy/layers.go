@@ -1,13 +1,16 @@
 package deploy
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -27,7 +30,7 @@ const layerUploadTimeout = 12 * time.Hour
 // Over a slow link, it could otherwise use up the time of the whole deploy.
 const secondImageCopyWait = 2 * time.Minute
 
-var errLayersMissing = errors.New("it lacks layers of the image: deploy again to upload them")
+var errLayersMissing = errors.New("it lacks layers of the image: if no other replica has them, deploy again")
 
 // layerRequest is a request whose body starts with the records of a deploy.
 type layerRequest struct {
@@ -96,6 +99,21 @@ func (d *Deployer) offerLayers(ctx context.Context, fn *perigee.Function, plan p
 		errs = append(errs, fmt.Errorf("%s rejected the image: %w", to, err))
 	}
 	return admin.MissingLayers{}, errors.Join(errs...)
+}
+
+// sortByRegion sorts nodes by the distance of their regions. Unlike measured times, that gives the upload, its next attempt
+// and the deploy the same node.
+func sortByRegion(v *perigee.View, from perigee.Region, ids []perigee.NodeID) {
+	here, _ := v.Desired.Regions.Lookup(from)
+	distance := func(id perigee.NodeID) float64 {
+		p := v.Observed.Nodes[id]
+		if p == nil || p.State != perigee.NodeAlive {
+			return math.Inf(1)
+		}
+		there, _ := v.Desired.Regions.Lookup(p.Region)
+		return here.Point.DistanceKm(there.Point)
+	}
+	slices.SortFunc(ids, func(a, b perigee.NodeID) int { return cmp.Or(cmp.Compare(distance(a), distance(b)), cmp.Compare(a, b)) })
 }
 
 func (d *Deployer) missingLayers(ctx context.Context, on perigee.NodeID, req layerRequest) (missing map[perigee.Digest]int, err error) {

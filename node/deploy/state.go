@@ -71,7 +71,11 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	if fn.Live.Manifest.RunsAtPrimary() && len(v.Desired.Homes[fn.Name]) == 0 {
 		ids = nodesForNewPrimary(v, fn, ids)
 	}
-	if ids = d.replicator.Nearest(ids); slices.Contains(ids, d.self) {
+	ids = d.replicator.Nearest(ids)
+	if fn.Live.Manifest.Container != nil {
+		sortByRegion(v, d.selfClaims.Region, ids)
+	}
+	if slices.Contains(ids, d.self) {
 		ids = withFirst(ids, d.self)
 	}
 	// The first node runs the release command, the health check and the canary, all of which may call other functions.

@@ -45,7 +45,9 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 			show.ShowPending("sending layers to %s: %s of %s", e.Node, display.Size(e.Sent), display.Size(e.Total))
 		case admin.StepUploaded:
 			show.PrintStep("sent %s (%s) to %s", e.Detail, display.Size(e.Sent), e.Node)
-			show.ShowPending("unpacking and starting %s", m.Name)
+			if e.Sent > 0 {
+				show.ShowPending("unpacking and starting %s", m.Name)
+			}
 		case admin.StepCopying:
 			show.ShowPending("copying layers to %s", e.Node)
 		case admin.StepAdmitted:
