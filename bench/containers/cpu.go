@@ -17,10 +17,12 @@ import (
 )
 
 const (
-	host, path    = "app.test", "/items"
-	connections   = 8
-	warmUpSeconds = 3 // a JIT compiler needs this long
-	stopLimit     = 5 * time.Second
+	host, path  = "app.test", "/items"
+	connections = 8
+	turnSeconds = 2
+	// A JIT compiler needs both. With a time alone, the side that got more of a busy machine would be better optimized.
+	warmUpSeconds, warmUpRequests = 3, 1500
+	stopLimit                     = 5 * time.Second
 )
 
 const caddyConfig = `{
@@ -93,8 +95,12 @@ func warmUp(ctx context.Context, addrs ...string) error {
 			return err
 		}
 		bodies = append(bodies, body)
-		if _, err := serve.LoadFor(ctx, warmUpSeconds, addr, host, path, connections); err != nil {
-			return err
+		for total := 0; total < warmUpRequests; {
+			_, requests, err := serve.CountLoad(ctx, warmUpSeconds, addr, host, path, connections)
+			if err != nil {
+				return err
+			}
+			total += requests
 		}
 	}
 	if len(bodies[0]) != len(bodies[1]) {
@@ -105,8 +111,11 @@ func warmUp(ctx context.Context, addrs ...string) error {
 
 func (s *side) load(ctx context.Context) error {
 	before := serve.ThreadTimes(s.pids)
-	sample, requests, err := serve.CountLoad(ctx, 1, s.addr, host, path, connections)
-	s.cpuMS = append(s.cpuMS, serve.CPUSince(before, s.pids).Seconds()*1e3/float64(requests))
+	sample, requests, err := serve.CountLoad(ctx, turnSeconds, s.addr, host, path, connections)
+	if err == nil {
+		err = serve.Await(ctx, s.addr, host, path) // meanwhile the server finishes the requests that wrk has abandoned
+	}
+	s.cpuMS = append(s.cpuMS, serve.CPUSince(before, s.pids).Seconds()*1e3/float64(requests+connections+1))
 	s.rates = append(s.rates, sample.PerSecond())
 	return err
 }

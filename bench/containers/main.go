@@ -17,7 +17,7 @@ import (
 var (
 	only      = flag.String("only", "", "comma-separated names of the parts to run; default all")
 	caddy     = flag.String("caddy", "../bin/caddy", "path of Caddy")
-	rounds    = flag.Int("rounds", 7, "number of turns per server in the comparison with Caddy")
+	rounds    = flag.Int("rounds", 5, "number of turns per server in the comparison with Caddy")
 	instances = flag.Int("instances", 200, "number of idle instances")
 	deploys   = flag.Int("deploys", 50, "number of deploys under load")
 	upgrades  = flag.Int("upgrades", 20, "number of node upgrades under load")
