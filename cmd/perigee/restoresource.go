@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -139,6 +140,7 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 	if err != nil {
 		return nil, err
 	}
+	heap.TuneForStreaming()
 	return []*restore.Source{s}, nil
 }
 

@@ -23,6 +23,17 @@ func TuneGC() {
 	}
 }
 
+// streamingGCPercent costs little, because buffers without pointers need no scan.
+const streamingGCPercent = 25
+
+// TuneForStreaming is the alternative to TuneGC for a command that passes large buffers on and drops them. It keeps the heap
+// close to its live size, and does nothing if GOGC is set.
+func TuneForStreaming() {
+	if os.Getenv("GOGC") == "" {
+		debug.SetGCPercent(streamingGCPercent)
+	}
+}
+
 type gcTuner struct {
 	minGrowthBytes uint64
 	gcPercent      int
