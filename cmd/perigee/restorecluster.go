@@ -52,6 +52,9 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		Later:       source.Later,
 		Progress:    func(function string) { show.ShowPending("downloading %s", function) },
 	}
+	for _, older := range m.files[1:] { // its node may have been on the other side of a partition
+		cfg.Later = append(cfg.Later, older.Backup)
+	}
 	if source.Offsite != nil {
 		m.resumeArgs = r.repeat(source)
 	} else {

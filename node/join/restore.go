@@ -31,7 +31,7 @@ type RestoreConfig struct {
 
 	// Offsite is a continuous backup to use in place of Backup. It is internal to Perigee.
 	Offsite *offsite.Reader
-	// Later has newer backups of the cluster. The keys that they revoke stay revoked, except for Operator.
+	// Later has backups that may know of later changes. The keys that they revoke stay revoked, except for Operator.
 	Later []*Backup
 	// Progress, unless it is nil, is called before a function is downloaded from Offsite.
 	Progress func(function string)
