@@ -41,6 +41,10 @@ const (
 	UndoPoints Feature = 8
 	// ReplacedState replaces a function's state with a backup, and copies it to a preview within its hard rules.
 	ReplacedState Feature = 8
+	// DescribeSQL returns the columns and parameters of a statement without running it.
+	DescribeSQL Feature = 8
+	// SignedURLs applies the Raft commands that set a blob store's signing key, and serves the URLs signed with it.
+	SignedURLs Feature = 8
 	// Votes lets a primary take another voter's term, which comes with a request, in place of a round trip to a majority.
 	Votes Feature = 8
 	// QuorumRounds lists the rounds in which a primary waits for a replica in the profiles of routes.

@@ -15,7 +15,8 @@ type Request struct {
 	Each       bool        `json:"each,omitempty"`   // every statement of a script has its own Result
 	Types      bool        `json:"types,omitempty"`  // return the declared types of the columns
 	Objects    bool        `json:"objects,omitempty"`
-	D1         bool        `json:"d1,omitempty"` // bind numbers as REAL, and return blobs as arrays of bytes
+	D1         bool        `json:"d1,omitempty"`       // bind numbers as REAL, and return blobs as arrays of bytes
+	Describe   bool        `json:"describe,omitempty"` // the statements are prepared, but not run
 
 	Connection  string         `json:"connection,omitempty"`  // any name; it lasts for the guest's request
 	Transaction bool           `json:"transaction,omitempty"` // fail unless a transaction is open
@@ -57,6 +58,10 @@ type Result struct {
 	RowsRead     int64           `json:"rows_read"` // an estimate: the rows returned, or those scanned without an index
 	Changed      bool            `json:"changed"`   // rows or the schema
 	DurationMS   float64         `json:"duration_ms"`
+
+	// These fields answer Describe.
+	Params   []string `json:"params,omitempty"` // a plain ? has the name ""
+	ReadOnly bool     `json:"read_only,omitempty"`
 }
 
 // Values decodes Rows, unless they are objects.

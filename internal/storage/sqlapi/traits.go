@@ -21,6 +21,9 @@ type Traits struct {
 
 // Traits returns the combined traits of the statements.
 func (r *Request) Traits() (t Traits) {
+	if r.Describe {
+		return t
+	}
 	for _, s := range r.Statements {
 		t.Add(s.SQL)
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
@@ -124,6 +125,9 @@ func (c *Conn) release() {
 
 // run executes a request, whose JSON is body.
 func (c *Conn) run(ctx context.Context, request *sqlapi.Request, traits sqlapi.Traits, body []byte) *reply {
+	if request.Describe && feature.AnyPredates(c.service.cfg.View(), feature.DescribeSQL) { // such a primary would run the statements
+		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "a node runs a release that cannot describe statements: upgrade all nodes"))
+	}
 	if !traits.Writes && !traits.Controls && !traits.Pragma && request.Pragmas == nil && !request.Transaction {
 		if r := c.runShared(ctx, request, body); r != nil {
 			return r

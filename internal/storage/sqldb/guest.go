@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/hrana"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 )
@@ -26,6 +27,7 @@ const HostSuffix = ".sql.internal"
 type Transport struct {
 	service  *Service
 	manifest *perigee.Manifest
+	streams  *hrana.Server
 
 	// Trace is called before a call that needs the primary of a function, and its result afterwards. It is optional.
 	Trace func(ctx context.Context, function string) (done func())
@@ -35,7 +37,9 @@ type Transport struct {
 
 // Transport returns the Transport of a revision.
 func (s *Service) Transport(m *perigee.Manifest) *Transport {
-	return &Transport{service: s, manifest: m}
+	t := &Transport{service: s, manifest: m}
+	t.streams = &hrana.Server{Open: t.openStream, MaxStreams: maxGuestConnections}
+	return t
 }
 
 type commandKey struct{}
@@ -53,6 +57,9 @@ func (t *Transport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	if r.URL.Path == "/databases" && cmp.Or(r.Method, http.MethodGet) == http.MethodGet {
 		return group.RespondJSON(r, t.list())
+	}
+	if isHrana(r) {
+		return t.serveHrana(r), nil
 	}
 	answer := t.serve(r)
 	return group.Respond(r, answer.status, http.Header{"Content-Type": {"application/json"}}, answer.body), nil
@@ -77,14 +84,14 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if r.Method != http.MethodPost || r.URL.Path != "/run" || r.Body == nil {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "send statements with POST /run"))
 	}
-	name := strings.TrimSuffix(strings.ToLower(r.URL.Host), HostSuffix)
+	name := databaseName(r)
 	owner, e := resolve(s.cfg.View(), t.manifest, name, s.cfg.Self)
 	if e != nil {
 		return failure(e)
 	}
 	body, err := io.ReadAll(io.LimitReader(r.Body, maxRequestBytes+1))
 	if len(body) > maxRequestBytes {
-		return failure(sqlapi.Errorf(sqlapi.CodeTooBig, sqlapi.Limit, "the statements and their parameters are larger than %d MiB", maxRequestBytes>>20))
+		return failure(errRequestTooLarge())
 	}
 	var request sqlapi.Request
 	if err == nil {
@@ -106,11 +113,25 @@ func (t *Transport) serve(r *http.Request) *reply {
 	}
 	traits := request.Traits()
 	request.Replica = t.mayReadLocally(ctx, name, &request, traits)
+	return t.runObserved(ctx, conn.Conn, &request, traits, body, began)
+}
+
+func databaseName(r *http.Request) string {
+	return strings.TrimSuffix(strings.ToLower(r.URL.Host), HostSuffix)
+}
+
+func errRequestTooLarge() *sqlapi.Error {
+	return sqlapi.Errorf(sqlapi.CodeTooBig, sqlapi.Limit, "the statements and their parameters are larger than %d MiB", maxRequestBytes>>20)
+}
+
+// runObserved runs a call, and reports it to the trace and the metrics.
+func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi.Request, traits sqlapi.Traits, body []byte, began time.Time) *reply {
+	s, owner := t.service, conn.key
 	// A read that may be local never counts, or the route would move to the primary before this node gets a replica.
 	if t.Trace != nil && (!request.Replica || traits.Writes || owner.Function != t.manifest.Name) {
 		defer t.Trace(ctx, owner.Function)()
 	}
-	answer := conn.run(ctx, &request, traits, body)
+	answer := conn.run(ctx, request, traits, body)
 	if answer.Transaction && !answer.Failed && conn.guest.scope.OneCall {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "the transaction is rolled back, because a container must end it in the same request: add COMMIT, or use a libSQL client"))
 	}

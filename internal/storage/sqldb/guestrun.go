@@ -70,9 +70,7 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 		if g.closed || !g.makeRoomLocked() {
 			return nil
 		}
-		admin := ctx.Value(commandKey{}) != nil && perigee.DepthFrom(ctx) == 0 && owner.Function == t.manifest.Name
-		c = &guestConn{Conn: &Conn{service: t.service, key: owner.Key, maxSize: owner.maxSize, guest: g, admin: admin}}
-		c.snapshots, c.patient = defaults.SnapshotReads.AppliesTo(t.manifest), defaults.PatientWriters.AppliesTo(t.manifest)
+		c = &guestConn{Conn: t.newConn(ctx, owner, g)}
 		if name == "" {
 			c.isolate = sc.Isolate
 		} else {
@@ -84,6 +82,18 @@ func (t *Transport) connection(ctx context.Context, owner target, name string) *
 	}
 	c.calls++
 	return c
+}
+
+func (t *Transport) newConn(ctx context.Context, owner target, g *guestRun) *Conn {
+	return &Conn{
+		service:   t.service,
+		key:       owner.Key,
+		maxSize:   owner.maxSize,
+		guest:     g,
+		admin:     ctx.Value(commandKey{}) != nil && perigee.DepthFrom(ctx) == 0 && owner.Function == t.manifest.Name,
+		snapshots: defaults.SnapshotReads.AppliesTo(t.manifest),
+		patient:   defaults.PatientWriters.AppliesTo(t.manifest),
+	}
 }
 
 func (c *guestConn) leave() {

@@ -115,7 +115,8 @@ func (c *conn) close() {
 
 // prepare returns the first statement of a script. After an error, its length is that of the text that SQLite was given.
 func (c *conn) prepare(script string) (*prepared, error) {
-	if len(script) <= maxCachedStatementBytes && c.cache[script] != nil {
+	mayCache := !c.run.call.Describe // a cached statement learns of a new schema only when it runs
+	if mayCache && len(script) <= maxCachedStatementBytes && c.cache[script] != nil {
 		return c.cache[script], nil
 	}
 	text := script[:sqlapi.StatementEnd(script)] // the library copies all of its argument
@@ -123,7 +124,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	if len(text) > maxStatementBytes {
 		return p, sqlite3.TOOBIG
 	}
-	if cached := c.cache[text]; cached != nil {
+	if cached := c.cache[text]; mayCache && cached != nil {
 		return cached, nil
 	}
 	text = strings.Clone(text) // the statement keeps it, and must not keep a large script alive
@@ -159,7 +160,7 @@ func (c *conn) prepare(script string) (*prepared, error) {
 	case "PRAGMA", "EXPLAIN": // they do their work while they are prepared
 		return p, nil
 	}
-	if p.cached = tail == "" && len(text) <= maxCachedStatementBytes; p.cached {
+	if p.cached = mayCache && tail == "" && len(text) <= maxCachedStatementBytes; p.cached {
 		c.makeRoomInCache()
 		c.cache[text] = p
 	}

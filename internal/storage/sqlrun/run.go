@@ -129,6 +129,9 @@ func (r *run) statements() {
 	case wrap:
 		r.internal("BEGIN")
 	}
+	if r.call.Describe {
+		r.internal("SELECT 1 FROM sqlite_schema LIMIT 1") // loads the current schema
+	}
 	for i := 0; i < len(r.call.Statements) && r.ok(); i++ {
 		if r.script(&r.call.Statements[i]); r.out.Error != nil {
 			r.out.Error.Statement = i
@@ -238,7 +241,9 @@ func (r *run) statement(p *prepared, params []json.RawMessage, named map[string]
 	if p.stmt == nil {
 		return params
 	}
-	if rest = r.bind(p.stmt, params, named, last); r.ok() && (!r.needsLock(p) || r.lock()) {
+	if r.call.Describe {
+		r.describe(p.stmt)
+	} else if rest = r.bind(p.stmt, params, named, last); r.ok() && (!r.needsLock(p) || r.lock()) {
 		inSnapshot := !r.locked && !c.sqlite.GetAutocommit()
 		r.step(p)
 		r.snapshotEnded = inSnapshot && !r.out.Discarded && c.sqlite.GetAutocommit()

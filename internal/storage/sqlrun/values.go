@@ -77,6 +77,22 @@ func bindValue(stmt *sqlite3.Stmt, number int, value any, numbersAreReal bool) e
 	return stmt.BindNull(number)
 }
 
+// describe adds the result of a statement that is not run.
+func (r *run) describe(stmt *sqlite3.Stmt) {
+	result := sqlapi.Result{Columns: []string{}, ReadOnly: stmt.ReadOnly()}
+	for i := range stmt.ColumnCount() {
+		result.Columns, result.Types = append(result.Columns, stmt.ColumnName(i)), append(result.Types, stmt.ColumnDeclType(i))
+	}
+	for i := range stmt.BindCount() {
+		result.Params = append(result.Params, stmt.BindName(i+1))
+	}
+	r.out.Results = append(r.out.Results, result)
+	r.resultBytes += resultSize(&result)
+	if r.resultBytes > maxResultBytes {
+		r.out.Error = sqlapi.Errorf(sqlapi.CodeTooBig, sqlapi.Limit, "the descriptions are larger than %d MiB", maxResultBytes>>20)
+	}
+}
+
 // rows steps through a statement and encodes its rows.
 func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 	more := r.next(stmt) // the first step prepares the statement again if the schema has changed
@@ -154,6 +170,9 @@ func resultSize(r *sqlapi.Result) int {
 	}
 	for _, name := range r.Types {
 		size += len(name)
+	}
+	for _, name := range r.Params {
+		size += len(name) + len(`"",`)
 	}
 	return size
 }
