@@ -38,11 +38,11 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
 	"internal/host":    {"internal/sys", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/storename", "placement", "state/engine"},
+	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/signedurl", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
-	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/replicastats", "internal/cluster/routestats", "placement"},
+	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/replicastats", "internal/cluster/routestats", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
@@ -105,6 +105,7 @@ var groups = map[string][]string{
 var commandImports = []string{
 	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
 	"internal/storage/blob", "internal/storage/objectid", "internal/storage/sqlapi",
+	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }
 

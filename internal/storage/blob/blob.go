@@ -9,6 +9,8 @@
 // The replica group records which of the two has a store's objects. The manifest only chooses for a new store, so no
 // deploy or rollback can switch a function to an empty one. location.go follows that record, and move.go changes it.
 //
+// sign.go issues signed URLs, and signedrequest.go serves them.
+//
 // New starts nothing. Background work runs as jobs of the group.Service.
 package blob
 
@@ -35,6 +37,7 @@ type Store interface {
 
 	CreateUpload(ctx context.Context, key string, m Metadata) (id string, err error)
 	PutPart(ctx context.Context, key, id string, number int, body io.Reader, size int64) (Part, error)
+	Parts(ctx context.Context, key, id string) ([]StoredPart, error)
 	CompleteUpload(ctx context.Context, key, id string, parts []Part) (*Object, error)
 	AbortUpload(ctx context.Context, key, id string) error
 }

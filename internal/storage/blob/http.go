@@ -1,7 +1,6 @@
 package blob
 
 import (
-	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -51,7 +50,7 @@ func (t guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	if MayReadLocally(t.manifest, t.manifest.Blobs[name], r) {
 		r = r.WithContext(context.WithValue(r.Context(), localReadKey{}, true))
 	}
-	resp, err := l.serve(r)
+	resp, err := l.serve(r, t.manifest, name)
 	if err != nil && r.Context().Err() != nil {
 		return nil, err
 	}
@@ -76,7 +75,11 @@ func (s *Service) Do(function, name string, r *http.Request) *http.Response {
 	if err := s.checkOperatorAccess(function, name); err != nil {
 		return l.errorResponse(r, err)
 	}
-	resp, err := l.serve(r)
+	var live *perigee.Manifest
+	if fn := s.cfg.View().Desired.Functions[function]; fn != nil {
+		live = &fn.Live.Manifest
+	}
+	resp, err := l.serve(r, live, name)
 	if err != nil {
 		return l.errorResponse(r, err)
 	}
@@ -84,15 +87,9 @@ func (s *Service) Do(function, name string, r *http.Request) *http.Response {
 }
 
 func (l *located) errorResponse(r *http.Request, err error) *http.Response {
-	e, ok := errors.AsType[*Error](err)
-	if p, fromGroup := errors.AsType[*group.StatusError](err); !ok && fromGroup {
-		if e = unavailable("%s", p.Text); p.Status == http.StatusInsufficientStorage || p.Status == http.StatusForbidden {
-			e.Status = p.Status
-		}
-	} else if !ok {
-		if e = (&Error{http.StatusInternalServerError, codeInternal, err.Error()}); r.Context().Err() == nil {
-			l.log.Error("blob request failed", "function", l.function, "store", l.name, "err", err)
-		}
+	e := ErrorOf(err)
+	if e.Code == codeInternal && r.Context().Err() == nil {
+		l.log.Error("blob request failed", "function", l.function, "store", l.name, "err", err)
 	}
 	h := http.Header{"Content-Type": {"text/plain; charset=utf-8"}, HeaderError: {strconv.Itoa(e.Code)}}
 	if r.Method == http.MethodHead { // which has no body for the text
@@ -101,7 +98,8 @@ func (l *located) errorResponse(r *http.Request, err error) *http.Response {
 	return group.Respond(r, e.Status, h, []byte(e.Text+"\n"))
 }
 
-func (l *located) serve(r *http.Request) (*http.Response, error) {
+// serve answers for the function with manifest m, which knows the store by a name. m is nil if the function was removed.
+func (l *located) serve(r *http.Request, m *perigee.Manifest, name string) (*http.Response, error) {
 	in, err := parseRequest(r)
 	if err != nil {
 		return nil, err
@@ -137,6 +135,10 @@ func (l *located) serve(r *http.Request) (*http.Response, error) {
 		if err = decodeJSON(in.body, &parts); err == nil {
 			result, err = l.CompleteUpload(ctx, key, q.Get("uploadId"), parts)
 		}
+	case actionSign:
+		result, err = l.sign(ctx, m, name, in)
+	case actionRevokeURLs:
+		err = l.revokeURLs(ctx)
 	case actionAbortUpload:
 		err = l.AbortUpload(ctx, key, q.Get("uploadId"))
 	}
@@ -163,16 +165,9 @@ func decodeJSON(body io.Reader, v any) error {
 }
 
 func (l *located) serveObject(r *http.Request, in *parsedRequest) (resp *http.Response, err error) {
-	var o *Object
-	var body io.ReadCloser = http.NoBody
-	conditions := in.options.OnlyIf
-	if r.Method != http.MethodHead {
-		o, body, err = l.Get(r.Context(), in.key, GetOptions{parseRange(r.Header.Get("Range")), conditions})
-	} else if o, err = l.Head(r.Context(), in.key); err == nil && !holds(conditions, o) {
-		err = ErrPrecondition
-	}
+	o, body, err := read(r, l, in.key, GetOptions{ParseRange(r.Header.Get("Range")), in.options.OnlyIf})
 	switch {
-	case errors.Is(err, ErrPrecondition) && holds(Conditions{Match: conditions.Match, Before: conditions.Before}, o):
+	case isNotModified(err, in.options.OnlyIf, o):
 		resp = group.Respond(r, http.StatusNotModified, http.Header{}, nil)
 	case errors.Is(err, ErrPrecondition):
 		resp = l.errorResponse(r, err)
@@ -182,20 +177,10 @@ func (l *located) serveObject(r *http.Request, in *parsedRequest) (resp *http.Re
 	case err != nil:
 		return nil, err
 	default:
-		h, status, length := http.Header{"Accept-Ranges": {"bytes"}}, http.StatusOK, o.Size
-		// Content-Encoding is only in Header, because an HTTP client would decode the body.
-		h.Set("Content-Type", cmp.Or(o.HTTP.ContentType, "application/octet-stream"))
-		if o.Range != nil {
-			status, length = http.StatusPartialContent, o.Range.Length
-			h.Set("Content-Range", fmt.Sprintf("bytes %d-%d/%d", o.Range.Offset, o.Range.Offset+length-1, o.Size))
-		}
-		resp = group.Respond(r, status, h, nil)
-		resp.Body, resp.ContentLength = body, length
-		h.Set("Content-Length", strconv.FormatInt(length, 10))
+		resp = respondWithData(r, o, body) // Content-Encoding is only in Header, because an HTTP client would decode the body
 	}
 	description, _ := json.Marshal(o) // all fields can be encoded
 	resp.Header.Set(Header, url.PathEscape(string(description)))
-	resp.Header.Set("Etag", `"`+o.ETag+`"`)
-	resp.Header.Set("Last-Modified", time.UnixMilli(o.Uploaded).UTC().Format(http.TimeFormat))
+	setValidators(resp.Header, o)
 	return resp, nil
 }

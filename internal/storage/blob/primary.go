@@ -87,7 +87,7 @@ func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, 
 	command := &store.Command{Ops: []store.Op{*req.Op}}
 	command.Ops[0].Bucket = c.Name
 	id, err := hex.DecodeString(c.Request.Header.Get(group.HeaderRequestID))
-	if err != nil || copy(command.ID[:], id) != len(command.ID) || !req.Op.Kind.IsBlobOp() {
+	if err != nil || copy(command.ID[:], id) != len(command.ID) || !req.Op.Kind.IsBlobOp() && !req.Op.Kind.IsSigningKeyOp() {
 		return store.Result{}, group.Errorf(http.StatusBadRequest, "invalid blob request")
 	}
 	if req.isBulky() {
@@ -107,6 +107,10 @@ const maxReadBytes = 2 * store.BlobChunkBytes
 func (out *reply) fill(tx *store.Tx, name string, req *request) error {
 	if req.Read == readData && req.Range != nil {
 		out.Data = tx.ReadBlob(req.Token, req.Range.Offset, min(req.Range.Length, maxReadBytes))
+		return nil
+	}
+	if req.Read == readSigningKey {
+		out.Data = tx.SigningKey(name)
 		return nil
 	}
 	s := tx.BlobStore(name)

@@ -48,6 +48,8 @@ const (
 	readList    readKind = 5
 	readParts   readKind = 6 // the multipart upload with Key and Token, followed by its parts
 	readChanges readKind = 7 // Limit changes of a move, and the number of multipart uploads
+
+	readSigningKey readKind = 8 // the key of the signed URLs, in reply.Data
 )
 
 type reply struct {

@@ -23,6 +23,8 @@ const (
 	actionPutPart
 	actionCompleteUpload
 	actionAbortUpload
+	actionSign
+	actionRevokeURLs
 )
 
 // actions is searched in order. The first parameter of a row selects it, unless the row is optional.
@@ -35,6 +37,8 @@ var actions = []struct {
 }{
 	{actionList, http.MethodGet, false, []string{"prefix", "delimiter", "cursor", "startAfter", "limit", "include"}, true},
 	{actionDeleteMany, http.MethodPost, false, []string{"delete"}, false},
+	{actionRevokeURLs, http.MethodPost, false, []string{"revokeUrls"}, false},
+	{actionSign, http.MethodPost, true, []string{"sign", "method", "expiresIn", "maxSize", "ifAbsent", "contentType", "filename"}, false},
 	{actionCreateUpload, http.MethodPost, true, []string{"uploads"}, false},
 	{actionPutPart, http.MethodPut, true, []string{"uploadId", "partNumber"}, false},
 	{actionCompleteUpload, http.MethodPost, true, []string{"uploadId"}, false},
@@ -55,12 +59,8 @@ type parsedRequest struct {
 }
 
 func parseRequest(r *http.Request) (in *parsedRequest, err error) {
-	in = &parsedRequest{key: strings.TrimPrefix(r.URL.Path, "/"), body: r.Body, size: r.ContentLength}
-	if r.Body == nil || r.Body == http.NoBody {
-		in.body, in.size = http.NoBody, 0
-	} else if in.size <= 0 { // in a client's request, 0 with a body means unknown
-		in.size = -1
-	}
+	in = &parsedRequest{key: strings.TrimPrefix(r.URL.Path, "/")}
+	in.body, in.size = BodyOf(r)
 	if in.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {
 		return nil, invalid("invalid query: %v", err)
 	}
@@ -111,15 +111,19 @@ func parseOptions(h http.Header) (PutOptions, error) {
 		} `json:"onlyIf"`
 	}
 	if encoded := h.Get(Header); encoded == "" {
-		for name, field := range in.HTTP.headers() {
-			*field = h.Get(name)
-		}
+		in.HTTP = HTTPMetadataOf(h)
 	} else if text, err := url.PathUnescape(encoded); err != nil {
 		return PutOptions{}, invalid("invalid %s header: %v", Header, err)
 	} else if err := decodeJSON(strings.NewReader(text), &in); err != nil {
 		return PutOptions{}, invalid("invalid %s header: %v", Header, err)
 	}
-	c := Conditions(in.OnlyIf)
+	return PutOptions{Metadata: in.Metadata, OnlyIf: addConditions(Conditions(in.OnlyIf), h)}, nil
+}
+
+// ConditionsOf reads If-Match and the related headers.
+func ConditionsOf(h http.Header) Conditions { return addConditions(Conditions{}, h) }
+
+func addConditions(c Conditions, h http.Header) Conditions {
 	c.Match = append(c.Match, entityTags(h.Values("If-Match"))...) // a weak tag keeps its prefix, so it matches nothing
 	for _, tag := range entityTags(h.Values("If-None-Match")) {
 		c.NotMatch = append(c.NotMatch, strings.TrimPrefix(tag, "W/"))
@@ -131,7 +135,7 @@ func parseOptions(h http.Header) (PutOptions, error) {
 	if t, err := http.ParseTime(h.Get("If-Modified-Since")); err == nil {
 		c.After = new(t.UnixMilli() + 999)
 	}
-	return PutOptions{Metadata: in.Metadata, OnlyIf: c}, nil
+	return c
 }
 
 func entityTags(values []string) (tags []string) {
@@ -145,8 +149,8 @@ func entityTags(values []string) (tags []string) {
 	return tags
 }
 
-// parseRange returns nil unless the header selects one range of bytes. A server may ignore all others.
-func parseRange(header string) *Range {
+// ParseRange returns nil unless the header selects one range of bytes. A server may ignore all others.
+func ParseRange(header string) *Range {
 	unit, spec, _ := strings.Cut(header, "=")
 	from, to, ok := strings.Cut(spec, "-")
 	if !ok || !strings.EqualFold(strings.TrimSpace(unit), "bytes") {

@@ -14,7 +14,7 @@ func FuzzParseRequest(f *testing.F) {
 		if in, err := parseRequest(&http.Request{URL: &url.URL{RawQuery: query}, Header: http.Header{Header: {options}}}); err == nil {
 			_, _ = parseListOptions(in.query)
 		}
-		if r, ok := rangeOrAll(parseRange(byteRange)).within(max(0, size)); ok && (r.Offset < 0 || r.Length > size-r.Offset) {
+		if r, ok := rangeOrAll(ParseRange(byteRange)).within(max(0, size)); ok && (r.Offset < 0 || r.Length > size-r.Offset) {
 			t.Errorf("%q selects %+v of %d bytes", byteRange, r, size)
 		}
 	})

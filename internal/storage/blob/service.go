@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
@@ -50,6 +51,8 @@ type Service struct {
 	budget             *semaphore.Weighted // see nodeWindowBytes
 	places             sync.Map            // by storeID: its *place
 	notices            sync.Map            // by function: the warnings of its last upkeep on this node
+	signingKeys        sync.Map            // by storeID: its leasedKey
+	signedFailures     rate.Sometimes      // limits the log lines that clients can cause
 }
 
 type storeID struct{ function, name string }
@@ -60,7 +63,8 @@ func New(c Config) *Service {
 	s := &Service{
 		cfg: c, log: cmp.Or(c.Logger, slog.Default()), services: map[string]*s3Service{},
 		sending: limiter{least: 2 * chunksInFlight}, proposing: limiter{least: chunksInFlight},
-		budget: semaphore.NewWeighted(nodeWindowBytes),
+		budget:         semaphore.NewWeighted(nodeWindowBytes),
+		signedFailures: rate.Sometimes{Interval: 10 * time.Second},
 	}
 	spools := newSpoolSpace(c.TempDir, c.Full)
 	for name, config := range c.S3 {
@@ -85,6 +89,16 @@ func New(c Config) *Service {
 // store must be declared by the live revision or exist already.
 func (s *Service) Open(function, name string, m *perigee.Manifest) Store {
 	return s.open(function, name, m)
+}
+
+// OpenDeclared returns the store behind the entry [blob.NAME] of a guest's manifest, which may be that of another function.
+func (s *Service) OpenDeclared(m *perigee.Manifest, name string) (Store, error) {
+	return s.openForGuest(m, name)
+}
+
+// Observer returns Config.Observe, for requests in other protocols.
+func (s *Service) Observer() func(write bool, status int, elapsed time.Duration) {
+	return s.cfg.Observe
 }
 
 func (s *Service) open(function, name string, m *perigee.Manifest) *located {

@@ -123,13 +123,18 @@ func (s *Service) noticesOf(fn *perigee.Function, stores []*store.BlobStore) (no
 	return notices
 }
 
-// tick forgets old places, and checks the services that are due. It implements group.Kind.Expire.
+// tick forgets old places and keys, and checks the services that are due. It implements group.Kind.Expire.
 func (s *Service) tick(now time.Time) {
 	s.sending.expire(now)
 	s.proposing.expire(now)
 	for id, p := range s.places.Range {
 		if now.Sub(p.(*place).leaseEnd) > time.Hour {
 			s.places.Delete(id)
+		}
+	}
+	for id, key := range s.signingKeys.Range {
+		if now.After(key.(leasedKey).end) {
+			s.signingKeys.Delete(id)
 		}
 	}
 	for location, service := range s.services {

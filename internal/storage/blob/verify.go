@@ -71,7 +71,7 @@ func (v *verifiedBody) Read(p []byte) (n int, err error) {
 	case err == nil:
 		return n, nil
 	case err != io.EOF:
-		v.err = invalid("the body is incomplete, so nothing was written: %v", err)
+		v.err = bodyError{invalid("the body is incomplete, so nothing was written: %v", err), err}
 	case v.left > 0:
 		v.err = invalid("the body is shorter than its Content-Length, so nothing was written")
 	default:
@@ -82,6 +82,12 @@ func (v *verifiedBody) Read(p []byte) (n int, err error) {
 	}
 	return 0, v.err
 }
+
+// bodyError lets the caller of a write recognize the error of its own reader.
+type bodyError struct{ refusal, cause error }
+
+func (e bodyError) Error() string   { return e.refusal.Error() }
+func (e bodyError) Unwrap() []error { return []error{e.refusal, e.cause} }
 
 func (v *verifiedBody) finish() error {
 	for name, h := range v.hashes {

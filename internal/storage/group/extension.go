@@ -21,6 +21,7 @@ var extensionFeatures = []struct {
 	{store.Databases, feature.Databases, "SQL databases"},
 	{store.Blobs, feature.Blobs, "blob stores"},
 	{store.Undo, feature.UndoPoints, "undo points and history limits"},
+	{store.SigningKeys, feature.SignedURLs, "signed URLs"},
 }
 
 // unsupportedExtension names an extension that a node's release lacks, or returns "". p may be nil.

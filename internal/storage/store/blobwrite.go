@@ -117,6 +117,7 @@ func (tx *Tx) applyBlobLifecycle(s *BlobStore, step BlobStep, now time.Time) {
 	case RetireBlobStore:
 		s.Removed = now
 	case DropBlobStore:
+		tx.dropSigningKey(s.Name)
 		tx.dropBlobStore(s, now)
 	}
 }

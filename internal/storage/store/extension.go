@@ -15,6 +15,8 @@ const (
 	Blobs     Extension = 2
 	Objects   Extension = 4 // Durable Objects, whose pages are in the tables of Databases
 	Undo      Extension = 8 // undo points and limits for the history of Databases
+
+	SigningKeys Extension = 16 // the keys of the signed URLs of Blobs
 )
 
 // extension implements an Extension. Except for apply, its methods with a Tx run only if the tables exist.
@@ -43,7 +45,7 @@ type layout struct {
 	tables          []table
 }
 
-var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}}
+var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}, signingKeyExtension{}}
 
 // extensionOf returns the extension that defines a kind of operation, or nil.
 func extensionOf(kind OpKind) extension {
@@ -87,7 +89,7 @@ func (tx *Tx) createTables(set Extension) {
 		l := e.layout()
 		if set&l.bit != 0 && tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) == 0 && tx.err == nil {
 			version := max(extendedFormatVersion, tx.queryInt("PRAGMA user_version"))
-			if l.bit == Undo {
+			if l.bit == Undo || l.bit == SigningKeys {
 				version = undoFormatVersion
 			}
 			tx.fail(tx.conn.sqlite.Exec(fmt.Sprintf("%s; PRAGMA user_version = %d", l.schema, version)))
