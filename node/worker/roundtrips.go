@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -120,12 +121,17 @@ type countedBlobs struct {
 
 // RoundTrip implements http.RoundTripper.
 func (c countedBlobs) RoundTrip(r *http.Request) (*http.Response, error) {
-	store, declared := c.manifest.Blobs[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".blob.internal")]
+	name, isBinding := strings.CutSuffix(strings.ToLower(r.URL.Host), blob.HostSuffix)
+	if !isBinding {
+		name, _ = s3api.Target(r.URL)
+	}
+	store, declared := c.manifest.Blobs[name]
 	switch trace := roundtrip.From(r.Context()); {
 	case trace == nil || !declared:
+	case r.Method == http.MethodPost && r.URL.Query().Has("sign"): // the node keeps the key
 	case store.Function != "":
 		defer trace.Begin(roundtrip.Function(store.Function)).End(1)
-	case store.Store == "" && !blob.MayReadLocally(c.manifest, store, r):
+	case store.Store == "" && !(isBinding && blob.MayReadLocally(c.manifest, store, r)):
 		defer trace.Begin(placement.OwnState).End(1)
 	}
 	return c.blobs.RoundTrip(r)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
@@ -33,6 +34,12 @@ var guestServices = []guestService{
 			return nil
 		}
 		return countedBlobs{&rev.Manifest, bs.blobs.Transport(&rev.Manifest)}
+	}},
+	{s3api.HostSuffix, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		if bs.blobs == nil || len(rev.Manifest.Blobs) == 0 {
+			return nil
+		}
+		return countedBlobs{&rev.Manifest, s3api.ForGuest(bs.blobs, &rev.Manifest)}
 	}},
 	{".queue.internal", func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return bs.queueTransport(rev, t.outbound)

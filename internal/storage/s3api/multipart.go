@@ -1,0 +1,134 @@
+package s3api
+
+import (
+	"cmp"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/blob"
+)
+
+type upload struct {
+	Bucket, Key string
+	ID          string `xml:"UploadId"`
+}
+
+type part struct {
+	PartNumber int
+	ETag       string
+	Size       int64
+}
+
+func (c *call) uploadID() string { return c.query.Get("uploadId") }
+
+func (c *call) createUpload() (*http.Response, error) {
+	id, err := c.store.CreateUpload(c.Context(), c.key, c.metadata())
+	if err != nil {
+		return nil, err
+	}
+	return c.respondXML("InitiateMultipartUploadResult", upload{c.bucket, c.key, id})
+}
+
+func (c *call) putPart() (*http.Response, error) {
+	number, err := c.number("partNumber", 0)
+	if err != nil {
+		return nil, err
+	}
+	if c.Header[copySource] != nil {
+		return c.copyPart(number)
+	}
+	body, err := newPayload(c.Request)
+	if err != nil {
+		return nil, err
+	}
+	stored, err := c.store.PutPart(c.Context(), c.key, c.uploadID(), number, body, body.size)
+	if err != nil {
+		return nil, err
+	}
+	return c.respondStored(stored.ETag, body)
+}
+
+func (c *call) copyPart(number int) (*http.Response, error) {
+	header := c.Header.Get(copySource + "-Range")
+	wanted := blob.ParseRange(header)
+	if header != "" && (wanted == nil || wanted.Length == 0) {
+		return nil, invalid("invalid range of the source: use bytes=FIRST-LAST")
+	}
+	source, data, err := c.openSource(wanted)
+	if err != nil {
+		return nil, err
+	}
+	defer data.Close()
+	size := source.Size
+	if wanted != nil {
+		size = wanted.Length
+		if size > source.Size-wanted.Offset {
+			return nil, invalid("the range ends after the source, which has %d bytes", source.Size)
+		}
+	}
+	stored, err := c.store.PutPart(c.Context(), c.key, c.uploadID(), number, data, size)
+	if err != nil {
+		return nil, err
+	}
+	return c.respondXML("CopyPartResult", copyResult{quote(stored.ETag), formatTime(time.Now().UnixMilli())})
+}
+
+func (c *call) listParts() (*http.Response, error) {
+	limit, errLimit := c.number("max-parts", maxKeys)
+	after, errAfter := c.number("part-number-marker", 0)
+	if err := cmp.Or(errLimit, errAfter); err != nil {
+		return nil, err
+	}
+	parts, err := c.store.Parts(c.Context(), c.key, c.uploadID())
+	if err != nil {
+		return nil, err
+	}
+	parts = slices.DeleteFunc(parts, func(p blob.StoredPart) bool { return p.Number <= after })
+	out := struct {
+		upload
+		PartNumberMarker, NextPartNumberMarker, MaxParts int
+		IsTruncated                                      bool
+		Part                                             []part
+	}{upload: upload{c.bucket, c.key, c.uploadID()}, PartNumberMarker: after, MaxParts: min(limit, maxKeys)}
+	out.IsTruncated = len(parts) > out.MaxParts
+	for _, p := range parts[:min(len(parts), out.MaxParts)] {
+		out.Part, out.NextPartNumberMarker = append(out.Part, part{p.Number, quote(p.ETag), p.Size}), p.Number
+	}
+	return c.respondXML("ListPartsResult", out)
+}
+
+func (c *call) completeUpload() (*http.Response, error) {
+	for name := range checksumAlgorithms {
+		if c.Header.Get(name) != "" {
+			return nil, notImplemented("a checksum of a whole multipart upload: send one with each part")
+		}
+	}
+	var in struct{ Part []part }
+	if err := c.readXML(&in); err != nil {
+		return nil, err
+	}
+	if len(in.Part) == 0 {
+		return nil, Errorf(http.StatusBadRequest, "MalformedXML", "name at least one part")
+	}
+	var parts []blob.Part
+	for i, p := range in.Part {
+		if i > 0 && p.PartNumber <= in.Part[i-1].PartNumber {
+			return nil, Errorf(http.StatusBadRequest, "InvalidPartOrder", "list the parts in the order of their numbers")
+		}
+		parts = append(parts, blob.Part{Number: p.PartNumber, ETag: strings.Trim(p.ETag, `"`)})
+	}
+	o, err := c.store.CompleteUpload(c.Context(), c.key, c.uploadID(), parts)
+	if err != nil {
+		return nil, err
+	}
+	return c.respondXML("CompleteMultipartUploadResult", struct{ Location, Bucket, Key, ETag string }{c.URL.EscapedPath(), c.bucket, c.key, quote(o.ETag)})
+}
+
+func (c *call) abortUpload() (*http.Response, error) {
+	if err := c.store.AbortUpload(c.Context(), c.key, c.uploadID()); err != nil {
+		return nil, err
+	}
+	return c.respond(http.StatusNoContent)
+}
