@@ -77,7 +77,7 @@ type regionChoice struct {
 // hasClass reports whether the results of the request can depend on its region, and the gateway may choose that.
 func (v *requestState) hasClass() bool {
 	m := &v.fn.Live.Manifest
-	return (v.routeCost != nil || len(m.Outbound) > 0 || m.Next != "") && v.regionSteering.Mode == placement.SteerNone
+	return (v.routeCost != nil || len(m.Outbound) > 0 || m.Next != "") && v.regionSteering.Mode == placement.SteerNone && !v.isSignedURL()
 }
 
 func (v *requestState) classKey(client perigee.Region) classKey {

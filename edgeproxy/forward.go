@@ -169,7 +169,7 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 			candidates[i+1].Reason = placement.ReasonNext
 			continue
 		}
-		if v.needsPrimary() || v.upgrade != nil && v.fn.Live.Manifest.HasObjects() {
+		if v.needsPrimary() && !v.isSignedURL() || v.upgrade != nil && v.fn.Live.Manifest.HasObjects() {
 			return c.Node, v.runWatched(ctx, c, &tr)
 		}
 		return v.runRemote(ctx, c, &tr, candidates[i+1:])
@@ -181,7 +181,7 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 // this node. The node must already have the bundle, since only the placement plan distributes bundles.
 func (v *requestState) warmUpLocally(candidates []placement.Candidate) {
 	self := v.view.Observed.Nodes[v.proxy.cfg.Self]
-	if v.proxy.cfg.WarmUp == nil || self == nil || candidates[0].Node == self.ID || !candidates[0].Warm {
+	if v.proxy.cfg.WarmUp == nil || self == nil || candidates[0].Node == self.ID || !candidates[0].Warm || v.isSignedURL() {
 		return
 	}
 	if self.Revisions[v.revisionOn(self.ID)] != perigee.Held {
@@ -304,7 +304,9 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 		v.receipt.Relay = v.proxy.cfg.RelayOf(f.resp)
 	}
 	v.readRunTimeHeader(f.resp.Header)
-	v.functionRouting.recordLatency(v.receipt.Hop - f.targetNode.Score.Way)
+	if !v.isSignedURL() {
+		v.functionRouting.recordLatency(v.receipt.Hop - f.targetNode.Score.Way)
+	}
 	if f.resp.Header.Get(headerHopStartKind) == StartCold {
 		v.recordColdStart(StartCold, v.receipt.Hop-f.targetNode.Score.Way-f.targetNode.Score.Service)
 	}

@@ -84,7 +84,7 @@ func (r *routingState) allowHedge() bool {
 
 // hedgeCandidate returns the node for a hedged request, or nil if the request must not be hedged.
 func (v *requestState) hedgeCandidate(others []placement.Candidate, now time.Time) *placement.Candidate {
-	if v.upgrade != nil || v.measurement.region.Probe || v.routeCost.StaysAt() != "" || !mayHedge(v.clientRequest, v.body) {
+	if v.upgrade != nil || v.isSignedURL() || v.measurement.region.Probe || v.routeCost.StaysAt() != "" || !mayHedge(v.clientRequest, v.body) {
 		return nil
 	}
 	return v.firstIdleCandidate(others, now)

@@ -82,7 +82,7 @@ func (v *requestState) useStats() {
 // measured, because a client could aim its bad requests at one replica.
 func (v *requestState) beginMeasurement() {
 	v.useStats()
-	if v.regionSteering.Mode != placement.SteerNone {
+	if v.regionSteering.Mode != placement.SteerNone || v.isSignedURL() {
 		return
 	}
 	s := v.measurement.stats

@@ -398,6 +398,8 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	}
 	for again := true; again; again = v.split != nil && v.fallBackToLive() {
 		switch {
+		case v.isSignedURL():
+			v.err = v.tryCandidates(ctx)
 		case v.servePublicFile():
 			v.err = nil
 		case v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled:

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
@@ -26,6 +27,7 @@ type Local struct {
 	replicator   *Replicator
 	usage        *usage.Table
 	budgets      *billing.Budgets
+	transfers    transferCounts
 	onGuestError func(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) // called when a guest fails
 }
 
@@ -37,6 +39,9 @@ func NewLocal(rep *Replicator, table *usage.Table, budgets *billing.Budgets, cra
 // Invoke runs a revision on this node. The live revision is loaded on demand, which happens if it is only stored here
 // or no replica could serve the request. Any other revision that is not loaded is rejected with RefusedNotHere.
 func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
+	if signedurl.Matches(fn, r.URL) {
+		return l.serveSignedURL(ctx, fn, rev, w, r)
+	}
 	if isSingle(&fn.Live.Manifest) {
 		rev = l.replicator.singleRevision(fn.Name, rev)
 	}

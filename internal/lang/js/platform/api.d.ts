@@ -213,6 +213,29 @@ declare namespace Perigee {
     list(options?: R2ListOptions): Promise<R2Objects>;
     createMultipartUpload(key: string, options?: R2MultipartOptions): Promise<R2MultipartUpload>;
     resumeMultipartUpload(key: string, uploadId: string): R2MultipartUpload;
+    /** Returns a URL with which anyone can transfer the object without running the function. R2 has no such method. */
+    sign(key: string, options?: SignOptions): Promise<SignedUrl>;
+  }
+
+  interface SignOptions {
+    method?: 'GET' | 'PUT';
+    /** The lifetime in seconds, up to a week. The default is an hour. */
+    expiresIn?: number;
+    /** The size limit of an upload in bytes, which PUT requires. */
+    maxSize?: number;
+    /** An upload cannot replace an object. */
+    ifAbsent?: boolean;
+    /** The type with which the object is stored or served. */
+    contentType?: string;
+    /** Browsers save the download under this name. */
+    filename?: string;
+  }
+
+  interface SignedUrl {
+    url: string;
+    /** The URL without its origin, for the function's own pages. */
+    path: string;
+    expires: Date;
   }
 
   type R2Value = string | ArrayBuffer | ArrayBufferView | Blob | ReadableStream;

@@ -10,7 +10,7 @@ const errorHeader = 'perigee-blob-error';
 const maxOptionsBytes = 44 << 10;
 const conditionHeaders = ['if-match', 'if-none-match', 'if-modified-since', 'if-unmodified-since'];
 
-type Query = Record<string, string | number | undefined>;
+type Query = Record<string, string | number | boolean | undefined>;
 type Init = RequestInit & { headers?: Record<string, string> };
 type Value = Perigee.R2Value | null | undefined;
 
@@ -66,6 +66,11 @@ class R2Bucket implements Perigee.R2Bucket {
 
   resumeMultipartUpload(key: string, uploadId: string): Perigee.R2MultipartUpload {
     return new R2MultipartUpload(this.#origin, `${key}`, `${uploadId}`);
+  }
+
+  async sign(key: string, options?: Perigee.SignOptions): Promise<Perigee.SignedUrl> {
+    const { url, path, expires } = await (await send(this.#origin, 'sign', { ...options, key: `${key}`, sign: '' }, { method: 'POST' })).json();
+    return { url, path, expires: new Date(expires) };
   }
 }
 

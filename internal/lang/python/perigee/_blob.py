@@ -45,6 +45,13 @@ class Part(NamedTuple):
     etag: str
 
 
+class SignedURL(NamedTuple):
+    """A URL with which anyone can transfer one object without running the function."""
+    url: str
+    path: str  # the URL without its origin, for the function's own pages
+    expires: float  # Unix time
+
+
 class Download(io.BufferedReader):
     """The data of an object, as a binary file. A download that cannot finish raises ConnectionError."""
 
@@ -118,6 +125,14 @@ class BlobStore:
     def resume_upload(self, key: str, upload_id: str) -> 'Upload':
         """Returns a multipart upload that another request has started."""
         return Upload(self._host, key, upload_id)
+
+    def sign(self, key: str, *, method: str = 'GET', expires_in: int | None = None, max_size: int | None = None, if_absent: bool = False,
+             content_type: str | None = None, filename: str | None = None) -> SignedURL:
+        """Allows GET or PUT for some seconds, by default for an hour. PUT requires max_size, in bytes."""
+        query = {'sign': '', 'key': key, 'method': method, 'expiresIn': expires_in, 'maxSize': max_size, 'ifAbsent': if_absent,
+                 'contentType': content_type, 'filename': filename}
+        signed = exchange('POST', self._host, {name: value for name, value in query.items() if value is not None}, {})
+        return SignedURL(signed['url'], signed['path'], signed['expires'] / 1000)
 
     def _read(self, method: str, key: str, headers: dict[str, str]) -> Download | None:
         try:
