@@ -100,6 +100,7 @@ var adminRoutes = []struct {
 	{route: "/v1/blob/{function}/{store}", request: "PUT /v1/blob/shop/files?uri=/scan", body: literalBody(private), needs: deployKey, resident: true},
 	{route: "/v1/blob/{function}/{store}", request: "GET /v1/blob/shop/files?uri=/scan", needs: deployKey, reads: true, resident: true},
 	{route: "/v1/blob/{function}/{store}", request: "GET /v1/blob/shop/files?uri=/", needs: deployKey, resident: true},
+	{route: "/v1/s3/{function}", request: "GET /v1/s3/shop?uri=/files/scan", needs: deployKey, reads: true, resident: true},
 	{route: "POST /v1/blob-move/{function}/{store}", request: "POST /v1/blob-move/shop/files?to=embedded", needs: deployKey, resident: true},
 	{route: "GET /v1/state-export/{function}/{node}/{id}", needs: deployKey, reads: true, resident: true},
 	{route: "GET /v1/state-replication/{function}", request: "GET /v1/state-replication/shop", needs: deployKey},

@@ -26,7 +26,8 @@ import (
 )
 
 func newBlob(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("blob", "Manage the files in blob stores", newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newBlobMove(t))
+	return newCommandGroup("blob", "Manage the files in blob stores",
+		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newBlobMove(t), newBlobSign(t), newBlobRevokeURLs(t), newBlobProxy(t))
 }
 
 // blobObject has the fields of an object's description that the commands print.

@@ -20,7 +20,7 @@ import (
 
 func newSQL(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("sql", "Manage SQL databases",
-		newSQLLs(t), newSQLShell(t), newSQLExec(t), newSQLImport(t), newSQLExport(t), newSQLMigrations(t), newSQLHistory(t), newSQLRestore(t), newSQLEraseHistory(t), newSQLRm(t))
+		newSQLLs(t), newSQLShell(t), newSQLExec(t), newSQLProxy(t), newSQLImport(t), newSQLExport(t), newSQLMigrations(t), newSQLHistory(t), newSQLRestore(t), newSQLEraseHistory(t), newSQLRm(t))
 }
 
 // database connects to a node through which a database's contents may pass.

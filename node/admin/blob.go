@@ -5,8 +5,10 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"io/fs"
 	"net/http"
 	"net/url"
+	"strings"
 )
 
 // BlobMove is a line of the response to POST /v1/blob-move. The last one has Done or Error.
@@ -21,6 +23,30 @@ type BlobMove struct {
 // An unsuccessful status is returned as an error.
 func (c *Client) Blob(ctx context.Context, function, store string, r *http.Request) (*http.Response, error) {
 	return c.asGuest(ctx, "/v1/blob/"+function+"/"+store, r)
+}
+
+// S3 sends a path-style request of S3's API to a function's blob stores, or only to the named one. The errors of that API are
+// responses. If the node refuses the key or the function, the error matches fs.ErrPermission.
+func (c *Client) S3(ctx context.Context, function, store string, r *http.Request) (*http.Response, error) {
+	out := r.Clone(ctx)
+	out.Host, out.RequestURI = "", ""
+	out.URL = &url.URL{Scheme: "http", Host: "perigee", Path: "/v1/s3/" + function, RawQuery: url.Values{"uri": {r.URL.RequestURI()}, "store": {store}}.Encode()}
+	resp, err := c.rt.RoundTrip(out)
+	if err != nil {
+		return nil, fmt.Errorf("request to %s: %w", c.name, err)
+	}
+	mediaType := resp.Header.Get("Content-Type")
+	if resp.StatusCode < http.StatusBadRequest || mediaType == "application/xml" {
+		return resp, nil
+	}
+	defer resp.Body.Close()
+	switch {
+	case resp.StatusCode == http.StatusNotFound && !strings.Contains(mediaType, "json"): // the route is missing
+		return nil, fmt.Errorf("%s runs a release without the S3 API: upgrade that node", c.name)
+	case resp.StatusCode == http.StatusForbidden:
+		return nil, fmt.Errorf("%w: %w", fs.ErrPermission, c.responseError(resp))
+	}
+	return nil, c.responseError(resp)
 }
 
 // MoveBlobs moves the objects of a store to "embedded" or "s3:NAME". It calls progress about once a second.

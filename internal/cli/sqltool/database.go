@@ -148,17 +148,23 @@ func (c *Conn) connect(ctx context.Context) error {
 	return nil
 }
 
-// Run sends one request. If a statement fails, the error is the response's, which is returned too.
-func (c *Conn) Run(ctx context.Context, request sqlapi.Request) (*sqlapi.Response, error) {
+// Open connects, unless there is a connection. Unlike a failure of Run, its failure has had no effect.
+func (c *Conn) Open(ctx context.Context) error {
 	select {
 	case <-c.responses: // the idle connection has ended, as it does in an upgrade
 		c.Close()
 	default:
 	}
-	if c.requests == nil {
-		if err := c.connect(ctx); err != nil {
-			return nil, err
-		}
+	if c.requests != nil {
+		return nil
+	}
+	return c.connect(ctx)
+}
+
+// Run sends one request. If a statement fails, the error is the response's, which is returned too.
+func (c *Conn) Run(ctx context.Context, request sqlapi.Request) (*sqlapi.Response, error) {
+	if err := c.Open(ctx); err != nil {
+		return nil, err
 	}
 	defer context.AfterFunc(ctx, c.cancel)()
 	request.Transaction, request.Pragmas = c.InTransaction, c.pragmas

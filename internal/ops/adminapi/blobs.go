@@ -2,13 +2,17 @@ package adminapi
 
 import (
 	"encoding/json"
+	"fmt"
 	"io"
 	"maps"
 	"net/http"
 	"net/url"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -25,6 +29,35 @@ type Blobs struct {
 
 // serveBlob performs a blob request as if the function had made it. The request URI is in the query string.
 func (api *Blobs) serveBlob(w http.ResponseWriter, r *http.Request) {
+	relayBlobRequest(w, r, func(in *http.Request) *http.Response {
+		return api.Stores.Do(r.PathValue("function"), r.PathValue("store"), in)
+	})
+}
+
+// serveS3 is serveBlob with S3's API. It offers only the stores that the function owns, because the key may not cover others.
+func (api *Blobs) serveS3(w http.ResponseWriter, r *http.Request) {
+	function, only := r.PathValue("function"), r.URL.Query().Get("store")
+	if err := group.Allows(api.View(), function, api.Claims()); err != nil {
+		WriteError(w, http.StatusForbidden, err)
+		return
+	}
+	server := &s3api.Server{Open: func(name string) (blob.Store, error) { return api.Stores.Open(function, name, nil), nil }}
+	if fn := api.View().Desired.Functions[function]; fn != nil {
+		for name, declared := range fn.Live.Manifest.Blobs {
+			if declared.Function == "" && (only == "" || only == name) {
+				server.Buckets = append(server.Buckets, name)
+			}
+		}
+	}
+	if len(server.Buckets) == 0 {
+		WriteError(w, http.StatusNotFound, fmt.Errorf("%s owns no such blob store: `perigee state ls` lists the stores and their functions", function))
+		return
+	}
+	slices.Sort(server.Buckets)
+	relayBlobRequest(w, r, server.Serve)
+}
+
+func relayBlobRequest(w http.ResponseWriter, r *http.Request, serve func(*http.Request) *http.Response) {
 	u, err := url.ParseRequestURI(r.URL.Query().Get("uri"))
 	if err != nil {
 		WriteError(w, http.StatusBadRequest, err)
@@ -32,7 +65,8 @@ func (api *Blobs) serveBlob(w http.ResponseWriter, r *http.Request) {
 	}
 	in := r.WithContext(r.Context())
 	in.URL, in.Body = u, io.NopCloser(control.PacedReader(w, r, time.Now().Add(blobUploadTimeout)))
-	resp := api.Stores.Do(r.PathValue("function"), r.PathValue("store"), in)
+	_ = http.NewResponseController(w).SetWriteDeadline(time.Time{}) // the default for mesh streams is too short for a copy
+	resp := serve(in)
 	defer resp.Body.Close()
 	maps.Copy(w.Header(), resp.Header)
 	out := control.PacedWriter(w)

@@ -75,6 +75,7 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/state-copy/{function}", api.functionInScope, api.TrackWrite(stream(api.Restores.serveStateCopy))},
 		{"POST /v1/state-discard/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateDiscard)},
 		{"/v1/blob/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlob)},
+		{"/v1/s3/{function}", api.functionInScope, stream(api.Blobs.serveS3)},
 		{"POST /v1/blob-move/{function}/{store}", api.functionInScope, stream(api.Blobs.serveBlobMove)},
 		{"GET /v1/cron", api.selectedFunctionInScope, jsonHandler(api.Schedules.serveCron)},
 		{"GET /v1/queue", api.selectedFunctionInScope, jsonHandler(api.Queues.serveQueues)},

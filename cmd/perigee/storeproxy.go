@@ -1,0 +1,180 @@
+package main
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/xml"
+	"errors"
+	"fmt"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"os/exec"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/sqltool"
+	"github.com/perigee-edge/perigee/internal/cli/storeproxy"
+	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+const proxyHelp = "The proxy listens on 127.0.0.1 and acts with your key. Clients need a token that is new for each run.\n" +
+	"It prints the environment variables for them, and runs until it is interrupted. With a COMMAND, it runs\n" +
+	"that with the variables instead, and exits with its status."
+
+func newSQLProxy(t *clusterTarget) *cobra.Command {
+	c := &cobra.Command{
+		Use: "proxy FUNCTION DATABASE [-- COMMAND...]", Short: "Offer a database to libSQL clients on this machine", Args: argsBeforeCommand(exactArgs("FUNCTION", "DATABASE")),
+		Long:    proxyHelp,
+		Example: "  perigee sql proxy shop main\n  perigee sql proxy shop main -- npx drizzle-kit studio",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			link, token := t.link(args[0]), rand.Text()
+			defer link.Close()
+			client, err := link.Client(cmd.Context())
+			if err != nil {
+				return err
+			}
+			probe := &sqltool.Conn{Database: sqltool.Database{Client: client, Function: args[0], Name: args[1]}}
+			if err := probe.Open(cmd.Context()); err != nil {
+				return err
+			}
+			probe.Close()
+			handler := storeproxy.NewSQL(link, args[1], token)
+			defer handler.Close()
+			return t.serveProxy(cmd, args, handler, func(url string) []string { return protocolenv.SQL(url, token) })
+		},
+	}
+	return withPortFlag(c)
+}
+
+func newBlobProxy(t *clusterTarget) *cobra.Command {
+	c := &cobra.Command{
+		Use: "proxy FUNCTION [STORE] [-- COMMAND...]", Short: "Offer blob stores to S3 clients on this machine", Args: argsBeforeCommand(cobra.RangeArgs(1, 2)),
+		Long:    proxyHelp + "\n\nEach of the function's stores is a bucket, unless you name one. The variables also define the rclone remote perigee.",
+		Example: "  perigee blob proxy shop\n  perigee blob proxy shop photos -- rclone sync ./photos perigee:photos",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			operands, _ := splitAtDash(cmd, args)
+			handler := &storeproxy.S3{Link: t.link(args[0]), Store: strings.Join(operands[1:], ""), Secret: rand.Text()}
+			defer handler.Link.Close()
+			buckets, err := listBuckets(cmd.Context(), handler)
+			if err != nil {
+				return err
+			}
+			return t.serveProxy(cmd, args, handler, func(url string) []string {
+				const remote = "RCLONE_CONFIG_PERIGEE_"
+				return append(protocolenv.S3(url, handler.Secret, buckets),
+					remote+"TYPE=s3", remote+"PROVIDER=Other", remote+"ENDPOINT="+url,
+					remote+"ACCESS_KEY_ID="+protocolenv.AccessKeyID, remote+"SECRET_ACCESS_KEY="+handler.Secret)
+			})
+		},
+	}
+	return withPortFlag(c)
+}
+
+func withPortFlag(c *cobra.Command) *cobra.Command {
+	c.Flags().Uint16("port", 0, "listen on this `PORT` (default: a free one)")
+	return c
+}
+
+func splitAtDash(cmd *cobra.Command, args []string) (operands, command []string) {
+	if dash := cmd.ArgsLenAtDash(); dash >= 0 {
+		return args[:dash], args[dash:]
+	}
+	return args, nil
+}
+
+func argsBeforeCommand(check cobra.PositionalArgs) cobra.PositionalArgs {
+	return func(cmd *cobra.Command, args []string) error {
+		operands, _ := splitAtDash(cmd, args)
+		return check(cmd, operands)
+	}
+}
+
+// link connects as stateClient does, as often as necessary.
+func (t *clusterTarget) link(function string) *storeproxy.Link {
+	var cluster perigee.ClusterID
+	return &storeproxy.Link{Function: function, Dial: func(ctx context.Context) (*admin.Client, func(), error) {
+		own := *t
+		own.closeConn = nil
+		p, err := own.stateClient(ctx, function)
+		if err == nil && cluster != "" && p.Cluster != cluster {
+			err = errors.New("another cluster was selected since the proxy started: start it again")
+		}
+		if err != nil {
+			own.close()
+			return nil, nil, err
+		}
+		cluster = p.Cluster
+		return p.Client, own.close, nil
+	}}
+}
+
+func listBuckets(ctx context.Context, proxy *storeproxy.S3) ([]string, error) {
+	client, err := proxy.Link.Client(ctx)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := client.S3(ctx, proxy.Link.Function, proxy.Store, blobRequest(http.MethodGet, url.Values{}, nil))
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	var list struct {
+		Names []string `xml:"Buckets>Bucket>Name"`
+	}
+	err = xml.NewDecoder(resp.Body).Decode(&list)
+	return list.Names, err
+}
+
+// serveProxy serves until it is interrupted, or the command in args has ended.
+func (t *clusterTarget) serveProxy(cmd *cobra.Command, args []string, handler http.Handler, variables func(url string) []string) error {
+	listener, err := net.Listen("tcp", "127.0.0.1:"+cmd.Flag("port").Value.String())
+	if err != nil {
+		return fmt.Errorf("%w: choose another --port", err)
+	}
+	server, failed := &http.Server{Handler: handler, ReadHeaderTimeout: time.Minute}, make(chan error, 1)
+	defer server.Close()
+	go func() { failed <- server.Serve(listener) }()
+
+	env := variables("http://" + listener.Addr().String())
+	if _, command := splitAtDash(cmd, args); len(command) > 0 {
+		return runWithVariables(cmd, command, env)
+	}
+	byName := map[string]string{}
+	for _, variable := range env {
+		name, value, _ := strings.Cut(variable, "=")
+		byName[name] = value
+	}
+	if err := t.printResult(cmd, byName, "export %s\n", strings.Join(env, "\nexport ")); err != nil {
+		return err
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "listening on %s; press Ctrl-C to stop\n", listener.Addr())
+	select {
+	case <-cmd.Context().Done():
+		return nil
+	case err := <-failed:
+		return err
+	}
+}
+
+func runWithVariables(cmd *cobra.Command, command, env []string) error {
+	child := exec.CommandContext(cmd.Context(), command[0], command[1:]...)
+	child.Stdin, child.Stdout, child.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
+	child.Env = append(os.Environ(), env...)
+	child.Cancel = func() error { return child.Process.Signal(syscall.SIGTERM) }
+	child.WaitDelay = 10 * time.Second
+	err := child.Run()
+	switch exit, exited := errors.AsType[*exec.ExitError](err); {
+	case err != nil && cmd.Context().Err() != nil:
+		return statusInterrupted
+	case exited && exit.ExitCode() > 0:
+		return exitStatus(exit.ExitCode())
+	}
+	return err
+}
