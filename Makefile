@@ -61,7 +61,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages lab fuzz mutants bombs test-releases release test-systemd
+	$(MAKE) -k test-apps test-languages test-protocols lab fuzz mutants bombs test-releases release test-systemd
 
 .PHONY: test-languages
 test-languages: bin/perigee bin/dotnet ## run the container examples in seven languages (Debian; needs runc, micromamba, npm, pip and Maven); ONLY=NAME for one
@@ -71,6 +71,16 @@ test-languages: bin/perigee bin/dotnet ## run the container examples in seven la
 
 bin/dotnet:
 	micromamba create -y -q -p $(CURDIR)/$@ -c conda-forge 'dotnet-sdk=10.*' 'dotnet-aspnetcore=10.*'
+
+.PHONY: test-protocols
+test-protocols: bin/perigee bin/seaweedfs/bin/weed bin/clients/package.json ## run libSQL and S3 clients and a browser against a node (Debian; needs runc, micromamba and Chromium)
+	PATH="$(CURDIR)/bin/clients/tools/bin:$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_PROTOCOL_CLIENTS=$(CURDIR)/bin/clients PERIGEE_LONG=1 \
+		go test -trimpath -vet=off -v -count 1 $(TESTFLAGS) ./internal/test/protocols
+
+bin/clients/package.json: internal/test/protocols/testdata/package.json
+	[ -x $(@D)/tools/bin/rclone ] || micromamba create -y -q -p $(CURDIR)/$(@D)/tools -c conda-forge rclone=1.73 boto3=1.43 nodejs=24
+	cp $< $@
+	cd $(@D) && PATH="$$PWD/tools/bin:$$PATH" npm install --ignore-scripts --no-audit --no-fund || { rm $(CURDIR)/$@; false; }
 
 .PHONY: test-compat
 test-compat: bin/perigee ## check that the APIs and data of earlier releases still work (Linux; needs curl, jq, openssl and python3)

@@ -20,8 +20,11 @@ type S3 struct {
 
 // ServeHTTP implements http.Handler.
 func (s *S3) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	r = r.Clone(r.Context())
+	discardBody := s3api.ShareBody(r)
 	resp, err := s.forward(w, r)
 	if err != nil {
+		discardBody()
 		resp = s3api.ErrorResponse(r, err)
 	}
 	defer resp.Body.Close()
@@ -45,11 +48,10 @@ func (s *S3) forward(w http.ResponseWriter, r *http.Request) (*http.Response, er
 	if r.Header.Get("Expect") != "" {
 		w.WriteHeader(http.StatusContinue)
 	}
-	out := r.Clone(r.Context())
-	out.Header.Del("Authorization")
-	out.Header.Del("Expect")
-	out.Header.Set("Accept-Encoding", "identity") // a transport would decode an object that is stored with gzip
-	resp, err := client.S3(r.Context(), s.Link.Function, s.Store, out)
+	r.Header.Del("Authorization")
+	r.Header.Del("Expect")
+	r.Header.Set("Accept-Encoding", "identity") // a transport would decode an object that is stored with gzip
+	resp, err := client.S3(r.Context(), s.Link.Function, s.Store, r)
 	if err != nil || resp.StatusCode == http.StatusForbidden {
 		s.Link.suspect()
 	}

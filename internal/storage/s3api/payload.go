@@ -20,6 +20,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 )
@@ -33,6 +34,8 @@ const (
 	maxXMLBytes     = 8 << 20 // enough for maxKeys keys of escaped characters
 	maxXMLTags      = 200_000 // enough for 10,000 parts with their checksums
 	maxTrailerLines = 16
+	// maxDiscardedBytes exceeds the parts that SDKs send. The sender of a larger body may only see its connection end.
+	maxDiscardedBytes = 256 << 20
 )
 
 var crc64NVME = crc64.MakeTable(0x9a6c9329ac4bc9b5)
@@ -145,6 +148,39 @@ func (c *call) readXML(v any) error {
 		return Errorf(http.StatusBadRequest, "MalformedXML", "invalid XML: %.200v", err)
 	}
 	return nil
+}
+
+// ShareBody replaces the body of a request, and returns a function that takes its rest away from other readers and discards
+// it. That must precede an error response, because clients such as boto3 read none until they have sent everything.
+func ShareBody(r *http.Request) (discard func()) {
+	if r.Body == nil || r.Body == http.NoBody {
+		return func() {}
+	}
+	shared := &sharedBody{body: r.Body}
+	r.Body = io.NopCloser(shared)
+	return shared.discard
+}
+
+type sharedBody struct {
+	mu        sync.Mutex // held during a read; a transport may still read after its request has failed
+	body      io.Reader
+	discarded bool
+}
+
+func (b *sharedBody) Read(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.discarded {
+		return 0, http.ErrBodyReadAfterClose
+	}
+	return b.body.Read(p)
+}
+
+func (b *sharedBody) discard() {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.discarded = true
+	_, _ = io.CopyN(io.Discard, b.body, maxDiscardedBytes) // the request has failed already
 }
 
 // chunkedBody decodes the content coding aws-chunked. It ignores the signatures of the chunks.

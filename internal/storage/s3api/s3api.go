@@ -64,8 +64,11 @@ func (s *Server) RoundTrip(r *http.Request) (*http.Response, error) {
 // Serve answers a request.
 func (s *Server) Serve(r *http.Request) *http.Response {
 	began := time.Now()
+	r = r.WithContext(r.Context())
+	discardBody := ShareBody(r)
 	resp, err := s.dispatch(r)
 	if err != nil {
+		discardBody()
 		resp = ErrorResponse(r, err)
 	}
 	if s.Observe != nil {
@@ -85,7 +88,7 @@ func Target(u *url.URL) (bucket, key string) {
 }
 
 func (s *Server) dispatch(r *http.Request) (_ *http.Response, err error) {
-	c := &call{Request: r.WithContext(r.Context()), server: s}
+	c := &call{Request: r, server: s}
 	c.bucket, c.key = Target(r.URL)
 	if c.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {
 		return nil, invalid("invalid query: %v", err)

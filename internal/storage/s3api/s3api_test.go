@@ -42,12 +42,16 @@ func newClient(t testing.TB) client {
 // want checks the status, and that the headers or the body contain a text. It returns both.
 func (c client) want(method, target, body string, status int, text string, header ...string) string {
 	c.Helper()
-	r := httptest.NewRequest(method, "http://files.blob.s3.internal"+target, strings.NewReader(body))
+	sent := strings.NewReader(body)
+	r := httptest.NewRequest(method, "http://files.blob.s3.internal"+target, sent)
 	for pair := range slices.Chunk(header, 2) {
 		r.Header.Set(pair[0], pair[1])
 	}
 	resp, _ := c.server.RoundTrip(r) // it never fails
 	defer resp.Body.Close()
+	if sent.Len() > 0 {
+		c.Errorf("%s %s is answered before the client has sent its body", method, target)
+	}
 	data, err := io.ReadAll(resp.Body)
 	got := fmt.Sprint(resp.Header, string(data))
 	if err != nil || resp.StatusCode != status || !strings.Contains(got, text) {
