@@ -36,7 +36,7 @@ type layer struct {
 
 // location is a page in memory, or else its offset in the spill file.
 type location struct {
-	data   []byte
+	data   *[PageSize]byte
 	offset int64
 }
 
@@ -56,10 +56,10 @@ func (l *layer) write(number uint32, page []byte) (err error) {
 	at, ok := l.pages[number]
 	switch {
 	case at.data != nil:
-		copy(at.data, page)
+		copy(at.data[:], page)
 		return nil
 	case !ok && (l.inMemory < memoryPages || l.tempFile == nil):
-		l.pages[number], l.inMemory = location{data: bytes.Clone(page)}, l.inMemory+1
+		l.pages[number], l.inMemory = location{data: (*[PageSize]byte)(bytes.Clone(page))}, l.inMemory+1
 		return nil
 	case !ok:
 		at.offset, l.spilled = l.spilled, l.spilled+PageSize
@@ -97,7 +97,7 @@ func (ls layers) read(number uint32, page []byte) (found bool, err error) {
 	for _, l := range slices.Backward(ls) {
 		switch at, ok := l.pages[number]; {
 		case at.data != nil:
-			copy(page, at.data)
+			copy(page, at.data[:])
 			return true, nil
 		case ok:
 			_, err := l.spill.ReadAt(page, at.offset)

@@ -103,6 +103,9 @@ func (f *File) receive(ctx context.Context, l *layer, r io.Reader, limit int64) 
 			if field(page, offsetChangeCounter) == field(page, offsetValidFor) {
 				expected = field(page, offsetPageCount)
 			}
+			if expected > memoryPages { // most of it goes to the spill file anyway
+				l.inMemory = memoryPages
+			}
 		}
 		if err == io.EOF || err == io.ErrUnexpectedEOF {
 			return 0, fmt.Errorf("%w: the file is incomplete: it ends in page %d", ErrInvalid, pages+1)
