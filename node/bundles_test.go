@@ -100,6 +100,7 @@ func TestInvalidOrForbiddenPeerBundleRequestsAreRefused(t *testing.T) {
 		{"a slice that it may have", "GET", "/bundles/both/" + string(bothRev.ID) + "/slices/0", "", 200, string(whole(t, both))},
 		{"one that it may not", "GET", "/bundles/own/" + string(ownRev.ID) + "/slices/0", "", 403, "wdc-1 in wdc may not hold this bundle"},
 		{"what there is of that", "GET", "/bundles/own/" + string(ownRev.ID) + "/slices", "", 403, "wdc-1 in wdc may not hold this bundle"},
+		{"as an engine", "GET", "/bundles/engines/" + ownRev.Bundle.String(), "", 404, "not a language engine"},
 		{"under another name", "GET", "/bundles/both/" + string(ownRev.ID) + "/slices/0", "", 404, "revision not found"},
 		{"one that is not there", "GET", "/bundles/both/none/slices/0", "", 404, "revision not found"},
 		{"a slice beyond the end", "GET", "/bundles/both/" + string(bothRev.ID) + "/slices/99", "", 404, "not in the bundle store"},

@@ -1,6 +1,7 @@
 package worker
 
 import (
+	"bufio"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -191,12 +192,18 @@ func (r *Replicator) ServeEngine(w http.ResponseWriter, req *http.Request) {
 		return
 	}
 	defer in.Close()
+	// The store also has bundles, which only the nodes that their hard rules allow may get.
+	module := bufio.NewReader(in)
+	if start, _ := module.Peek(4); string(start) != "\x00asm" {
+		http.Error(w, "the file is not a language engine", http.StatusNotFound)
+		return
+	}
 	_ = http.NewResponseController(w).SetWriteDeadline(time.Now().Add(baseDownloadTimeout)) // mesh streams support deadlines
 	w.Header().Set("Content-Length", fmt.Sprint(size))
 	if req.Method == http.MethodHead {
 		return
 	}
-	if _, err := io.Copy(w, in); err != nil {
+	if _, err := io.Copy(w, module); err != nil {
 		r.log.Warn("failed to send an engine", "digest", want, "err", err)
 	}
 }
