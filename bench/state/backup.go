@@ -55,6 +55,10 @@ func (b *bench) measureBackupIdle(ctx context.Context, dir string, s3 *s3test.Se
 		if err := errors.Join(c.switchBackup(ctx, true), c.client.insert(ctx, "last"), c.awaitBackup(ctx), sleep(ctx, 5*time.Second)); err != nil {
 			return err
 		}
+		c.proxy.Inject(func(r *http.Request, _ []byte) s3test.Fault {
+			fmt.Fprintln(os.Stderr, time.Now().Format(time.TimeOnly), r.Method, r.URL)
+			return s3test.Pass
+		})
 		before := c.proxy.Requests.Load()
 		err := sleep(ctx, time.Duration(b.scaled(60))*time.Second)
 		printCount("backup_idle_requests", int(c.proxy.Requests.Load()-before))
