@@ -13,7 +13,6 @@ import (
 	"path/filepath"
 	"strings"
 	"sync/atomic"
-	"syscall"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
@@ -55,13 +54,18 @@ func (b *bench) measureBackupIdle(ctx context.Context, dir string, s3 *s3test.Se
 		if err := errors.Join(c.switchBackup(ctx, true), c.client.insert(ctx, "last"), c.awaitBackup(ctx), sleep(ctx, 5*time.Second)); err != nil {
 			return err
 		}
+		var requests, checks atomic.Int64
 		c.proxy.Inject(func(r *http.Request, _ []byte) s3test.Fault {
-			fmt.Fprintln(os.Stderr, time.Now().Format(time.TimeOnly), r.Method, r.URL)
+			if strings.Contains(r.URL.Path, "/_check-") { // a node checks each service once after it starts, with or without backup
+				checks.Add(1)
+			} else {
+				requests.Add(1)
+			}
 			return s3test.Pass
 		})
-		before := c.proxy.Requests.Load()
 		err := sleep(ctx, time.Duration(b.scaled(60))*time.Second)
-		printCount("backup_idle_requests", int(c.proxy.Requests.Load()-before))
+		printCount("backup_idle_requests", int(requests.Load()))
+		printCount("backup_idle_startup_checks", int(checks.Load()))
 		return err
 	})
 }
@@ -82,6 +86,10 @@ func (b *bench) measureBackupSize(ctx context.Context, dir string, s3 *s3test.Se
 				return err
 			}
 			times = append(times, time.Now())
+			// While the backup is off, it has a gap that begins at its last write.
+			if err := errors.Join(sleep(ctx, time.Second), c.client.put(ctx, function, "last"), c.awaitBackup(ctx)); err != nil {
+				return err
+			}
 		}
 		before := c.proxy.Uploaded.Load()
 		for i := range 1000 {
@@ -103,12 +111,12 @@ func (c *backupCluster) timeRestores(ctx context.Context, times []time.Time) err
 	var seconds, cpu, memory []float64
 	for _, at := range times {
 		began := time.Now()
-		n, process, err := c.restore(ctx, "--at", at.UTC().Format(time.RFC3339Nano))
+		n, cost, err := c.restore(ctx, "--at", at.UTC().Format(time.RFC3339Nano))
 		if err != nil {
 			return err
 		}
-		seconds, cpu = append(seconds, time.Since(began).Seconds()), append(cpu, (process.UserTime()+process.SystemTime()).Seconds())
-		memory = append(memory, float64(process.SysUsage().(*syscall.Rusage).Maxrss)/1024)
+		seconds, cpu = append(seconds, time.Since(began).Seconds()), append(cpu, cost.cpu.Seconds())
+		memory = append(memory, cost.memoryMiB)
 		if err := os.RemoveAll(n.Dir); err != nil {
 			return err
 		}

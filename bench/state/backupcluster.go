@@ -3,6 +3,7 @@
 package main
 
 import (
+	"bytes"
 	"context"
 	"crypto/rand"
 	"errors"
@@ -11,6 +12,7 @@ import (
 	"path/filepath"
 	"regexp"
 	"slices"
+	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/test/freeport"
@@ -116,7 +118,7 @@ func (c *backupCluster) awaitBackup(ctx context.Context) error {
 }
 
 // restore runs `perigee restore` in an empty directory.
-func (c *backupCluster) restore(ctx context.Context, flags ...string) (launch.Node, *os.ProcessState, error) {
+func (c *backupCluster) restore(ctx context.Context, flags ...string) (launch.Node, *restoreCost, error) {
 	n, p := launch.Node{Program: c.cfg.Program, Dir: filepath.Join(c.cfg.Dir, "restored"), Log: c.cfg.Log}, c.proxy
 	mesh, err := freeport.Addr(c.cfg.Host)
 	if err := errors.Join(err, os.Mkdir(n.Dir, 0o700)); err != nil {
@@ -127,8 +129,37 @@ func (c *backupCluster) restore(ctx context.Context, flags ...string) (launch.No
 		"--region", "fra", "--key", c.nodeFile(0, "operator.key"),
 	}
 	cmd := n.Command(ctx, slices.Concat(args, flags, launch.Listeners{Mesh: mesh}.Flags())...)
-	if out, err := cmd.CombinedOutput(); err != nil {
-		return n, nil, fmt.Errorf("perigee restore: %w\n%s", err, out)
+	var out bytes.Buffer
+	cmd.Stdout, cmd.Stderr = &out, &out
+	process, err := launch.Start(cmd)
+	if err != nil {
+		return n, nil, err
 	}
-	return n, cmd.ProcessState, nil
+	peak := awaitPeakMemory(process)
+	if !cmd.ProcessState.Success() {
+		return n, nil, fmt.Errorf("perigee restore: %v\n%s", cmd.ProcessState, &out)
+	}
+	return n, &restoreCost{cmd.ProcessState.UserTime() + cmd.ProcessState.SystemTime(), peak}, nil
+}
+
+type restoreCost struct {
+	cpu       time.Duration
+	memoryMiB float64
+}
+
+// awaitPeakMemory polls a process until it exits, because getrusage includes the peak of its parent.
+func awaitPeakMemory(p *launch.Process) (mib float64) {
+	for {
+		status, _ := os.ReadFile(fmt.Sprintf("/proc/%d/status", p.PID())) // it may have exited
+		_, rest, _ := bytes.Cut(status, []byte("VmHWM:"))
+		var kib float64
+		if _, err := fmt.Sscan(string(rest), &kib); err == nil {
+			mib = kib / 1024
+		}
+		select {
+		case <-p.Exited():
+			return mib
+		case <-time.After(5 * time.Millisecond):
+		}
+	}
 }
