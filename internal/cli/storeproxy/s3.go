@@ -6,6 +6,7 @@ import (
 	"io/fs"
 	"maps"
 	"net/http"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
@@ -48,9 +49,7 @@ func (s *S3) forward(w http.ResponseWriter, r *http.Request) (*http.Response, er
 	if r.Header.Get("Expect") != "" {
 		w.WriteHeader(http.StatusContinue)
 	}
-	r.Header.Del("Authorization")
-	r.Header.Del("Expect")
-	r.Header.Set("Accept-Encoding", "identity") // a transport would decode an object that is stored with gzip
+	prepareForNode(r)
 	resp, err := client.S3(r.Context(), s.Link.Function, s.Store, r)
 	if err != nil || resp.StatusCode == http.StatusForbidden {
 		s.Link.suspect()
@@ -62,6 +61,19 @@ func (s *S3) forward(w http.ResponseWriter, r *http.Request) (*http.Response, er
 		return nil, unavailable(err)
 	}
 	return resp, nil
+}
+
+// prepareForNode converts a request to the path style, and removes what was meant for the proxy.
+func prepareForNode(r *http.Request) {
+	// With the endpoint localhost, SDKs put the bucket into the host. The start of the key would then pass for the bucket.
+	host, _, _ := strings.Cut(strings.ToLower(r.Host), ":")
+	if bucket, ok := strings.CutSuffix(host, ".localhost"); ok {
+		r.URL.Path, r.URL.RawPath = "/"+bucket+r.URL.Path, ""
+	}
+	r.Header.Del("Authorization")
+	r.Header.Del("X-Amz-Security-Token") // the shell may have one for an AWS account
+	r.Header.Del("Expect")
+	r.Header.Set("Accept-Encoding", "identity") // a transport would decode an object that is stored with gzip
 }
 
 // unavailable returns an error after which S3 clients try again.

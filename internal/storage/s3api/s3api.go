@@ -88,6 +88,10 @@ func Target(u *url.URL) (bucket, key string) {
 }
 
 func (s *Server) dispatch(r *http.Request) (_ *http.Response, err error) {
+	// Another host may name a bucket in a way that Target would miss.
+	if host := strings.ToLower(r.URL.Host); strings.HasSuffix(host, HostSuffix) && !strings.HasSuffix("."+host, "."+protocolenv.S3Host) {
+		return nil, invalid("unknown host %.80q: use the endpoint http://%s", host, protocolenv.S3Host)
+	}
 	c := &call{Request: r, server: s}
 	c.bucket, c.key = Target(r.URL)
 	if c.query, err = url.ParseQuery(r.URL.RawQuery); err != nil {

@@ -114,6 +114,14 @@ func TestMultipartUploadCopiesARange(t *testing.T) {
 	c.want("GET", upload, "", 404, "NoSuchUpload")
 }
 
+func TestMistakenEndpointIsRefused(t *testing.T) {
+	resp := newClient(t).server.Serve(httptest.NewRequest("PUT", "http://photos.s3.internal/files/a", nil))
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusBadRequest {
+		t.Errorf("an upload to photos, which would land in files: %s", resp.Status)
+	}
+}
+
 func TestSignatureCoversTheWholeRequest(t *testing.T) {
 	original := httptest.NewRequest("PUT", "http://127.0.0.1:1/files/a%20b%2B?uploads", nil)
 	presigned := signer.PreSignV4(*original.Clone(t.Context()), "perigee", "secret", "", "auto", 60)
