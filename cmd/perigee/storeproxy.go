@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"crypto/rand"
 	"encoding/xml"
@@ -11,6 +12,7 @@ import (
 	"net/url"
 	"os"
 	"os/exec"
+	"slices"
 	"strings"
 	"syscall"
 	"time"
@@ -166,7 +168,7 @@ func (t *clusterTarget) serveProxy(cmd *cobra.Command, args []string, handler ht
 func runWithVariables(cmd *cobra.Command, command, env []string) error {
 	child := exec.CommandContext(cmd.Context(), command[0], command[1:]...)
 	child.Stdin, child.Stdout, child.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
-	child.Env = append(os.Environ(), env...)
+	child.Env = slices.Concat(os.Environ(), env, bypassWebProxy())
 	child.Cancel = func() error { return child.Process.Signal(syscall.SIGTERM) }
 	child.WaitDelay = 10 * time.Second
 	err := child.Run()
@@ -177,4 +179,14 @@ func runWithVariables(cmd *cobra.Command, command, env []string) error {
 		return exitStatus(exit.ExitCode())
 	}
 	return err
+}
+
+// bypassWebProxy returns the variables that keep clients such as boto3 from sending their data and their token to HTTP_PROXY.
+func bypassWebProxy() []string {
+	hosts := cmp.Or(os.Getenv("no_proxy"), os.Getenv("NO_PROXY"))
+	if hosts == "*" {
+		return nil
+	}
+	hosts = strings.TrimPrefix(hosts+",127.0.0.1", ",")
+	return []string{"no_proxy=" + hosts, "NO_PROXY=" + hosts}
 }
