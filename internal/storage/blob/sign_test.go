@@ -104,3 +104,16 @@ func TestUploadIsNeverServedAsActiveContent(t *testing.T) {
 		}
 	}
 }
+
+func TestSignedUploadRefusesADamagedFileOrAForm(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, perigee.BlobStore{}, nil, "fra")
+	g := guest{t, w, "fra"}
+	const sum = "kAFQmDzST7DWlj99KOF/cg==" // of abc
+	put := g.sign("/a?sign&method=PUT&maxSize=9&contentType=image/png")
+	w.visit("fra", "PUT", put, unsized("abc"), 200, "", "Content-MD5", sum)
+	w.visit("fra", "PUT", put, unsized("abd"), 400, "checksum", "Content-MD5", sum)
+	w.visit("fra", "PUT", put, unsized("abd"), 400, "Base64", "Content-MD5", md5Of("abd"))
+	w.visit("fra", "PUT", put, unsized("--x"), 400, "not a form", "Content-Type", "multipart/form-data; boundary=x")
+	g.want("GET", "/a", "", 200, "abc")
+}

@@ -3,6 +3,9 @@ package blob
 import (
 	"cmp"
 	"context"
+	"crypto/md5"
+	"encoding/base64"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -111,11 +114,20 @@ func (l *located) receiveSigned(r *http.Request, g *signedurl.Grant) (*http.Resp
 		return nil, tooLarge
 	case r.Header.Get("Content-Range") != "" || r.Header.Get("Content-Encoding") != "":
 		return nil, invalid("send the whole file as the body, without Content-Range or Content-Encoding")
+	case strings.HasPrefix(strings.ToLower(r.Header.Get("Content-Type")), "multipart/form-data"):
+		return nil, invalid("send the file itself as the body, not a form that contains it")
 	}
 	options := PutOptions{OnlyIf: ConditionsOf(r.Header)}
 	options.HTTP.ContentType = cmp.Or(g.ContentType, r.Header.Get("Content-Type"))
 	if g.IfAbsent {
 		options.OnlyIf.NotMatch = []string{"*"}
+	}
+	if encoded := r.Header.Get("Content-Md5"); encoded != "" {
+		sum, err := base64.StdEncoding.DecodeString(encoded)
+		if err != nil || len(sum) != md5.Size {
+			return nil, invalid("Content-MD5 must be 16 bytes in Base64")
+		}
+		options.Checksums = map[string]string{"md5": hex.EncodeToString(sum)}
 	}
 	body, size := BodyOf(r)
 	limited := http.MaxBytesReader(nil, io.NopCloser(body), g.MaxSize)
