@@ -344,6 +344,9 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 	r := v.clientRequest
 	ctx, cancel := r.Context(), context.CancelFunc(func() {})
 	limit := time.Duration(v.fn.Live.Manifest.Limits.Timeout)
+	if limit > 0 && v.isSignedURL() { // a limit for the function's code must not end a transfer that pauses
+		limit = max(limit, v.proxy.cfg.StallTimeout)
+	}
 	switch {
 	case v.upgrade != nil:
 		var end context.CancelCauseFunc
