@@ -38,6 +38,7 @@ type Store interface {
 	CreateUpload(ctx context.Context, key string, m Metadata) (id string, err error)
 	PutPart(ctx context.Context, key, id string, number int, body io.Reader, size int64) (Part, error)
 	Parts(ctx context.Context, key, id string) ([]StoredPart, error)
+	Uploads(ctx context.Context, prefix string, after Upload, limit int) (_ []Upload, more bool, _ error)
 	CompleteUpload(ctx context.Context, key, id string, parts []Part) (*Object, error)
 	AbortUpload(ctx context.Context, key, id string) error
 }

@@ -3,6 +3,7 @@ package blob
 import (
 	"cmp"
 	"context"
+	"errors"
 	"strings"
 
 	"github.com/minio/minio-go/v7"
@@ -51,4 +52,31 @@ func (s s3Store) Parts(ctx context.Context, key, id string) (parts []StoredPart,
 		after = page.NextPartNumberMarker
 	}
 	return parts, err
+}
+
+// Upload is an unfinished multipart upload.
+type Upload struct {
+	Key, ID string
+	Changed int64 // the time of its latest part, in Unix milliseconds
+}
+
+func (l *located) Uploads(ctx context.Context, prefix string, after Upload, limit int) (uploads []Upload, more bool, err error) {
+	err = l.run(ctx, nil, func(s Store) (err error) { uploads, more, err = s.Uploads(ctx, prefix, after, limit); return err })
+	return uploads, more, err
+}
+
+func (e embedded) Uploads(ctx context.Context, prefix string, after Upload, limit int) (uploads []Upload, more bool, _ error) {
+	out, err := e.look(ctx, &request{Read: readUploads, Key: prefix, First: after.Key, Token: after.ID, Limit: limit + 1})
+	if err != nil {
+		return nil, false, err
+	}
+	for _, b := range out.Blobs[:min(limit, len(out.Blobs))] {
+		uploads = append(uploads, Upload{b.Key, b.Token, b.Uploaded})
+	}
+	return uploads, len(out.Blobs) > limit, nil
+}
+
+// Uploads is left to the service's own tools, because uploads there count against no limit of the store.
+func (s3Store) Uploads(context.Context, string, Upload, int) ([]Upload, bool, error) {
+	return nil, false, errors.ErrUnsupported
 }

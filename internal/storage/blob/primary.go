@@ -135,6 +135,8 @@ func (out *reply) fill(tx *store.Tx, name string, req *request) error {
 		if upload := tx.MultipartUpload(s, req.Key, req.Token); upload != nil {
 			out.Blobs = append([]*store.Blob{upload}, tx.Parts(upload)...)
 		}
+	case readUploads:
+		out.Blobs = tx.ListMultipartUploads(s, req.Key, req.First, req.Token, min(req.Limit, maxKeys+1))
 	case readChanges:
 		out.Changes, out.Uploads = tx.BlobChanges(s, min(req.Limit, maxKeys)), tx.MultipartUploads(s)
 	default:

@@ -50,6 +50,7 @@ const (
 	readChanges readKind = 7 // Limit changes of a move, and the number of multipart uploads
 
 	readSigningKey readKind = 8 // the key of the signed URLs, in reply.Data
+	readUploads    readKind = 9 // Limit multipart uploads with the prefix Key, after that with the key First and Token
 )
 
 type reply struct {

@@ -2,6 +2,7 @@ package s3api
 
 import (
 	"cmp"
+	"errors"
 	"net/http"
 	"slices"
 	"strings"
@@ -97,6 +98,42 @@ func (c *call) listParts() (*http.Response, error) {
 		out.Part, out.NextPartNumberMarker = append(out.Part, part{p.Number, quote(p.ETag), p.Size}), p.Number
 	}
 	return c.respondXML("ListPartsResult", out)
+}
+
+// listUploads lets a user free the space of interrupted uploads, whose IDs were lost with their client.
+func (c *call) listUploads() (*http.Response, error) {
+	limit, err := c.number("max-uploads", maxKeys)
+	if err != nil {
+		return nil, err
+	}
+	type listedUpload struct {
+		Key, Initiated string
+		ID             string `xml:"UploadId"`
+	}
+	out := struct {
+		Bucket, Prefix string
+		MaxUploads     int
+		IsTruncated    bool
+		NextKey        string `xml:"NextKeyMarker,omitempty"`
+		NextID         string `xml:"NextUploadIdMarker,omitempty"`
+		Upload         []listedUpload
+	}{Bucket: c.bucket, Prefix: c.query.Get("prefix"), MaxUploads: min(cmp.Or(limit, maxKeys), maxKeys)}
+	after := blob.Upload{Key: c.query.Get("key-marker"), ID: c.query.Get("upload-id-marker")}
+	uploads, more, err := c.store.Uploads(c.Context(), out.Prefix, after, out.MaxUploads)
+	if errors.Is(err, errors.ErrUnsupported) {
+		return nil, notImplemented("listing the uploads in an S3 service: use the service's own endpoint")
+	} else if err != nil {
+		return nil, err
+	}
+	for _, u := range uploads {
+		if strings.ContainsFunc(u.Key, isOutsideXML) {
+			return nil, invalid("XML cannot carry the key %q: abort its upload %s, or list another prefix", u.Key, u.ID)
+		}
+		out.Upload = append(out.Upload, listedUpload{u.Key, formatTime(u.Changed), u.ID})
+		out.NextKey, out.NextID = u.Key, u.ID
+	}
+	out.IsTruncated = more
+	return c.respondXML("ListMultipartUploadsResult", out)
 }
 
 func (c *call) completeUpload() (*http.Response, error) {

@@ -33,6 +33,7 @@ var operations = []operation{
 
 	{onBucket, "GET", "location", "", emptyDocument("LocationConstraint")},
 	{onBucket, "GET", "versioning", "", emptyDocument("VersioningConfiguration")},
+	{onBucket, "GET", "uploads", "prefix max-uploads key-marker upload-id-marker", (*call).listUploads},
 	{onBucket, "GET", "list-type", "prefix delimiter max-keys encoding-type start-after continuation-token fetch-owner", (*call).listObjects},
 	{onBucket, "GET", "", "prefix delimiter max-keys encoding-type marker", (*call).listObjects},
 	{onBucket, "HEAD", "", "", (*call).confirmBucket},

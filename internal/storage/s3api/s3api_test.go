@@ -98,12 +98,33 @@ func TestListingContinuesAfterAPrefixAndNeverAltersAKey(t *testing.T) {
 	c.want("GET", "/?list-type=2&prefix=a", "", 200, "<KeyCount>1<")
 }
 
+// element returns the content of the first XML element with a name.
+func element(text, name string) string {
+	_, rest, _ := strings.Cut(text, "<"+name+">")
+	return strings.Split(rest, "<")[0]
+}
+
+func TestInterruptedUploadsCanBeListedAndAborted(t *testing.T) {
+	c := newClient(t)
+	for _, key := range []string{"b", "a", "a"} {
+		c.want("POST", "/"+key+"?uploads", "", 200, "")
+	}
+	first := c.want("GET", "/?uploads&max-uploads=1", "", 200, "<IsTruncated>true<")
+	if at, err := time.Parse(time.RFC3339, element(first, "Initiated")); err != nil || time.Since(at).Abs() > time.Hour {
+		t.Errorf("the time is wrong: %s", first)
+	}
+	id := element(first, "NextUploadIdMarker")
+	for query, want := range map[string]int{"prefix=": 3, "prefix=a": 2, "key-marker=a": 1, "key-marker=a&upload-id-marker=" + id: 2} {
+		if got := c.want("GET", "/?uploads&"+query, "", 200, "<IsTruncated>false<"); strings.Count(got, "<Upload>") != want {
+			t.Errorf("%s: got %s, want %d uploads", query, got, want)
+		}
+	}
+	c.want("DELETE", "/a?uploadId="+id, "", 204, "")
+	c.want("GET", "/?uploads&max-uploads=2", "", 200, "<IsTruncated>false<")
+}
+
 func TestMultipartUploadCopiesARange(t *testing.T) {
 	c := newClient(t)
-	element := func(text, name string) string {
-		_, rest, _ := strings.Cut(text, "<"+name+">")
-		return strings.Split(rest, "<")[0]
-	}
 	c.want("PUT", "/a", "12345", 200, "")
 	upload := "/b?uploadId=" + element(c.want("POST", "/b?uploads", "", 200, ""), "UploadId")
 	c.want("PUT", upload+"&partNumber=2", "", 400, "ends after", copySource, "/files/a", copySource+"-Range", "bytes=1-5")

@@ -153,6 +153,17 @@ func (tx *Tx) MultipartUpload(s *BlobStore, key, token string) *Blob {
 	return tx.findBlob("WHERE token = ? AND +store = ? AND key = ? AND state = ?", token, s.id, []byte(key), int(blobMultipart))
 }
 
+// ListMultipartUploads returns up to limit unfinished multipart uploads with a prefix, in the order of their keys and tokens.
+// They follow afterKey, or that key's upload afterToken. Uploaded is the time of the latest part.
+func (tx *Tx) ListMultipartUploads(s *BlobStore, prefix, afterKey, afterToken string, limit int) (list []*Blob) {
+	const query = `SELECT key, token, expires FROM blobs INDEXED BY blobs_by_expiry WHERE store = ?1 AND expires IS NOT NULL AND state = ?2
+		AND key >= ?3 AND key < ?4 AND (key > ?5 OR key = ?5 AND ?6 != '' AND token > ?6) ORDER BY key, token LIMIT ?7`
+	for row := range tx.query(query, s.id, int(blobMultipart), []byte(prefix), []byte(prefix+"\xff"), []byte(afterKey), afterToken, limit) {
+		list = append(list, &Blob{Key: string(row.ColumnRawBlob(0)), Token: row.ColumnText(1), Uploaded: row.ColumnInt64(2) - multipartLifetime.Milliseconds()})
+	}
+	return list
+}
+
 // Parts returns the parts of a multipart upload, ordered by number.
 func (tx *Tx) Parts(upload *Blob) []*Blob {
 	return tx.findBlobs("INDEXED BY blobs_by_parent WHERE parent != 0 AND parent = ? ORDER BY start, part", upload.id)
