@@ -26,6 +26,8 @@ type chunkStream struct {
 	close   context.CancelFunc
 	body    *cbor.Encoder
 	pending chan chan struct{} // has a channel for each chunk in flight, which its confirmation closes
+
+	isCurrent func() bool // reports whether the receiver is still the primary, and may still get the data
 }
 
 type streamedChunk struct {
@@ -44,7 +46,8 @@ func (e embedded) openChunkStream(ctx context.Context) *chunkStream {
 	s := &chunkStream{body: cbor.NewEncoder(out), pending: make(chan chan struct{}, maxWindowChunks)}
 	s.ctx, s.close = context.WithCancel(ctx)
 	context.AfterFunc(s.ctx, func() { in.Close() })
-	link := e.cfg.Groups.LinkToPrimary(e.function)
+	link, isCurrent := e.cfg.Groups.LinkToPrimary(e.function)
+	s.isCurrent = isCurrent
 	r, err := http.NewRequestWithContext(s.ctx, http.MethodPost, "http://perigee/blob-chunks/"+e.function+"/"+e.name, in)
 	if link == nil || err != nil {
 		s.close()
@@ -83,6 +86,10 @@ func (s *chunkStream) isOpen() bool { return s.ctx.Err() == nil }
 
 // send blocks until the link has taken a chunk. The result waits for the outcome, and reports whether the chunk was confirmed.
 func (s *chunkStream) send(req *request) (await func() bool) {
+	if !s.isCurrent() {
+		s.close()
+		return func() bool { return false }
+	}
 	confirmed := make(chan struct{})
 	select {
 	case s.pending <- confirmed:

@@ -1,6 +1,7 @@
 package blob_test
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -9,6 +10,7 @@ import (
 	"testing/iotest"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
@@ -60,4 +62,26 @@ func TestStreamedUploadThatFailsLeavesNoObject(t *testing.T) {
 		t.Error("an upload whose client left has succeeded")
 	}
 	g.want("GET", "/a", "", 404, "")
+}
+
+func TestStreamSendsNothingToAPrimaryThatANewRuleExcludes(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams")
+	var sent atomic.Int64
+	w.sendChunks.Store(new(func(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+		r.Body = countedBody{r.Body, r.Body, &sent}
+		return next.RoundTrip(r)
+	}))
+	exclude := readerFunc(func() error {
+		w.deploy(w.revised(func(m *perigee.Manifest) { m.Placement.Residency = []string{"ams"} }))
+		return nil
+	})
+	ctx, cancel := context.WithCancel(t.Context())
+	defer cancel()
+	leave := readerFunc(func() error { cancel(); return io.ErrClosedPipe })
+	body := io.MultiReader(unsized(noise(1, 2*chunk)), exclude, unsized(noise(2, 2*chunk)), leave)
+	_, err := w.store("ams").Put(ctx, "a", body, 16*chunk, blob.PutOptions{})
+	if err == nil || sent.Load() >= 2*chunk { // the first chunk is a call
+		t.Errorf("the stream has carried %d bytes, want one chunk (%v)", sent.Load(), err)
+	}
 }

@@ -209,14 +209,18 @@ func (s *Service) Stream(ctx context.Context, function, path string, local func(
 }
 
 // LinkToPrimary returns the link for a single attempt at one of the primary's routes. It returns nil if this node is the primary,
-// or if no other node may get the function's data as the primary.
-func (s *Service) LinkToPrimary(function string) http.RoundTripper {
-	v := s.cfg.View()
-	primary := s.primaryOf(v, function)
-	if _, ok := mayStoreOn(v, function, primary); !ok || primary == s.cfg.Self.ID {
-		return nil
+// or if no other node may get the function's data as the primary. A long request must end once isCurrent reports false.
+func (s *Service) LinkToPrimary(function string) (link http.RoundTripper, isCurrent func() bool) {
+	primary := s.primaryOf(s.cfg.View(), function)
+	isCurrent = func() bool {
+		v := s.cfg.View()
+		_, allowed := mayStoreOn(v, function, primary)
+		return allowed && s.primaryOf(v, function) == primary
 	}
-	return s.cfg.Control(primary)
+	if primary == s.cfg.Self.ID || !isCurrent() {
+		return nil, isCurrent
+	}
+	return s.cfg.Control(primary), isCurrent
 }
 
 func askPrimary[T any](ctx context.Context, s *Service, function string, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
