@@ -44,7 +44,9 @@ const (
 func (e embedded) openChunkStream(ctx context.Context) *chunkStream {
 	in, out := io.Pipe()
 	s := &chunkStream{body: cbor.NewEncoder(out), pending: make(chan chan struct{}, maxWindowChunks)}
-	s.ctx, s.close = context.WithCancel(ctx)
+	// A request's deadline moves while its body arrives, but the link would enforce the present one.
+	s.ctx, s.close = context.WithCancel(context.WithoutCancel(ctx))
+	context.AfterFunc(ctx, s.close)
 	context.AfterFunc(s.ctx, func() { in.Close() })
 	link, isCurrent := e.cfg.Groups.LinkToPrimary(e.function)
 	s.isCurrent = isCurrent

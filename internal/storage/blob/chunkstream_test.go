@@ -8,10 +8,12 @@ import (
 	"sync/atomic"
 	"testing"
 	"testing/iotest"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/test/poll"
 )
 
 // countedBody counts the bytes that are read from a response.
@@ -84,4 +86,24 @@ func TestStreamSendsNothingToAPrimaryThatANewRuleExcludes(t *testing.T) {
 	if err == nil || sent.Load() >= 2*chunk { // the first chunk is a call
 		t.Errorf("the stream has carried %d bytes, want one chunk (%v)", sent.Load(), err)
 	}
+}
+
+func TestStreamEndsWithItsUploadAndNotAtAFixedDeadline(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams")
+	streams := make(chan context.Context, 1)
+	w.sendChunks.Store(new(func(next http.RoundTripper, r *http.Request) (*http.Response, error) {
+		streams <- r.Context()
+		return next.RoundTrip(r)
+	}))
+	ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+	defer cancel()
+	_, err := w.store("ams").Put(ctx, "a", unsized(noise(1, 9*chunk)), 9*chunk, blob.PutOptions{})
+	w.must(err)
+	poll.Until(t, "a stream was opened", func() bool { return len(streams) > 0 })
+	stream := <-streams
+	if deadline, ok := stream.Deadline(); ok {
+		t.Errorf("the stream would end at %v", deadline)
+	}
+	poll.Until(t, "the stream ends", func() bool { return stream.Err() != nil })
 }
