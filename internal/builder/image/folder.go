@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/credentials"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -21,8 +22,10 @@ const (
 	ignoreFile = ".perigeeignore"
 
 	// These names are left out at any depth, unless ignoreFile has a rule with "!" for them.
-	clutterNames    = ".git .hg .svn .jj .DS_Store"
-	credentialNames = ".env .env.* .dev.vars .dev.vars.* .netrc .npmrc .pypirc .git-credentials .ssh .gnupg .aws .azure .kube .docker"
+	clutterNames = ".git .hg .svn .jj .ds_store"
+
+	// maxKeyBytes limits the files that are searched for a private key.
+	maxKeyBytes = 64 << 10
 
 	// An entry at the top of the folder becomes a layer of its own from this weight, so that changing the program does not
 	// send and unpack its dependencies again. A file weighs its size plus entryWeight.
@@ -53,7 +56,10 @@ func (p *packer) listFolder() (*folder, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: build the directory first, or correct the path", err)
 	}
-	skips, err := p.newFilter()
+	if credentials.IsNodeDataDir(root) {
+		return nil, fmt.Errorf("%s is a node's data directory, which holds its keys: move the app to a directory of its own", root)
+	}
+	skips, err := p.newFilter(root)
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +84,7 @@ func (p *packer) listFolder() (*folder, error) {
 }
 
 // newFilter returns a function that reports whether an entry is left out.
-func (p *packer) newFilter() (func(entry) bool, error) {
+func (p *packer) newFilter(root string) (func(entry) bool, error) {
 	text, err := strict.ReadThirdPartyConfig(filepath.Join(p.dir, ignoreFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -95,20 +101,34 @@ func (p *packer) newFilter() (func(entry) bool, error) {
 			return true
 		case matched:
 			return ignored
-		case !matchesName(credentialNames, e.Name()):
-			return matchesName(clutterNames, e.Name())
-		case !strings.Contains(name, "node_modules/"):
+		case slices.Contains(strings.Fields(clutterNames), strings.ToLower(e.Name())):
+			return true
+		case strings.Contains(name, "node_modules/"), strings.Contains(name, "site-packages/"):
+			return e.Name()[0] == '.' && credentials.IsKnownName(e.Name()) // a package may need the keys that it has published
+		case holdsCredentials(filepath.Join(root, e.path), e):
 			p.notes = append(p.notes, fmt.Sprintf("%s is left out, because it may contain credentials: use secrets, or write !%[1]s in %s", name, ignoreFile))
+			return true
 		}
-		return true
+		return false
 	}, err
 }
 
-func matchesName(patterns, name string) bool {
-	return name[0] == '.' && slices.ContainsFunc(strings.Fields(patterns), func(pattern string) bool {
-		ok, _ := path.Match(strings.ToLower(pattern), strings.ToLower(name))
-		return ok
-	})
+// holdsCredentials also finds the keys that `perigee cluster init` writes into the current directory.
+func holdsCredentials(file string, info fs.FileInfo) bool {
+	switch {
+	case credentials.IsKnownName(info.Name()):
+		return true
+	case info.IsDir():
+		return credentials.IsNodeDataDir(file)
+	case !info.Mode().IsRegular() || info.Size() > maxKeyBytes:
+		return false
+	}
+	switch strings.ToLower(filepath.Ext(file)) {
+	case "", ".key", ".pem", ".der", ".p8", ".json", ".txt", ".bak", ".old": // code that contains a key is still needed
+		content, _ := os.ReadFile(file) // packing reports an unreadable file
+		return credentials.IsPrivateKey(info.Name(), content)
+	}
+	return false
 }
 
 func (f *folder) add(e entry) (err error) {

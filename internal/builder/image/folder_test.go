@@ -50,6 +50,24 @@ func TestFolderKeepsLinksModesAndTimesButNoCredentials(t *testing.T) {
 	}
 }
 
+func TestFolderLeavesOutPrivateKeysAndNodeData(t *testing.T) {
+	a, base := newAuthor(t), imagetest.Layout(t, small(t))
+	key := "-----BEGIN PRIVATE KEY-----\n" + strings.Repeat("A", 64)
+	for _, name := range []string{"operator.key", "root.pem", "id_rsa", "account.json", "wanted.pem", "main.js", "node_modules/test.pem"} {
+		a.write(name, key)
+	}
+	for _, name := range []string{"data/genesis.rec", "data/state", "prod.env", "ca.pem"} {
+		a.write(name, "text")
+	}
+	a.write(".perigeeignore", "!wanted.pem\n.perigeeignore")
+	p := a.pack(base, "add = '.'")
+	const want = "app/ app/ca.pem app/main.js app/node_modules/ app/node_modules/test.pem app/wanted.pem server"
+	if got := strings.Join(slices.Sorted(maps.Keys(p.headers(t))), " "); got != want || len(p.Notes) != 6 {
+		t.Errorf("got  %s\nwant %s\nwith the notes %q", got, want, p.Notes)
+	}
+	a.refuses(base, "add = 'data'", "a node's data directory")
+}
+
 func TestCodeChangeReplacesOnlyTheTopLayer(t *testing.T) {
 	a, base := newAuthor(t), imagetest.Layout(t, small(t))
 	library := a.write("dist/node_modules/big/index.js", strings.Repeat("x", 3<<20))

@@ -12,6 +12,7 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/builder/credentials"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -38,7 +39,7 @@ type walkState struct {
 }
 
 func (c *collector) addProject() error {
-	if isNodeDataDir(c.Dir) {
+	if credentials.IsNodeDataDir(c.Dir) {
 		return fmt.Errorf("%s is the data directory of a node: move the app to its own directory", c.Dir)
 	}
 	for _, name := range c.Include {
@@ -191,7 +192,7 @@ func (c *collector) addFile(name string, size int64, read func() ([]byte, error)
 		if err := c.addWheel(content); err != nil {
 			return fmt.Errorf("%s: %w", name, err)
 		}
-	case isPrivateKey(name, content):
+	case credentials.IsPrivateKey(name, content):
 		c.Omitted[name] = reasonCredentials
 	default:
 		c.Files[name] = content
