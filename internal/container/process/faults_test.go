@@ -1,6 +1,7 @@
 package process_test
 
 import (
+	"io"
 	"log/slog"
 	"net/http"
 	"os"
@@ -69,4 +70,28 @@ func TestContainersRecoverFromFaults(t *testing.T) {
 		})
 		c.awaitGreeting("web", "good")
 	})
+}
+
+func TestStalledServerIsReportedUntilItResponds(t *testing.T) {
+	need.Long(t)
+	t.Parallel()
+	c := startCluster(t, 64*perigee.GiB, "fra")
+	c.deploy("web", `health = "/serial"`, `limits.timeout = "5m"`)
+	before := c.get("fra-1", "web")
+	body, upload := io.Pipe()
+	defer upload.Close()
+	client := c.client("fra-1")
+	go io.WriteString(upload, "a")
+	go func() {
+		if resp, err := client.Post("https://web.localhost/serial", "", body); err == nil {
+			resp.Body.Close()
+		}
+	}()
+	c.awaitProblem("fra-1", admin.ProblemContainerFailing, "neither requests nor a probe")
+	c.awaitStopped("web", "fra-1")
+	upload.Close()
+	c.awaitStatus("web", "running", func(s *admin.FunctionStatus) bool { return len(s.Holders) == 1 && !s.Holders[0].Stopped })
+	if c.get("fra-1", "web").body != before.body {
+		t.Error("the instance was replaced, although it had lost no request")
+	}
 }

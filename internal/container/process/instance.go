@@ -61,7 +61,8 @@ type instance struct {
 	// Executor.mu guards the fields below.
 	state    instanceState
 	requests int
-	sockets  int // open WebSockets keep an instance from being idle, but do not delay its replacement
+	sockets  int  // open WebSockets keep an instance from being idle, but do not delay its replacement
+	stalled  bool // the server does not respond at the moment; see watchdog
 	readyAt  time.Time
 	usedAt   time.Time
 }
@@ -81,6 +82,9 @@ func (in *instance) run() {
 		return
 	}
 	in.pool.markReady(in)
+	if in.server != nil {
+		in.pool.executor.goroutines.Go(in.server.watch)
+	}
 	in.supervise()
 	in.stop()
 }

@@ -21,6 +21,7 @@ const (
 	stopEvicted     stopReason = "evicted"
 	stopBudget      stopReason = "budget"
 	stopTimeout     stopReason = "timeout"
+	stopHung        stopReason = "hung"
 	stopCrashed     stopReason = "crashed"
 	stopStartFailed stopReason = "start-failed"
 )
@@ -52,7 +53,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		stops: prometheus.NewCounterVec(prometheus.CounterOpts{
 			Name: "perigee_container_stops_total",
 			Help: "Container instances that have ended. Label reason: idle, unloaded (replaced, removed or finished), " +
-				"evicted (another needed the memory), budget, timeout (of a Lambda handler), crashed, start-failed.",
+				"evicted (another needed the memory), budget, timeout (of a Lambda handler), hung, crashed, start-failed.",
 		}, []string{"reason"}),
 	}
 	reg.MustRegister(m.instances, m.reservedBytes, m.budgetBytes, m.cpuSeconds, m.startSeconds, m.stops)

@@ -270,9 +270,12 @@ func (p *pool) recordFailure(in *instance, err error) (recorded bool) {
 	delay := min(backoff.After(p.failures, minBackoff, longest), longest)
 	p.retryAt = time.Now().Add(delay)
 	time.AfterFunc(delay, p.retry)
-	if started {
+	switch {
+	case errors.Is(err, errHung):
+		p.retireLocked(in, stopHung)
+	case started:
 		p.retireLocked(in, stopCrashed)
-	} else {
+	default:
 		p.retireLocked(in, stopStartFailed)
 		p.refuseLocked(err)
 	}

@@ -67,11 +67,16 @@ func (x *exchange) forward(in *instance, r *http.Request) error {
 	if x.body.Reader != nil {
 		ctx, cancel = context.WithCancel(ctx)
 	}
+	in.server.watchdog.owed.Store(true)
 	resp, err := x.roundTrip(ctx, in, r)
 	if err != nil {
 		defer cancel()
+		if ctx.Err() != nil {
+			in.server.watchdog.lost.Store(true)
+		}
 		return x.explain(ctx, in, err)
 	}
+	in.server.watchdog.alive()
 	defer resp.Body.Close()
 	defer cancel() // with HTTP/2, Close would otherwise wait for the rest of the upload
 	copyHeader(x.Header(), resp.Header, "")
@@ -112,6 +117,7 @@ func (x *exchange) copyBody(ctx context.Context, in *instance, resp *http.Respon
 	for {
 		n, readErr := resp.Body.Read(buf[:])
 		if n > 0 {
+			in.server.watchdog.alive()
 			if _, err := x.Write(buf[:n]); err != nil {
 				return fmt.Errorf("send the response: %w", err)
 			}

@@ -33,6 +33,9 @@ type server struct {
 	port      int
 	transport *http.Transport
 	http1     *http.Transport // WebSockets use this transport, also with h2c
+
+	watchdog     watchdog
+	ignoresClose bool // the server did not react to awaitClose when it started
 }
 
 // errNotListening means that a server which was ready takes no connections any more.
@@ -41,6 +44,7 @@ var errNotListening = errors.New("the container has stopped listening on its por
 func newServer(in *instance) *server {
 	s := &server{instance: in, port: in.pool.spec.Process.Port}
 	s.http1 = s.newTransport()
+	s.http1.DialContext = s.dialHTTP1
 	s.transport = s.http1
 	if in.pool.manifest.Container.Protocol == perigee.ProtocolH2C {
 		s.transport = s.newTransport()
@@ -75,6 +79,14 @@ func (s *server) dial(ctx context.Context, _, _ string) (net.Conn, error) {
 		}
 		backoff.Sleep(ctx, pollInterval(began))
 	}
+}
+
+func (s *server) dialHTTP1(ctx context.Context, network, address string) (net.Conn, error) {
+	conn, err := s.dial(ctx, network, address)
+	if err != nil {
+		return nil, err
+	}
+	return newUploadConn(conn), nil
 }
 
 // pollInterval adds at most a few percent to the time that has passed.
@@ -123,7 +135,10 @@ func (s *server) accepts(ctx context.Context) bool {
 		if err != nil {
 			return false
 		}
-		err = s.awaitClose(ctx, conn)
+		wait, cancel := context.WithTimeout(ctx, min(acceptTimeout, s.instance.pool.manifest.Container.StartupTimeout()/2))
+		err = awaitClose(wait, conn)
+		s.ignoresClose = wait.Err() != nil
+		cancel()
 		if !errors.Is(err, syscall.ECONNRESET) {
 			break
 		}
@@ -131,10 +146,8 @@ func (s *server) accepts(ctx context.Context) bool {
 	return ctx.Err() == nil
 }
 
-func (s *server) awaitClose(ctx context.Context, conn net.Conn) error {
+func awaitClose(ctx context.Context, conn net.Conn) error {
 	defer conn.Close()
-	ctx, cancel := context.WithTimeout(ctx, min(acceptTimeout, s.instance.pool.manifest.Container.StartupTimeout()/2))
-	defer cancel()
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	if tcp, ok := conn.(interface{ CloseWrite() error }); ok {
 		_ = tcp.CloseWrite() // the read reports any error

@@ -23,7 +23,7 @@ type Failure struct {
 	Reason   string
 	At       time.Time
 	Down     bool // no instance has become ready since
-	Crashed  bool // a server has exited after it was ready, through no fault of the node
+	Crashed  bool // a server has exited or hung after it was ready, through no fault of the node
 }
 
 // Stats returns the requests and the capacity of a loaded revision.
@@ -50,11 +50,12 @@ func (e *Executor) Stopped() map[perigee.RevisionID]uint32 {
 	defer e.mu.Unlock()
 	stopped := map[perigee.RevisionID]uint32{}
 	for id, p := range e.pools {
-		if !p.loaded || p.isUpLocked() {
+		stalled := p.isStalledLocked()
+		if !p.loaded || p.isUpLocked() && !stalled {
 			continue
 		}
 		cost := cmp.Or(p.startTime, assumedStartTime)
-		if p.down { // a replica that has merely scaled to zero is the better choice
+		if p.down || stalled { // a replica that has merely scaled to zero is the better choice
 			cost += maxStartBackoff
 		}
 		stopped[id] = uint32(max(1, cost.Milliseconds()))
@@ -67,7 +68,9 @@ func (e *Executor) Failures() (failures []Failure) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for id, p := range e.pools {
-		if p.loaded && p.failure != nil && time.Since(p.failedAt) < failureMemory {
+		if p.loaded && p.isStalledLocked() {
+			failures = append(failures, Failure{Function: p.manifest.Name, Revision: id, Reason: errStalled.Error(), At: time.Now(), Down: true})
+		} else if p.loaded && p.failure != nil && time.Since(p.failedAt) < failureMemory {
 			_, exited := p.failure.(*runtime.GuestError)
 			failures = append(failures, Failure{p.manifest.Name, id, Reason(p.failure), p.failedAt, p.down, exited && p.lambda == nil})
 		}

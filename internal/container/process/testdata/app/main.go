@@ -15,6 +15,7 @@ import (
 	"os/signal"
 	"strconv"
 	"strings"
+	"sync"
 	"syscall"
 	"time"
 
@@ -95,6 +96,12 @@ func serveHTTP() {
 	})
 	http.HandleFunc("/exit", func(http.ResponseWriter, *http.Request) { os.Exit(3) })
 	http.HandleFunc("/unhealthy", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
+	var worker sync.Mutex
+	http.HandleFunc("/serial", func(_ http.ResponseWriter, r *http.Request) { // like a server with one thread
+		worker.Lock()
+		defer worker.Unlock()
+		io.Copy(io.Discard, r.Body)
+	})
 	http.HandleFunc("/call", callURL)
 	http.HandleFunc("/echo", echo)
 	http.HandleFunc("/socket", echoMessages)
