@@ -1,6 +1,7 @@
 package gossip
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
@@ -15,27 +16,36 @@ type Backup struct {
 	Service   string
 	Region    perigee.Region
 	Retention time.Duration
-	Since     time.Time // the time of the record that enabled it
+	Since     time.Time // the time of the record that enabled or disabled it
+	Off       bool      // the destination is disabled, and Retention is its last period
 	// Former is set if the record predates a restore. It then has no effect, because the original cluster may still run.
 	Former bool
 }
 
-// Backups returns the enabled destinations, sorted by name. The caller must not modify the result.
+// Backups returns the present and past destinations, sorted by name. The caller must not modify the result.
 func (g *Gossip) Backups() []Backup { return g.currentState.Load().backups }
 
-func reduceBackups(list []*recordEntry, auth *authState) (enabled []Backup) {
+// Backups is Gossip.Backups at the time of the backup.
+func (p *Past) Backups() []Backup { return p.core.state.backups }
+
+func reduceBackups(list []*recordEntry, auth *authState) (all []Backup) {
 	latest := map[string]Backup{}
 	for _, e := range list {
 		if b := e.body.(*record.Backup); auth.checkAuthorized(e) == nil {
-			latest[b.Service] = Backup{b.Service, b.Region, time.Duration(b.Retention) * time.Second, e.rec.HLC.Time().UTC(), e.rec.Epoch < auth.epoch}
+			latest[b.Service] = Backup{
+				Service:   b.Service,
+				Region:    b.Region,
+				Retention: time.Duration(cmp.Or(b.Retention, b.LastRetention)) * time.Second,
+				Since:     e.rec.HLC.Time().UTC(),
+				Off:       b.Retention == 0,
+				Former:    e.rec.Epoch < auth.epoch,
+			}
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(latest)) {
-		if latest[name].Retention > 0 {
-			enabled = append(enabled, latest[name])
-		}
+		all = append(all, latest[name])
 	}
-	return enabled
+	return all
 }
 
 func validateBackup(b *record.Backup) error {

@@ -49,12 +49,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			for _, d := range s.Destinations {
-				if d.Service == service {
-					period = cmp.Or(period, d.Retention)
-				}
-			}
-			period = cmp.Or(period, perigee.Duration(defaultBackupRetention))
+			period = cmp.Or(period, s.Retentions[service], perigee.Duration(defaultBackupRetention))
 			if _, err := p.EnableBackup(cmd.Context(), service, time.Duration(period)); err != nil {
 				return err
 			}
@@ -68,7 +63,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 				"keep an operator key and this fingerprint away from the cluster: %s\n", service, formatRetention(period), s.Fingerprint)
 		},
 	}
-	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the present one, or 7d)")
+	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the previous one, or 7d)")
 	return c
 }
 
@@ -90,7 +85,7 @@ func newBackupDisable(t *clusterTarget) *cobra.Command {
 			if !slices.Contains(s.Suspended, service) && !slices.ContainsFunc(s.Destinations, func(d admin.BackupDestination) bool { return d.Service == service }) {
 				return fmt.Errorf("continuous backup to %s is not on: `perigee backup status` lists the destinations", service)
 			}
-			ack, err := p.DisableBackup(cmd.Context(), service)
+			ack, err := p.DisableBackup(cmd.Context(), service, time.Duration(s.Retentions[service]))
 			if err != nil {
 				return err
 			}

@@ -16,6 +16,8 @@ type BackupStatus struct {
 	Uncovered    []string            `json:"uncovered,omitempty"` // the functions whose hard rules allow no destination
 	External     []string            `json:"external,omitempty"`  // the blob stores in S3, as FUNCTION/STORE; no backup has their objects
 	Suspended    []string            `json:"suspended,omitempty"` // the services that were destinations until the cluster was restored
+	// Retentions has the latest period of each service that is or was a destination.
+	Retentions map[string]perigee.Duration `json:"retentions,omitempty"`
 }
 
 // BackupDestination is an S3 service to which the cluster is backed up. Its progress is the worst of its parts.
@@ -65,11 +67,11 @@ func (p *Person) EnableBackup(ctx context.Context, service string, retention tim
 	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, Region: checked.Region, Retention: seconds, Genesis: checked.Genesis})
 }
 
-// DisableBackup stops the uploads to an S3 service, and the deletions there.
-func (p *Person) DisableBackup(ctx context.Context, service string) (Ack, error) {
+// DisableBackup stops the uploads to an S3 service, and the deletions there. It records the present retention period.
+func (p *Person) DisableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
 	s, err := p.Status(ctx)
 	if err != nil {
 		return Ack{}, err
 	}
-	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, Genesis: s.Genesis})
+	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, LastRetention: int64(retention / time.Second), Genesis: s.Genesis})
 }

@@ -304,6 +304,8 @@ type Backup struct {
 	Service   string         `json:"service"`             // a name in the nodes' s3_services
 	Region    perigee.Region `json:"region,omitempty"`    // the region in which the service keeps its data
 	Retention int64          `json:"retention,omitempty"` // the period in seconds; 0 switches the backup off
+	// LastRetention is the period before the backup was switched off. Resuming with a shorter one would delete backups.
+	LastRetention int64 `json:"last_retention,omitempty"`
 	// Genesis is the ID of the cluster's genesis record. It lets the author's key recognize the cluster at the destination.
 	Genesis perigee.Digest `json:"genesis"`
 }

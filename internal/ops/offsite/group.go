@@ -54,6 +54,15 @@ type GroupInfo struct {
 // Groups returns the names of the groups at the destination. A group may have no copy as of the Reader's time.
 func (r *Reader) Groups(ctx context.Context) ([]string, error) { return r.site.Groups(ctx) }
 
+// GroupEnd returns the time of a group's newest segment, whatever the Reader's time. It is zero if there is none.
+func (r *Reader) GroupEnd(ctx context.Context, name string) (time.Time, error) {
+	head, _, err := r.site.Group(name).intactUpTo(ctx, maxSegment)
+	if head == nil {
+		return time.Time{}, err
+	}
+	return head.Time, nil
+}
+
 // Group rebuilds the store of a group in a new directory. The caller closes it and deletes the directory. After an error,
 // which may be ErrNoCopy or a DamageError, nothing is left.
 func (r *Reader) Group(ctx context.Context, name, dir string) (*store.DB, GroupInfo, error) {

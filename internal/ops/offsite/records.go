@@ -40,6 +40,7 @@ type Item struct {
 type Facts struct {
 	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
 	Services  []string          `json:"services,omitempty"` // the names in s3_services
+	Service   string            `json:"service,omitempty"`  // the name of the destination
 	Region    perigee.Region    `json:"region"`             // the region of the destination
 }
 

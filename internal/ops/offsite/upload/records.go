@@ -23,6 +23,9 @@ import (
 // scanShare keeps the periodic comparisons of a very large cluster below one part in this many of a CPU.
 const scanShare = 20
 
+// finishTimeout is short because the other destinations take on no new groups meanwhile.
+const finishTimeout = 5 * time.Second
+
 // recordUploader writes this node's stream. It cannot read the stream, so each process begins with a full copy.
 type recordUploader struct {
 	progress
@@ -56,6 +59,18 @@ func (u *recordUploader) run(ctx context.Context) {
 			due = u.isBehind() || !slices.Equal(u.saved.Load().fallbacks, cfg.Fallbacks()) || time.Since(u.head.Time) > offsite.Heartbeat
 		}
 		u.changed(time.Now())
+	}
+}
+
+// finish uploads the record that has disabled the destination, so that a reader knows where the backup ends. run must have returned.
+func (u *recordUploader) finish(ctx context.Context) {
+	if !u.d.isReady() {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, finishTimeout)
+	defer cancel()
+	if err := u.attempt(ctx); err != nil {
+		u.d.log.Warn("could not mark the end of the continuous backup", "err", err)
 	}
 }
 
@@ -148,7 +163,7 @@ func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inv
 			items = append(items, offsite.Item{Removed: id})
 		}
 	}
-	facts := &offsite.Facts{Fallbacks: now.fallbacks, Services: slices.Sorted(maps.Keys(cfg.S3)), Region: u.d.settings.Region}
+	facts := &offsite.Facts{Fallbacks: now.fallbacks, Services: slices.Sorted(maps.Keys(cfg.S3)), Service: u.d.settings.Service, Region: u.d.settings.Region}
 	fmt.Fprint(all, facts.Services) // a reader skips streams with equal digests
 	next.Records, u.scanTime = digest.FromHash(all), time.Since(began)
 	return append(items, offsite.Item{Facts: facts}), now, next

@@ -104,21 +104,25 @@ func (s *Service) Run(ctx context.Context) error {
 }
 
 func (s *Service) enabled() []gossip.Backup {
-	return slices.DeleteFunc(slices.Clone(s.cfg.Backups()), func(b gossip.Backup) bool { return b.Former })
+	return slices.DeleteFunc(slices.Clone(s.cfg.Backups()), func(b gossip.Backup) bool { return b.Former || b.Off })
 }
 
 // configure starts and stops destinations. One whose settings or recipients have changed starts again.
 func (s *Service) configure(ctx context.Context, enabled []gossip.Backup) {
 	var operators []ed25519.PublicKey
-	if len(enabled) > 0 {
+	if len(enabled)+len(s.running()) > 0 {
 		operators = slices.SortedFunc(slices.Values(s.cfg.Operators()), slices.Compare)
 	}
 	next := map[string]*destination{}
 	for _, d := range s.running() {
-		if slices.Contains(enabled, d.settings) && slices.EqualFunc(operators, d.operators, slices.Equal) {
+		sameKeys := slices.EqualFunc(operators, d.operators, slices.Equal)
+		if sameKeys && slices.Contains(enabled, d.settings) {
 			next[d.settings.Service] = d
-		} else {
-			d.stop()
+			continue
+		}
+		d.stop()
+		if sameKeys && slices.ContainsFunc(s.cfg.Backups(), func(b gossip.Backup) bool { return b.Off && b.Service == d.settings.Service }) {
+			d.records.finish(ctx)
 		}
 	}
 	for _, b := range enabled {

@@ -72,8 +72,10 @@ func (u *groupUploader) externalStores(fn *perigee.Function) (names []string) {
 func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 	v, enabled := s.cfg.View(), s.enabled()
 	out := admin.BackupStatus{Fingerprint: offsite.Fingerprint(record.ID(s.cfg.Genesis)), Destinations: []admin.BackupDestination{}}
+	out.Retentions = map[string]perigee.Duration{}
 	for _, b := range s.cfg.Backups() {
-		if b.Former {
+		out.Retentions[b.Service] = perigee.Duration(b.Retention)
+		if b.Former && !b.Off {
 			out.Suspended = append(out.Suspended, b.Service)
 		}
 	}

@@ -123,6 +123,18 @@ func TestReplacedOperatorKeyGetsNewCopies(t *testing.T) {
 	}
 }
 
+func TestDisabledDestinationGetsLastRecords(t *testing.T) {
+	w, b := newSavedWorld(t, time.Hour, "fra")
+	before, settings := len(b.Keys("nodes/fra/log/")), *w.settings.Load()
+	settings.Off = true
+	w.settings.Store(&settings)
+	w.Change(func(*perigee.Desired, *perigee.Observed) {})
+	poll.Within(t, patience, "the uploads to stop", func() bool { return len(w.nodes["fra"].Report()) == 0 })
+	if len(b.Keys("nodes/fra/log/")) == before {
+		t.Error("the backup does not show that it was switched off")
+	}
+}
+
 func TestDamagedLastSegmentIsFollowedByNewCopy(t *testing.T) {
 	w, b := newSavedWorld(t, time.Hour, "fra")
 	w.put("second", nil)
