@@ -53,6 +53,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			warnIfOutdated(cmd, source, function)
 			noteExternalStores(cmd, source.Backup, function)
 			return reportVerdicts(t, cmd, source, verdicts, function != "")
 		},

@@ -86,12 +86,16 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	warnIfOutdated(cmd, sources[0], r.function)
 	defer warnOfBypassed(cmd, sources[0])
 	if r.resume {
 		return r.target.resumeRestore(cmd, p, sources)
 	}
 	source, err := r.sourceOfFunction(sources)
 	if err != nil {
+		return err
+	}
+	if err := r.checkCoverage(cmd, p, source); err != nil {
 		return err
 	}
 	warnIfStale(cmd, source.Backup, r.function)

@@ -121,9 +121,9 @@ func (p pendingRestore) nextStep(resumeArgs string) string {
 	case p.File != "":
 		return fmt.Sprintf("will be loaded from %s when the node starts; leave the file in place until then", p.File)
 	case p.Kind == "code":
-		return "not in this backup; load another with `perigee restore --resume FILE`, or deploy again"
+		return "not in this backup; load another with `perigee restore --resume SOURCE`, or deploy again"
 	}
-	return fmt.Sprintf("not in this backup; load another with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", p.Function)
+	return fmt.Sprintf("not in this backup; load another with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %s`", p.Function)
 }
 
 // restoredCluster is the result of a restore.
@@ -176,6 +176,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, set *nodeConfigFlags, cfg jo
 }
 
 func (m *restoredCluster) printWarnings(cmd *cobra.Command) {
+	warnIfOutdated(cmd, m.files[0], "")
 	warnOfBypassed(cmd, m.files[0])
 	noteExternalStores(cmd, m.Backup, "")
 	for i, f := range m.files {

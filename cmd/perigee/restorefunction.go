@@ -37,6 +37,23 @@ func (r *restoreCommand) sourceOfFunction(sources []*restore.Source) (*restore.S
 	return nil, err
 }
 
+// checkCoverage refuses a time that a continuous backup has not reached. Without --at, it only warns.
+func (r *restoreCommand) checkCoverage(cmd *cobra.Command, p *admin.Person, source *restore.Source) error {
+	if source.Offsite == nil || !source.Backup.Disabled.IsZero() { // the latter has its own warning
+		return nil
+	}
+	status, err := p.BackupStatus(cmd.Context())
+	if err != nil {
+		return err
+	}
+	err = source.CheckCoverage(cmd.Context(), r.function, status)
+	if err != nil && r.at == "" {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", err)
+		return nil
+	}
+	return err
+}
+
 // functionRestore returns one function to a backup. Its exported fields are the result.
 type functionRestore struct {
 	Function string               `json:"function"`

@@ -60,7 +60,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, p *admin.Person, files
 		if len(n.Pending) == 0 {
 			continue
 		}
-		next := "use a backup that was taken on a node inside its residency"
+		next := "use a backup that was taken on a node inside its residency, or a destination there"
 		if n.Node == "" {
 			next = "join a node that its placement allows, then run this command again"
 		} else if failed {
@@ -68,6 +68,9 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, p *admin.Person, files
 		}
 		pending = append(pending, n.Function)
 		errs = append(errs, fmt.Errorf("still pending: %s of %s: %s", strings.Join(n.Pending, " and "), n.Function, next))
+	}
+	if earlier := files[0].EarlierFingerprint(); earlier != "" && len(pending) > 0 && !failed {
+		errs = append(errs, fmt.Errorf("only the backup since the last restore of the cluster was read: for the one from before, use --fingerprint %s", earlier))
 	}
 	for _, name := range slices.Compact(slices.Sorted(slices.Values(loaded))) {
 		if slices.Contains(pending, name) {

@@ -244,3 +244,9 @@ func warnOfBypassed(cmd *cobra.Command, s *restore.Source) {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: backup object %s is damaged or missing; other objects were used in its place\n", object)
 	}
 }
+
+func warnIfOutdated(cmd *cobra.Command, s *restore.Source, function string) {
+	for _, warning := range s.Warnings(function) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+	}
+}

@@ -49,8 +49,13 @@ type Backup struct {
 	Stale []backup.StaleState `json:"stale,omitempty"`
 	// Fallbacks lists the failed rollouts. A restore rolls each function back to the revision that was serving.
 	Fallbacks []backup.Fallback `json:"fallbacks,omitempty"`
+	// Stranded lists the functions whose state a continuous backup has only from before their hard rules excluded it.
+	Stranded []string `json:"stranded,omitempty"`
+	// Disabled is the time at which a continuous backup was switched off, or zero if it was on.
+	Disabled time.Time `json:"disabled,omitzero"`
 
 	genesis            []byte
+	continuous         bool
 	author             perigee.NodeClaims
 	metadataHistory    *gossip.Past
 	journal            []byte // the history of changes; nil in a backup from an earlier release
@@ -77,7 +82,11 @@ func (b *Backup) Revoked(id perigee.KeyID) bool { return b.metadataHistory.Revok
 
 // MayHold reports whether a function's hard rules allow the node that wrote the file, or the destination.
 func (b *Backup) MayHold(fn *perigee.Function) bool {
-	_, allowed := placement.Allowed(fn.Policy(), b.author, b.Desired().Regions)
+	check := placement.Allowed
+	if b.continuous && fn.Live.Manifest.RunsAtPrimary() { // as for its uploads
+		check = placement.AllowedForAllCallers
+	}
+	_, allowed := check(fn.Policy(), b.author, b.Desired().Regions)
 	return allowed
 }
 

@@ -18,19 +18,25 @@ import (
 func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 	c := r.Cluster
 	b := &Backup{
-		Cluster:   c.ID,
-		Epoch:     c.Epoch,
-		Node:      c.Node,
-		Made:      c.Time.UTC(),
-		Missing:   []string{},
-		Fallbacks: slices.Clone(c.Fallbacks),
-		Services:  slices.Clone(c.Services),
-		genesis:   c.Genesis,
-		author:    perigee.NodeClaims{Region: c.Region},
-		journal:   c.Journal,
+		Cluster:    c.ID,
+		Epoch:      c.Epoch,
+		Node:       c.Node,
+		Made:       c.Time.UTC(),
+		Missing:    []string{},
+		Fallbacks:  slices.Clone(c.Fallbacks),
+		Services:   slices.Clone(c.Services),
+		genesis:    c.Genesis,
+		continuous: true,
+		author:     perigee.NodeClaims{Region: c.Region},
+		journal:    c.Journal,
 	}
 	if err := b.openRecords(c.Records); err != nil {
 		return nil, err
+	}
+	for _, d := range b.metadataHistory.Backups() {
+		if d.Off && d.Service == c.Service {
+			b.Disabled = d.Since
+		}
 	}
 	groups, err := r.Groups(ctx)
 	if err != nil {
@@ -38,6 +44,11 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 	}
 	files, kept := map[perigee.Digest]bool{}, map[string]bool{}
 	for _, name := range groups {
+		// Outdated state must not be restored, because it would keep out the current state from another destination.
+		if fn := b.Desired().Functions[name]; fn != nil && !b.MayHold(fn) {
+			b.Stranded = append(b.Stranded, name)
+			continue
+		}
 		kept[name] = len(b.Desired().Homes[name]) > 0
 	}
 	for _, fn := range b.Desired().Functions {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -25,7 +26,10 @@ func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, erro
 	if err != nil {
 		return nil, fmt.Errorf("read %s: %w", d.Name, err)
 	}
-	s := &Source{Path: d.Name, CreatedAt: b.Made, Backup: b, Offsite: r}
+	if !o.At.IsZero() && !b.Disabled.IsZero() {
+		return nil, fmt.Errorf("%s was switched off as of %s: the last good time is %s", d.Name, formatTime(o.At), formatTime(b.Disabled.Add(-time.Millisecond)))
+	}
+	s := &Source{Path: d.Name, CreatedAt: b.Made, Backup: b, Offsite: r, at: o.At}
 	s.noteBypassed(r.Cluster.Damaged)
 	if o.At.IsZero() {
 		return s, nil
@@ -66,4 +70,16 @@ func (d Destination) read(ctx context.Context, o offsite.Options) (*offsite.Read
 		failure = fmt.Errorf("%w (--other-key adds a second key)", failure)
 	}
 	return nil, nil, failure
+}
+
+// EarlierFingerprint identifies the epoch before that of a continuous backup. It is "" if there is none.
+func (s *Source) EarlierFingerprint() string {
+	if s.Offsite == nil {
+		return ""
+	}
+	epochs, err := record.OpenGenesis(s.Offsite.Cluster.Genesis)
+	if err != nil || len(epochs) < 2 {
+		return ""
+	}
+	return offsite.Fingerprint(epochs[len(epochs)-2].ID)
 }

@@ -36,6 +36,8 @@ type Source struct {
 	Machine  Machine `json:"-"`
 	// Bypassed collects the damaged objects that reading could do without.
 	Bypassed []string `json:"-"`
+
+	at time.Time // the chosen time of a continuous backup; zero = the newest
 }
 
 // Machine describes the place where a backup is unpacked.
