@@ -5,6 +5,7 @@ import (
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -36,14 +37,15 @@ func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, erro
 	}
 	// The cluster may have been restored since. If no single later epoch can be trusted, only this one counts.
 	o.At = time.Time{}
-	if _, newest, err := d.read(ctx, o); err == nil && newest.Cluster == b.Cluster {
+	if latest, newest, err := d.read(ctx, o); err == nil && newest.Cluster == b.Cluster {
 		s.Later = append(s.Later, newest)
+		s.LaterErr = d.readLastRules(ctx, s, latest, newest)
 		if newest.Epoch == b.Epoch {
 			return s, nil
 		}
 	}
 	_, last, err := d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis})
-	s.LaterErr = err
+	s.LaterErr = errors.Join(s.LaterErr, err)
 	if damage, ok := errors.AsType[*offsite.DamageError](err); ok && !damage.LastGood.IsZero() {
 		_, last, err = d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, At: damage.LastGood})
 	}
@@ -51,6 +53,36 @@ func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, erro
 		s.Later = append(s.Later, last)
 	}
 	return s, nil
+}
+
+// readLastRules adds the records from just before each later removal of a function to s.Later. The newest records lack the
+// hard rules that such a function had by then. Previews are left out, because there can be many.
+func (d Destination) readLastRules(ctx context.Context, s *Source, latest *offsite.Reader, newest *join.Backup) error {
+	var removals []time.Time
+	for _, raw := range latest.Cluster.Records {
+		rec, err := record.DecodeTrusted(raw)
+		if err != nil || rec.Kind != record.KindPointer || !rec.HLC.Time().After(s.at) {
+			continue
+		}
+		payload, err := rec.Open()
+		if err != nil {
+			return err
+		}
+		p := payload.(*record.Pointer)
+		fn, removed := s.Backup.Desired().Functions[p.Function], p.Revision.IsZero() && newest.Desired().Functions[p.Function] == nil
+		if removed && fn != nil && !fn.Live.Manifest.Environment.IsPreview() {
+			removals = append(removals, rec.HLC.Time())
+		}
+	}
+	slices.SortFunc(removals, time.Time.Compare)
+	for _, at := range slices.Backward(removals) {
+		_, before, err := d.read(ctx, offsite.Options{Genesis: latest.Cluster.Genesis, At: at.Add(-time.Millisecond)})
+		if err != nil {
+			return err
+		}
+		s.Later = append(s.Later, before)
+	}
+	return nil
 }
 
 // read returns the result of the first key that works, or else the most telling error.
