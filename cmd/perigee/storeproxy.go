@@ -58,7 +58,7 @@ func newSQLProxy(t *clusterTarget) *cobra.Command {
 func newBlobProxy(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "proxy FUNCTION [STORE] [-- COMMAND...]", Short: "Offer blob stores to S3 clients on this machine", Args: argsBeforeCommand(cobra.RangeArgs(1, 2)),
-		Long:    proxyHelp + "\n\nEach of the function's stores is a bucket, unless you name one. The variables also define the rclone remote perigee.",
+		Long:    proxyHelp + "\n\nEach of the function's stores is a bucket, unless you name one.\nThe variables also define the rclone remote perigee.",
 		Example: "  perigee blob proxy shop\n  perigee blob proxy shop photos -- rclone sync ./photos perigee:photos",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			operands, _ := splitAtDash(cmd, args)
