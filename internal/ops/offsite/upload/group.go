@@ -50,6 +50,7 @@ type groupUploader struct {
 	headReadAt time.Time
 	broken     error // why the log cannot continue head; nil if it can
 	backlog    bool  // the log has another full segment
+	hadOutage  bool  // the service has failed since the log last continued head
 	rivalSince time.Time
 	fullCopy
 }
@@ -66,6 +67,7 @@ func (u *groupUploader) run(ctx context.Context) {
 	defer u.hold.Release()
 	for !u.d.isReady() {
 		if u.d.connection.report().Error != "" {
+			u.hadOutage = true
 			u.spareDisk()
 		}
 		if !backoff.Sleep(ctx, u.d.cfg.Interval/4) {
@@ -153,6 +155,7 @@ func (u *groupUploader) attempt(ctx context.Context) error {
 func (u *groupUploader) step(ctx context.Context) (err error) {
 	if u.head == nil || time.Since(u.headReadAt) > headLifetime {
 		if u.head, err = u.stream.Head(ctx); err != nil {
+			u.hadOutage = true
 			return err
 		}
 		u.headReadAt = time.Now().Round(0) // the monotonic clock stops while a machine is suspended
@@ -205,6 +208,7 @@ func (u *groupUploader) appendSegment(ctx context.Context) error {
 			return err
 		}
 	}
+	u.hadOutage = false
 	u.hold.Move(to.Index)
 	u.saved.Store(to.Index)
 	switch u.backlog = to.Index < applied; {

@@ -86,6 +86,7 @@ func (u *groupUploader) finishCopy(r copyResult) {
 		return
 	}
 	u.failures++
+	u.hadOutage = true
 	u.notBefore = time.Now().Add(backoff.After(u.failures, u.d.cfg.Interval, 300*u.d.cfg.Interval))
 	u.copying.setError(fmt.Errorf("full copy of %s: %w", u.replica.Name(), r.err))
 	u.spareDisk()
@@ -118,7 +119,8 @@ func (u *groupUploader) adoptCopy(ctx context.Context) (err error) {
 		if err := u.checkAuthority(ctx); err != nil {
 			return err
 		}
-		next.Gap = !forked && !reached && u.head.Number > 0
+		// A history that was replaced during an outage has probably lost its end.
+		next.Gap = (!forked || u.hadOutage) && !reached && u.head.Number > 0
 	}
 	if u.head, err = u.stream.Adopt(ctx, u.d.sealer, u.head, next); err != nil {
 		return err

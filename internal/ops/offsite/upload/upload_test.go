@@ -100,6 +100,24 @@ func TestReplacedGroupRemainsAvailableForEarlierTimes(t *testing.T) {
 	}
 }
 
+func TestGroupThatIsReplacedDuringOutageLeavesNamedGap(t *testing.T) {
+	w, b := newSavedWorld(t, time.Hour, "fra")
+	b.down.Store(true)
+	w.put("during the outage", nil)
+	during := time.Now()
+	w.replaceGroup("fra")
+	w.stop("fra") // so that the failure is not that of the earlier group
+	w.start("fra")
+	w.awaitStatus("a failed copy", func(d admin.BackupDestination) bool {
+		return len(d.Functions) > 0 && strings.Contains(d.Functions[0].Error, "full copy")
+	})
+	b.down.Store(false)
+	w.awaitSaved()
+	if _, err := w.restore(during); err == nil || !strings.Contains(err.Error(), "gap") {
+		t.Errorf("a restore to a write that was never saved: %v", err)
+	}
+}
+
 func TestRetentionDeletesOldCopyOnlyAfterNewOneIsComplete(t *testing.T) {
 	w, b := newSavedWorld(t, 5*interval, "fra")
 	b.copiesDown.Store(true)
