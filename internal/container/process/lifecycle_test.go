@@ -100,7 +100,7 @@ func testRevisions(t *testing.T, c cluster) {
 	}
 	c.awaitLog("site", "stopping: one")
 	if _, _, err := socket.Read(t.Context()); err == nil {
-		t.Error("the WebSocket has outlived its instance")
+		t.Error("the WebSocket is still open after its instance stopped")
 	}
 	if _, err := c.Operator().Rollback(t.Context(), "site", admin.DeployOptions{}); err != nil {
 		t.Fatal(err)

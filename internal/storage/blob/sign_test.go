@@ -109,7 +109,7 @@ func TestSignedUploadRefusesADamagedFileOrAForm(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, perigee.BlobStore{}, nil, "fra")
 	g := guest{t, w, "fra"}
-	const sum = "kAFQmDzST7DWlj99KOF/cg==" // of abc
+	const sum = "kAFQmDzST7DWlj99KOF/cg==" // the MD5 of "abc"
 	put := g.sign("/a?sign&method=PUT&maxSize=9&contentType=image/png")
 	w.visit("fra", "PUT", put, unsized("abc"), 200, "", "Content-MD5", sum)
 	w.visit("fra", "PUT", put, unsized("abd"), 400, "checksum", "Content-MD5", sum)

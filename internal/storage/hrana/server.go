@@ -35,7 +35,7 @@ type Server struct {
 	// MaxStreams is the number of streams from which a new one replaces an idle one without a transaction.
 	MaxStreams int
 
-	storedBytes atomic.Int64 // of the SQL texts of all streams
+	storedBytes atomic.Int64 // the size of the SQL texts of all streams
 
 	mu     sync.Mutex         // guards the fields below
 	idle   map[string]*stream // by baton; a stream is absent while a request uses it

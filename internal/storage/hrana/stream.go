@@ -8,7 +8,7 @@ import (
 )
 
 const (
-	maxStoredBytes = 64 << 20 // of the SQL texts of a Server
+	maxStoredBytes = 64 << 20 // limits the SQL texts of a Server
 	storedOverhead = 64       // the memory of a stored text besides its bytes
 
 	// abandonedAfter is when a stream may be replaced although its client has not ended its transaction.

@@ -225,7 +225,7 @@ func (u *groupUploader) appendSegment(ctx context.Context) error {
 	return nil
 }
 
-// checkAuthority returns an error unless this node may begin the stream anew. A majority must still follow it. That says
+// checkAuthority returns an error unless this node may restart the stream. A majority must still follow it. That says
 // nothing about a sole voter, which may have been replaced behind its back. It therefore gives way to a history that it does
 // not know, for as long as the author of that history might be the real primary.
 func (u *groupUploader) checkAuthority(ctx context.Context) error {
