@@ -51,9 +51,10 @@ func (c *calls) context(ctx context.Context) context.Context {
 // RoundTrip sends a plain HTTP request of the instance. What a binding holds for it is released when its context ends.
 func (c *calls) RoundTrip(r *http.Request) (*http.Response, error) {
 	s := &scope.Scope{OneCall: true}
-	defer context.AfterFunc(r.Context(), func() {
+	resp, err := c.pool.spec.Outbound.RoundTrip(r.WithContext(scope.With(r.Context(), s)))
+	context.AfterFunc(r.Context(), func() {
 		s.Close()
 		c.fuel.Add(uint64(s.Settle(0, 0)))
 	})
-	return c.pool.spec.Outbound.RoundTrip(r.WithContext(scope.With(r.Context(), s)))
+	return resp, err
 }
