@@ -1,0 +1,74 @@
+package worker
+
+import (
+	"errors"
+	"iter"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/runtime"
+)
+
+// localRevision is a revision that is stored or loaded on this node.
+type localRevision struct {
+	rev                  *perigee.Revision
+	replicaState         perigee.Warmth  // Held or Warm
+	transports           guestTransports // set only while the revision is loaded
+	secretVersions       string          // versions of the secrets that the guest was loaded with
+	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
+	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
+
+	firstRequest atomic.Pointer[time.Time] // see firstRequestTime
+
+	responseCount atomic.Uint64 // responses since the revision was loaded
+	unanswered    atomic.Int32  // running requests that have not begun a response with a status below 500
+
+	requestDuration   medianDuration // median request duration
+	totalRequestNanos atomic.Int64   // total request duration in nanoseconds
+
+	keepUntil     time.Time // guarded by mu: keep a revision downloaded on demand until this time
+	unneededSince time.Time // guarded by mu: when the revision became unneeded; zero if it is needed
+	rollbackOnly  bool      // guarded by mu: kept only for rollbacks
+}
+
+// localRevisions is the set of revisions on this node. Lookups take no lock.
+type localRevisions struct{ byID sync.Map }
+
+// get returns the local state of a revision, or nil.
+func (hs *localRevisions) get(id perigee.RevisionID) *localRevision {
+	h, _ := hs.byID.Load(id)
+	got, _ := h.(*localRevision)
+	return got
+}
+
+// set adds a revision, or removes it if h is nil.
+func (hs *localRevisions) set(id perigee.RevisionID, h *localRevision) {
+	if h == nil {
+		hs.byID.Delete(id)
+		return
+	}
+	hs.byID.Store(id, h)
+}
+
+func (hs *localRevisions) all() iter.Seq2[perigee.RevisionID, *localRevision] {
+	return func(yield func(perigee.RevisionID, *localRevision) bool) {
+		hs.byID.Range(func(id, h any) bool { return yield(id.(perigee.RevisionID), h.(*localRevision)) })
+	}
+}
+
+// recordDuration records the duration of a request that reached the guest. Failed requests stay out of the median, so
+// that a replica that fails quickly does not look fast.
+func (h *localRevision) recordDuration(began time.Time, status int, err error) {
+	var full *runtime.Overload
+	if errors.As(err, &full) {
+		return
+	}
+	now := time.Now()
+	h.totalRequestNanos.Add(int64(now.Sub(began)))
+	if err == nil && status < http.StatusInternalServerError {
+		h.requestDuration.add(now.Sub(began), now)
+	}
+}
