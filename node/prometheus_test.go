@@ -148,6 +148,8 @@ budget = { amount = "1", price = { requests = "1" } }
 	selector := regexp.MustCompile(`\b(perigee_\w+|up)(\{[^}]*\})?`)
 	kinds, err := os.ReadFile("../docs/troubleshooting.md")
 	noError(t, err)
+	reference, err := os.ReadFile("../docs/metrics.md") // generated from the registry
+	noError(t, err)
 	alerted := map[string]admin.Severity{} // the worst alert of each function
 	for _, group := range rules.Groups {
 		for _, rule := range group.Rules {
@@ -157,6 +159,12 @@ budget = { amount = "1", price = { requests = "1" } }
 						if !strings.Contains(string(kinds), "`"+kind+"`") {
 							t.Errorf("%s: there is no problem of the kind %s", rule.Name, kind)
 						}
+					}
+					continue
+				}
+				if name, _, _ := strings.Cut(s, "{"); strings.HasPrefix(name, "perigee_backup_") { // these need an S3 service
+					if !strings.Contains(string(reference), "`"+name+"`") {
+						t.Errorf("%s: there is no metric %s", rule.Name, name)
 					}
 					continue
 				}
