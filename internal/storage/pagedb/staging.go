@@ -15,6 +15,9 @@ const (
 	initialWindow  = 4
 	maxWindow      = 16 // Raft sends no more to a member without an acknowledgement
 	targetPartTime = time.Second
+	// tripPerPart is the time of a confirmation that justifies one more part, which is enough for 100 MB/s. Further
+	// parts would only wait for the disk, and each takes about 6 MiB of memory.
+	tripPerPart = 10 * time.Millisecond
 )
 
 // staging proposes the parts of a large batch without waiting for each. The store applies a part only directly after its
@@ -23,6 +26,7 @@ type staging struct {
 	*database
 	inFlight []*stagedPart // oldest first
 	window   int
+	fastest  time.Duration // the shortest time in which a part was applied; 0 before the first
 }
 
 type stagedPart struct {
@@ -39,8 +43,11 @@ func (s *staging) add(op store.Op, needsSpace bool) error {
 	for len(s.inFlight) >= s.window || len(s.inFlight) > 0 && s.inFlight[0].isDone() {
 		oldest := s.inFlight[0]
 		<-oldest.done
+		if oldest.applied && (s.fastest == 0 || oldest.took < s.fastest) {
+			s.fastest = oldest.took
+		}
 		if oldest.took < targetPartTime {
-			s.window = min(s.window+1, maxWindow)
+			s.window = min(s.window+1, initialWindow+int(s.fastest/tripPerPart), maxWindow)
 		} else {
 			s.window = max(s.window-1, 1)
 		}
