@@ -3,7 +3,7 @@
 //	bytes 0-19   random, or derived from the namespace, the jurisdiction and a name
 //	byte  20     1 for a unique ID, 2 for one that is derived from a name
 //	byte  21     the Jurisdiction
-//	bytes 22-23  the replication group of a unique ID; reserved, and always 0
+//	bytes 22-23  the birth cell of a unique ID, big-endian; 0 for the directory of its jurisdiction
 //	bytes 24-31  a checksum of the namespace and the other bytes
 //
 // An ID depends on neither the function's nor the class's name, so it survives a rename and a restore under another name.
@@ -13,6 +13,7 @@ package objectid
 import (
 	"crypto/rand"
 	"crypto/sha256"
+	"encoding/binary"
 	"encoding/hex"
 	"errors"
 	"fmt"
@@ -24,7 +25,7 @@ type ID [32]byte
 const (
 	kindAt         = 20
 	jurisdictionAt = 21
-	groupAt        = 22
+	cellAt         = 22
 	checksumAt     = 24
 
 	kindUnique = 1
@@ -60,18 +61,24 @@ func ParseJurisdiction(name string) (Jurisdiction, error) {
 
 // FromName returns the ID of the object with a name.
 func FromName(namespace, name string, j Jurisdiction) ID {
-	return ID(sha256.Sum256([]byte(namespace+"\x00"+j.String()+"\x00"+name))).complete(namespace, kindNamed, j)
+	return ID(sha256.Sum256([]byte(namespace+"\x00"+j.String()+"\x00"+name))).complete(namespace, kindNamed, j, 0)
 }
 
 // New returns a unique ID.
 func New(namespace string, j Jurisdiction) ID {
 	var id ID
 	rand.Read(id[:kindAt])
-	return id.complete(namespace, kindUnique, j)
+	return id.complete(namespace, kindUnique, j, 0)
 }
 
-func (id ID) complete(namespace string, kind byte, j Jurisdiction) ID {
-	id[kindAt], id[jurisdictionAt], id[groupAt], id[groupAt+1] = kind, byte(j), 0, 0
+// InCell returns a unique ID with the same random bytes and another birth cell. Release 0.4 rejects it unless the cell is 0.
+func (id ID) InCell(namespace string, cell uint16) ID {
+	return id.complete(namespace, kindUnique, id.Jurisdiction(), cell)
+}
+
+func (id ID) complete(namespace string, kind byte, j Jurisdiction, cell uint16) ID {
+	id[kindAt], id[jurisdictionAt] = kind, byte(j)
+	binary.BigEndian.PutUint16(id[cellAt:], cell)
 	var buffer [128]byte
 	sum := sha256.Sum256(append(append(append(buffer[:0], namespace...), 0), id[:checksumAt]...))
 	copy(id[checksumAt:], sum[:])
@@ -94,7 +101,8 @@ func Parse(namespace, text string) (ID, error) {
 		return ID{}, ErrSyntax
 	}
 	kind, j := id[kindAt], id.Jurisdiction()
-	if kind != kindUnique && kind != kindNamed || j > FedRAMP || id.complete(namespace, kind, j) != id {
+	known := kind == kindUnique || kind == kindNamed && id.Cell() == 0
+	if !known || j > FedRAMP || id.complete(namespace, kind, j, id.Cell()) != id {
 		return ID{}, ErrNamespace
 	}
 	return id, nil
@@ -105,3 +113,6 @@ func (id ID) String() string { return hex.EncodeToString(id[:]) }
 
 // Jurisdiction returns the jurisdiction in which a valid ID was created.
 func (id ID) Jurisdiction() Jurisdiction { return Jurisdiction(id[jurisdictionAt]) }
+
+// Cell returns the number of the cell that knows where the object is. For 0, that is the directory of the ID's jurisdiction.
+func (id ID) Cell() uint16 { return binary.BigEndian.Uint16(id[cellAt:]) }

@@ -18,7 +18,7 @@ func TestNamedIDsNeverChange(t *testing.T) {
 func TestIDsAreValidOnlyInTheirNamespace(t *testing.T) {
 	seen := map[ID]bool{}
 	for j := range FedRAMP + 1 {
-		for _, id := range []ID{New("Room", j), New("Room", j), FromName("Room", "hall", j), FromName("Room", "", j)} {
+		for _, id := range []ID{New("Room", j).InCell("Room", 258), New("Room", j), New("Room", j), FromName("Room", "hall", j), FromName("Room", "", j)} {
 			if got, err := Parse("Room", strings.ToUpper(id.String())); got != id || err != nil || id.Jurisdiction() != j || seen[id] {
 				t.Errorf("%s in %q: parsed as %s, %v", id, j, got, err)
 			}
@@ -34,6 +34,16 @@ func TestIDsAreValidOnlyInTheirNamespace(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestOnlyUniqueIDsNameACell(t *testing.T) {
+	if id := New("Room", EU).InCell("Room", 0x0102); id.Cell() != 0x0102 || id.String()[40:48] != "01010102" {
+		t.Errorf("%s has the cell %d", id, id.Cell())
+	}
+	named := FromName("Room", "hall", Anywhere).complete("Room", kindNamed, Anywhere, 1)
+	if _, err := Parse("Room", named.String()); err == nil {
+		t.Error("a name has a second valid ID")
 	}
 }
 
