@@ -40,6 +40,8 @@ type Manifest struct {
 
 	Objects map[string]ObjectClass `toml:"objects" json:"objects,omitempty"` // classes of Durable Objects by name
 
+	ObjectPlacement string `toml:"object_placement" json:"object_placement,omitempty"` // ObjectsNearUsers or ObjectsAtPrimary; "" = the default of Compatibility
+
 	Container *Container `toml:"container" json:"container,omitempty"` // the image to run instead of WebAssembly; nil = none
 
 	Compatibility string `toml:"compatibility" json:"compatibility,omitempty"` // release whose defaults apply, such as "0.3"; a deploy fills it in; "" in revisions from before 0.5

@@ -33,7 +33,7 @@ type BlobStore struct {
 	StoredAs string `toml:"stored_as" json:"stored_as,omitempty"` // name under which the data is stored, which a renamed store keeps; "" = its name
 }
 
-// ObjectClass configures a class of Durable Objects. Its objects run and are stored at the function's primary.
+// ObjectClass configures a class of Durable Objects. Manifest.ObjectPlacement says where its objects live.
 type ObjectClass struct {
 	Bindings  []string `toml:"bindings" json:"bindings,omitempty"`   // names of the class in a JavaScript program's env
 	Namespace string   `toml:"namespace" json:"namespace,omitempty"` // name under which the objects are stored, which a renamed class keeps; "" = the class's name
@@ -52,6 +52,24 @@ func (m *Manifest) HasObjects() bool {
 		}
 	}
 	return false
+}
+
+// Values of Manifest.ObjectPlacement.
+const (
+	ObjectsNearUsers = "users"   // each object starts near its first caller, and follows its users
+	ObjectsAtPrimary = "primary" // new objects start at the function's primary, and no object moves by itself
+)
+
+// PlacesObjects reports whether each of the function's Durable Objects is placed by itself. Objects that an earlier
+// revision has placed exist whatever the result.
+func (m *Manifest) PlacesObjects() bool {
+	if !m.HasObjects() || m.Replication == ReplicationAsync { // a move relies on commits that survive a failover
+		return false
+	}
+	if m.ObjectPlacement != "" {
+		return m.ObjectPlacement == ObjectsNearUsers
+	}
+	return m.Compatibility != "" && m.Compatibility != "0.3" && m.Compatibility != "0.4" // see defaults.PlacedObjects
 }
 
 // RunsAtPrimary reports whether some of the function's code must run at its primary, whoever the caller is.

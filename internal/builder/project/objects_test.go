@@ -59,3 +59,34 @@ func TestObjectClassesOfWranglerAndOfTheManifest(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyNewFunctionsPlaceObjectsUnlessAsked(t *testing.T) {
+	for _, tt := range []struct {
+		inherited, manifest string
+		want                bool
+		refusal             string
+	}{
+		{want: true},
+		{inherited: "0.4"},
+		{inherited: "0.4", manifest: "object_placement = 'users'", want: true},
+		{inherited: "0.4", manifest: "compatibility = '0.5'", want: true},
+		{manifest: "object_placement = 'primary'"},
+		{manifest: "replication = 'async'"},
+		{manifest: "object_placement = 'users'\nreplication = 'async'", refusal: "remove one of the two keys"},
+		{manifest: "object_placement = 'users'\nwrangler.ignore = ['X']", refusal: "implements no Durable Object class"},
+		{manifest: "object_placement = 'near'", refusal: "users"},
+	} {
+		project := files{
+			"wrangler.json": `{"name": "shop", "main": "a.js", "durable_objects": {"bindings": [{"name": "X", "class_name": "A"}]}}`,
+			"a.js":          "",
+			"perigee.toml":  tt.manifest,
+		}
+		p, err := Load(project.write(t), Options{Compatibility: tt.inherited})
+		switch {
+		case (err != nil) != (tt.refusal != ""), err != nil && !strings.Contains(err.Error(), tt.refusal):
+			t.Errorf("%+v: %v", tt, err)
+		case err == nil && p.Manifest.PlacesObjects() != tt.want:
+			t.Errorf("%+v: got %t", tt, !tt.want)
+		}
+	}
+}

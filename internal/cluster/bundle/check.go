@@ -150,6 +150,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
 	c.checkOneOf("reads", m.Reads, "primary", "local")
 	c.checkReadsCookie(m)
+	c.checkObjectPlacement(m)
 	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")
 	c.checkOneOf("isolation", m.Isolation, isolationPerRequest, "image", "fresh", "shared", "single")
 	c.checkUpstream(m.Next)

@@ -85,6 +85,7 @@ var manifestKeyLevels = []struct {
 			return b.Reads != "" || b.Function != "" || b.AllowedFunctions != nil
 		})
 	}},
+	{8, `object_placement = "users"`, func(m *perigee.Manifest) bool { return m.ObjectPlacement == perigee.ObjectsNearUsers }},
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
 }

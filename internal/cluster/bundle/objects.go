@@ -66,6 +66,19 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 	}
 }
 
+// checkObjectPlacement rejects a request to place objects that would have no effect.
+func (c *manifestChecker) checkObjectPlacement(m *perigee.Manifest) {
+	const key = "object_placement"
+	c.checkOneOf(key, m.ObjectPlacement, perigee.ObjectsNearUsers, perigee.ObjectsAtPrimary)
+	switch {
+	case m.ObjectPlacement != perigee.ObjectsNearUsers:
+	case m.Replication == perigee.ReplicationAsync:
+		c.addProblem(key, `objects cannot move with replication = "async", because a failover could undo half of a move: remove one of the two keys`)
+	case !m.HasObjects():
+		c.addProblem(key, "the function implements no Durable Object class: remove this key, or set it in the function that does")
+	}
+}
+
 func (c *manifestChecker) checkBorrowedClass(key, self string, class perigee.ObjectClass) {
 	if err := perigee.CheckLabel(class.Function); err != nil {
 		c.addProblem(key+".function", "%v", err)

@@ -36,6 +36,9 @@ var (
 
 	PatientTimeout = add("0.5", hasDefaultTimeout, "Without `limits.timeout`, a request may wait for as long as its client stays, and compute for 30 seconds of CPU time", "It ends after 30 seconds without data")
 	EarlyUploads   = add("0.5", anyFunction, "A body of up to 1 MiB is forwarded in one round trip, so such a `POST` gets 502 if its worker has just crashed", "Above 64 KiB, it takes two round trips and fails over")
+
+	// Manifest.PlacesObjects applies PlacedObjects.
+	PlacedObjects = add("0.5", hasDefaultObjectPlacement, "Without `object_placement`, each Durable Object lives near its users, and a backup is consistent for each group of objects", "All objects live at the primary, and a backup has one moment of the whole function")
 )
 
 // Change is a default that a release has changed.
@@ -97,6 +100,10 @@ func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
 
 func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
+
+func hasDefaultObjectPlacement(m *perigee.Manifest) bool {
+	return m.HasObjects() && m.ObjectPlacement == "" && m.Replication != perigee.ReplicationAsync
+}
 
 func hasMigrations(m *perigee.Manifest) bool {
 	for _, d := range m.SQL {
