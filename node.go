@@ -79,7 +79,23 @@ type Row struct {
 	// Stopped lists the warm revisions of container functions that have no running instance. Each value is the expected
 	// duration of a start, in milliseconds.
 	Stopped map[RevisionID]uint32 `json:"stopped,omitempty"`
+
+	// Objects has what other nodes need to know to place Durable Objects. A key is FUNCTION or FUNCTION/NAMESPACE.
+	Objects map[string]ObjectFlags `json:"objects,omitempty"`
 }
+
+// ObjectFlags describes the Durable Objects of a function or a class on one node.
+type ObjectFlags uint16
+
+// The first four flags describe a function, and the others a class.
+const (
+	ObjectsActive     ObjectFlags = 1 << iota // they have been called recently
+	ObjectsCrowded                            // they use most of the memory that they may have
+	ObjectsOverloaded                         // one has recently been unable to start
+	ObjectsPinned                             // the node is the primary, and an operator has chosen the primary's place
+	ObjectsMeasured                           // the node has counted their own calls
+	ObjectsBound                              // those calls make them faster at the primary than near their users
+)
 
 // Traffic is a function's recent load on one node. The values rise within seconds and decay over about a minute.
 type Traffic struct {

@@ -32,6 +32,8 @@ type RequestSummary struct {
 	CacheHit  bool
 
 	Failure *RequestFailure // nil unless the request was refused or failed
+
+	Within string // the group of regions that the summary must not leave, for a Durable Object with a jurisdiction
 }
 
 // RequestFailure explains why a request was refused or failed.

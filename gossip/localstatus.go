@@ -63,7 +63,8 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	row.Node, row.Incarnation, row.Seq, row.Digest, row.Sealing, row.ClockOff, row.Twin = o.status.Node, o.status.Incarnation, o.status.Seq, o.status.Digest, o.status.Sealing, o.status.ClockOff, o.status.Twin
 	loud := row.Addr != o.status.Addr || row.HTTPS != o.status.HTTPS || row.Version != o.status.Version || row.Containers != o.status.Containers ||
 		row.Draining != o.status.Draining || row.Full != o.status.Full || !maps.Equal(row.Revisions, o.status.Revisions) || !maps.Equal(row.Trials, o.status.Trials) ||
-		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas) || !sameIngress(&row, &o.status) || !maps.Equal(row.Stopped, o.status.Stopped)
+		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas) || !sameIngress(&row, &o.status) || !maps.Equal(row.Stopped, o.status.Stopped) ||
+		!maps.Equal(row.Objects, o.status.Objects)
 	quiet := row.Load != o.status.Load || row.Memory != o.status.Memory || !maps.Equal(row.Near, o.status.Near) || !maps.Equal(row.Traffic, o.status.Traffic) || !maps.EqualFunc(row.Optional, o.status.Optional, slices.Equal) ||
 		!maps.Equal(row.Splits, o.status.Splits)
 	if !loud && !quiet {

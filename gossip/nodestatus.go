@@ -216,7 +216,7 @@ const maxOnDemandReplicas = 64
 
 // validateTrafficStats validates the traffic, latency and replica fields of a node status.
 func validateTrafficStats(r *perigee.Row) error {
-	if len(r.Near) > maxTrafficStatsEntries || len(r.Traffic) > maxTrafficStatsEntries || len(r.Optional) > maxTrafficStatsEntries {
+	if max(len(r.Near), len(r.Traffic), len(r.Optional), len(r.Objects)) > maxTrafficStatsEntries {
 		return fmt.Errorf("node status lists more than %d functions or hosts", maxTrafficStatsEntries)
 	}
 	for host := range r.Near {

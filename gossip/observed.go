@@ -76,7 +76,7 @@ func samePeer(p, q *perigee.Peer) bool {
 		p.Load == q.Load && p.Draining == q.Draining && p.Full == q.Full && p.HTTPS == q.HTTPS && p.Addr == q.Addr && p.Version == q.Version && p.Twin == q.Twin && p.ClockOff == q.ClockOff &&
 		p.Row.Digest == q.Row.Digest && maps.Equal(p.Revisions, q.Revisions) && maps.Equal(p.Trials, q.Trials) && p.Memory == q.Memory &&
 		maps.Equal(p.Near, q.Near) && maps.Equal(p.Traffic, q.Traffic) && maps.EqualFunc(p.Optional, q.Optional, slices.Equal) && maps.Equal(p.Splits, q.Splits) &&
-		p.Containers == q.Containers && sameIngress(&p.Row, &q.Row)
+		p.Containers == q.Containers && sameIngress(&p.Row, &q.Row) && maps.Equal(p.Objects, q.Objects)
 }
 
 // observeLoop rebuilds the Observed part of the View after each change and once a second.

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	websocket "github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
@@ -43,6 +44,8 @@ type residentObject struct {
 	stopped  atomic.Bool
 	stopping chan *mailbox.Reset
 	declined atomic.Bool // the guest has done nothing since it declined to sleep, so it need not be asked again
+
+	onLogLine func(abi.Line) // may be nil
 
 	wokenByAlarm bool // it counts in revision.alarmInstances
 
@@ -159,7 +162,7 @@ func (r *Runtime) newObjectInstance(ctx context.Context, rev *revision, full fun
 // becomeObject connects a resident that has not started to an object's mailbox, storage and output gate.
 func (s *resident) becomeObject(o *mailbox.Object, started func()) {
 	q := s.q
-	s.object = &residentObject{Object: o, started: started, stopping: make(chan *mailbox.Reset, 1)}
+	s.object = &residentObject{Object: o, started: started, stopping: make(chan *mailbox.Reset, 1), onLogLine: s.runtime.lineReceiver(s.rev, o.Within)}
 	s.mailbox, q.mailbox = o.Mailbox, o.Mailbox
 	transport, notify := o.Gate.Transport(s.rev.outboundTransport), q.outbound.Wake
 	q.outbound = outbound.NewCall(q.exchange, transport)
@@ -169,7 +172,7 @@ func (s *resident) becomeObject(o *mailbox.Object, started func()) {
 	s.mailbox.Attach(guest)
 	s.mailbox.NotifyAlarms()
 	requestID, _ := s.mailbox.Pending()
-	q.exchange.Log.Tag(requestID, s.rev.onLogLine) // for the constructor
+	q.exchange.Log.Tag(requestID, s.object.onLogLine) // for the constructor
 }
 
 // offerHibernation ends an instance that has been idle for long enough, and returns when to check again.
@@ -244,4 +247,13 @@ func (s *resident) objectResult(err error) error {
 		return err
 	}
 	return &GuestError{Kind: GuestNoResponse, Detail: "the program stopped taking events"}
+}
+
+// ObjectsCrowded reports whether the objects and sockets of a revision use three quarters of their memory. Idle objects are
+// dropped not far above that.
+func (r *Runtime) ObjectsCrowded(id perigee.RevisionID) bool {
+	r.mu.RLock()
+	defer r.mu.RUnlock()
+	b := residentBudget{r, r.revisions[id]}
+	return b.rev != nil && (r.residents.bytes.Load() > b.nodeLimit()/4*3 || b.rev.residentBytes.Load() > b.revisionLimit()/4*3)
 }

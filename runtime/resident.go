@@ -219,7 +219,11 @@ func (s *resident) beginEvent(requestID string) {
 	s.runtime.residents.touch(s)
 	s.publishUsage()
 	s.q.exchange.Log.TakeException() // it must not be blamed for a later response
-	s.q.exchange.Log.Tag(requestID, s.rev.onLogLine)
+	onLogLine := s.rev.onLogLine
+	if s.object != nil {
+		onLogLine = s.object.onLogLine
+	}
+	s.q.exchange.Log.Tag(requestID, onLogLine)
 	s.renew(now)
 }
 

@@ -63,6 +63,7 @@ type Line struct {
 	Revision perigee.RevisionID
 	Request  string // request ID, or "" during startup
 	Text     string
+	Within   string // the group of regions that the line must not leave, if it comes from a Durable Object with a jurisdiction
 }
 
 // revision is a loaded revision. It is asleep while its compiled code is not mapped.
@@ -205,11 +206,8 @@ func (r *Runtime) buildRevision(ctx context.Context, id perigee.RevisionID, spec
 	rev.spec.Wasm = nil
 	if spec.private {
 		rev.logger = slog.New(slog.DiscardHandler)
-	} else if r.config.Lines != nil {
-		rev.onLogLine = func(l abi.Line) {
-			r.config.Lines(Line{l.Time, l.Level, spec.Function, id, l.Request, l.Text})
-		}
 	}
+	rev.onLogLine = r.lineReceiver(rev, "")
 	if rev.maxConcurrent == 0 {
 		rev.maxConcurrent, rev.reportedCapacity = maxInFlight, int32(r.config.Slots)
 	}
@@ -358,5 +356,15 @@ func (r *Runtime) Unload(id perigee.RevisionID) {
 func (rev *revision) unref() {
 	if rev.refs.Add(-1) == 0 && rev.module != nil {
 		rev.module.Close()
+	}
+}
+
+// lineReceiver returns the function that passes a guest's log lines to Config.Lines, or nil.
+func (r *Runtime) lineReceiver(rev *revision, within string) func(abi.Line) {
+	if rev.spec.private || r.config.Lines == nil {
+		return nil
+	}
+	return func(l abi.Line) {
+		r.config.Lines(Line{l.Time, l.Level, rev.function, rev.id, l.Request, l.Text, within})
 	}
 }

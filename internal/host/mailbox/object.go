@@ -18,6 +18,7 @@ type Object struct {
 	Gate    *Gate
 
 	Class, ID, Name string
+	Within          string // the group of regions of its jurisdiction, or ""
 
 	Ops     hostcall.Ops // the operations of its storage
 	EndTurn func()       // called when the guest has no synchronous code or microtasks left

@@ -25,7 +25,8 @@ type destinationSet uint16
 // Trace collects the calls of one request. A call belongs to the step after the last one that was complete when the call
 // began, so concurrent calls share a step. The zero value is ready, and it is safe for concurrent use.
 type Trace struct {
-	shared *Shared // if this is set, the Trace only passes calls on to it
+	shared  *Shared // if this is set, the Trace only passes calls on to it
+	counter Counter // the same
 
 	mu           sync.Mutex // guards the fields below
 	destinations []string
@@ -39,6 +40,17 @@ type Trace struct {
 // NewTrace returns a Trace that reports each called function as the call begins, even after Finish. onCallee must not use
 // the Trace.
 func NewTrace(onCallee func(name string)) *Trace { return &Trace{onCallee: onCallee} }
+
+// Counter receives the calls of an instance that outlives its requests. Its methods must be safe for concurrent use.
+type Counter interface {
+	// CountTrips reports a call that has ended. Concurrent calls are all reported.
+	CountTrips(destination string, roundTrips int)
+	// Connected is like Trace.Connected.
+	Connected(destination string, took time.Duration)
+}
+
+// ToCounter returns a Trace that passes every call on to c.
+func ToCounter(c Counter) *Trace { return &Trace{counter: c} }
 
 // Host returns the name of the destination at "host:port". The names have the syntax of placement.near.
 func Host(address string) string { return "host:" + address }
@@ -69,7 +81,7 @@ type Call struct {
 	trace       *Trace
 	step        int // for a Shared, this is its clock
 	destination destinationSet
-	name        string // only a Shared uses the name of the destination
+	name        string // only a Shared and a Counter use the name of the destination
 }
 
 // Begin starts a call to a destination.
@@ -79,6 +91,9 @@ func (t *Trace) Begin(destination string) Call {
 	}
 	if t.shared != nil {
 		return t.shared.begin(destination)
+	}
+	if t.counter != nil {
+		return Call{trace: t, name: destination}
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -105,6 +120,10 @@ func (c Call) End(roundTrips int) {
 		t.shared.end(c, roundTrips)
 		return
 	}
+	if t.counter != nil {
+		t.counter.CountTrips(c.name, roundTrips)
+		return
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for step := c.step; step < min(c.step+roundTrips, maxSteps); step++ {
@@ -119,6 +138,10 @@ func (c Call) End(roundTrips int) {
 func (t *Trace) Connected(destination string, took time.Duration) {
 	t = t.request()
 	if t == nil {
+		return
+	}
+	if t.counter != nil {
+		t.counter.Connected(destination, took)
 		return
 	}
 	t.mu.Lock()
