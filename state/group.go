@@ -8,7 +8,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
-// The names in this file are implemented by package group.
+// The names in this file are implemented by package group. Those that operators use also accept a cell, such as chat@3, in
+// place of a function.
 
 // Replication describes how a function's state is protected at present.
 type Replication = group.Replication
@@ -38,12 +39,14 @@ const (
 
 // Home returns the primary of a function's state according to the cluster's records. The error says why that node cannot
 // serve it. The Home is nil if the function has no state.
-func Home(v *perigee.View, function string) (*perigee.Home, error) { return group.Home(v, function) }
+func Home(v *perigee.View, function string) (*perigee.Home, error) {
+	return group.KeyNamed(function).Home(v)
+}
 
 // Allows returns an error if a function's values may not pass through a node. The rules of a removed function are no
 // longer known, so only its primary and its standby are allowed.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
-	return group.Allows(v, function, node)
+	return group.KeyNamed(function).Allows(v, node)
 }
 
 // AwaitsRestore reports whether a function has had state, but no node is its primary. A deploy chooses the primary
@@ -51,7 +54,7 @@ func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
 func AwaitsRestore(v *perigee.View, function string) bool { return group.AwaitsRestore(v, function) }
 
 // Lost reports whether both the primary and the standby of a function's state were removed from the cluster.
-func Lost(v *perigee.View, function string) bool { return group.Lost(v, function) }
+func Lost(v *perigee.View, function string) bool { return group.KeyNamed(function).Lost(v) }
 
 // LegacyReplication describes state that is still in the format of an earlier release. It returns nil for other state.
 func LegacyReplication(v *perigee.View, function string) *Replication {
@@ -88,7 +91,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 // Move makes another node the primary of a function's state, and returns once it is. No write is lost. The choice is
 // permanent: after a failover, the state returns to that node.
 func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
-	return s.groups.Move(ctx, function, to)
+	return s.groups.Move(ctx, group.KeyNamed(function), to)
 }
 
 // MoveAutomatically lets the primary of a function's state follow its traffic, which undoes the choice of Move.
@@ -101,18 +104,18 @@ func (s *Service) MoveAutomatically(ctx context.Context, function string) error 
 // on their disks. Without force, Promote does nothing if the group has a working primary, and refuses a copy that is
 // known to be incomplete.
 func (s *Service) Promote(ctx context.Context, function string, force bool) error {
-	return s.groups.Promote(ctx, function, force)
+	return s.groups.Promote(ctx, group.KeyNamed(function), force)
 }
 
 // Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
 // state that it replaces are set aside in turn.
 func (s *Service) Reinstate(ctx context.Context, function, id string) error {
-	return s.groups.Reinstate(ctx, function, id)
+	return s.groups.Reinstate(ctx, group.KeyNamed(function), id)
 }
 
 // Discard deletes a set-aside copy on this node.
 func (s *Service) Discard(ctx context.Context, function, id string) error {
-	return s.groups.Discard(ctx, function, id)
+	return s.groups.Discard(ctx, group.KeyNamed(function), id)
 }
 
 // HandOn transfers the leadership of all Raft groups to other nodes before this node stops. The leadership moves back
@@ -125,7 +128,7 @@ func (s *Service) Release() { s.groups.Release() }
 
 // Replication asks the primary of a function's state how it is replicated.
 func (s *Service) Replication(ctx context.Context, function string) (Replication, error) {
-	return s.groups.Replication(ctx, function)
+	return s.groups.Replication(ctx, group.KeyNamed(function))
 }
 
 // Report describes this node's replica of a function's state, or all its replicas if function is "". It contacts
@@ -137,4 +140,4 @@ func (s *Service) Warnings() (warnings []string) { return s.groups.Warnings() }
 
 // LostHere reports whether this node should have the only copy of a function's state, and that copy is missing or
 // damaged. Restore accepts such a function too.
-func (s *Service) LostHere(function string) bool { return s.groups.LostHere(function) }
+func (s *Service) LostHere(function string) bool { return s.groups.LostHere(group.KeyNamed(function)) }

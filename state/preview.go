@@ -65,7 +65,7 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 	if err != nil {
 		return copied, err
 	}
-	_, err = s.groups.Replace(ctx, st, m.Name, db, false)
+	_, err = s.groups.Replace(ctx, st, group.Main(m.Name), db, false)
 	return copied, err
 }
 

@@ -43,7 +43,7 @@ func (s *Service) Replace(ctx context.Context, function string, next func() ([]b
 	if err != nil {
 		return "", err
 	}
-	return s.groups.Replace(ctx, st, function, db, true)
+	return s.groups.Replace(ctx, st, group.Main(function), db, true)
 }
 
 // checkReplaceable requires the primary, because only its copy is sure to have every write that an undo must bring back.

@@ -118,10 +118,10 @@ func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, fu
 	}); err != nil {
 		return err
 	}
-	if err := s.groups.CreateGroup(st, function, generation, db); err != nil {
+	if err := s.groups.CreateGroup(st, group.Main(function), generation, db); err != nil {
 		return err
 	}
-	s.groups.AnnounceNewGroup(ctx, function)
+	s.groups.AnnounceNewGroup(ctx, group.Main(function))
 	return nil
 }
 

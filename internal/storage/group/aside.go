@@ -40,7 +40,7 @@ func unusedCopies(st *Storage, function string, damaged bool) []replica.Stored {
 func (s *Service) asideCopies(v *perigee.View, st *Storage, function string) (list []AsideCopy) {
 	for _, stored := range unusedCopies(st, function, false) {
 		c := AsideCopy{Function: stored.Name, ID: AsideID(stored), Since: stored.Since, Note: stored.Note()}
-		if rule, allowed := MayStore(v, stored.Name, s.cfg.Self); !allowed {
+		if rule, allowed := KeyNamed(stored.Name).MayStore(v, s.cfg.Self); !allowed {
 			c.Rule = rule
 		}
 		list = append(list, c)
@@ -69,73 +69,73 @@ func (c AsideCopy) Describe(node perigee.NodeID, origin replica.Origin) (text st
 	return fmt.Sprintf("%s: save what you need with `perigee state export --id` and delete it with `perigee state discard %s`, or put it back into service with `perigee state reinstate %[2]s`", text, target), critical
 }
 
-func (s *Service) findAside(ctx context.Context, function, id string) (*Storage, replica.Stored, error) {
+func (s *Service) findAside(ctx context.Context, key Key, id string) (*Storage, replica.Stored, error) {
 	st, err := s.AwaitStorage(ctx)
 	if err != nil {
 		return nil, replica.Stored{}, err
 	}
-	for _, stored := range unusedCopies(st, function, false) {
-		if stored.Name == function && AsideID(stored) == id {
+	for _, stored := range unusedCopies(st, key.String(), false) {
+		if stored.Name == key.String() && AsideID(stored) == id {
 			return st, stored, nil
 		}
 	}
-	return nil, replica.Stored{}, fmt.Errorf("%s has no set-aside copy %.40q: `perigee state ls %s` lists them", s.cfg.Self.ID, id, function)
+	return nil, replica.Stored{}, fmt.Errorf("%s has no set-aside copy %.40q: `perigee state ls %s` lists them", s.cfg.Self.ID, id, key)
 }
 
 // Discard deletes a set-aside copy on this node.
-func (s *Service) Discard(ctx context.Context, function, id string) error {
-	st, stored, err := s.findAside(ctx, function, id)
+func (s *Service) Discard(ctx context.Context, key Key, id string) error {
+	st, stored, err := s.findAside(ctx, key, id)
 	if err == nil {
 		err = st.Replicas.DeleteUnused(stored)
 	}
 	if err != nil {
-		return fmt.Errorf("discard set-aside state of %s: %w", function, err)
+		return fmt.Errorf("discard set-aside state of %s: %w", key, err)
 	}
-	s.log.Warn("an operator has deleted set-aside state", "function", function, "copy", id)
+	s.log.Warn("an operator has deleted set-aside state", "function", key.String(), "copy", id)
 	return nil
 }
 
 // Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
 // state that it replaces are set aside in turn.
-func (s *Service) Reinstate(ctx context.Context, function, id string) error {
-	if err := s.reinstate(ctx, function, id); err != nil {
-		return fmt.Errorf("reinstate set-aside state of %s: %w", function, err)
+func (s *Service) Reinstate(ctx context.Context, key Key, id string) error {
+	if err := s.reinstate(ctx, key, id); err != nil {
+		return fmt.Errorf("reinstate set-aside state of %s: %w", key, err)
 	}
-	s.log.Warn("an operator has reinstated set-aside state", "function", function, "copy", id)
-	s.AnnounceNewGroup(ctx, function)
+	s.log.Warn("an operator has reinstated set-aside state", "function", key.String(), "copy", id)
+	s.AnnounceNewGroup(ctx, key)
 	return nil
 }
 
-func (s *Service) reinstate(ctx context.Context, function, id string) error {
-	st, stored, err := s.findAside(ctx, function, id)
+func (s *Service) reinstate(ctx context.Context, key Key, id string) error {
+	st, stored, err := s.findAside(ctx, key, id)
 	if err != nil {
 		return err
 	}
-	if s.cfg.View().Desired.Functions[function] == nil {
+	if s.cfg.View().Desired.Functions[key.Function] == nil {
 		return errors.New("the function was removed: deploy it again first")
 	}
-	if rule, ok := MayStore(s.cfg.View(), function, s.cfg.Self); !ok {
+	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store this state (%s): use `perigee state export --id` and `perigee state import`", s.cfg.Self.ID, rule)
 	}
 	if err := s.cfg.Full(); err != nil {
 		return err
 	}
-	generation := s.nextGeneration(st, function)
+	generation := s.nextGeneration(st, key)
 	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation)
 	return err
 }
 
 func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondWithOutcome(r, s.Discard(r.Context(), r.PathValue("function"), r.PathValue("id")))
+	return respondWithOutcome(r, s.Discard(r.Context(), KeyIn(r), r.PathValue("id")))
 }
 
 func (s *Service) serveReinstate(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondWithOutcome(r, s.Reinstate(r.Context(), r.PathValue("function"), r.PathValue("id")))
+	return respondWithOutcome(r, s.Reinstate(r.Context(), KeyIn(r), r.PathValue("id")))
 }
 
 // isRedundant reports whether a set-aside copy has only been replaced by the same data under a new group ID.
 func (s *Service) isRedundant(v *perigee.View, stored replica.Stored) bool {
-	g := s.ReplicaOf(v, stored.Name)
+	g := s.CellReplica(v, KeyNamed(stored.Name))
 	if g == nil || stored.Damaged {
 		return false
 	}

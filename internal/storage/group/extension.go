@@ -35,21 +35,21 @@ func unsupportedExtension(p *perigee.Peer, set store.Extension) string {
 }
 
 // checkExtensions returns an error if a member cannot apply a command with extensions that the group has not used yet.
-func (s *Service) checkExtensions(function string, status replica.Status, set store.Extension) error {
+func (s *Service) checkExtensions(key Key, status replica.Status, set store.Extension) error {
 	for _, m := range status.Members {
 		if name := unsupportedExtension(s.cfg.View().Observed.Nodes[m.Node], set&^status.Settings.Uses); name != "" && m.Node != s.cfg.Self.ID {
 			if !status.IsLeader { // a replica that is starting has not read its settings yet
 				return replica.ErrNotProposed
 			}
-			return Errorf(http.StatusServiceUnavailable, "%s need a newer release on %s, which has a replica of the state of %s: upgrade that node", name, m.Node, function)
+			return Errorf(http.StatusServiceUnavailable, "%s need a newer release on %s, which has a replica of the state of %s: upgrade that node", name, m.Node, key)
 		}
 	}
 	return nil
 }
 
 // extensionsOf returns the extensions that this node's replica of a function's state uses.
-func (s *Service) extensionsOf(v *perigee.View, function string) store.Extension {
-	if g := s.ReplicaOf(v, function); g != nil {
+func (s *Service) extensionsOf(v *perigee.View, key Key) store.Extension {
+	if g := s.CellReplica(v, key); g != nil {
 		return g.Status().Settings.Uses
 	}
 	return 0

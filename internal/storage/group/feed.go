@@ -85,7 +85,7 @@ func (r *reader) noteProblem(err error) {
 // refresh chooses the copy, and has the primary confirm it.
 func (l *readerLoop) refresh(ctx context.Context) error {
 	v := l.cfg.View()
-	primary := l.primaryOf(v, l.function)
+	primary := l.primaryOf(v, Main(l.function))
 	if p := v.Observed.Nodes[primary]; p == nil || !supports(p, feature.LocalReads) {
 		return fmt.Errorf("its primary %s is unknown or runs an earlier release", primary)
 	}
@@ -285,7 +285,7 @@ func (s *Service) readPosition(r *http.Request, peer perigee.NodeClaims) (p repl
 		return p, err
 	}
 	v := s.cfg.View()
-	if name := unsupportedExtension(v.Observed.Nodes[peer.ID], s.extensionsOf(v, r.PathValue("function"))); name != "" {
+	if name := unsupportedExtension(v.Observed.Nodes[peer.ID], s.extensionsOf(v, Main(r.PathValue("function")))); name != "" {
 		return p, Errorf(http.StatusGone, "%s need a newer release on %s: upgrade that node", name, peer.ID)
 	}
 	if err := json.NewDecoder(io.LimitReader(r.Body, 1<<10)).Decode(&p); err != nil {

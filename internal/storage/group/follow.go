@@ -123,7 +123,7 @@ func (s *Service) reconsiderPrimary(ctx context.Context, function string, m *tra
 	s.log.Info("moving the primary towards its traffic", "function", function, "peer", move.To, "reason", move.Reason)
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(in.Bytes/slowestCopyRate)*time.Second)
 	defer cancel()
-	return s.moveAsPrimary(ctx, function, choice{
+	return s.moveAsPrimary(ctx, Main(function), choice{
 		Node: move.To, Chooser: store.ChosenAutomatically, Yields: true,
 		Moved: store.Move{To: string(move.To), At: now.UnixMilli(), Series: move.Series, Reason: move.Reason},
 	})
@@ -152,7 +152,7 @@ func (s *Service) primaryInput(v *perigee.View, function string, status replica.
 		Now: now, Regions: v.Desired.Regions, Current: placement.PrimaryNode{ID: s.cfg.Self.ID, Region: s.cfg.Self.Region},
 		LastMove: time.UnixMilli(status.Settings.Moved.At), Series: status.Settings.Moved.Series, Sockets: s.sockets.count(function),
 	}
-	planner := memberPlanner{view: v, function: function, self: s.cfg.Self, status: status, now: now, asyncReplication: s.replicatesAsync(v, function, status)}
+	planner := memberPlanner{view: v, key: Main(function), self: s.cfg.Self, status: status, now: now, asyncReplication: s.replicatesAsync(v, Main(function), status)}
 	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool { return !c.canLead || c.unreachableOrDiskFull || c.avoided })
 	slices.SortFunc(nodes, func(a, b replicaCandidate) int {
 		return cmp.Or(cmp.Compare(a.Region, b.Region), compareBool(!a.isMember, !b.isMember), planner.compareDistance(s.cfg.Self, a, b))
@@ -196,7 +196,7 @@ func (s *Service) QuorumPeer(function string) (nearest perigee.NodeID) {
 	if h == nil {
 		return ""
 	}
-	primary := v.Observed.Nodes[s.primaryOf(v, function)]
+	primary := v.Observed.Nodes[s.primaryOf(v, Main(function))]
 	if g == nil || primary == nil {
 		return h.Standby
 	}
@@ -229,7 +229,7 @@ func (s *Service) Automate(ctx context.Context, function string) error {
 	if id := nodeWithoutFollowing(s.cfg.View()); id != "" {
 		return fmt.Errorf("primaries follow their traffic only when all nodes support it, and %s runs an earlier release: upgrade it first", id)
 	}
-	return s.prefer(ctx, function, choice{Node: s.primaryOf(s.cfg.View(), function), Chooser: store.ChosenAutomatically})
+	return s.prefer(ctx, Main(function), choice{Node: s.primaryOf(s.cfg.View(), Main(function)), Chooser: store.ChosenAutomatically})
 }
 
 // reportMove tells Config.Moved about the automatic move that has made this node the primary. The new primary does that,

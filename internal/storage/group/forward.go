@@ -21,8 +21,8 @@ var errNewElection = errors.New("an election took place before the node responde
 // forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
 // that node may have restarted without the request.
 func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*http.Response, error) {
-	v, function, r := s.cfg.View(), c.Function, c.Request
-	timeout, primary, election := forwardTimeout, s.primaryOf(v, function), s.latestElection(v, function)
+	v, key, r := s.cfg.View(), c.Key(), c.Request
+	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
 	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {
 		timeout = primaryDownWait
 	}
@@ -32,7 +32,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 	watch := time.AfterFunc(maxRetryPause, func() {
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
-			if now := s.primaryOf(v, function); election != 0 && (now != primary && now != node || s.latestElection(v, function) > election) {
+			if now := s.primaryOf(v, key); election != 0 && (now != primary && now != node || s.latestElection(v, key) > election) {
 				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) { // the node probably still answers, and nothing else has the result
 					select {
 					case <-answered:
@@ -51,7 +51,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		decided.Do(func() { cancel(errors.New("the node did not respond in time")) })
 	})
 	c.started = true
-	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+function+"/"+c.Name, c))
+	resp, err := s.cfg.Control(node).RoundTrip(forwardedRequest(ctx, c.Kind.PeerPath+"/"+key.String()+"/"+c.Name, c))
 	decided.Do(func() { close(answered) })
 	watch.Stop()
 	if cause := context.Cause(ctx); cause != nil || err != nil {
@@ -62,7 +62,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 		if cancel(nil); r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}
-		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", function, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection), unanswered: true}
+		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection), unanswered: true}
 	}
 	resp.Request, resp.Body = r, &cancelingBody{resp.Body, cancel}
 	return checkRedirect(resp)
@@ -97,12 +97,12 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 
 // latestElection returns a number that rises whenever a function's state gets a new primary. It is 0 for the state of an
 // earlier release, which cannot tell a repeated write from a new one.
-func (s *Service) latestElection(v *perigee.View, function string) uint64 {
-	h := LatestHome(v, function)
+func (s *Service) latestElection(v *perigee.View, key Key) uint64 {
+	h := key.LatestHome(v)
 	if h == nil || IsLegacyHome(h) {
 		return 0
 	}
-	if g := s.ReplicaOf(v, function); g != nil {
+	if g := s.CellReplica(v, key); g != nil {
 		status := g.Status()
 		return max(h.Number, homeNumber(nil, status.Group, status.Term))
 	}

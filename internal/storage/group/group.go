@@ -73,12 +73,12 @@ type Service struct {
 	legacy           Legacy
 	jobs             backgroundJobs
 	changedFunctions changedFunctionSet
-	claimErrors      sync.Map // by function: the error of the last Claim, if it failed
+	claimErrors      sync.Map // by Key: the error of the last Claim, if it failed
 	founding         sync.Map // the functions for which Found is running
 	readers          sync.Map // by function: its *reader, while there are local reads
 	meters           sync.Map // by function: its *trafficMeter, while this node is the primary
 	reportedMoves    sync.Map // by function: the time of the last move that was passed to Config.Moved
-	moves            sync.Map // by function: a pointer to the destination of the move that this node is carrying out
+	moves            sync.Map // by Key: a pointer to the destination of the move that this node is carrying out
 	resigned         sync.Map // the functions with a single instance that Release has left to another primary
 	sockets          openSockets
 	admission        admission
@@ -138,7 +138,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		return err
 	}
 	if st.Replicas.Group(function) != nil {
-		return s.announceOnceLeader(ctx, function)
+		return s.announceOnceLeader(ctx, Main(function))
 	}
 	db, err := st.Replicas.Stage()
 	if err != nil {
@@ -151,7 +151,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	}); err != nil {
 		return err
 	}
-	if err := s.CreateGroup(st, function, 1, db); err != nil {
+	if err := s.CreateGroup(st, Main(function), 1, db); err != nil {
 		return err
 	}
 	// A canceled Claim might still take effect.

@@ -14,63 +14,63 @@ import (
 
 // Home returns the primary of a function's state according to the cluster's records. The error says why that node cannot
 // serve it. The Home is nil if the function has no state.
-func Home(v *perigee.View, function string) (*perigee.Home, error) {
-	claims := v.Desired.Homes[function]
-	if len(claims) == 0 && AwaitsRestore(v, function) {
-		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", function)
+func (key Key) Home(v *perigee.View) (*perigee.Home, error) {
+	claims := key.claims(v)
+	if len(claims) == 0 && AwaitsRestore(v, key.Function) {
+		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", key)
 	}
 	if len(claims) == 0 {
-		return nil, fmt.Errorf("the state of %s has no primary node yet: it gets one when its first deploy finishes, so this is harmless in the test request of that deploy", function)
+		return nil, fmt.Errorf("the state of %s has no primary node yet: it gets one when its first deploy finishes, so this is harmless in the test request of that deploy", key)
 	}
 	h := claims[0]
 	if primaryAndStandbyRemoved(v, h) {
-		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: promote a remaining replica if `perigee state ls %[1]s` lists one, load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %[1]s`", function, h.Node)
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: promote a remaining replica if `perigee state ls %[1]s` lists one, load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %[1]s`", key, h.Node)
 	}
 	if v.Desired.Revoked[h.Node] {
-		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: if no other node takes over, fail over to the standby with `perigee state promote %s`", function, h.Node, function)
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: if no other node takes over, fail over to the standby with `perigee state promote %s`", key, h.Node, key)
 	}
-	if rule, ok := mayStoreOn(v, function, h.Node); !ok {
-		return h, fmt.Errorf("the state of %s is on %s, which its placement no longer allows (%s): it will move as soon as an allowed node is up", function, h.Node, rule)
+	if rule, ok := mayStoreOn(v, key, h.Node); !ok {
+		return h, fmt.Errorf("the state of %s is on %s, which its placement no longer allows (%s): it will move as soon as an allowed node is up", key, h.Node, rule)
 	}
 	return h, nil
 }
 
 // Allows returns an error if a function's values may not pass through a node. The rules of a removed function are no
 // longer known, so only its primary and its standby are allowed.
-func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
+func (key Key) Allows(v *perigee.View, node perigee.NodeClaims) error {
 	alternative := "an allowed node"
-	h := LatestHome(v, function)
+	h := key.LatestHome(v)
 	if h != nil {
 		alternative = string(h.Node)
 	}
-	if rule, ok := MayHandle(v, function, node); !ok {
-		return Errorf(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, function, rule, alternative)
+	if rule, ok := key.MayHandle(v, node); !ok {
+		return Errorf(http.StatusForbidden, "%s may not handle the state of %s (%s): send the request through %s", node.ID, key, rule, alternative)
 	}
-	if h != nil && v.Desired.Functions[function] == nil && node.ID != h.Node && node.ID != h.Standby { // the function was removed, or this node has not received its deploy yet
-		return Errorf(http.StatusMisdirectedRequest, "there is no function %s: to reach its remaining state, send the request through %s", function, alternative)
+	if h != nil && v.Desired.Functions[key.Function] == nil && node.ID != h.Node && node.ID != h.Standby { // the function was removed, or this node has not received its deploy yet
+		return Errorf(http.StatusMisdirectedRequest, "there is no function %s: to reach its remaining state, send the request through %s", key, alternative)
 	}
 	return nil
 }
 
 // LatestHome returns the Home record with the highest number, or nil if the function has no state.
-func LatestHome(v *perigee.View, function string) *perigee.Home {
-	if claims := v.Desired.Homes[function]; len(claims) > 0 {
+func (key Key) LatestHome(v *perigee.View) *perigee.Home {
+	if claims := key.claims(v); len(claims) > 0 {
 		return claims[0]
 	}
 	return nil
 }
 
 // MayStore reports whether a function's hard placement rules allow its state on a node, and if not, which rule forbids it.
-func MayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
-	if fn := v.Desired.Functions[function]; fn != nil && fn.Live.Manifest.RunsAtPrimary() { // any member may become the primary, which serves all clients
+func (key Key) MayStore(v *perigee.View, node perigee.NodeClaims) (rule string, ok bool) {
+	if fn := v.Desired.Functions[key.Function]; fn != nil && fn.Live.Manifest.RunsAtPrimary() { // any member may become the primary, which serves all clients
 		return placement.AllowedForAllCallers(fn.Policy(), node, v.Desired.Regions)
 	}
-	return MayHandle(v, function, node)
+	return key.MayHandle(v, node)
 }
 
 // MayHandle is like MayStore, for a node that only uses the state. A node that serves some of the callers may do that.
-func MayHandle(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
-	fn := v.Desired.Functions[function]
+func (key Key) MayHandle(v *perigee.View, node perigee.NodeClaims) (rule string, ok bool) {
+	fn := v.Desired.Functions[key.Function]
 	if fn == nil {
 		return "", true // the state of a removed function stays where it is
 	}
@@ -79,9 +79,9 @@ func MayHandle(v *perigee.View, function string, node perigee.NodeClaims) (rule 
 
 // mayStoreOn is like MayStore, but takes a node ID. A node that is missing from the View is allowed, because no rule
 // can be evaluated for it.
-func mayStoreOn(v *perigee.View, function string, id perigee.NodeID) (rule string, ok bool) {
+func mayStoreOn(v *perigee.View, key Key, id perigee.NodeID) (rule string, ok bool) {
 	if p := v.Observed.Nodes[id]; p != nil {
-		return MayStore(v, function, p.NodeClaims)
+		return key.MayStore(v, p.NodeClaims)
 	}
 	return "", true
 }
@@ -150,12 +150,12 @@ func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 
 // isSuperseded reports whether a newer Raft group has replaced that of a replica. A promotion on a node of an earlier
 // release only adds 1 to Home.Number.
-func (s *Service) isSuperseded(v *perigee.View, function string, status replica.Status) bool {
-	h := LatestHome(v, function)
+func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) bool {
+	h := key.LatestHome(v)
 	if h == nil || IDOf(h) != status.Group {
 		return h != nil && IDOf(h) > status.Group && (h.Standby != "" || !outweighs(status, IDOf(h), s.cfg.Self.ID))
 	}
-	claims := v.Desired.Homes[function]
+	claims := key.claims(v)
 	return len(claims) > 1 && h.Number == claims[1].Number+1 && RunsEarlierRelease(v, h.Node)
 }
 
@@ -168,8 +168,8 @@ func AwaitsRestore(v *perigee.View, function string) bool {
 }
 
 // Lost reports whether both the primary and the standby of a function's state were removed from the cluster.
-func Lost(v *perigee.View, function string) bool {
-	h := LatestHome(v, function)
+func (key Key) Lost(v *perigee.View) bool {
+	h := key.LatestHome(v)
 	return h != nil && primaryAndStandbyRemoved(v, h)
 }
 

@@ -76,6 +76,7 @@ func (k *Kind) decodeFor(serve func(*Call) (*http.Response, error)) func(functio
 type Call struct {
 	Kind     *Kind
 	Function string
+	Cell     uint16 // the group within the function
 	Name     string // the target within the function, such as a bucket
 	Request  *http.Request
 
@@ -102,6 +103,9 @@ type Call struct {
 	confirmation replica.Confirmation // of the latest attempt, if this node has answered it as the primary
 	willCommit   bool
 }
+
+// Key returns the group that the call is for.
+func (c *Call) Key() Key { return Key{c.Function, c.Cell} }
 
 // Started reports whether a call that has failed may have had an effect.
 func (c *Call) Started() bool { return c.started }

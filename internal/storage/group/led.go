@@ -11,30 +11,41 @@ import (
 func (s *Service) Led() map[string]uint64 {
 	v, led := s.cfg.View(), map[string]uint64{}
 	for function := range v.Desired.Homes {
-		if id, ok := s.ledGroup(v, function); ok {
+		if id, ok := s.ledGroup(v, Main(function)); ok {
 			led[function] = id
 		}
 	}
 	return led
 }
 
-// Primary returns the node that most likely leads a function's group.
-func (s *Service) Primary(function string) perigee.NodeID { return s.primaryOf(s.cfg.View(), function) }
+// LedCells is like Led for all cells, including cell 0.
+func (s *Service) LedCells() map[Key]uint64 {
+	v, led := s.cfg.View(), map[Key]uint64{}
+	for _, key := range Keys(v) {
+		if id, ok := s.ledGroup(v, key); ok {
+			led[key] = id
+		}
+	}
+	return led
+}
 
-// Leads reports whether Led includes a function, unless this process has resigned and its View is out of date.
-func (s *Service) Leads(function string) bool {
-	_, ok := s.ledGroup(s.cfg.View(), function)
-	_, resigned := s.resigned.Load(function)
+// CellPrimary returns the node that most likely leads a group.
+func (s *Service) CellPrimary(key Key) perigee.NodeID { return s.primaryOf(s.cfg.View(), key) }
+
+// LeadsCell reports whether LedCells includes a group, unless this process has resigned and its View is out of date.
+func (s *Service) LeadsCell(key Key) bool {
+	_, ok := s.ledGroup(s.cfg.View(), key)
+	_, resigned := s.resigned.Load(key)
 	return ok && !resigned
 }
 
-func (s *Service) ledGroup(v *perigee.View, function string) (id uint64, ok bool) {
+func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 	self, st := s.cfg.Self, s.storage.Load()
-	if g := s.ReplicaOf(v, function); g != nil {
-		if _, allowed := MayStore(v, function, self); allowed && g.Reads() && s.primaryOf(v, function) == self.ID && !v.Desired.Revoked[self.ID] {
+	if g := s.CellReplica(v, key); g != nil {
+		if _, allowed := key.MayStore(v, self); allowed && g.Reads() && s.primaryOf(v, key) == self.ID && !v.Desired.Revoked[self.ID] {
 			return g.Status().Group, true
 		}
-	} else if h, err := Home(v, function); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {
+	} else if h, err := key.Home(v); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {
 		return IDOf(h), true // the data is not converted yet, or the other process of an upgrade has it
 	}
 	return 0, false

@@ -44,12 +44,12 @@ func (s *Service) HandOn(ctx context.Context) {
 func (s *Service) mayStop(g *replica.Group) bool {
 	v, status, self := s.cfg.View(), g.Status(), s.cfg.Self.ID
 	if status.IsLeader {
-		leader := s.planMembers(g.Name(), status).Leader
+		leader := s.planMembers(KeyOf(g), status).Leader
 		return leader == "" || leader == self
 	}
-	h, me := LatestHome(v, g.Name()), status.Member(self)
+	h, me := KeyOf(g).LatestHome(v), status.Member(self)
 	switch {
-	case h == nil || me == nil || status.Fault != nil || s.ReplicaOf(v, g.Name()) != g:
+	case h == nil || me == nil || status.Fault != nil || s.CellReplica(v, KeyOf(g)) != g:
 		return true
 	case status.Leader == "":
 		return h.Node != self || time.Since(status.Leaderless) > primaryDownWait
@@ -62,33 +62,33 @@ func (s *Service) mayStop(g *replica.Group) bool {
 // a lost primary without automatic failover, and for a lost majority. Writes that only other replicas have are set aside
 // on their disks. Without force, Promote does nothing if the group has a working primary, and refuses a copy that is
 // known to be incomplete.
-func (s *Service) Promote(ctx context.Context, function string, force bool) error {
-	if err := s.promote(ctx, function, force); err != nil {
-		return fmt.Errorf("promote the state of %s: %w", function, err)
+func (s *Service) Promote(ctx context.Context, key Key, force bool) error {
+	if err := s.promote(ctx, key, force); err != nil {
+		return fmt.Errorf("promote the state of %s: %w", key, err)
 	}
 	return nil
 }
 
-func (s *Service) promote(ctx context.Context, function string, force bool) error {
-	self, h := s.cfg.Self.ID, LatestHome(s.cfg.View(), function)
+func (s *Service) promote(ctx context.Context, key Key, force bool) error {
+	self, h := s.cfg.Self.ID, key.LatestHome(s.cfg.View())
 	if h == nil {
 		return errors.New("the function has no state")
 	}
-	if rule, ok := MayStore(s.cfg.View(), function, s.cfg.Self); !ok && h.Node != self && s.ReplicaOf(s.cfg.View(), function) == nil {
+	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok && h.Node != self && s.CellReplica(s.cfg.View(), key) == nil {
 		return fmt.Errorf("node %s may not store this state: %s", self, rule)
 	}
 	st, err := s.AwaitStorage(ctx)
 	if err != nil {
 		return err
 	}
-	g := s.ReplicaOf(s.cfg.View(), function)
+	g := s.CellReplica(s.cfg.View(), key)
 	var abandoned []replica.Stored // too damaged to start
 	if g == nil && h.Node == self {
-		abandoned = unusedCopies(st, function, true)
+		abandoned = unusedCopies(st, key.String(), true)
 	}
 	switch {
 	case len(abandoned) == 0 && (g == nil || !g.Status().HasData):
-		return s.legacy.Promote(ctx, st, function, h, force)
+		return s.legacy.Promote(ctx, st, key.Function, h, force)
 	case len(abandoned) > 0 || errors.Is(g.Status().Fault, store.ErrDamaged):
 		if !force {
 			return fmt.Errorf("the copy on %s is damaged: --force keeps the keys that are still readable", self)
@@ -100,24 +100,24 @@ func (s *Service) promote(ctx context.Context, function string, force bool) erro
 	case s.hasWorkingPrimary(ctx, g, force):
 		return nil
 	}
-	generation, lostKeys := s.nextGeneration(st, function), 0
+	generation, lostKeys := s.nextGeneration(st, key), 0
 	if g == nil {
 		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation)
 	} else {
-		lostKeys, err = st.Replicas.Promote(function, newGroupID(generation), generation)
+		lostKeys, err = st.Replicas.Promote(key.String(), newGroupID(generation), generation)
 	}
 	if err != nil {
 		return err
 	}
-	s.log.Warn("this node was promoted to the primary of a function's state", "function", function, "before", h.Node, "unreadable_keys", lostKeys)
-	s.AnnounceNewGroup(ctx, function)
+	s.log.Warn("this node was promoted to the primary of a function's state", "function", key.String(), "before", h.Node, "unreadable_keys", lostKeys)
+	s.AnnounceNewGroup(ctx, key)
 	return nil
 }
 
 // nextGeneration returns a generation that supersedes every group of a function that this node knows.
-func (s *Service) nextGeneration(st *Storage, function string) uint64 {
-	generation := NextGeneration(LatestHome(s.cfg.View(), function))
-	if g := st.Replicas.Group(function); g != nil {
+func (s *Service) nextGeneration(st *Storage, key Key) uint64 {
+	generation := NextGeneration(key.LatestHome(s.cfg.View()))
+	if g := st.Replicas.Group(key.String()); g != nil {
 		return max(generation, generationOf(g.Status().Group)+1)
 	}
 	return generation
@@ -147,9 +147,9 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 // serveStandbyTakeover promotes a standby at the request of its primary, whose own copy is lost or damaged. That cannot
 // leave two primaries.
 func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
-	function := r.PathValue("function")
+	key := KeyIn(r)
 	v := s.cfg.View()
-	h, g := LatestHome(v, function), s.ReplicaOf(v, function)
+	h, g := key.LatestHome(v), s.CellReplica(v, key)
 	if h == nil || g == nil || h.Node != peer.ID {
 		return respondWithOutcome(r, errors.New("this node is not the standby"))
 	}
@@ -160,14 +160,14 @@ func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims)
 		return respondWithOutcome(r, errors.New("the standby lacks writes that the primary's damaged copy has"))
 	}
 	// Only a replica knows whether converted state is asynchronous.
-	if status := g.Status(); status.Abstains || r.URL.Query().Get("applied") == "0" && s.replicatesAsync(v, function, status) {
+	if status := g.Status(); status.Abstains || r.URL.Query().Get("applied") == "0" && s.replicatesAsync(v, key, status) {
 		return respondWithOutcome(r, errors.New("the standby may lack acknowledged writes"))
 	}
-	return respondWithOutcome(r, s.Promote(r.Context(), function, false))
+	return respondWithOutcome(r, s.Promote(r.Context(), key, false))
 }
 
 func (s *Service) servePromote(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondWithOutcome(r, s.Promote(r.Context(), r.PathValue("function"), r.URL.Query().Get("force") != ""))
+	return respondWithOutcome(r, s.Promote(r.Context(), KeyIn(r), r.URL.Query().Get("force") != ""))
 }
 
 func respondWithOutcome(r *http.Request, err error) (*http.Response, error) {

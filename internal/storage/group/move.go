@@ -40,18 +40,18 @@ type choice struct {
 // Move makes another node the primary of a function's state, and returns once it is. No write is lost. The choice is
 // permanent: after a failover, the state returns to that node. After an error, the preferred primary is unchanged unless the
 // error says otherwise.
-func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) error {
+func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
 	var silence error // of a primary that may have received the request
 	for failingSince := time.Now(); ; {
-		primary, began := s.primaryOf(s.cfg.View(), function), time.Now()
+		primary, began := s.primaryOf(s.cfg.View(), key), time.Now()
 		var err error
 		switch primary {
 		case "":
-			return fmt.Errorf("move the state of %s: the function has no state", function)
+			return fmt.Errorf("move the state of %s: the function has no state", key)
 		case s.cfg.Self.ID:
-			err = s.moveAsPrimary(ctx, function, choice{Node: to, Chooser: store.ChosenByOperator})
+			err = s.moveAsPrimary(ctx, key, choice{Node: to, Chooser: store.ChosenByOperator})
 		default:
-			_, err = RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodPost, "/state/move/"+function+"?to="+url.QueryEscape(string(to)), nil)
+			_, err = RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodPost, "/state/move/"+key.String()+"?to="+url.QueryEscape(string(to)), nil)
 		}
 		if err == nil {
 			return nil
@@ -66,7 +66,7 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 			failingSince = time.Now()
 		}
 		repeat := deposed || unreachable || answered && refusal.Status == http.StatusMisdirectedRequest
-		if !repeat || time.Since(failingSince) > s.retryTimeLimit(function, &retryError{unreachable: unreachable}) || !backoff.Sleep(ctx, maxRetryPause) {
+		if !repeat || time.Since(failingSince) > s.retryTimeLimit(key, &retryError{unreachable: unreachable}) || !backoff.Sleep(ctx, maxRetryPause) {
 			if silence != nil && !unreachable {
 				return fmt.Errorf("%w; before that, %w", err, silence)
 			}
@@ -76,51 +76,51 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 }
 
 // moveAsPrimary returns a retryError, and has changed nothing, if this node is not the primary.
-func (s *Service) moveAsPrimary(ctx context.Context, function string, next choice) (err error) {
+func (s *Service) moveAsPrimary(ctx context.Context, key Key, next choice) (err error) {
 	to := next.Node
 	defer func() {
 		if err != nil {
-			err = fmt.Errorf("move the state of %s: %w", function, err)
+			err = fmt.Errorf("move the state of %s: %w", key, err)
 		}
 	}()
-	if err := s.checkDestination(s.cfg.View(), function, to); err != nil && to != s.cfg.Self.ID {
+	if err := s.checkDestination(s.cfg.View(), key, to); err != nil && to != s.cfg.Self.ID {
 		return err
 	}
 	if st := s.storage.Load(); st != nil {
-		if _, moving := s.moves.LoadOrStore(function, &to); moving && next.Yields {
+		if _, moving := s.moves.LoadOrStore(key, &to); moving && next.Yields {
 			return errors.New("an operator is moving it")
 		}
-		s.moves.Store(function, &to)
+		s.moves.Store(key, &to)
 		st.Replicas.Replan()
 		defer st.Replicas.Replan()
-		defer s.moves.CompareAndDelete(function, &to)
+		defer s.moves.CompareAndDelete(key, &to)
 	}
-	before, err := s.copyForMove(ctx, function, to)
+	before, err := s.copyForMove(ctx, key, to)
 	if err != nil {
 		return err
 	}
 	if before.Yields = next.Yields; before == next {
-		return s.awaitTakeover(ctx, function, to)
+		return s.awaitTakeover(ctx, key, to)
 	}
-	if err = s.prefer(ctx, function, next); err == nil {
-		err = s.awaitTakeover(ctx, function, to)
+	if err = s.prefer(ctx, key, next); err == nil {
+		err = s.awaitTakeover(ctx, key, to)
 	}
 	if err == nil {
 		return nil
 	}
 	// The causes are not wrapped, because a retryError would make the caller start again.
-	if undoErr := s.prefer(context.WithoutCancel(ctx), function, before); undoErr != nil {
-		return fmt.Errorf("%v; the move could not be canceled (%v), so %s may still take over: to prevent that, run `perigee state move %s %s`", err, undoErr, to, function, s.cfg.Self.ID)
+	if undoErr := s.prefer(context.WithoutCancel(ctx), key, before); undoErr != nil {
+		return fmt.Errorf("%v; the move could not be canceled (%v), so %s may still take over: to prevent that, run `perigee state move %s %s`", err, undoErr, to, key, s.cfg.Self.ID)
 	}
 	return fmt.Errorf("%v; the move was canceled", err)
 }
 
 // copyForMove returns the preferred primary once all members that a move needs have a current copy, and the destination
 // has loaded any code that runs at the primary.
-func (s *Service) copyForMove(ctx context.Context, function string, to perigee.NodeID) (choice, error) {
+func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (choice, error) {
 	for unavailableSince, copyingAt := time.Now(), time.Now(); ; {
 		v := s.cfg.View()
-		g := s.ReplicaOf(v, function)
+		g := s.CellReplica(v, key)
 		if g != nil && g.Status().Fault != nil && len(g.Status().Members) == 1 {
 			return choice{}, g.Status().Fault
 		}
@@ -128,23 +128,23 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 			return choice{}, RetryLater("%s is not the primary of this state: see `perigee status`", s.cfg.Self.ID)
 		}
 		status := g.Status()
-		if latest, ok := s.moves.Load(function); ok && *latest.(*perigee.NodeID) != to || !ok && status.Settings.Primary != string(to) {
+		if latest, ok := s.moves.Load(key); ok && *latest.(*perigee.NodeID) != to || !ok && status.Settings.Primary != string(to) {
 			return choice{}, errors.New("another move has replaced this one")
 		}
-		future := s.planAfterMove(function, status, to)
+		future := s.planAfterMove(key, status, to)
 		lacksCopy := func(node perigee.NodeID) bool {
 			m := status.Member(node)
 			return m == nil || !m.Current && (node == to || !m.Voter)
 		}
-		if to == s.cfg.Self.ID || future.Leader == to && !lacksCode(v, function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy) {
+		if to == s.cfg.Self.ID || future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy) {
 			return choice{Node: perigee.NodeID(status.Settings.Primary), Chooser: status.Settings.Chooser, Moved: status.Settings.Moved}, nil
 		}
-		if lacksCopy(to) || !lacksCode(v, function, s.cfg.Self.ID, to) {
+		if lacksCopy(to) || !lacksCode(v, key.Function, s.cfg.Self.ID, to) {
 			copyingAt = time.Now()
 		} else if time.Since(copyingAt) > codeWait {
-			return choice{}, fmt.Errorf("%s has not loaded the function within %v: see `perigee show %s`; the move was canceled", to, codeWait, function)
+			return choice{}, fmt.Errorf("%s has not loaded the function within %v: see `perigee show %s`; the move was canceled", to, codeWait, key)
 		}
-		err := s.checkDestination(v, function, to)
+		err := s.checkDestination(v, key, to)
 		if m := status.Member(to); err == nil && m != nil && !m.SilentSince.IsZero() {
 			err = fmt.Errorf("%s does not respond to the primary %s: check the network between them", to, s.cfg.Self.ID)
 		}
@@ -160,17 +160,17 @@ func (s *Service) copyForMove(ctx context.Context, function string, to perigee.N
 }
 
 // planAfterMove returns the membership that a group will have once a node is its preferred primary.
-func (s *Service) planAfterMove(function string, status replica.Status, to perigee.NodeID) replica.Target {
+func (s *Service) planAfterMove(key Key, status replica.Status, to perigee.NodeID) replica.Target {
 	status.Settings.Primary = string(to)
-	return s.planMembers(function, status)
+	return s.planMembers(key, status)
 }
 
 // planWithMove implements replica.Config.Plan. It adds the future members of a move as learners.
-func (s *Service) planWithMove(function string, status replica.Status) replica.Target {
-	t := s.planMembers(function, status)
-	if to, moving := s.moves.Load(function); moving && len(t.Voters) > 0 {
+func (s *Service) planWithMove(key Key, status replica.Status) replica.Target {
+	t := s.planMembers(key, status)
+	if to, moving := s.moves.Load(key); moving && len(t.Voters) > 0 {
 		destination := *to.(*perigee.NodeID)
-		future := s.planAfterMove(function, status, destination)
+		future := s.planAfterMove(key, status, destination)
 		if slices.Contains(future.Learners, destination) { // it votes only once it has loaded the code
 			future.Voters = append(future.Voters, destination)
 		}
@@ -184,20 +184,20 @@ func (s *Service) planWithMove(function string, status replica.Status) replica.T
 }
 
 // prefer stores the preferred primary through whichever node leads the group.
-func (s *Service) prefer(ctx context.Context, function string, c choice) error {
+func (s *Service) prefer(ctx context.Context, key Key, c choice) error {
 	ctx, cancel := context.WithTimeout(ctx, 2*failoverWait)
 	defer cancel()
 	request, _ := json.Marshal(c) // only strings and numbers
-	_, err := s.Fetch(ctx, function, "/state/prefer/"+function, request, func() ([]byte, error) {
-		return nil, s.preferAsPrimary(ctx, function, c)
+	_, err := s.FetchCell(ctx, key, "/state/prefer/"+key.String(), request, func() ([]byte, error) {
+		return nil, s.preferAsPrimary(ctx, key, c)
 	})
 	return err
 }
 
-func (s *Service) preferAsPrimary(ctx context.Context, function string, c choice) error {
-	g := s.ReplicaOf(s.cfg.View(), function)
+func (s *Service) preferAsPrimary(ctx context.Context, key Key, c choice) error {
+	g := s.CellReplica(s.cfg.View(), key)
 	if g == nil {
-		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 	}
 	op := store.Op{Kind: store.OpSetPrimary, Key: string(c.Node), Type: c.Chooser}
 	if c.Moved != (store.Move{}) {
@@ -207,23 +207,23 @@ func (s *Service) preferAsPrimary(ctx context.Context, function string, c choice
 		op.IfMatch = []string{store.ChosenAutomatically}
 	}
 	if err := Propose(ctx, g, op); err != nil {
-		return s.StorageError(function, g, err)
+		return s.StorageError(g.Name(), g, err)
 	}
 	return nil
 }
 
 // awaitTakeover waits until the preferred primary leads.
-func (s *Service) awaitTakeover(ctx context.Context, function string, to perigee.NodeID) error {
+func (s *Service) awaitTakeover(ctx context.Context, key Key, to perigee.NodeID) error {
 	for began, availableAt, followingAt := time.Now(), time.Now(), time.Now(); ; {
 		v := s.cfg.View()
-		leads := s.primaryOf(v, function) == to
-		if h := LatestHome(v, function); leads && h != nil && h.Node == to {
+		leads := s.primaryOf(v, key) == to
+		if h := key.LatestHome(v); leads && h != nil && h.Node == to {
 			return nil
 		}
-		if leads = leads || s.ReplicaOf(v, function) == nil && s.leadsUnannounced(ctx, function, to); !leads {
+		if leads = leads || s.CellReplica(v, key) == nil && s.leadsUnannounced(ctx, key, to); !leads {
 			followingAt = time.Now()
 		}
-		err := s.checkDestination(v, function, to)
+		err := s.checkDestination(v, key, to)
 		switch {
 		case time.Since(followingAt) > announceWait:
 			return nil
@@ -241,24 +241,24 @@ func (s *Service) awaitTakeover(ctx context.Context, function string, to perigee
 }
 
 // leadsUnannounced asks a node whether it leads a function's group. It is for a former member, which gets no other news.
-func (s *Service) leadsUnannounced(ctx context.Context, function string, node perigee.NodeID) bool {
+func (s *Service) leadsUnannounced(ctx context.Context, key Key, node perigee.NodeID) bool {
 	ctx, cancel := context.WithTimeout(ctx, primaryDownWait)
 	defer cancel()
-	_, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/replication/"+function, nil)
+	_, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/replication/"+key.String(), nil)
 	return backoff.Sleep(ctx, maxRetryPause) && err == nil
 }
 
-func (s *Service) checkDestination(v *perigee.View, function string, to perigee.NodeID) error {
+func (s *Service) checkDestination(v *perigee.View, key Key, to perigee.NodeID) error {
 	p := v.Observed.Nodes[to]
 	if p == nil {
 		return fmt.Errorf("there is no node %s", to)
 	}
-	switch rule, allowed := MayStore(v, function, p.NodeClaims); {
+	switch rule, allowed := key.MayStore(v, p.NodeClaims); {
 	case !allowed:
 		return fmt.Errorf("node %s may not store this state: %s", to, rule)
-	case v.Desired.Functions[function] == nil:
+	case v.Desired.Functions[key.Function] == nil:
 		return errors.New("the function was removed, so its placement rules are unknown: deploy it again, or export its buckets")
-	case RunsEarlierRelease(v, to) || unsupportedExtension(p, s.extensionsOf(v, function)) != "":
+	case RunsEarlierRelease(v, to) || unsupportedExtension(p, s.extensionsOf(v, key)) != "":
 		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
 	case !isAvailable(v, p):
 		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)
@@ -267,7 +267,7 @@ func (s *Service) checkDestination(v *perigee.View, function string, to perigee.
 }
 
 func (s *Service) serveMove(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	err := s.moveAsPrimary(r.Context(), r.PathValue("function"), choice{Node: perigee.NodeID(r.URL.Query().Get("to")), Chooser: store.ChosenByOperator})
+	err := s.moveAsPrimary(r.Context(), KeyIn(r), choice{Node: perigee.NodeID(r.URL.Query().Get("to")), Chooser: store.ChosenByOperator})
 	if retry, deposed := errors.AsType[*retryError](err); deposed {
 		return nil, retry
 	}
@@ -279,5 +279,5 @@ func (s *Service) servePrefer(r *http.Request, _ perigee.NodeClaims) (*http.Resp
 	if err := json.NewDecoder(io.LimitReader(r.Body, 4<<10)).Decode(&c); err != nil {
 		return nil, Errorf(http.StatusBadRequest, "invalid choice of a primary: %v", err)
 	}
-	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.preferAsPrimary(r.Context(), r.PathValue("function"), c)
+	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.preferAsPrimary(r.Context(), KeyIn(r), c)
 }

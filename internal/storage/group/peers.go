@@ -114,7 +114,7 @@ func (f flushingWriter) Write(p []byte) (int, error) {
 // FromAllowedNode refuses requests from nodes through which the function's values may not pass.
 func (s *Service) FromAllowedNode(serve PeerHandler) PeerHandler {
 	return func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
-		if err := Allows(s.cfg.View(), r.PathValue("function"), peer); err != nil {
+		if err := KeyIn(r).Allows(s.cfg.View(), peer); err != nil {
 			return nil, err
 		}
 		return serve(r, peer)
@@ -126,8 +126,8 @@ func (s *Service) serveCreateState(r *http.Request, _ perigee.NodeClaims) (*http
 }
 
 // callReplica sends a replication request to another node. It implements replica.Config.Call.
-func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind replica.CallKind, function string, body io.Reader) ([]byte, error) {
-	if err := checkReplicaCall(s.cfg.View(), kind, function, s.cfg.Self.ID, to); err != nil {
+func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind replica.CallKind, name string, body io.Reader) ([]byte, error) {
+	if err := checkReplicaCall(s.cfg.View(), kind, KeyNamed(name), s.cfg.Self.ID, to); err != nil {
 		return nil, err
 	}
 	if p := s.cfg.View().Observed.Nodes[to]; kind == replica.CallCompare && p != nil && p.Version != "" && !feature.Supports(p, feature.Forks) {
@@ -140,17 +140,17 @@ func (s *Service) callReplica(ctx context.Context, to perigee.NodeID, kind repli
 	if link == nil {
 		return nil, errors.New("the state service is configured without peers")
 	}
-	return RequestFromPeer(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+function, body)
+	return RequestFromPeer(ctx, link(to), http.MethodPost, "/state/raft/"+string(kind)+"/"+name, body)
 }
 
 func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
-	v, kind, function := s.cfg.View(), replica.CallKind(r.PathValue("kind")), r.PathValue("function")
-	if err := checkReplicaCall(v, kind, function, peer.ID, s.cfg.Self.ID); err != nil {
+	v, kind, key := s.cfg.View(), replica.CallKind(r.PathValue("kind")), KeyIn(r)
+	if err := checkReplicaCall(v, kind, key, peer.ID, s.cfg.Self.ID); err != nil {
 		return nil, err
 	}
 	if kind != replica.CallMessages && kind != replica.CallCompare {
-		if _, ok := MayStore(v, function, s.cfg.Self); !ok || perigee.CheckLabel(function) != nil {
-			return nil, Errorf(http.StatusForbidden, "%s may not store the state of %.80q", s.cfg.Self.ID, function)
+		if _, ok := key.MayStore(v, s.cfg.Self); !ok || perigee.CheckLabel(key.Function) != nil {
+			return nil, Errorf(http.StatusForbidden, "%s may not store the state of %.80q", s.cfg.Self.ID, key)
 		}
 		if err := s.cfg.Full(); err != nil {
 			return nil, Errorf(http.StatusInsufficientStorage, "%v", err)
@@ -160,19 +160,19 @@ func (s *Service) serveReplica(r *http.Request, peer perigee.NodeClaims) (*http.
 	if err != nil {
 		return nil, err
 	}
-	response, err := st.Replicas.Serve(r.Context(), peer.ID, kind, function, checkedReader{r.Body, func() error {
+	response, err := st.Replicas.Serve(r.Context(), peer.ID, kind, key.String(), checkedReader{r.Body, func() error {
 		if kind == replica.CallSnapshot {
 			if err := s.cfg.Full(); err != nil {
 				return err
 			}
 		}
-		return checkReplicaCall(s.cfg.View(), kind, function, peer.ID, s.cfg.Self.ID)
+		return checkReplicaCall(s.cfg.View(), kind, key, peer.ID, s.cfg.Self.ID)
 	}})
 	return Respond(r, http.StatusOK, http.Header{}, response), err
 }
 
 // checkReplicaCall is evaluated by both the sender and the receiver of replication traffic.
-func checkReplicaCall(v *perigee.View, kind replica.CallKind, function string, from, to perigee.NodeID) error {
+func checkReplicaCall(v *perigee.View, kind replica.CallKind, key Key, from, to perigee.NodeID) error {
 	for _, id := range []perigee.NodeID{from, to} {
 		if p := v.Observed.Nodes[id]; p != nil && p.Twin != "" { // the two machines would vote under one member ID
 			return Errorf(http.StatusConflict, "%s runs on two machines: stop one of them", id)
@@ -181,8 +181,8 @@ func checkReplicaCall(v *perigee.View, kind replica.CallKind, function string, f
 	if kind == replica.CallMessages || kind == replica.CallCompare {
 		return nil
 	}
-	if _, ok := mayStoreOn(v, function, to); !ok || v.Desired.Functions[function] == nil {
-		return Errorf(http.StatusForbidden, "%s may not store the state of %.80q", to, function)
+	if _, ok := mayStoreOn(v, key, to); !ok || v.Desired.Functions[key.Function] == nil {
+		return Errorf(http.StatusForbidden, "%s may not store the state of %.80q", to, key)
 	}
 	return nil
 }

@@ -18,21 +18,21 @@ import (
 const unreachableMemberTimeout = time.Minute
 
 // planMembers chooses the members and the leader of a function's Raft group.
-func (s *Service) planMembers(function string, status replica.Status) replica.Target {
+func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 	v := s.cfg.View()
-	if h := LatestHome(v, function); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
-		return replica.Target{WaitForLearner: !s.replicatesAsync(v, function, status)}
+	if h := key.LatestHome(v); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
+		return replica.Target{WaitForLearner: !s.replicatesAsync(v, key, status)}
 	}
 	return memberPlanner{
-		view: v, function: function, self: s.cfg.Self, status: status, now: time.Now(),
-		asyncReplication: s.replicatesAsync(v, function, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(function, status),
+		view: v, key: key, self: s.cfg.Self, status: status, now: time.Now(),
+		asyncReplication: s.replicatesAsync(v, key, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(key, status),
 	}.targetMembership()
 }
 
 // replicatesAsync reports whether a function's writes are acknowledged by the primary alone. As with the settings of
 // buckets, a revision's choice applies once its rollout has succeeded.
-func (s *Service) replicatesAsync(v *perigee.View, function string, status replica.Status) bool {
-	if fn := v.Desired.Functions[function]; fn != nil {
+func (s *Service) replicatesAsync(v *perigee.View, key Key, status replica.Status) bool {
+	if fn := v.Desired.Functions[key.Function]; fn != nil {
 		if mode := cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication; mode != "" {
 			return mode == perigee.ReplicationAsync
 		}
@@ -44,7 +44,7 @@ func (s *Service) replicatesAsync(v *perigee.View, function string, status repli
 // latencies, so that every leader reaches the same result and members do not move back and forth.
 type memberPlanner struct {
 	view             *perigee.View
-	function         string
+	key              Key
 	self             perigee.NodeClaims // this node, which leads the group
 	status           replica.Status
 	now              time.Time
@@ -65,7 +65,7 @@ type replicaCandidate struct {
 func (p memberPlanner) targetMembership() replica.Target {
 	t := replica.Target{WaitForLearner: !p.asyncReplication}
 	candidates := p.candidates(&t)
-	fn := p.view.Desired.Functions[p.function]
+	fn := p.view.Desired.Functions[p.key.Function]
 	if fn == nil || len(candidates) == 0 { // the rules are unknown, or there is nowhere to go
 		t.Forbidden = nil
 		return t
@@ -115,7 +115,7 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		if m.Node == p.self.ID {
 			c.NodeClaims, c.canLead = p.self, !p.leaderIsStopping && (peer == nil || !peer.Full && !peer.Draining)
 		}
-		if _, ok := mayStoreOn(p.view, p.function, m.Node); !ok || p.view.Desired.Revoked[m.Node] {
+		if _, ok := mayStoreOn(p.view, p.key, m.Node); !ok || p.view.Desired.Revoked[m.Node] {
 			t.Forbidden = append(t.Forbidden, m.Node)
 		} else if peer == nil || m.Node == p.self.ID || unsupportedExtension(peer, p.status.Settings.Uses) == "" {
 			list = append(list, c)
@@ -125,7 +125,7 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		if p.status.Member(peer.ID) != nil || !isAvailable(p.view, peer) || unsupportedExtension(peer, p.status.Settings.Uses) != "" {
 			continue
 		}
-		if _, ok := MayStore(p.view, p.function, peer.NodeClaims); ok {
+		if _, ok := p.key.MayStore(p.view, peer.NodeClaims); ok {
 			list = append(list, replicaCandidate{NodeClaims: peer.NodeClaims, canLead: true})
 		}
 	}
@@ -136,7 +136,7 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 // markAvoided sets replicaCandidate.avoided. An operator's choice stands. So does the present primary while a leader of an
 // earlier release could move it back.
 func (p memberPlanner) markAvoided(list []replicaCandidate) {
-	fn := p.view.Desired.Functions[p.function]
+	fn := p.view.Desired.Functions[p.key.Function]
 	if fn == nil || !fn.Live.Manifest.RunsAtPrimary() || feature.AnyPredates(p.view, feature.RulesThroughCalls) {
 		return
 	}
@@ -205,7 +205,7 @@ func (p memberPlanner) nearestUnchosen(candidates, chosen []replicaCandidate, su
 func (p memberPlanner) compareDistance(from perigee.NodeClaims, a, b replicaCandidate) int {
 	spread := func(c replicaCandidate) uint32 {
 		h := fnv.New32a()
-		h.Write([]byte(string(c.ID) + "\x00" + p.function))
+		h.Write([]byte(string(c.ID) + "\x00" + p.key.String()))
 		return h.Sum32()
 	}
 	return cmp.Or(cmp.Compare(estimateRTT(p.view, from.Region, a.Region), estimateRTT(p.view, from.Region, b.Region)), cmp.Compare(spread(a), spread(b)), cmp.Compare(a.ID, b.ID))
@@ -214,7 +214,7 @@ func (p memberPlanner) compareDistance(from perigee.NodeClaims, a, b replicaCand
 // chooseLeader returns the preferred primary if that node can lead. Otherwise it keeps the current leader if possible.
 func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
-	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.function, p.self.ID, c.ID) }
+	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.key.Function, p.self.ID, c.ID) }
 	for _, suitable := range []func(replicaCandidate) bool{
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays && !c.avoided },
 		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },

@@ -50,7 +50,7 @@ func TestPlanPicksNearestAllowedNodesAsVotersAndLearners(t *testing.T) {
 		if tt.single {
 			live.Manifest.Isolation = "single"
 		}
-		p := memberPlanner{function: function, now: time.Now(), asyncReplication: tt.async, leaderStays: tt.sockets, status: replica.Status{Settings: store.Settings{Primary: tt.preferred, Chooser: tt.chooser}}, view: &perigee.View{
+		p := memberPlanner{key: Main(function), now: time.Now(), asyncReplication: tt.async, leaderStays: tt.sockets, status: replica.Status{Settings: store.Settings{Primary: tt.preferred, Chooser: tt.chooser}}, view: &perigee.View{
 			Desired:  &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{function: {Placement: &policy, Live: live}}},
 			Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
 		}}

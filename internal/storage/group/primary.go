@@ -26,8 +26,8 @@ func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 			return resp, nil
 		}
 	}
-	if primary := s.primaryOf(v, c.Function); primary != s.cfg.Self.ID {
-		return nil, &retryError{text: fmt.Sprintf("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Function), primary: primary}
+	if primary := s.primaryOf(v, c.Key()); primary != s.cfg.Self.ID {
+		return nil, &retryError{text: fmt.Sprintf("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Key()), primary: primary}
 	}
 	resp, err := s.serveLocal(c)
 	switch {
@@ -44,25 +44,25 @@ func (s *Service) ServeForwarded(c *Call) (*http.Response, error) {
 
 // serveLocal makes one attempt to serve a call as the primary.
 func (s *Service) serveLocal(c *Call) (*http.Response, error) {
-	function, r := c.Function, c.Request
+	key, r := c.Key(), c.Request
 	if _, err := s.Open(); errors.Is(err, ErrLocked) {
 		return s.forwardToOtherProcess(c)
 	} else if err != nil {
 		return nil, err
 	}
 	v := s.cfg.View()
-	if rule, ok := MayStore(v, function, s.cfg.Self); !ok {
-		return nil, RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", function, s.cfg.Self.ID, rule)
+	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
+		return nil, RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", key, s.cfg.Self.ID, rule)
 	}
 	if p := v.Observed.Nodes[s.cfg.Self.ID]; p != nil && p.Twin != "" {
 		return nil, RetryLater("%s serves no state, because the machine at %s runs a copy of its data directory: stop one of them", s.cfg.Self.ID, p.Twin)
 	}
-	g := s.ReplicaOf(v, function)
+	g := s.CellReplica(v, key)
 	if g == nil {
 		return s.serveWithoutReplica(v, c)
 	}
-	if h := LatestHome(v, function); mayBeReplaced(h, g, s.cfg.Self.ID) {
-		return nil, &retryError{text: replacedPrimaryText(function, s.cfg.Self.ID, h), primary: h.Node}
+	if h := key.LatestHome(v); mayBeReplaced(h, g, s.cfg.Self.ID) {
+		return nil, &retryError{text: replacedPrimaryText(key, s.cfg.Self.ID, h), primary: h.Node}
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
@@ -78,7 +78,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	if r.Context().Err() != nil {
 		return nil, context.Cause(r.Context())
 	}
-	return nil, s.StorageError(function, g, err)
+	return nil, s.StorageError(g.Name(), g, err)
 }
 
 // PositionOf returns the position of a copy. On the primary, it includes every write that has been answered.
@@ -91,18 +91,18 @@ func PositionOf(db interface {
 
 // serveWithoutReplica handles a call to the supposed primary when it has no replica.
 func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response, error) {
-	h := LatestHome(v, c.Function)
+	h := c.Key().LatestHome(v)
 	if h == nil || h.Node != s.cfg.Self.ID {
-		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Function)
+		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Key())
 	}
 	if !IsLegacyHome(h) && !s.legacy.Pending() {
-		if h.Standby == "" && s.hasDamagedCopy(c.Function) {
-			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Function, h.Node))
+		if h.Standby == "" && s.hasDamagedCopy(c.Key()) {
+			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Key(), h.Node))
 		}
-		if s.standbyMayBeBehind(v, c.Function, h) {
-			return nil, Errorf(http.StatusServiceUnavailable, "%s", s.missingPrimaryCopyText(v, c.Function, h))
+		if s.standbyMayBeBehind(v, c.Key(), h) {
+			return nil, Errorf(http.StatusServiceUnavailable, "%s", s.missingPrimaryCopyText(v, c.Key(), h))
 		}
-		return nil, RetryLater("%s", s.missingPrimaryCopyText(v, c.Function, h))
+		return nil, RetryLater("%s", s.missingPrimaryCopyText(v, c.Key(), h))
 	}
 	return s.legacy.Serve(c)
 }
@@ -115,11 +115,11 @@ func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command,
 			return store.Result{}, err
 		}
 	}
-	if err := s.checkExtensions(g.Name(), g.Status(), c.Extensions()); err != nil {
+	if err := s.checkExtensions(KeyOf(g), g.Status(), c.Extensions()); err != nil {
 		return store.Result{}, err
 	}
 	for _, m := range g.Status().Members { // the group may not have seen a change of placement yet
-		if _, ok := mayStoreOn(s.cfg.View(), g.Name(), m.Node); !ok {
+		if _, ok := mayStoreOn(s.cfg.View(), KeyOf(g), m.Node); !ok {
 			return store.Result{}, replica.ErrNotProposed
 		}
 	}
@@ -154,7 +154,7 @@ func (s *Service) StorageError(function string, g *replica.Group, err error) err
 	sole := len(status.Members) == 1 || status.Voters() == 1 && errors.Is(status.Fault, store.ErrDiskFull)
 	switch {
 	case errors.Is(err, store.ErrDamaged) && sole, errors.Is(status.Fault, store.ErrDamaged) && sole && !status.IsLeader:
-		return Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(function, s.cfg.Self.ID))
+		return Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(KeyOf(g), s.cfg.Self.ID))
 	case status.Fault != nil && sole && !status.IsLeader:
 		return Errorf(http.StatusServiceUnavailable, "%s cannot write the state of %s: %v; the write may or may not have been applied", s.cfg.Self.ID, function, status.Fault)
 	case errors.Is(err, context.DeadlineExceeded):
@@ -167,6 +167,6 @@ func (s *Service) StorageError(function string, g *replica.Group, err error) err
 	return &retryError{text: fmt.Sprintf("the primary of the state of %s is changing", function), primary: status.Leader}
 }
 
-func damagedCopyText(function string, node perigee.NodeID) string {
-	return fmt.Sprintf("the only current copy of the state of %s, on %s, is damaged: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or restore a backup", function, node)
+func damagedCopyText(key Key, node perigee.NodeID) string {
+	return fmt.Sprintf("the only current copy of the state of %s, on %s, is damaged: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or restore a backup", key, node)
 }

@@ -128,7 +128,7 @@ func (s *Service) checkReadReplica(v *perigee.View, function string, node perige
 	if _, ok := MayStore(v, function, node); !ok || v.Desired.Functions[function] == nil || v.Desired.Revoked[node.ID] {
 		return Errorf(http.StatusForbidden, "%s may not store the state of %.80q", node.ID, function)
 	}
-	return checkReplicaCall(v, replica.CallMessages, function, node.ID, s.cfg.Self.ID)
+	return checkReplicaCall(v, replica.CallMessages, Main(function), node.ID, s.cfg.Self.ID)
 }
 
 // noteWait records a read that began at a time and went to the primary.

@@ -11,23 +11,23 @@ import (
 // Replace puts a staged database into service in place of a function's state, if it has any, with this node as the primary.
 // If keep is set, the present replicas are set aside, and aside is the AsideCopy.ID of the one on this node. Otherwise they
 // are deleted.
-func (s *Service) Replace(ctx context.Context, st *Storage, function string, db *store.DB, keep bool) (aside string, err error) {
+func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.DB, keep bool) (aside string, err error) {
 	var origin replica.Origin
-	if h := LatestHome(s.cfg.View(), function); h != nil {
+	if h := key.LatestHome(s.cfg.View()); h != nil {
 		origin = replica.Origin{Group: IDOf(h), Index: math.MaxInt64, Complete: !keep, Restored: keep}
 	}
-	generation := s.nextGeneration(st, function)
+	generation := s.nextGeneration(st, key)
 	if err := db.View(func(tx *store.Tx) error {
 		generation = max(generation, tx.Settings().Number%GenerationLimit)
 		return nil
 	}); err != nil {
 		return "", err
 	}
-	if err := s.createGroup(st, function, generation, db, origin); err != nil {
+	if err := s.createGroup(st, key, generation, db, origin); err != nil {
 		return "", err
 	}
-	s.AnnounceNewGroup(context.WithoutCancel(ctx), function)
-	for _, stored := range unusedCopies(st, function, false) {
+	s.AnnounceNewGroup(context.WithoutCancel(ctx), key)
+	for _, stored := range unusedCopies(st, key.String(), false) {
 		if origin.Restored && stored.Note().Group == origin.Group {
 			aside = AsideID(stored)
 		}

@@ -76,29 +76,29 @@ func (r Replication) String() string {
 }
 
 // Replication asks the primary of a function's state how it is replicated.
-func (s *Service) Replication(ctx context.Context, function string) (Replication, error) {
+func (s *Service) Replication(ctx context.Context, key Key) (Replication, error) {
 	v := s.cfg.View()
-	h, err := Home(v, function)
+	h, err := key.Home(v)
 	if h == nil {
 		return Replication{}, err
 	}
 	if IsLegacyHome(h) {
-		return legacyReplication(v, function, h), nil
+		return legacyReplication(v, key.Function, h), nil
 	}
-	primary := s.primaryOf(v, function)
+	primary := s.primaryOf(v, key)
 	if primary == s.cfg.Self.ID {
-		return s.localReplication(v, function)
+		return s.localReplication(v, key)
 	}
 	var r Replication
-	body, err := RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+function, nil)
+	body, err := RequestFromPeer(ctx, s.cfg.Control(primary), http.MethodGet, "/state/replication/"+key.String(), nil)
 	if err != nil {
-		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, function, err)
+		return r, fmt.Errorf("ask %s about the state of %s: %w", primary, key, err)
 	}
 	return r, json.Unmarshal(body, &r)
 }
 
 func (s *Service) serveReplication(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	replication, err := s.localReplication(s.cfg.View(), r.PathValue("function"))
+	replication, err := s.localReplication(s.cfg.View(), KeyIn(r))
 	if err != nil {
 		return nil, err
 	}
@@ -120,16 +120,16 @@ func legacyReplication(v *perigee.View, function string, h *perigee.Home) Replic
 	return r
 }
 
-func (s *Service) localReplication(v *perigee.View, function string) (Replication, error) {
-	g := s.ReplicaOf(v, function)
+func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error) {
+	g := s.CellReplica(v, key)
 	if g == nil || !g.Status().IsLeader {
-		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+		return Replication{}, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 	}
 	status, self := g.Status(), s.cfg.Self
-	target := s.planWithMove(function, status)
+	target := s.planWithMove(key, status)
 	r := Replication{Guarantee: GuaranteeSingle, Primary: self.ID, Replicas: []Replica{{Node: self.ID, Voter: true, Current: true}}}
 	r.Changing = !status.Settled || !slices.Equal(target.Voters, status.Target.Voters) || !slices.Equal(target.Learners, status.Target.Learners)
-	if fn := v.Desired.Functions[function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
+	if fn := v.Desired.Functions[key.Function]; fn != nil && cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication == fn.Live.Manifest.Replication {
 		r.Revision = fn.Live.ID
 	}
 	for _, m := range status.Members {
@@ -150,8 +150,8 @@ func (s *Service) localReplication(v *perigee.View, function string) (Replicatio
 	case len(r.Replicas) > 1:
 		r.Guarantee, r.WriteLatency = GuaranteeAsync, 0
 	}
-	r.Warning = replicationWarning(v, function, status, target)
-	r.Chooser, r.Advice = cmp.Or(status.Settings.Chooser, ChosenByEarlierRelease), s.adviceFor(function)
+	r.Warning = replicationWarning(v, key, status, target)
+	r.Chooser, r.Advice = cmp.Or(status.Settings.Chooser, ChosenByEarlierRelease), s.adviceFor(key.String())
 	return r, nil
 }
 
@@ -165,7 +165,7 @@ func (s *Service) rtt(v *perigee.View, node perigee.NodeID) perigee.Duration {
 }
 
 // replicationWarning explains why a leader's group is less safe than its placement would allow, or returns "".
-func replicationWarning(v *perigee.View, function string, status replica.Status, target replica.Target) string {
+func replicationWarning(v *perigee.View, key Key, status replica.Status, target replica.Target) string {
 	consequence := "so writes are stored on one node only"
 	if status.Voters() > 1 {
 		consequence = "so losing another replica would make the state unavailable"
@@ -173,25 +173,25 @@ func replicationWarning(v *perigee.View, function string, status replica.Status,
 	for _, m := range status.Members {
 		switch {
 		case !m.SilentSince.IsZero():
-			return fmt.Sprintf("the replica of the state of %s on %s is unreachable, %s: start %[2]s, or join another allowed node", function, m.Node, consequence)
+			return fmt.Sprintf("the replica of the state of %s on %s is unreachable, %s: start %[2]s, or join another allowed node", key, m.Node, consequence)
 		case slices.Contains(target.Full, m.Node) && len(status.Members) > 1:
-			return fmt.Sprintf("the replica of the state of %s on %s is out of disk space, %s: free space there, or join another allowed node", function, m.Node, consequence)
+			return fmt.Sprintf("the replica of the state of %s on %s is out of disk space, %s: free space there, or join another allowed node", key, m.Node, consequence)
 		case status.LearnerDropped && !m.Voter:
-			return fmt.Sprintf("the standby of the state of %s on %s is behind, %s until it has caught up", function, m.Node, consequence)
+			return fmt.Sprintf("the standby of the state of %s on %s is behind, %s until it has caught up", key, m.Node, consequence)
 		}
 	}
 	if status.Reduced {
 		return fmt.Sprintf("the state of %s has fewer complete replicas until its new ones are copied, %s: the old ones could not stay that long, because their nodes may not receive new writes; keep %s running meanwhile",
-			function, consequence, status.Leader)
+			key, consequence, status.Leader)
 	}
-	fn := v.Desired.Functions[function]
+	fn := v.Desired.Functions[key.Function]
 	if fn == nil {
 		return ""
 	}
 	if size := len(status.Members); size == 1 || size == 2 && target.WaitForLearner {
 		for _, p := range v.Observed.ByID() {
-			if _, ok := MayStore(v, function, p.NodeClaims); ok && RunsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {
-				return fmt.Sprintf("the state of %s is not replicated to %s, which runs an earlier release; any copy there is outdated: upgrade %[2]s", function, p.ID)
+			if _, ok := key.MayStore(v, p.NodeClaims); ok && RunsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {
+				return fmt.Sprintf("the state of %s is not replicated to %s, which runs an earlier release; any copy there is outdated: upgrade %[2]s", key, p.ID)
 			}
 		}
 	}
@@ -233,18 +233,18 @@ func (s *Service) Warnings() (warnings []string) {
 	return slices.DeleteFunc(warnings, func(w string) bool { return w == "" })
 }
 
-func (s *Service) replicaWarning(v *perigee.View, function string, status replica.Status) string {
+func (s *Service) replicaWarning(v *perigee.View, key Key, status replica.Status) string {
 	switch me := status.Member(s.cfg.Self.ID); {
 	case errors.Is(status.Fault, store.ErrDamaged):
-		return damagedCopyText(function, s.cfg.Self.ID)
+		return damagedCopyText(key, s.cfg.Self.ID)
 	case status.Fault != nil:
-		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, function, status.Fault)
+		return fmt.Sprintf("%s cannot write its replica of the state of %s: %v: check its disk", s.cfg.Self.ID, key, status.Fault)
 	case status.IsLeader:
-		return replicationWarning(v, function, status, status.Target)
+		return replicationWarning(v, key, status, status.Target)
 	case status.Abstains && status.Leader == "" && time.Since(status.Leaderless) > electionWait:
-		return fmt.Sprintf("the replica of the state of %s on %s is from an old copy of its disk, and does not vote until it has caught up with a primary: start or reconnect the other replicas", function, s.cfg.Self.ID)
+		return fmt.Sprintf("the replica of the state of %s on %s is from an old copy of its disk, and does not vote until it has caught up with a primary: start or reconnect the other replicas", key, s.cfg.Self.ID)
 	case status.Leader == "" && me != nil && me.Voter && time.Since(status.Leaderless) > electionWait:
-		return fmt.Sprintf("the state of %s is unavailable because %s reaches no majority of its replicas: start their nodes or, if they are lost, run `perigee state promote %[1]s --at %[2]s`", function, s.cfg.Self.ID)
+		return fmt.Sprintf("the state of %s is unavailable because %s reaches no majority of its replicas: start their nodes or, if they are lost, run `perigee state promote %[1]s --at %[2]s`", key, s.cfg.Self.ID)
 	}
 	return ""
 }

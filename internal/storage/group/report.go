@@ -78,7 +78,7 @@ func (s *Service) Report(function string) Report {
 		if function != "" && name != function {
 			continue
 		}
-		if local := s.describeReplica(v, name, err == nil); local.HasCopy() || local.Lost || local.Warning != "" {
+		if local := s.describeReplica(v, Main(name), err == nil); local.HasCopy() || local.Lost || local.Warning != "" {
 			r.Functions[name] = local
 		}
 	}
@@ -87,36 +87,36 @@ func (s *Service) Report(function string) Report {
 
 // claimWarnings reports the groups that this node leads without the cluster's records saying so.
 func (s *Service) claimWarnings(v *perigee.View, function string) (warnings []string) {
-	for key, err := range s.claimErrors.Range {
-		name := key.(string)
-		g := s.ReplicaOf(v, name)
-		if g != nil && (function == "" || function == name) && g.Status().IsLeader && homeRecordIsOutdated(LatestHome(v, name), g.Status(), s.cfg.Self.ID) {
-			warnings = append(warnings, fmt.Sprintf("%s cannot announce that it is the primary of the state of %s, so requests and triggers may fail until it can: %v", s.cfg.Self.ID, name, err))
+	for entry, err := range s.claimErrors.Range {
+		key := entry.(Key)
+		g := s.CellReplica(v, key)
+		if g != nil && key.isSelectedBy(function) && g.Status().IsLeader && homeRecordIsOutdated(key.LatestHome(v), g.Status(), s.cfg.Self.ID) {
+			warnings = append(warnings, fmt.Sprintf("%s cannot announce that it is the primary of the state of %s, so requests and triggers may fail until it can: %v", s.cfg.Self.ID, key, err))
 		}
 	}
 	return warnings
 }
 
 // describeReplica describes one function. opened is false while another process has the state directory.
-func (s *Service) describeReplica(v *perigee.View, function string, opened bool) (r LocalReplica) {
-	self, h, g := s.cfg.Self.ID, LatestHome(v, function), s.ReplicaOf(v, function)
-	conversionWarning := s.legacy.Warning(function)
-	r.Lost = s.LostHere(function)
+func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r LocalReplica) {
+	self, h, g := s.cfg.Self.ID, key.LatestHome(v), s.CellReplica(v, key)
+	conversionWarning := s.legacy.Warning(key.String())
+	r.Lost = s.LostHere(key)
 	switch {
 	case h == nil:
 		return r
 	case g != nil && mayBeReplaced(h, g, self):
-		r.Warning, r.Outdated = replacedPrimaryText(function, self, h), true
+		r.Warning, r.Outdated = replacedPrimaryText(key, self, h), true
 	case g != nil:
-		r.Warning = s.replicaWarning(v, function, g.Status())
+		r.Warning = s.replicaWarning(v, key, g.Status())
 	case h.Node == self && conversionWarning != "":
 		r.Warning = conversionWarning
-	case r.Lost && s.hasDamagedCopy(function):
-		r.Warning = damagedCopyText(function, self)
+	case r.Lost && s.hasDamagedCopy(key):
+		r.Warning = damagedCopyText(key, self)
 	case h.Node == self && !IsLegacyHome(h) && opened:
-		r.Warning, r.Damaged = s.missingPrimaryCopyText(v, function, h), s.standbyMayBeBehind(v, function, h) && s.hasDamagedCopy(function)
+		r.Warning, r.Damaged = s.missingPrimaryCopyText(v, key, h), s.standbyMayBeBehind(v, key, h) && s.hasDamagedCopy(key)
 	case h.Standby == self && IsLegacyHome(h):
-		r.Warning = legacyReplication(v, function, h).Warning
+		r.Warning = legacyReplication(v, key.Function, h).Warning
 	}
 	if g == nil {
 		return r
@@ -127,7 +127,7 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 		return r
 	}
 	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
-	r.Async, r.Origin, r.Abstains = s.replicatesAsync(v, function, status), status.Origin, status.Abstains
+	r.Async, r.Origin, r.Abstains = s.replicatesAsync(v, key, status), status.Origin, status.Abstains
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
@@ -138,7 +138,7 @@ func (s *Service) describeReplica(v *perigee.View, function string, opened bool)
 	if !status.IsLeader || r.Outdated {
 		return r
 	}
-	if replication, err := s.localReplication(v, function); err == nil {
+	if replication, err := s.localReplication(v, key); err == nil {
 		r.Replication = &replication
 	}
 	if contents, err := g.Summary(); err == nil { // the replica reports its own faults
@@ -169,43 +169,43 @@ func LegacyReplication(v *perigee.View, function string) *Replication {
 
 // LostHere reports whether this node should have the only copy of a function's state, and that copy is missing or
 // damaged.
-func (s *Service) LostHere(function string) bool {
+func (s *Service) LostHere(key Key) bool {
 	v := s.cfg.View()
-	h := LatestHome(v, function)
+	h := key.LatestHome(v)
 	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) || h.Standby != "" && !v.Desired.Revoked[h.Standby] {
 		return false
 	}
 	if _, err := s.OpenExisting(); err != nil {
 		return false
 	}
-	g := s.ReplicaOf(v, function)
+	g := s.CellReplica(v, key)
 	return g == nil && !s.legacy.Pending() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
 }
 
 // hasDamagedCopy reports whether this node has given up a damaged replica, which may be partly readable.
-func (s *Service) hasDamagedCopy(function string) bool {
-	return len(unusedCopies(s.storage.Load(), function, true)) > 0
+func (s *Service) hasDamagedCopy(key Key) bool {
+	return len(unusedCopies(s.storage.Load(), key.String(), true)) > 0
 }
 
 // standbyMayBeBehind reports whether this node, a primary without a usable copy, may have acknowledged writes that its standby
 // lacks. An asynchronous standby can always lack the last ones.
-func (s *Service) standbyMayBeBehind(v *perigee.View, function string, h *perigee.Home) bool {
-	return h.Standby != "" && (replica.IsAhead(s.cfg.Dir, function, IDOf(h)) || s.replicatesAsync(v, function, replica.Status{}))
+func (s *Service) standbyMayBeBehind(v *perigee.View, key Key, h *perigee.Home) bool {
+	return h.Standby != "" && (replica.IsAhead(s.cfg.Dir, key.String(), IDOf(h)) || s.replicatesAsync(v, key, replica.Status{}))
 }
 
 // missingPrimaryCopyText explains why this node, the primary in h, has no replica, and what happens next.
-func (s *Service) missingPrimaryCopyText(v *perigee.View, function string, h *perigee.Home) string {
-	text, behind := fmt.Sprintf("%s, the primary of the state of %s, has lost its copy", h.Node, function), s.standbyMayBeBehind(v, function, h)
+func (s *Service) missingPrimaryCopyText(v *perigee.View, key Key, h *perigee.Home) string {
+	text, behind := fmt.Sprintf("%s, the primary of the state of %s, has lost its copy", h.Node, key), s.standbyMayBeBehind(v, key, h)
 	switch {
-	case behind && s.hasDamagedCopy(function):
+	case behind && s.hasDamagedCopy(key):
 		return fmt.Sprintf("the primary copy of the state of %s, on %s, is damaged, and the standby %s may lack some of its writes: keep its readable keys with `perigee state promote %[1]s --at %[2]s --force`, or give up those writes with `perigee state promote %[1]s --at %[3]s`",
-			function, h.Node, h.Standby)
+			key, h.Node, h.Standby)
 	case behind:
-		return text + fmt.Sprintf(", and the standby %s may lack some of its writes: put the directory buckets/ back and restart %s, or give up those writes with `perigee state promote %s --at %[1]s`", h.Standby, h.Node, function)
+		return text + fmt.Sprintf(", and the standby %s may lack some of its writes: put the directory buckets/ back and restart %s, or give up those writes with `perigee state promote %s --at %[1]s`", h.Standby, h.Node, key)
 	case h.Standby != "":
-		return text + fmt.Sprintf(": the other replicas take over only if they are up and known to have all writes, so start their nodes; if this lasts, run `perigee state promote %s`, which can lose the last writes", function)
+		return text + fmt.Sprintf(": the other replicas take over only if they are up and known to have all writes, so start their nodes; if this lasts, run `perigee state promote %s`, which can lose the last writes", key)
 	}
-	return text + fmt.Sprintf(": load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", function)
+	return text + fmt.Sprintf(": load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", key)
 }
 
 // repairs returns the replicas that this node has recently discarded. It omits a primary's copy that nothing has replaced yet,
@@ -215,7 +215,8 @@ func (s *Service) repairs(v *perigee.View, st *Storage, function string) []repli
 		return nil
 	}
 	return slices.DeleteFunc(st.Replicas.Repairs(), func(r replica.Repair) bool {
-		h := LatestHome(v, r.Name)
-		return function != "" && r.Name != function || h == nil || h.Node == s.cfg.Self.ID && s.ReplicaOf(v, r.Name) == nil
+		key := KeyNamed(r.Name)
+		h := key.LatestHome(v)
+		return !key.isSelectedBy(function) || h == nil || h.Node == s.cfg.Self.ID && s.CellReplica(v, key) == nil
 	})
 }

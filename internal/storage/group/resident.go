@@ -127,11 +127,11 @@ func (t *openSockets) count(function string) int {
 
 // leaderStays reports whether this node should go on leading although another one is preferred. After a failover, going
 // back would close the sockets a second time. An operator's choice and a move are worth that.
-func (s *Service) leaderStays(function string, status replica.Status) bool {
-	if to, moving := s.moves.Load(function); moving && string(*to.(*perigee.NodeID)) == status.Settings.Primary {
+func (s *Service) leaderStays(key Key, status replica.Status) bool {
+	if to, moving := s.moves.Load(key); moving && string(*to.(*perigee.NodeID)) == status.Settings.Primary {
 		return false
 	}
-	return status.Settings.Chooser == store.ChosenAutomatically && s.sockets.count(function) > 0
+	return status.Settings.Chooser == store.ChosenAutomatically && s.sockets.count(key.String()) > 0
 }
 
 // lacksCode reports whether a node would have to load code that runs at the primary, and that the leader has loaded.
@@ -144,13 +144,18 @@ func lacksCode(v *perigee.View, function string, leader, node perigee.NodeID) bo
 	return fn != nil && fn.Live.Manifest.RunsAtPrimary() && isLoadedOn(leader) && !isLoadedOn(node)
 }
 
-// MayBecomePrimary reports whether this node is a member of a function's group. The Home record answers for a process that
+// MayLeadCell reports whether this node is a member of a group. The Home record answers for a process that
 // has not opened its replicas yet.
-func (s *Service) MayBecomePrimary(v *perigee.View, function string) bool {
-	h, self := LatestHome(v, function), s.cfg.Self
-	if h == nil || h.Node != self.ID && h.Standby != self.ID && s.ReplicaOf(v, function) == nil {
+func (s *Service) MayLeadCell(v *perigee.View, key Key) bool {
+	h, self := key.LatestHome(v), s.cfg.Self
+	if h == nil || h.Node != self.ID && h.Standby != self.ID && s.CellReplica(v, key) == nil {
 		return false
 	}
-	_, allowed := MayStore(v, function, self)
+	_, allowed := key.MayStore(v, self)
 	return allowed
+}
+
+// MayBecomePrimary reports whether this node is a member of any of a function's groups.
+func (s *Service) MayBecomePrimary(v *perigee.View, function string) bool {
+	return s.MayLeadCell(v, Main(function))
 }

@@ -80,9 +80,9 @@ func namesOnlyMembers(h *perigee.Home, status replica.Status) bool {
 	return status.Member(h.Node) != nil && (h.Standby == "" || status.Member(h.Standby) != nil)
 }
 
-func replacedPrimaryText(function string, self perigee.NodeID, h *perigee.Home) string {
+func replacedPrimaryText(key Key, self perigee.NodeID, h *perigee.Home) string {
 	return fmt.Sprintf("%s does not serve its copy of the state of %s, which may be outdated because %s was the primary later: start or reconnect %[3]s, or if it is lost, accept this copy with `perigee state promote %[2]s --at %[1]s --force`",
-		self, function, h.Node)
+		self, key, h.Node)
 }
 
 func generationOf(group uint64) uint64 { return group >> groupIDRandomBits }
@@ -95,8 +95,8 @@ func outweighs(status replica.Status, rival uint64, self perigee.NodeID) bool {
 }
 
 // resistsInvitation implements replica.Config.Resists.
-func (s *Service) resistsInvitation(function string, status replica.Status, group uint64) bool {
-	return outweighs(status, group, s.cfg.Self.ID) && !s.isSuperseded(s.cfg.View(), function, status)
+func (s *Service) resistsInvitation(name string, status replica.Status, group uint64) bool {
+	return outweighs(status, group, s.cfg.Self.ID) && !s.isSuperseded(s.cfg.View(), KeyNamed(name), status)
 }
 
 // supersedeLoneRival gives the group that g leads an ID above that of a lone node's group. All releases follow the highest

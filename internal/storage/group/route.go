@@ -32,12 +32,12 @@ const (
 
 // routeToPrimary is Route without local reads and sessions.
 func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
-	function, r := c.Function, c.Request
+	key, r := c.Key(), c.Request
 	var hint perigee.NodeID
 	var answeredAt time.Time // when a node last turned the call away
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
-		h, homeErr := Home(v, function)
+		h, homeErr := key.Home(v)
 		if h == nil {
 			return nil, Errorf(http.StatusServiceUnavailable, "%v", homeErr)
 		}
@@ -46,7 +46,7 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 				return resp, nil
 			}
 		}
-		primary := cmp.Or(hint, s.primaryOf(v, function))
+		primary := cmp.Or(hint, s.primaryOf(v, key))
 		var resp *http.Response
 		var err error
 		switch {
@@ -67,21 +67,21 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 			c.started = false
 		}
 		if c.started && !c.Repeatable {
-			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
+			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
 		if c.AllowStale && h.Standby != "" && h.Standby != s.cfg.Self.ID {
 			if resp, err := s.forward(h.Standby, c, true); err == nil {
 				return resp, nil
 			}
 		}
-		limit, waited := s.retryTimeLimit(function, retry), time.Since(began)
+		limit, waited := s.retryTimeLimit(key, retry), time.Since(began)
 		if !retry.unreachable {
 			answeredAt = time.Now()
 		} else if limit == primaryDownWait { // the call may have waited for an upgrade, at whose end its connection is replaced
 			waited = min(waited, time.Since(answeredAt))
 		}
 		if waited >= limit {
-			return nil, UnavailableError(c, s.explainLostMajority(function, retry))
+			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
 		if hint = retry.primary; !backoff.Sleep(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
@@ -91,9 +91,9 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 
 // primaryOf returns the node that most likely leads a function's group. A member learns of an election before gossip
 // reports it.
-func (s *Service) primaryOf(v *perigee.View, function string) perigee.NodeID {
-	if g := s.ReplicaOf(v, function); g != nil {
-		if h := LatestHome(v, function); mayBeReplaced(h, g, s.cfg.Self.ID) {
+func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
+	if g := s.CellReplica(v, key); g != nil {
+		if h := key.LatestHome(v); mayBeReplaced(h, g, s.cfg.Self.ID) {
 			return h.Node
 		}
 		if g.Reads() {
@@ -103,24 +103,24 @@ func (s *Service) primaryOf(v *perigee.View, function string) perigee.NodeID {
 			return leader
 		}
 	}
-	if h := LatestHome(v, function); h != nil {
+	if h := key.LatestHome(v); h != nil {
 		return h.Node
 	}
 	return ""
 }
 
 // retryTimeLimit returns how long a request is worth repeating after a failure.
-func (s *Service) retryTimeLimit(function string, failure *retryError) time.Duration {
+func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 	v := s.cfg.View()
-	h := LatestHome(v, function)
+	h := key.LatestHome(v)
 	if h == nil || primaryAndStandbyRemoved(v, h) || IsLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
 		return 0
 	}
-	if _, ok := mayStoreOn(v, function, h.Node); !ok && !anyAllowedNodeUp(v, function) {
+	if _, ok := mayStoreOn(v, key, h.Node); !ok && !anyAllowedNodeUp(v, key) {
 		return 0
 	}
 	var status replica.Status
-	if g := s.ReplicaOf(v, function); g != nil {
+	if g := s.CellReplica(v, key); g != nil {
 		status = g.Status()
 	}
 	switch p := v.Observed.Nodes[h.Node]; {
@@ -134,9 +134,9 @@ func (s *Service) retryTimeLimit(function string, failure *retryError) time.Dura
 	return failoverWait
 }
 
-func anyAllowedNodeUp(v *perigee.View, function string) bool {
+func anyAllowedNodeUp(v *perigee.View, key Key) bool {
 	for _, p := range v.Observed.Nodes {
-		if _, ok := MayStore(v, function, p.NodeClaims); ok && isAvailable(v, p) {
+		if _, ok := key.MayStore(v, p.NodeClaims); ok && isAvailable(v, p) {
 			return true
 		}
 	}
@@ -145,13 +145,13 @@ func anyAllowedNodeUp(v *perigee.View, function string) bool {
 
 // explainLostMajority adds to the error about an unreachable primary why no other replica has taken over, if this node
 // has a replica and can tell.
-func (s *Service) explainLostMajority(function string, failure *retryError) error {
-	g := s.ReplicaOf(s.cfg.View(), function)
+func (s *Service) explainLostMajority(key Key, failure *retryError) error {
+	g := s.CellReplica(s.cfg.View(), key)
 	if g == nil || !failure.unreachable {
 		return failure
 	}
 	if status := g.Status(); status.Voters() > 1 && status.Leader == "" {
-		return fmt.Errorf("the state of %s has no primary, because %s reaches no majority of its replicas: see `perigee status` (%w)", function, s.cfg.Self.ID, failure)
+		return fmt.Errorf("the state of %s has no primary, because %s reaches no majority of its replicas: see `perigee status` (%w)", key, s.cfg.Self.ID, failure)
 	}
 	return failure
 }
@@ -170,8 +170,8 @@ func UnavailableError(c *Call, cause error) error {
 // serveStale answers a read from this node's replica without asking the primary. It returns nil if there is no copy that
 // is recent enough.
 func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
-	g := s.ReplicaOf(v, c.Function)
-	if _, allowed := MayStore(v, c.Function, s.cfg.Self); g == nil || !allowed || mayBeReplaced(LatestHome(v, c.Function), g, s.cfg.Self.ID) {
+	g := s.CellReplica(v, c.Key())
+	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed || mayBeReplaced(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
 		return nil
 	}
 	status, confirmed := g.Status(), g.Confirmed()
@@ -189,17 +189,17 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	return resp
 }
 
-// Fetch posts a repeatable request to one of the primary's routes over the bulk link, and returns the response body. If
+// FetchCell posts a repeatable request to one of the primary's routes over the bulk link, and returns the response body. If
 // this node is the primary, it calls local instead. It repeats the request during a failover.
-func (s *Service) Fetch(ctx context.Context, function, path string, request []byte, local func() ([]byte, error)) ([]byte, error) {
-	return askPrimary(ctx, s, function, local, func(link http.RoundTripper) ([]byte, error) {
+func (s *Service) FetchCell(ctx context.Context, key Key, path string, request []byte, local func() ([]byte, error)) ([]byte, error) {
+	return askPrimary(ctx, s, key, local, func(link http.RoundTripper) ([]byte, error) {
 		return RequestFromPeer(ctx, link, http.MethodPost, path, bytes.NewReader(request))
 	})
 }
 
-// Stream is like Fetch for a response of any size. A failover after the response has begun makes its reads fail.
-func (s *Service) Stream(ctx context.Context, function, path string, local func() (io.ReadCloser, error)) (io.ReadCloser, error) {
-	return askPrimary(ctx, s, function, local, func(link http.RoundTripper) (io.ReadCloser, error) {
+// StreamCell is like FetchCell for a response of any size. A failover after the response has begun makes its reads fail.
+func (s *Service) StreamCell(ctx context.Context, key Key, path string, local func() (io.ReadCloser, error)) (io.ReadCloser, error) {
+	return askPrimary(ctx, s, key, local, func(link http.RoundTripper) (io.ReadCloser, error) {
 		r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee"+path, http.NoBody)
 		if err != nil {
 			return nil, err
@@ -208,14 +208,14 @@ func (s *Service) Stream(ctx context.Context, function, path string, local func(
 	})
 }
 
-// LinkToPrimary returns the link for a single attempt at one of the primary's routes. It returns nil if this node is the primary,
+// LinkToCell returns the link for a single attempt at one of the primary's routes. It returns nil if this node is the primary,
 // or if no other node may get the function's data as the primary. A long request must end once isCurrent reports false.
-func (s *Service) LinkToPrimary(function string) (link http.RoundTripper, isCurrent func() bool) {
-	primary := s.primaryOf(s.cfg.View(), function)
+func (s *Service) LinkToCell(key Key) (link http.RoundTripper, isCurrent func() bool) {
+	primary := s.primaryOf(s.cfg.View(), key)
 	isCurrent = func() bool {
 		v := s.cfg.View()
-		_, allowed := mayStoreOn(v, function, primary)
-		return allowed && s.primaryOf(v, function) == primary
+		_, allowed := mayStoreOn(v, key, primary)
+		return allowed && s.primaryOf(v, key) == primary
 	}
 	if primary == s.cfg.Self.ID || !isCurrent() {
 		return nil, isCurrent
@@ -223,11 +223,11 @@ func (s *Service) LinkToPrimary(function string) (link http.RoundTripper, isCurr
 	return s.cfg.Control(primary), isCurrent
 }
 
-func askPrimary[T any](ctx context.Context, s *Service, function string, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
+func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T, error), remote func(http.RoundTripper) (T, error)) (body T, err error) {
 	for began := time.Now(); ; {
 		v := s.cfg.View()
-		h, homeErr := Home(v, function)
-		primary := s.primaryOf(v, function)
+		h, homeErr := key.Home(v)
+		primary := s.primaryOf(v, key)
 		switch {
 		case h == nil || homeErr != nil && primary == h.Node:
 			return body, homeErr
@@ -240,7 +240,7 @@ func askPrimary[T any](ctx context.Context, s *Service, function string, local f
 		if err == nil || answered && p.Status != http.StatusMisdirectedRequest {
 			return body, err
 		}
-		if time.Since(began) > s.retryTimeLimit(function, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !backoff.Sleep(ctx, maxRetryPause) {
+		if time.Since(began) > s.retryTimeLimit(key, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !backoff.Sleep(ctx, maxRetryPause) {
 			return body, err
 		}
 	}

@@ -27,7 +27,7 @@ func TestUpgradingNodeKeepsRetryingUnreachablePrimaryUntilFailoverTimeout(t *tes
 	view := viewWithHome(&perigee.Home{Node: "ams-1", Standby: "fra-1", Number: homeNumber(nil, newGroupID(1), 2)})
 	s := New(Config{Self: claims("fra-1"), View: view, Legacy: func(*Service) Legacy { return nil }, Upgrading: func() bool { return true }})
 	defer s.Close()
-	if limit := s.retryTimeLimit(function, &retryError{unreachable: true}); limit != failoverWait {
+	if limit := s.retryTimeLimit(Main(function), &retryError{unreachable: true}); limit != failoverWait {
 		t.Errorf("a request is retried for %v, want %v", limit, failoverWait)
 	}
 }

@@ -32,7 +32,7 @@ func (s *Service) Run(ctx context.Context) error {
 	var scrubbing sync.WaitGroup
 	defer scrubbing.Wait()
 	scrubbing.Go(func() { s.scrubPeriodically(ctx) })
-	r := reconciler{Service: s, seed: maphash.MakeSeed(), upkeep: map[string]upkeepState{}, replicaMissingSince: map[string]time.Time{}}
+	r := reconciler{Service: s, seed: maphash.MakeSeed(), upkeep: map[Key]upkeepState{}, replicaMissingSince: map[Key]time.Time{}}
 	viewChanged := s.cfg.Watch(ctx)
 	ticker := time.NewTicker(reconcileInterval)
 	defer ticker.Stop()
@@ -66,8 +66,8 @@ type reconciler struct {
 	nextOpenAttemptAt     time.Time // when to try again to open the directory
 	dirLockedByOldProcess bool      // the previous process still has the directory
 
-	upkeep              map[string]upkeepState // when each function's data next needs maintenance
-	replicaMissingSince map[string]time.Time   // by function: since when this node has been its primary without a replica
+	upkeep              map[Key]upkeepState // when each function's data next needs maintenance
+	replicaMissingSince map[Key]time.Time   // since when this node has been the primary without a replica
 }
 
 func (r *reconciler) reconcile(now time.Time, ticked bool) {
@@ -135,45 +135,45 @@ func (r *reconciler) fingerprintNodes(v *perigee.View) (sum uint64) {
 }
 
 func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time, changed bool) {
-	function, status := g.Name(), g.Status()
-	h := LatestHome(v, function)
+	key, status := KeyOf(g), g.Status()
+	h := key.LatestHome(v)
 	switch {
-	case r.isSuperseded(v, function, status):
-		r.jobs.start("set aside", function, func(context.Context) { g.SetAside() })
+	case r.isSuperseded(v, key, status):
+		r.jobs.start("set aside", key.String(), func(context.Context) { g.SetAside() })
 	case status.IsLeader && h != nil && IDOf(h) > status.Group:
-		r.jobs.start("supersede", function, func(ctx context.Context) {
+		r.jobs.start("supersede", key.String(), func(ctx context.Context) {
 			if err := r.supersedeLoneRival(ctx, g); err != nil && ctx.Err() == nil {
-				r.log.Warn("cannot supersede state that a lone node has founded; retrying", "function", function, "err", err)
+				r.log.Warn("cannot supersede state that a lone node has founded; retrying", "function", key.String(), "err", err)
 			}
 		})
 	case status.Orphaned && h != nil && namesOnlyMembers(h, status):
-		r.jobs.start("take over", function, func(ctx context.Context) {
-			if err := r.Promote(ctx, function, false); err != nil && ctx.Err() == nil {
-				r.log.Warn("cannot take over from an outdated primary; retrying", "function", function, "err", err)
+		r.jobs.start("take over", key.String(), func(ctx context.Context) {
+			if err := r.Promote(ctx, key, false); err != nil && ctx.Err() == nil {
+				r.log.Warn("cannot take over from an outdated primary; retrying", "function", key.String(), "err", err)
 			}
 		})
 	case status.IsLeader:
-		r.reportMove(function, status)
-		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[function] != nil) {
-			r.jobs.start("announce", function, func(ctx context.Context) {
-				if _, busy := r.founding.Load(function); busy {
+		r.reportMove(key.String(), status)
+		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[key.Function] != nil) {
+			r.jobs.start("announce", key.String(), func(ctx context.Context) {
+				if _, busy := r.founding.Load(key.String()); busy {
 					return
 				}
 				if err := r.announcePrimary(ctx, g); err != nil && ctx.Err() == nil {
-					r.log.Warn("cannot announce this node as the primary; retrying", "function", function, "err", err)
+					r.log.Warn("cannot announce this node as the primary; retrying", "function", key.String(), "err", err)
 				}
 			})
 		}
-		if last := r.upkeep[function]; changed || last.rollingOut || last.appliedLogIndex != status.Applied || !last.nextCheckAt.IsZero() && now.After(last.nextCheckAt) {
-			r.upkeep[function] = r.startUpkeep(v, g, now, last)
+		if last := r.upkeep[key]; changed || last.rollingOut || last.appliedLogIndex != status.Applied || !last.nextCheckAt.IsZero() && now.After(last.nextCheckAt) {
+			r.upkeep[key] = r.startUpkeep(v, g, now, last)
 		}
 	case errors.Is(status.Fault, store.ErrDamaged) && h != nil && h.Node == r.cfg.Self.ID && h.Standby != "": // the primary's copy is too damaged for a normal leadership transfer
-		r.askStandbyToTakeOver(function, h.Standby, status.Applied)
+		r.askStandbyToTakeOver(key, h.Standby, status.Applied)
 	case status.Leader == "" && h != nil && changed:
 		g.Ask(h.Node)
 		fallthrough
 	default:
-		delete(r.upkeep, function)
+		delete(r.upkeep, key)
 	}
 }
 
@@ -210,7 +210,7 @@ func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.N
 // announcePrimary publishes a Home record that names this node as the primary, if it leads the Raft group and the View
 // does not show that yet. Report shows a failure.
 func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err error) {
-	status, h, self := g.Status(), LatestHome(s.cfg.View(), g.Name()), s.cfg.Self.ID
+	status, h, self := g.Status(), KeyOf(g).LatestHome(s.cfg.View()), s.cfg.Self.ID
 	if s.cfg.Claim == nil || !status.IsLeader || !homeRecordIsOutdated(h, status, self) {
 		return nil
 	}
@@ -234,25 +234,25 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err er
 		}
 	}
 	if err = s.cfg.Claim(ctx, g.Name(), number, standbyOf(h, status, self)); err != nil {
-		s.claimErrors.Store(g.Name(), err)
+		s.claimErrors.Store(KeyOf(g), err)
 	} else {
-		s.claimErrors.Delete(g.Name())
+		s.claimErrors.Delete(KeyOf(g))
 	}
 	return err
 }
 
 // AnnounceNewGroup announces a group that this node has just made from existing data. That group has already replaced the
 // previous one, so a failure here is not a failure of the operator's command: Run tries again, and Report shows the cause.
-func (s *Service) AnnounceNewGroup(ctx context.Context, function string) {
-	if err := s.announceOnceLeader(ctx, function); err != nil {
-		s.log.Warn("cannot announce this node as the primary; retrying", "function", function, "err", err)
+func (s *Service) AnnounceNewGroup(ctx context.Context, key Key) {
+	if err := s.announceOnceLeader(ctx, key); err != nil {
+		s.log.Warn("cannot announce this node as the primary; retrying", "function", key.String(), "err", err)
 	}
 }
 
-func (s *Service) announceOnceLeader(ctx context.Context, function string) error {
-	g, err := s.awaitLeadership(ctx, function)
+func (s *Service) announceOnceLeader(ctx context.Context, key Key) error {
+	g, err := s.awaitLeadership(ctx, key)
 	if err != nil {
-		if LatestHome(s.cfg.View(), function) != nil && s.primaryOf(s.cfg.View(), function) != s.cfg.Self.ID {
+		if key.LatestHome(s.cfg.View()) != nil && s.primaryOf(s.cfg.View(), key) != s.cfg.Self.ID {
 			return nil // another node has already become the primary
 		}
 		return err
@@ -261,9 +261,9 @@ func (s *Service) announceOnceLeader(ctx context.Context, function string) error
 }
 
 // awaitLeadership returns a function's replica once this node leads it.
-func (s *Service) awaitLeadership(ctx context.Context, function string) (*replica.Group, error) {
+func (s *Service) awaitLeadership(ctx context.Context, key Key) (*replica.Group, error) {
 	for began := time.Now(); ; {
-		g := s.ReplicaOf(s.cfg.View(), function)
+		g := s.CellReplica(s.cfg.View(), key)
 		if g != nil && g.Status().IsLeader {
 			return g, nil
 		}
@@ -271,37 +271,37 @@ func (s *Service) awaitLeadership(ctx context.Context, function string) (*replic
 			return nil, g.Status().Fault
 		}
 		if time.Since(began) > failoverWait || !backoff.Sleep(ctx, minRetryPause) {
-			return nil, fmt.Errorf("%s is not the primary of the state of %s", s.cfg.Self.ID, function)
+			return nil, fmt.Errorf("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 		}
 	}
 }
 
 // findMissingReplicas looks for functions that name this node as their primary although it has no replica.
 func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.Time) {
-	missing := map[string]time.Time{}
-	for function := range v.Desired.Homes {
-		h := LatestHome(v, function)
-		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.Replicas.Group(function) != nil {
+	missing := map[Key]time.Time{}
+	for _, key := range Keys(v) {
+		h := key.LatestHome(v)
+		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.Replicas.Group(key.String()) != nil {
 			continue
 		}
-		if missing[function] = r.replicaMissingSince[function]; missing[function].IsZero() {
-			missing[function] = now
+		if missing[key] = r.replicaMissingSince[key]; missing[key].IsZero() {
+			missing[key] = now
 		}
 		switch {
 		case IsLegacyHome(h) && !r.Upgrading(): // the previous process may still create buckets
-			r.legacy.Convert(function)
-		case !IsLegacyHome(h) && h.Standby != "" && now.Sub(missing[function]) > missingReplicaDelay && !r.standbyMayBeBehind(v, function, h):
-			r.askStandbyToTakeOver(function, h.Standby, 0)
+			r.legacy.Convert(key.Function)
+		case !IsLegacyHome(h) && h.Standby != "" && now.Sub(missing[key]) > missingReplicaDelay && !r.standbyMayBeBehind(v, key, h):
+			r.askStandbyToTakeOver(key, h.Standby, 0)
 		}
 	}
 	r.replicaMissingSince = missing
 }
 
 // askStandbyToTakeOver asks the standby to take over from this node, provided that it has the log up to an index.
-func (r *reconciler) askStandbyToTakeOver(function string, standby perigee.NodeID, applied uint64) {
-	r.jobs.start("replace", function, func(ctx context.Context) {
+func (r *reconciler) askStandbyToTakeOver(key Key, standby perigee.NodeID, applied uint64) {
+	r.jobs.start("replace", key.String(), func(ctx context.Context) {
 		ctx, cancel := context.WithTimeout(ctx, forwardTimeout)
 		defer cancel()
-		_, _ = RequestFromPeer(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", function, applied), nil) // Warnings reports the outage
+		_, _ = RequestFromPeer(ctx, r.cfg.Control(standby), http.MethodPost, fmt.Sprintf("/state/replace/%s?applied=%d", key, applied), nil) // Warnings reports the outage
 	})
 }

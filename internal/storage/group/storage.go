@@ -73,9 +73,10 @@ func (s *Service) Open() (*Storage, error) {
 	st := &Storage{lock: lock}
 	if err = s.legacy.Open(); err == nil {
 		st.Replicas, err = replica.Open(replica.Config{
-			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Plan: s.planWithMove, Changed: s.changedFunctions.add, Full: s.cfg.Full, Logger: s.log,
-			Allows: func(function string, node perigee.NodeID) bool {
-				_, ok := mayStoreOn(s.cfg.View(), function, node)
+			Dir: s.cfg.Dir, Self: s.cfg.Self.ID, Call: s.callReplica, Changed: s.changedFunctions.add, Full: s.cfg.Full, Logger: s.log,
+			Plan: func(name string, status replica.Status) replica.Target { return s.planWithMove(KeyNamed(name), status) },
+			Allows: func(name string, node perigee.NodeID) bool {
+				_, ok := mayStoreOn(s.cfg.View(), KeyNamed(name), node)
 				return ok
 			},
 			Up: func(node perigee.NodeID) bool {
@@ -138,10 +139,10 @@ func (s *Service) Close() {
 	st.lock.Close()
 }
 
-// ReplicaOf returns this node's replica of a function's state, or nil if there is none or it is superseded.
-func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
+// CellReplica returns this node's replica of a group, or nil if there is none or it is superseded.
+func (s *Service) CellReplica(v *perigee.View, key Key) *replica.Group {
 	if st := s.storage.Load(); st != nil {
-		if g := st.Replicas.Group(function); g != nil && !s.isSuperseded(v, function, g.Status()) {
+		if g := st.Replicas.Group(key.String()); g != nil && !s.isSuperseded(v, key, g.Status()) {
 			return g
 		}
 	}
@@ -149,11 +150,11 @@ func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
 }
 
 // CreateGroup starts a new group from a staged database, with this node as its primary.
-func (s *Service) CreateGroup(st *Storage, function string, generation uint64, db *store.DB) error {
-	return s.createGroup(st, function, generation, db, replica.Origin{})
+func (s *Service) CreateGroup(st *Storage, key Key, generation uint64, db *store.DB) error {
+	return s.createGroup(st, key, generation, db, replica.Origin{})
 }
 
-func (s *Service) createGroup(st *Storage, function string, generation uint64, db *store.DB, origin replica.Origin) error {
+func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store.DB, origin replica.Origin) error {
 	if err := db.Update(false, func(tx *store.Tx) error {
 		settings := tx.Settings()
 		settings.Number, settings.Primary = max(settings.Number, generation), string(s.cfg.Self.ID)
@@ -162,5 +163,5 @@ func (s *Service) createGroup(st *Storage, function string, generation uint64, d
 	}); err != nil {
 		return err
 	}
-	return st.Replicas.FoundAfter(origin, function, newGroupID(generation), db)
+	return st.Replicas.FoundAfter(origin, key.String(), newGroupID(generation), db)
 }

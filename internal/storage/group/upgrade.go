@@ -54,13 +54,13 @@ func (s *Service) Release() {
 // awaitSuccessor waits until the View names the new primary of a function with a single instance. The View is about to be
 // frozen, and this process's gateway needs it to route requests until the next process takes over.
 func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
-	fn := s.cfg.View().Desired.Functions[g.Name()]
+	fn := s.cfg.View().Desired.Functions[KeyOf(g).Function]
 	if status := g.Status(); fn == nil || fn.Live.Manifest.Isolation != "single" || status.IsLeader || status.Voters() < 2 {
 		return
 	}
-	s.resigned.Store(g.Name(), true)
+	s.resigned.Store(KeyOf(g), true)
 	isSelf := func(h *perigee.Home) bool { return h != nil && h.Node == s.cfg.Self.ID }
-	for isSelf(LatestHome(s.cfg.View(), g.Name())) && backoff.Sleep(ctx, leaderPollInterval) {
+	for isSelf(KeyOf(g).LatestHome(s.cfg.View())) && backoff.Sleep(ctx, leaderPollInterval) {
 	}
 }
 
@@ -122,12 +122,12 @@ func (s *Service) otherProcess() http.RoundTripper {
 // forwardToOtherProcess sends a call to the process that owns the directory.
 func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	r := c.Request
-	h, toPredecessor := LatestHome(s.cfg.View(), c.Function), !s.dirReleased.Load()
+	h, toPredecessor := c.Key().LatestHome(s.cfg.View()), !s.dirReleased.Load()
 	if h == nil || toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h)) {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
 	c.started = true
-	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Function, c.Name), c))
+	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Key(), c.Name), c))
 	if err == nil {
 		resp.Request = r
 		return checkRedirect(resp)

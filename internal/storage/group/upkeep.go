@@ -22,7 +22,7 @@ type upkeepState struct {
 
 // startUpkeep lets each Kind maintain its part of a function's data. It runs on the primary.
 func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Time, last upkeepState) upkeepState {
-	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.cfg.Fallback(v, v.Desired.Functions[g.Name()]) != nil}
+	next := upkeepState{appliedLogIndex: g.Status().Applied, rollingOut: r.cfg.Fallback(v, v.Desired.Functions[KeyOf(g).Function]) != nil}
 	if last.rollingOut && !next.rollingOut { // no record marks the end of a rollout, which may change the replication mode
 		if st := r.storage.Load(); st != nil {
 			st.Replicas.Replan()
@@ -44,8 +44,8 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 	unused, err := st.Replicas.Unused()
 	v := s.cfg.View()
 	for _, stored := range unused {
-		h := LatestHome(v, stored.Name)
-		_, allowed := MayStore(v, stored.Name, s.cfg.Self)
+		h := key.LatestHome(vNamed(stored.Name))
+		_, allowed := key.MayStore(vNamed(stored.Name), s.cfg.Self)
 		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > damagedCopyRetention) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		} else if s.isRedundant(v, stored) {

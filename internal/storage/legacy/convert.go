@@ -65,13 +65,13 @@ func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function
 	db, err := s.convertBuckets(ctx, st, buckets)
 	if err == nil {
 		defer st.Replicas.Discard(db)
-		err = s.groups.CreateGroup(st, function, generation, db)
+		err = s.groups.CreateGroup(st, group.Main(function), generation, db)
 	}
 	if s.convertMu.Unlock(); err != nil {
 		return err
 	}
 	s.cfg.Logger.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
-	s.groups.AnnounceNewGroup(ctx, function)
+	s.groups.AnnounceNewGroup(ctx, group.Main(function))
 	return nil
 }
 
