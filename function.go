@@ -275,4 +275,6 @@ type Home struct {
 	Number  uint64    `json:"number"`
 	Standby NodeID    `json:"standby,omitempty"` // the standby replica; "" = none
 	Since   time.Time `json:"since"`
+
+	Cells *CellRegistry `json:"-"` // the function's further cells; nil if it has never had any
 }

@@ -30,6 +30,9 @@ type Desired struct {
 	Homes     map[string][]*Home            // primary claims by function, winner first; the function need not exist
 	Digest    Digest                        // digest of the record set; equal on nodes that are in sync
 
+	// CellHomes is like Homes for further cells. A claim counts only if the function's Home.Cells lists its cell.
+	CellHomes map[CellKey][]*Home
+
 	// EndedPreviews holds the time at which each preview expired or was removed, by function name. State that was
 	// created before that time is deleted.
 	EndedPreviews map[string]time.Time

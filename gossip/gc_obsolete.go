@@ -212,7 +212,7 @@ func obsoleteSharedRecords(s *recordSet, auth *authState) []*recordEntry {
 		gone = append(gone, obsoletePurges(list, s.maxCachePurges, auth)...)
 	}
 	for _, list := range s.storagePrimaryClaims {
-		gone = append(gone, supersededEntries(list, auth, func(e *recordEntry) perigee.NodeID { return e.signer.ID })...)
+		gone = append(gone, obsoleteClaims(list, auth)...)
 	}
 	return gone
 }

@@ -271,6 +271,9 @@ func (p *recordParser) parsePrimaryClaim(e *recordEntry, h *record.Home) error {
 	if h.Number == 0 || len(h.Chain) > maxPayloadListEntries {
 		return fmt.Errorf("a node's claim to be the storage primary has an invalid generation number (%d) or chain length (%d certificates)", h.Number, len(h.Chain))
 	}
+	if err := validateCells(h); err != nil {
+		return err
+	}
 	return p.verifySigner(e, &h.Chain)
 }
 

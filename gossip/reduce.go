@@ -69,10 +69,11 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		f.obsoleteRecords = append(f.obsoleteRecords, ended...)
 	}
 	f.backups = reduceBackups(s.backups, auth)
+	homes, cellHomes := reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth)
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
 		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reduceCachePurges(purges, s.maxCachePurges, auth), Secrets: secretsByFunction(f.functions),
-		Homes: reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth), Digest: s.merkle.root, EndedPreviews: f.summarizePreviews(s.now),
+		Homes: homes, CellHomes: cellHomes, Digest: s.merkle.root, EndedPreviews: f.summarizePreviews(s.now),
 	})
 	return f
 }
@@ -309,28 +310,6 @@ func reduceCachePurges(all map[string][]*recordEntry, lately int, auth *authStat
 				})
 			}
 		}
-	}
-	return out
-}
-
-// reduceStoragePrimaryClaims returns each node's latest claim to be the primary for a function's storage. Claims are
-// sorted by descending number, then by node name. Timestamps cannot break ties, because they change when a primary
-// announces its standby.
-func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) map[string][]*perigee.Home {
-	out := make(map[string][]*perigee.Home, len(all))
-	for function, list := range all {
-		said := map[perigee.NodeID]bool{}
-		for _, e := range slices.Backward(list) {
-			if said[e.signer.ID] || auth.checkAuthorized(e) != nil {
-				continue
-			}
-			said[e.signer.ID] = true
-			h := e.body.(*record.Home)
-			out[function] = append(out[function], &perigee.Home{Node: e.signer.ID, Number: h.Number, Standby: h.Standby, Since: e.rec.HLC.Time().UTC()})
-		}
-		slices.SortFunc(out[function], func(a, b *perigee.Home) int {
-			return cmp.Or(cmp.Compare(b.Number, a.Number), cmp.Compare(a.Node, b.Node))
-		})
 	}
 	return out
 }

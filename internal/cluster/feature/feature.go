@@ -37,6 +37,8 @@ const (
 	Blobs Feature = 7
 	// Objects applies the Raft commands of Durable Objects, and runs them.
 	Objects Feature = 7
+	// Cells reads the records of further groups of a function, and places Durable Objects in them.
+	Cells Feature = 8
 	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
 	UndoPoints Feature = 8
 	// ReplacedState replaces a function's state with a backup, and copies it to a preview within its hard rules.

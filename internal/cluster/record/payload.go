@@ -288,6 +288,10 @@ type Home struct {
 	Number   uint64         `json:"number"`
 	Standby  perigee.NodeID `json:"standby,omitempty"` // the node that keeps a replica, if any
 	Chain    [][]byte       `json:"chain"`             // DER certificates of the node, leaf first, without the root
+
+	// Releases without feature.Cells reject a record with one of these fields.
+	Cell  uint16                `json:"cell,omitempty"`  // the further cell that the claim is for
+	Cells *perigee.CellRegistry `json:"cells,omitempty"` // the further cells that cell 0 has committed
 }
 
 // GoodRevision is a node's statement that an earlier revision of a function worked. Replicas keep that revision however
