@@ -17,7 +17,7 @@ import (
 func (n *Node) initState(mux *http.ServeMux) {
 	n.state = state.New(state.Config{
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
-		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, Logger: n.log,
+		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, ClaimCell: n.claimCell, Logger: n.log,
 		Full: n.disk.Full, Room: n.disk.Room, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
 		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
@@ -39,8 +39,13 @@ func (n *Node) replaceProcess() {
 
 // claimState writes the record that makes this node the primary for a function's buckets.
 func (n *Node) claimState(ctx context.Context, function string, number uint64, standby perigee.NodeID) error {
+	return n.claimCell(ctx, perigee.CellKey{Function: function}, perigee.Home{Number: number, Standby: standby})
+}
+
+// claimCell writes the record that makes this node the primary of one of a function's groups.
+func (n *Node) claimCell(ctx context.Context, key perigee.CellKey, h perigee.Home) error {
 	_, b, err := record.Sign(n.membership.Identity.Key(), n.membership.Genesis.Cluster, n.membership.Epoch, claimTimestamp(n.gossip.Now(), n.gossip.Clocks()), nil,
-		&record.Home{Function: function, Number: number, Standby: standby, Chain: n.membership.Identity.Chain()})
+		&record.Home{Function: key.Function, Cell: key.Cell, Number: h.Number, Standby: h.Standby, Cells: h.Cells, Chain: n.membership.Identity.Chain()})
 	if err != nil {
 		return err
 	}

@@ -35,8 +35,10 @@ type Config struct {
 
 	// Claim publishes a Home record for this node, and returns once the record is on disk and in the View.
 	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
-	Full  func() error // returns an error while the disk is too full for new data
-	Stuck func()       // requests a new process, because the reader of an earlier release's data hangs; optional
+	// ClaimCell is Claim for the groups of a function with further cells. Without it, no cell can be created.
+	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Home) error
+	Full      func() error // returns an error while the disk is too full for new data
+	Stuck     func()       // requests a new process, because the reader of an earlier release's data hangs; optional
 
 	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
@@ -79,7 +81,7 @@ func New(c Config) *Service {
 	s.kind = s.newKind()
 	s.groups = group.New(group.Config{
 		Dir: c.Dir, Socket: c.Socket, Self: c.Self, View: c.View, Watch: c.Watch, Control: c.Control, Bulk: c.Bulk, Peer: c.Peer,
-		Claim: c.Claim, Full: c.Full, Room: c.Room, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
+		Claim: c.Claim, ClaimCell: c.ClaimCell, Full: c.Full, Room: c.Room, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
 		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader,
 	})
 	s.kind.Routes = s.peerRoutes()

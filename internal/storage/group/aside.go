@@ -38,7 +38,10 @@ func unusedCopies(st *Storage, function string, damaged bool) []replica.Stored {
 }
 
 func (s *Service) asideCopies(v *perigee.View, st *Storage, function string) (list []AsideCopy) {
-	for _, stored := range unusedCopies(st, function, false) {
+	for _, stored := range unusedCopies(st, "", false) {
+		if !KeyNamed(stored.Name).isSelectedBy(function) {
+			continue
+		}
 		c := AsideCopy{Function: stored.Name, ID: AsideID(stored), Since: stored.Since, Note: stored.Note()}
 		if rule, allowed := KeyNamed(stored.Name).MayStore(v, s.cfg.Self); !allowed {
 			c.Rule = rule
@@ -116,6 +119,9 @@ func (s *Service) reinstate(ctx context.Context, key Key, id string) error {
 	}
 	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store this state (%s): use `perigee state export --id` and `perigee state import`", s.cfg.Self.ID, rule)
+	}
+	if !key.isReady(s.cfg.View()) {
+		return fmt.Errorf("%s no longer has this cell: reinstate the state of %[1]s from the same time first", key.Function)
 	}
 	if err := s.cfg.Full(); err != nil {
 		return err

@@ -17,7 +17,8 @@ var extensionFeatures = []struct {
 	feature   feature.Feature
 	name      string
 }{
-	{store.Objects, feature.Objects, "Durable Objects"}, // first, because they use Databases too
+	{store.Cells, feature.Cells, "cells of Durable Objects"},
+	{store.Objects, feature.Objects, "Durable Objects"}, // before Databases, which they use too
 	{store.Databases, feature.Databases, "SQL databases"},
 	{store.Blobs, feature.Blobs, "blob stores"},
 	{store.Undo, feature.UndoPoints, "undo points and history limits"},

@@ -48,7 +48,7 @@ func parseOperation(text string) *placement.StateOperation {
 
 // count records a call that this node has served as the primary.
 func (s *Service) count(c *Call) {
-	if c.operation == nil {
+	if c.operation == nil || c.Cell != 0 {
 		return
 	}
 	m, op := s.meterOf(c.Function), *c.operation

@@ -144,5 +144,8 @@ func receive(r *http.Request, decode func(function, name string, r *http.Request
 	ctx := context.WithValue(r.Context(), operationKey{}, parseOperation(r.Header.Get(headerOperation)))
 	r = r.WithContext(context.WithValue(ctx, offerKey{}, decodeJSON[offer](r.Header.Get(headerProof))))
 	r.URL = u
-	return decode(r.PathValue("function"), r.PathValue("name"), r)
+	return decode(KeyIn(r).Function, r.PathValue("name"), r)
 }
+
+// CellOf returns the Call.Cell of a request that Kind.FromPeer or Kind.FromProcess has received.
+func CellOf(r *http.Request) uint16 { return KeyIn(r).Cell }

@@ -6,6 +6,10 @@
 // the function's placement allows. The leader is called the primary or the home. It announces itself in a Home record,
 // which is only a routing hint: a node that is not the primary answers 421 and names the primary in Perigee-Primary.
 //
+// That group is cell 0. Durable Objects can also live in further cells, each a group of its own around an anchor node
+// (cell.go). Cell 0 keeps their registry, and so decides when they begin (newcell.go), are replaced (cellfork.go) and end
+// (cellupkeep.go). A Key names any of these groups.
+//
 // The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
 // read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.
 // One proof of leadership serves a request's reads at the primary (proof.go).
@@ -45,7 +49,9 @@ type Config struct {
 
 	// Claim publishes a Home record for this node, and returns once the record is on disk and in the View.
 	Claim func(ctx context.Context, function string, number uint64, standby perigee.NodeID) error
-	Full  func() error // returns an error while the disk is too full for new data
+	// ClaimCell is Claim for the groups of a function with further cells. Without it, no cell can be created.
+	ClaimCell func(ctx context.Context, key perigee.CellKey, h perigee.Home) error
+	Full      func() error // returns an error while the disk is too full for new data
 
 	// Fallback returns the manifest of the previous revision while that revision still serves, or else nil. The function
 	// may be nil.
@@ -74,6 +80,8 @@ type Service struct {
 	jobs             backgroundJobs
 	changedFunctions changedFunctionSet
 	claimErrors      sync.Map // by Key: the error of the last Claim, if it failed
+	claiming         sync.Map // by Key: the *sync.Mutex that is held during a Claim
+	cellErrors       sync.Map // by cellRequest: the error of the last attempt, while the cell is being created
 	founding         sync.Map // the functions for which Found is running
 	readers          sync.Map // by function: its *reader, while there are local reads
 	meters           sync.Map // by function: its *trafficMeter, while this node is the primary
@@ -155,7 +163,7 @@ func (s *Service) Found(ctx context.Context, function string) error {
 		return err
 	}
 	// A canceled Claim might still take effect.
-	if err = s.announceOnceLeader(context.WithoutCancel(ctx), function); err != nil {
+	if err = s.announceOnceLeader(context.WithoutCancel(ctx), Main(function)); err != nil {
 		if g := st.Replicas.Group(function); g != nil && LatestHome(s.cfg.View(), function) == nil {
 			g.Delete()
 		}

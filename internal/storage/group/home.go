@@ -15,8 +15,11 @@ import (
 // Home returns the primary of a function's state according to the cluster's records. The error says why that node cannot
 // serve it. The Home is nil if the function has no state.
 func (key Key) Home(v *perigee.View) (*perigee.Home, error) {
+	if !key.isReady(v) {
+		return nil, fmt.Errorf("%s has no cell %d: `perigee objects cells %[1]s` lists its cells", key.Function, key.Cell)
+	}
 	claims := key.claims(v)
-	if len(claims) == 0 && AwaitsRestore(v, key.Function) {
+	if len(claims) == 0 && key.AwaitsRestore(v) {
 		return nil, fmt.Errorf("the state of %s has not been restored from a backup yet: `perigee status` shows the next step", key)
 	}
 	if len(claims) == 0 {
@@ -60,9 +63,10 @@ func (key Key) LatestHome(v *perigee.View) *perigee.Home {
 	return nil
 }
 
-// MayStore reports whether a function's hard placement rules allow its state on a node, and if not, which rule forbids it.
+// MayStore reports whether a function's hard placement rules and the cell's jurisdiction allow the group on a node, and if
+// not, which rule forbids it.
 func (key Key) MayStore(v *perigee.View, node perigee.NodeClaims) (rule string, ok bool) {
-	if fn := v.Desired.Functions[key.Function]; fn != nil && fn.Live.Manifest.RunsAtPrimary() { // any member may become the primary, which serves all clients
+	if fn := v.Desired.Functions[key.Function]; fn != nil && fn.Live.Manifest.RunsAtPrimary() && key.jurisdictionRule(v, node) == "" { // any member may become the primary, which serves all clients
 		return placement.AllowedForAllCallers(fn.Policy(), node, v.Desired.Regions)
 	}
 	return key.MayHandle(v, node)
@@ -70,6 +74,9 @@ func (key Key) MayStore(v *perigee.View, node perigee.NodeClaims) (rule string, 
 
 // MayHandle is like MayStore, for a node that only uses the state. A node that serves some of the callers may do that.
 func (key Key) MayHandle(v *perigee.View, node perigee.NodeClaims) (rule string, ok bool) {
+	if rule := key.jurisdictionRule(v, node); rule != "" {
+		return rule, false
+	}
 	fn := v.Desired.Functions[key.Function]
 	if fn == nil {
 		return "", true // the state of a removed function stays where it is
@@ -152,6 +159,9 @@ func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 // release only adds 1 to Home.Number.
 func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) bool {
 	h := key.LatestHome(v)
+	if key.Cell != 0 {
+		return key.isFenced(v, status.Group) || h != nil && IDOf(h) > status.Group
+	}
 	if h == nil || IDOf(h) != status.Group {
 		return h != nil && IDOf(h) > status.Group && (h.Standby != "" || !outweighs(status, IDOf(h), s.cfg.Self.ID))
 	}

@@ -35,7 +35,7 @@ func KeyNamed(name string) Key {
 		return Main(name)
 	}
 	cell, err := strconv.ParseUint(number, 10, 16)
-	if err != nil {
+	if err != nil || cell > uint64(maxCellNumber) {
 		return Main(name)
 	}
 	return Key{function, uint16(cell)}
@@ -68,9 +68,9 @@ func Keys(v *perigee.View) []Key {
 	keys := make([]Key, 0, len(v.Desired.Homes))
 	for function := range v.Desired.Homes {
 		keys = append(keys, Main(function))
+		for _, c := range registryOf(v, function).Ready() {
+			keys = append(keys, Key{function, c.Number})
+		}
 	}
 	return keys
 }
-
-// claims returns the group's Home records, with the winner first.
-func (key Key) claims(v *perigee.View) []*perigee.Home { return v.Desired.Homes[key.String()] }

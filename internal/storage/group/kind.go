@@ -13,9 +13,12 @@ import (
 
 // Kind is a kind of storage that lives in the functions' groups. Its fields are required unless stated otherwise.
 type Kind struct {
-	// A call travels to another node as PeerPath/FUNCTION/NAME, and to the other process of an upgrade as
-	// ProcessPath/NUMBER/FUNCTION/NAME. The URL of the original request is in the parameter uri.
+	// A call travels to another node as PeerPath/KEY/NAME, and to the other process of an upgrade as
+	// ProcessPath/NUMBER/KEY/NAME. The URL of the original request is in the parameter uri.
 	PeerPath, ProcessPath string
+	// InCells says that the kind also lives in further cells. Otherwise only cell 0 gets its calls, Upkeep, Full and Removed.
+	// Any node that may run the function may call a cell, whatever the cell's jurisdiction.
+	InCells bool
 	// Forward copies the headers that a call needs from the original request to the forwarded one. It is optional.
 	Forward func(to, from *http.Request)
 	// Decode rebuilds a call that another node or process has forwarded. r has the original URL. Register derives FromPeer
@@ -56,6 +59,8 @@ type Kind struct {
 	CleanUp func(context.Context, *Storage) error
 }
 
+func (k *Kind) isIn(key Key) bool { return k.InCells || key.Cell == 0 }
+
 // NewFeature returns the Kind.NewFeatures of a kind whose requests all need the same feature.
 func NewFeature(name string) func(*http.Request) string {
 	return func(*http.Request) string { return name }
@@ -68,6 +73,7 @@ func (k *Kind) decodeFor(serve func(*Call) (*http.Response, error)) func(functio
 		if err != nil {
 			return nil, err
 		}
+		c.Cell = CellOf(r)
 		return serve(c)
 	}
 }

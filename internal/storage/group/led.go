@@ -41,7 +41,7 @@ func (s *Service) LeadsCell(key Key) bool {
 
 func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 	self, st := s.cfg.Self, s.storage.Load()
-	if g := s.CellReplica(v, key); g != nil {
+	if g := s.CellReplica(v, key); g != nil && key.isReady(v) {
 		if _, allowed := key.MayStore(v, self); allowed && g.Reads() && s.primaryOf(v, key) == self.ID && !v.Desired.Revoked[self.ID] {
 			return g.Status().Group, true
 		}

@@ -71,6 +71,9 @@ func (s *Service) Promote(ctx context.Context, key Key, force bool) error {
 
 func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	self, h := s.cfg.Self.ID, key.LatestHome(s.cfg.View())
+	if known, err := key.Home(s.cfg.View()); known == nil && key.Cell != 0 {
+		return err
+	}
 	if h == nil {
 		return errors.New("the function has no state")
 	}
@@ -88,6 +91,9 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	}
 	switch {
 	case len(abandoned) == 0 && (g == nil || !g.Status().HasData):
+		if key.Cell != 0 {
+			return fmt.Errorf("%s has no copy of this cell: choose a node that `perigee state ls %s` lists for it", self, key.Function)
+		}
 		return s.legacy.Promote(ctx, st, key.Function, h, force)
 	case len(abandoned) > 0 || errors.Is(g.Status().Fault, store.ErrDamaged):
 		if !force {
@@ -116,7 +122,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 
 // nextGeneration returns a generation that supersedes every group of a function that this node knows.
 func (s *Service) nextGeneration(st *Storage, key Key) uint64 {
-	generation := NextGeneration(key.LatestHome(s.cfg.View()))
+	generation := max(NextGeneration(key.LatestHome(s.cfg.View())), generationAboveCells(s.cfg.View(), key))
 	if g := st.Replicas.Group(key.String()); g != nil {
 		return max(generation, generationOf(g.Status().Group)+1)
 	}

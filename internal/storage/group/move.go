@@ -41,6 +41,9 @@ type choice struct {
 // permanent: after a failover, the state returns to that node. After an error, the preferred primary is unchanged unless the
 // error says otherwise.
 func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
+	if key.Cell != 0 {
+		return fmt.Errorf("the cell %s stays at its anchor: move its objects with `perigee objects move`", key)
+	}
 	var silence error // of a primary that may have received the request
 	for failingSince := time.Now(); ; {
 		primary, began := s.primaryOf(s.cfg.View(), key), time.Now()

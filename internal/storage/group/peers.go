@@ -7,6 +7,7 @@ import (
 	"io"
 	"maps"
 	"net/http"
+	"slices"
 	"strings"
 	"time"
 
@@ -42,6 +43,9 @@ func (s *Service) IsCall(r *http.Request) bool {
 func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
 	routes := map[string]PeerHandler{
 		"POST /state/found/{function}":          s.FromAllowedNode(s.serveCreateState),
+		"POST /state/new-cell/{function}":       s.serveNewCell,
+		"POST /state/found-cell/{function}":     s.serveFoundCell,
+		"POST /state/unused-cell/{function}":    s.serveUnusedCell,
 		"POST /state/move/{function}":           s.serveMove,
 		"POST /state/prefer/{function}":         s.servePrefer,
 		"POST /state/confirm/{function}":        s.serveConfirm,
@@ -57,9 +61,12 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 	}
 	for _, k := range s.kinds {
 		maps.Copy(routes, k.Routes)
-		routes[k.PeerPath+"/{function}/{name}"] = s.FromAllowedNode(func(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+		routes[k.PeerPath+"/{function}/{name}"] = func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
+			if err := k.checkCaller(s.cfg.View(), KeyIn(r), peer); err != nil {
+				return nil, err
+			}
 			return receive(r, k.FromPeer)
-		})
+		}
 	}
 	for pattern, serve := range routes {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -75,6 +82,20 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 			})
 		})
 	}
+}
+
+// checkCaller returns an error unless a node may send a call of the kind to a group.
+func (k *Kind) checkCaller(v *perigee.View, key Key, peer perigee.NodeClaims) error {
+	if !k.isIn(key) {
+		return Errorf(http.StatusBadRequest, "the cell %s holds only Durable Objects", key)
+	}
+	err := Allows(v, key.Function, peer)
+	if err != nil && k.InCells && v.Desired.Functions[key.Function] == nil { // the cells of a removed function finish their moves
+		if slices.ContainsFunc(Cells(v, key.Function), func(c Cell) bool { return c.Leader == peer.ID }) {
+			return nil
+		}
+	}
+	return err
 }
 
 func writeResponseOf(w http.ResponseWriter, r *http.Request, serve func() (*http.Response, error)) {

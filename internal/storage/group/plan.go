@@ -23,15 +23,20 @@ func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 	if h := key.LatestHome(v); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
 		return replica.Target{WaitForLearner: !s.replicatesAsync(v, key, status)}
 	}
+	cell, _ := key.entry(v)
 	return memberPlanner{
-		view: v, key: key, self: s.cfg.Self, status: status, now: time.Now(),
+		view: v, key: key, cell: cell, self: s.cfg.Self, status: status, now: time.Now(),
 		asyncReplication: s.replicatesAsync(v, key, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(key, status),
 	}.targetMembership()
 }
 
 // replicatesAsync reports whether a function's writes are acknowledged by the primary alone. As with the settings of
-// buckets, a revision's choice applies once its rollout has succeeded.
+// buckets, a revision's choice applies once its rollout has succeeded. Objects move between cells by commits that must last,
+// so a function with further cells always waits for its replicas.
 func (s *Service) replicatesAsync(v *perigee.View, key Key, status replica.Status) bool {
+	if key.Cell != 0 || len(status.Settings.Cells.All()) > 0 {
+		return false
+	}
 	if fn := v.Desired.Functions[key.Function]; fn != nil {
 		if mode := cmp.Or(s.cfg.Fallback(v, fn), &fn.Live.Manifest).Replication; mode != "" {
 			return mode == perigee.ReplicationAsync
@@ -45,6 +50,7 @@ func (s *Service) replicatesAsync(v *perigee.View, key Key, status replica.Statu
 type memberPlanner struct {
 	view             *perigee.View
 	key              Key
+	cell             perigee.Cell       // the entry of a further cell; zero for cell 0
 	self             perigee.NodeClaims // this node, which leads the group
 	status           replica.Status
 	now              time.Time
@@ -155,9 +161,12 @@ func (p memberPlanner) markAvoided(list []replicaCandidate) {
 	}
 }
 
-// preferredPrimary returns the node around which the members are chosen: the preferred primary, or else the present
-// one.
+// preferredPrimary returns the node around which the members are chosen: a cell's anchor, the preferred primary, or else
+// the present one.
 func (p memberPlanner) preferredPrimary(candidates []replicaCandidate) replicaCandidate {
+	if c, ok := p.nearAnchor(candidates); ok {
+		return c
+	}
 	for _, id := range []perigee.NodeID{perigee.NodeID(p.status.Settings.Primary), p.self.ID} {
 		if i := slices.IndexFunc(candidates, func(c replicaCandidate) bool { return c.ID == id && !c.unreachableOrDiskFull && !c.avoided }); i >= 0 {
 			return candidates[i]

@@ -51,6 +51,12 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 		return nil, err
 	}
 	v := s.cfg.View()
+	if !c.Kind.isIn(key) {
+		return nil, Errorf(http.StatusBadRequest, "the cell %s holds only Durable Objects", key)
+	}
+	if !key.isReady(v) {
+		return nil, RetryLater("%s does not know the cell %s yet", s.cfg.Self.ID, key)
+	}
 	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
 		return nil, RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", key, s.cfg.Self.ID, rule)
 	}
@@ -95,7 +101,7 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 	if h == nil || h.Node != s.cfg.Self.ID {
 		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Key())
 	}
-	if !IsLegacyHome(h) && !s.legacy.Pending() {
+	if c.Cell != 0 || !IsLegacyHome(h) && !s.legacy.Pending() {
 		if h.Standby == "" && s.hasDamagedCopy(c.Key()) {
 			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Key(), h.Node))
 		}

@@ -10,11 +10,11 @@ import (
 
 // Replace puts a staged database into service in place of a function's state, if it has any, with this node as the primary.
 // If keep is set, the present replicas are set aside, and aside is the AsideCopy.ID of the one on this node. Otherwise they
-// are deleted.
+// are deleted. Replacing cell 0 takes all further cells out of service until they are replaced too; see cellfork.go.
 func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.DB, keep bool) (aside string, err error) {
 	var origin replica.Origin
-	if h := key.LatestHome(s.cfg.View()); h != nil {
-		origin = replica.Origin{Group: IDOf(h), Index: math.MaxInt64, Complete: !keep, Restored: keep}
+	if claims := key.allClaims(s.cfg.View()); len(claims) > 0 {
+		origin = replica.Origin{Group: IDOf(claims[0]), Index: math.MaxInt64, Complete: !keep, Restored: keep}
 	}
 	generation := s.nextGeneration(st, key)
 	if err := db.View(func(tx *store.Tx) error {

@@ -195,12 +195,12 @@ func replicationWarning(v *perigee.View, key Key, status replica.Status, target 
 			}
 		}
 	}
-	return survivalWarning(v, fn, status)
+	return survivalWarning(v, key, fn, status)
 }
 
 // survivalWarning returns a warning if placement.survive requires tolerating the loss of a zone or region, but a
 // majority of the voters is in a single one.
-func survivalWarning(v *perigee.View, fn *perigee.Function, status replica.Status) string {
+func survivalWarning(v *perigee.View, key Key, fn *perigee.Function, status replica.Status) string {
 	survive, voters := fn.Policy().Survive, map[string]int{}
 	for _, m := range status.Members {
 		p := v.Observed.Nodes[m.Node]
@@ -212,7 +212,7 @@ func survivalWarning(v *perigee.View, fn *perigee.Function, status replica.Statu
 			domain += "/" + p.Zone
 		}
 		if voters[domain]++; voters[domain] > 1 {
-			return fmt.Sprintf("a majority of the replicas of the state of %s is in %s, so losing that %s needs `perigee state promote` and can lose writes: allow a node in a third %[3]s", fn.Name, domain, survive)
+			return fmt.Sprintf("a majority of the replicas of the state of %s is in %s, so losing that %s needs `perigee state promote` and can lose writes: allow a node in a third %[3]s", key, domain, survive)
 		}
 	}
 	return ""
@@ -225,8 +225,11 @@ func (s *Service) Warnings() (warnings []string) {
 	for _, r := range report.Functions {
 		warnings = append(warnings, r.Warning)
 	}
+	for _, r := range report.Cells {
+		warnings = append(warnings, r.Warning)
+	}
 	for _, c := range report.SetAside {
-		text, _ := c.Describe(s.cfg.Self.ID, report.Functions[c.Function].Origin)
+		text, _ := c.Describe(s.cfg.Self.ID, report.Replica(c.Function).Origin)
 		warnings = append(warnings, text)
 	}
 	slices.Sort(warnings)

@@ -19,8 +19,21 @@ type Report struct {
 	SetAside  []AsideCopy             `json:"set_aside,omitempty"`
 	Repairs   []replica.Repair        `json:"repairs,omitempty"`
 
+	// Cells are the replicas of further cells, by Key.String.
+	Cells map[string]LocalReplica `json:"cells,omitempty"`
+
 	// ReadReplicas are by function. They are not in Functions, because nothing may count on them or promote them.
 	ReadReplicas map[string]ReadReplica `json:"read_replicas,omitempty"`
+}
+
+// Replica returns the node's replica of a function's state or of a further cell, such as chat@3.
+func (r Report) Replica(name string) LocalReplica { return r.replicasLike(KeyNamed(name))[name] }
+
+func (r Report) replicasLike(key Key) map[string]LocalReplica {
+	if key.Cell != 0 {
+		return r.Cells
+	}
+	return r.Functions
 }
 
 // LocalReplica describes the replica of one function's state that a node has, or should have.
@@ -53,11 +66,11 @@ type LocalReplica struct {
 // HasCopy reports whether the node has a copy in the current format, which may be damaged.
 func (r LocalReplica) HasCopy() bool { return r.Group != 0 }
 
-// Report describes this node's replica of a function's state, or all its replicas if function is "". It contacts
+// Report describes this node's replicas of a function or of one cell, or all its replicas if function is "". It contacts
 // no other node.
 func (s *Service) Report(function string) Report {
 	v, self := s.cfg.View(), s.cfg.Self.ID
-	r := Report{Functions: map[string]LocalReplica{}}
+	r := Report{Functions: map[string]LocalReplica{}, Cells: map[string]LocalReplica{}}
 	st, err := s.OpenExisting()
 	if err != nil && !s.Upgrading() {
 		r.Warnings = []string{fmt.Sprintf("%s cannot open its state directory: %v", self, err)}
@@ -66,7 +79,7 @@ func (s *Service) Report(function string) Report {
 	if warning := s.legacy.Warning(""); warning != "" {
 		r.Warnings = []string{warning}
 	}
-	r.Warnings, r.SetAside = append(r.Warnings, s.claimWarnings(v, function)...), s.asideCopies(v, st, function)
+	r.Warnings, r.SetAside = slices.Concat(r.Warnings, s.claimWarnings(v, function), s.cellWarnings(function)), s.asideCopies(v, st, function)
 	for _, k := range s.kinds {
 		if k.Warnings != nil && function == "" {
 			r.Warnings = append(r.Warnings, k.Warnings()...)
@@ -74,12 +87,12 @@ func (s *Service) Report(function string) Report {
 	}
 	r.Repairs = s.repairs(v, st, function)
 	r.ReadReplicas = s.ReadReplicas(function)
-	for name := range v.Desired.Homes {
-		if function != "" && name != function {
+	for _, key := range Keys(v) {
+		if !key.isSelectedBy(function) {
 			continue
 		}
-		if local := s.describeReplica(v, Main(name), err == nil); local.HasCopy() || local.Lost || local.Warning != "" {
-			r.Functions[name] = local
+		if local := s.describeReplica(v, key, err == nil); local.HasCopy() || local.Lost || local.Warning != "" {
+			r.replicasLike(key)[key.String()] = local
 		}
 	}
 	return r
@@ -144,10 +157,10 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	if contents, err := g.Summary(); err == nil { // the replica reports its own faults
 		r.Losses = contents.Losses
 		for _, k := range s.kinds {
-			if k.Removed != nil {
+			if k.Removed != nil && k.isIn(key) {
 				r.Removed = append(r.Removed, k.Removed(v, g, contents)...)
 			}
-			if k.Full != nil {
+			if k.Full != nil && k.isIn(key) {
 				r.Full = append(r.Full, k.Full(v, g, contents)...)
 			}
 		}

@@ -2,6 +2,7 @@ package group
 
 import (
 	"context"
+	"slices"
 	"sync"
 	"time"
 
@@ -63,7 +64,7 @@ func (s *Service) CountObjectCall(function string, from perigee.Region) {
 }
 
 func (s *Service) countTrips(function string, from perigee.Region, trips, waits float64) {
-	if from == "" || trips == 0 {
+	if from == "" || trips == 0 || KeyNamed(function).Cell != 0 { // further cells do not follow their traffic
 		return
 	}
 	m := s.meterOf(function)
@@ -126,8 +127,12 @@ func (t *openSockets) count(function string) int {
 }
 
 // leaderStays reports whether this node should go on leading although another one is preferred. After a failover, going
-// back would close the sockets a second time. An operator's choice and a move are worth that.
+// back would close the sockets a second time. An operator's choice and a move are worth that. So is the way back to the
+// region of a cell, whose objects are there for their users.
 func (s *Service) leaderStays(key Key, status replica.Status) bool {
+	if cell, ok := key.entry(s.cfg.View()); ok && cell.Region != s.cfg.Self.Region {
+		return false
+	}
 	if to, moving := s.moves.Load(key); moving && string(*to.(*perigee.NodeID)) == status.Settings.Primary {
 		return false
 	}
@@ -157,5 +162,6 @@ func (s *Service) MayLeadCell(v *perigee.View, key Key) bool {
 
 // MayBecomePrimary reports whether this node is a member of any of a function's groups.
 func (s *Service) MayBecomePrimary(v *perigee.View, function string) bool {
-	return s.MayLeadCell(v, Main(function))
+	mayLead := func(c perigee.Cell) bool { return s.MayLeadCell(v, Key{function, c.Number}) }
+	return s.MayLeadCell(v, Main(function)) || slices.ContainsFunc(registryOf(v, function).All(), mayLead)
 }

@@ -96,7 +96,7 @@ func outweighs(status replica.Status, rival uint64, self perigee.NodeID) bool {
 
 // resistsInvitation implements replica.Config.Resists.
 func (s *Service) resistsInvitation(name string, status replica.Status, group uint64) bool {
-	return outweighs(status, group, s.cfg.Self.ID) && !s.isSuperseded(s.cfg.View(), KeyNamed(name), status)
+	return KeyNamed(name).Cell == 0 && outweighs(status, group, s.cfg.Self.ID) && !s.isSuperseded(s.cfg.View(), KeyNamed(name), status)
 }
 
 // supersedeLoneRival gives the group that g leads an ID above that of a lone node's group. All releases follow the highest

@@ -22,6 +22,8 @@ const (
 	// primaryDownWait replaces failoverWait and forwardTimeout if the primary is known to be down and no other node is
 	// about to take over.
 	primaryDownWait = time.Second
+	// newCellWait is how long a call waits for the records of a cell that another node has named.
+	newCellWait = 2 * time.Second
 
 	minRetryPause = 2 * time.Millisecond
 	maxRetryPause = 100 * time.Millisecond
@@ -38,6 +40,9 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 	for began, delay := time.Now(), minRetryPause; ; delay = backoff.Next(delay, minRetryPause, maxRetryPause) {
 		v := s.cfg.View()
 		h, homeErr := key.Home(v)
+		if h == nil && key.Cell != 0 && time.Since(began) < newCellWait && backoff.Sleep(r.Context(), delay) {
+			continue
+		}
 		if h == nil {
 			return nil, Errorf(http.StatusServiceUnavailable, "%v", homeErr)
 		}
@@ -116,7 +121,7 @@ func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 	if h == nil || primaryAndStandbyRemoved(v, h) || IsLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
 		return 0
 	}
-	if _, ok := mayStoreOn(v, key, h.Node); !ok && !anyAllowedNodeUp(v, key) {
+	if _, ok := mayStoreOn(v, key, h.Node); !ok && len(availableNodes(v, key)) == 0 {
 		return 0
 	}
 	var status replica.Status
@@ -132,15 +137,6 @@ func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 		return primaryDownWait
 	}
 	return failoverWait
-}
-
-func anyAllowedNodeUp(v *perigee.View, key Key) bool {
-	for _, p := range v.Observed.Nodes {
-		if _, ok := key.MayStore(v, p.NodeClaims); ok && isAvailable(v, p) {
-			return true
-		}
-	}
-	return false
 }
 
 // explainLostMajority adds to the error about an unreachable primary why no other replica has taken over, if this node
@@ -229,6 +225,8 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 		h, homeErr := key.Home(v)
 		primary := s.primaryOf(v, key)
 		switch {
+		case h == nil && key.Cell != 0 && time.Since(began) < newCellWait && backoff.Sleep(ctx, maxRetryPause):
+			continue
 		case h == nil || homeErr != nil && primary == h.Node:
 			return body, homeErr
 		case primary == s.cfg.Self.ID:

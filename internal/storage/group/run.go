@@ -138,8 +138,12 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 	key, status := KeyOf(g), g.Status()
 	h := key.LatestHome(v)
 	switch {
+	case key.isDeleted(v, status.Group):
+		delete(r.upkeep, key)
+		r.jobs.start("delete", key.String(), func(context.Context) { g.Delete() })
 	case r.isSuperseded(v, key, status):
 		r.jobs.start("set aside", key.String(), func(context.Context) { g.SetAside() })
+	case !key.admits(v, status.Group): // the registry in this View is out of date
 	case status.IsLeader && h != nil && IDOf(h) > status.Group:
 		r.jobs.start("supersede", key.String(), func(ctx context.Context) {
 			if err := r.supersedeLoneRival(ctx, g); err != nil && ctx.Err() == nil {
@@ -154,7 +158,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 		})
 	case status.IsLeader:
 		r.reportMove(key.String(), status)
-		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || v.Desired.Functions[key.Function] != nil) {
+		if homeRecordIsOutdated(h, status, r.cfg.Self.ID) && (h != nil || key.Cell != 0 || v.Desired.Functions[key.Function] != nil) {
 			r.jobs.start("announce", key.String(), func(ctx context.Context) {
 				if _, busy := r.founding.Load(key.String()); busy {
 					return
@@ -204,7 +208,7 @@ func homeRecordIsOutdated(h *perigee.Home, status replica.Status, self perigee.N
 	if h == nil || h.Node != self || IDOf(h) != status.Group {
 		return h == nil || IDOf(h) <= status.Group
 	}
-	return h.Standby != standbyOf(h, status, self)
+	return h.Standby != standbyOf(h, status, self) || versionOf(h.Cells) < versionOf(status.Settings.Cells)
 }
 
 // announcePrimary publishes a Home record that names this node as the primary, if it leads the Raft group and the View
@@ -233,12 +237,31 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err er
 			return err
 		}
 	}
-	if err = s.cfg.Claim(ctx, g.Name(), number, standbyOf(h, status, self)); err != nil {
+	if err = s.claim(ctx, g, number, standbyOf(h, status, self)); err != nil {
 		s.claimErrors.Store(KeyOf(g), err)
 	} else {
 		s.claimErrors.Delete(KeyOf(g))
 	}
 	return err
+}
+
+// claim publishes a Home record. One without cells has the form that all releases read.
+func (s *Service) claim(ctx context.Context, g *replica.Group, number uint64, standby perigee.NodeID) error {
+	key := KeyOf(g)
+	lock, _ := s.claiming.LoadOrStore(key, &sync.Mutex{})
+	lock.(*sync.Mutex).Lock() // a node's last record wins, so it must have the latest registry
+	defer lock.(*sync.Mutex).Unlock()
+	if h := key.LatestHome(s.cfg.View()); h != nil && h.Node == s.cfg.Self.ID && IDOf(h) > g.Status().Group {
+		return nil // this node has replaced the group in the meantime
+	}
+	switch registry := g.Status().Settings.Cells; {
+	case key.Cell == 0 && registry == nil:
+		return s.cfg.Claim(ctx, key.Function, number, standby)
+	case s.cfg.ClaimCell == nil:
+		return errors.New("the state service is configured without cells")
+	default:
+		return s.cfg.ClaimCell(ctx, perigee.CellKey(key), perigee.Home{Number: number, Standby: standby, Cells: registry})
+	}
 }
 
 // AnnounceNewGroup announces a group that this node has just made from existing data. That group has already replaced the

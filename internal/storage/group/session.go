@@ -148,6 +148,12 @@ func (s *Session) position() bookmark.Position {
 // failover, it repeats a call that is repeatable or has not started. The response must begin within forwardTimeout, and
 // its body may be a stream.
 func (s *Service) Route(c *Call) (*http.Response, error) {
+	if c.Cell != 0 { // bookmarks and proofs are those of cell 0
+		resp, err := s.routeToPrimary(c)
+		takeBookmark(resp)
+		takeConfirmation(resp)
+		return resp, err
+	}
 	session := SessionOf(c.Request.Context(), c.Function)
 	if session == nil {
 		resp, err := s.routeWithProof(c, session)

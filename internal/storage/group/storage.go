@@ -83,6 +83,9 @@ func (s *Service) Open() (*Storage, error) {
 				p := s.cfg.View().Observed.Nodes[node]
 				return p != nil && p.State == perigee.NodeAlive
 			},
+			Forking: func(name string, group uint64, rewound bool, tx *store.Tx) {
+				s.prepareFork(KeyNamed(name), group, rewound, tx)
+			},
 			Resists: s.resistsInvitation,
 			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() },
 		})
@@ -142,20 +145,32 @@ func (s *Service) Close() {
 // CellReplica returns this node's replica of a group, or nil if there is none or it is superseded.
 func (s *Service) CellReplica(v *perigee.View, key Key) *replica.Group {
 	if st := s.storage.Load(); st != nil {
-		if g := st.Replicas.Group(key.String()); g != nil && !s.isSuperseded(v, key, g.Status()) {
+		if g := st.Replicas.Group(key.String()); g != nil && key.admits(v, g.Status().Group) && !s.isSuperseded(v, key, g.Status()) {
 			return g
 		}
 	}
 	return nil
 }
 
-// CreateGroup starts a new group from a staged database, with this node as its primary.
+// CreateGroup starts a new group from a staged database, with this node as its primary. If the group is cell 0, the
+// function's further cells carry on.
 func (s *Service) CreateGroup(st *Storage, key Key, generation uint64, db *store.DB) error {
 	return s.createGroup(st, key, generation, db, replica.Origin{})
 }
 
 func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store.DB, origin replica.Origin) error {
+	v := s.cfg.View()
+	if !key.isReady(v) {
+		_, err := key.Home(v)
+		return err
+	}
+	generation = max(generation, generationAboveCells(v, key))
+	group := newGroupID(generation)
 	if err := db.Update(false, func(tx *store.Tx) error {
+		s.prepareFork(key, group, origin.Group != 0 || !HasCells(v, key.Function), tx)
+		if tx.Settings().Uses&store.Cells != 0 { // even an empty copy must be reconciled with the other cells
+			tx.Fork(generation, time.Now())
+		}
 		settings := tx.Settings()
 		settings.Number, settings.Primary = max(settings.Number, generation), string(s.cfg.Self.ID)
 		tx.SetSettings(settings)
@@ -163,5 +178,5 @@ func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store
 	}); err != nil {
 		return err
 	}
-	return st.Replicas.FoundAfter(origin, key.String(), newGroupID(generation), db)
+	return st.Replicas.FoundAfter(origin, key.String(), group, db)
 }

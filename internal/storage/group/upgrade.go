@@ -55,7 +55,7 @@ func (s *Service) Release() {
 // frozen, and this process's gateway needs it to route requests until the next process takes over.
 func (s *Service) awaitSuccessor(ctx context.Context, g *replica.Group) {
 	fn := s.cfg.View().Desired.Functions[KeyOf(g).Function]
-	if status := g.Status(); fn == nil || fn.Live.Manifest.Isolation != "single" || status.IsLeader || status.Voters() < 2 {
+	if status := g.Status(); fn == nil || KeyOf(g).Cell != 0 || fn.Live.Manifest.Isolation != "single" || status.IsLeader || status.Voters() < 2 {
 		return
 	}
 	s.resigned.Store(KeyOf(g), true)

@@ -28,8 +28,10 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 			st.Replicas.Replan()
 		}
 	}
+	var ending bool
+	next.nextCheckAt, ending = r.maintainCells(v, g, now)
 	for _, k := range r.kinds {
-		if k.Upkeep == nil {
+		if k.Upkeep == nil || ending || !k.isIn(KeyOf(g)) || !KeyOf(g).isReady(v) {
 			continue
 		}
 		if at := k.Upkeep(v, g, now); !at.IsZero() && (next.nextCheckAt.IsZero() || at.Before(next.nextCheckAt)) {
@@ -44,11 +46,11 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 	unused, err := st.Replicas.Unused()
 	v := s.cfg.View()
 	for _, stored := range unused {
-		h := key.LatestHome(vNamed(stored.Name))
-		_, allowed := key.MayStore(vNamed(stored.Name), s.cfg.Self)
+		h := KeyNamed(stored.Name).LatestHome(v)
+		_, allowed := KeyNamed(stored.Name).MayStore(v, s.cfg.Self)
 		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || time.Since(stored.Since) > damagedCopyRetention) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
-		} else if s.isRedundant(v, stored) {
+		} else if s.isRedundant(v, stored) || isAbandonedAttempt(stored) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		}
 	}

@@ -111,6 +111,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64) (lostKeys int, err erro
 				var old persistentState
 				original.Meta(stateRecord, &old)
 				_, err := applyRemainingLog(original, tx, old.Applied)
+				h.cfg.Forking(s.Name, group, true, tx)
 				h.fork(tx, state, number, Origin{})
 				return err
 			})

@@ -108,6 +108,9 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		if !errors.Is(err, store.ErrDamaged) {
 			err = db.Update(true, func(tx *store.Tx) error {
 				last, err := applyRemainingLog(tx, tx, g.state.Applied)
+				if !complete {
+					h.cfg.Forking(name, group, false, tx)
+				}
 				h.fork(tx, state, number, Origin{Group: g.group, Index: last, Complete: complete})
 				return err
 			})
@@ -167,7 +170,11 @@ func (h *Host) salvage(name string, damaged *store.DB, state persistentState, nu
 	if lostKeys, err = store.Salvage(damaged, staged); err != nil {
 		return 0, err
 	}
-	if err := staged.Update(false, func(tx *store.Tx) error { h.fork(tx, state, number, Origin{}); return nil }); err != nil {
+	if err := staged.Update(false, func(tx *store.Tx) error {
+		h.cfg.Forking(name, state.Group, false, tx)
+		h.fork(tx, state, number, Origin{})
+		return nil
+	}); err != nil {
 		return 0, err
 	}
 	return lostKeys, h.create(name, staged, state)

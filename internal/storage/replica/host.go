@@ -31,6 +31,7 @@ import (
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // Config holds the dependencies of a Host.
@@ -52,6 +53,9 @@ type Config struct {
 	Up func(node perigee.NodeID) bool
 	// Resists reports whether a replica refuses to give way to a group with a higher ID. Optional.
 	Resists func(name string, s Status, group uint64) bool
+	// Forking may edit a copy that Promote or Reinstate turns into the group with an ID. rewound is set for a copy that was
+	// set aside. Optional.
+	Forking func(name string, group uint64, rewound bool, tx *store.Tx)
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
 	// Full returns an error while the disk is short of space. Optional.
@@ -99,6 +103,9 @@ var ErrClosed = errors.New("the replica has stopped")
 // Open starts the replicas in a directory, which it creates if necessary.
 func Open(c Config) (*Host, error) {
 	h := &Host{cfg: c, log: cmp.Or(c.Logger, slog.Default()), groups: map[string]*Group{}, peers: map[perigee.NodeID]*peer{}}
+	if c.Forking == nil {
+		h.cfg.Forking = func(string, uint64, bool, *store.Tx) {}
+	}
 	h.lifecycle = make(chan struct{}, 1)
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.incarnation.Store(rand.Uint64())

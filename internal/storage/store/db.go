@@ -25,7 +25,7 @@ const (
 	formatVersion = 1 // stored as PRAGMA user_version
 	// extendedFormatVersion marks a file that uses an Extension, so that earlier releases refuse it.
 	extendedFormatVersion = 2
-	// undoFormatVersion marks a file that uses Undo or SigningKeys, which are newer than the other extensions.
+	// undoFormatVersion marks a file that uses Undo or a later extension.
 	undoFormatVersion = 3
 
 	// A connection takes about 0.5 MiB and 0.5 ms to open, so an idle database keeps none.

@@ -17,6 +17,7 @@ const (
 	Undo      Extension = 8 // undo points and limits for the history of Databases
 
 	SigningKeys Extension = 16 // the keys of the signed URLs of Blobs
+	Cells       Extension = 32 // the function has further groups, to which Objects may have moved
 )
 
 // extension implements an Extension. Except for apply, its methods with a Tx run only if the tables exist.
@@ -45,7 +46,7 @@ type layout struct {
 	tables          []table
 }
 
-var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}, signingKeyExtension{}}
+var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}, signingKeyExtension{}, cellExtension{}}
 
 // extensionOf returns the extension that defines a kind of operation, or nil.
 func extensionOf(kind OpKind) extension {
@@ -87,9 +88,9 @@ func (tx *Tx) use(e Extension) {
 func (tx *Tx) createTables(set Extension) {
 	for _, e := range extensions {
 		l := e.layout()
-		if set&l.bit != 0 && tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) == 0 && tx.err == nil {
+		if set&l.bit != 0 && (len(l.tables) == 0 || tx.queryInt("SELECT 1 FROM sqlite_schema WHERE name = ?", l.tables[0].name) == 0) && tx.err == nil {
 			version := max(extendedFormatVersion, tx.queryInt("PRAGMA user_version"))
-			if l.bit == Undo || l.bit == SigningKeys {
+			if l.bit >= Undo {
 				version = undoFormatVersion
 			}
 			tx.fail(tx.conn.sqlite.Exec(fmt.Sprintf("%s; PRAGMA user_version = %d", l.schema, version)))

@@ -15,7 +15,7 @@ func (tx *Tx) tableNames() (names []string) {
 
 // HasOnlyBuckets reports whether a copy of the buckets is a copy of all data.
 func (tx *Tx) HasOnlyBuckets() bool {
-	return !slices.ContainsFunc(tx.tableNames(), func(name string) bool {
-		return !slices.Contains(bucketTables, name) && tx.queryInt("SELECT EXISTS (SELECT 1 FROM "+name+")") != 0
+	return len(tx.Settings().Cells.All()) == 0 && !slices.ContainsFunc(tx.tableNames(), func(name string) bool {
+		return len(tx.Settings().Cells.All()) == 0 && !slices.Contains(bucketTables, name) && tx.queryInt("SELECT EXISTS (SELECT 1 FROM "+name+")") != 0
 	})
 }

@@ -4,6 +4,8 @@ import (
 	"encoding/json"
 	"fmt"
 	"slices"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // Settings are the replicated properties of a whole database.
@@ -22,6 +24,10 @@ type Settings struct {
 	Moved Move `json:"moved,omitzero"`
 	// Uses lists the extensions whose tables exist. It never shrinks.
 	Uses Extension `json:"uses,omitempty"`
+	// Cell is the number of this group among the cells of its function.
+	Cell uint16 `json:"cell,omitempty"`
+	// Cells lists the function's further cells. Only cell 0 has it.
+	Cells *perigee.CellRegistry `json:"cells,omitempty"`
 }
 
 // Values of Settings.Chooser.

@@ -32,6 +32,9 @@ type Cluster struct {
 	Logger   *slog.Logger
 	DiskFull atomic.Bool // of all nodes; may change at any time
 
+	// Configure may change the configuration of each node as it starts. It is optional.
+	Configure func(*state.Config)
+
 	// Send and Serve see each request between nodes, and may fail or change it.
 	Send  func(next http.RoundTripper, r *http.Request) (*http.Response, error)
 	Serve func(next http.Handler, w http.ResponseWriter, r *http.Request)
@@ -105,9 +108,17 @@ func (c *Cluster) config(id perigee.NodeID) state.Config {
 			c.Claim(function, &perigee.Home{Node: id, Number: number, Standby: standby, Since: time.Now()})
 			return nil
 		},
+		ClaimCell: func(_ context.Context, key perigee.CellKey, h perigee.Home) error {
+			h.Node, h.Since = id, time.Now()
+			c.ClaimCell(key, &h)
+			return nil
+		},
 	}
 	if c.Upgrades {
 		cfg.Socket = cfg.Dir + ".sock"
+	}
+	if c.Configure != nil {
+		c.Configure(&cfg)
 	}
 	return cfg
 }
@@ -131,11 +142,15 @@ func (c *Cluster) CheckSpace() error {
 	return nil
 }
 
-// AwaitMajority waits until a function's storage can fail over.
+// AwaitMajority waits until a function's storage, or a cell such as chat@3, can fail over.
 func (c *Cluster) AwaitMajority(function string) {
 	c.t.Helper()
 	poll.NoError(c.t, time.Minute, "three voters", func() error {
-		r, err := c.process(group.LatestHome(c.View(), function).Node).state.Replication(c.t.Context(), function)
+		h := group.KeyNamed(function).LatestHome(c.View())
+		if h == nil || c.process(h.Node) == nil {
+			return fmt.Errorf("the primary does not run: %+v", h)
+		}
+		r, err := c.process(h.Node).state.Replication(c.t.Context(), function)
 		if err != nil || r.Changing || r.Guarantee != state.GuaranteeMajority {
 			return fmt.Errorf("%+v, %v", r, err)
 		}

@@ -26,6 +26,7 @@ func New(m perigee.Manifest) *Shared {
 			Functions: map[string]*perigee.Function{m.Name: {Name: m.Name, Live: &perigee.Revision{Manifest: m}}},
 			Regions:   perigee.BuiltinRegions(),
 			Homes:     map[string][]*perigee.Home{},
+			CellHomes: map[perigee.CellKey][]*perigee.Home{},
 			Revoked:   map[perigee.NodeID]bool{},
 		},
 		Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}},
@@ -69,6 +70,7 @@ func (s *Shared) Change(edit func(*perigee.Desired, *perigee.Observed)) {
 	defer s.mu.Unlock()
 	d, o := *s.view.Desired, *s.view.Observed
 	d.Functions, d.Homes, d.Revoked, o.Nodes = maps.Clone(d.Functions), maps.Clone(d.Homes), maps.Clone(d.Revoked), maps.Clone(o.Nodes)
+	d.CellHomes = maps.Clone(d.CellHomes)
 	edit(&d, &o)
 	s.view = &perigee.View{Desired: &d, Observed: &o}
 	for _, c := range s.watchers {
@@ -90,6 +92,24 @@ func (s *Shared) ChangePeer(id perigee.NodeID, edit func(*perigee.Peer)) {
 // Claim records a node's claim to be a function's primary.
 func (s *Shared) Claim(function string, h *perigee.Home) {
 	s.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Homes[function] = WithClaim(d.Homes[function], h) })
+}
+
+// ClaimCell is Claim for any of a function's groups.
+func (s *Shared) ClaimCell(key perigee.CellKey, h *perigee.Home) {
+	if key.Cell == 0 {
+		s.Claim(key.Function, h)
+		return
+	}
+	s.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.CellHomes[key] = WithClaim(d.CellHomes[key], h) })
+}
+
+// AddCell records a cell that its anchor leads, without starting it. The function must have a primary.
+func (s *Shared) AddCell(function string, c perigee.Cell) {
+	h := *s.View().Desired.Homes[function][0]
+	c.Region = Claims(c.Anchor).Region
+	h.Cells = h.Cells.With(c)
+	s.Claim(function, &h)
+	s.ClaimCell(perigee.CellKey{Function: function, Cell: c.Number}, &perigee.Home{Node: c.Anchor, Number: h.Number})
 }
 
 // WithClaim returns the latest claim of each node, with the highest number first.

@@ -1,0 +1,112 @@
+package group
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// cellAt returns the existing cell for a jurisdiction's objects at a node. A cell whose own anchor is gone for good counts as
+// that of its leader, so that replacing nodes does not use up the cells.
+func cellAt(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (found Key, ok bool) {
+	directory, hasDirectory := Directory(v, function, j)
+	for _, c := range Cells(v, function) {
+		suits := c.Jurisdiction == j || c.Cell == 0 && hasDirectory && directory == 0
+		switch {
+		case suits && c.Anchor == anchor:
+			return c.Key, true
+		case suits && !ok && c.Leader == anchor && c.hasLostAnchor(v):
+			found, ok = c.Key, true
+		}
+	}
+	return found, ok
+}
+
+func (c Cell) hasLostAnchor(v *perigee.View) bool {
+	_, allowed := mayStoreOn(v, c.Key, c.Anchor)
+	return !allowed || v.Desired.Revoked[c.Anchor] || v.Observed.Nodes[c.Anchor] == nil
+}
+
+// CheckNewCell returns an error unless a function has a cell at an anchor, or the cluster's state lets it have one.
+func CheckNewCell(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) error {
+	if _, exists := cellAt(v, function, anchor, j); exists {
+		return nil
+	}
+	if _, err := Home(v, function); err != nil {
+		return err
+	}
+	fn, p, key := v.Desired.Functions[function], v.Observed.Nodes[anchor], firstCell(function, j)
+	switch old := feature.Lacking(v, feature.Cells); {
+	case fn == nil:
+		return fmt.Errorf("there is no function %s", function)
+	case p == nil:
+		return fmt.Errorf("there is no node %.80s", anchor)
+	case len(old) > 0:
+		return fmt.Errorf("objects can leave their function's primary only when all nodes support that: upgrade %s first", strings.Join(old, ", "))
+	case fn.Live.Manifest.Replication == perigee.ReplicationAsync:
+		return asyncCellsError(function)
+	case !isAvailable(v, p):
+		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", anchor)
+	}
+	if rule, ok := key.MayStore(v, p.NodeClaims); !ok {
+		return fmt.Errorf("%s may not store these objects (%s)", anchor, rule)
+	}
+	if _, ok := Directory(v, function, j); !ok { // the jurisdiction's objects have no other place
+		return nil
+	}
+	if len(registryOf(v, function).All()) >= perigee.MaxCells {
+		return fmt.Errorf("%s has reached the limit of %d cells: choose a node in `perigee objects cells %[1]s`", function, perigee.MaxCells)
+	}
+	if n := len(availableNodes(v, key)); n < 3 {
+		return fmt.Errorf("another cell needs three nodes for automatic failover, but only %d that may store these objects are up: start or join another one", n)
+	}
+	return nil
+}
+
+func asyncCellsError(function string) error {
+	return fmt.Errorf("the objects of %s stay at its primary, because it replicates asynchronously: deploy it with replication = %q", function, perigee.ReplicationSync)
+}
+
+// availableNodes returns the nodes that can take a replica of a group now.
+func availableNodes(v *perigee.View, key Key) (nodes []*perigee.Peer) {
+	for _, p := range v.Observed.Nodes {
+		if _, ok := key.MayStore(v, p.NodeClaims); ok && isAvailable(v, p) {
+			nodes = append(nodes, p)
+		}
+	}
+	return nodes
+}
+
+// CommitLatency estimates the round trip that a write would wait for in a cell at an anchor.
+func CommitLatency(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) time.Duration {
+	p := v.Observed.Nodes[anchor]
+	if p == nil {
+		return 0
+	}
+	planner := memberPlanner{view: v, key: firstCell(function, j), self: p.NodeClaims}
+	return planner.layoutAround(placement.PrimaryNode{ID: anchor, Region: p.Region}).WriteRTT
+}
+
+// nearAnchor returns the candidate that should lead a further cell: its anchor, or else a node in the anchor's region.
+func (p memberPlanner) nearAnchor(candidates []replicaCandidate) (replicaCandidate, bool) {
+	near := slices.DeleteFunc(slices.Clone(candidates), func(c replicaCandidate) bool {
+		return p.cell.Number == 0 || c.unreachableOrDiskFull || c.avoided || c.ID != p.cell.Anchor && c.Region != p.cell.Region
+	})
+	if len(near) == 0 {
+		return replicaCandidate{}, false
+	}
+	return slices.MinFunc(near, func(a, b replicaCandidate) int {
+		return cmp.Or(
+			compareBool(a.ID != p.cell.Anchor, b.ID != p.cell.Anchor),
+			compareBool(a.ID != p.self.ID, b.ID != p.self.ID),
+			compareBool(!a.isMember, !b.isMember),
+			p.compareDistance(p.self, a, b))
+	}), true
+}

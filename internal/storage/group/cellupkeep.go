@@ -1,0 +1,156 @@
+package group
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// Cells last as long as their function's objects. Those of a removed function are kept for a while, so that deploying it again
+// brings them back, and its cells are deleted once all of them are empty. The objects of a preview end with it. Cell 0 then drops
+// its own objects and all cells in one command, so that a new preview with the same name finds either everything or nothing.
+
+// cellSweepDelay batches the deletion of unused rows in a further cell.
+const cellSweepDelay = 10 * time.Second
+
+// endsWithPreview reports whether a function's cells are those of a preview that has ended.
+func endsWithPreview(v *perigee.View, function string, r *perigee.CellRegistry) bool {
+	return len(r.All()) > 0 && time.UnixMilli(r.Since).Before(v.Desired.EndedPreviews[function])
+}
+
+// maintainCells is the Kind.Upkeep of cells. If ending is set, the group's objects are about to be deleted.
+func (s *Service) maintainCells(v *perigee.View, g *replica.Group, now time.Time) (next time.Time, ending bool) {
+	key, registry := KeyOf(g), g.Status().Settings.Cells
+	if key.Cell != 0 {
+		return s.sweepCell(g, now), endsWithPreview(v, key.Function, registryOf(v, key.Function))
+	}
+	if len(registry.All()) > 0 && v.Desired.Functions[key.Function] == nil {
+		s.jobs.start("delete cells", key.Function, func(ctx context.Context) {
+			if err := s.deleteUnusedCells(ctx, g); err != nil && ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
+				s.log.Warn("cannot delete the cells of a removed function; retrying", "function", key.Function, "err", err)
+			}
+		})
+		if endsWithPreview(v, key.Function, registry) {
+			return now, true
+		}
+		return next, false
+	}
+	for _, c := range registry.All() {
+		if c.Pending {
+			s.startCell(g, cellRequest{key.Function, c.Anchor, objectid.Jurisdiction(c.Jurisdiction())})
+			next = now // the job of an earlier leadership may be about to end
+		}
+	}
+	return next, false
+}
+
+// sweepCell frees the space of deleted objects and of old history. In cell 0, the upkeep of buckets does that.
+func (s *Service) sweepCell(g *replica.Group, now time.Time) (next time.Time) {
+	due := nextSweep(g)
+	if due.IsZero() {
+		return next
+	}
+	next = due.Add(cellSweepDelay)
+	if now.Before(next) {
+		return next
+	}
+	s.jobs.start("sweep", g.Name(), func(ctx context.Context) {
+		for ; !due.IsZero() && due.Before(now) && due.Before(time.Now()); due = nextSweep(g) {
+			if err := Propose(ctx, g, store.Op{Kind: store.OpSweep}); err != nil {
+				return // the replica reports its own faults, and the next pass tries again
+			}
+		}
+	})
+	return now
+}
+
+func nextSweep(g *replica.Group) time.Time {
+	summary, err := g.Summary()
+	if err != nil {
+		return time.Time{}
+	}
+	return summary.NextSweep
+}
+
+// deleteUnusedCells empties the registry of a removed function, unless it has objects to keep. g is cell 0.
+func (s *Service) deleteUnusedCells(ctx context.Context, g *replica.Group) error {
+	ctx, cancel := context.WithTimeout(ctx, foundCellTimeout)
+	defer cancel()
+	function, registry := g.Name(), g.Status().Settings.Cells
+	summary, err := g.Summary()
+	if err != nil || len(registry.All()) == 0 {
+		return err
+	}
+	if !endsWithPreview(s.cfg.View(), function, registry) && (len(summary.Namespaces) > 0 || !s.areEmpty(ctx, function, registry.Ready())) {
+		return nil
+	}
+	var drops []store.Op
+	for _, n := range summary.Namespaces {
+		drops = append(drops, store.Op{Kind: store.OpDropNamespace, Bucket: n.Name})
+	}
+	return s.changeRegistry(ctx, g, func(current *perigee.CellRegistry) (*perigee.CellRegistry, error) {
+		v := s.cfg.View()
+		if current.Version != registry.Version || v.Desired.Functions[function] != nil {
+			return nil, nil
+		}
+		generation := max(generationAboveCells(v, Main(function)), generationOf(g.Status().Group)+1)
+		return &perigee.CellRegistry{Version: current.Version + 1, DeletedBelow: generation << groupIDRandomBits << raftTermBits}, nil
+	}, drops...)
+}
+
+// areEmpty reports whether the primaries of some cells confirm that they have no objects.
+func (s *Service) areEmpty(ctx context.Context, function string, cells []perigee.Cell) bool {
+	for _, c := range cells {
+		key := Key{function, c.Number}
+		_, err := s.FetchCell(ctx, key, "/state/unused-cell/"+key.String(), nil, func() ([]byte, error) { return nil, s.checkUnused(ctx, key) })
+		if err != nil {
+			return false
+		}
+	}
+	return true
+}
+
+func (s *Service) serveUnusedCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.checkUnused(r.Context(), KeyIn(r))
+}
+
+// checkUnused returns nil if this node leads a cell that has no objects, and knows that its function is removed.
+func (s *Service) checkUnused(ctx context.Context, key Key) error {
+	g := s.CellReplica(s.cfg.View(), key)
+	if g == nil {
+		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
+	}
+	isUnused := func() bool {
+		summary, err := g.Summary()
+		return err == nil && len(summary.Namespaces) == 0 && s.cfg.View().Desired.Functions[key.Function] == nil
+	}
+	if !isUnused() || g.Barrier(ctx) != nil || !isUnused() { // the first check lets a cell with objects sleep
+		return Errorf(http.StatusConflict, "%s may still have objects", key)
+	}
+	return nil
+}
+
+// isDeleted reports whether the Raft group with an ID is a further cell that was deleted with its function's objects.
+func (key Key) isDeleted(v *perigee.View, group uint64) bool {
+	return key.Cell != 0 && group < deletedBelow(registryOf(v, key.Function))
+}
+
+// isAbandonedAttempt reports whether a set-aside copy is that of a further cell that has never been used.
+func isAbandonedAttempt(stored replica.Stored) (unused bool) {
+	if KeyNamed(stored.Name).Cell == 0 || stored.Damaged || stored.Note().LastWrite > 0 {
+		return false
+	}
+	db := store.Open(stored.Dir)
+	defer db.Close()
+	err := db.View(func(tx *store.Tx) error {
+		unused = tx.Settings().Uses == store.Cells
+		return nil
+	})
+	return err == nil && unused
+}

@@ -1,0 +1,50 @@
+package store
+
+import (
+	"encoding/json"
+	"fmt"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// OpSetCells sets Settings.Cells to the JSON in Op.Value. It fails with ConditionFailed unless that is the next version.
+const OpSetCells OpKind = 70
+
+// SetCellsOp returns the OpSetCells for a registry.
+func SetCellsOp(r *perigee.CellRegistry) Op {
+	value, _ := json.Marshal(r) // only strings and numbers
+	return Op{Kind: OpSetCells, Value: value}
+}
+
+// cellExtension implements the Extension Cells. It has no tables, because its data is in the Settings, which every replica
+// keeps in memory.
+type cellExtension struct{}
+
+var cellLayout = &layout{bit: Cells, firstOp: OpSetCells, lastOp: OpSetCells}
+
+func (cellExtension) layout() *layout { return cellLayout }
+
+func (cellExtension) validate(op *Op) error {
+	if err := json.Unmarshal(op.Value, &perigee.CellRegistry{}); err != nil {
+		return fmt.Errorf("invalid list of cells: %w", err)
+	}
+	return nil
+}
+
+func (cellExtension) apply(tx *Tx, op *Op, _ time.Time) (OpResult, Failure) {
+	s, next := tx.Settings(), &perigee.CellRegistry{}
+	if json.Unmarshal(op.Value, next) != nil || next.Version != s.Cells.With().Version {
+		return OpResult{}, ConditionFailed
+	}
+	s.Cells = next
+	tx.SetSettings(s)
+	return OpResult{}, Succeeded
+}
+
+func (cellExtension) salvage(_, _ *DB) (int, error) { return 0, nil }
+func (cellExtension) grows(*Op) bool                { return false }
+func (cellExtension) isUserWrite(*Op) bool          { return false }
+func (cellExtension) sweep(*Tx, time.Time)          {}
+func (cellExtension) nextSweep(*Tx) time.Time       { return time.Time{} }
+func (cellExtension) size(*Tx) int64                { return 0 }
