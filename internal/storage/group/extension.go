@@ -17,7 +17,7 @@ var extensionFeatures = []struct {
 	feature   feature.Feature
 	name      string
 }{
-	{store.Cells, feature.Cells, "cells of Durable Objects"},
+	{store.Cells | store.Owners, feature.Cells, "cells of Durable Objects"},
 	{store.Objects, feature.Objects, "Durable Objects"}, // before Databases, which they use too
 	{store.Databases, feature.Databases, "SQL databases"},
 	{store.Blobs, feature.Blobs, "blob stores"},

@@ -123,7 +123,7 @@ func (d *database) propose(b *batch) error {
 			return aborted(err)
 		}
 		d.set.overwrites.add(d.group, len(diff))
-		op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff}}
+		op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff, Epoch: b.layers[0].epoch}}
 		if op.Pages.Reset = p.reset && staged == 0; p.reset || b.layers.alarm() != nil {
 			op.Key = b.layers[len(b.layers)-1].name
 		}
@@ -182,6 +182,8 @@ func (d *database) send(op store.Op, needsSpace bool) error {
 			}
 		case errors.Is(err, replica.ErrNotLeader):
 			return fmt.Errorf("%w: %w", errInLog, err)
+		case result.Failure == store.NotOwner:
+			return ErrMoved
 		case result.Failure == store.TooManyObjects:
 			return fmt.Errorf("%w: a function can store %d objects: delete some with deleteAll", ErrFull, store.MaxObjects)
 		case err == nil && result.Failure != store.Succeeded: // the database was dropped, or staged parts have expired

@@ -43,6 +43,8 @@ type Options struct {
 	// These are for a Durable Object.
 	Term uint64 // the only Raft term in which the file may be used; 0 = any
 	Name string // is stored with the object
+	// Epoch is the only store.Owner.Epoch in which the file's commits apply.
+	Epoch uint64 `json:",omitempty"`
 	// Unelected restricts the file to the term 0 of replica.Group.ServingTerm, in which its writes fail with ErrFull.
 	Unelected bool
 }

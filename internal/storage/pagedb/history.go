@@ -14,7 +14,7 @@ import (
 
 // Bookmark names a version of a database.
 type Bookmark struct {
-	Number  uint64 // store.Settings.Number, which rises when versions may be reused
+	Number  uint64 // store.Tx.BookmarkNumber, which rises when versions may be reused
 	Version uint64
 }
 
@@ -58,7 +58,7 @@ func Position(c Copy, name string) (Bookmark, error) {
 		return Bookmark{}, err
 	}
 	defer end()
-	b := Bookmark{tx.Settings().Number, databaseIn(tx, name).Version}
+	b := Bookmark{tx.BookmarkNumber(name), databaseIn(tx, name).Version}
 	return b, tx.Err()
 }
 

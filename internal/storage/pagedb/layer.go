@@ -26,6 +26,7 @@ type layer struct {
 	// These are for a Durable Object.
 	alarm *store.Alarm // nil if the transaction leaves it alone
 	name  string
+	epoch uint64
 
 	inMemory int
 	tempFile func() (*os.File, error) // nil keeps all pages in memory

@@ -2,12 +2,37 @@ package pagedb
 
 import (
 	"context"
+	"fmt"
 
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // A Durable Object is a database whose name is a store.ObjectDatabase. Its alarm is part of its transactions. It exists only
 // while it has pages or an alarm, and a transaction that truncates it to nothing also deletes its history.
+
+// ErrMoved means that an object has left the group since its file was opened. For its callers, that is like a failover.
+var ErrMoved = fmt.Errorf("the object has moved: %w", replica.ErrNotLeader)
+
+// Epoch returns Options.Epoch.
+func (f *File) Epoch() uint64 {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.options.Epoch
+}
+
+// IsWriting reports whether a database has a transaction with the write lock, or unconfirmed commits.
+func (s *Set) IsWriting(g *replica.Group, name string) bool {
+	s.mu.Lock()
+	d := s.databases[databaseKey{g, name}]
+	s.mu.Unlock()
+	if d == nil {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return len(d.lock) > 0 || len(d.batches) > 0
+}
 
 // Alarm returns the object's alarm in the transaction.
 func (f *File) Alarm() (store.Alarm, error) {

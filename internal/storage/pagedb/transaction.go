@@ -196,7 +196,7 @@ func (f *File) takeSnapshot() (err error) {
 		return err
 	}
 	f.stored = databaseIn(f.view, f.key.name)
-	f.bookmark = Bookmark{f.view.Settings().Number, f.stored.Version}
+	f.bookmark = Bookmark{f.view.BookmarkNumber(f.key.name), f.stored.Version}
 	if f.stored.Created.IsZero() && store.IsObject(f.key.name) { // the bookmarks of a deleted object must not name new versions
 		f.bookmark.Version = uint64(time.Now().UnixMicro())
 	}
@@ -292,6 +292,7 @@ func (f *File) Commit() error {
 	if err := f.checkSpace(); err != nil {
 		return err
 	}
+	f.dirty.epoch = f.options.Epoch
 	b, commits, err := f.db.join(f.dirty, f.bookmark.Version, f.pages, f.hold, f.receipt)
 	if err != nil {
 		return unlessWritten(f.written, err)

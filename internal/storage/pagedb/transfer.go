@@ -19,7 +19,7 @@ func (f *File) administer(ctx context.Context, write bool, work func() error) er
 	}
 	o := f.options
 	defer f.SetOptions(o)
-	f.SetOptions(Options{MaxSize: o.MaxSize, Undo: o.Undo, LockTimeout: -1, IdleTimeout: -1, Timeout: -1})
+	f.SetOptions(Options{MaxSize: o.MaxSize, Undo: o.Undo, Epoch: o.Epoch, LockTimeout: -1, IdleTimeout: -1, Timeout: -1})
 	if err := f.Begin(ctx, write); err != nil {
 		return err
 	}

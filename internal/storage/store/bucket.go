@@ -103,6 +103,7 @@ func (tx *Tx) Fork(number uint64, now time.Time) {
 	s := tx.Settings()
 	s.Number = max(number, s.Number+1)
 	tx.SetSettings(s)
+	tx.forkOwnership()
 	for _, b := range tx.Buckets() {
 		b.Label, b.dirty = label(b.Name, now)+"_"+strconv.FormatUint(s.Number, 10), true
 	}

@@ -77,6 +77,8 @@ type Op struct {
 
 	Pages *PageChange `cbor:"11,keyasint,omitempty"`
 	Blob  *BlobOp     `cbor:"12,keyasint,omitempty"`
+
+	Owners *OwnerOp `cbor:"14,keyasint,omitempty"`
 }
 
 // Failure is the reason that a Command changed nothing.

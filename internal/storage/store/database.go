@@ -114,7 +114,7 @@ func storedTime(t time.Time) int64 {
 // Database returns the named SQL database or object, or nil.
 func (tx *Tx) Database(name string) *Database {
 	var stored any = name
-	if namespace, id, ok := parseObjectDatabase(name); ok {
+	if namespace, id, ok := ParseObjectDatabase(name); ok {
 		n := tx.Namespace(namespace)
 		if n == nil {
 			return nil

@@ -47,6 +47,8 @@ type PageChange struct {
 	Reset bool `cbor:"6,keyasint,omitempty"`
 	// Alarm, unless it is nil, replaces the alarm in the commit.
 	Alarm *Alarm `cbor:"7,keyasint,omitempty"`
+	// Epoch is the Owner.Epoch in which the writer opened the object.
+	Epoch uint64 `cbor:"9,keyasint,omitempty"`
 }
 
 type databaseExtension struct{}
@@ -60,7 +62,7 @@ func (databaseExtension) layout() *layout { return &databaseLayout }
 
 func (databaseExtension) validate(op *Op) error {
 	c := op.Pages
-	_, _, object := parseObjectDatabase(op.Bucket)
+	_, _, object := ParseObjectDatabase(op.Bucket)
 	switch {
 	case op.Bucket == "" || IsObject(op.Bucket) && (!object || op.Kind > OpTidyDatabase):
 		return errors.New("an operation names no database")
@@ -84,6 +86,9 @@ func (databaseExtension) size(tx *Tx) int64 {
 }
 
 func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
+	if e.grows(op) && !tx.MayCommit(op.Bucket, op.Pages.Epoch) {
+		return OpResult{}, NotOwner
+	}
 	d := tx.Database(op.Bucket)
 	if e.grows(op) && op.Pages.Reset {
 		var failure Failure

@@ -18,6 +18,7 @@ const (
 
 	SigningKeys Extension = 16 // the keys of the signed URLs of Blobs
 	Cells       Extension = 32 // the function has further groups, to which Objects may have moved
+	Owners      Extension = 64 // the rows that say which of those groups owns an object
 )
 
 // extension implements an Extension. Except for apply, its methods with a Tx run only if the tables exist.
@@ -46,7 +47,7 @@ type layout struct {
 	tables          []table
 }
 
-var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}, signingKeyExtension{}, cellExtension{}}
+var extensions = []extension{databaseExtension{}, blobExtension{}, objectExtension{}, undoExtension{}, signingKeyExtension{}, cellExtension{}, ownerExtension{}}
 
 // extensionOf returns the extension that defines a kind of operation, or nil.
 func extensionOf(kind OpKind) extension {

@@ -45,7 +45,8 @@ func ObjectDatabase(namespace string, id ObjectID) string {
 // IsObject reports whether the name of a database is a result of ObjectDatabase.
 func IsObject(name string) bool { return strings.HasPrefix(name, objectPrefix) }
 
-func parseObjectDatabase(name string) (namespace string, id ObjectID, ok bool) {
+// ParseObjectDatabase is the inverse of ObjectDatabase.
+func ParseObjectDatabase(name string) (namespace string, id ObjectID, ok bool) {
 	slash := len(name) - hex.EncodedLen(len(id)) - 1
 	if !IsObject(name) || slash <= len(objectPrefix) || name[slash] != '/' {
 		return "", id, false

@@ -37,7 +37,7 @@ func (objectExtension) grows(*Op) bool       { return false }
 func (objectExtension) isUserWrite(*Op) bool { return false }
 
 func (objectExtension) validate(op *Op) error {
-	if _, _, ok := parseObjectDatabase(op.Bucket); op.Bucket == "" || op.Kind == OpRetryAlarm && !ok {
+	if _, _, ok := ParseObjectDatabase(op.Bucket); op.Bucket == "" || op.Kind == OpRetryAlarm && !ok {
 		return errors.New("an operation names no object or namespace")
 	}
 	return nil
@@ -56,6 +56,7 @@ func (objectExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) 
 	case OpRetireNamespace:
 		tx.exec("UPDATE namespaces SET removed = ? WHERE name = ?", now.UnixMilli(), op.Bucket)
 	case OpDropNamespace: // sweep deletes the objects, a few at a time
+		tx.noteDroppedNamespace()
 		tx.exec("UPDATE namespaces SET name = NULL, removed = ? WHERE name = ?", now.UnixMilli(), op.Bucket)
 	}
 	return OpResult{}, Succeeded
@@ -77,18 +78,19 @@ func (tx *Tx) retryAlarm(d *Database, token int64, now time.Time) {
 // resetObject replaces an object's database d, which may be nil, with an empty one. The object keeps its details.
 func (tx *Tx) resetObject(d *Database, op *Op, now time.Time) (*Database, Failure) {
 	tx.use(Objects)
-	if op.Pages.keepsObject() && tx.queryInt("SELECT min(id) FROM free_databases") == 0 && tx.queryInt("SELECT max(id) FROM databases") >= MaxObjects {
+	if op.Pages.keepsObject() && tx.hasMaxObjects() {
 		return nil, TooManyObjects
 	}
-	name, id, _ := parseObjectDatabase(op.Bucket) // the operation is valid
-	n := tx.Namespace(name)
-	if n == nil {
-		n = tx.createNamespace(Namespace{Name: name, Created: now})
-	}
+	key := tx.createObjectKey(op.Bucket, now)
+	tx.setEmptySince(key, time.Time{})
 	if d != nil {
 		tx.dropObjectDatabase(d, now, tidyBytes)
 	}
-	return tx.CreateDatabase(Database{object: n.key(id), Version: op.Pages.Base, Created: now, Modified: now}), Succeeded
+	return tx.CreateDatabase(Database{object: key, Version: op.Pages.Base, Created: now, Modified: now}), Succeeded
+}
+
+func (tx *Tx) hasMaxObjects() bool {
+	return tx.queryInt("SELECT min(id) FROM free_databases") == 0 && tx.queryInt("SELECT max(id) FROM databases") >= MaxObjects
 }
 
 // keepsObject reports whether a change gives an object pages or an alarm.
@@ -111,6 +113,7 @@ func (tx *Tx) commitObject(d *Database, op *Op, now time.Time) {
 // deleteIfEmpty deletes an object that has neither pages nor an alarm.
 func (tx *Tx) deleteIfEmpty(d *Database, now time.Time) {
 	if d.object != nil && d.Pages == 0 && d.staged == 0 && tx.ObjectDetails(d).Due.IsZero() {
+		tx.setEmptySince(d.object, now)
 		tx.deleteObject(d, now, tidyBytes)
 	}
 }
@@ -136,7 +139,7 @@ func (objectExtension) nextSweep(tx *Tx) time.Time {
 
 func (objectExtension) sweep(tx *Tx, now time.Time) {
 	n := &Namespace{id: tx.queryInt("SELECT min(id) FROM namespaces WHERE name IS NULL")}
-	for budget := 2 * tidyBytes; n.id != 0 && budget > 0; budget -= PageSize {
+	for budget := tx.sweepOwners(n.id, now, 2*tidyBytes); n.id != 0 && budget > 0; budget -= PageSize {
 		var d *Database
 		for d = range tx.Objects(n, nil) {
 			break
