@@ -1,0 +1,70 @@
+package objectmove
+
+import (
+	"maps"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// decide chooses the owner of an object from its rows and the states of all cells. It returns the arguments of OpCorrect by
+// cell. If only some of them are applied, the next decision chooses the same owner.
+func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, generation uint64) map[uint16]store.Owner {
+	var unlisted store.Owner
+	for _, o := range rows {
+		unlisted = store.Owner{Object: o.Object, Birth: o.Birth}
+	}
+	birth, corrections := unlisted.Birth, map[uint16]store.Owner{}
+	winner, epoch := chooseOwner(birth, rows, states)
+	for cell, o := range rows {
+		// An earlier sealed copy is released as usual, when the backups allow it.
+		if cell != winner && (o.State == store.Owned || o.State == store.Sealed && o.Epoch > epoch) {
+			corrections[cell] = unlisted
+		}
+	}
+	switch row := rows[winner]; row.State {
+	case store.Away: // no copy is left
+		corrections[birth] = unlisted
+	case store.Sealed:
+		epoch = generation
+		row.State, row.Epoch = store.Owned, epoch
+		corrections[winner] = row
+	}
+	if winner == birth {
+		return corrections
+	}
+	entry := unlisted
+	entry.State, entry.Location, entry.LocationEpoch = store.Away, winner, epoch
+	present := rows[birth]
+	if _, deleted := corrections[birth]; present.State == store.Sealed && !deleted {
+		entry.State = store.Sealed
+	}
+	if entry.State != present.State || entry.Location != present.Location || entry.LocationEpoch != present.LocationEpoch {
+		corrections[birth] = entry
+	}
+	return corrections
+}
+
+// chooseOwner returns the cell with the latest copy of an object, or else its birth cell.
+func chooseOwner(birth uint16, rows map[uint16]store.Owner, states map[uint16]store.Ownership) (winner uint16, epoch uint64) {
+	winner = birth
+	owned := false
+	// A birth cell that owns the object has seen the end of every move up to its clock. So such copies are leftovers, possibly
+	// of an object that was deleted and forgotten. A later copy is from a move that the birth cell has lost.
+	if state, exists := states[birth]; exists && !rows[birth].HasLeft() {
+		epoch, owned = max(state.Clock, rows[birth].Epoch), true
+		if !state.Forked {
+			return birth, epoch
+		}
+	}
+	for _, cell := range slices.Sorted(maps.Keys(rows)) {
+		switch o := rows[cell]; {
+		case o.State == store.Away:
+		case o.State == store.Owned && !states[cell].Forked: // it is serving the object
+			return cell, o.Epoch
+		case o.Epoch > epoch, o.Epoch == epoch && o.State == store.Owned && !owned:
+			winner, epoch, owned = cell, o.Epoch, o.State == store.Owned
+		}
+	}
+	return winner, epoch
+}
