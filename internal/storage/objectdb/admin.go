@@ -91,9 +91,10 @@ func (s *Service) Register(groups *group.Service, view func() *perigee.View) {
 		PeerPath: "/objectdb", ProcessPath: "/objectdb",
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("Durable Objects"),
-		Serve:       s.serve, Upkeep: s.startUpkeep, Expire: s.expire,
+		Serve:       s.serve, Expire: s.expire,
 	}
 	groups.Register(s.kind)
+	s.registerMoves()
 }
 
 // receive implements group.Kind.Decode.

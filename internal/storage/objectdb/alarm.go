@@ -53,8 +53,8 @@ func (a Alarm) Event() []byte {
 }
 
 // HandleAlarms sets the function that runs an alarm. It must be called before any other method except Register. run returns
-// once the handler has ended and its ticket is done. An error counts as a failed attempt, unless it wraps ErrNotRun or
-// replica.ErrNotLeader.
+// once the handler has ended and its ticket is done. An error counts as a failed attempt, unless it wraps ErrNotRun or an
+// error of Owns.
 func (s *Service) HandleAlarms(run func(ctx context.Context, a Alarm) error) { s.runAlarm = run }
 
 // ObserveDroppedAlarms sets the function that learns of an alarm whose last retry has failed. It must be called together with
@@ -173,7 +173,8 @@ func (t *term) attempt(a Alarm) (settled bool) {
 		backoff.Sleep(t.ctx, noSpacePause)
 		return false
 	}
-	if errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
+	_, elsewhere := errors.AsType[*ElsewhereError](failure)
+	if elsewhere || errors.Is(failure, ErrMoving) || errors.Is(failure, ErrNotRun) || errors.Is(failure, replica.ErrNotLeader) {
 		backoff.Sleep(t.ctx, alarmPause)
 		return false
 	}

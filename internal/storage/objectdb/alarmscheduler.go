@@ -81,8 +81,11 @@ func (t *term) run() {
 func (s *alarmScheduler) scan(now time.Time) {
 	t, complete := s.term, true
 	err := t.group.View(func(tx *store.Tx) error {
+		if tx.Ownership().Forked { // the end of the reconciliation starts another scan
+			return nil
+		}
 		for _, n := range tx.Namespaces() {
-			if !t.service.runsAlarms(t.group.Name(), n) {
+			if !t.service.runsAlarms(t.key.Function, n) {
 				continue
 			}
 			limit := len(s.queue) + alarmsPerScan
@@ -92,7 +95,7 @@ func (s *alarmScheduler) scan(now time.Time) {
 					t.alarms.expect(o.Due)
 					break
 				}
-				s.enqueue(Ref{t.group.Name(), n.Name, o.ID}, o, now.Sub(o.Due))
+				s.enqueue(Ref{t.key.Function, n.Name, o.ID}, o, now.Sub(o.Due))
 			}
 		}
 		return nil

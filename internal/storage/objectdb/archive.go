@@ -120,7 +120,10 @@ func (s *Service) replace(ctx context.Context, g *replica.Group, ref Ref, a arch
 		return pagedb.Pending{}, err
 	}
 	const unlimited = store.MaxPages * pagedb.PageSize
-	f := t.openFile(ref, pagedb.Options{MaxSize: unlimited, MaxChange: unlimited, IdleTimeout: -1, Timeout: -1, Name: a.name})
+	f, err := t.openFile(ref, pagedb.Options{MaxSize: unlimited, MaxChange: unlimited, IdleTimeout: -1, Timeout: -1, Name: a.name})
+	if err != nil {
+		return pagedb.Pending{}, err
+	}
 	t.failOpen(ref, ErrDeleted) // its transaction may have the lock
 	if err := f.Begin(ctx, true); err != nil {
 		return pagedb.Pending{}, err

@@ -8,6 +8,9 @@
 // For each function with objects that it leads, the Service has one goroutine, which starts the alarms. Each commit and each
 // barrier has one while it is in flight. They all end with the term, or with Close.
 //
+// If a function has further cells, each of them has its own terms. Package objectmove decides which cell owns an object, and a
+// Storage also belongs to one epoch of that ownership.
+//
 // The commands of operators travel to the primary as POST /objectdb/FUNCTION/OPERATION.
 //
 // Host operations are synchronous, and borrow a sqlrun connection that objects share. A Ticket completes with the commit of
@@ -32,6 +35,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectmove"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
@@ -78,10 +82,18 @@ type Config struct {
 	TempDir string       // directory for scratch files; default os.TempDir()
 	Full    func() error // returns an error while the disk is too full for scratch files
 	Logger  *slog.Logger // default slog.Default()
+
+	// BackedUp returns, on the leader of a cell, the highest log index that continuous backup has saved. The cell from which an
+	// object has moved keeps its copy until then. The default is math.MaxUint64, as without continuous backup.
+	BackedUp func(group.Key) uint64
+	// ForgetAfter is how long an empty object keeps its place. The default is objectmove.DefaultForgetAfter.
+	ForgetAfter time.Duration
+	// Peers connects a cell to the others. The default is to route through the groups that Register gets.
+	Peers func(group.Key) objectmove.Peers
 }
 
 // Service is one node's part in the storage of all objects. Its methods are safe for concurrent use, except for Register,
-// HandleAlarms and ObserveDroppedAlarms.
+// HandleAlarms, HandleInUse and ObserveDroppedAlarms.
 type Service struct {
 	cfg      Config
 	pool     *sqlrun.Pool
@@ -89,12 +101,14 @@ type Service struct {
 	work     sync.WaitGroup // the goroutines of the terms
 
 	runAlarm     func(context.Context, Alarm) error
-	alarmDropped func(Alarm, error) // may be nil
+	alarmDropped func(Alarm, error)             // may be nil
+	inUse        func(*replica.Group, Ref) bool // may be nil
 
 	// These are set by Register.
 	groups *group.Service
 	view   func() *perigee.View
 	kind   *group.Kind
+	moves  *group.Kind
 
 	mu     sync.Mutex // guards the fields below, and term.open
 	terms  map[*replica.Group]*term
@@ -106,21 +120,28 @@ type Service struct {
 type term struct {
 	service *Service
 	group   *replica.Group
+	key     group.Key
 	number  uint64
 	ctx     context.Context
 	end     context.CancelCauseFunc
 	open    map[Ref]*Storage
 	alarms  alarmTimer
 
+	cell     *objectmove.Cell
+	runsCell bool // Cell.Run has started; guarded by Service.mu
+
 	noSpace atomic.Uint64 // counts the commits that failed for lack of space, other than that of their object
 }
 
 var errTermEnded = fmt.Errorf("the primary of the object has changed: %w", replica.ErrNotLeader)
 
-// endCause explains why a term has ended with an error of its group or of a commit.
+// endCause explains why a term or a Storage has ended with an error of its group or of a commit.
 func endCause(err error) error {
 	if errors.Is(err, store.ErrDiskFull) {
 		return replica.ErrDiskFull
+	}
+	if errors.Is(err, ErrMoved) {
+		return ErrMoved
 	}
 	return errTermEnded
 }
@@ -174,15 +195,18 @@ func (s *Service) termOf(g *replica.Group) (*term, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if t := s.terms[g]; t != nil && t.check() == nil {
+		t.startCell()
 		return t, nil
 	}
 	number, err := g.ServingTerm()
 	if err != nil || s.closed {
 		return nil, replica.ErrNotLeader
 	}
-	t := &term{service: s, group: g, number: number, open: map[Ref]*Storage{}}
+	t := &term{service: s, group: g, key: group.KeyOf(g), number: number, open: map[Ref]*Storage{}}
 	t.ctx, t.end = context.WithCancelCause(context.Background())
 	t.alarms.changed = make(chan struct{}, 1)
+	t.cell = t.newCell()
+	t.startCell()
 	s.terms[g] = t
 	s.work.Go(func() {
 		t.run()
@@ -195,6 +219,14 @@ func (s *Service) termOf(g *replica.Group) (*term, error) {
 	return t, nil
 }
 
+// startCell starts the upkeep of moves once the function has cells. The caller holds Service.mu.
+func (t *term) startCell() {
+	if !t.runsCell && !t.isReadOnly() && hasCells(t.group) {
+		t.runsCell = true
+		t.service.work.Go(t.cell.Run)
+	}
+}
+
 // check ends the term if the group has moved on, and returns an error once it has ended.
 func (t *term) check() error {
 	if err := t.group.CheckTerm(t.number); err != nil {
@@ -205,10 +237,14 @@ func (t *term) check() error {
 
 func (t *term) isReadOnly() bool { return t.number == 0 }
 
-// openFile returns an object's file, which works only in this term.
-func (t *term) openFile(ref Ref, o pagedb.Options) *pagedb.File {
-	o.Term, o.Unelected = t.number, t.isReadOnly()
-	return t.service.cfg.Pages.Open(t.group, ref.database(), o)
+// openFile returns an object's file, which works only in this term and until the object moves. It fails like Service.Owns.
+func (t *term) openFile(ref Ref, o pagedb.Options) (*pagedb.File, error) {
+	epoch, err := t.epochOf(ref)
+	if err != nil {
+		return nil, err
+	}
+	o.Term, o.Unelected, o.Epoch = t.number, t.isReadOnly(), epoch
+	return t.service.cfg.Pages.Open(t.group, ref.database(), o), nil
 }
 
 // propose commits operations in this term.

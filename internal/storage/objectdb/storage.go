@@ -59,8 +59,8 @@ type Storage struct {
 	explicit   bool           // the first savepoint is an asynchronous transaction, which outlasts turns
 }
 
-// Open returns the storage for a new instance of an object, and fails that of the previous one. It does no I/O. The error is
-// replica.ErrNotLeader.
+// Open returns the storage for a new instance of an object, and fails that of the previous one. It fails like Owns, but does
+// no I/O in a function without cells.
 func (s *Service) Open(g *replica.Group, ref Ref, o Options) (*Storage, error) {
 	t, err := s.termOf(g)
 	if err != nil {
@@ -69,15 +69,25 @@ func (s *Service) Open(g *replica.Group, ref Ref, o Options) (*Storage, error) {
 	o.MaxSize = min(max(cmp.Or(o.MaxSize, pagedb.DefaultMaxSize), 2*pagedb.PageSize), store.MaxPages*pagedb.PageSize)
 	st := &Storage{term: t, ref: ref, options: o}
 	st.ctx, st.fail = context.WithCancelCause(t.ctx)
-	st.file = t.openFile(ref, pagedb.Options{MaxSize: o.MaxSize, LockTimeout: lockTimeout, Name: o.Name})
+	st.register() // first, so that a move either finds the storage or is found by openFile
+	st.file, err = t.openFile(ref, pagedb.Options{MaxSize: o.MaxSize, LockTimeout: lockTimeout, Name: o.Name})
+	if err != nil {
+		st.fail(err)
+		st.unregister()
+		return nil, err
+	}
 	st.session = s.newSession(ref, st.file)
+	return st, nil
+}
+
+func (st *Storage) register() {
+	s := st.term.service
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if previous := t.open[ref]; previous != nil {
+	if previous := st.term.open[st.ref]; previous != nil {
 		previous.fail(ErrReplaced)
 	}
-	t.open[ref] = st
-	return st, nil
+	st.term.open[st.ref] = st
 }
 
 // newSession returns a session for a file whose transactions the caller begins and ends. No other session has its key, so
@@ -243,6 +253,10 @@ func (st *Storage) Close() {
 	st.fail(ErrClosed)
 	st.rollBack()
 	st.gate.abandon(context.Cause(st.ctx))
+	st.unregister()
+}
+
+func (st *Storage) unregister() {
 	s := st.term.service
 	s.mu.Lock()
 	defer s.mu.Unlock()

@@ -118,6 +118,9 @@ func (st *Storage) complete(ticket *Ticket, commits pagedb.Pending, barrier bool
 		if err = t.group.Barrier(t.ctx); err == nil {
 			err = t.check() // the barrier may have succeeded in a later term
 		}
+		if err == nil {
+			err = t.checkEpoch(st.ref, st.file.Epoch())
+		}
 	}
 	if err == nil {
 		err = commits.Wait(t.ctx)

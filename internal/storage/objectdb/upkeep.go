@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -22,14 +23,15 @@ const (
 // startUpkeep keeps the alarms running, and starts a job that makes the namespaces match the manifest if that is necessary.
 // It implements group.Kind.Upkeep. It reads only the group's Summary, so it does not disturb an idle group.
 func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) (next time.Time) {
-	if g.Status().Settings.Uses&store.Objects == 0 {
+	if g.Status().Settings.Uses&store.Objects == 0 && !hasCells(g) {
 		return next
 	}
+	function := group.KeyOf(g).Function
 	summary, err := g.Summary()
 	if err != nil {
 		return next // the replica reports its own faults
 	}
-	if _, ended := v.Desired.EndedPreviews[g.Name()]; ended && v.Desired.Functions[g.Name()] == nil && len(summary.Namespaces) == 0 {
+	if _, ended := v.Desired.EndedPreviews[function]; ended && v.Desired.Functions[function] == nil && len(summary.Namespaces) == 0 {
 		s.endUnusedTerm(g)
 		return next
 	}
@@ -37,12 +39,13 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 	if err != nil || t.isReadOnly() {
 		return next
 	}
+	t.cell.NoteChange()
 	for _, n := range summary.Namespaces {
-		if s.runsAlarms(g.Name(), n) {
+		if s.runsAlarms(function, n) {
 			t.alarms.expect(n.NextAlarm)
 		}
 	}
-	ops := s.declarationsOf(v, g.Name()).changes(summary.Namespaces, now)
+	ops := s.declarationsOf(v, function).changes(summary.Namespaces, now)
 	if len(ops) == 0 {
 		return next // the periodic check of all groups is soon enough for RemovedRetention
 	}
@@ -126,11 +129,13 @@ func (d declarations) changes(stored []*store.Namespace, now time.Time) (ops []s
 	return ops
 }
 
-// expire also drops the cached pages of a function whose state is no longer led here.
+// expire also drops the cached pages of a function none of whose cells is led here.
 func (s *Service) expire(now time.Time) {
 	v := s.view()
 	s.pool.Expire(now, func(function string) bool {
-		g := s.groups.ReplicaOf(v, function)
-		return g != nil && g.Status().IsLeader
+		return slices.ContainsFunc(group.Cells(v, function), func(c group.Cell) bool {
+			g := s.groups.CellReplica(v, c.Key)
+			return g != nil && g.Status().IsLeader
+		})
 	})
 }
