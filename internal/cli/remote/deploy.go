@@ -118,9 +118,10 @@ func CanaryPending(s *admin.FunctionStatus) bool {
 	if r == nil || r.Before == "" && (s.Function == nil || len(s.Kept) == 0) || r.Stage == placement.StageStopped {
 		return false
 	}
-	against := 0 // includes failures, because Holders can be more recent than Rollout
+	against := 0 // includes the results that Rollout lacks, because Holders can be more recent
 	for _, h := range s.Holders {
-		if h.State == perigee.NodeAlive && (h.Trial == perigee.Trying || h.Trial == perigee.TrialFailed) {
+		justPassed := h.Planned && h.Trial == perigee.TrialNone && h.Warmth >= perigee.Held && !slices.Contains(r.Passed, h.Node)
+		if h.State == perigee.NodeAlive && (h.Trial == perigee.Trying || h.Trial == perigee.TrialFailed || justPassed) {
 			against++
 		}
 	}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // Replicas that are meant to stay cold are not waited for.
@@ -21,5 +22,18 @@ func TestReadinessTextShowsWhichReplicasAreReady(t *testing.T) {
 		if got := ReplicaReadiness(&admin.FunctionStatus{Holders: holders}); got != want {
 			t.Errorf("%q, want %q", got, want)
 		}
+	}
+}
+
+// A node recomputes its rollouts, by which it also routes, a moment after the result of a canary.
+func TestCanaryIsPendingUntilTheRolloutShowsItsResult(t *testing.T) {
+	passed := admin.Holder{Node: "a", State: perigee.NodeAlive, Warmth: perigee.Warm, Wanted: perigee.Warm, Planned: true}
+	s := &admin.FunctionStatus{Holders: []admin.Holder{passed}, Rollout: &placement.Rollout{Stage: placement.StageOne, Before: "old", Canary: "a"}}
+	if !CanaryPending(s) {
+		t.Error("the deploy would end while the rollout still waits for the canary")
+	}
+	s.Rollout = &placement.Rollout{Stage: placement.StageAll, Before: "old", Passed: []perigee.NodeID{"a"}}
+	if CanaryPending(s) {
+		t.Error("the canary is pending after it has passed")
 	}
 }
