@@ -95,7 +95,7 @@ func (r runner) mayRetry(res *results) bool {
 }
 
 func (r runner) goTest(args []string) (*results, error) {
-	res := &results{output: map[test][]string{}}
+	res := &results{output: map[test][]string{}, causes: map[test]string{}}
 	cmd := exec.Command("go", slices.Concat([]string{"test", "-json"}, r.goTestFlags, args)...)
 	cmd.Stderr = os.Stderr
 	events, err := cmd.StdoutPipe()

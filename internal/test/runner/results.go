@@ -18,6 +18,7 @@ type results struct {
 	skipped            []test
 	retried            []test
 	failedOutsideTests bool              // there was a build error, panic, data race or failure outside any test
+	causes             map[test]string   // the lines in which each failed test says what went wrong
 	output             map[test][]string // output of the tests that are still running
 }
 
@@ -73,9 +74,22 @@ func (r *results) read(events io.Reader, out io.Writer) {
 }
 
 var (
-	crashLinePattern = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)
-	logLinePattern   = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)$`)
+	crashLinePattern     = regexp.MustCompile(`(?m)^(panic: |fatal error: |WARNING: DATA RACE)`)
+	logLinePattern       = regexp.MustCompile(`(?m)^\s+\S+\.go:\d+: (.*)$`)
+	scriptFailurePattern = regexp.MustCompile(`(?m)^\s+FAIL: .*$`)
 )
+
+// causeOf returns a few lines from a failed test's output, in which the logs of nodes can bury the cause.
+func causeOf(output string) (cause string) {
+	lines := scriptFailurePattern.FindAllString(output, 1)
+	if lines == nil {
+		lines = logLinePattern.FindAllString(output, -1)
+	}
+	for _, line := range lines[max(0, len(lines)-3):] {
+		cause += fmt.Sprintf("    %.400s\n", strings.TrimSpace(line))
+	}
+	return cause
+}
 
 func (r *results) finish(t test, action string, out io.Writer) {
 	lines := r.output[t]
@@ -95,7 +109,7 @@ func (r *results) finish(t test, action string, out io.Writer) {
 		fmt.Fprint(out, text)
 		r.failedOutsideTests = r.failedOutsideTests || crashLinePattern.MatchString(text)
 		if !slices.ContainsFunc(r.failed, t.contains) {
-			r.failed = append(r.failed, t)
+			r.failed, r.causes[t] = append(r.failed, t), causeOf(text)
 		}
 	case t.Name == "":
 		if action == "pass" && len(lines) > 0 {
@@ -133,7 +147,7 @@ func (r *results) summarize(out io.Writer) {
 		fmt.Fprintln(out, "Passed only when retried:", t)
 	}
 	for _, t := range r.failed {
-		fmt.Fprintln(out, "Failed:", t)
+		fmt.Fprintf(out, "Failed: %s\n%s", t, r.causes[t])
 	}
 	fmt.Fprintf(out, "\n%d passed, %d failed, %d skipped\n", r.passed+len(r.retried), len(r.failed), len(r.skipped))
 }

@@ -42,7 +42,7 @@ func TestRunnerRetriesOnlyListedTestsAndFailsOnUnexpectedSkips(t *testing.T) {
 		want            string
 	}{
 		{name: "a listed test is retried", run: "Timing", want: "Passed only when retried: sample.TestTimingErrorFailsOnlyFirstRun"},
-		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlwaysFailsEvenWhenRetried"},
+		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlwaysFailsEvenWhenRetried\n    sample_test.go:11: wrong result"},
 		{name: "other tests are not retried", run: "Timing|Loss", fails: true, want: "lost a write"},
 		{name: "a panic is not retried", run: "Panic", fails: true, want: "panic: crash"},
 		{name: "an unexpected skip fails", run: "Tools", runner: runner{failOnUnexpectedSkip: true}, fails: true, want: "needs a compiler"},
