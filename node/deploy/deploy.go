@@ -318,6 +318,11 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 				progress(admin.DeployEvent{Step: admin.StepWaiting, Node: d.self, Revision: fn.Live.ID, Detail: err.Error()})
 				continue
 			}
+			if d.store.Has(fn.Live.Bundle) {
+				if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
+					return "", err
+				}
+			}
 			answered, err := d.receiveBundle(ctx, fn, archive)
 			if err != nil {
 				return "", err
@@ -341,6 +346,8 @@ func (d *Deployer) deliverBundle(ctx context.Context, fn *perigee.Function, plan
 		var rest io.Reader = http.NoBody
 		if send {
 			rest = io.LimitReader(archive, int64(fn.Live.Size))
+		} else if err := d.checkAuthorHasBundle(fn.Live, archive); err != nil {
+			return "", err
 		}
 		answer, err := d.postRecords(ctx, to, "/bundles", rest, records...)
 		if err != nil {

@@ -59,6 +59,9 @@ func (api *Deploys) serveSubmitRecords(r *http.Request) (any, error) {
 	if err := api.Deployer.CheckQueueExemptions(frames...); err != nil {
 		return nil, err
 	}
+	if err := api.Deployer.CheckBundleScope(frames...); err != nil {
+		return nil, err
+	}
 	if err := api.Deployer.CheckSplitScope(frames...); err != nil {
 		return nil, err
 	}
