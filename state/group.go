@@ -96,7 +96,7 @@ func (s *Service) Move(ctx context.Context, function string, to perigee.NodeID) 
 
 // MoveAutomatically lets the primary of a function's state follow its traffic, which undoes the choice of Move.
 func (s *Service) MoveAutomatically(ctx context.Context, function string) error {
-	return s.groups.Automate(ctx, function)
+	return s.groups.Automate(ctx, group.KeyNamed(function))
 }
 
 // Promote makes this node's copy of a function's state the primary without the consent of the other replicas. It is for

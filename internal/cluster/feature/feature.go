@@ -144,5 +144,17 @@ func AnyPredates(v *perigee.View, f Feature) bool {
 	return false
 }
 
+// FunctionsWithCells returns the sorted names of the functions whose Home records only a node with Cells can read. Such a
+// function makes that feature a requirement for all nodes.
+func FunctionsWithCells(v *perigee.View) (names []string) {
+	for name, claims := range v.Desired.Homes {
+		if len(claims) > 0 && claims[0].Cells != nil {
+			names = append(names, name)
+		}
+	}
+	slices.Sort(names)
+	return names
+}
+
 // InLevel reports whether a node that advertises the given level supports f. It is for callers that have no View.
 func (f Feature) InLevel(level uint32) bool { return level >= uint32(f) }

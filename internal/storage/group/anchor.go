@@ -4,12 +4,11 @@ import (
 	"cmp"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -42,14 +41,15 @@ func CheckNewCell(v *perigee.View, function string, anchor perigee.NodeID, j obj
 	if _, err := Home(v, function); err != nil {
 		return err
 	}
+	if err := checkCellsSupported(v); err != nil {
+		return err
+	}
 	fn, p, key := v.Desired.Functions[function], v.Observed.Nodes[anchor], firstCell(function, j)
-	switch old := feature.Lacking(v, feature.Cells); {
+	switch {
 	case fn == nil:
 		return fmt.Errorf("there is no function %s", function)
 	case p == nil:
 		return fmt.Errorf("there is no node %.80s", anchor)
-	case len(old) > 0:
-		return fmt.Errorf("objects can leave their function's primary only when all nodes support that: upgrade %s first", strings.Join(old, ", "))
 	case fn.Live.Manifest.Replication == perigee.ReplicationAsync:
 		return asyncCellsError(function)
 	case !isAvailable(v, p):
@@ -61,13 +61,25 @@ func CheckNewCell(v *perigee.View, function string, anchor perigee.NodeID, j obj
 	if _, ok := Directory(v, function, j); !ok { // the jurisdiction's objects have no other place
 		return nil
 	}
-	if len(registryOf(v, function).All()) >= perigee.MaxCells {
+	if isFull(registryOf(v, function)) {
 		return fmt.Errorf("%s has reached the limit of %d cells: choose a node in `perigee objects cells %[1]s`", function, perigee.MaxCells)
 	}
 	if n := len(availableNodes(v, key)); n < 3 {
 		return fmt.Errorf("another cell needs three nodes for automatic failover, but only %d that may store these objects are up: start or join another one", n)
 	}
 	return nil
+}
+
+// isFull reports whether a registry has perigee.MaxCells cells. Those with the same anchor and jurisdiction count once.
+func isFull(r *perigee.CellRegistry) bool {
+	if len(r.All()) < perigee.MaxCells {
+		return false
+	}
+	places := map[cellRequest]bool{}
+	for _, c := range r.All() {
+		places[cellRequest{anchor: c.Anchor, jurisdiction: objectid.Jurisdiction(c.Jurisdiction())}] = true
+	}
+	return len(places) >= perigee.MaxCells
 }
 
 func asyncCellsError(function string) error {
@@ -94,10 +106,15 @@ func CommitLatency(v *perigee.View, function string, anchor perigee.NodeID, j ob
 	return planner.layoutAround(placement.PrimaryNode{ID: anchor, Region: p.Region}).WriteRTT
 }
 
-// nearAnchor returns the candidate that should lead a further cell: its anchor, or else a node in the anchor's region.
+// nearAnchor returns the candidate that should lead a further cell: its anchor, or else a node in the anchor's region. An
+// operator's choice stands while that node is a candidate.
 func (p memberPlanner) nearAnchor(candidates []replicaCandidate) (replicaCandidate, bool) {
+	isChosen := func(c replicaCandidate) bool { return string(c.ID) == p.status.Settings.Primary }
+	if p.cell.Number == 0 || p.status.Settings.Chooser == store.ChosenByOperator && slices.ContainsFunc(candidates, isChosen) {
+		return replicaCandidate{}, false
+	}
 	near := slices.DeleteFunc(slices.Clone(candidates), func(c replicaCandidate) bool {
-		return p.cell.Number == 0 || c.unreachableOrDiskFull || c.avoided || c.ID != p.cell.Anchor && c.Region != p.cell.Region
+		return c.unreachableOrDiskFull || c.avoided || c.ID != p.cell.Anchor && c.Region != p.cell.Region
 	})
 	if len(near) == 0 {
 		return replicaCandidate{}, false
@@ -109,4 +126,10 @@ func (p memberPlanner) nearAnchor(candidates []replicaCandidate) (replicaCandida
 			compareBool(!a.isMember, !b.isMember),
 			p.compareDistance(p.self, a, b))
 	}), true
+}
+
+// isCloserToAnchor reports whether a candidate would keep a further cell in the region of its preferred leader, where this node
+// does not.
+func (p memberPlanner) isCloserToAnchor(c, preferred replicaCandidate) bool {
+	return p.cell.Number != 0 && c.Region == preferred.Region && p.self.Region != preferred.Region
 }

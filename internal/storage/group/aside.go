@@ -85,35 +85,45 @@ func (s *Service) findAside(ctx context.Context, key Key, id string) (*Storage, 
 	return nil, replica.Stored{}, fmt.Errorf("%s has no set-aside copy %.40q: `perigee state ls %s` lists them", s.cfg.Self.ID, id, key)
 }
 
-// Discard deletes a set-aside copy on this node.
+// Discard deletes a set-aside copy on this node. The last copy of cell 0 from a time takes those of its cells with it.
 func (s *Service) Discard(ctx context.Context, key Key, id string) error {
 	st, stored, err := s.findAside(ctx, key, id)
+	var era int64
 	if err == nil {
+		era = stored.Note().Era
 		err = st.Replicas.DeleteUnused(stored)
 	}
 	if err != nil {
 		return fmt.Errorf("discard set-aside state of %s: %w", key, err)
 	}
 	s.log.Warn("an operator has deleted set-aside state", "function", key.String(), "copy", id)
-	return nil
+	if key.Cell != 0 || era == 0 {
+		return nil
+	}
+	return s.discardCells(ctx, key.Function, era)
 }
 
 // Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
-// state that it replaces are set aside in turn.
+// state that it replaces are set aside in turn. A copy of cell 0 brings back the cells that were set aside with it.
 func (s *Service) Reinstate(ctx context.Context, key Key, id string) error {
-	if err := s.reinstate(ctx, key, id); err != nil {
+	st, stored, err := s.findAside(ctx, key, id)
+	var era int64
+	if err == nil {
+		era = stored.Note().Era
+		err = s.reinstate(st, key, stored)
+	}
+	if err != nil {
 		return fmt.Errorf("reinstate set-aside state of %s: %w", key, err)
 	}
 	s.log.Warn("an operator has reinstated set-aside state", "function", key.String(), "copy", id)
 	s.AnnounceNewGroup(ctx, key)
-	return nil
+	if key.Cell != 0 || era == 0 {
+		return nil
+	}
+	return s.reinstateCells(context.WithoutCancel(ctx), key.Function, era)
 }
 
-func (s *Service) reinstate(ctx context.Context, key Key, id string) error {
-	st, stored, err := s.findAside(ctx, key, id)
-	if err != nil {
-		return err
-	}
+func (s *Service) reinstate(st *Storage, key Key, stored replica.Stored) error {
 	if s.cfg.View().Desired.Functions[key.Function] == nil {
 		return errors.New("the function was removed: deploy it again first")
 	}
@@ -127,7 +137,7 @@ func (s *Service) reinstate(ctx context.Context, key Key, id string) error {
 		return err
 	}
 	generation := s.nextGeneration(st, key)
-	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation)
+	_, err := st.Replicas.Reinstate(stored, newGroupID(generation), generation)
 	return err
 }
 
@@ -136,7 +146,8 @@ func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Res
 }
 
 func (s *Service) serveReinstate(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
-	return respondWithOutcome(r, s.Reinstate(r.Context(), KeyIn(r), r.PathValue("id")))
+	group, _ := strconv.ParseUint(r.URL.Query().Get("group"), 10, 64) // only reinstateCell sends it
+	return respondWithOutcome(r, s.reinstateAfter(r.Context(), KeyIn(r), r.PathValue("id"), group))
 }
 
 // isRedundant reports whether a set-aside copy has only been replaced by the same data under a new group ID.

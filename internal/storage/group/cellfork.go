@@ -16,12 +16,19 @@ import (
 //
 // The new group's generation exceeds that of every known cell, so a cell that its registry omits is set aside.
 
+// prepareReplicaFork implements replica.Config.Forking. A copy that only a promotion has set aside still belongs with the
+// present cells.
+func (s *Service) prepareReplicaFork(name string, group uint64, wasAside bool, tx *store.Tx) {
+	key := KeyNamed(name)
+	s.prepareFork(key, group, wasAside && tx.Settings().Era() != sinceOf(registryOf(s.cfg.View(), key.Function)), tx)
+}
+
 // prepareFork adapts the settings of a copy that is about to become the group with an ID.
 func (s *Service) prepareFork(key Key, group uint64, rewound bool, tx *store.Tx) {
 	settings, published := tx.Settings(), registryOf(s.cfg.View(), key.Function)
 	switch {
 	case key.Cell != 0:
-		settings.Cells = nil
+		settings.Cells, settings.CellsSince = nil, sinceOf(published)
 	case settings.Cells == nil && published == nil:
 		return
 	case rewound:
@@ -35,7 +42,7 @@ func (s *Service) prepareFork(key Key, group uint64, rewound bool, tx *store.Tx)
 
 func rewoundRegistry(stored, published *perigee.CellRegistry, group uint64) *perigee.CellRegistry {
 	next := published.With(stored.All()...)
-	next.Version, next.Since = max(next.Version, versionOf(stored)+1), time.Now().UnixMilli()
+	next.Version, next.Since = max(next.Version, versionOf(stored)+1), max(time.Now().UnixMilli(), sinceOf(published)+1, sinceOf(stored)+1)
 	for i := range next.Cells {
 		c := &next.Cells[i]
 		c.Group = group
@@ -45,6 +52,8 @@ func rewoundRegistry(stored, published *perigee.CellRegistry, group uint64) *per
 	}
 	return next
 }
+
+func sinceOf(r *perigee.CellRegistry) int64 { return store.Settings{Cells: r}.Era() }
 
 // highestGroup returns the highest ID that the records show for a group, whether or not it is in service.
 func (key Key) highestGroup(v *perigee.View) uint64 {

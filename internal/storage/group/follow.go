@@ -224,12 +224,13 @@ func nodeWithoutFollowing(v *perigee.View) (id perigee.NodeID) {
 // FollowsTraffic reports whether all nodes run a release in which primaries can follow their traffic.
 func FollowsTraffic(v *perigee.View) bool { return nodeWithoutFollowing(v) == "" }
 
-// Automate lets the primary of a function's state follow its traffic. It works on any node.
-func (s *Service) Automate(ctx context.Context, function string) error {
+// Automate lets the primary of a function's state follow its traffic, and that of a further cell return to its anchor. It
+// works on any node.
+func (s *Service) Automate(ctx context.Context, key Key) error {
 	if id := nodeWithoutFollowing(s.cfg.View()); id != "" {
 		return fmt.Errorf("primaries follow their traffic only when all nodes support it, and %s runs an earlier release: upgrade it first", id)
 	}
-	return s.prefer(ctx, Main(function), choice{Node: s.primaryOf(s.cfg.View(), Main(function)), Chooser: store.ChosenAutomatically})
+	return s.prefer(ctx, key, choice{Node: s.CellPrimary(key), Chooser: store.ChosenAutomatically})
 }
 
 // reportMove tells Config.Moved about the automatic move that has made this node the primary. The new primary does that,

@@ -41,9 +41,6 @@ type choice struct {
 // permanent: after a failover, the state returns to that node. After an error, the preferred primary is unchanged unless the
 // error says otherwise.
 func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
-	if key.Cell != 0 {
-		return fmt.Errorf("the cell %s stays at its anchor: move its objects with `perigee objects move`", key)
-	}
 	var silence error // of a primary that may have received the request
 	for failingSince := time.Now(); ; {
 		primary, began := s.primaryOf(s.cfg.View(), key), time.Now()
@@ -165,6 +162,9 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 // planAfterMove returns the membership that a group will have once a node is its preferred primary.
 func (s *Service) planAfterMove(key Key, status replica.Status, to perigee.NodeID) replica.Target {
 	status.Settings.Primary = string(to)
+	if key.Cell != 0 { // nobody else moves a cell away from its anchor
+		status.Settings.Chooser = store.ChosenByOperator
+	}
 	return s.planMembers(key, status)
 }
 

@@ -53,22 +53,26 @@ func (s *Service) EnsureCell(ctx context.Context, function string, anchor perige
 	if key, ok := cellAt(s.cfg.View(), function, anchor, j); ok && key.LatestHome(s.cfg.View()) != nil {
 		return key, nil
 	}
-	key, err := s.requestCell(ctx, cellRequest{function, anchor, j})
+	var key Key
+	err := CheckNewCell(s.cfg.View(), function, anchor, j)
+	if err == nil {
+		query := url.Values{"anchor": {string(anchor)}, "jurisdiction": {j.String()}}
+		key, err = s.requestCell(ctx, function, "/state/new-cell/"+function+"?"+query.Encode(), func(ctx context.Context) (Key, error) {
+			return s.ensureCellAsPrimary(ctx, cellRequest{function, anchor, j})
+		})
+	}
 	if err != nil {
 		return Key{}, fmt.Errorf("create a cell of %s on %s: %w", function, anchor, err)
 	}
 	return key, nil
 }
 
-func (s *Service) requestCell(ctx context.Context, r cellRequest) (Key, error) {
-	if err := CheckNewCell(s.cfg.View(), r.function, r.anchor, r.jurisdiction); err != nil {
-		return Key{}, err
-	}
+// requestCell asks the primary of cell 0 for a cell, and waits until that is in this node's View.
+func (s *Service) requestCell(ctx context.Context, function, path string, local func(context.Context) (Key, error)) (Key, error) {
 	ctx, cancel := context.WithTimeout(ctx, foundCellTimeout+failoverWait)
 	defer cancel()
-	query := url.Values{"anchor": {string(r.anchor)}, "jurisdiction": {r.jurisdiction.String()}}
-	name, err := s.Fetch(ctx, r.function, "/state/new-cell/"+r.function+"?"+query.Encode(), nil, func() ([]byte, error) {
-		key, err := s.ensureCellAsPrimary(ctx, r)
+	name, err := s.Fetch(ctx, function, path, nil, func() ([]byte, error) {
+		key, err := local(ctx)
 		return []byte(key.String()), err
 	})
 	if err != nil {
@@ -150,15 +154,13 @@ func (s *Service) createCell(ctx context.Context, g *replica.Group, r cellReques
 	defer cancel()
 	var cell perigee.Cell
 	var founder perigee.NodeID
-	err := s.changeRegistry(ctx, g, func(registry *perigee.CellRegistry) (next *perigee.CellRegistry, err error) {
+	err := s.changeRegistry(ctx, g, func(registry *perigee.CellRegistry) (_ *perigee.CellRegistry, err error) {
 		cell = r.nextAttempt(s.cfg.View(), registry, g.Status().Group)
 		if !cell.Pending {
 			return nil, nil
 		}
-		next = registry.With(cell)
-		next.Since = cmp.Or(next.Since, time.Now().UnixMilli())
 		founder, err = founderOf(s.cfg.View(), r.function, cell)
-		return next, err
+		return withPending(registry, cell), err
 	})
 	if err != nil || !cell.Pending {
 		return err
@@ -183,6 +185,12 @@ func (s *Service) createCell(ctx context.Context, g *replica.Group, r cellReques
 	})
 }
 
+func withPending(registry *perigee.CellRegistry, cell perigee.Cell) *perigee.CellRegistry {
+	next := registry.With(cell)
+	next.Since = cmp.Or(next.Since, time.Now().UnixMilli())
+	return next
+}
+
 // nextAttempt returns the entry for step 1, or the existing one if that is ready. Its ID is at least that of cell 0, which
 // orders the cells of two rival or successive groups in the same way as those groups.
 func (r cellRequest) nextAttempt(v *perigee.View, registry *perigee.CellRegistry, mainGroup uint64) perigee.Cell {
@@ -191,8 +199,8 @@ func (r cellRequest) nextAttempt(v *perigee.View, registry *perigee.CellRegistry
 		cell.Region = p.Region
 	}
 	for _, c := range registry.All() {
-		if c.Jurisdiction() == cell.Jurisdiction() {
-			cell.Number = c.Number + 1
+		if c.Number == cell.Number {
+			cell.Number++
 		}
 	}
 	if i := slices.IndexFunc(registry.All(), func(c perigee.Cell) bool { return r.matches(c) && c.Pending }); i >= 0 {
@@ -264,11 +272,7 @@ func (s *Service) foundCell(ctx context.Context, key Key, group uint64) error {
 	if err != nil {
 		return err
 	}
-	entry, _ := key.entry(s.cfg.View())
-	for entry.Group < group && backoff.Sleep(ctx, minRetryPause) {
-		entry, _ = key.entry(s.cfg.View())
-	}
-	if entry.Group != group || !entry.Pending {
+	if entry := s.awaitEntry(ctx, key, group); entry.Group != group || !entry.Pending {
 		return fmt.Errorf("the records on %s do not ask for this cell", s.cfg.Self.ID)
 	}
 	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok {
@@ -280,13 +284,14 @@ func (s *Service) foundCell(ctx context.Context, key Key, group uint64) error {
 	}
 	defer st.Replicas.Discard(db)
 	err = db.Update(false, func(tx *store.Tx) error {
-		tx.SetSettings(store.Settings{Number: generationOf(group), Cell: key.Cell, Uses: store.Cells, Chooser: store.ChosenAutomatically})
+		tx.SetSettings(store.Settings{Number: generationOf(group), Chooser: store.ChosenAutomatically})
+		s.prepareFork(key, group, false, tx)
 		return s.cfg.Full()
 	})
 	if err != nil {
 		return err
 	}
-	if err := st.Replicas.Found(key.String(), group, db); err != nil {
+	if err := st.Replicas.FoundAfter(key.replacedOrigin(s.cfg.View(), true), key.String(), group, db); err != nil {
 		return err
 	}
 	if err := s.announceOnceLeader(ctx, key); err != nil {

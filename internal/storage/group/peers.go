@@ -44,6 +44,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 	routes := map[string]PeerHandler{
 		"POST /state/found/{function}":          s.FromAllowedNode(s.serveCreateState),
 		"POST /state/new-cell/{function}":       s.serveNewCell,
+		"POST /state/birth-cell/{function}":     s.serveBirthCell,
 		"POST /state/found-cell/{function}":     s.serveFoundCell,
 		"POST /state/unused-cell/{function}":    s.serveUnusedCell,
 		"POST /state/move/{function}":           s.serveMove,

@@ -227,6 +227,7 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	for _, suitable := range []func(replicaCandidate) bool{
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays && !c.avoided },
 		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },
+		func(c replicaCandidate) bool { return isReady(c) && !c.avoided && p.isCloserToAnchor(c, chosen[0]) },
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && !c.avoided },
 		func(c replicaCandidate) bool { return isReady(c) && !c.avoided },
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) },

@@ -4,6 +4,7 @@ import (
 	"context"
 	"math"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
@@ -12,10 +13,7 @@ import (
 // If keep is set, the present replicas are set aside, and aside is the AsideCopy.ID of the one on this node. Otherwise they
 // are deleted. Replacing cell 0 takes all further cells out of service until they are replaced too; see cellfork.go.
 func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.DB, keep bool) (aside string, err error) {
-	var origin replica.Origin
-	if claims := key.allClaims(s.cfg.View()); len(claims) > 0 {
-		origin = replica.Origin{Group: IDOf(claims[0]), Index: math.MaxInt64, Complete: !keep, Restored: keep}
-	}
+	origin := key.replacedOrigin(s.cfg.View(), keep)
 	generation := s.nextGeneration(st, key)
 	if err := db.View(func(tx *store.Tx) error {
 		generation = max(generation, tx.Settings().Number%GenerationLimit)
@@ -33,4 +31,12 @@ func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.D
 		}
 	}
 	return aside, nil
+}
+
+// replacedOrigin returns the origin of a group that takes the place of the last announced one, if there is any.
+func (key Key) replacedOrigin(v *perigee.View, keep bool) replica.Origin {
+	if claims := key.allClaims(v); len(claims) > 0 {
+		return replica.Origin{Group: IDOf(claims[0]), Index: math.MaxInt64, Complete: !keep, Restored: keep}
+	}
+	return replica.Origin{}
 }

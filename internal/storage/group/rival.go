@@ -2,10 +2,8 @@ package group
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
-	"net/http"
 	"slices"
 
 	"github.com/perigee-edge/perigee"
@@ -60,12 +58,8 @@ func (s *Service) checkRivals(ctx context.Context, g *replica.Group, h *perigee.
 func (s *Service) checkFollows(ctx context.Context, g *replica.Group, node perigee.NodeID) error {
 	ctx, cancel := context.WithTimeout(ctx, failoverWait)
 	defer cancel()
-	body, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/report?function="+g.Name(), nil)
+	report, err := s.reportOf(ctx, node, g.Name())
 	if err != nil {
-		return err
-	}
-	var report Report
-	if err := json.Unmarshal(body, &report); err != nil {
 		return err
 	}
 	if other := report.Functions[g.Name()]; other.Group == g.Status().Group && other.Leader != s.cfg.Self.ID {

@@ -83,9 +83,7 @@ func (s *Service) Open() (*Storage, error) {
 				p := s.cfg.View().Observed.Nodes[node]
 				return p != nil && p.State == perigee.NodeAlive
 			},
-			Forking: func(name string, group uint64, rewound bool, tx *store.Tx) {
-				s.prepareFork(KeyNamed(name), group, rewound, tx)
-			},
+			Forking: s.prepareReplicaFork,
 			Resists: s.resistsInvitation,
 			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() },
 		})

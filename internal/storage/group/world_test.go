@@ -51,10 +51,11 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	w := &world{Cluster: storagetest.New(t, m, ids...), t: t}
 	w.Configure = w.configure
 	w.Send = func(next http.RoundTripper, r *http.Request) (*http.Response, error) {
-		if hook := w.onRequest.Load(); hook != nil {
-			if err := (*hook)(r); err != nil {
-				return nil, err
-			}
+		if err := w.check(r); err != nil {
+			return nil, err
+		}
+		if r.Body != nil {
+			r.Body = checkedBody{r.Body, func() error { return w.check(r) }}
 		}
 		return next.RoundTrip(r)
 	}
@@ -64,6 +65,27 @@ func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 		w.AwaitMajority(chat)
 	}
 	return w
+}
+
+func (w *world) check(r *http.Request) error {
+	if hook := w.onRequest.Load(); hook != nil {
+		return (*hook)(r)
+	}
+	return nil
+}
+
+// checkedBody lets a hook cut a stream that is already open.
+type checkedBody struct {
+	io.ReadCloser
+	check func() error
+}
+
+func (b checkedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err := b.check(); err != nil {
+		return 0, err
+	}
+	return n, err
 }
 
 func (w *world) configure(c *state.Config) {

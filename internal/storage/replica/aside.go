@@ -21,6 +21,10 @@ type Note struct {
 	LastWrite uint64 `json:"last_write,omitempty"`
 	Forked    bool   `json:"forked,omitempty"`   // it gave way to another copy of the same group
 	Replaced  bool   `json:"replaced,omitempty"` // it is damaged, and a new group has started on this node since
+
+	// Only the groups of a function with further cells have these fields.
+	Era     int64  `json:"era,omitempty"`     // see store.Settings.Era
+	Applied uint64 `json:"applied,omitempty"` // the index of its last applied entry
 }
 
 // HasOwnWrites reports whether the replica is known to have writes that a group with the given origin lacks.
@@ -31,6 +35,9 @@ func (n Note) HasOwnWrites(o Origin) bool {
 // writeNote is called just before the replica is set aside.
 func (g *Group) writeNote(dir string) {
 	note := Note{Group: g.group, LastWrite: g.state.LastWrite, Forked: g.winner != nil}
+	if era := g.settings.Era(); era != 0 {
+		note.Era, note.Applied = era, g.state.Applied
+	}
 	if note.Forked {
 		if last := g.lineage.at(note.LastWrite); g.winner.has(last) && g.winner.Lineage.at(last.Index).Term != 0 {
 			note.LastWrite = 0

@@ -53,9 +53,9 @@ type Config struct {
 	Up func(node perigee.NodeID) bool
 	// Resists reports whether a replica refuses to give way to a group with a higher ID. Optional.
 	Resists func(name string, s Status, group uint64) bool
-	// Forking may edit a copy that Promote or Reinstate turns into the group with an ID. rewound is set for a copy that was
-	// set aside. Optional.
-	Forking func(name string, group uint64, rewound bool, tx *store.Tx)
+	// Forking may edit a copy that Promote or Reinstate turns into the group with an ID. wasAside is set if the copy is
+	// intact, but was out of service. Optional.
+	Forking func(name string, group uint64, wasAside bool, tx *store.Tx)
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
 	// Full returns an error while the disk is short of space. Optional.

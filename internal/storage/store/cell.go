@@ -17,6 +17,14 @@ func SetCellsOp(r *perigee.CellRegistry) Op {
 	return Op{Kind: OpSetCells, Value: value}
 }
 
+// Era is the same in all groups of a function, and changes when they are restored together. It is 0 without further cells.
+func (s Settings) Era() int64 {
+	if s.Cells != nil {
+		return s.Cells.Since
+	}
+	return s.CellsSince
+}
+
 // cellExtension implements the Extension Cells. It has no tables, because its data is in the Settings, which every replica
 // keeps in memory.
 type cellExtension struct{}

@@ -28,6 +28,8 @@ type Settings struct {
 	Cell uint16 `json:"cell,omitempty"`
 	// Cells lists the function's further cells. Only cell 0 has it.
 	Cells *perigee.CellRegistry `json:"cells,omitempty"`
+	// CellsSince is the CellRegistry.Since of the registry to which a further cell belongs.
+	CellsSince int64 `json:"cells_since,omitempty"`
 }
 
 // Values of Settings.Chooser.

@@ -1,0 +1,87 @@
+package group
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+// EnsureBirthCell is like EnsureCell for a cell with a given number, which an ID from another function or cluster names. Its
+// anchor is the function's primary, or the nearest node in its jurisdiction. It needs no minimum of nodes.
+func (s *Service) EnsureBirthCell(ctx context.Context, key Key) error {
+	if key.isReady(s.cfg.View()) {
+		return nil
+	}
+	_, err := s.requestCell(ctx, key.Function, "/state/birth-cell/"+key.String(), func(ctx context.Context) (Key, error) {
+		return key, s.ensureBirthCellAsPrimary(ctx, key)
+	})
+	if err != nil {
+		return fmt.Errorf("create the cell %s, which the object's ID names: %w", key, err)
+	}
+	return nil
+}
+
+func (s *Service) serveBirthCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+	key, err := ParseKey(r.PathValue("function"))
+	if err != nil {
+		return nil, Errorf(http.StatusBadRequest, "%v", err)
+	}
+	return Respond(r, http.StatusOK, http.Header{}, []byte(key.String())), s.ensureBirthCellAsPrimary(r.Context(), key)
+}
+
+func (s *Service) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
+	for !key.isReady(s.cfg.View()) {
+		g, err := s.leadingReplica(key.Function)
+		if err != nil {
+			return err
+		}
+		err = s.changeRegistry(ctx, g, func(registry *perigee.CellRegistry) (*perigee.CellRegistry, error) {
+			if _, listed := registry.Find(key.Cell); listed {
+				return nil, nil
+			}
+			cell, err := s.birthCell(key)
+			if err == nil && s.replicatesAsync(s.cfg.View(), Main(key.Function), g.Status()) {
+				err = asyncCellsError(key.Function)
+			}
+			if err != nil {
+				return nil, Errorf(http.StatusConflict, "%v", err)
+			}
+			return withPending(registry, cell), nil
+		})
+		if err != nil {
+			return s.StorageError(key.Function, g, err)
+		}
+		if cell, _ := g.Status().Settings.Cells.Find(key.Cell); cell.Pending {
+			r := cellRequest{key.Function, cell.Anchor, key.Jurisdiction()}
+			if failure, ok := s.cellErrors.Load(r); ok {
+				return Errorf(http.StatusServiceUnavailable, "%v", failure)
+			}
+			s.startCell(g, r)
+		}
+		if !backoff.Sleep(ctx, leaderPollInterval) {
+			return context.Cause(ctx)
+		}
+	}
+	return nil
+}
+
+// birthCell returns the first entry of a cell. Anyone can make up an ID, so only the numbers that EnsureCell gives out are
+// accepted. Such cells share their anchor, and so take little from perigee.MaxCells.
+func (s *Service) birthCell(key Key) (cell perigee.Cell, err error) {
+	v := s.cfg.View()
+	if n := key.Cell % perigee.CellsPerJurisdiction; n == 0 || n > perigee.MaxCells || key.Cell > maxCellNumber {
+		return cell, fmt.Errorf("%d is not a valid number for a cell", key.Cell)
+	}
+	if err := checkCellsSupported(v); err != nil {
+		return cell, err
+	}
+	cell = perigee.Cell{Number: key.Cell, Anchor: s.cfg.Self.ID, Region: s.cfg.Self.Region, Pending: true}
+	cell.Anchor, err = founderOf(v, key.Function, cell)
+	if err == nil {
+		cell.Region = v.Observed.Nodes[cell.Anchor].Region
+	}
+	return cell, err
+}

@@ -1,0 +1,58 @@
+package group
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// CheckKeepsCells returns an error if a function's cells could not follow a new revision or placement. That includes the cells
+// that a removed function has left.
+func CheckKeepsCells(v *perigee.View, next *perigee.Function) error {
+	registry, live := registryOf(v, next.Name), v.Desired.Functions[next.Name]
+	if endsWithPreview(v, next.Name, registry) {
+		return nil
+	}
+	for _, c := range registry.Ready() {
+		key := Key{next.Name, c.Number}
+		directory, _ := registry.Directory(c.Jurisdiction())
+		switch j := key.Jurisdiction(); {
+		case next.Live.Manifest.Replication == perigee.ReplicationAsync:
+			return fmt.Errorf("the Durable Objects of %s are in several cells, and a failover that loses writes could give an object two owners: remove replication = %q", next.Name, perigee.ReplicationAsync)
+		case c.Jurisdiction() == 0:
+		case directory == 0 && !objectaccess.ResidesIn(next.Policy(), j.Group(), v.Desired.Regions):
+			return fmt.Errorf("the primary of %s records where its Durable Objects with the jurisdiction %q are: keep placement.residency within %s, or deploy under another name", next.Name, j, j.Group())
+		case !key.hasNodeUnder(v, next.Policy()) && (live == nil || key.hasNodeUnder(v, live.Policy())):
+			return fmt.Errorf("%s has a cell for Durable Objects with the jurisdiction %q, but the placement allows no node in %s: allow one, or deploy under another name", next.Name, j, j.Group())
+		}
+	}
+	return nil
+}
+
+// hasNodeUnder reports whether a policy allows a member of the cluster within the cell's jurisdiction.
+func (key Key) hasNodeUnder(v *perigee.View, policy *perigee.Policy) bool {
+	for id, p := range v.Observed.Nodes {
+		_, allowed := placement.AllowedForAllCallers(policy, p.NodeClaims, v.Desired.Regions)
+		if allowed && !v.Desired.Revoked[id] && key.jurisdictionRule(v, p.NodeClaims) == "" {
+			return true
+		}
+	}
+	return false
+}
+
+// checkCellsSupported returns an error if a node could not read the records of a cell.
+func checkCellsSupported(v *perigee.View) error {
+	old := feature.Lacking(v, feature.Cells)
+	if len(old) > 0 && len(feature.FunctionsWithCells(v)) > 0 { // only nodes with the feature can join, so one without a status has it
+		old = slices.DeleteFunc(old, func(id string) bool { return !feature.Predates(v.Observed.Nodes[perigee.NodeID(id)], feature.Cells) })
+	}
+	if len(old) > 0 {
+		return fmt.Errorf("objects can leave their function's primary only when all nodes support that: upgrade %s first", strings.Join(old, ", "))
+	}
+	return nil
+}
