@@ -38,7 +38,7 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
 	"internal/host":    {"internal/sys", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/signedurl", "internal/cluster/storename", "placement", "state/engine"},
+	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/signedurl", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
@@ -83,6 +83,9 @@ var groups = map[string][]string{
 
 	// The storage of a Durable Object is a set of host operations.
 	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
+
+	// The place of a Durable Object depends on the calls that it makes.
+	"internal/storage/locality": {"internal/sys/backoff", "internal/storage", "internal/host/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
 	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/offsite", "internal/storage", "placement", "state", "node/admin", "node/join"},

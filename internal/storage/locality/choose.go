@@ -1,0 +1,107 @@
+package locality
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+)
+
+// Choice says where an object should be.
+type Choice struct {
+	Anchor perigee.NodeID
+	Reason string
+	Fixed  bool // it has a hint, and does not follow its users
+}
+
+// hints has a central point for each value of locationHint.
+var hints = map[string]perigee.Point{
+	"wnam":    {Lat: 38, Lon: -120},
+	"enam":    {Lat: 39, Lon: -78},
+	"sam":     {Lat: -23, Lon: -50},
+	"weur":    {Lat: 50, Lon: 3},
+	"eeur":    {Lat: 50, Lon: 21},
+	"apac":    {Lat: 20, Lon: 115},
+	"apac-ne": {Lat: 36, Lon: 137},
+	"apac-se": {Lat: 2, Lon: 104},
+	"oc":      {Lat: -34, Lon: 150},
+	"afr":     {Lat: -20, Lon: 27},
+	"me":      {Lat: 26, Lon: 51},
+}
+
+// CheckHint returns an error unless a locationHint is empty or known.
+func CheckHint(hint string) error {
+	if _, known := hints[hint]; known || hint == "" {
+		return nil
+	}
+	return fmt.Errorf("unknown locationHint %.40q: use one of %s", hint, strings.Join(slices.Sorted(maps.Keys(hints)), ", "))
+}
+
+// Choose returns the anchor for a new object, or false if it should start in its birth cell. from is the region of its first
+// caller, or "" for a caller that runs at the primary. Choose works on any node, and does no I/O.
+func (s *Service) Choose(ref objectdb.Ref, from perigee.Region, hint string) (Choice, bool) {
+	if fn := s.cfg.View().Desired.Functions[ref.Function]; fn == nil || !fn.Live.Manifest.PlacesObjects() {
+		return Choice{}, false
+	}
+	l := s.layoutFor(ref)
+	if l == nil {
+		return Choice{}, false
+	}
+	c, _, ok := l.choose(ref, from, hint)
+	return c, ok
+}
+
+func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ Choice, _ site, ok bool) {
+	if len(l.sites) == 0 {
+		return Choice{}, site{}, false
+	}
+	if point, hinted := hints[hint]; hinted {
+		s := l.fastest(func(to perigee.Region) time.Duration { return l.rttFromPoint(point, to) })
+		return Choice{s.anchorFor(ref.ID), "its locationHint is " + hint, true}, s, true
+	}
+	reason := "its first call came from " + string(cmp.Or(from, l.primary))
+	if l.pinned || l.startsAtPrimary(ref.Namespace) {
+		directory, exists := group.Directory(l.view, l.function, l.jurisdiction)
+		if l.jurisdiction == objectid.Anywhere || exists && (l.pinned || directory == 0) {
+			return Choice{}, site{}, false
+		}
+		from, reason = "", "this is the nearest place to the primary in its jurisdiction"
+	}
+	s := l.fastestFrom(from)
+	return Choice{Anchor: s.anchorFor(ref.ID), Reason: reason}, s, true
+}
+
+// startsAtPrimary reports whether the objects of a class make so many calls of their own that they are faster at the
+// primary. That is assumed for a function with stores, until a node has measured the class.
+func (l *layout) startsAtPrimary(namespace string) bool {
+	flags := reported(l.view, classKey{l.function, namespace}.String())
+	if flags&perigee.ObjectsMeasured != 0 {
+		return flags&perigee.ObjectsBound != 0
+	}
+	return len(l.manifest.State)+len(l.manifest.SQL)+len(l.manifest.Blobs) > 0
+}
+
+func (l *layout) fastestFrom(from perigee.Region) site {
+	return l.fastest(func(to perigee.Region) time.Duration { return l.rtt(from, to) })
+}
+
+// fastest returns the site that answers a call soonest. The primary's region wins a near tie, because an object there may
+// need no further cell. There must be a site.
+func (l *layout) fastest(rtt func(perigee.Region) time.Duration) site {
+	cost := func(s site) time.Duration {
+		way := rtt(s.region)
+		total := way + way/10 + s.commit // messages that store nothing wait for no voter, so the way counts a little more
+		if s.region == l.primary {
+			return total - minGainPerTrip
+		}
+		return total
+	}
+	return slices.MinFunc(l.sites, func(a, b site) int { return cmp.Compare(cost(a), cost(b)) })
+}

@@ -1,0 +1,173 @@
+package locality
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// layout describes the places for the objects of one function and jurisdiction. It is immutable.
+type layout struct {
+	layoutKey
+	view       *perigee.View
+	manifest   *perigee.Manifest
+	validUntil time.Time // it is used until then although the nodes' status has changed
+
+	sites   []site
+	primary perigee.Region // "" if it is unknown
+	pinned  bool           // an operator has chosen the primary
+	here    site           // this node's region, even if it takes no new objects
+}
+
+type layoutKey struct {
+	function     string
+	jurisdiction objectid.Jurisdiction
+}
+
+// site is a region with the nodes that may take objects.
+type site struct {
+	region  perigee.Region
+	commit  time.Duration // the round trip to the nearest voter
+	anchors []perigee.NodeID
+	crowded bool // all of them are short of memory
+}
+
+// layoutFor returns nil if the object's function is not deployed, or has no primary.
+func (s *Service) layoutFor(ref objectdb.Ref) *layout {
+	// A large cluster's status changes all the time. This keeps the work for one layout below 1% of a core.
+	const reuseFactor = 100
+	v, key, now := s.cfg.View(), layoutKey{ref.Function, objectid.ID(ref.ID).Jurisdiction()}, time.Now()
+	cached, _ := s.layouts.Load(key)
+	if l, ok := cached.(*layout); ok && l.view.Desired == v.Desired && (l.view.Observed == v.Observed || now.Before(l.validUntil)) {
+		return l
+	}
+	l := newLayout(v, key, s.cfg.Self)
+	if l != nil {
+		l.validUntil = now.Add(reuseFactor * time.Since(now))
+		s.layouts.Store(key, l)
+	}
+	return l
+}
+
+func newLayout(v *perigee.View, key layoutKey, self perigee.NodeClaims) *layout {
+	fn := v.Desired.Functions[key.function]
+	if fn == nil || group.LatestHome(v, fn.Name) == nil {
+		return nil
+	}
+	l := &layout{
+		layoutKey: key,
+		view:      v,
+		manifest:  &fn.Live.Manifest,
+		primary:   RegionOf(v, group.Main(fn.Name)),
+		pinned:    reported(v, fn.Name)&perigee.ObjectsPinned != 0,
+		here:      site{region: self.Region, commit: group.CommitLatency(v, fn.Name, self.ID, key.jurisdiction)},
+	}
+	for _, p := range anchorsFor(v, fn, key.jurisdiction) {
+		crowded := p.Objects[fn.Name]&perigee.ObjectsCrowded != 0
+		i := slices.IndexFunc(l.sites, func(s site) bool { return s.region == p.Region })
+		switch {
+		case i < 0:
+			l.sites = append(l.sites, site{p.Region, group.CommitLatency(v, fn.Name, p.ID, key.jurisdiction), []perigee.NodeID{p.ID}, crowded})
+		case l.sites[i].crowded == crowded:
+			l.sites[i].anchors = append(l.sites[i].anchors, p.ID)
+		case !crowded:
+			l.sites[i].anchors, l.sites[i].crowded = []perigee.NodeID{p.ID}, false
+		}
+	}
+	return l
+}
+
+// anchorsFor returns the healthy nodes that have a cell for a jurisdiction or could get one, ordered by ID.
+func anchorsFor(v *perigee.View, fn *perigee.Function, j objectid.Jurisdiction) (nodes []*perigee.Peer) {
+	cells := map[perigee.NodeID]group.Cell{}
+	directory, hasDirectory := group.Directory(v, fn.Name, j)
+	for _, c := range slices.Backward(group.Cells(v, fn.Name)) { // cell 0 wins
+		if c.Key.Jurisdiction() == j || hasDirectory && c.Key.Cell == directory {
+			cells[c.Anchor] = c
+		}
+	}
+	var ids []perigee.NodeID
+	for _, p := range v.Observed.ByID() {
+		if p.State != perigee.NodeAlive || p.Draining || p.Full || p.Twin != "" || v.Desired.Revoked[p.ID] {
+			continue
+		}
+		c, exists := cells[p.ID]
+		if exists && isServing(v, c, p) || !exists && group.CheckNewCell(v, fn.Name, p.ID, j) == nil {
+			nodes, ids = append(nodes, p), append(ids, p.ID)
+		}
+	}
+	avoided := placement.AvoidedForCallees(fn, v, ids, "")
+	nodes = withoutUnlessAll(nodes, func(p *perigee.Peer) bool { return avoided[p.ID] != "" })
+	return withoutUnlessAll(nodes, func(p *perigee.Peer) bool { return p.Objects[fn.Name]&perigee.ObjectsOverloaded != 0 })
+}
+
+// isServing reports whether a cell may stay at its anchor, and has a leader.
+func isServing(v *perigee.View, c group.Cell, anchor *perigee.Peer) bool {
+	_, allowed := c.Key.MayStore(v, anchor.NodeClaims)
+	leader := v.Observed.Nodes[c.Leader]
+	return allowed && leader != nil && leader.Routable()
+}
+
+func withoutUnlessAll(nodes []*perigee.Peer, unwanted func(*perigee.Peer) bool) []*perigee.Peer {
+	if rest := slices.DeleteFunc(slices.Clone(nodes), unwanted); len(rest) > 0 {
+		return rest
+	}
+	return nodes
+}
+
+// RegionOf returns the region of a cell's leader, or "" if it is unknown.
+func RegionOf(v *perigee.View, cell group.Key) perigee.Region {
+	if h := cell.LatestHome(v); h != nil && v.Observed.Nodes[h.Node] != nil {
+		return v.Observed.Nodes[h.Node].Region
+	}
+	return ""
+}
+
+// unknownRTT is the round trip to a region without coordinates, which is never preferred by mistake.
+const unknownRTT = 300 * time.Millisecond
+
+// rtt estimates the round trip to a region. An empty from stands for the primary's region.
+func (l *layout) rtt(from, to perigee.Region) time.Duration {
+	from = cmp.Or(from, l.primary)
+	if from == to {
+		return 0
+	}
+	info, known := l.view.Desired.Regions.Lookup(from)
+	if !known {
+		return unknownRTT
+	}
+	return l.rttFromPoint(info.Point, to)
+}
+
+func (l *layout) rttFromPoint(from perigee.Point, to perigee.Region) time.Duration {
+	info, known := l.view.Desired.Regions.Lookup(to)
+	if !known {
+		return unknownRTT
+	}
+	return from.EstimateRTT(info.Point)
+}
+
+// anchorFor chooses by rendezvous hashing. It ignores the part of the ID that depends on the birth cell.
+func (s site) anchorFor(id objectdb.ID) (best perigee.NodeID) {
+	const randomBytes = 20
+	if len(s.anchors) == 1 {
+		return s.anchors[0]
+	}
+	var highest uint64
+	var buffer [128]byte
+	for _, node := range s.anchors {
+		sum := sha256.Sum256(append(append(buffer[:0], id[:randomBytes]...), node...))
+		if score := binary.BigEndian.Uint64(sum[:]); score >= highest {
+			best, highest = node, score
+		}
+	}
+	return best
+}

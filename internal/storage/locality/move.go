@@ -1,0 +1,141 @@
+package locality
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+const (
+	// prepareTimeout is how long the destination may take to get its cell and the code.
+	prepareTimeout = 30 * time.Second
+	// A move is canceled after moveTimeout, plus the time for the copy at slowestCopyRate.
+	moveTimeout     = time.Minute
+	slowestCopyRate = 256 << 10 // bytes per second
+	// retryDelay follows a move that was put off. It doubles with each failure.
+	retryDelay = 30 * time.Second
+)
+
+// move is a decision that waits for its turn.
+type move struct {
+	Choice
+	meter   *Meter
+	verdict *verdict // nil for a new object
+}
+
+var errPutOff = errors.New("the move is not worth its cost yet")
+
+func (s *Service) runMoves(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case next := <-s.moves:
+			began := time.Now()
+			err := s.carryOut(ctx, next)
+			if err != nil && !errors.Is(err, errPutOff) && ctx.Err() == nil {
+				s.warn(next.meter.cell, err)
+			}
+			next.meter.endMove(err, time.Since(began))
+		}
+	}
+}
+
+// carryOut returns nil if the object has moved, or has no reason to.
+func (s *Service) carryOut(ctx context.Context, next move) error {
+	m := next.meter
+	if _, ok, err := s.check(next); !ok {
+		return err
+	}
+	to, err := s.prepare(ctx, m.ref, next.Anchor)
+	if err != nil {
+		return err
+	}
+	o, ok, err := s.check(next) // an operator may have moved it meanwhile
+	if !ok || to == m.cell && !next.Fixed {
+		return err
+	}
+	return s.move(ctx, m.meterKey, o.Size, to.Cell, objectdb.Placement{Reason: next.Reason, Fixed: next.Fixed, Series: o.Series})
+}
+
+// check reports whether a move still applies. It returns the object with the Series of that move.
+func (s *Service) check(next move) (_ objectdb.Ownership, ok bool, _ error) {
+	m := next.meter
+	o, err := s.cfg.Objects.Owns(m.cell, m.ref)
+	m.mu.Lock()
+	inUse, sockets, busy := m.users > 0, len(m.sockets), m.isBusyLocked(next, time.Now())
+	m.mu.Unlock()
+	switch {
+	case err != nil, o.Fixed, !o.Stored && !inUse: // an empty object is placed anew by its next call
+		return o, false, nil
+	case busy:
+		return o, false, errPutOff
+	case next.verdict == nil:
+		return o, o.Time == 0, nil
+	}
+	o.Series, ok = next.verdict.permits(o, sockets, time.Now())
+	if !ok {
+		return o, false, errPutOff
+	}
+	return o, true, nil
+}
+
+// prepare returns the cell of an anchor once it can run an object at once.
+func (s *Service) prepare(ctx context.Context, ref objectdb.Ref, anchor perigee.NodeID) (group.Key, error) {
+	const pollInterval = 100 * time.Millisecond
+	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
+	defer cancel()
+	cell, err := s.cfg.Groups.EnsureCell(ctx, ref.Function, anchor, objectid.ID(ref.ID).Jurisdiction())
+	for err == nil && !isReady(s.cfg.View(), cell, anchor) {
+		if !backoff.Sleep(ctx, pollInterval) {
+			err = fmt.Errorf("%s does not lead its cell yet, or has not loaded the function", anchor)
+		}
+	}
+	return cell, err
+}
+
+func isReady(v *perigee.View, cell group.Key, anchor perigee.NodeID) bool {
+	fn, p := v.Desired.Functions[cell.Function], v.Observed.Nodes[anchor]
+	isLoaded := func(rev *perigee.Revision) bool { return p.Revisions[rev.ID] == perigee.Warm }
+	return fn != nil && p != nil && RegionOf(v, cell) == p.Region && (isLoaded(fn.Live) || slices.ContainsFunc(fn.Kept, isLoaded))
+}
+
+func (s *Service) move(ctx context.Context, from meterKey, bytes int64, to uint16, p objectdb.Placement) error {
+	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(bytes/slowestCopyRate)*time.Second)
+	defer cancel()
+	return s.cfg.Objects.Move(ctx, from.cell, from.ref, to, p)
+}
+
+func (m *Meter) endMove(err error, took time.Duration) {
+	const maxDoublings = 7
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.moving = false
+	switch {
+	case err == nil:
+		m.traffic, m.settled, m.wanted, m.failures = traffic{}, true, "", 0
+	case errors.Is(err, errPutOff):
+		m.retryAt, m.wanted = time.Now().Add(retryDelay), ""
+	default: // each attempt may have closed the object's sockets
+		m.retryAt = time.Now().Add(retryDelay<<m.failures + took)
+		m.failures = min(m.failures+1, maxDoublings)
+	}
+}
+
+// warn logs at most one failure a minute, because many objects share the same cause.
+func (s *Service) warn(cell group.Key, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if time.Since(s.warnedAt) >= time.Minute {
+		s.warnedAt = time.Now()
+		s.cfg.Logger.Warn("cannot move a Durable Object; retrying later", "function", cell.Function, "cell", cell.Cell, "err", err)
+	}
+}
