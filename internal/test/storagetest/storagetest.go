@@ -35,6 +35,10 @@ type Cluster struct {
 	// Configure may change the configuration of each node as it starts. It is optional.
 	Configure func(*state.Config)
 
+	// Delay returns the one-way latency of a new request. If it is set, the nodes talk through memory instead of sockets, and a
+	// request's host is the ID of its node.
+	Delay func(from, to perigee.NodeID) time.Duration
+
 	// Send and Serve see each request between nodes, and may fail or change it.
 	Send  func(next http.RoundTripper, r *http.Request) (*http.Response, error)
 	Serve func(next http.Handler, w http.ResponseWriter, r *http.Request)
@@ -44,9 +48,11 @@ type Cluster struct {
 }
 
 type process struct {
-	state  *state.Service
-	server *httptest.Server
-	stop   func()
+	state   *state.Service
+	ctx     context.Context // done once the process stops
+	handler http.Handler
+	server  *httptest.Server // nil with Cluster.Delay
+	stop    func()
 }
 
 // New returns a cluster with one function. The nodes are in its View, but have not been started.
@@ -69,10 +75,14 @@ func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach f
 	p, mux := &process{state: state.New(c.config(id))}, http.NewServeMux()
 	detach := attach(p.state.Groups())
 	p.state.Handle(mux)
-	p.server = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.Serve(mux, w, r) }))
-	p.server.EnableHTTP2, p.server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
-	p.server.StartTLS()
+	p.handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { c.Serve(mux, w, r) })
+	if c.Delay == nil {
+		p.server = httptest.NewUnstartedServer(p.handler)
+		p.server.EnableHTTP2, p.server.Config.ErrorLog = true, slog.NewLogLogger(slog.DiscardHandler, slog.LevelError)
+		p.server.StartTLS()
+	}
 	ctx, cancel := context.WithCancel(context.Background())
+	p.ctx = ctx
 	var running sync.WaitGroup
 	p.stop = sync.OnceFunc(func() {
 		c.running.CompareAndDelete(id, p)
@@ -82,7 +92,9 @@ func (c *Cluster) Start(id perigee.NodeID, attach func(*group.Service) (detach f
 			detach()
 		}
 		p.state.Close()
-		p.server.Config.Close()
+		if p.server != nil {
+			p.server.Config.Close()
+		}
 	})
 	c.t.Cleanup(p.stop)
 	c.running.Store(id, p)
@@ -172,18 +184,22 @@ type link struct {
 
 // RoundTrip implements http.RoundTripper.
 func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
-	to := l.cluster.process(l.to)
-	if to == nil || l.cluster.process(l.from) == nil {
+	from, to := l.cluster.process(l.from), l.cluster.process(l.to)
+	if from == nil || to == nil {
 		if r.Body != nil {
 			r.Body.Close()
 		}
 		return nil, fmt.Errorf("%s is silent", l.to)
 	}
 	r = r.Clone(r.Context())
-	r.URL.Scheme, r.URL.Host = "https", to.server.Listener.Addr().String()
 	if r.Header == nil {
 		r.Header = http.Header{}
 	}
 	r.Header.Set("From", string(l.from))
+	if to.server == nil {
+		r.URL.Host = string(l.to)
+		return l.cluster.Send(memoryTransport{from, to, l.cluster.Delay(l.from, l.to)}, r)
+	}
+	r.URL.Scheme, r.URL.Host = "https", to.server.Listener.Addr().String()
 	return l.cluster.Send(to.server.Client().Transport, r)
 }
