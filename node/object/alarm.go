@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -17,11 +18,7 @@ const lateAlarm = 10 * time.Second
 
 // runAlarm delivers an alarm as a call, whose answer is empty or the handler's exception. See objectdb.Service.HandleAlarms.
 func (s *Service) runAlarm(ctx context.Context, a objectdb.Alarm) error {
-	g := s.cfg.Groups.ReplicaOf(s.cfg.View(), a.Function)
-	if g == nil {
-		return objectdb.ErrNotRun
-	}
-	t, err := s.termOf(a.Function, g)
+	t, err := s.ledTerm(group.KeyOf(a.Group))
 	if err != nil {
 		return fmt.Errorf("%w: %w", objectdb.ErrNotRun, err)
 	}

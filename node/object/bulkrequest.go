@@ -22,13 +22,13 @@ const (
 
 // runBulkStream gives a connection its bulk stream, and returns when that has ended. The link also works without one.
 func (c *connection) runBulkStream() {
-	s := c.link.service
+	s := c.link.router.service
 	ctx, cancel := context.WithCancel(c.ctx)
 	defer cancel()
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?"+paramSession+"="+url.QueryEscape(c.session), nil) // the URL is valid
 	out := newBulkStream(c.out)
 	defer func() { out.Close() }()
-	call := s.newCall(c.link.function, r)
+	call := s.newCall(c.link.key, r)
 	call.Stream = func() io.ReadCloser {
 		out.Close()
 		out = newBulkStream(c.out)

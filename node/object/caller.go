@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -33,34 +34,45 @@ func (c caller) Namespace(class string) (string, error) {
 	return t.Namespace, err
 }
 
-// Find implements mailbox.Objects.
-func (c caller) Find(ctx context.Context, class, id, name string) (mailbox.Opener, error) {
-	s, v := c.service, c.service.cfg.View()
+// LocalizeID implements mailbox.Objects.
+func (c caller) LocalizeID(ctx context.Context, class, id string) (string, error) {
+	v := c.service.cfg.View()
 	t, err := objectaccess.Resolve(v, c.manifest, class, id)
 	if err != nil {
+		return "", err
+	}
+	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), origin: group.OriginOf(ctx, c.manifest.Name)}
+	cell := c.service.routerOf(t.Function).cellForUniqueID(v, &head)
+	return t.ID.InCell(t.Namespace, cell).String(), nil
+}
+
+// Find implements mailbox.Objects.
+func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, error) {
+	s, v := c.service, c.service.cfg.View()
+	t, err := objectaccess.Resolve(v, c.manifest, stub.Class, stub.ID)
+	if err != nil {
 		return nil, err
+	}
+	if err := locality.CheckHint(stub.Hint); err != nil {
+		return nil, err
+	}
+	r := s.routerOf(t.Function)
+	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists {
+		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil {
+			return nil, err
+		}
 	}
 	if err := group.Allows(v, t.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
 	// An object has no origin, so its calls within the function do not hold the primary where it is.
-	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: name, origin: group.OriginOf(ctx, c.manifest.Name)}
+	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: stub.Name, hint: stub.Hint, origin: group.OriginOf(ctx, c.manifest.Name)}
 	if t.Function != c.manifest.Name {
 		head.origin = cmp.Or(head.origin, s.cfg.Self.Region)
 	}
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
-	l := s.linkTo(t.Function)
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID
-		return l.open(&head, first, from)
+		return r.open(&head, first, from)
 	}, nil
-}
-
-func (s *Service) linkTo(function string) *link {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if s.links[function] == nil {
-		s.links[function] = &link{service: s, function: function, calls: map[uint64]*outgoingCall{}}
-	}
-	return s.links[function]
 }

@@ -5,9 +5,12 @@ import (
 	"crypto/rand"
 	"io"
 	"net/http"
+	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
@@ -34,11 +37,12 @@ type connection struct {
 	fromSession *pipe // set if the session is in this process
 
 	// These are set unless the session is in this process.
-	in          *inbound
-	body        io.Closer
-	primary     perigee.NodeID
-	omitsClient bool   // the primary runs an earlier release, which cannot read callHead.client
-	session     string // its ID; "" if the primary cannot read payloads
+	in            *inbound
+	body          io.Closer
+	primary       perigee.NodeID
+	omitsClient   bool   // the primary runs an earlier release, which cannot read callHead.client
+	predatesCells bool   // the primary neither reads hints and offers, nor confirms abandoned calls
+	session       string // its ID; "" if the primary cannot read payloads
 }
 
 // localDial is in the context of a request from this process. serveLink fills it if this node is the primary.
@@ -52,12 +56,14 @@ type localDialKey struct{}
 
 // connect opens a session at the primary, and waits out a failover.
 func (l *link) connect() (*connection, error) {
-	s, conn := l.service, &connection{link: l}
+	s, conn := l.router.service, &connection{link: l}
 	conn.ctx, conn.cancel = context.WithCancel(s.ctx)
 	local := &localDial{conn: conn}
-	r, _ := http.NewRequestWithContext(context.WithValue(conn.ctx, localDialKey{}, local), http.MethodPost, "http://perigee/?"+paramPayloads, nil) // the URL is valid
+	l.dials++
+	query := url.Values{paramPayloads: {""}, paramCaller: {s.id}, paramDial: {strconv.FormatUint(l.dials, 10)}}
+	r, _ := http.NewRequestWithContext(context.WithValue(conn.ctx, localDialKey{}, local), http.MethodPost, "http://perigee/?"+query.Encode(), nil) // the URL is valid
 	local.request = r
-	call := s.newCall(l.function, r)
+	call := s.newCall(l.key, r)
 	call.Stream = func() io.ReadCloser {
 		if conn.out != nil {
 			conn.out.Close()
@@ -79,6 +85,7 @@ func (l *link) connect() (*connection, error) {
 	if !local.done {
 		conn.in, conn.body, conn.primary = newInbound(resp.Body, conn), resp.Body, perigee.NodeID(resp.Header.Get(headerNode))
 		conn.omitsClient, conn.session = resp.Header.Get(headerReadsClient) == "", resp.Header.Get(headerSession)
+		conn.predatesCells = resp.Header.Get(headerCells) == ""
 		if conn.session != "" {
 			conn.out.splitLargeFrames()
 		}
@@ -93,31 +100,51 @@ const headerNode = "Perigee-Node"
 // processes share a node's name during an upgrade.
 const headerReadsClient = "Perigee-Reads-Client"
 
+// Releases without cells neither send nor read these.
+const (
+	// paramCaller in the request that opens a session identifies the calling process, and paramDial numbers its connections.
+	paramCaller = "caller"
+	paramDial   = "dial"
+	// headerCells in the response says that the session knows about cells.
+	headerCells = "Perigee-Cells"
+)
+
 // newCall returns the call that opens a session. That changes nothing, so it can be repeated.
-func (s *Service) newCall(function string, r *http.Request) *group.Call {
-	return &group.Call{Kind: s.kind, Function: function, Name: "calls", Request: r, Repeatable: true, ReadOnly: true}
+func (s *Service) newCall(key group.Key, r *http.Request) *group.Call {
+	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: "calls", Request: r, Repeatable: true, ReadOnly: true}
 }
 
 // receiveLink serves a link from another node or process. If this node is not the primary, the sender opens another one.
 func (s *Service) receiveLink(function, _ string, r *http.Request) (*http.Response, error) {
-	return s.cfg.Groups.ServeForwarded(s.newCall(function, r))
+	return s.cfg.Groups.ServeForwarded(s.newCall(group.Key{Function: function, Cell: group.CellOf(r)}, r))
 }
 
-// serveLink opens a session or its bulk stream. It implements group.Kind.Serve.
+// serveLink opens a session or its bulk stream, or answers a search. It implements group.Kind.Serve.
 func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
 	r := c.Request
-	t, err := s.termOf(c.Function, g)
+	t, err := s.termOf(c.Key(), g)
 	if err != nil {
 		return nil, err
 	}
 	query := r.URL.Query()
+	if query.Has(paramOwns) {
+		return s.serveOwns(g, c)
+	}
 	if id := query.Get(paramSession); id != "" {
 		return t.serveBulkStream(r, id)
 	}
 	local, _ := r.Context().Value(localDialKey{}).(*localDial)
 	isLocal := local != nil && local.request == r
-	session := &session{term: t, calls: map[uint64]*servedCall{}, out: newPipe(nil)}
-	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}}
+	session := &session{
+		term:      t,
+		out:       newPipe(nil),
+		caller:    query.Get(paramCaller),
+		calls:     map[uint64]*servedCall{},
+		redirects: map[objectKey]mailbox.Frame{},
+	}
+	session.dial, _ = strconv.ParseUint(query.Get(paramDial), 10, 64) // 0 for an earlier release
+	t.endSessionsBefore(session)
+	header := http.Header{headerNode: {string(s.cfg.Self.ID)}, headerReadsClient: {"1"}, headerCells: {"1"}}
 	if isLocal {
 		session.out.to, session.out.running = local.conn, true // until connection.start
 	} else {
@@ -169,11 +196,15 @@ func (c *connection) start() {
 
 // compatible returns a frame in the form that the primary can read.
 func (c *connection) compatible(f frame) frame {
-	if c.omitsClient && f.head != nil {
-		head := *f.head
-		head.client = ""
-		f.head = &head
+	if f.head == nil || !c.omitsClient && !c.predatesCells {
+		return f
 	}
+	head := *f.head
+	head.hint, head.offer = "", nil
+	if c.omitsClient {
+		head.client = ""
+	}
+	f.head = &head
 	return f
 }
 
@@ -195,16 +226,16 @@ func (c *connection) watch() {
 	l := c.link
 	for backoff.Sleep(c.ctx, heartbeatInterval/2) {
 		silence := c.in.silence()
-		if silence > lostAfter || silence > suspectAfter && l.service.cfg.Groups.Primary(l.function) != c.primary {
+		if silence > lostAfter || silence > suspectAfter && l.router.service.cfg.Groups.CellPrimary(l.key) != c.primary {
 			return
 		}
-		l.mu.Lock()
+		l.router.mu.Lock()
 		idle := len(l.calls) == 0 && time.Since(l.activeAt) > linkIdleTime
 		if idle && l.conn == c {
 			l.conn = nil
 		}
 		l.flushLocked()
-		l.mu.Unlock()
+		l.router.mu.Unlock()
 		if idle {
 			return
 		}

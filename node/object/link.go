@@ -1,13 +1,11 @@
 package object
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"maps"
 	"net/http"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
@@ -15,168 +13,187 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
-// maxAttempts limits how many primaries may turn a call away.
+// maxAttempts limits how many terms may turn a call away.
 const maxAttempts = 10
 
-// link carries this node's calls to the objects of one function. It has one connection at a time, and waits for its end
-// before it makes another. A call is sent again only if the primary has said that no instance has seen it.
+// link carries this node's calls to one cell. It has one connection at a time, and waits for its end before it makes another.
+// A call is sent again only if the cell's leader has said that no instance has seen it. The router's mutex guards a link.
 type link struct {
-	service  *Service
-	function string
+	router *router
+	key    group.Key
 
-	mu       sync.Mutex // guards the fields below and those of its calls; never held while a caller gets a frame
-	calls    map[uint64]*outgoingCall
-	waiting  []*outgoingCall // not sent, in order
-	last     uint64
-	conn     *connection // nil if there is none
+	calls    map[uint64]*outgoingCall // the open channels of the connection
+	waiting  map[*route]time.Time     // the routes that need a connection, and since when
+	last     uint64                   // the latest channel
+	conn     *connection              // nil if there is none
 	dialing  bool
+	dials    uint64    // counts the connections; only the goroutine that dials uses it
 	activeAt time.Time // when a call last ended
+
+	stallTimer *time.Timer // nil unless routes have had to wait since the link last worked
+	stalled    bool        // they have waited for searchAfter, or in vain
+	failedAt   time.Time   // when a dial last failed
 }
 
-// outgoingCall is the caller's side of a channel. It implements mailbox.Peer.
-type outgoingCall struct {
-	link     *link
-	number   uint64
-	caller   mailbox.Peer
-	frames   []frame // all that the caller has sent, until the call is known to have started
-	attempts int
-	sent     bool
-	refused  bool
-	socket   bool
-}
+func (l *link) isReadyLocked() bool { return l.conn != nil && !l.conn.isSuspect() }
 
-func (l *link) open(head *callHead, first mailbox.Frame, caller mailbox.Peer) mailbox.Peer {
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	l.last++
-	c := &outgoingCall{link: l, number: l.last, caller: caller, frames: []frame{{first, l.last, head}}}
-	l.calls[c.number], l.waiting = c, append(l.waiting, c)
-	l.flushLocked()
-	return c
-}
-
-// flushLocked sends the waiting calls, or sees to a connection for them.
-func (l *link) flushLocked() {
-	switch {
-	case len(l.waiting) == 0 || l.dialing:
-	case l.conn == nil:
-		l.dialing = true
-		go l.dial(l.last)
-	case !l.conn.isSuspect():
-		for _, c := range l.waiting {
-			c.sent, c.refused = true, false
-			c.attempts++
-			for _, f := range c.frames {
-				l.conn.out.push(l.conn.compatible(f))
-			}
-			if c.isAbandonedLocked() {
-				l.forgetLocked(c)
-			}
-		}
-		l.waiting = nil
-	}
-}
-
-// isAbandonedLocked reports whether the caller has ended a call that had not been sent. It runs all the same.
-func (c *outgoingCall) isAbandonedLocked() bool {
-	return len(c.frames) > 0 && c.frames[len(c.frames)-1].Ends()
-}
-
-func (l *link) forgetLocked(c *outgoingCall) {
-	delete(l.calls, c.number)
-	c.frames, l.activeAt = nil, time.Now()
-}
-
-// Deliver takes a frame from the caller.
-func (c *outgoingCall) Deliver(sent mailbox.Frame) {
-	l, f := c.link, frame{Frame: sent, channel: c.number}
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	if l.calls[c.number] == nil || c.isAbandonedLocked() {
+// sendLocked sends the queued calls of a route, or sees to a connection for them.
+func (l *link) sendLocked(rt *route) {
+	if !l.isReadyLocked() {
+		l.waitLocked(rt)
 		return
 	}
-	if c.frames != nil {
-		c.frames = append(c.frames, f)
-	}
-	if c.sent {
-		if l.conn.out.push(f); f.Ends() {
-			l.forgetLocked(c)
+	delete(l.waiting, rt)
+	rt.stopSearchLocked()
+	for _, c := range rt.queue {
+		l.last++
+		c.link, c.channel, c.refused = l, l.last, false
+		l.calls[c.channel] = c
+		rt.inFlight++
+		l.conn.out.push(l.conn.compatible(frame{c.frames[0], c.channel, c.head.withOffer(rt.lookup.offer)}))
+		for _, f := range c.frames[1:] {
+			l.conn.out.push(frame{Frame: f, channel: c.channel})
 		}
+		if l.conn.predatesCells && c.isAbandonedLocked() {
+			c.leaveLinkLocked()
+			c.leaveRouteLocked()
+		}
+	}
+	rt.queue = nil
+	rt.advanceLocked()
+}
+
+func (l *link) waitLocked(rt *route) {
+	if _, waits := l.waiting[rt]; !waits {
+		l.waiting[rt] = time.Now()
+		l.watchForStallLocked(rt)
+	}
+	if l.conn == nil && !l.dialing {
+		l.dialing = true
+		go l.dial()
 	}
 }
 
-// dial connects to the primary. If that fails, so do the calls up to a number, which have waited all the time.
-func (l *link) dial(upTo uint64) {
+// flushLocked advances the waiting routes.
+func (l *link) flushLocked() {
+	if l.isReadyLocked() {
+		l.clearStallLocked()
+	}
+	for _, rt := range slices.Collect(maps.Keys(l.waiting)) {
+		rt.advanceLocked()
+	}
+}
+
+// resumeLocked tells the session that no redirected call to an object is on its way any more.
+func (l *link) resumeLocked(o objectKey) {
+	if l.conn != nil {
+		l.conn.out.push(resumeFrame(o))
+	}
+}
+
+// dial connects to the cell's leader. If that fails, so do the calls that have waited all the time.
+func (l *link) dial() {
+	r := l.router
+	r.mu.Lock()
+	began, upTo := time.Now(), r.lastCall
+	r.mu.Unlock()
 	conn, err := l.connect()
-	var failed []*outgoingCall
-	l.mu.Lock()
-	for l.conn, l.dialing, l.activeAt = conn, false, time.Now(); err != nil && len(l.waiting) > 0 && l.waiting[0].number <= upTo; l.waiting = l.waiting[1:] {
-		failed = append(failed, l.waiting[0])
-		l.forgetLocked(l.waiting[0])
+	r.mu.Lock()
+	l.conn, l.dialing, l.activeAt = conn, false, time.Now()
+	if err != nil {
+		l.stalled, l.failedAt = true, time.Now()
+		for rt, since := range l.waiting {
+			if !since.After(began) {
+				rt.giveUpLinkLocked(upTo, l.explain(rt, err))
+			}
+		}
 	}
 	l.flushLocked()
-	l.mu.Unlock()
+	r.mu.Unlock()
 	if err == nil {
 		conn.start()
-		return
 	}
+}
+
+// explain adds to the failure of a link why a route needs it.
+func (l *link) explain(rt *route, err error) error {
+	v := l.router.service.cfg.View()
+	birth, ok := l.router.birthCell(v, rt.object.id)
+	if ok && birth == l.key.Cell && group.HasCells(v, l.key.Function) {
+		return fmt.Errorf("its directory %s is unreachable, and no reachable cell has the object: %w", l.key, err)
+	}
+	return err
+}
+
+// unavailableFrame returns the frame that ends a call which no instance has seen.
+func unavailableFrame(err error) mailbox.Frame {
 	code := socket.CloseRestart
 	if p, ok := errors.AsType[*group.StatusError](err); ok && p.Status != http.StatusServiceUnavailable {
 		code = socket.CloseTooSlow // 1008 is the code for any violation of a policy
 	}
-	for _, c := range failed {
-		c.caller.Deliver(mailbox.CloseFrame(code, fmt.Sprintf("the Durable Object is unavailable: %v", err)))
+	return mailbox.CloseFrame(code, fmt.Sprintf("the Durable Object is unavailable: %v", err))
+}
+
+// receive takes a frame from the session.
+func (l *link) receive(conn *connection, f frame) {
+	r := l.router
+	r.mu.Lock()
+	caller := l.receiveLocked(conn, f)
+	r.mu.Unlock()
+	if caller == nil {
+		return
+	}
+	caller.Deliver(f.Frame)
+	if f.Kind == mailbox.FrameUpgrade && r.service.socketsClosed.Load() {
+		r.closeSockets()
 	}
 }
 
-// receive takes a frame from the primary.
-func (l *link) receive(conn *connection, f frame) {
-	l.mu.Lock()
+// receiveLocked returns the caller that should get the frame, or nil.
+func (l *link) receiveLocked(conn *connection, f frame) mailbox.Peer {
 	c := l.calls[f.channel]
 	switch {
 	case l.conn != conn:
-		c = nil
 	case f.Kind == frameGoodbye:
 		for _, c := range l.calls {
-			c.refused = c.refused || c.number > f.channel
+			c.refused = c.refused || c.channel > f.channel
 		}
-		c = nil
 	case c == nil:
+	case isRedirect(f.Frame) && c.route != nil:
+		c.requeueLocked()
+		c.route.redirectLocked(f.Frame)
+		c.route.advanceLocked()
 	case f.Kind == mailbox.FrameRefused:
-		c.refused, c = true, nil
-	case f.Ends():
-		l.forgetLocked(c)
+		c.refused = true
 	default:
-		c.frames, c.socket = nil, c.socket || f.Kind == mailbox.FrameUpgrade
+		return c.answeredLocked(f.Frame)
 	}
-	l.mu.Unlock()
-	if c == nil {
-		return
+	return nil
+}
+
+// answeredLocked notes a frame from the object, and returns the caller unless that has left.
+func (c *outgoingCall) answeredLocked(f mailbox.Frame) mailbox.Peer {
+	abandoned := c.isAbandonedLocked()
+	c.socket = c.socket || f.Kind == mailbox.FrameUpgrade
+	if abandoned || f.Ends() {
+		c.leaveLinkLocked()
 	}
-	if c.caller.Deliver(f.Frame); f.Kind == mailbox.FrameUpgrade && l.service.socketsClosed.Load() {
-		l.closeSockets()
+	if rt := c.route; rt != nil {
+		c.leaveRouteLocked()
+		rt.foundLocked()
+		rt.advanceLocked()
 	}
+	if abandoned {
+		return nil
+	}
+	return c.caller
 }
 
 // disconnect fails the calls that may have started on a connection, and keeps the others for the next.
 func (l *link) disconnect(conn *connection) {
-	l.mu.Lock()
-	if l.conn != conn {
-		l.mu.Unlock()
-		return
-	}
-	var failed []*outgoingCall
-	l.conn, l.waiting = nil, nil
-	for _, c := range slices.SortedFunc(maps.Values(l.calls), func(a, b *outgoingCall) int { return cmp.Compare(a.number, b.number) }) {
-		if !c.sent || c.refused && c.frames != nil && c.attempts < maxAttempts {
-			c.sent, l.waiting = false, append(l.waiting, c)
-		} else {
-			failed = append(failed, c)
-			l.forgetLocked(c)
-		}
-	}
-	l.flushLocked()
-	l.mu.Unlock()
+	l.router.mu.Lock()
+	failed := l.disconnectLocked(conn)
+	l.router.mu.Unlock()
 	lost := mailbox.CloseFrame(socket.CloseRestart, "the connection to the node of the Durable Object was lost; the call may or may not have run")
 	for _, c := range failed {
 		if c.socket { // no longer changes
@@ -187,18 +204,47 @@ func (l *link) disconnect(conn *connection) {
 	}
 }
 
-func (l *link) closeSockets() {
+func (l *link) disconnectLocked(conn *connection) (failed []*outgoingCall) {
+	if l.conn != conn {
+		return nil
+	}
+	l.conn = nil
+	var routes []*route
+	for _, c := range slices.SortedFunc(maps.Values(l.calls), compareCalls) {
+		if c.route != nil {
+			routes = append(routes, c.route)
+			c.attempts++
+			if c.refused && c.attempts < maxAttempts {
+				c.requeueLocked()
+				continue
+			}
+			c.leaveRouteLocked()
+		}
+		c.leaveLinkLocked()
+		failed = append(failed, c)
+	}
+	for _, rt := range routes {
+		delete(l.waiting, rt) // it can search now
+		rt.advanceLocked()
+	}
+	l.flushLocked()
+	return failed
+}
+
+func (r *router) closeSockets() {
 	restart := mailbox.ForClient(mailbox.CloseFrame(socket.CloseRestart, ""))
 	var closed []*outgoingCall
-	l.mu.Lock()
-	for _, c := range l.calls {
-		if c.socket {
-			closed = append(closed, c)
-			l.conn.out.push(frame{Frame: restart, channel: c.number})
-			l.forgetLocked(c)
+	r.mu.Lock()
+	for _, l := range r.links {
+		for _, c := range l.calls {
+			if c.socket {
+				closed = append(closed, c)
+				l.conn.out.push(frame{Frame: restart, channel: c.channel})
+				c.leaveLinkLocked()
+			}
 		}
 	}
-	l.mu.Unlock()
+	r.mu.Unlock()
 	for _, c := range closed {
 		c.caller.Deliver(restart)
 	}

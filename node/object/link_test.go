@@ -4,7 +4,9 @@ import (
 	"fmt"
 	"slices"
 	"testing"
+	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 )
@@ -13,6 +15,29 @@ type recordingPeer struct{ codes []int }
 
 func (p *recordingPeer) Deliver(f mailbox.Frame) { p.codes = append(p.codes, f.Code) }
 
+// linkWithoutNetwork returns the link for the zero callHead. It neither dials nor searches.
+func linkWithoutNetwork() *link {
+	r := newRouter(&Service{cfg: Config{View: func() *perigee.View { return nil }}}, "chat")
+	r.locations.put(objectKey{}, 0)
+	l := r.linkLocked(0)
+	l.dialing, l.stallTimer = true, time.NewTimer(time.Hour)
+	return l
+}
+
+func TestCallIsDroppedIfItsCallerHasOpenedAnotherSession(t *testing.T) {
+	leader := &term{sessions: map[*session]struct{}{}}
+	sessions := []*session{{caller: "a", dial: 1}, {caller: "a", dial: 3}, {caller: "b", dial: 1}}
+	for _, s := range sessions {
+		s.term, s.out, leader.sessions[s] = leader, newPipe(nil), struct{}{}
+	}
+	leader.endSessionsBefore(&session{caller: "a", dial: 2})
+	for i, s := range sessions {
+		if s.ended != (i == 0) {
+			t.Errorf("session %d of %s has ended: %t", s.dial, s.caller, s.ended)
+		}
+	}
+}
+
 func TestOnlyCallsThatNoInstanceHasSeenAreSentAgain(t *testing.T) {
 	for _, tt := range []struct {
 		name    string
@@ -20,19 +45,21 @@ func TestOnlyCallsThatNoInstanceHasSeenAreSentAgain(t *testing.T) {
 		resent  []string
 		failed  []int
 	}{
-		{"a lost connection", nil, []string{"4:call"}, []int{1, 2, 3}},
+		{"a lost connection", nil, []string{"call 4"}, []int{1, 2, 3}},
 		{
 			"the end of a term", []frame{{Frame: mailbox.Frame{Kind: mailbox.FrameRefused}, channel: 2}, {Frame: mailbox.Frame{Kind: frameGoodbye}, channel: 2}},
-			[]string{"2:call", "2:more", "3:call", "4:call"}, []int{1},
+			[]string{"call 2", "more", "call 3", "call 4"}, []int{1},
 		},
 	} {
-		l := &link{calls: map[uint64]*outgoingCall{}}
+		l := linkWithoutNetwork()
 		first := &connection{link: l, out: newPipe(nil)}
 		l.conn = first
 		var callers [4]recordingPeer
 		for i := range callers {
-			l.dialing = i == 3 // which keeps the last call waiting
-			call := l.open(&callHead{}, mailbox.Frame{Kind: mailbox.FrameCall, Data: []byte("call")}, &callers[i])
+			if i == 3 {
+				first.in = &inbound{} // its silence keeps the last call waiting
+			}
+			call := l.router.open(&callHead{}, mailbox.Frame{Kind: mailbox.FrameCall, Data: fmt.Append(nil, "call ", i+1)}, &callers[i])
 			if i == 1 {
 				call.Deliver(mailbox.Frame{Kind: mailbox.FrameMessage, Data: []byte("more")})
 			}
@@ -46,7 +73,7 @@ func TestOnlyCallsThatNoInstanceHasSeenAreSentAgain(t *testing.T) {
 
 		var resent []string
 		for _, f := range l.conn.out.frames {
-			resent = append(resent, fmt.Sprintf("%d:%s", f.channel, f.Data))
+			resent = append(resent, string(f.Data))
 		}
 		var failed []int
 		for i, c := range callers {

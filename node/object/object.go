@@ -39,6 +39,9 @@ type object struct {
 	// outputWaits says whether the instance's latest output had to wait for a replica. That is exact enough to place the primary.
 	outputWaits atomic.Bool
 
+	offer atomic.Pointer[objectdb.Placement] // a caller's offer that checkOwner has yet to consider
+	pause atomic.Pointer[pause]              // nil unless a move keeps the object from running
+
 	// life lasts across hibernation. When it is done, the instance finishes and the sockets close. It is nil until the first
 	// instance starts. Only the object's goroutine writes it.
 	life context.Context
@@ -52,9 +55,9 @@ type object struct {
 	since   time.Time
 }
 
-func newObject(t *term, ref objectdb.Ref, name string) *object {
-	o := &object{term: t, ref: ref, name: name, posted: make(chan struct{}, 1), since: time.Now()}
-	o.mailbox = mailbox.NewForObject(t.service.budgetOf(t.function), func() { signal(o.posted) })
+func newObject(t *term, ref objectdb.Ref) *object {
+	o := &object{term: t, ref: ref, posted: make(chan struct{}, 1), since: time.Now()}
+	o.mailbox = mailbox.NewForObject(t.service.budgetOf(t.key.Function), func() { signal(o.posted) })
 	return o
 }
 
@@ -68,7 +71,7 @@ func (o *object) learnName(name string) {
 }
 
 func (o *object) describe() Active {
-	a := Active{Namespace: o.ref.Namespace, ID: o.ref.ID, LastEvent: time.Unix(0, o.lastEvent.Load())}
+	a := Active{Cell: o.term.key.Cell, Namespace: o.ref.Namespace, ID: o.ref.ID, LastEvent: time.Unix(0, o.lastEvent.Load())}
 	a.Calls, a.Sockets = o.mailbox.Channels()
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -88,15 +91,22 @@ func (o *object) restart() {
 
 var restarting = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object was restarted"}
 
+// closeSockets ends the life of an object that has no instance. Only its goroutine may call it.
+func (o *object) closeSockets() {
+	o.restart()
+	o.mailbox.Detach(restarting)
+	o.life = nil
+}
+
 func (o *object) run() {
 	defer o.restart()
 	t := o.term
 	var failingSince time.Time
 	for {
+		o.waitOutPause()
 		var lifeEnded <-chan struct{}
 		if o.life != nil && o.life.Err() != nil {
-			o.mailbox.Detach(restarting)
-			o.life = nil
+			o.closeSockets()
 		} else if o.life != nil {
 			lifeEnded = o.life.Done()
 		}
@@ -116,8 +126,11 @@ func (o *object) run() {
 			}
 			continue
 		}
+		if !o.checkOwner() {
+			continue
+		}
 		cause := o.runInstance()
-		if progressed := o.mailbox.Detach(cause); progressed || cause == nil || !t.check() {
+		if progressed := o.mailbox.Detach(cause); progressed || cause == nil || o.pause.Load() != nil || !t.check() {
 			failingSince = time.Time{}
 			continue
 		}
@@ -141,7 +154,7 @@ func (o *object) run() {
 func (o *object) awaitRetry() {
 	retry := time.After(overloadRetry)
 	for {
-		if calls, sockets := o.mailbox.Channels(); calls > 0 || sockets == 0 {
+		if calls, sockets := o.mailbox.Channels(); calls > 0 || sockets == 0 || o.pause.Load() != nil {
 			return
 		}
 		select {
@@ -163,8 +176,7 @@ func (o *object) runInstance() *mailbox.Reset {
 		return &mailbox.Reset{Code: socket.CloseRestart, Reason: err.Error()}
 	}
 	if o.life != nil && o.life.Err() != nil {
-		o.mailbox.Detach(restarting)
-		o.life = nil
+		o.closeSockets()
 	}
 	o.mu.Lock()
 	if o.life == nil {
@@ -173,6 +185,9 @@ func (o *object) runInstance() *mailbox.Reset {
 	}
 	name := o.name
 	o.mu.Unlock()
+	if o.pause.Load() != nil { // it may have come too early to end this life
+		return restarting
+	}
 	m := &c.revision.Manifest
 	storage, err := s.cfg.Store.Open(t.group, o.ref, objectdb.Options{
 		Name:     name,
@@ -193,7 +208,7 @@ func (o *object) runInstance() *mailbox.Reset {
 		ticket := ticketOf(storage, confirm)
 		o.outputWaits.Store(ticket != nil)
 		return ticket
-	}, s.budgetOf(t.function))
+	}, s.budgetOf(t.key.Function))
 	defer o.outputWaits.Store(false)
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
@@ -265,6 +280,8 @@ func (o *object) resetFor(err error) *mailbox.Reset {
 	case ok:
 	case errors.Is(err, replica.ErrNotLeader), errors.Is(err, objectdb.ErrDeleted), errors.Is(err, objectdb.ErrReplaced):
 		reset = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object was reset: " + err.Error()}
+	case errors.Is(err, objectdb.ErrMoving), errors.As(err, new(*objectdb.ElsewhereError)):
+		reset = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object is moving to another node"}
 	case errors.Is(err, runtime.ErrOverloaded):
 		reset = &mailbox.Reset{Code: socket.CloseOverloaded, Reason: "the Durable Object cannot start: " + err.Error()}
 	default:

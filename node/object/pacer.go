@@ -73,7 +73,7 @@ func (p pacer) Taken() { p.writes.addCall() }
 // Acquire implements mailbox.Pacer. A permit lasts until the call's writes are durable.
 func (p pacer) Acquire() (release func(), err error) {
 	t := p.term
-	done, err := t.service.cfg.Groups.AdmitObjectCall(t.admitting, t.function, int(p.writes.bytes.Load()))
+	done, err := t.service.cfg.Groups.AdmitObjectCall(t.admitting, t.group.Name(), int(p.writes.bytes.Load()))
 	if err != nil && t.admitting.Err() != nil {
 		return func() {}, nil // the call is passed on to the next primary
 	} else if err != nil {

@@ -9,10 +9,11 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {
-	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd"}}))
+	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", "oc", &objectdb.Placement{Reason: "hint", Fixed: true}}}))
 	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(socket.CloseRestart, "reason"), channel: 1}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		first, err := readFrame(bufio.NewReader(bytes.NewReader(data)))
@@ -26,8 +27,8 @@ func FuzzFramesSurviveEncoding(f *testing.F) {
 }
 
 func TestClientRegionIsSentOnlyToPrimariesThatCanReadIt(t *testing.T) {
-	call := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{origin: "fra", client: "syd"}}
-	old := appendFrame(nil, (&connection{omitsClient: true}).compatible(call))
+	call := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{origin: "fra", client: "syd", hint: "oc", offer: &objectdb.Placement{}}}
+	old := appendFrame(nil, (&connection{omitsClient: true, predatesCells: true}).compatible(call))
 	if want := "\x01\x01\x00\x00\x00\x20" + string(make([]byte, 32)) + "\x00\x00\x03fra"; string(old) != want {
 		t.Errorf("an earlier release gets %q, want %q", old, want)
 	}

@@ -1,14 +1,15 @@
-// Package object runs Durable Objects at their function's primary, and carries the calls to them from any node.
+// Package object runs Durable Objects at the leaders of their cells, and carries the calls to them from any node.
 //
-// A call is a channel of frames (internal/host/mailbox). All channels from one node to a function share a link.
-// At the primary, a session receives them and passes them to the objects of the present term. Between nodes,
-// a link is a full-duplex request that package group routes, and pipe.go has its format. A second request carries the data of
+// A call is a channel of frames (internal/host/mailbox). A function's router finds the cell for it (lookup.go), and all
+// channels from one node to a cell share a link. At the cell's leader, a session receives them and passes them to the objects
+// of the present term. An object that the cell does not own redirects its calls (ownership.go). Between nodes,
+// a link is a full-duplex request that package group routes, and frame.go has its format. A second request carries the data of
 // large frames (bulk.go), so frames stay in order only within a channel, and among one caller's calls to one object.
 //
 // An object that is awake or has sockets has one goroutine, and a term with such objects has one that watches it. Each end
 // of a link between nodes has three, until the link has been idle for a minute. Nothing else runs.
 //
-// Objects belong to one Raft term. When it ends, the primary tells each link which calls no instance has seen, and only
+// Objects belong to one Raft term. When it ends, the leader tells each link which calls no instance has seen, and only
 // those are sent again.
 //
 // A WebSocket is a channel too. The node that ran the Worker terminates the protocol and joins the connection to the
@@ -21,6 +22,7 @@ package object
 import (
 	"cmp"
 	"context"
+	"crypto/rand"
 	"log/slog"
 	"maps"
 	"slices"
@@ -32,6 +34,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -60,7 +63,9 @@ type Runner interface {
 // Service is one node's part in running and calling objects. Its methods are safe for concurrent use, except for SetRunner.
 type Service struct {
 	cfg      Config
+	id       string // identifies this process to the sessions of its links
 	runner   Runner
+	locality *locality.Service
 	kind     *group.Kind
 	messages messageBudget
 	failures failureLog
@@ -69,10 +74,10 @@ type Service struct {
 
 	socketsClosed atomic.Bool // see CloseSockets
 
-	mu     sync.Mutex // guards the fields below
-	links  map[string]*link
-	terms  map[string]*term
-	closed bool
+	mu      sync.Mutex         // guards the fields below
+	routers map[string]*router // by function
+	terms   map[group.Key]*term
+	closed  bool
 
 	budgetsMu sync.Mutex                // guards budgets; no other mutex is acquired under it
 	budgets   map[string]*messageBudget // by function
@@ -87,7 +92,8 @@ func New(c Config) *Service {
 	if c.Observe == nil {
 		c.Observe = func(edgeproxy.RequestSummary) {}
 	}
-	s := &Service{cfg: c, links: map[string]*link{}, terms: map[string]*term{}, budgets: map[string]*messageBudget{}}
+	s := &Service{cfg: c, id: rand.Text(), routers: map[string]*router{}, terms: map[group.Key]*term{}, budgets: map[string]*messageBudget{}}
+	s.locality = locality.New(locality.Config{Self: c.Self, View: c.View})
 	s.messages.limit = max(c.Memory, 128<<20)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.kind = &group.Kind{
@@ -95,8 +101,10 @@ func New(c Config) *Service {
 		FromPeer: s.receiveLink, FromProcess: s.receiveLink,
 		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serveLink, Expire: s.endStaleTerms,
+		InCells: true,
 	}
 	c.Groups.Register(s.kind)
+	c.Store.HandleInUse(s.isInUse)
 	c.Store.HandleAlarms(s.runAlarm)
 	c.Store.ObserveDroppedAlarms(s.recordDroppedAlarm)
 	return s
@@ -107,6 +115,7 @@ func (s *Service) SetRunner(r Runner) { s.runner = r }
 
 // Active describes an object that is awake or has sockets.
 type Active struct {
+	Cell             uint16
 	Namespace        string
 	ID               [32]byte
 	Name             string
@@ -116,47 +125,47 @@ type Active struct {
 	Since, LastEvent time.Time // Since is when it last woke or went to sleep
 }
 
-// Active returns the objects of a function that are awake or have sockets. Only the primary has any.
+// Active returns the objects of a function that are awake or have sockets, in the cells that this node leads.
 func (s *Service) Active(function string) (list []Active) {
-	s.mu.Lock()
-	t := s.terms[function]
-	s.mu.Unlock()
-	if t == nil {
-		return nil
-	}
-	t.mu.Lock()
-	objects := slices.Collect(maps.Values(t.objects))
-	t.mu.Unlock()
-	for _, o := range objects {
-		list = append(list, o.describe())
+	for _, t := range s.termsOf(function) {
+		t.mu.Lock()
+		objects := slices.Collect(maps.Values(t.objects))
+		t.mu.Unlock()
+		for _, o := range objects {
+			list = append(list, o.describe())
+		}
 	}
 	return list
 }
 
-// Reset ends the instance of an object once it has finished its calls, and closes its sockets with the code 1012.
+// Reset ends the instance of an object on this node once it has finished its calls, and closes its sockets with the code 1012.
 func (s *Service) Reset(function, namespace string, id [32]byte) {
+	for _, t := range s.termsOf(function) {
+		if o := t.find(objectdb.Ref{Function: function, Namespace: namespace, ID: id}); o != nil {
+			o.restart()
+		}
+	}
+}
+
+func (s *Service) termsOf(function string) (terms []*term) {
 	s.mu.Lock()
-	t := s.terms[function]
-	s.mu.Unlock()
-	if t == nil {
-		return
+	defer s.mu.Unlock()
+	for key, t := range s.terms {
+		if key.Function == function {
+			terms = append(terms, t)
+		}
 	}
-	t.mu.Lock()
-	o := t.objects[objectdb.Ref{Function: function, Namespace: namespace, ID: id}]
-	t.mu.Unlock()
-	if o != nil {
-		o.restart()
-	}
+	return terms
 }
 
 // CloseSockets closes the sockets to objects that pass through this node with the code 1012, now and in future. Calls go on.
 func (s *Service) CloseSockets() {
 	s.socketsClosed.Store(true)
 	s.mu.Lock()
-	links := slices.Collect(maps.Values(s.links))
+	routers := slices.Collect(maps.Values(s.routers))
 	s.mu.Unlock()
-	for _, l := range links {
-		l.closeSockets()
+	for _, r := range routers {
+		r.closeSockets()
 	}
 }
 

@@ -16,12 +16,15 @@ import (
 // admissionRetry is how often a session tries again to admit calls during a handover, which may be abandoned.
 const admissionRetry = 10 * time.Millisecond
 
-// session is the primary's end of a link. It belongs to one term, and implements receiver.
+// session is the leader's end of a link. It belongs to one term, and implements receiver.
 type session struct {
 	term *term
 	out  *pipe
 	in   *inbound // nil if the link is in this process
 	id   string   // "" unless the link can have a bulk stream
+
+	caller string // see paramCaller; "" for an earlier release, which cannot follow a redirect
+	dial   uint64
 
 	receiveMu sync.Mutex      // guards the fields below, and is held while a frame is passed on
 	last      uint64          // the highest channel that was admitted
@@ -29,8 +32,9 @@ type session struct {
 	parked    []frame         // frames of the channels that could not be admitted yet
 	ended     bool
 
-	mu    sync.Mutex // guards calls
-	calls map[uint64]*servedCall
+	mu        sync.Mutex // guards the fields below
+	calls     map[uint64]*servedCall
+	redirects map[objectKey]mailbox.Frame // the answer to each call to these objects, until frameResume
 }
 
 func (s *session) receive(f frame) {
@@ -42,6 +46,8 @@ func (s *session) receive(f frame) {
 func (s *session) receiveLocked(f frame) {
 	switch {
 	case s.ended:
+	case f.Kind == frameResume:
+		s.resume(f)
 	case f.Kind == frameHeld:
 		if s.held == nil {
 			s.held = map[uint64]bool{}
@@ -77,11 +83,14 @@ func (s *session) retryParked() {
 
 // admit passes a call to its object, and reports whether the term takes calls.
 func (s *session) admit(f frame) bool {
-	c := &servedCall{head: f.head, opening: f.Kind, reply: func(reply mailbox.Frame) {
-		if s.out.push(frame{Frame: reply, channel: f.channel}); reply.Ends() {
-			s.forget(f.channel)
-		}
-	}, abandoned: func() { s.forget(f.channel) }}
+	channel, head := f.channel, f.head
+	c := &servedCall{
+		session:   s,
+		head:      head,
+		opening:   f.Kind,
+		reply:     func(reply mailbox.Frame) { s.reply(channel, head, reply) },
+		abandoned: func() { s.forget(channel) },
+	}
 	s.mu.Lock()
 	s.calls[f.channel] = c
 	s.mu.Unlock()
@@ -90,6 +99,41 @@ func (s *session) admit(f frame) bool {
 		return false
 	}
 	return true
+}
+
+func (s *session) reply(channel uint64, head *callHead, f mailbox.Frame) {
+	switch {
+	case !isRedirect(f):
+	case s.caller == "":
+		f = mailbox.CloseFrame(socket.CloseRestart, "the Durable Object is in a cell that this node's release cannot reach: upgrade the node")
+	default:
+		s.mu.Lock()
+		s.redirects[head.object()] = f
+		s.mu.Unlock()
+	}
+	s.out.push(frame{Frame: f, channel: channel})
+	if f.Ends() {
+		s.forget(channel)
+	}
+}
+
+// redirectFor returns the redirect that an earlier call to an object got. A nil session has none.
+func (s *session) redirectFor(o objectKey) (f mailbox.Frame, ok bool) {
+	if s == nil {
+		return f, false
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	f, ok = s.redirects[o]
+	return f, ok
+}
+
+func (s *session) resume(f frame) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o, ok := decodeObjectKey(f.Data); ok {
+		delete(s.redirects, o)
+	}
 }
 
 func (s *session) forget(channel uint64) {
@@ -132,8 +176,9 @@ func (s *session) watch(ctx context.Context) {
 	s.end()
 }
 
-// servedCall is the primary's record of a channel. It implements mailbox.Peer for the object's mailbox.
+// servedCall is the leader's record of a channel. It implements mailbox.Peer for the object's mailbox.
 type servedCall struct {
+	session   *session // nil for an alarm
 	head      *callHead
 	opening   mailbox.FrameKind
 	reply     func(mailbox.Frame) // has the constraints of Deliver
@@ -147,6 +192,7 @@ type servedCall struct {
 	started time.Time
 
 	messages, heldMessages atomic.Int64
+	running, callerLeft    atomic.Bool // see confirmAbandoned
 
 	mu      sync.Mutex // guards the fields below
 	release func()     // ends the hold of a call or the tracking of a socket; nil after the end
@@ -182,6 +228,22 @@ func (c *servedCall) receive(f mailbox.Frame) {
 	if c.port.Deliver(f); f.Ends() {
 		c.finish(mailbox.CloseFrame(socket.CloseNormal, ""))
 		c.abandoned()
+		c.callerLeft.Store(true)
+		c.confirmAbandoned()
+	}
+}
+
+// Started implements mailbox.StartObserver.
+func (c *servedCall) Started() {
+	c.running.Store(true)
+	c.confirmAbandoned()
+}
+
+// confirmAbandoned answers a call that has started although its caller has left. Until then, the caller's node keeps the call,
+// because it may be redirected. That node ignores a second answer.
+func (c *servedCall) confirmAbandoned() {
+	if c.running.Load() && c.callerLeft.Load() {
+		c.reply(mailbox.CloseFrame(socket.CloseNormal, ""))
 	}
 }
 
@@ -195,7 +257,7 @@ func (c *servedCall) upgrade() {
 	c.release()
 	c.observe(eventFetch, c.started, mailbox.Frame{Kind: mailbox.FrameUpgrade})
 	cfg := &c.object.term.service.cfg
-	untrack := cfg.Groups.TrackSocket(c.object.ref.Function, c.head.origin, func() (all, held int64) {
+	untrack := cfg.Groups.TrackSocket(c.object.term.group.Name(), c.head.origin, func() (all, held int64) {
 		return c.messages.Load(), c.heldMessages.Load()
 	})
 	cfg.Metrics.sockets.Inc()

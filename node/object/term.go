@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
@@ -22,12 +23,12 @@ const (
 	confirmTimeout  = 3 * time.Second
 )
 
-// term is the time during which this node leads a function's group without interruption. Its objects end with it.
+// term is the time during which this node leads a cell without interruption. Its objects end with it.
 type term struct {
-	service  *Service
-	function string
-	group    *replica.Group
-	number   uint64 // see replica.Group.ServingTerm
+	service *Service
+	key     group.Key
+	group   *replica.Group
+	number  uint64 // see replica.Group.ServingTerm
 
 	admitting context.Context // done once the term takes no more calls, and its objects should finish
 	drain     context.CancelFunc
@@ -54,12 +55,21 @@ type code struct {
 
 var errTermEnded = fmt.Errorf("the primary of the Durable Object has changed: %w", replica.ErrNotLeader)
 
-// termOf returns the present term of a function's group. It fails with replica.ErrNotLeader, also until the previous term has
+// ledTerm is termOf for a caller that does not have the replica.
+func (s *Service) ledTerm(key group.Key) (*term, error) {
+	g := s.cfg.Groups.CellReplica(s.cfg.View(), key)
+	if g == nil {
+		return nil, replica.ErrNotLeader
+	}
+	return s.termOf(key, g)
+}
+
+// termOf returns the present term of a cell. It fails with replica.ErrNotLeader, also until the previous term has
 // finished.
-func (s *Service) termOf(function string, g *replica.Group) (*term, error) {
+func (s *Service) termOf(key group.Key, g *replica.Group) (*term, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if t := s.terms[function]; t != nil {
+	if t := s.terms[key]; t != nil {
 		if !t.check() {
 			return nil, replica.ErrNotLeader
 		}
@@ -70,7 +80,7 @@ func (s *Service) termOf(function string, g *replica.Group) (*term, error) {
 		return nil, err
 	}
 	t := &term{
-		service: s, function: function, group: g, number: number, finished: make(chan struct{}),
+		service: s, key: key, group: g, number: number, finished: make(chan struct{}),
 		objects: map[objectdb.Ref]*object{}, sessions: map[*session]struct{}{}, codes: map[string]*code{},
 	}
 	t.leading, t.abort = context.WithCancelCause(context.Background())
@@ -78,7 +88,7 @@ func (s *Service) termOf(function string, g *replica.Group) (*term, error) {
 	if s.closed || !t.check() {
 		return nil, replica.ErrNotLeader
 	}
-	s.terms[function] = t
+	s.terms[key] = t
 	context.AfterFunc(t.admitting, t.finish)
 	return t, nil
 }
@@ -97,7 +107,7 @@ func (t *term) check() bool {
 	cfg := &t.service.cfg
 	if err := t.group.CheckTerm(t.number); errors.Is(err, replica.ErrDiskFull) {
 		t.abort(err)
-	} else if err != nil || cfg.Groups.ReplicaOf(cfg.View(), t.function) != t.group || !cfg.Groups.Leads(t.function) {
+	} else if err != nil || cfg.Groups.CellReplica(cfg.View(), t.key) != t.group || !cfg.Groups.LeadsCell(t.key) {
 		t.abort(errTermEnded)
 	}
 	return t.admitting.Err() == nil
@@ -111,7 +121,7 @@ func (t *term) finish() {
 	t.running.Wait()
 	t.abort(errTermEnded)
 	t.service.mu.Lock()
-	delete(t.service.terms, t.function)
+	delete(t.service.terms, t.key)
 	t.service.mu.Unlock()
 	for _, s := range sessions {
 		s.sayGoodbye()
@@ -127,6 +137,19 @@ func (t *term) addSession(s *session) bool {
 	}
 	t.sessions[s] = struct{}{}
 	return true
+}
+
+// endSessionsBefore ends the sessions that a caller has given up. A call that is delayed in one of them would otherwise run after
+// the calls of the next session.
+func (t *term) endSessionsBefore(next *session) {
+	t.mu.Lock()
+	sessions := slices.Collect(maps.Keys(t.sessions))
+	t.mu.Unlock()
+	for _, s := range sessions {
+		if s.caller == next.caller && s.dial < next.dial {
+			s.end()
+		}
+	}
 }
 
 func (t *term) removeSession(s *session) {
@@ -151,10 +174,29 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		release()
 		return false
 	}
-	ref := objectdb.Ref{Function: t.function, Namespace: c.head.namespace, ID: c.head.id}
+	// An object redirects its calls under t.mu too, so a call cannot slip in behind a redirected one.
+	if redirect, ok := c.session.redirectFor(c.head.object()); ok {
+		release()
+		c.reply(redirect)
+		return true
+	}
+	o := t.objectLocked(objectdb.Ref{Function: t.key.Function, Namespace: c.head.namespace, ID: c.head.id})
+	if c.head.offer != nil {
+		o.offer.CompareAndSwap(nil, c.head.offer)
+	}
+	o.learnName(c.head.name)
+	o.clients.Enter(c.head.client)
+	t.service.cfg.Groups.CountObjectCall(t.group.Name(), c.head.origin)
+	c.object, c.started, c.release = o, time.Now(), release
+	c.port = o.mailbox.Accept(first, c.head.requestID, c)
+	return true
+}
+
+// objectLocked returns an object, and starts its goroutine if it has none.
+func (t *term) objectLocked(ref objectdb.Ref) *object {
 	o := t.objects[ref]
 	if o == nil {
-		o = newObject(t, ref, c.head.name)
+		o = newObject(t, ref)
 		t.objects[ref] = o
 		t.running.Go(o.run)
 	}
@@ -163,19 +205,21 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		ctx, t.stopWatch = context.WithCancel(t.leading)
 		go t.watch(ctx)
 	}
-	o.learnName(c.head.name)
-	o.clients.Enter(c.head.client)
-	t.service.cfg.Groups.CountObjectCall(t.function, c.head.origin)
-	c.object, c.started, c.release = o, time.Now(), release
-	c.port = o.mailbox.Accept(first, c.head.requestID, c)
-	return true
+	return o
 }
 
-// retire forgets an object that has no instance, and reports whether it did. It keeps one with calls or sockets.
+// find returns nil unless an object is active.
+func (t *term) find(ref objectdb.Ref) *object {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.objects[ref]
+}
+
+// retire forgets an object that has no instance, and reports whether it did. It keeps one with calls, sockets or a pause.
 func (t *term) retire(o *object) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if !o.mailbox.Empty() {
+	if !o.mailbox.Empty() || o.pause.Load() != nil {
 		return false
 	}
 	if delete(t.objects, o.ref); len(t.objects) == 0 {
@@ -189,7 +233,7 @@ func (t *term) retire(o *object) bool {
 func (t *term) codeFor(namespace string) (*code, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	rev, class, err := t.service.runner.ObjectRevision(t.function, namespace)
+	rev, class, err := t.service.runner.ObjectRevision(t.key.Function, namespace)
 	if c := t.codes[namespace]; c != nil {
 		if err == nil && c.revision.ID == rev.ID {
 			return c, nil
@@ -237,7 +281,7 @@ func (t *term) confirm(watching context.Context) {
 	defer cancel()
 	if err := t.group.Barrier(ctx); err != nil && watching.Err() == nil {
 		if !errors.Is(err, replica.ErrNotLeader) {
-			t.service.cfg.Logger.Warn("stopping Durable Objects, because the primary reaches no majority", "function", t.function, "err", err)
+			t.service.cfg.Logger.Warn("stopping Durable Objects, because the primary reaches no majority", "function", t.key.String(), "err", err)
 		}
 		t.abort(errTermEnded)
 	}

@@ -24,25 +24,30 @@ type Target struct {
 }
 
 // Resolve returns the object with an ID in the class that has a key in the caller's manifest. It fails unless the class's
-// owner consents, and its residency satisfies the ID's jurisdiction.
+// owner consents.
 func Resolve(v *perigee.View, caller *perigee.Manifest, key, id string) (Target, error) {
 	t, err := FindClass(v, caller, key)
 	if err != nil {
 		return t, err
 	}
-	if t.ID, err = objectid.Parse(t.Namespace, id); err != nil {
-		return t, err
+	t.ID, err = objectid.Parse(t.Namespace, id)
+	return t, err
+}
+
+// CheckNewJurisdiction returns an error if the target's function cannot begin to keep objects in the jurisdiction of its ID.
+// It must either reside there, or place each object by itself.
+func CheckNewJurisdiction(v *perigee.View, caller *perigee.Manifest, t Target) error {
+	m, policy := caller, &caller.Placement // only while the function's first revision is being checked
+	if owner := v.Desired.Functions[t.Function]; owner != nil {
+		m = &owner.Live.Manifest
+		policy = owner.Policy()
 	}
-	if j := t.ID.Jurisdiction(); j != objectid.Anywhere {
-		policy := &caller.Placement // only while the function's first revision is being checked
-		if owner := v.Desired.Functions[t.Function]; owner != nil {
-			policy = owner.Policy()
-		}
-		if !ResidesIn(policy, j.Group(), v.Desired.Regions) {
-			return t, fmt.Errorf("the jurisdiction %q is not available, because %s may run elsewhere: set placement.residency = [%q] in its perigee.toml", j, t.Function, j.Group())
-		}
+	j := t.ID.Jurisdiction()
+	if j == objectid.Anywhere || m.PlacesObjects() || ResidesIn(policy, j.Group(), v.Desired.Regions) {
+		return nil
 	}
-	return t, nil
+	return fmt.Errorf("the jurisdiction %q is not available, because the objects of %s run at its primary, which may be elsewhere: "+
+		"set object_placement = %q or placement.residency = [%q] in its perigee.toml", j, t.Function, perigee.ObjectsNearUsers, j.Group())
 }
 
 // FindClass is Resolve without an ID.

@@ -35,14 +35,25 @@ func TestCallsNeedConsentAndAValidID(t *testing.T) {
 	}
 }
 
+func targetIn(j objectid.Jurisdiction) Target {
+	return Target{Function: "chat", ID: objectid.New("Room", j)}
+}
+
+func TestOwnerThatPlacesObjectsNeedsNoResidency(t *testing.T) {
+	owner := perigee.Manifest{Name: "chat", Objects: classes{"Room": {}}, ObjectPlacement: perigee.ObjectsNearUsers}
+	if err := CheckNewJurisdiction(viewWith(owner, nil), &perigee.Manifest{Name: "web"}, targetIn(objectid.EU)); err != nil {
+		t.Error(err)
+	}
+}
+
 func TestJurisdictionNeedsTheCurrentResidency(t *testing.T) {
 	m := perigee.Manifest{Name: "chat", Objects: classes{"Room": {}}, Placement: perigee.Policy{Residency: []string{"eu27"}}}
 	for residency, want := range map[string]bool{"eu27": true, "fra ams": true, "": false, "eu": false, "fra lhr": false, "node:fra": false} {
 		v := viewWith(m, &perigee.Policy{Residency: strings.Fields(residency)})
-		if _, err := Resolve(v, &m, "Room", objectid.New("Room", objectid.EU).String()); (err == nil) != want {
+		if err := CheckNewJurisdiction(v, &m, targetIn(objectid.EU)); (err == nil) != want {
 			t.Errorf("residency %q: %v", residency, err)
 		}
-		if _, err := Resolve(v, &m, "Room", objectid.New("Room", objectid.FedRAMP).String()); err == nil {
+		if err := CheckNewJurisdiction(v, &m, targetIn(objectid.FedRAMP)); err == nil {
 			t.Errorf("residency %q satisfies FedRAMP", residency)
 		}
 	}

@@ -121,6 +121,9 @@ func (s *stream) consumeLocked(e event) {
 	switch {
 	case ch.incoming && !ch.started:
 		ch.started = true
+		if observer, ok := ch.peer.(StartObserver); ok {
+			observer.Started()
+		}
 		m.calls.Add(1)
 		m.object.admission.begin(s)
 		s.unparkLocked()

@@ -28,9 +28,23 @@ func (m *Mailbox) namespaceOp(c *hostcall.Call) (any, error) {
 	return m.config.Objects.Namespace(c.String(0))
 }
 
-// openOp implements channel.open(class, id, name, message, text, fetch) and returns a handle.
+// localizeIDOp implements channel.localizeId(class, id).
+func (m *Mailbox) localizeIDOp(c *hostcall.Call) (any, error) {
+	const fuel = 2 << 10
+	c.Charge(fuel)
+	if m.config.Objects == nil {
+		return nil, errNoClasses
+	}
+	return m.config.Objects.LocalizeID(c.Context(), c.String(0), c.String(1))
+}
+
+// openOp implements channel.open(class, id, name, message, text, fetch, hint) and returns a handle. The hint is optional.
 func (m *Mailbox) openOp(c *hostcall.Call) (any, error) {
-	return m.open(c, c.String(0), c.String(1), c.String(2), Frame{Data: c.Bytes(3), Text: c.Bool(4)}, c.Bool(5))
+	stub := Stub{Class: c.String(0), ID: c.String(1), Name: c.String(2)}
+	if c.Has(6) {
+		stub.Hint = c.String(6)
+	}
+	return m.open(c, stub, Frame{Data: c.Bytes(3), Text: c.Bool(4)}, c.Bool(5))
 }
 
 // openTextOp implements channel.openText(lines), which is channel.open for a text. Four lines precede that: "fetch" or
@@ -40,10 +54,11 @@ func (m *Mailbox) openTextOp(c *hostcall.Call) (any, error) {
 	if len(parts) < 5 {
 		return nil, errMalformedText
 	}
-	return m.open(c, string(parts[1]), string(parts[2]), string(parts[3]), Frame{Data: parts[4], Text: true}, len(parts[0]) > 0)
+	stub := Stub{Class: string(parts[1]), ID: string(parts[2]), Name: string(parts[3])}
+	return m.open(c, stub, Frame{Data: parts[4], Text: true}, len(parts[0]) > 0)
 }
 
-func (m *Mailbox) open(c *hostcall.Call, class, id, name string, first Frame, isFetch bool) (any, error) {
+func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (any, error) {
 	const fuel, maxNameBytes = 2 << 10, 1 << 10
 	c.Charge(fuel)
 	if m.config.Objects == nil {
@@ -55,10 +70,10 @@ func (m *Mailbox) open(c *hostcall.Call, class, id, name string, first Frame, is
 	if first.Kind, first.Data = FrameCall, bytes.Clone(first.Data); isFetch {
 		first.Kind = FrameFetch
 	}
-	if len(name) > maxNameBytes { // as on Cloudflare, the object then does not learn its name
-		name = ""
+	if len(stub.Name) > maxNameBytes { // as on Cloudflare, the object then does not learn its name
+		stub.Name = ""
 	}
-	open, err := m.config.Objects.Find(c.Context(), class, id, name)
+	open, err := m.config.Objects.Find(c.Context(), stub)
 	if err != nil {
 		return nil, err
 	}

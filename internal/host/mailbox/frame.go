@@ -71,13 +71,27 @@ type Peer interface {
 	Deliver(Frame)
 }
 
+// StartObserver is a caller that learns when an instance takes its call. Started has the constraints of Peer.Deliver.
+type StartObserver interface {
+	Started()
+}
+
+// Stub is a guest's description of the object that it calls.
+type Stub struct {
+	Class, ID string
+	Name      string // "" if the guest knows only the ID
+	Hint      string // the locationHint, or ""
+}
+
 // Opener sends the first frame of a channel. It has the same constraints as Peer.Deliver.
 type Opener func(first Frame, requestID string, caller Peer) Peer
 
 // Objects lets the guests of one revision call Durable Objects.
 type Objects interface {
 	// Find checks that the guest may call an object. ctx is that of the guest, and is not retained.
-	Find(ctx context.Context, class, id, name string) (Opener, error)
+	Find(ctx context.Context, stub Stub) (Opener, error)
+	// LocalizeID returns a new unique ID with a birth cell near the guest's client.
+	LocalizeID(ctx context.Context, class, id string) (string, error)
 	// Namespace returns the namespace of a class, from which the IDs of its objects are derived.
 	Namespace(class string) (string, error)
 	// Budget limits the memory of the messages that wait in mailboxes.

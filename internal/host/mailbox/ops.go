@@ -36,6 +36,7 @@ func Ops(from func(context.Context) *Mailbox) hostcall.Ops {
 	add("websocket.connect", (*Mailbox).connectOp)
 	add("websocket.join", (*Mailbox).joinOp)
 	add("channel.namespace", (*Mailbox).namespaceOp)
+	add("channel.localizeId", (*Mailbox).localizeIDOp)
 	add("channel.openText", (*Mailbox).openTextOp)
 	add("channel.sendText", (*Mailbox).sendTextOp)
 	add("channel.open", (*Mailbox).openOp)

@@ -18,6 +18,11 @@ import { redirectOf } from './redirect.ts';
 
 const idFromName = prepare<string>('objectid.fromName');
 
+interface StubOptions {
+  /** The node checks the value. */
+  locationHint?: string | null;
+}
+
 class DurableObjectNamespace {
   /** The class's key in the manifest. */
   readonly #key: string;
@@ -41,7 +46,13 @@ class DurableObjectNamespace {
 
   newUniqueId(options?: { jurisdiction?: string | null }): DurableObjectId {
     const namespace = this.#namespace();
-    return new DurableObjectId(namespace, host<string>('objectid.new', namespace, this.#narrow(options?.jurisdiction)), undefined);
+    let hex = host<string>('objectid.new', namespace, this.#narrow(options?.jurisdiction));
+    try {
+      hex = host<string>('channel.localizeId', this.#key, hex);
+    } catch {
+      // The program is starting, or the node runs release 0.4. The ID works without a nearby cell.
+    }
+    return new DurableObjectId(namespace, hex, undefined);
   }
 
   idFromString(text: string): DurableObjectId {
@@ -52,20 +63,19 @@ class DurableObjectNamespace {
     return new DurableObjectId(namespace, hex, undefined);
   }
 
-  /** Objects run at the function's primary, so a locationHint has no effect. */
-  get(id: DurableObjectId): DurableObjectStub {
+  get(id: DurableObjectId, options?: StubOptions): DurableObjectStub {
     const namespace = DurableObjectId.namespaceOf(id);
     if (namespace === undefined) throw new TypeError("Failed to execute 'get' on 'DurableObjectNamespace': parameter 1 is not of type 'DurableObjectId'.");
     if (namespace !== this.#namespace()) throw wrongNamespace();
     if (this.#jurisdiction && id.jurisdiction !== this.#jurisdiction) throw new TypeError(`The Durable Object ID is not in the jurisdiction "${this.#jurisdiction}".`);
-    return new DurableObjectStub(this.#key, id);
+    return new DurableObjectStub(this.#key, id, options);
   }
 
-  getByName(name: string): DurableObjectStub {
-    return new DurableObjectStub(this.#key, this.idFromName(name));
+  getByName(name: string, options?: StubOptions): DurableObjectStub {
+    return new DurableObjectStub(this.#key, this.idFromName(name), options);
   }
 
-  /** The node checks each call against the function's residency. */
+  /** A call fails if the function has no node in the jurisdiction. */
   jurisdiction(name: string | null | undefined): DurableObjectNamespace {
     return new DurableObjectNamespace(this.#key, this.#narrow(name));
   }
@@ -86,10 +96,10 @@ class DurableObjectStub {
   readonly name: string | undefined = undefined;
   readonly id: DurableObjectId | undefined = undefined;
 
-  constructor(key: string, id: DurableObjectId) {
+  constructor(key: string, id: DurableObjectId, options: StubOptions | undefined) {
     this.id = id;
     this.name = id.name;
-    this.#target = { className: key, id: id.toString(), name: id.name };
+    this.#target = { className: key, id: id.toString(), name: id.name, hint: `${options?.locationHint ?? ''}` };
   }
 
   async fetch(input: RequestInfo | URL, init?: RequestInit): Promise<Response> {

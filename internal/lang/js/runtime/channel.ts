@@ -9,6 +9,8 @@ export interface Target {
   className: string;
   id: string;
   name?: string;
+  /** Where the object should start if it is new. */
+  hint?: string;
 }
 
 export type Message = string | Bytes;
@@ -102,8 +104,8 @@ function closeError(data: string): Error | undefined {
 }
 
 /** Begins an RPC call, or with isFetch a request. */
-export function openChannel({ className, id, name = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
-  const isSimple = typeof first === 'string' && !name.includes('\n');
-  const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, isText(first), isFetch);
+export function openChannel({ className, id, name = '', hint = '' }: Target, first: Message | ByteParts, receiver: Receiver, isFetch = false): Channel {
+  const isSimple = typeof first === 'string' && !hint && !name.includes('\n');
+  const handle = isSimple ? openWithText(`${isFetch ? 'fetch' : ''}\n${className}\n${id}\n${name}\n${first}`) : host<number>('channel.open', className, id, name, first, isText(first), isFetch, hint);
   return Channel.of(handle, receiver);
 }

@@ -1,0 +1,83 @@
+package object
+
+import (
+	"context"
+	"errors"
+	"sync"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+)
+
+// Move moves an object from a cell that this node leads to another one. The object runs while most of its data is copied. Then
+// its instance finishes, its sockets close with the code 1012, and further calls wait until they can follow it. A move to the same
+// cell changes only the placement.
+func (s *Service) Move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement) error {
+	t, err := s.ledTerm(from)
+	if err != nil {
+		return err
+	}
+	return s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref) })
+}
+
+// pause asks the goroutine of an object to run no instance.
+type pause struct {
+	stopped chan struct{} // the object closes it when the output of its last instance has left
+	resumed chan struct{}
+}
+
+var errAlreadyMoving = errors.New("the Durable Object is already moving")
+
+// pause returns once an object has neither an instance nor sockets. Its calls wait in the mailbox until resume is called.
+func (t *term) pause(ctx context.Context, ref objectdb.Ref) (resume func(), _ error) {
+	p := &pause{stopped: make(chan struct{}), resumed: make(chan struct{})}
+	o, err := t.requestPause(ref, p)
+	if err != nil {
+		return nil, err
+	}
+	resume = sync.OnceFunc(func() {
+		o.pause.Store(nil)
+		close(p.resumed)
+		signal(o.posted)
+	})
+	o.restart()
+	signal(o.posted)
+	select {
+	case <-p.stopped:
+		return resume, nil
+	case <-ctx.Done():
+		err = context.Cause(ctx)
+	case <-t.admitting.Done():
+		err = errTermEnded
+	}
+	resume()
+	return nil, err
+}
+
+func (t *term) requestPause(ref objectdb.Ref, p *pause) (*object, error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.admitting.Err() != nil {
+		return nil, errTermEnded
+	}
+	o := t.objectLocked(ref)
+	if !o.pause.CompareAndSwap(nil, p) {
+		return nil, errAlreadyMoving
+	}
+	return o, nil
+}
+
+// waitOutPause returns when the object may run, or the term ends.
+func (o *object) waitOutPause() {
+	p := o.pause.Load()
+	if p == nil {
+		return
+	}
+	o.closeSockets()
+	close(p.stopped)
+	select {
+	case <-p.resumed:
+	case <-o.term.admitting.Done():
+		o.pause.Store(nil)
+	}
+}

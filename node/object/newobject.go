@@ -1,0 +1,148 @@
+package object
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+)
+
+// A caller cannot tell whether an object is new. It offers any object that it has not cached to the cell in which a new one
+// should start. That cell claims it from the birth cell, and one round trip yields either the object or its location.
+
+const (
+	// newCellWait is how long after the first request for a cell calls wait for it. Objects then start in their birth cell.
+	newCellWait = 2 * time.Second
+	// hintedCellWait replaces newCellWait for a call with a location hint.
+	hintedCellWait = 5 * time.Second
+
+	newCellTimeout = time.Minute
+	// These pauses follow a failure to create a cell. Calls fail while their jurisdiction has no directory.
+	newCellRetry      = 30 * time.Second
+	newDirectoryRetry = time.Second
+)
+
+// cellSite identifies a cell that may not have a number yet.
+type cellSite struct {
+	anchor       perigee.NodeID
+	jurisdiction objectid.Jurisdiction
+}
+
+// cellRequest records this node's attempts to create a cell.
+type cellRequest struct {
+	began   time.Time // when the first attempt began
+	running bool
+	ended   time.Time // when the latest attempt ended
+	err     error     // the result of that attempt
+}
+
+var errCellPending = pendingError{errors.New("its cell is still being created: see `perigee status`")}
+
+// firstCellLocked returns the cell in which an object should start if it is new, and the offer for that cell, if it needs one.
+func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) (uint16, *objectdb.Placement, error) {
+	site, offer, ok := r.chooseSite(head)
+	if !ok {
+		return birth, nil, nil
+	}
+	cell, ok := r.cellAt(v, site, head.id, birth)
+	switch {
+	case ok && cell == birth && (!offer.Fixed || len(v.Observed.Nodes) == 1):
+		return birth, nil, nil
+	case ok:
+		return cell, &offer, nil
+	}
+	wait := newCellWait
+	if offer.Fixed {
+		wait = hintedCellWait
+	}
+	request := r.requestCellLocked(v, site, newCellRetry)
+	if request.running && time.Since(request.began) < wait {
+		return 0, nil, errCellPending
+	}
+	return birth, nil, nil
+}
+
+func (r *router) chooseSite(head *callHead) (cellSite, objectdb.Placement, bool) {
+	s := r.service
+	choice, ok := s.locality.Choose(r.ref(head.object()), head.origin, head.hint)
+	site := cellSite{choice.Anchor, objectid.ID(head.id).Jurisdiction()}
+	return site, objectdb.Placement{Reason: choice.Reason, Fixed: choice.Fixed}, ok
+}
+
+// cellAt returns the cell for an object at a site. The primary may have two, and then the birth cell is cheaper.
+func (r *router) cellAt(v *perigee.View, site cellSite, id objectdb.ID, birth uint16) (cell uint16, found bool) {
+	for _, c := range group.Cells(v, r.function) {
+		if c.Anchor == site.anchor && (!found || c.Cell == birth) && r.mayHold(v, c.Cell, id) {
+			cell, found = c.Cell, true
+		}
+	}
+	return cell, found
+}
+
+// requestDirectoryLocked sees to the first cell of an object's jurisdiction, and returns why calls must wait or fail.
+func (r *router) requestDirectoryLocked(v *perigee.View, head *callHead) error {
+	site, _, ok := r.chooseSite(head)
+	j := site.jurisdiction
+	if !ok {
+		return group.Errorf(http.StatusForbidden, "the jurisdiction %q needs a running node in the regions %s that the placement of %s allows: add or start one", j, j.Group(), r.function)
+	}
+	request := r.requestCellLocked(v, site, newDirectoryRetry)
+	if !request.running && request.err != nil {
+		return fmt.Errorf("create the first cell of the jurisdiction %q: %w", j, request.err)
+	}
+	return errCellPending
+}
+
+// requestCellLocked creates a cell in the background, unless an attempt is running or has ended within the pause.
+func (r *router) requestCellLocked(v *perigee.View, site cellSite, pause time.Duration) *cellRequest {
+	request := r.newCells[site]
+	if request == nil {
+		request = &cellRequest{began: time.Now()}
+		r.newCells[site] = request
+	}
+	if request.running || time.Since(request.ended) < pause {
+		return request
+	}
+	request.err = group.CheckNewCell(v, r.function, site.anchor, site.jurisdiction)
+	if request.err == nil {
+		request.running = true
+		go r.createCell(site, request)
+	}
+	return request
+}
+
+func (r *router) createCell(site cellSite, request *cellRequest) {
+	s := r.service
+	ctx, cancel := context.WithTimeout(s.ctx, newCellTimeout)
+	defer cancel()
+	_, err := s.cfg.Groups.EnsureCell(ctx, r.function, site.anchor, site.jurisdiction)
+	if err != nil && s.ctx.Err() == nil {
+		s.cfg.Logger.Warn("cannot create a cell for Durable Objects", "function", r.function, "anchor", site.anchor, "err", err)
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	request.running, request.ended, request.err = false, time.Now(), err
+}
+
+// cellForUniqueID returns the birth cell for an ID that is being created: the cell in which its object should start, or 0 if that
+// does not exist. The first call then creates it for later IDs.
+func (r *router) cellForUniqueID(v *perigee.View, head *callHead) uint16 {
+	directory, ok := r.birthCell(v, head.id)
+	if !ok || !group.HasCells(v, r.function) {
+		return 0
+	}
+	site, _, ok := r.chooseSite(head)
+	if !ok {
+		return 0
+	}
+	if cell, ok := r.cellAt(v, site, head.id, directory); ok && cell != directory {
+		return cell
+	}
+	return 0
+}

@@ -1,0 +1,95 @@
+package object
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
+)
+
+const (
+	// ownershipWait is how long calls wait while their cell cannot tell whether it owns their object.
+	ownershipWait = 8 * time.Second
+	// placeTimeout limits the claim of an offered object. Its calls then go to the birth cell.
+	placeTimeout = 3 * time.Second
+)
+
+// checkOwner precedes each instance, and reports whether this cell owns the object. If not, it ends the calls and sockets.
+func (o *object) checkOwner() bool {
+	t := o.term
+	err := o.acquire()
+	if err == nil {
+		return true
+	}
+	o.closeSockets()
+	if elsewhere, ok := errors.AsType[*objectdb.ElsewhereError](err); ok {
+		t.mu.Lock() // see term.admit
+		defer t.mu.Unlock()
+		o.mailbox.Reject(redirectFrame(elsewhere.Cell, elsewhere.Known))
+	} else if errors.Is(err, replica.ErrNotLeader) {
+		t.abort(errTermEnded)
+	} else if t.check() {
+		o.recordFailure(failureStart, err.Error())
+		o.mailbox.Reject(unavailableFrame(err))
+	}
+	return false
+}
+
+// acquire returns nil if this cell owns the object. It first claims one that a caller has offered.
+func (o *object) acquire() error {
+	t, store := o.term, o.term.service.cfg.Store
+	ctx, cancel := context.WithTimeout(t.admitting, ownershipWait)
+	defer cancel()
+	owned, err := store.AwaitOwns(ctx, t.group, o.ref)
+	offer := o.offer.Swap(nil)
+	if offer == nil {
+		return err
+	}
+	elsewhere, _ := errors.AsType[*objectdb.ElsewhereError](err)
+	unknown := elsewhere != nil && !elsewhere.Known
+	newWithHint := err == nil && offer.Fixed && !owned.Fixed && !owned.Stored && o.life == nil
+	if !unknown && !newWithHint {
+		return err
+	}
+	placing, stop := context.WithTimeout(ctx, placeTimeout)
+	defer stop()
+	cell, err := store.Place(placing, t.group, o.ref, *offer)
+	if err != nil {
+		t.service.cfg.Logger.Debug("cannot place a Durable Object", "cell", t.key, "err", err)
+	} else if cell != t.key.Cell {
+		return &objectdb.ElsewhereError{Cell: cell, Known: true}
+	}
+	_, err = store.AwaitOwns(ctx, t.group, o.ref)
+	return err
+}
+
+// isInUse reports whether an object has an instance, calls or sockets in a cell. See objectdb.Service.HandleInUse.
+func (s *Service) isInUse(g *replica.Group, ref objectdb.Ref) bool {
+	s.mu.Lock()
+	t := s.terms[group.KeyOf(g)]
+	s.mu.Unlock()
+	return t != nil && t.find(ref) != nil
+}
+
+// A redirect is a FrameRefused with one of these codes. The code 0 means that the term is ending.
+const (
+	codeElsewhere = 1
+	codeSuccessor = 2 // plus the number of the cell
+)
+
+func redirectFrame(successor uint16, known bool) mailbox.Frame {
+	if !known {
+		return mailbox.Frame{Kind: mailbox.FrameRefused, Code: codeElsewhere}
+	}
+	return mailbox.Frame{Kind: mailbox.FrameRefused, Code: codeSuccessor + int(successor)}
+}
+
+func isRedirect(f mailbox.Frame) bool { return f.Kind == mailbox.FrameRefused && f.Code != 0 }
+
+func successorIn(redirect mailbox.Frame) (cell uint16, known bool) {
+	return uint16(redirect.Code - codeSuccessor), redirect.Code >= codeSuccessor
+}
