@@ -57,8 +57,8 @@ func newStateMetrics(n *Node) *stateMetrics {
 	m.blobObjects = desc("blob_store_objects", "Objects in an embedded blob store whose primary is this node.", "function", "store")
 	m.blobBytes = desc("blob_store_bytes", "Size of those objects.", "function", "store")
 	m.blobLimit = desc("blob_store_limit_bytes", "Size at which the store rejects uploads.", "function", "store")
-	m.objectsStored = desc("object_namespace_objects", "Durable Objects with stored data or an alarm whose primary is this node.", "function", "namespace")
-	m.objectBytes = desc("object_namespace_bytes", "Size of the stored Durable Objects whose primary is this node.", "function", "namespace")
+	m.objectsStored = desc("object_namespace_objects", "Durable Objects with stored data or an alarm in the cells that this node leads.", "function", "namespace")
+	m.objectBytes = desc("object_namespace_bytes", "Size of the stored Durable Objects in the cells that this node leads.", "function", "namespace")
 	m.queueWaiting = desc("queue_waiting_messages", "Messages that have not been delivered yet, including delayed ones.", "function", "queue")
 	m.queueDead = desc("queue_dead_messages", "Dead-lettered messages.", "function", "queue")
 	m.queueDeliveries = desc("queue_deliveries_total", "Attempts to deliver a message. Label outcome: ok, retry, dead.", "function", "queue", "outcome")
@@ -103,9 +103,9 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 		n.log.Debug("failed to list buckets for the metrics", "err", err)
 	}
 	exported := map[[3]string]bool{} // a bucket is listed twice while it is converted from an earlier format
-	for _, b := range buckets {
+	for _, b := range sumCells(buckets) {
 		id := [3]string{b.Function, b.Bucket, b.Kind}
-		if b.Role != state.KeptHome || b.Kind == "" && strings.HasPrefix(b.Bucket, "_") || b.Location != "" || exported[id] {
+		if b.Kind == "" && strings.HasPrefix(b.Bucket, "_") || b.Location != "" || exported[id] {
 			continue
 		}
 		exported[id] = true
@@ -216,4 +216,22 @@ func maxTime(a, b time.Time) time.Time {
 		return b
 	}
 	return a
+}
+
+// sumCells returns the stores that this node leads, with one entry for a namespace that is in several of its cells.
+func sumCells(kept []state.Kept) (stores []state.Kept) {
+	positions := map[[2]string]int{}
+	for _, k := range kept {
+		id := [2]string{k.Function, k.ID}
+		switch i, seen := positions[id]; {
+		case k.Role != state.KeptHome:
+		case seen && k.Kind == state.KindObjects:
+			stores[i].Keys += k.Keys
+			stores[i].Bytes += k.Bytes
+		default:
+			positions[id] = len(stores)
+			stores = append(stores, k)
+		}
+	}
+	return stores
 }

@@ -35,6 +35,15 @@ type Kept struct {
 	HistoryBytes int64     `json:"history_bytes,omitempty"` // size of its earlier versions
 	HistorySince time.Time `json:"history_since,omitzero"`  // the earliest time to which it can be restored
 	Location     string    `json:"location,omitempty"`      // "s3:NAME" for a blob store whose objects are not on the nodes
+	Cell         uint16    `json:"cell,omitempty"`          // the group that has this part of a namespace
+}
+
+// Group returns the name of the entry's Raft group, such as chat or chat@3.
+func (k Kept) Group() string { return group.Key{Function: k.Function, Cell: k.Cell}.String() }
+
+// selects reports whether a filter is empty, or names a group or its function.
+func selects(filter, name string) bool {
+	return filter == "" || filter == name || filter == group.KeyNamed(name).Function
 }
 
 // The roles of a Kept bucket.
@@ -68,7 +77,7 @@ func (s *Service) KeptOfAllKinds(function string) (list []Kept, err error) {
 
 func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list []Kept, err error) {
 	for _, g := range st.Replicas.Groups() {
-		if function != "" && g.Name() != function {
+		if !selects(function, g.Name()) {
 			continue
 		}
 		summary, err := g.Summary()
@@ -98,7 +107,7 @@ func (s *Service) listDatabaseBuckets(st *group.Storage, function string) (list 
 	}
 	unused, err := st.Replicas.Unused()
 	for _, stored := range unused {
-		if !stored.Damaged && (function == "" || stored.Name == function) {
+		if !stored.Damaged && selects(function, stored.Name) {
 			for _, k := range s.setAsideBuckets(stored) {
 				if k.Kind != "" || stored.Note().Forked || slices.ContainsFunc(list, func(other Kept) bool { return other.Function == k.Function && other.ID == k.ID }) {
 					k.ID += asideIDSeparator + k.Copy

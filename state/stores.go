@@ -35,8 +35,11 @@ const fullPercent = 90
 
 // describe lists the contents of a copy with the role KeptHome. Until is set for those that are no longer declared.
 func (s *Service) describe(function string, c *replica.Summary, settings store.Settings) (list []Kept) {
+	key := group.KeyNamed(function)
 	add := func(k Kept, removed time.Time) {
-		if k.Function, k.Node, k.Role, k.Number = function, s.cfg.Self.ID, KeptHome, settings.Number; k.Kind != "" {
+		k.Function, k.Cell = key.Function, key.Cell
+		k.Node, k.Role, k.Number = s.cfg.Self.ID, KeptHome, settings.Number
+		if k.Kind != "" {
 			k.ID = k.Kind + ":" + k.Bucket
 		}
 		if !removed.IsZero() {

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -90,7 +91,7 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 	}
 	tables := []*display.Table{
 		out, storeTable(s.Databases, "DATABASE", "HISTORY"), storeTable(s.Blobs, "BLOB STORE", "OBJECTS"),
-		storeTable(s.Objects, "NAMESPACE", "OBJECTS"), replicationTable(s.Homes),
+		storeTable(s.Objects, "NAMESPACE", "OBJECTS"), replicationTable(s.Groups()),
 	}
 	for i, table := range slices.DeleteFunc(tables, func(t *display.Table) bool { return t == nil }) {
 		if i > 0 {
@@ -111,8 +112,9 @@ func printState(stdout, stderr io.Writer, s admin.State) error {
 }
 
 func printStateProblems(stderr io.Writer, s admin.State) {
-	for _, name := range slices.Sorted(maps.Keys(s.Homes)) {
-		for _, problem := range stateProblems(s.Homes[name]) {
+	groups := s.Groups()
+	for _, name := range slices.Sorted(maps.Keys(groups)) {
+		for _, problem := range stateProblems(groups[name]) {
 			fmt.Fprintf(stderr, "warning: %s\n", problem)
 		}
 	}
@@ -131,7 +133,7 @@ func storeTable(list []state.Kept, name, detail string) *display.Table {
 		} else if k.Location != "" {
 			detail = "-"
 		}
-		out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), detail, size, display.Age(k.Since), cmp.Or(k.ID, "-"))
+		out.AddRow(k.Group(), k.Bucket, string(k.Node), formatBucketRole(k), detail, size, display.Age(k.Since), cmp.Or(k.ID, "-"))
 	}
 	return out
 }
@@ -163,11 +165,33 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perig
 			fmt.Fprintf(w, "[%s.%s]: %s, primary %s\n", k.Kind, name, formatStoreSize(k), k.Node)
 		}
 	}
-	for _, k := range s.Objects {
-		if class, ok := objectaccess.Class(m, k.Bucket); ok && k.Role == state.KeptHome {
-			fmt.Fprintf(w, "[objects.%s]: %s, %s, primary %s\n", class, display.Plural(k.Keys, "object"), formatStoreSize(k), k.Node)
+	for _, class := range slices.Sorted(maps.Keys(m.Objects)) {
+		namespace, _ := objectaccess.Namespace(m, class)
+		if k, ok := storechange.Find(s, state.KindObjects, namespace); ok {
+			fmt.Fprintf(w, "[objects.%s]: %s, %s, %s\n", class, display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
 		}
 	}
+}
+
+// formatObjectNodes says where the objects of a namespace run.
+func formatObjectNodes(s admin.State, total state.Kept) string {
+	byNode, unavailable := map[perigee.NodeID]int{}, total.Keys
+	for _, k := range s.Objects {
+		if k.Bucket == total.Bucket && k.Role == state.KeptHome && k.Keys > 0 {
+			byNode[k.Node] += k.Keys
+			unavailable -= k.Keys
+		}
+	}
+	var parts []string
+	for _, id := range slices.Sorted(maps.Keys(byNode)) {
+		parts = append(parts, fmt.Sprintf("%d on %s", byNode[id], id))
+	}
+	if unavailable > 0 {
+		parts = append(parts, fmt.Sprintf("%d unavailable", unavailable))
+	} else if len(s.Cells) == 0 || len(parts) == 0 {
+		return "primary " + string(primaryOf(s.Homes[total.Function]))
+	}
+	return strings.Join(parts, ", ")
 }
 
 // formatBucketRole translates a role into the terms of the documentation. The JSON values are older and cannot change.

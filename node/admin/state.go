@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -28,7 +29,29 @@ type State struct {
 
 	Databases []state.Kept `json:"databases,omitempty"`
 	Blobs     []state.Kept `json:"blobs,omitempty"`   // blob stores
-	Objects   []state.Kept `json:"objects,omitempty"` // namespaces of Durable Objects
+	Objects   []state.Kept `json:"objects,omitempty"` // namespaces of Durable Objects, with an entry for each cell
+
+	Cells map[string]StateCell `json:"cells,omitempty"` // the further groups of Durable Objects, by names such as chat@3
+}
+
+// StateCell describes a further Raft group of a function, which stores only Durable Objects.
+type StateCell struct {
+	StateHome
+	Function     string         `json:"function"`
+	Cell         uint16         `json:"cell"`
+	Anchor       perigee.NodeID `json:"anchor"` // the node that leads the cell whenever it can
+	Jurisdiction string         `json:"jurisdiction,omitempty"`
+	Directory    bool           `json:"directory,omitempty"` // the cell records where the named objects of its jurisdiction are
+}
+
+// Groups returns Homes together with Cells.
+func (s State) Groups() map[string]StateHome {
+	all := map[string]StateHome{}
+	maps.Copy(all, s.Homes)
+	for name, c := range s.Cells {
+		all[name] = c.StateHome
+	}
+	return all
 }
 
 // All returns the buckets, then the databases, then the blob stores, then the namespaces.
@@ -101,6 +124,11 @@ func (c *Client) StateNodes(ctx context.Context, function string) (ids []perigee
 		s, err := c.State(ctx, function)
 		if h, ok := s.Homes[function]; ok {
 			ids = slices.DeleteFunc([]perigee.NodeID{h.Node, h.Standby}, func(id perigee.NodeID) bool { return id == "" })
+		}
+		for _, cell := range s.Cells {
+			if cell.Node != "" && !slices.Contains(ids, cell.Node) {
+				ids = append(ids, cell.Node)
+			}
 		}
 		return ids, err
 	}

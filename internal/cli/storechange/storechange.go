@@ -47,6 +47,9 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 		s, err := c.State(ctx, live.Name)
 		_, primarySilent := s.Missing[s.Homes[live.Name].Node]
 		unknown := err != nil || primarySilent || s.Homes[live.Name].Trouble != "" || s.NATS != ""
+		for _, cell := range s.Cells {
+			unknown = unknown || cell.Trouble != ""
+		}
 		for _, change := range changes {
 			change.effect += change.renameAdvice(s)
 			if k, _ := Find(s, change.kind, change.stored); k.HasData() {
@@ -80,16 +83,24 @@ func Removal(m *perigee.Manifest, now time.Time) string {
 	return "; the data in " + strings.Join(tables, ", ") + " " + fate
 }
 
-// Find returns the entry of a store on its primary, or else on a replica.
-func Find(s admin.State, kind, stored string) (state.Kept, bool) {
+// Find returns the entry of a store on its primary, or else on a replica. The sizes of a namespace are the sums over its cells.
+func Find(s admin.State, kind, stored string) (found state.Kept, ok bool) {
+	counted := map[uint16]bool{}
 	for _, role := range []string{state.KeptNATS, state.KeptHome, state.KeptRemoved, state.KeptCopy} {
 		for _, k := range s.All() {
-			if k.Kind == kind && k.Bucket == stored && k.Role == role {
-				return k, true
+			switch {
+			case k.Kind != kind || k.Bucket != stored || k.Role != role || counted[k.Cell]:
+				continue
+			case ok:
+				found.Keys += k.Keys
+				found.Bytes += k.Bytes
+			default:
+				found, ok = k, true
 			}
+			counted[k.Cell] = true
 		}
 	}
-	return state.Kept{}, false
+	return found, ok
 }
 
 // store is a store that a manifest owns.

@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/state"
@@ -39,7 +40,7 @@ type State struct {
 // serveState lists the buckets on all nodes, and describes how each function's state is replicated.
 func (api *State) serveState(r *http.Request) (any, error) {
 	function, checkAccess := r.URL.Query().Get("function"), api.Access.ForRequest(r)
-	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Missing: map[perigee.NodeID]string{}}
+	out := admin.State{Buckets: []state.Kept{}, Homes: map[string]admin.StateHome{}, Cells: map[string]admin.StateCell{}, Missing: map[perigee.NodeID]string{}}
 	surveyed := make(chan *diagnosis.StateSurvey, 1) // in parallel, so that an unresponsive node costs only one timeout
 	go func() { surveyed <- api.Reports.Survey(r.Context(), function) }()
 	var mu sync.Mutex // guards out
@@ -72,16 +73,10 @@ func (api *State) serveState(r *http.Request) (any, error) {
 		}
 	})
 	survey := <-surveyed
-	for name, claims := range survey.View.Desired.Homes {
-		if _, ended := survey.View.Desired.EndedPreviews[name]; ended && function == "" {
-			continue // its database is empty, and must not prevent the removal of a node
-		}
-		if len(claims) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
-			h := survey.Home(name)
-			for _, p := range slices.Concat(survey.ForkProblems(name), survey.FullProblems(name)) {
-				h.Warnings = append(h.Warnings, p.Message)
-			}
-			out.Homes[name] = h
+	for _, key := range survey.Groups(function) {
+		_, ended := survey.View.Desired.EndedPreviews[key.Function] // its database is empty, and must not prevent the removal of a node
+		if !(ended && function == "") && checkAccess(key.Function) == nil {
+			addGroup(&out, survey, key)
 		}
 	}
 	for name, fn := range survey.View.Desired.Functions {
@@ -94,10 +89,31 @@ func (api *State) serveState(r *http.Request) (any, error) {
 	}
 	for _, list := range [][]state.Kept{out.Buckets, out.Databases, out.Blobs, out.Objects} {
 		slices.SortFunc(list, func(a, b state.Kept) int {
-			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
+			return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Bucket, b.Bucket), cmp.Compare(a.Cell, b.Cell), -cmp.Compare(a.Number, b.Number), cmp.Compare(a.Role, b.Role)*-1, cmp.Compare(a.Node, b.Node))
 		})
 	}
 	return out, err
+}
+
+func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
+	name := key.String()
+	h := survey.Home(name)
+	for _, p := range slices.Concat(survey.ForkProblems(name), survey.FullProblems(name)) {
+		h.Warnings = append(h.Warnings, p.Message)
+	}
+	if key.Cell == 0 {
+		out.Homes[name] = h
+		return
+	}
+	cell, _ := group.FindCell(survey.View, key)
+	out.Cells[name] = admin.StateCell{
+		StateHome:    h,
+		Function:     key.Function,
+		Cell:         key.Cell,
+		Anchor:       cell.Anchor,
+		Jurisdiction: cell.Jurisdiction.String(),
+		Directory:    cell.Directory,
+	}
 }
 
 func (api *State) listNodeBuckets(ctx context.Context, id perigee.NodeID, function string) (list []state.Kept, err error) {

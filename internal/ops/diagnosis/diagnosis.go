@@ -122,6 +122,7 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		refusedCallProblems(s.View),
 		s.detourProblems(),
 		s.State.placementHints(),
+		s.State.jurisdictionHints(),
 	), messages(warnings)
 }
 

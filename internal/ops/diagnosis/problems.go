@@ -82,9 +82,9 @@ func nodeDownProblem(v *perigee.View, m gossip.Member, condition string) admin.P
 // functionsOn returns the functions that had a replica or their state's primary on one of the nodes.
 func functionsOn(v *perigee.View, nodes ...gossip.Member) (names []string) {
 	for _, fn := range v.Desired.ByName() {
-		homes := v.Desired.Homes[fn.Name]
+		cells := group.Cells(v, fn.Name)
 		if slices.ContainsFunc(nodes, func(m gossip.Member) bool {
-			return m.Revisions[fn.Live.ID] > perigee.Absent || len(homes) > 0 && homes[0].Node == m.ID
+			return m.Revisions[fn.Live.ID] > perigee.Absent || slices.ContainsFunc(cells, func(c group.Cell) bool { return c.Leader == m.ID })
 		}) {
 			names = append(names, fn.Name)
 		}

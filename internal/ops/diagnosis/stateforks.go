@@ -12,7 +12,8 @@ import (
 
 // ForkProblems reports two primaries and set-aside copies of a function's state, or of all state if function is "".
 func (s *StateSurvey) ForkProblems(function string) (out []admin.Problem) {
-	for _, name := range slices.Sorted(maps.Keys(s.View.Desired.Homes)) {
+	for _, key := range s.Groups(function) {
+		name := key.String()
 		if function != "" && name != function {
 			continue
 		}

@@ -13,7 +13,8 @@ import (
 )
 
 // StateSurvey combines the nodes' reports about their replicas. The cluster's records name only the primary and one
-// other replica, and a single node cannot tell a lost majority from an election. Its methods do no I/O.
+// other replica, and a single node cannot tell a lost majority from an election. Its methods do no I/O. In place of a
+// function, they accept the name of a further cell, such as chat@3.
 type StateSurvey struct {
 	View    *perigee.View
 	Reports map[perigee.NodeID]state.Report
@@ -43,7 +44,7 @@ func (s *StateSurvey) slowVoter(h *perigee.Home, r *state.Replication) perigee.N
 
 // ReplicaOn returns what a node has reported about its copy of a function's state.
 func (s *StateSurvey) ReplicaOn(id perigee.NodeID, function string) state.LocalReplica {
-	return s.Reports[id].Functions[function]
+	return s.Reports[id].Replica(function)
 }
 
 // canVote reports whether a node is up and, as far as is known, has a working copy.
@@ -161,6 +162,9 @@ func (s *StateSurvey) countVoters(r *state.Replication, function string) (up, al
 // Home describes a function that has state, with its problems and their remedies.
 func (s *StateSurvey) Home(function string) admin.StateHome {
 	h, homeErr := state.Home(s.View, function)
+	if h == nil { // a cell awaits its restore
+		return admin.StateHome{Trouble: homeErr.Error()}
+	}
 	out := admin.StateHome{Home: *h, Replication: s.replication(function), ReadReplicas: s.readReplicas(function)}
 	r := out.Replication
 	switch {

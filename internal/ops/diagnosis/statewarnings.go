@@ -3,11 +3,11 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -38,12 +38,13 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 		outage bool
 	}
 	functions := map[finding][]string{}
-	for _, name := range slices.Sorted(maps.Keys(s.View.Desired.Homes)) {
-		if _, ended := s.View.Desired.EndedPreviews[name]; ended || len(s.View.Desired.Homes[name]) == 0 {
+	for _, key := range s.Groups("") {
+		if _, ended := s.View.Desired.EndedPreviews[key.Function]; ended {
 			continue
 		}
+		name := key.String()
 		h := s.Home(name)
-		if s.View.Desired.Functions[name] == nil { // nothing uses the state of a removed function
+		if s.View.Desired.Functions[key.Function] == nil { // nothing uses the state of a removed function
 			h.Trouble = ""
 		}
 		generalize := strings.NewReplacer("state of "+name, "state of "+subject,
@@ -51,6 +52,9 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 		for _, w := range append(h.Warnings, h.Trouble) {
 			if w != "" {
 				f := finding{generalize.Replace(w), w == h.Trouble && !strings.Contains(w, electionPhrase) && !strings.Contains(w, uncertainPhrase)}
+				if f.outage {
+					f.text += s.objectOutage(key)
+				}
 				functions[f] = append(functions[f], name)
 			}
 		}
@@ -98,7 +102,7 @@ func (s *StateSurvey) repairProblems() (out []admin.Problem) {
 // FullProblems reports the databases and blob stores of a function, or of all if function is "", that are nearly full.
 func (s *StateSurvey) FullProblems(function string) (out []admin.Problem) {
 	for _, report := range s.Reports {
-		for name, r := range report.Functions {
+		for name, r := range replicasOf(report) {
 			for _, text := range r.Full {
 				if function == "" || function == name {
 					out = append(out, stateProblem(admin.ProblemStateFull, admin.SeverityWarning, []string{name}, text))
@@ -112,7 +116,7 @@ func (s *StateSurvey) FullProblems(function string) (out []admin.Problem) {
 // removedProblems reports the stores with data that are waiting for their deletion.
 func (s *StateSurvey) removedProblems() (out []admin.Problem) {
 	for _, report := range s.Reports {
-		for name, r := range report.Functions {
+		for name, r := range replicasOf(report) {
 			for _, text := range r.Removed {
 				out = append(out, stateProblem(admin.ProblemStateRemoved, admin.SeverityInfo, []string{name}, text))
 			}
@@ -130,8 +134,13 @@ func (s *StateSurvey) survivorAge(function string, now time.Time) string {
 	return ""
 }
 
-// stateProblem returns a problem with the state of any number of functions.
-func stateProblem(kind admin.ProblemKind, severity admin.Severity, functions []string, message string) admin.Problem {
+// stateProblem returns a problem with the state of any number of functions or cells, which are sorted.
+func stateProblem(kind admin.ProblemKind, severity admin.Severity, groups []string, message string) admin.Problem {
+	var functions []string
+	for _, name := range groups {
+		functions = append(functions, group.KeyNamed(name).Function)
+	}
+	functions = slices.Compact(functions)
 	if len(functions) == 1 {
 		return functionProblem(kind, severity, functions[0], "perigee state ls", message)
 	}

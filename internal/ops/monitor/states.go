@@ -78,8 +78,8 @@ func (st *States) recheckRivals(ctx context.Context, s *diagnosis.StateSurvey, f
 	ctx, cancel := context.WithTimeout(ctx, control.AskTime)
 	defer cancel()
 	asked := map[perigee.NodeID]bool{}
-	for name := range s.View.Desired.Homes {
-		for _, id := range s.RivalPrimaries(name) {
+	for _, key := range s.Groups(function) {
+		for _, id := range s.RivalPrimaries(key.String()) {
 			asked[id] = true
 		}
 	}

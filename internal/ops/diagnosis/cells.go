@@ -1,0 +1,80 @@
+package diagnosis
+
+import (
+	"cmp"
+	"fmt"
+	"maps"
+	"slices"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// Groups returns the sorted groups that a filter selects: all for "", those of a function, or one such as chat@3.
+func (s *StateSurvey) Groups(filter string) []group.Key {
+	keys := slices.DeleteFunc(group.Keys(s.View), func(key group.Key) bool {
+		return key.Cell == 0 && key.LatestHome(s.View) == nil || filter != "" && filter != key.Function && filter != key.String()
+	})
+	slices.SortFunc(keys, func(a, b group.Key) int { return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Cell, b.Cell)) })
+	return keys
+}
+
+// replicasOf returns all replicas of a report, by the names of their groups.
+func replicasOf(report state.Report) map[string]state.LocalReplica {
+	all := map[string]state.LocalReplica{}
+	maps.Copy(all, report.Functions)
+	maps.Copy(all, report.Cells)
+	return all
+}
+
+// objectOutage continues the explanation of a group's outage with the calls to Durable Objects that fail.
+func (s *StateSurvey) objectOutage(key group.Key) string {
+	cell, _ := group.FindCell(s.View, key)
+	switch {
+	case !group.HasCells(s.View, key.Function):
+		return ""
+	case !cell.Directory:
+		return "; meanwhile, calls to the Durable Objects in this cell fail"
+	case cell.Jurisdiction == objectid.Anywhere:
+		return "; this group is a directory, so calls to its own Durable Objects and to new names fail, while objects in other cells keep working"
+	}
+	text := fmt.Sprintf("; this cell is the directory of the jurisdiction %q, so calls to its own Durable Objects and to new names there fail", cell.Jurisdiction)
+	if up, _ := s.countAllowedNodes(key); up == 0 {
+		text += fmt.Sprintf(", and no allowed node in %s is up", cell.Jurisdiction.Group())
+	}
+	return text
+}
+
+func (s *StateSurvey) countAllowedNodes(key group.Key) (up, all int) {
+	for id, p := range s.View.Observed.Nodes {
+		if _, ok := key.MayStore(s.View, p.NodeClaims); !ok || s.View.Desired.Revoked[id] {
+			continue
+		}
+		all++
+		if s.isUp(id) {
+			up++
+		}
+	}
+	return up, all
+}
+
+// jurisdictionHints reports the jurisdictions whose objects are less safe than the rest of their function.
+func (s *StateSurvey) jurisdictionHints() (out []admin.Problem) {
+	const voters = 3
+	for _, key := range s.Groups("") {
+		cell, _ := group.FindCell(s.View, key)
+		if key.Cell == 0 || !cell.Directory || s.View.Desired.Functions[key.Function] == nil {
+			continue
+		}
+		_, within := s.countAllowedNodes(key)
+		_, anywhere := s.countAllowedNodes(group.Main(key.Function))
+		if within < min(anywhere, voters) {
+			out = append(out, stateProblem(admin.ProblemStateFewNodes, admin.SeverityInfo, []string{key.Function}, fmt.Sprintf(
+				"the Durable Objects of %s with the jurisdiction %q have only %d of the %d nodes that automatic failover needs: join nodes in %s",
+				key.Function, cell.Jurisdiction, within, voters, cell.Jurisdiction.Group())))
+		}
+	}
+	return out
+}

@@ -1,0 +1,75 @@
+package diagnosis
+
+import (
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// withCell returns a survey with cell 0 of shop on a, b and c in Washington, and a further cell on nodes in Frankfurt.
+func withCell(cell perigee.Cell, ids ...perigee.NodeID) *StateSurvey {
+	s, key := threeReplicas("shop"), group.Key{Function: "shop", Cell: cell.Number}
+	for _, p := range s.View.Observed.Nodes {
+		p.Region = "wdc"
+	}
+	s.View.Desired.Homes["shop"][0].Cells = &perigee.CellRegistry{Cells: []perigee.Cell{cell}}
+	s.View.Desired.CellHomes = map[perigee.CellKey][]*perigee.Home{perigee.CellKey(key): {{Node: ids[0], Number: 1 << 50}}}
+	var members []state.Replica
+	for _, id := range ids {
+		members = append(members, state.Replica{Node: id, Voter: true, Current: true})
+	}
+	for i, id := range ids {
+		s.View.Observed.Nodes[id] = &perigee.Peer{NodeClaims: perigee.NodeClaims{ID: id, Region: "fra"}, State: perigee.NodeAlive}
+		r := state.LocalReplica{Group: 1, Term: 1, Members: members, Leader: ids[0]}
+		if i == 0 {
+			r.Replication = &state.Replication{Primary: id, Replicas: members}
+		}
+		s.Reports[id] = state.Report{Cells: map[string]state.LocalReplica{key.String(): r}}
+	}
+	return s
+}
+
+func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
+	plain, directory := perigee.Cell{Number: 1}, perigee.Cell{Number: 1001, Directory: true}
+	for _, tt := range []struct {
+		cell perigee.Cell
+		dead []perigee.NodeID
+		want string
+	}{
+		{plain, []perigee.NodeID{"x", "y"}, "`perigee state promote shop@1`, which can lose the last writes; meanwhile, calls to the Durable Objects in this cell fail"},
+		{plain, []perigee.NodeID{"a", "b"}, "to new names fail, while objects in other cells keep working"},
+		{directory, []perigee.NodeID{"x", "y"}, `the directory of the jurisdiction "eu"`},
+		{directory, []perigee.NodeID{"x", "y", "z"}, "no allowed node in eu27 is up"},
+	} {
+		s := withCell(tt.cell, "x", "y", "z")
+		if got := append(s.warnings(time.Now()), s.jurisdictionHints()...); len(got) > 0 {
+			t.Fatalf("a healthy cluster has %v", got)
+		}
+		s.kill(tt.dead...)
+		got := s.warnings(time.Now())
+		if len(got) != 1 || got[0].Kind != admin.ProblemStateUnavailable || !slices.Equal(got[0].Functions, []string{"shop"}) || !strings.Contains(got[0].Message, tt.want) {
+			t.Errorf("cell %d without %v: got %+v, want %q", tt.cell.Number, tt.dead, got, tt.want)
+		}
+	}
+}
+
+func TestCellThatAwaitsItsRestoreIsUnavailable(t *testing.T) {
+	s := withCell(perigee.Cell{Number: 1}, "x")
+	s.View.Desired.CellHomes = nil
+	if got := s.warnings(time.Now()); len(got) != 1 || !strings.Contains(got[0].Message, "shop@1") || !strings.Contains(got[0].Message, "restore") {
+		t.Errorf("got %+v", got)
+	}
+}
+
+func TestJurisdictionWithFewNodesIsReported(t *testing.T) {
+	got := withCell(perigee.Cell{Number: 1001, Directory: true}, "x").jurisdictionHints()
+	if len(got) != 1 || !strings.Contains(got[0].Message, "only 1 of the 3 nodes") {
+		t.Errorf("got %+v", got)
+	}
+}
