@@ -62,6 +62,7 @@ func newFakeCluster(nodes, functions int) *fakeCluster {
 		live := &perigee.Revision{ID: fakeRevision(name, 0), Created: now.Add(-time.Duration(14+i*i*19) * time.Minute)}
 		live.Manifest.Placement = perigee.Policy{Survive: "region", Forbid: []string{"af"}}
 		live.Manifest.State = map[string]perigee.Bucket{"carts": {}}
+		live.Manifest.Objects = map[string]perigee.ObjectClass{"Basket": {}}
 		f := admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: live}, URLs: []string{"https://" + name + ".example.com/"}}
 		for _, n := range []admin.NodeStatus{c.nodes[i%max(1, regions-1)], c.nodes[(i+1)%max(1, regions-1)]} {
 			n.Revisions[live.ID] = perigee.Warm
@@ -311,7 +312,15 @@ func (c *fakeCluster) Certs(context.Context) ([]admin.CertStatus, error) {
 func (c *fakeCluster) State(_ context.Context, function string) (admin.State, error) {
 	return admin.State{
 		Buckets: []state.Kept{{Bucket: "carts", Node: "fra-1", Role: state.KeptHome, Keys: 18204, Bytes: 41e6}, {Bucket: "carts", Node: "wdc-1", Role: state.KeptCopy, Keys: 18204, Bytes: 41e6}},
-		Objects: []state.Kept{{Kind: state.KindObjects, Bucket: "Basket", Node: "fra-1", Role: state.KeptHome, Keys: 5120, Bytes: 63e6}},
+		Objects: []state.Kept{
+			{Kind: state.KindObjects, Bucket: "Basket", Node: "fra-1", Role: state.KeptHome, Keys: 5120, Bytes: 63e6},
+			{Kind: state.KindObjects, Bucket: "Basket", Node: "syd-1", Role: state.KeptHome, Keys: 730, Bytes: 9e6, Cell: 1},
+		},
+		Cells: map[string]admin.StateCell{function + "@1": {Cell: 1, StateHome: admin.StateHome{
+			Home:        perigee.Home{Node: "syd-1"},
+			Replication: &state.Replication{Guarantee: state.GuaranteeMajority, Replicas: []state.Replica{{Node: "syd-1", Current: true}, {Node: "fra-1", Current: true}, {Node: "wdc-1"}}},
+			Warnings:    []string{"the replica of the state of " + function + "@1 on wdc-1 is unreachable"},
+		}}},
 		Homes: map[string]admin.StateHome{function: {Home: perigee.Home{Node: "fra-1"}, Replication: &state.Replication{
 			Guarantee: state.GuaranteeMajority, WriteLatency: 91e6, Replicas: []state.Replica{{Node: "fra-1", Current: true}, {Node: "wdc-1", Current: true}, {Node: "syd-1"}},
 		}}},

@@ -84,6 +84,9 @@ func trafficTab(v *visit, f *admin.FunctionStatus) page {
 	history := loadHistory()
 	g := v.geography(t, v.Range, nil)
 	g.Function = f.Name
+	if f.Live.Manifest.HasObjects() {
+		v.drawObjects(&g.Map, v.stateQuery(f.Name).load(v).Value)
+	}
 	return page{Template: "function-traffic", Commands: []string{"show " + f.Name, "tail " + f.Name}, Data: struct {
 		Traffic   result[*traffic]
 		Geography geography
@@ -138,16 +141,18 @@ func revisionsTab(v *visit, f *admin.FunctionStatus) page {
 
 func stateTab(v *visit, f *admin.FunctionStatus) page {
 	ttl := v.refreshInterval()
-	buckets := query[admin.State]{"buckets", f.Name, ttl, func(ctx context.Context, c Cluster) (admin.State, error) { return c.State(ctx, f.Name) }}.start(v)
+	buckets := v.stateQuery(f.Name).start(v)
 	queues := query[[]queue.Status]{"queues", f.Name, ttl, func(ctx context.Context, c Cluster) ([]queue.Status, error) { return c.Queues(ctx, f.Name) }}.start(v)
 	schedules := query[[]cron.Status]{"schedules", f.Name, ttl, func(ctx context.Context, c Cluster) ([]cron.Status, error) { return c.Schedules(ctx, f.Name) }}.start(v)
 	tab := struct {
 		State         result[admin.State]
 		Home          *admin.StateHome // nil = no primary
+		Cells         []admin.StateCell
 		Own, Internal []state.Kept
 		Queues        result[[]queue.Status]
 		Schedules     result[[]cron.Status]
 	}{State: buckets(), Queues: queues(), Schedules: schedules()}
+	tab.Cells = cellsOf(tab.State.Value)
 	if home, ok := tab.State.Value.Homes[f.Name]; ok {
 		tab.Home = &home
 	}

@@ -36,7 +36,11 @@ func overviewPage(v *visit) page {
 	total := v.trafficQuery(v.Range, admin.TrafficQuery{Groups: []admin.Grouping{admin.ByTime, admin.ByFunction, byRoute}}).load(v)
 
 	o := overview{Status: status(), Traffic: total, History: history(), Geography: v.geography(live(), livePeriod, total.Value)}
-	o.Functions = newFunctionList(functions(), o.Status, total, admin.ByFunction, "")
+	all := functions()
+	if slices.ContainsFunc(all.Value, func(f admin.FunctionStatus) bool { return f.Live.Manifest.HasObjects() }) {
+		v.drawObjects(&o.Geography.Map, v.stateQuery("").load(v).Value)
+	}
+	o.Functions = newFunctionList(all, o.Status, total, admin.ByFunction, "")
 	o.Functions.sort("")
 	o.Functions.Rows = o.Functions.Rows[:min(len(o.Functions.Rows), overviewFunctions)]
 	o.Faults = v.faultSwitches(&o.Geography.Map)

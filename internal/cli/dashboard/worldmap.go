@@ -23,6 +23,8 @@ type worldMap struct {
 	Cuts    []string // paths of the links that are cut in `perigee dev`
 	Markers []marker
 	Omitted int // routes that are not drawn
+
+	HasObjects bool // some marker has Durable Objects
 }
 
 type box struct{ X, Y, Width, Height float64 }
@@ -37,6 +39,8 @@ type marker struct {
 	X, Y  float64
 	Halo  float64 // radius of the disc that shows how many requests ran here; 0 = none
 	Label *box    // nil if there is no room for a label
+
+	Objects int // stored Durable Objects that live here
 }
 
 // arc shows requests that entered in one region and ran in another.

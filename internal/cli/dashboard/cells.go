@@ -1,0 +1,44 @@
+package dashboard
+
+import (
+	"cmp"
+	"context"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// stateQuery lists the storage of a function, or of all functions for "".
+func (v *visit) stateQuery(function string) query[admin.State] {
+	return query[admin.State]{"buckets", function, v.refreshInterval(), func(ctx context.Context, c Cluster) (admin.State, error) {
+		return c.State(ctx, function)
+	}}
+}
+
+// cellsOf returns the further cells of a function in the order of their numbers.
+func cellsOf(s admin.State) (cells []admin.StateCell) {
+	for _, c := range s.Cells {
+		cells = append(cells, c)
+	}
+	slices.SortFunc(cells, func(a, b admin.StateCell) int { return cmp.Compare(a.Cell, b.Cell) })
+	return cells
+}
+
+// drawObjects marks the regions in which stored Durable Objects live.
+func (v *visit) drawObjects(m *worldMap, s admin.State) {
+	byNode, byRegion := map[perigee.NodeID]int{}, map[perigee.Region]int{}
+	for _, k := range s.Objects {
+		if k.Role == state.KeptHome {
+			byNode[k.Node] += k.Keys
+		}
+	}
+	for _, n := range v.Nodes {
+		byRegion[n.Region] += byNode[n.ID]
+	}
+	for i, mk := range m.Markers {
+		m.Markers[i].Objects = byRegion[mk.Code]
+		m.HasObjects = m.HasObjects || byRegion[mk.Code] > 0
+	}
+}
