@@ -53,10 +53,13 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	if err != nil {
 		return nil, err
 	}
+	r := s.routerOf(t.Function)
+	if stub.Hint != "" && !r.placesObjects(v) { // any hint has always been accepted there
+		stub.Hint = ""
+	}
 	if err := locality.CheckHint(stub.Hint); err != nil {
 		return nil, err
 	}
-	r := s.routerOf(t.Function)
 	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists {
 		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil {
 			return nil, err

@@ -3,7 +3,6 @@ package object
 import (
 	"cmp"
 	"errors"
-	"fmt"
 	"math"
 	"time"
 
@@ -73,8 +72,8 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 	switch {
 	case !ok:
 		return 0, r.requestDirectoryLocked(v, head)
-	case !r.mayHold(v, birth, id): // the View may be behind that of the node which made the ID
-		return 0, pendingError{fmt.Errorf("its ID was created in cell %d, which %s does not have: use an ID from this function and environment", birth, r.function)}
+	case !r.mayHold(v, birth, id):
+		return 0, r.requestBirthCellLocked(v, objectid.ID(id))
 	case state.offered || r.linkLocked(birth).isDownLocked(): // no cell could accept an offer
 		return birth, nil
 	}

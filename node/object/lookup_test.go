@@ -81,8 +81,22 @@ func TestNewObjectStartsNearItsCallerOrItsHint(t *testing.T) {
 		if took := w.expect("syd-1", w.uniqueRoom("syd-1"), "e", "syd"); took > oceanDelay {
 			w.t.Errorf("a unique ID took %v", took)
 		}
-		foreign := objectid.New("Room", objectid.Anywhere).InCell("Room", 99)
-		w.expectFailure("syd-1", mailbox.Stub{Class: "Room", ID: foreign.String()}, "created in cell 99")
+	})
+}
+
+func TestUniqueIDFromAnotherEnvironmentGetsItsCell(t *testing.T) {
+	t.Parallel()
+	inWorld(t, twoContinents[:3], withOcean, func(w *world) {
+		bornIn := func(cell uint16, j objectid.Jurisdiction) mailbox.Stub {
+			return mailbox.Stub{Class: "Room", ID: objectid.New("Room", j).InCell("Room", cell).String()}
+		}
+		w.expect("fra-2", bornIn(7, objectid.Anywhere), "a", "fra")
+		w.expectFailure("fra-2", bornIn(7, objectid.EU), "outside its jurisdiction")
+		w.expectFailure("fra-2", bornIn(999, objectid.Anywhere), "chat@999")
+		w.expectFailure("fra-2", bornIn(65535, objectid.Anywhere), "unavailable")
+		if len(w.node("fra-2").Failures()) == 0 {
+			w.t.Error("the status does not explain the failed calls")
+		}
 	})
 }
 

@@ -28,10 +28,11 @@ const (
 	newDirectoryRetry = time.Second
 )
 
-// cellSite identifies a cell that may not have a number yet.
+// cellSite identifies a cell that may not exist yet, by its anchor and jurisdiction or else by its number.
 type cellSite struct {
 	anchor       perigee.NodeID
 	jurisdiction objectid.Jurisdiction
+	number       uint16
 }
 
 // cellRequest records this node's attempts to create a cell.
@@ -71,7 +72,7 @@ func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) 
 func (r *router) chooseSite(head *callHead) (cellSite, objectdb.Placement, bool) {
 	s := r.service
 	choice, ok := s.locality.Choose(r.ref(head.object()), head.origin, head.hint)
-	site := cellSite{choice.Anchor, objectid.ID(head.id).Jurisdiction()}
+	site := cellSite{anchor: choice.Anchor, jurisdiction: objectid.ID(head.id).Jurisdiction()}
 	return site, objectdb.Placement{Reason: choice.Reason, Fixed: choice.Fixed}, ok
 }
 
@@ -99,21 +100,48 @@ func (r *router) requestDirectoryLocked(v *perigee.View, head *callHead) error {
 	return errCellPending
 }
 
+// requestBirthCellLocked is like requestDirectoryLocked for a unique ID whose cell the View lacks. Either the View is behind, or
+// the program has kept the ID from another environment.
+func (r *router) requestBirthCellLocked(v *perigee.View, id objectid.ID) error {
+	if r.key(id.Cell()).Jurisdiction() != id.Jurisdiction() {
+		return group.Errorf(http.StatusBadRequest, "its ID names a cell outside its jurisdiction")
+	}
+	if !r.placesObjects(v) {
+		return pendingError{fmt.Errorf("its ID names the cell %d, which %s does not have: set object_placement = %q", id.Cell(), r.function, perigee.ObjectsNearUsers)}
+	}
+	request := r.requestCellLocked(v, cellSite{number: id.Cell()}, newDirectoryRetry)
+	if !request.running && request.err != nil {
+		return request.err
+	}
+	return errCellPending
+}
+
+func (r *router) placesObjects(v *perigee.View) bool {
+	fn := v.Desired.Functions[r.function]
+	return fn != nil && fn.Live.Manifest.PlacesObjects()
+}
+
 // requestCellLocked creates a cell in the background, unless an attempt is running or has ended within the pause.
 func (r *router) requestCellLocked(v *perigee.View, site cellSite, pause time.Duration) *cellRequest {
 	request := r.newCells[site]
 	if request == nil {
-		request = &cellRequest{began: time.Now()}
+		request = &cellRequest{}
 		r.newCells[site] = request
 	}
 	if request.running || time.Since(request.ended) < pause {
 		return request
 	}
-	request.err = group.CheckNewCell(v, r.function, site.anchor, site.jurisdiction)
-	if request.err == nil {
-		request.running = true
-		go r.createCell(site, request)
+	if site.number == 0 {
+		request.err = group.CheckNewCell(v, r.function, site.anchor, site.jurisdiction)
+		if request.err != nil {
+			return request
+		}
 	}
+	if request.ended.IsZero() {
+		request.began = time.Now()
+	}
+	request.running = true
+	go r.createCell(site, request)
 	return request
 }
 
@@ -121,8 +149,13 @@ func (r *router) createCell(site cellSite, request *cellRequest) {
 	s := r.service
 	ctx, cancel := context.WithTimeout(s.ctx, newCellTimeout)
 	defer cancel()
-	_, err := s.cfg.Groups.EnsureCell(ctx, r.function, site.anchor, site.jurisdiction)
-	if err != nil && s.ctx.Err() == nil {
+	var err error
+	if site.number != 0 {
+		err = s.cfg.Groups.EnsureBirthCell(ctx, r.key(site.number))
+	} else {
+		_, err = s.cfg.Groups.EnsureCell(ctx, r.function, site.anchor, site.jurisdiction)
+	}
+	if err != nil && site.number == 0 && s.ctx.Err() == nil { // calls may go on without the cell, and then report nothing
 		s.cfg.Logger.Warn("cannot create a cell for Durable Objects", "function", r.function, "anchor", site.anchor, "err", err)
 	}
 	r.mu.Lock()
