@@ -62,8 +62,8 @@ export default {
 };
 
 export const unsupported = {
-  'a jurisdiction without residency': [() => PLAIN.jurisdiction('eu').getByName('a').fetch('http://x/'), /placement.residency = \["eu27"\]/],
-  'a unique ID in such a jurisdiction': [() => CALLEE.get(CALLEE.newUniqueId({ jurisdiction: 'eu' })).echo(), /placement.residency/],
+  'a jurisdiction without nodes': [() => PLAIN.jurisdiction('fedramp').getByName('a').fetch('http://x/'), /needs a running node/],
+  'a unique ID in such a jurisdiction': [() => CALLEE.get(CALLEE.newUniqueId({ jurisdiction: 'fedramp' })).echo(), /needs a running node/],
   'an unknown jurisdiction': [() => PLAIN.jurisdiction('mars'), /unknown jurisdiction/],
   'entry points in ctx.exports': [({ ctx }) => ctx.exports.default, /only Durable Objects/],
 };
