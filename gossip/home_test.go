@@ -52,3 +52,28 @@ func TestNodeWithHighestNumberedHomeRecordIsStoragePrimary(t *testing.T) {
 		t.Error(err)
 	}
 }
+
+func TestClaimsOfCellsLastUntilTheCellsAreDeleted(t *testing.T) {
+	w := newWorld(t)
+	claim := func(h record.Home) []byte {
+		h.Function, h.Chain = "chat", w.chain(perigee.NodeClaims{ID: "fra-1", Region: "fra"})
+		return w.sign("fra-1", nil, &h)
+	}
+	list := func(cells ...perigee.Cell) *perigee.CellRegistry { return &perigee.CellRegistry{Cells: cells} }
+	one := perigee.Cell{Number: 1, Anchor: "fra-1"}
+	raws := [][]byte{claim(record.Home{Number: 1, Cells: list(one)}), claim(record.Home{Number: 5, Cell: 1}), claim(record.Home{Number: 9, Cell: 2})}
+	_, f := w.fold(raws...)
+	if homes := f.desired.Homes["chat"]; len(f.obsoleteRecords) > 0 || len(homes) != 1 || homes[0].Cells.Cells[0] != one || len(f.desired.CellHomes) != 2 {
+		t.Errorf("homes %v, cells %v, %d obsolete records", homes, f.desired.CellHomes, len(f.obsoleteRecords))
+	}
+	_, f = w.fold(append(raws, claim(record.Home{Number: 1, Cells: &perigee.CellRegistry{DeletedBelow: 9}}))...)
+	if cells := f.desired.CellHomes; len(f.obsoleteRecords) != 2 || len(cells) != 1 || cells[perigee.CellKey{Function: "chat", Cell: 2}] == nil {
+		t.Errorf("cells %v, %d obsolete records", cells, len(f.obsoleteRecords))
+	}
+	for _, bad := range []record.Home{{Cell: 1, Cells: list()}, {Cells: list(one, one)}, {Cells: list(perigee.Cell{Anchor: "a"})}, {Cells: list(perigee.Cell{Number: 1, Anchor: "../a"})}} {
+		bad.Number = 1
+		if _, err := w.parser().parse(claim(bad)); err == nil {
+			t.Errorf("%+v was taken", bad)
+		}
+	}
+}
