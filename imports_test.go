@@ -38,7 +38,7 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
 	"internal/host":    {"internal/sys", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/signedurl", "internal/cluster/storename", "placement", "state/engine"},
+	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/signedurl", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
@@ -56,7 +56,7 @@ var groups = map[string][]string{
 	},
 
 	// These read the components of a node, and no component imports them. Diagnosis uses only their types and pure functions.
-	"internal/ops/access": {"internal/cluster", "gossip", "placement", "node/control", "node/deploy"},
+	"internal/ops/access": {"internal/cluster", "internal/storage/group", "gossip", "placement", "node/control", "node/deploy"},
 	"internal/ops/diagnosis": {
 		"internal/cluster", "internal/lang/engine", "internal/ops/failures", "internal/storage", "internal/sys/timeslice", "gossip", "placement", "runtime", "state",
 		"node/admin", "node/billing", "node/control", "node/object", "node/queue", "node/worker",

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/placement"
@@ -36,7 +37,8 @@ func (c *Checker) ForRequest(r *http.Request) func(function string) error {
 // ForKey is ForRequest for a user's key.
 func (c *Checker) ForKey(key perigee.KeyID) func(function string) error {
 	p, known := c.Gossip.Person(key)
-	return func(function string) error {
+	return func(name string) error {
+		function := group.KeyNamed(name).Function // a pattern such as *1 must not match the cell chat@1
 		switch {
 		case known && p.Role == record.TokenOperator:
 			return nil

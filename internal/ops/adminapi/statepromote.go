@@ -57,7 +57,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 	asking, cancel := context.WithTimeout(ctx, control.AskTime)
 	defer cancel()
 	report, errReport := api.Reports.Report(asking, at, function) // fails on an earlier release, which always promotes
-	switch after := report.Functions[function]; {
+	switch after := report.Replica(function); {
 	case err != nil && (after.Group <= before.Group || after.Leader != at): // otherwise only the response was lost
 		return admin.Promotion{}, err
 	case errReport == nil && before.HasCopy() && after.Group == before.Group: // the replicas elected a primary meanwhile
@@ -65,7 +65,7 @@ func (api *State) promoteState(ctx context.Context, function string, at perigee.
 	}
 	api.awaitNewPrimary(ctx, function, &home.Home)
 	if result.Outcome == admin.PromotionSalvaged {
-		result.Lost = strings.Join(describeLosses(function, report.Functions[function].Losses), "\n")
+		result.Lost = strings.Join(describeLosses(function, report.Replica(function).Losses), "\n")
 	}
 	return result, nil
 }

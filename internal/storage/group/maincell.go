@@ -9,7 +9,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
-// Most kinds of storage live only in cell 0. These shorthands let them name it by its function.
+// Most kinds of storage live only in cell 0. These shorthands let them name it by its function. The rules and ReplicaOf also
+// recognize the name of a further cell, which would otherwise pass as a removed function without any rules.
 
 // Home is Key.Home for cell 0.
 func Home(v *perigee.View, function string) (*perigee.Home, error) { return Main(function).Home(v) }
@@ -22,22 +23,22 @@ func Lost(v *perigee.View, function string) bool { return Main(function).Lost(v)
 
 // Allows is Key.Allows for cell 0.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
-	return Main(function).Allows(v, node)
+	return KeyNamed(function).Allows(v, node)
 }
 
 // MayStore is Key.MayStore for cell 0.
 func MayStore(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
-	return Main(function).MayStore(v, node)
+	return KeyNamed(function).MayStore(v, node)
 }
 
 // MayHandle is Key.MayHandle for cell 0.
 func MayHandle(v *perigee.View, function string, node perigee.NodeClaims) (rule string, ok bool) {
-	return Main(function).MayHandle(v, node)
+	return KeyNamed(function).MayHandle(v, node)
 }
 
 // ReplicaOf is CellReplica for cell 0.
 func (s *Service) ReplicaOf(v *perigee.View, function string) *replica.Group {
-	return s.CellReplica(v, Main(function))
+	return s.CellReplica(v, KeyNamed(function))
 }
 
 // Primary is CellPrimary for cell 0.
