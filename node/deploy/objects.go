@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
@@ -16,6 +17,9 @@ const objectsPerPage = 1000
 func (d *Deployer) checkObjects(ctx context.Context, v *perigee.View, next *perigee.Function) error {
 	if d.disposable {
 		return nil
+	}
+	if err := group.CheckKeepsCells(v, next); err != nil {
+		return err
 	}
 	m, live := &next.Live.Manifest, v.Desired.Functions[next.Name]
 	if live != nil && !m.Environment.IsPreview() {
