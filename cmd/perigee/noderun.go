@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
@@ -36,6 +37,7 @@ import (
 func newNodeRun(t *clusterTarget) *cobra.Command {
 	var joinToken, id string
 	var check bool
+	var minLevel uint32
 	var set nodeConfigFlags
 	c := &cobra.Command{
 		Use: "run [--join TOKEN]", Short: "Run this machine's node",
@@ -49,6 +51,9 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 		Example: "  perigee node run\n  perigee node run --join pgt1_… --advertise 203.0.113.7:7443",
 		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
+			if minLevel > feature.Level {
+				return fmt.Errorf("--min-level is %d, but this release has the feature level %d", minLevel, feature.Level)
+			}
 			path, err := t.configPath()
 			if err != nil {
 				return err
@@ -105,6 +110,8 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 	c.Flags().StringVar(&joinToken, "join", "", "join a cluster with this `TOKEN` from \"perigee token create\"")
 	c.Flags().StringVar(&id, "id", "", "node `ID` to request when joining (default: the region and a number)")
 	c.Flags().BoolVar(&check, "check", false, "validate the configuration and data directory, then exit")
+	c.Flags().Uint32Var(&minLevel, "min-level", 0, "fail unless this release has the feature `LEVEL`; an upgrade sets it")
+	c.Flags().Lookup("min-level").Hidden = true
 	set.register(c.Flags())
 	return c
 }

@@ -7,9 +7,11 @@ import (
 	"fmt"
 	"net/http"
 	"net/netip"
+	"strconv"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
@@ -47,6 +49,9 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err := checkRegion(t.Token.Region, desired.Regions); err != nil {
 		return nil, newRequestError(http.StatusConflict, "%v", err)
 	}
+	if err := checkLevel(s.gossip.View(), r.Header.Get(levelHeader)); err != nil {
+		return nil, err
+	}
 	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
 	if err != nil {
 		err = s.reachability.admitBehindNAT(err, req.ID, advertise, r.Header.Get(acceptsRelayHeader) != "")
@@ -73,6 +78,19 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	}
 	s.log.Info("node joined", "peer", req.ID, "region", claims.Region, "addr", advertise)
 	return reply, nil
+}
+
+// levelHeader has the feature.Level of a joining node. Releases without feature.Cells do not send it.
+const levelHeader = "Perigee-Level"
+
+// checkLevel refuses a node whose release cannot read the cluster's records.
+func checkLevel(v *perigee.View, header string) error {
+	level, _ := strconv.ParseUint(header, 10, 32)
+	if names := feature.FunctionsWithCells(v); len(names) > 0 && !feature.Cells.InLevel(uint32(level)) {
+		return newRequestError(http.StatusConflict, "this release is too old for the cluster, because %s has placed Durable Objects in several cells: "+
+			"install release %s and join with the same token", names[0], perigee.Version)
+	}
+	return nil
 }
 
 // newJoinReply builds the join response with the new node's certificate, shared keys and seed addresses.

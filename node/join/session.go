@@ -10,9 +10,11 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -196,6 +198,7 @@ func (s *joinSession) post(ctx context.Context, path string, body, reply any) er
 	if err != nil {
 		return err
 	}
+	r.Header.Set(levelHeader, strconv.Itoa(feature.Level))
 	if s.acceptsRelay {
 		r.Header.Set(acceptsRelayHeader, "1")
 	}

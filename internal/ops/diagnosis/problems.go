@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -117,11 +118,18 @@ func (s *Snapshot) deployProblems() (out []admin.Problem) {
 // unsupportedManifestProblems reports the running nodes that have joined, or were downgraded, after the deploy of a function that
 // they cannot serve.
 func unsupportedManifestProblems(v *perigee.View) (out []admin.Problem) {
+	withCells := feature.FunctionsWithCells(v)
 	for _, p := range v.Observed.ByID() {
 		var names []string
 		var key string
 		if p.State != perigee.NodeAlive || p.Manifests == 0 { // its level may not have arrived yet
 			continue
+		}
+		if len(withCells) > 0 && !feature.Supports(p, feature.Cells) {
+			out = append(out, admin.Problem{
+				Kind: admin.ProblemManifestUnsupported, Severity: admin.SeverityWarning, Subject: nodeSubject(p), Functions: withCells, Command: "perigee node ls",
+				Message: fmt.Sprintf("the earlier release on %s cannot find the state of %s, whose Durable Objects are in several cells, so requests through it may fail: upgrade or stop it", p.ID, Abbreviate(withCells)),
+			})
 		}
 		for _, fn := range v.Desired.ByName() {
 			if k := bundle.UnsupportedManifestKey(&fn.Live.Manifest, p.Manifests); k != "" && k != "private" { // see privateFunctionProblems
