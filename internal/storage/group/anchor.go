@@ -35,6 +35,9 @@ func (c Cell) hasLostAnchor(v *perigee.View) bool {
 
 // CheckNewCell returns an error unless a function has a cell at an anchor, or the cluster's state lets it have one.
 func CheckNewCell(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) error {
+	if err := checkDirectory(v, function, j); err != nil {
+		return err
+	}
 	if _, exists := cellAt(v, function, anchor, j); exists {
 		return nil
 	}

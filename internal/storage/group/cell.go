@@ -60,7 +60,19 @@ func HasCells(v *perigee.View, function string) bool {
 // Service.EnsureCell creates it.
 func Directory(v *perigee.View, function string, j objectid.Jurisdiction) (cell uint16, ok bool) {
 	cell, ok = registryOf(v, function).Directory(byte(j))
-	return cell, ok || residesIn(v, function, j)
+	return cell, ok && checkDirectory(v, function, j) == nil || residesIn(v, function, j)
+}
+
+// checkDirectory returns an error if cell 0 is the directory of a jurisdiction that it may now leave. CheckKeepsCells cannot
+// prevent that if the deploy came first, or from the other side of a partition.
+func checkDirectory(v *perigee.View, function string, j objectid.Jurisdiction) error {
+	if j == objectid.Anywhere || v.Desired.Functions[function] == nil {
+		return nil
+	}
+	if cell, recorded := registryOf(v, function).Directory(byte(j)); recorded && cell == 0 && !residesIn(v, function, j) {
+		return fmt.Errorf("the jurisdiction %q is not available, because the primary of %s keeps such objects and may now run elsewhere: set placement.residency = [%q] again", j, function, j.Group())
+	}
+	return nil
 }
 
 func residesIn(v *perigee.View, function string, j objectid.Jurisdiction) bool {

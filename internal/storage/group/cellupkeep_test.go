@@ -3,12 +3,16 @@ package group_test
 import (
 	"context"
 	"fmt"
+	"net/http"
+	"strings"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
@@ -98,5 +102,51 @@ func TestCellsEndWithTheirFunction(t *testing.T) {
 		w.start("fra-3")
 		w.await("the end of the last replica", isGone)
 		w.awaitAside(key, 0)
+	}
+}
+
+// storeObject gives a cell an object that has only an alarm.
+func (w *world) storeObject(leader perigee.NodeID, key group.Key, j objectid.Jurisdiction) {
+	id := store.ObjectID(objectid.FromName("Room", "lobby", j))
+	op := store.Op{Kind: store.OpCommitPages, Bucket: store.ObjectDatabase("Room", id), Pages: &store.PageChange{Reset: true, Alarm: &store.Alarm{Time: 1}}}
+	w.must(group.Propose(w.t.Context(), w.node(leader).CellReplica(w.View(), key), op))
+}
+
+func TestRemovedFunctionKeepsCellsThatHaveObjects(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "lon-1", "fra-1")
+	key := w.ensure("fra-1", objectid.EU)
+	w.count("fra-1", key, 1)
+	w.storeObject("fra-1", key, objectid.EU)
+	var checks atomic.Int32
+	w.onRequest.Store(new(func(r *http.Request) error {
+		if strings.Contains(r.URL.Path, "unused-cell") {
+			checks.Add(1)
+		}
+		return nil
+	}))
+	w.await("a check after one that has ended", func() error {
+		w.Change(func(d *perigee.Desired, _ *perigee.Observed) { delete(d.Functions, chat) })
+		if checks.Load() < 2 {
+			return fmt.Errorf("cells: %v", group.Cells(w.View(), chat))
+		}
+		return nil
+	})
+	w.deploy(func(*perigee.Manifest) {})
+	w.count("lon-1", key, 2)
+}
+
+func TestObjectsOfAFormerResidencyGetNoSecondDirectory(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, "fra-1")
+	w.storeObject("fra-1", cell0, objectid.EU)
+	_, err := w.node("fra-1").EnsureCell(t.Context(), chat, "fra-1", objectid.EU)
+	w.refuses(err, "set placement.residency")
+	if cell, ok := group.Directory(w.View(), chat, objectid.EU); ok {
+		t.Fatalf("the directory is cell %d", cell)
+	}
+	w.deploy(func(m *perigee.Manifest) { m.Placement.Residency = []string{"eu27"} })
+	if key := w.ensure("fra-1", objectid.EU); key != cell0 {
+		t.Errorf("the objects belong in %s", key)
 	}
 }

@@ -51,7 +51,7 @@ func (r cellRequest) matches(c perigee.Cell) bool {
 // members and is in this node's View. It works on any node. A creation that has begun continues after an error.
 func (s *Service) EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (Key, error) {
 	if key, ok := cellAt(s.cfg.View(), function, anchor, j); ok && key.LatestHome(s.cfg.View()) != nil {
-		return key, nil
+		return key, checkDirectory(s.cfg.View(), function, j)
 	}
 	var key Key
 	err := CheckNewCell(s.cfg.View(), function, anchor, j)
@@ -61,7 +61,7 @@ func (s *Service) EnsureCell(ctx context.Context, function string, anchor perige
 			return s.ensureCellAsPrimary(ctx, cellRequest{function, anchor, j})
 		})
 	}
-	if err != nil {
+	if err := cmp.Or(checkDirectory(s.cfg.View(), function, j), err); err != nil {
 		return Key{}, fmt.Errorf("create a cell of %s on %s: %w", function, anchor, err)
 	}
 	return key, nil
@@ -181,7 +181,11 @@ func (s *Service) createCell(ctx context.Context, g *replica.Group, r cellReques
 		}
 		_, recorded := registry.Directory(cell.Jurisdiction())
 		ready.Pending, ready.Directory = false, !recorded && !residesIn(s.cfg.View(), r.function, r.jurisdiction)
-		return registry.With(ready), nil
+		err := g.View(func(tx *store.Tx) error { // the function may have been removed, and deployed again without its residency
+			ready.Directory = ready.Directory && !tx.HasObjectIn(r.jurisdiction)
+			return nil
+		})
+		return registry.With(ready), err
 	})
 }
 

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
 // OpSetCells sets Settings.Cells to the JSON in Op.Value. It fails with ConditionFailed unless that is the next version.
@@ -23,6 +24,24 @@ func (s Settings) Era() int64 {
 		return s.Cells.Since
 	}
 	return s.CellsSince
+}
+
+// HasObjectIn reports whether any stored object has a jurisdiction. It may read the whole index of IDs.
+func (tx *Tx) HasObjectIn(j objectid.Jurisdiction) bool {
+	for _, n := range tx.Namespaces() {
+		first := firstKey(n.id)
+		for row := range tx.query("SELECT name FROM databases WHERE name > ? AND name < ?", first, firstKey(n.id+1)) {
+			var id objectid.ID
+			copy(id[:], row.ColumnRawBlob(0)[len(first):])
+			if id.Jurisdiction() != j {
+				continue
+			}
+			if _, err := objectid.Parse(n.Name, id.String()); err == nil { // an imported ID may have any bytes
+				return true
+			}
+		}
+	}
+	return false
 }
 
 // cellExtension implements the Extension Cells. It has no tables, because its data is in the Settings, which every replica
