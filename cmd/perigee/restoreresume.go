@@ -106,7 +106,7 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 		Long: "Use reset when a function's state is lost and is not in any backup: after a restore, after all nodes with a\n" +
 			"replica were removed, or when the only copy is missing or damaged. Afterwards, `perigee restore --resume` no\n" +
 			"longer loads state for the function. Reset is refused while an intact copy remains. It requires an\n" +
-			"operator key.",
+			"operator key.\n\n" + cellArgumentHelp + "\nThe objects in other cells are kept.",
 		Example: "  perigee state reset shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
@@ -117,8 +117,9 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			for _, need := range needs { // only the primary can replace its own missing or damaged copy
-				if need.Function == args[0] && need.Lost && need.Node != "" && p.Key != nil {
+			isCell := namesCell(args[0])
+			for _, need := range needs { // only the primary can replace its own missing or damaged copy, and a cell may have a jurisdiction
+				if need.Function == args[0] && (need.Lost || isCell) && need.Node != "" && p.Key != nil {
 					if p, err = t.via(cmd.Context(), p, need.Node); err != nil {
 						return err
 					}
@@ -126,6 +127,9 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 			}
 			if err := restore.ResetState(cmd.Context(), p.Client, args[0]); err != nil {
 				return err
+			}
+			if isCell {
+				return t.printResult(cmd, struct{}{}, "the cell %s is now empty\n", args[0])
 			}
 			return t.printResult(cmd, struct{}{}, "%s now has empty buckets\n", args[0])
 		},

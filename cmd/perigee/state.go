@@ -457,7 +457,8 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			"necessary. The other replicas follow to nodes near it. The function keeps running, and no write is lost or\n" +
 			"rejected.\n\n" +
 			"The choice is permanent: after a failover or a restart, that node becomes the primary again as soon as it\n" +
-			"has caught up. With --auto, the primary follows its traffic instead, as it does for a new function.",
+			"has caught up. With --auto, the primary follows its traffic instead, as it does for a new function.\n\n" +
+			cellArgumentHelp + "\nWith --auto, a cell returns to its anchor.",
 		Example: "  perigee state move shop ams-1\n  perigee state move shop --auto",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
@@ -467,6 +468,9 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 			if auto {
 				if err := p.MoveStateAutomatically(cmd.Context(), args[0]); err != nil {
 					return err
+				}
+				if namesCell(args[0]) {
+					return t.printResult(cmd, struct{}{}, "the cell %s now returns to its anchor\n", args[0])
 				}
 				return t.printResult(cmd, struct{}{}, "the primary of the state of %s now follows its traffic\n", args[0])
 			}
@@ -495,11 +499,11 @@ func moveState(ctx context.Context, p *admin.Person, function string, to perigee
 		if s, err := p.State(ctx, function); err == nil {
 			sizes := map[perigee.NodeID]perigee.Bytes{}
 			for _, k := range s.All() {
-				if k.Role != state.KeptAside && k.Role != state.KeptNATS && k.Role != state.KeptRead {
+				if k.Group() == function && k.Role != state.KeptAside && k.Role != state.KeptNATS && k.Role != state.KeptRead {
 					sizes[k.Node] += perigee.Bytes(k.Bytes)
 				}
 			}
-			show.ShowPending("%s has %s of %s", to, display.Size(sizes[to]), display.Size(sizes[primaryOf(s.Homes[function])]))
+			show.ShowPending("%s has %s of %s", to, display.Size(sizes[to]), display.Size(sizes[primaryOf(s.Groups()[function])]))
 		}
 	}
 }

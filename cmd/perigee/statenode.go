@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -25,6 +26,7 @@ func (t *clusterTarget) stateManager(ctx context.Context, function string) (*adm
 	if err != nil || p.Key == nil {
 		return p, err
 	}
+	function, _, _ = strings.Cut(function, "@") // a cell is managed through the nodes of its function
 	return t.allowedNode(ctx, p, function)
 }
 
@@ -57,3 +59,6 @@ func (t *clusterTarget) via(ctx context.Context, p *admin.Person, id perigee.Nod
 	t.closeConn = func() { hangUp(); first() }
 	return via, nil
 }
+
+// namesCell reports whether an argument in place of a function names one of its cells.
+func namesCell(argument string) bool { return strings.Contains(argument, "@") }

@@ -24,7 +24,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			"Writes that had not reached that copy are lost, so promote first prints how old the copy is; --dry-run stops\n" +
 			"there. If a node that has those writes returns, its data is set aside: find it with `perigee state ls`, and\n" +
 			"read it with `perigee state export --id` or go back to it with `perigee state reinstate`.\n\n" +
-			"If the only copy is damaged, --at PRIMARY --force keeps the data that is still readable.",
+			"If the only copy is damaged, --at PRIMARY --force keeps the data that is still readable.\n\n" + cellArgumentHelp,
 		Example: "  perigee state promote shop --dry-run\n  perigee state promote shop\n  perigee state promote shop --at fra-1 --force",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])
@@ -55,7 +55,7 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			err = t.printResult(cmd, struct {
 				admin.Promotion
 				Home admin.StateHome `json:"home"`
-			}{result, s.Homes[args[0]]}, "%s\n", formatPromotion(args[0], result))
+			}{result, s.Groups()[args[0]]}, "%s\n", formatPromotion(args[0], result))
 			if err == nil && result.Outcome != admin.PromotionUnnecessary {
 				t.reportReplication(cmd, p, args[0], "", settleTimeout)
 			}
@@ -67,6 +67,8 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show which copy would be promoted and how old it is, and change nothing")
 	return c
 }
+
+const cellArgumentHelp = "In place of FUNCTION, you can name one cell of its Durable Objects, such as chat@3."
 
 const missingWritesNote = "writes that only the lost nodes had are missing, and are set aside if those nodes return"
 

@@ -215,9 +215,9 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 		}
 		var blocked []string
 		var reason string
-		changing := true
-		for _, function := range slices.Sorted(maps.Keys(s.Homes)) {
-			h := s.Homes[function]
+		changing, groups := true, s.Groups()
+		for _, function := range slices.Sorted(maps.Keys(groups)) {
+			h := groups[function]
 			if r := h.Replication; r != nil {
 				for i, c := range r.Replicas {
 					r.Replicas[i].Current = c.Current && !slices.Contains(silent, c.Node)
@@ -236,6 +236,8 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 		case changing && time.Now().Before(deadline):
 			time.Sleep(settlePoll)
 			continue
+		case len(blocked) > 1 && len(s.Cells) > 0:
+			reason += fmt.Sprintf("; %d functions and cells depend on it in all (see `perigee state ls`)", len(blocked))
 		case len(blocked) > 1:
 			reason += fmt.Sprintf("; the state of %s also depends on it (see `perigee state ls`)", display.Plural(len(blocked)-1, "other function"))
 		}

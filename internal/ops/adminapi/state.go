@@ -195,7 +195,7 @@ func (api *State) serveStateMove(r *http.Request) (any, error) {
 func (api *State) stateHome(function string) (*perigee.Home, error) {
 	v := api.View()
 	h, err := state.Home(v, function)
-	if h == nil && v.Desired.Functions[function] == nil && !state.AwaitsRestore(v, function) {
+	if h == nil && v.Desired.Functions[group.KeyNamed(function).Function] == nil && !state.AwaitsRestore(v, function) {
 		return nil, fmt.Errorf("no such function: %s: `perigee ls` lists all functions", function)
 	}
 	return h, err
