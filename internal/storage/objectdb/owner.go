@@ -160,6 +160,9 @@ func (s *Service) moveWarnings() (texts []string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for _, t := range s.terms {
+		if s.view != nil && s.view().Desired.Functions[t.key.Function] == nil {
+			continue
+		}
 		for _, problem := range t.cell.Problems() {
 			texts = append(texts, fmt.Sprintf("cell %d of %s %s: see `perigee objects cells %[2]s`", t.key.Cell, t.key.Function, problem))
 		}

@@ -68,3 +68,13 @@ func chooseOwner(birth uint16, rows map[uint16]store.Owner, states map[uint16]st
 	}
 	return winner, epoch
 }
+
+// isLost reports whether a row places an object in a forked cell, and no copy is as late as that move.
+func isLost(rows map[uint16]store.Owner, states map[uint16]store.Ownership) bool {
+	for _, o := range rows {
+		if _, epoch := chooseOwner(o.Birth, rows, states); o.LocationEpoch > epoch && states[o.Location].Forked {
+			return true
+		}
+	}
+	return false
+}

@@ -21,6 +21,8 @@ const (
 	maxPause = 10 * time.Second
 	// maxSealedBytes stops moves out of a cell whose sealed copies are not released, as during an outage of the backup.
 	maxSealedBytes = 256 << 20
+	// maxSealedObjects makes such a cell keep the objects that are born in it.
+	maxSealedObjects = 100_000
 )
 
 // Pause stops the instance of an object once its outputs have left, and holds new calls until resume is called.

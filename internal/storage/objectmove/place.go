@@ -142,7 +142,7 @@ func (c *Cell) serveClaim(op store.OwnerOp) ([]store.Owner, error) {
 		}
 		return nil
 	})
-	if err == nil {
+	if err == nil && !c.backlogged.Load() {
 		err = c.commitIfIdle(store.OpSeal, op)
 	}
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -17,6 +18,7 @@ import (
 
 const (
 	rowsPerList = 4096
+	maxExamples = 5
 	// clockMargin leaves room for the tickets and epochs that cells issue between their description and their freeze.
 	clockMargin = 1 << 20
 )
@@ -72,6 +74,8 @@ type reconciliation struct {
 	generation uint64
 	states     map[uint16]store.Ownership // the members' states while they are frozen
 	corrected  int                        // the number of objects whose rows disagreed
+	lost       int                        // the number of objects whose latest move no cell has
+	examples   []string                   // the first of those
 }
 
 func (c *Cell) reconcile(members []uint16) error {
@@ -102,6 +106,10 @@ func (c *Cell) reconcile(members []uint16) error {
 		return err
 	}
 	c.cfg.Logger.Info("reconciled the objects of a function's cells", "function", c.cfg.Group.Name(), "cells", len(members), "corrected", r.corrected)
+	if r.lost > 0 {
+		c.cfg.Logger.Warn("a restored or promoted cell lacks objects that had moved to it; they continue empty or from an earlier copy",
+			"function", c.cfg.Group.Name(), "objects", r.lost, "examples", r.examples)
+	}
 	return nil
 }
 
@@ -173,7 +181,11 @@ func (r *reconciliation) compare(namespace string) error {
 // correct commits the corrections for some objects, given the rows of each by cell.
 func (r *reconciliation) correct(objects map[string]map[uint16]store.Owner) error {
 	byCell := map[uint16][]store.Owner{}
-	for _, rows := range objects {
+	for object, rows := range objects {
+		if isLost(rows, r.states) {
+			r.lost++
+			r.examples = append(r.examples, strings.TrimPrefix(object, "~"))[:min(r.lost, maxExamples)]
+		}
 		corrections := decide(rows, r.states, r.generation)
 		for cell, o := range corrections {
 			byCell[cell] = append(byCell[cell], o)

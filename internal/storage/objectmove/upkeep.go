@@ -16,6 +16,8 @@ const (
 	upkeepPause = 250 * time.Millisecond
 	// pollPause separates two steps of a job that has to wait.
 	pollPause = time.Second
+	// maxRetryPause is the pause of a job that has failed for minutes.
+	maxRetryPause = 5 * time.Second
 	// warnAfter is how long a job must have failed to be reported. That is longer than an election.
 	warnAfter = 10 * time.Second
 )
@@ -64,7 +66,9 @@ func (c *Cell) startJobs(tx *store.Tx) error {
 	if !state.AllowsMoves() {
 		return nil
 	}
-	for _, route := range tx.SealedRoutes() {
+	routes, sealed := tx.SealedRoutes()
+	c.backlogged.Store(sealed >= maxSealedObjects)
+	for _, route := range routes {
 		d := &departures{Cell: c, route: route, generation: state.Generation}
 		c.startJob(route, fmt.Sprintf("cannot finish moving objects to cell %d; those that have not arrived take no calls", route.Peer), d.step)
 	}
@@ -128,7 +132,7 @@ func (js *jobs) attempt(j *job, step func() (time.Duration, error)) time.Duratio
 	}
 	j.err = err
 	if err != nil {
-		return max(pause, pollPause)
+		return max(pause, pollPause, min(time.Since(j.since)/60, maxRetryPause))
 	}
 	return pause
 }
@@ -141,6 +145,9 @@ func (c *Cell) Problems() (texts []string) {
 		if j.err != nil && time.Since(j.since) >= warnAfter {
 			texts = append(texts, fmt.Sprintf("%s (%v)", j.problem, j.err))
 		}
+	}
+	if c.backlogged.Load() {
+		texts = append(texts, fmt.Sprintf("places no new objects near their users, because %d moves wait for backups or replicas", maxSealedObjects))
 	}
 	slices.Sort(texts)
 	return slices.Compact(texts)

@@ -195,14 +195,15 @@ func (tx *Tx) EmptyOwners() iter.Seq2[Owner, time.Time] {
 // Route names the two other cells that the move of a sealed object involves.
 type Route struct{ Peer, Birth uint16 }
 
-// SealedRoutes returns the routes that have sealed objects.
-func (tx *Tx) SealedRoutes() (routes []Route) {
+// SealedRoutes returns the routes that have sealed objects, and the number of those objects.
+func (tx *Tx) SealedRoutes() (routes []Route, objects int) {
 	if tx.uses(Owners) {
-		for row := range tx.query("SELECT DISTINCT peer, birth FROM owners INDEXED BY owners_sealed WHERE state = 2") {
+		for row := range tx.query("SELECT peer, birth, count(*) FROM owners INDEXED BY owners_sealed WHERE state = 2 GROUP BY peer, birth") {
 			routes = append(routes, Route{uint16(row.ColumnInt(0)), uint16(row.ColumnInt(1))})
+			objects += row.ColumnInt(2)
 		}
 	}
-	return routes
+	return routes, objects
 }
 
 // SealedOwners yields the sealed objects of a route whose epochs exceed one, in the order in which they were sealed.

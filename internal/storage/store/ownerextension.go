@@ -59,8 +59,15 @@ var ownerLayout = layout{
 }
 
 func (ownerExtension) layout() *layout         { return &ownerLayout }
-func (ownerExtension) grows(op *Op) bool       { return op.Kind <= OpReserve }
 func (ownerExtension) isUserWrite(op *Op) bool { return op.Kind == OpSeal || op.Kind == OpAdopt }
+
+// grows includes the Seal of new objects, which adds rows to their directory. All later steps of a move must work on a full disk.
+func (ownerExtension) grows(op *Op) bool {
+	m := op.Owners
+	places := op.Kind == OpSeal && m != nil && m.Header == nil && len(m.Objects) > 0 && m.Objects[0].Birth != m.Peer
+	return op.Kind <= OpReserve || places
+}
+
 func (ownerExtension) size(tx *Tx) int64 {
 	return tx.hiddenBytes(sealedPrefix) + tx.hiddenBytes(arrivalPrefix)
 }
