@@ -61,7 +61,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages test-protocols lab fuzz mutants bombs test-releases release test-systemd
+	$(MAKE) -k test-apps test-languages test-protocols lab fuzz mutants bombs test-releases test-moves release test-systemd
 
 .PHONY: test-languages
 test-languages: bin/perigee bin/dotnet ## run the container examples in seven languages (Debian; needs runc, micromamba, npm, pip and Maven); ONLY=NAME for one
@@ -90,6 +90,11 @@ test-compat: bin/perigee ## check that the APIs and data of earlier releases sti
 test-releases: ## run random sequences of deploys, rollbacks, splits and restarts against a model (SEED, SEQUENCES, ROUNDS)
 	PERIGEE_LONG=1 SEED=$(SEED) PERIGEE_SHARED_CODE=1 go test -trimpath -vet=off $(wazeroflag) ./cmd/perigee -v -count 1 -timeout 2h -parallel 3 -run '^TestRandomReleaseSequences' \
 		-sequences $(or $(SEQUENCES),1000) -rounds $(or $(ROUNDS),4)
+
+.PHONY: test-moves
+test-moves: ## move Durable Objects during 1,000 seeded runs with kills and restores (SEEDS), and forget 100,000 deleted ones
+	go test -trimpath -vet=off ./internal/storage/objectdb -v -count 1 -timeout 1h -run '^(TestObjectsSurviveMoves|TestDeletedObjectsLeaveNoRows)' \
+		-seeds $(or $(SEEDS),1000) -deleted 100000
 
 .PHONY: test-acme
 test-acme: bin/pebble ## test automatic certificates against Pebble (needs curl)
