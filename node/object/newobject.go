@@ -51,7 +51,7 @@ func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) 
 	if !ok {
 		return birth, nil, nil
 	}
-	cell, ok := r.cellAt(v, site, head.id, birth)
+	cell, ok := r.cellAt(v, site, birth)
 	switch {
 	case ok && cell == birth && (!offer.Fixed || len(v.Observed.Nodes) == 1):
 		return birth, nil, nil
@@ -76,14 +76,13 @@ func (r *router) chooseSite(head *callHead) (cellSite, objectdb.Placement, bool)
 	return site, objectdb.Placement{Reason: choice.Reason, Fixed: choice.Fixed}, ok
 }
 
-// cellAt returns the cell for an object at a site. The primary may have two, and then the birth cell is cheaper.
-func (r *router) cellAt(v *perigee.View, site cellSite, id objectdb.ID, birth uint16) (cell uint16, found bool) {
-	for _, c := range group.Cells(v, r.function) {
-		if c.Anchor == site.anchor && (!found || c.Cell == birth) && r.mayHold(v, c.Cell, id) {
-			cell, found = c.Cell, true
-		}
+// cellAt returns the cell for an object at a site. A node may have several, and then the birth cell is the cheapest.
+func (r *router) cellAt(v *perigee.View, site cellSite, birth uint16) (uint16, bool) {
+	if c, ok := group.FindCell(v, r.key(birth)); ok && c.Anchor == site.anchor {
+		return birth, true
 	}
-	return cell, found
+	key, ok := group.CellAt(v, r.function, site.anchor, site.jurisdiction)
+	return key.Cell, ok
 }
 
 // requestDirectoryLocked sees to the first cell of an object's jurisdiction, and returns why calls must wait or fail.
@@ -174,7 +173,7 @@ func (r *router) cellForUniqueID(v *perigee.View, head *callHead) uint16 {
 	if !ok {
 		return 0
 	}
-	if cell, ok := r.cellAt(v, site, head.id, directory); ok && cell != directory {
+	if cell, ok := r.cellAt(v, site, directory); ok && cell != directory {
 		return cell
 	}
 	return 0

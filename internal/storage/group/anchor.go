@@ -12,9 +12,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// cellAt returns the existing cell for a jurisdiction's objects at a node. A cell whose own anchor is gone for good counts as
+// CellAt returns the existing cell for a jurisdiction's objects at a node. A cell whose own anchor is gone for good counts as
 // that of its leader, so that replacing nodes does not use up the cells.
-func cellAt(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (found Key, ok bool) {
+func CellAt(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (found Key, ok bool) {
 	directory, hasDirectory := Directory(v, function, j)
 	for _, c := range Cells(v, function) {
 		suits := c.Jurisdiction == j || c.Cell == 0 && hasDirectory && directory == 0
@@ -38,7 +38,7 @@ func CheckNewCell(v *perigee.View, function string, anchor perigee.NodeID, j obj
 	if err := checkDirectory(v, function, j); err != nil {
 		return err
 	}
-	if _, exists := cellAt(v, function, anchor, j); exists {
+	if _, exists := CellAt(v, function, anchor, j); exists {
 		return nil
 	}
 	if _, err := Home(v, function); err != nil {

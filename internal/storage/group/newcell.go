@@ -50,7 +50,7 @@ func (r cellRequest) matches(c perigee.Cell) bool {
 // EnsureCell returns the cell for a jurisdiction's objects at an anchor, and creates it if necessary. A new cell has all its
 // members and is in this node's View. It works on any node. A creation that has begun continues after an error.
 func (s *Service) EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (Key, error) {
-	if key, ok := cellAt(s.cfg.View(), function, anchor, j); ok && key.LatestHome(s.cfg.View()) != nil {
+	if key, ok := CellAt(s.cfg.View(), function, anchor, j); ok && key.LatestHome(s.cfg.View()) != nil {
 		return key, checkDirectory(s.cfg.View(), function, j)
 	}
 	var key Key
@@ -104,7 +104,7 @@ func (s *Service) ensureCellAsPrimary(ctx context.Context, r cellRequest) (Key, 
 		if err != nil {
 			return Key{}, err
 		}
-		if key, ok := cellAt(v, r.function, r.anchor, r.jurisdiction); ok {
+		if key, ok := CellAt(v, r.function, r.anchor, r.jurisdiction); ok {
 			return key, nil
 		}
 		if failure, ok := s.cellErrors.Load(r); ok {
