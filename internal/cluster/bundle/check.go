@@ -97,7 +97,7 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Assets, old.Include = perigee.Assets{}, nil
 	old.WarmMore, old.Compatibility = nil, ""
 	old.Release, old.Args, old.SQL = "", nil, nil
-	old.Blobs, old.Objects = nil, nil
+	old.Blobs, old.Objects, old.ObjectPlacement = nil, nil, ""
 	old.Container, old.Limits.CPU = nil, 0
 	return CheckManifest(&old, nil)
 }
