@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -50,7 +51,7 @@ func (s *StateSurvey) RivalPrimaries(function string) []perigee.NodeID {
 func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 	for _, id := range slices.Sorted(maps.Keys(s.Reports)) {
 		for _, c := range s.Reports[id].SetAside {
-			if function != "" && c.Function != function {
+			if function != "" && c.Function != function || s.isPartOfOtherCopy(c) {
 				continue
 			}
 			var inService state.LocalReplica
@@ -66,4 +67,20 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 		}
 	}
 	return out
+}
+
+// isPartOfOtherCopy reports whether a cell's copy was set aside by a restore of its whole function. It is then reinstated and
+// discarded with the copy of cell 0.
+func (s *StateSurvey) isPartOfOtherCopy(c group.AsideCopy) bool {
+	key := group.KeyNamed(c.Function)
+	h := group.LatestHome(s.View, key.Function)
+	if key.Cell == 0 || c.Rule != "" || h == nil || h.Cells == nil || h.Cells.Since == c.Note.Era {
+		return false
+	}
+	for _, report := range s.Reports {
+		if slices.ContainsFunc(report.SetAside, func(other group.AsideCopy) bool { return other.Function == key.Function && other.Note.Era == c.Note.Era }) {
+			return true
+		}
+	}
+	return false
 }
