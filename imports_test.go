@@ -107,7 +107,7 @@ var groups = map[string][]string{
 
 var commandImports = []string{
 	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
-	"internal/storage/blob", "internal/storage/objectid", "internal/storage/sqlapi",
+	"internal/storage/blob", "internal/storage/objectarchive", "internal/storage/objectid", "internal/storage/sqlapi",
 	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }

@@ -11,6 +11,7 @@ import (
 	"net/url"
 	"slices"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,8 +24,9 @@ import (
 )
 
 func newObjects(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("objects", "Inspect and delete Durable Objects",
-		newObjectsLs(t), newObjectsShow(t), newObjectsKeys(t), newObjectsSQL(t), newObjectsExport(t), newObjectsRm(t), newObjectsDrop(t))
+	return newCommandGroup("objects", "Inspect, move and delete Durable Objects",
+		newObjectsLs(t), newObjectsShow(t), newObjectsKeys(t), newObjectsSQL(t), newObjectsExport(t),
+		newObjectsMove(t), newObjectsCells(t), newObjectsRm(t), newObjectsDrop(t))
 }
 
 // objectsJSON sends a request to a route below /v1/objects, and decodes the response.
@@ -75,16 +77,19 @@ func (t *clusterTarget) printPage(cmd *cobra.Command, page any, table *display.T
 func newObjectsLs(t *clusterTarget) *cobra.Command {
 	var pages pageFlags
 	var active bool
+	var jurisdiction string
 	c := &cobra.Command{
 		Use: "ls [FUNCTION [CLASS]]", Short: "List classes, or the objects of one", Args: maxArgs(2),
 		Long: "With a class, ls lists its objects in the order of their IDs. An object is listed while it has stored data,\n" +
 			"an alarm, an instance or WebSockets. It is \"awake\" with an instance, and \"hibernating\" with only\n" +
 			"WebSockets. Listing and inspecting wake no object.\n\n" +
-			"The objects of a deleted class are listed under its namespace until they are removed.",
+			"The objects of a deleted class are listed under its namespace until they are removed.\n\n" +
+			"Objects with a jurisdiction are listed only through a node there. Ls names the cells that it leaves out, and\n" +
+			"exits with status 1 if one is unreachable.",
 		Example: "  perigee objects ls chat\n  perigee objects ls chat Room --active",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if len(args) < 2 && slices.ContainsFunc([]string{"after", "limit", "active"}, cmd.Flags().Changed) {
-				return usageErrorf("--after, --limit and --active need a function and a class")
+			if len(args) < 2 && slices.ContainsFunc([]string{"after", "limit", "active", "jurisdiction"}, cmd.Flags().Changed) {
+				return usageErrorf("--after, --limit, --active and --jurisdiction need a function and a class")
 			}
 			if len(args) == 0 {
 				return t.listAllNamespaces(cmd)
@@ -96,25 +101,35 @@ func newObjectsLs(t *clusterTarget) *cobra.Command {
 			if len(args) == 1 {
 				return t.listClasses(cmd, p, args[0])
 			}
-			all, query := objectapi.Page{Objects: []objectapi.Object{}}, url.Values{"active": {strconv.FormatBool(active)}}
+			p, err = t.listingClient(cmd.Context(), p, args[0], jurisdiction)
+			if err != nil {
+				return err
+			}
+			all, query := objectapi.Page{Objects: []objectapi.Object{}}, url.Values{"active": {strconv.FormatBool(active)}, "jurisdiction": {strings.ToLower(jurisdiction)}}
 			if all.Next, err = pages.fetch(query, func() (int, string, error) {
 				var page objectapi.Page
 				err := objectsJSON(cmd.Context(), p, http.MethodGet, args, query, nil, &page)
 				all.Objects = append(all.Objects, page.Objects...)
+				for _, o := range page.Omitted {
+					if !slices.ContainsFunc(all.Omitted, func(known objectapi.Omission) bool { return known.Cell == o.Cell }) {
+						all.Omitted = append(all.Omitted, o)
+					}
+				}
 				return len(page.Objects), page.Next, err
 			}); err != nil {
 				return err
 			}
-			out := display.NewTable("ID", "NAME", "SIZE", "ALARM", "STATE", "SOCKETS")
+			out := display.NewTable("ID", "NAME", "SIZE", "ALARM", "STATE", "SOCKETS", "NODE")
 			out.EmptyMessage = "no matching objects"
 			for _, o := range all.Objects {
-				out.AddRow(o.ID, formatObjectName(o), display.Size(perigee.Bytes(o.Bytes)), formatAlarm(o), formatObjectState(o), strconv.Itoa(o.Sockets))
+				out.AddRow(o.ID, formatObjectName(o), display.Size(perigee.Bytes(o.Bytes)), formatAlarm(o), formatObjectState(o), strconv.Itoa(o.Sockets), cmp.Or(string(o.Node), "-"))
 			}
-			return t.printPage(cmd, all, out, all.Next)
+			return errors.Join(t.printPage(cmd, all, out, all.Next), reportOmitted(cmd.ErrOrStderr(), all.Omitted))
 		},
 	}
 	pages.register(c, "ID")
 	c.Flags().BoolVar(&active, "active", false, "list only objects that are awake or have WebSockets")
+	c.Flags().StringVar(&jurisdiction, "jurisdiction", "", "also list the objects of the jurisdiction with this `NAME` (default: the first that the function uses)")
 	return c
 }
 
@@ -132,7 +147,7 @@ func (t *clusterTarget) listAllNamespaces(cmd *cobra.Command) error {
 	for _, k := range s.Objects {
 		if k.Role == state.KeptHome || k.Role == state.KeptRemoved {
 			list = append(list, k)
-			out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)))
+			out.AddRow(k.Group(), k.Bucket, string(k.Node), formatBucketRole(k), strconv.Itoa(k.Keys), display.Size(perigee.Bytes(k.Bytes)))
 		}
 	}
 	printStateProblems(cmd.ErrOrStderr(), s)
@@ -146,14 +161,16 @@ func (t *clusterTarget) listClasses(cmd *cobra.Command, p *admin.Person, functio
 	}
 	out := display.NewTable("CLASS", "NAMESPACE", "OBJECTS", "SIZE", "ALARMS", "AWAKE", "SOCKETS")
 	out.EmptyMessage = function + " implements no Durable Object class"
+	var omitted []objectapi.Omission
 	for _, c := range classes {
+		omitted = c.Omitted // they are the same for every class
 		name := cmp.Or(c.Class, "(not deployed)")
 		if c.Class == "" && !c.Removed.IsZero() {
 			name = "(deleted)"
 		}
 		out.AddRow(name, c.Namespace, fmt.Sprint(c.Objects), display.Size(perigee.Bytes(c.Bytes)), fmt.Sprint(c.Alarms), strconv.Itoa(c.Awake), strconv.Itoa(c.Sockets))
 	}
-	return t.printTable(cmd, classes, out)
+	return errors.Join(t.printTable(cmd, classes, out), reportOmitted(cmd.ErrOrStderr(), omitted))
 }
 
 func formatObjectName(o objectapi.Object) string {

@@ -2,6 +2,7 @@ package main
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -17,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/objectapi"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -34,11 +36,19 @@ func (t *clusterTarget) objectCommand(c *cobra.Command, run func(o selectedObjec
 	c.Long += "\n\nOBJECT is an ID, or the name that the program gives to getByName or idFromName."
 	jurisdiction := c.Flags().String("jurisdiction", "", "the `NAME` of the jurisdiction in which the program looks up the object's name, such as eu")
 	c.RunE = func(cmd *cobra.Command, args []string) error {
-		p, err := t.stateClient(cmd.Context(), args[0])
+		j, err := parseJurisdictionFlag(*jurisdiction)
 		if err != nil {
 			return err
 		}
-		return run(selectedObject{cmd, p, args[0], args[1], url.Values{"object": {args[2]}, "jurisdiction": {*jurisdiction}}}, args[3:])
+		id, _ := objectid.Decode(args[2]) // a name gives the zero ID, which has no jurisdiction
+		p, err := t.stateClient(cmd.Context(), args[0])
+		if err == nil {
+			p, err = t.withinJurisdiction(cmd.Context(), p, args[0], cmp.Or(j, id.ApparentJurisdiction()))
+		}
+		if err != nil {
+			return err
+		}
+		return run(selectedObject{cmd, p, args[0], args[1], url.Values{"object": {args[2]}, "jurisdiction": {j.String()}}}, args[3:])
 	}
 	return c
 }
@@ -49,7 +59,7 @@ func (o selectedObject) call(method, operation string, body io.Reader, out any) 
 
 func newObjectsShow(t *clusterTarget) *cobra.Command {
 	return t.objectCommand(&cobra.Command{
-		Use: "show FUNCTION CLASS OBJECT", Short: "Show an object's state, storage and alarm", Args: exactArgs("FUNCTION", "CLASS", "OBJECT"),
+		Use: "show FUNCTION CLASS OBJECT", Short: "Show an object's location, state, storage and alarm", Args: exactArgs("FUNCTION", "CLASS", "OBJECT"),
 		Long:    "Show does not wake the object.",
 		Example: "  perigee objects show chat Room lobby",
 	}, func(o selectedObject, _ []string) error {
@@ -67,8 +77,9 @@ func newObjectsShow(t *clusterTarget) *cobra.Command {
 		if !d.Modified.IsZero() {
 			modified = d.Modified.UTC().Format(time.RFC3339)
 		}
-		return t.printResult(o.cmd, d, "id:        %s\nname:      %s\nstate:     %s\nsockets:   %d\nalarm:     %s\nsize:      %s\nmodified:  %s\nkeys:      %d\ntables:    %s\n",
-			d.ID, formatObjectName(d.Object), activity, d.Sockets, formatAlarm(d.Object), display.Size(perigee.Bytes(d.Bytes)), modified, d.Keys, tables)
+		return t.printResult(o.cmd, d, "id:        %s\nname:      %s\nnode:      %s\nreason:    %s\nstate:     %s\nsockets:   %d\nalarm:     %s\nsize:      %s\nmodified:  %s\nkeys:      %d\ntables:    %s\n",
+			d.ID, formatObjectName(d.Object), formatSite(d.Site), formatPlacementReason(d.Location),
+			activity, d.Sockets, formatAlarm(d.Object), display.Size(perigee.Bytes(d.Bytes)), modified, d.Keys, tables)
 	})
 }
 

@@ -70,11 +70,12 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 				case state.KindSQL:
 					return fmt.Errorf("%s is a SQL database: use `perigee sql import %s %[1]s FILE`", args[1], args[0])
 				case state.KindBlob, state.KindObjects:
-					importArchive := remote.ImportBlobs
+					var n int
 					if kind == state.KindObjects {
-						importArchive = remote.ImportObjects
+						n, err = t.importObjects(cmd.Context(), p, args[0], args[1], cmd.InOrStdin())
+					} else {
+						n, err = remote.ImportBlobs(cmd.Context(), p.Client, args[0], args[1], cmd.InOrStdin())
 					}
-					n, err := importArchive(cmd.Context(), p.Client, args[0], args[1], cmd.InOrStdin())
 					if err != nil {
 						return fmt.Errorf("after %s: %w", display.Plural(n, "object"), err)
 					}

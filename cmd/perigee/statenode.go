@@ -38,6 +38,11 @@ func (t *clusterTarget) allowedNode(ctx context.Context, p *admin.Person, functi
 	if err != nil || len(nodes) == 0 {
 		return p, err // if no allowed node is up, the node's refusal names the rule
 	}
+	return t.viaAny(ctx, p, function, nodes)
+}
+
+// viaAny connects to the first of a function's nodes that is reachable.
+func (t *clusterTarget) viaAny(ctx context.Context, p *admin.Person, function string, nodes []perigee.NodeID) (*admin.Person, error) {
 	errs := []error{fmt.Errorf("cannot reach a node that may handle the state of %s", function)}
 	for _, id := range nodes[:min(len(nodes), maxRedials)] {
 		via, err := t.via(ctx, p, id)

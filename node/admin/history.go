@@ -69,6 +69,8 @@ func (c Change) Description() string {
 		ActionSQLMigrate:      "migrated database " + target + " of " + c.Function,
 		ActionSQLEraseHistory: "erased the history of database " + target + " of " + c.Function,
 		ActionSQLDelete:       "deleted database " + target + " of " + c.Function,
+		ActionObjectMove:      "moved a " + target + " object of " + c.Function,
+		ActionObjectAuto:      "let a " + target + " object of " + c.Function + " follow its users",
 		ActionObjectDelete:    "deleted a " + target + " object of " + c.Function,
 		ActionObjectsImport:   "imported " + target + " objects of " + c.Function,
 		ActionObjectsDrop:     "deleted all " + target + " objects of " + c.Function,
@@ -131,6 +133,8 @@ const (
 	ActionSQLDelete       Action = "sql_delete"
 
 	// Target is the class or the namespace. The name and the ID of an object are not recorded.
+	ActionObjectMove    Action = "object_move"
+	ActionObjectAuto    Action = "object_auto"
 	ActionObjectDelete  Action = "object_delete"
 	ActionObjectsImport Action = "objects_import"
 	ActionObjectsDrop   Action = "objects_drop"

@@ -131,7 +131,7 @@ func (d *session) run(ctx context.Context) (err error) {
 		}
 		err = errors.Join(err, d.cluster.Close())
 	}()
-	d.stores = &keptStores{dir: d.DataDir, client: d.cluster.Operator().Client, stderr: d.Stderr, saved: map[string]string{}}
+	d.stores = &keptStores{dir: d.DataDir, client: d.cluster.Operator().Client, operator: d.cluster.Operator(), stderr: d.Stderr, saved: map[string]string{}}
 	stopSaving := d.stores.savePeriodically(ctx)
 	defer func() { err = errors.Join(err, stopSaving()) }()
 	withdraw, err := d.writeContext()

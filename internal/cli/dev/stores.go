@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
@@ -31,9 +32,10 @@ const saveInterval = 2 * time.Second
 
 // keptStores keeps the databases, blob stores and Durable Objects of the project between sessions, as SQLite files and tar archives.
 type keptStores struct {
-	dir    string
-	client *admin.Client
-	stderr io.Writer
+	dir      string
+	client   *admin.Client
+	operator *admin.Person // client with its key, which can connect to other nodes
+	stderr   io.Writer
 
 	mu sync.Mutex // held while files are loaded or saved; guards saved
 	// saved has the version in each file that has been loaded or did not exist. Other files are never overwritten.
@@ -99,7 +101,7 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 		k.loadFile(k.file(m.Name, state.KindBlob, name), func(f *os.File) error { _, err := remote.ImportBlobs(ctx, k.client, m.Name, name, f); return err })
 	}
 	for namespace, class := range namespaces(m) {
-		k.loadFile(k.file(m.Name, state.KindObjects, namespace), func(f *os.File) error { _, err := remote.ImportObjects(ctx, k.client, m.Name, class, f); return err })
+		k.loadFile(k.file(m.Name, state.KindObjects, namespace), func(f *os.File) error { return k.loadObjects(ctx, m.Name, class, f) })
 	}
 	if before == 0 && len(k.saved) > 0 {
 		fmt.Fprintf(k.stderr, "databases, blobs and objects are kept in %s; delete it between runs to start empty\n", filepath.Join(k.dir, m.Name))
@@ -125,6 +127,24 @@ func (k *keptStores) loadFile(path string, load func(*os.File) error) bool {
 	}
 	k.saved[path] = ""
 	return true
+}
+
+// loadObjects imports each object through a node in its jurisdiction.
+func (k *keptStores) loadObjects(ctx context.Context, function, class string, archive io.Reader) error {
+	ctx, hangUpAll := context.WithCancel(ctx)
+	defer hangUpAll()
+	_, err := remote.ImportObjects(ctx, function, class, archive, func(j objectid.Jurisdiction) (*admin.Person, error) {
+		nodes, err := remote.JurisdictionNodes(ctx, k.client, function, j)
+		if err != nil {
+			return nil, err
+		}
+		via, hangUp, err := k.operator.Via(ctx, nodes[0])
+		if err == nil {
+			context.AfterFunc(ctx, hangUp)
+		}
+		return via, err
+	})
+	return err
 }
 
 // loadDatabase converts the file, because its owner may have edited or replaced it.

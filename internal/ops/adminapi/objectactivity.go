@@ -17,11 +17,13 @@ import (
 
 // The calls of ObjectActivity.
 const (
-	listActiveObjects = "list"
-	resetActiveObject = "reset" // takes the parameters namespace and id
+	listActiveObjects  = "list"
+	resetActiveObject  = "reset" // takes the parameters namespace and id
+	countActiveObjects = "count" // like list, but without IDs and names, so that the result may leave a jurisdiction
+	moveObject         = "move"  // takes a moveRequest as the parameter move
 )
 
-// ObjectActivity lets any allowed node reach the instances and sockets of objects, which only the primary knows.
+// ObjectActivity lets any allowed node reach the instances and sockets of objects, which only the leader of their cell knows.
 type ObjectActivity struct {
 	groups  *group.Service
 	objects *object.Service
@@ -35,26 +37,36 @@ func RegisterObjectActivity(groups *group.Service, objects *object.Service) *Obj
 		PeerPath: "/object-activity", ProcessPath: "/object-activity",
 		NewFeatures: group.NewFeature("Durable Objects"),
 		Decode: func(function, name string, r *http.Request) (*group.Call, error) {
-			return oa.newCall(function, name, r), nil
+			return oa.newCall(group.Main(function), name, r), nil
 		},
-		Serve: oa.serve,
+		Serve:    oa.serve,
+		Confined: func(name string) bool { return name != countActiveObjects },
+		InCells:  true,
 	}
 	groups.Register(oa.kind)
 	return oa
 }
 
-func (oa *ObjectActivity) newCall(function, name string, r *http.Request) *group.Call {
-	return &group.Call{Kind: oa.kind, Function: function, Name: name, Request: r, Repeatable: true, ReadOnly: true}
+func (oa *ObjectActivity) newCall(key group.Key, name string, r *http.Request) *group.Call {
+	return &group.Call{Kind: oa.kind, Function: key.Function, Cell: key.Cell, Name: name, Request: r, Repeatable: true, ReadOnly: true}
 }
 
 func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {
 	if err := g.Barrier(ctx); err != nil {
 		return nil, err
 	}
+	if call.Name == moveObject {
+		return oa.serveMove(call)
+	}
 	query, byNamespace := call.Request.URL.Query(), map[string][]objectapi.Object{}
 	for _, a := range oa.objects.Active(call.Function) {
 		id := objectid.ID(a.ID).String()
-		if call.Name == resetActiveObject {
+		switch {
+		case a.Cell != call.Cell:
+			continue
+		case call.Name == countActiveObjects:
+			id, a.Name = "", ""
+		case call.Name == resetActiveObject:
 			if a.Namespace != query.Get("namespace") || id != query.Get("id") {
 				continue
 			}
@@ -67,33 +79,30 @@ func (oa *ObjectActivity) serve(ctx context.Context, g *replica.Group, call *gro
 	return group.RespondJSON(call.Request, byNamespace)
 }
 
-// activeObjects returns the objects of a function that are awake or have sockets, by namespace.
-func (oa *ObjectActivity) activeObjects(ctx context.Context, function string) (map[string][]objectapi.Object, error) {
-	return oa.call(ctx, function, listActiveObjects, nil)
-}
-
 // resetObject ends an object's instance and closes its sockets. It reports whether the object had any.
-func (oa *ObjectActivity) resetObject(ctx context.Context, ref objectdb.Ref) (bool, error) {
-	reset, err := oa.call(ctx, ref.Function, resetActiveObject, url.Values{"namespace": {ref.Namespace}, "id": {objectid.ID(ref.ID).String()}})
+func (oa *ObjectActivity) resetObject(ctx context.Context, key group.Key, ref objectdb.Ref) (bool, error) {
+	reset, err := oa.call(ctx, key, resetActiveObject, url.Values{"namespace": {ref.Namespace}, "id": {objectid.ID(ref.ID).String()}})
 	return len(reset) > 0, err
 }
 
-// call returns the objects that a call concerns, by namespace.
-func (oa *ObjectActivity) call(ctx context.Context, function, name string, query url.Values) (byNamespace map[string][]objectapi.Object, err error) {
+// call returns the objects of a cell that a call concerns and that are awake or have sockets, by namespace.
+func (oa *ObjectActivity) call(ctx context.Context, key group.Key, name string, query url.Values) (byNamespace map[string][]objectapi.Object, err error) {
+	err = oa.send(ctx, key, name, query, &byNamespace)
+	return byNamespace, err
+}
+
+func (oa *ObjectActivity) send(ctx context.Context, key group.Key, name string, query url.Values, result any) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?"+query.Encode(), nil)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	resp, err := oa.groups.Route(oa.newCall(function, name, r))
+	body, err := group.SuccessfulBody(oa.groups.Route(oa.newCall(key, name, r)))
 	if err != nil {
-		return nil, err
+		return err
 	}
-	defer resp.Body.Close()
-	if resp.StatusCode != http.StatusOK {
-		return nil, group.ResponseError(resp)
+	defer body.Close()
+	if err := json.NewDecoder(body).Decode(result); err != nil {
+		return fmt.Errorf("read the response of the leader of %s: %w", key, err)
 	}
-	if err := json.NewDecoder(resp.Body).Decode(&byNamespace); err != nil {
-		return nil, fmt.Errorf("list the active objects of %s: %w", function, err)
-	}
-	return byNamespace, nil
+	return nil
 }

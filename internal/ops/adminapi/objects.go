@@ -5,14 +5,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"maps"
 	"net/http"
 	"slices"
 	"strconv"
-	"strings"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
@@ -24,7 +20,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
-	"github.com/perigee-edge/perigee/state"
 )
 
 const (
@@ -32,7 +27,7 @@ const (
 	maxObjectQueryBytes = 1 << 20
 )
 
-// Objects inspects, exports and deletes Durable Objects.
+// Objects inspects, exports, moves and deletes Durable Objects.
 type Objects struct {
 	*Member
 
@@ -47,6 +42,8 @@ type objectRequest struct {
 	function  string
 	live      *perigee.Manifest // empty if the function was removed
 	namespace string            // "" if the route has no class
+
+	jurisdiction objectid.Jurisdiction // the parameter of that name
 }
 
 // objectRoute returns a handler that checks the residency and finds the class. Names of objects are data too, so even
@@ -61,6 +58,9 @@ func (api *Objects) objectRoute(serve func(objectRequest) (any, error)) http.Han
 		}
 		var result any
 		err := api.checkDatabaseAccess(r)
+		if err == nil {
+			o.jurisdiction, err = api.checkJurisdiction(r)
+		}
 		if class := r.PathValue("class"); err == nil && class != "" {
 			o.namespace, err = api.findNamespace(o, class)
 		}
@@ -84,6 +84,15 @@ func (api *Objects) objectRoute(serve func(objectRequest) (any, error)) http.Han
 	}
 }
 
+// checkJurisdiction returns the jurisdiction that a request names, if this node is within it.
+func (api *Objects) checkJurisdiction(r *http.Request) (objectid.Jurisdiction, error) {
+	j, err := objectid.ParseJurisdiction(r.URL.Query().Get("jurisdiction"))
+	if err != nil {
+		return j, group.Errorf(http.StatusBadRequest, "%v", err)
+	}
+	return j, api.Store.CheckJurisdiction(j)
+}
+
 // findNamespace accepts a class of the live revision, or else a namespace.
 func (api *Objects) findNamespace(o objectRequest, class string) (string, error) {
 	if namespace, ok := objectaccess.Namespace(o.live, class); ok {
@@ -95,47 +104,16 @@ func (api *Objects) findNamespace(o objectRequest, class string) (string, error)
 	if owner := o.live.Objects[class].Function; owner != "" {
 		return "", group.Errorf(http.StatusConflict, "the class %s belongs to %s: name that function instead", class, owner)
 	}
-	stored, err := api.storedNamespaces(o)
-	if err == nil && !slices.ContainsFunc(stored, func(s objectdb.Namespace) bool { return s.Name == class }) {
-		err = group.Errorf(http.StatusNotFound, "%s has no Durable Object class %.80q: `perigee objects ls %[1]s` lists them", o.function, class)
+	stored, omitted, err := askCells(api.cellsOf(o), func(key group.Key) ([]objectdb.Namespace, error) {
+		return api.Store.NamespacesIn(o.Context(), key)
+	})
+	switch {
+	case err != nil || slices.ContainsFunc(slices.Concat(stored...), func(s objectdb.Namespace) bool { return s.Name == class }):
+		return class, err
+	case len(omitted) > 0:
+		return "", group.Errorf(http.StatusServiceUnavailable, "%s implements no class %.80q, and cell %d cannot say whether it stores one: %s", o.function, class, omitted[0].Cell, omitted[0].Reason)
 	}
-	return class, err
-}
-
-func (api *Objects) storedNamespaces(o objectRequest) ([]objectdb.Namespace, error) {
-	if h, _ := state.Home(api.View(), o.function); h == nil && !o.live.HasObjects() {
-		return nil, nil
-	}
-	return api.Store.Namespaces(o.Context(), o.function)
-}
-
-func (api *Objects) listObjectClasses(o objectRequest) (any, error) {
-	stored, err := api.storedNamespaces(o)
-	var active map[string][]objectapi.Object
-	if err == nil && o.live.HasObjects() {
-		active, err = api.Activity.activeObjects(o.Context(), o.function)
-	}
-	classes := map[string]objectapi.Class{}
-	for _, s := range stored {
-		classes[s.Name] = objectapi.Class{Namespace: s.Name, Objects: s.Objects, Bytes: s.Bytes, Alarms: s.Alarms, Removed: s.Removed}
-	}
-	for class := range o.live.Objects {
-		namespace, implemented := objectaccess.Namespace(o.live, class)
-		if !implemented {
-			continue
-		}
-		c := classes[namespace]
-		c.Class, c.Namespace = class, namespace
-		for _, a := range active[namespace] {
-			if c.Sockets += a.Sockets; a.Awake {
-				c.Awake++
-			}
-		}
-		classes[namespace] = c
-	}
-	list := slices.AppendSeq([]objectapi.Class{}, maps.Values(classes))
-	slices.SortFunc(list, func(a, b objectapi.Class) int { return strings.Compare(a.Namespace, b.Namespace) })
-	return list, err
+	return "", group.Errorf(http.StatusNotFound, "%s has no Durable Object class %.80q: `perigee objects ls %[1]s` lists them", o.function, class)
 }
 
 func (o objectRequest) limit() (int, error) {
@@ -149,89 +127,21 @@ func (o objectRequest) limit() (int, error) {
 // ref returns the object that the request names. The checksum tells an ID from a name that is a hexadecimal hash.
 func (o objectRequest) ref() (objectdb.Ref, error) {
 	query := o.URL.Query()
-	jurisdiction, err := objectid.ParseJurisdiction(query.Get("jurisdiction"))
-	if err != nil {
-		return objectdb.Ref{}, group.Errorf(http.StatusBadRequest, "%v", err)
-	} else if !query.Has("object") {
+	if !query.Has("object") {
 		return objectdb.Ref{}, group.Errorf(http.StatusBadRequest, "the parameter object is missing: give an ID or a name")
 	}
 	id, err := objectid.Parse(o.namespace, query.Get("object"))
 	if err != nil {
-		id = objectid.FromName(o.namespace, query.Get("object"), jurisdiction)
+		id = objectid.FromName(o.namespace, query.Get("object"), o.jurisdiction)
 	}
 	return objectdb.Ref{Function: o.function, Namespace: o.namespace, ID: id}, nil
 }
 
-func isNotFound(err error) bool {
+func isNotFound(err error) bool { return hasStatus(err, http.StatusNotFound) }
+
+func hasStatus(err error, status int) bool {
 	e, ok := errors.AsType[*group.StatusError](err)
-	return ok && e.Status == http.StatusNotFound
-}
-
-func describeObject(s objectdb.Object) objectapi.Object {
-	return objectapi.Object{ID: s.ID, Name: s.Name, Bytes: s.Size, Created: s.Created, Modified: s.Modified, Alarm: s.Alarm, AlarmRetries: s.AlarmRetries}
-}
-
-func (api *Objects) listObjects(o objectRequest) (any, error) {
-	after := strings.ToLower(o.URL.Query().Get("after"))
-	limit, err := o.limit()
-	if err != nil {
-		return nil, err
-	}
-	if _, err := objectdb.ParseID(after); err != nil && after != "" {
-		return nil, group.Errorf(http.StatusBadRequest, "invalid parameter after: expected the ID of an object")
-	}
-	onlyActive, err := strconv.ParseBool(cmp.Or(o.URL.Query().Get("active"), "false"))
-	if err != nil {
-		return nil, group.Errorf(http.StatusBadRequest, "invalid parameter active: expected true or false")
-	}
-	active, err := api.Activity.activeObjects(o.Context(), o.function)
-	if err != nil {
-		return nil, err
-	}
-	page := objectapi.Page{Objects: []objectapi.Object{}}
-	if onlyActive {
-		page.Merge(active[o.namespace], after, limit)
-		return page, api.addStoredFields(o, page.Objects)
-	}
-	stored, err := api.Store.List(o.Context(), o.function, o.namespace, after, limit)
-	if err != nil && !isNotFound(err) { // a class has no namespace before its first write
-		return nil, err
-	}
-	for _, s := range stored.Objects {
-		page.Objects = append(page.Objects, describeObject(s))
-	}
-	page.Next = stored.Next
-	page.Merge(active[o.namespace], after, limit)
-	return page, nil
-}
-
-// addStoredFields completes the descriptions of active objects.
-func (api *Objects) addStoredFields(o objectRequest, objects []objectapi.Object) error {
-	lookups, ctx := errgroup.WithContext(o.Context())
-	lookups.SetLimit(8)
-	for i, active := range objects {
-		lookups.Go(func() error {
-			id, err := objectdb.ParseID(active.ID)
-			if err != nil {
-				return err
-			}
-			d, err := api.describeActiveObject(ctx, objectdb.Ref{Function: o.function, Namespace: o.namespace, ID: id}, active)
-			objects[i] = d.Object
-			return err
-		})
-	}
-	return lookups.Wait()
-}
-
-// describeActiveObject adds the stored data, if there is any. An active without an ID means that the object is not active.
-func (api *Objects) describeActiveObject(ctx context.Context, ref objectdb.Ref, active objectapi.Object) (objectapi.Details, error) {
-	stored, err := api.Store.Inspect(ctx, ref)
-	if isNotFound(err) && active.ID != "" {
-		return objectapi.Details{Object: active, Tables: []string{}}, nil
-	}
-	d := objectapi.Details{Object: describeObject(stored.Object), Keys: stored.Keys, Tables: append([]string{}, stored.Tables...)}
-	d.Activity, d.Name = active.Activity, cmp.Or(d.Name, active.Name)
-	return d, err
+	return ok && e.Status == status
 }
 
 // oneObjectRoute is objectRoute for the routes that take the parameter object.
@@ -251,16 +161,24 @@ func (api *Objects) oneObjectRoute(serve func(objectRequest, objectdb.Ref) (any,
 }
 
 func (api *Objects) showObject(o objectRequest, ref objectdb.Ref) (any, error) {
-	all, err := api.Activity.activeObjects(o.Context(), o.function)
+	return objectdb.AtOwner(o.Context(), api.Store, ref, func(owner objectdb.Owner) (objectapi.Details, error) {
+		return api.describeAtOwner(o.Context(), owner, ref)
+	})
+}
+
+func (api *Objects) describeAtOwner(ctx context.Context, owner objectdb.Owner, ref objectdb.Ref) (objectapi.Details, error) {
+	all, err := api.Activity.call(ctx, owner.Key, listActiveObjects, nil)
 	if err != nil {
-		return nil, err
+		return objectapi.Details{}, err
 	}
 	var active objectapi.Object
 	id := objectid.ID(ref.ID).String()
-	if i := slices.IndexFunc(all[o.namespace], func(a objectapi.Object) bool { return a.ID == id }); i >= 0 {
-		active = all[o.namespace][i]
+	if i := slices.IndexFunc(all[ref.Namespace], func(a objectapi.Object) bool { return a.ID == id }); i >= 0 {
+		active = all[ref.Namespace][i]
 	}
-	return api.describeActiveObject(o.Context(), ref, active)
+	d, err := api.describeActiveObject(ctx, owner.Key, ref, active)
+	d.Location = api.locationOf(owner, id)
+	return d, err
 }
 
 func (api *Objects) listObjectKeys(o objectRequest, ref objectdb.Ref) (any, error) {
@@ -291,7 +209,10 @@ func (api *Objects) exportObject(o objectRequest, ref objectdb.Ref) (any, error)
 func (api *Objects) deleteObject(o objectRequest, ref objectdb.Ref) (any, error) {
 	err := api.Store.Delete(o.Context(), ref)
 	if err == nil || isNotFound(err) { // an object that hibernates has only its sockets
-		if reset, errReset := api.Activity.resetObject(o.Context(), ref); reset || errReset != nil {
+		reset, errReset := objectdb.AtOwner(o.Context(), api.Store, ref, func(owner objectdb.Owner) (bool, error) {
+			return api.Activity.resetObject(o.Context(), owner.Key, ref)
+		})
+		if reset || errReset != nil {
 			err = errReset
 		}
 	}

@@ -95,12 +95,14 @@ func (api *API) routes() []adminRoute {
 
 		// Durable Objects
 		{"GET /v1/objects/{function}", api.functionInScope, api.Objects.objectRoute(api.Objects.listObjectClasses)},
+		{"GET /v1/objects/{function}/-/cells", api.functionInScope, api.Objects.objectRoute(api.Objects.listCells)},
 		{"GET /v1/objects/{function}/{class}", api.functionInScope, api.Objects.objectRoute(api.Objects.listObjects)},
 		{"GET /v1/objects/{function}/{class}/info", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.showObject)},
 		{"GET /v1/objects/{function}/{class}/keys", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.listObjectKeys)},
 		{"POST /v1/objects/{function}/{class}/query", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.queryObject)},
 		{"GET /v1/objects/{function}/{class}/export", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.exportObject)},
 		{"POST /v1/objects/{function}/{class}/delete", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.deleteObject)},
+		{"POST /v1/objects/{function}/{class}/move", api.functionInScope, api.Objects.oneObjectRoute(api.Objects.moveObject)},
 		{"POST /v1/objects/{function}/{class}/import", api.functionInScope, api.Objects.objectRoute(api.Objects.importObjects)},
 		{"POST /v1/objects/{function}/{class}/drop", api.functionInScope, api.Objects.objectRoute(api.Objects.dropObjects)},
 

@@ -2,9 +2,12 @@
 package objectapi
 
 import (
+	"cmp"
 	"slices"
 	"strings"
 	"time"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // MaxPage is the largest number of objects or keys in one response.
@@ -20,6 +23,45 @@ type Class struct {
 	Awake     int       `json:"awake"`
 	Sockets   int       `json:"sockets"`
 	Removed   time.Time `json:"removed,omitzero"` // when its class was deleted
+
+	Omitted []Omission `json:"omitted,omitempty"` // the cells that the numbers lack
+}
+
+// Omission names a cell whose objects are missing from a response.
+type Omission struct {
+	Cell         uint16 `json:"cell"`
+	Jurisdiction string `json:"jurisdiction,omitempty"`
+	Unreachable  bool   `json:"unreachable"` // if false, the responding node is outside the jurisdiction
+	Reason       string `json:"reason"`
+}
+
+// Site says where the objects of a cell run.
+type Site struct {
+	Cell         uint16         `json:"cell"`
+	Node         perigee.NodeID `json:"node"` // the cell's leader
+	Region       perigee.Region `json:"region"`
+	Jurisdiction string         `json:"jurisdiction,omitempty"`
+}
+
+// Cell describes one of the Raft groups that store a function's objects.
+type Cell struct {
+	Site
+	Anchor    perigee.NodeID `json:"anchor"`    // the node that leads the cell whenever it can
+	Directory bool           `json:"directory"` // the cell records where the named objects of its jurisdiction are
+}
+
+// Location says where an object lives, and why.
+type Location struct {
+	Site
+	Reason string    `json:"reason,omitempty"`
+	Fixed  bool      `json:"fixed"` // the object does not follow its users
+	Placed time.Time `json:"placed,omitzero"`
+}
+
+// Moved is the result of a move.
+type Moved struct {
+	ID string `json:"id"`
+	Location
 }
 
 // Object describes an object that has stored data, an alarm, an instance or sockets.
@@ -32,9 +74,10 @@ type Object struct {
 	Alarm        time.Time `json:"alarm,omitzero"`
 	AlarmRetries int       `json:"alarm_retries,omitempty"`
 	Activity
+	Location
 }
 
-// Activity is the part of an object that exists only in the primary's memory.
+// Activity is the part of an object that exists only in its node's memory.
 type Activity struct {
 	Awake       bool  `json:"awake"`
 	Sockets     int   `json:"sockets"`
@@ -46,6 +89,8 @@ type Activity struct {
 type Page struct {
 	Objects []Object `json:"objects"`
 	Next    string   `json:"next,omitempty"` // the parameter after for the next page; "" on the last one
+
+	Omitted []Omission `json:"omitted,omitempty"`
 }
 
 // Details describes one object.
@@ -83,4 +128,23 @@ func (p *Page) Merge(active []Object, after string, limit int) {
 	if slices.SortFunc(p.Objects, compare); len(p.Objects) > limit {
 		p.Objects, p.Next = p.Objects[:limit], p.Objects[limit-1].ID
 	}
+}
+
+// Join combines the pages of several cells, which begin after the same ID. It ends where the first unfinished one does. An
+// object that two cells have listed, because it was moving, appears with its later location.
+func Join(pages []Page, limit int) Page {
+	all := Page{Objects: []Object{}}
+	for _, p := range pages {
+		all.Objects = append(all.Objects, p.Objects...)
+		if p.Next != "" && (all.Next == "" || p.Next < all.Next) {
+			all.Next = p.Next
+		}
+	}
+	all.Objects = slices.DeleteFunc(all.Objects, func(o Object) bool { return all.Next != "" && o.ID > all.Next })
+	slices.SortFunc(all.Objects, func(a, b Object) int { return cmp.Or(strings.Compare(a.ID, b.ID), b.Placed.Compare(a.Placed)) })
+	all.Objects = slices.CompactFunc(all.Objects, func(a, b Object) bool { return a.ID == b.ID })
+	if len(all.Objects) > limit {
+		all.Objects, all.Next = all.Objects[:limit], all.Objects[limit-1].ID
+	}
+	return all
 }

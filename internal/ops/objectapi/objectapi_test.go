@@ -33,3 +33,31 @@ func TestPagesListEachStoredOrActiveObjectOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestJoinedPagesListEveryObjectOnce(t *testing.T) {
+	cells := []string{"adefk", "", "bcfz", "g"} // f is moving
+	for limit := 1; limit < 12; limit++ {
+		got := ""
+		for after, more := "", true; more; more = after != "" {
+			pages := make([]Page, len(cells))
+			for i, ids := range cells {
+				var objects []Object
+				for _, id := range ids {
+					objects = append(objects, Object{ID: string(id)})
+				}
+				pages[i].Merge(objects, after, max(1, limit-i)) // a cell may return fewer than it was asked for
+			}
+			page := Join(pages, limit)
+			if len(page.Objects) > limit {
+				t.Errorf("limit %d: a page has %d objects", limit, len(page.Objects))
+			}
+			for _, o := range page.Objects {
+				got += o.ID
+			}
+			after = page.Next
+		}
+		if got != "abcdefgkz" {
+			t.Errorf("limit %d: got %s", limit, got)
+		}
+	}
+}

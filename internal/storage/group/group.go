@@ -170,3 +170,6 @@ func (s *Service) Found(ctx context.Context, function string) error {
 	}
 	return err
 }
+
+// Self returns the claims of this node.
+func (s *Service) Self() perigee.NodeClaims { return s.cfg.Self }

@@ -19,6 +19,8 @@ type Kind struct {
 	// InCells says that the kind also lives in further cells. Otherwise only cell 0 gets its calls, Upkeep, Full and Removed.
 	// Any node that may run the function may call a cell, whatever the cell's jurisdiction.
 	InCells bool
+	// Confined reports whether the calls with a name must come from a node in the cell's jurisdiction. It is optional.
+	Confined func(name string) bool
 	// Forward copies the headers that a call needs from the original request to the forwarded one. It is optional.
 	Forward func(to, from *http.Request)
 	// Decode rebuilds a call that another node or process has forwarded. r has the original URL. Register derives FromPeer

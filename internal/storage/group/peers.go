@@ -63,7 +63,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 	for _, k := range s.kinds {
 		maps.Copy(routes, k.Routes)
 		routes[k.PeerPath+"/{function}/{name}"] = func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {
-			if err := k.checkCaller(s.cfg.View(), KeyIn(r), peer); err != nil {
+			if err := k.checkCaller(s.cfg.View(), KeyIn(r), r.PathValue("name"), peer); err != nil {
 				return nil, err
 			}
 			return receive(r, k.FromPeer)
@@ -86,9 +86,12 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 }
 
 // checkCaller returns an error unless a node may send a call of the kind to a group.
-func (k *Kind) checkCaller(v *perigee.View, key Key, peer perigee.NodeClaims) error {
+func (k *Kind) checkCaller(v *perigee.View, key Key, name string, peer perigee.NodeClaims) error {
 	if !k.isIn(key) {
 		return Errorf(http.StatusBadRequest, "the cell %s holds only Durable Objects", key)
+	}
+	if k.Confined != nil && k.Confined(name) && key.jurisdictionRule(v, peer) != "" {
+		return key.Allows(v, peer)
 	}
 	err := Allows(v, key.Function, peer)
 	if err != nil && k.InCells && v.Desired.Functions[key.Function] == nil { // the cells of a removed function finish their moves

@@ -7,11 +7,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
@@ -38,6 +39,7 @@ type Object struct {
 	Modified     time.Time `json:"modified"`
 	Alarm        time.Time `json:"alarm,omitzero"`
 	AlarmRetries int       `json:"alarm_retries,omitempty"`
+	Placement    Placement `json:"placement,omitzero"`
 }
 
 // Page is a part of a namespace.
@@ -67,7 +69,7 @@ type Entry struct {
 	Value string `json:"value"` // JSON, unless it is cut
 }
 
-// command is the body of a call to the primary.
+// command is the body of a call to a cell's leader.
 type command struct {
 	Namespace string  `json:"namespace,omitempty"`
 	ID        ID      `json:"id,omitzero"`
@@ -77,11 +79,7 @@ type command struct {
 	SQL       string  `json:"sql,omitempty"`
 }
 
-const (
-	maxCommandBytes = 2 << 20
-	// operationImport has an archive as its body, and the namespace in its URL.
-	operationImport = "import"
-)
+const maxCommandBytes = 2 << 20
 
 // Register connects the Service to the groups, which enables the commands of operators, starts the alarms of the groups that
 // this node leads, and retires deleted classes. It must be called before any other method.
@@ -89,6 +87,8 @@ func (s *Service) Register(groups *group.Service, view func() *perigee.View) {
 	s.groups, s.view = groups, view
 	s.kind = &group.Kind{
 		PeerPath: "/objectdb", ProcessPath: "/objectdb",
+		InCells:     true,
+		Confined:    func(operation string) bool { return operation != "namespaces" && operation != "drop" },
 		Decode:      s.receive,
 		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serve, Expire: s.expire,
@@ -106,20 +106,20 @@ func (s *Service) receive(function, operation string, r *http.Request) (*group.C
 	if err != nil {
 		return nil, err
 	}
-	return s.newCall(r.Context(), function, operation, body), nil
+	return s.newCall(r.Context(), group.Main(function), operation, body), nil
 }
 
-func (s *Service) newCall(ctx context.Context, function, operation string, body []byte) *group.Call {
+func (s *Service) newCall(ctx context.Context, key group.Key, operation string, body []byte) *group.Call {
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/", bytes.NewReader(body)) // the URL is valid
-	return &group.Call{Kind: s.kind, Function: function, Name: operation, Request: r, Repeatable: true}
+	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: operation, Request: r, Repeatable: true}
 }
 
-func (s *Service) send(ctx context.Context, function, operation string, c command) (io.ReadCloser, error) {
+func (s *Service) send(ctx context.Context, key group.Key, operation string, c command) (io.ReadCloser, error) {
 	body, _ := json.Marshal(c) // strings and numbers can be encoded
 	if len(body) > maxCommandBytes {
 		return nil, group.Errorf(http.StatusRequestEntityTooLarge, "the command is larger than %d MiB", maxCommandBytes>>20)
 	}
-	return group.SuccessfulBody(s.groups.Route(s.newCall(ctx, function, operation, body)))
+	return group.SuccessfulBody(s.groups.Route(s.newCall(ctx, key, operation, body)))
 }
 
 func decode[T any](body io.ReadCloser, err error) (result T, _ error) {
@@ -138,77 +138,99 @@ func nonEmpty(text string) *string {
 	return &text
 }
 
-// Namespaces lists the namespaces in which a function has ever stored an object, unless they were dropped.
+// Namespaces is NamespacesIn for cell 0.
 func (s *Service) Namespaces(ctx context.Context, function string) ([]Namespace, error) {
-	return decode[[]Namespace](s.send(ctx, function, "namespaces", command{}))
+	return s.NamespacesIn(ctx, group.Main(function))
 }
 
-// List returns the objects that follow an ID, which may be "". The limit is 100 by default, and at most 1,000.
+// NamespacesIn lists the namespaces in which a cell has ever stored an object, unless they were dropped. The result names no
+// object, so it may leave the cell's jurisdiction.
+func (s *Service) NamespacesIn(ctx context.Context, key group.Key) ([]Namespace, error) {
+	return decode[[]Namespace](s.send(ctx, key, "namespaces", command{}))
+}
+
+// List is ListIn for cell 0.
 func (s *Service) List(ctx context.Context, function, namespace, after string, limit int) (Page, error) {
-	return decode[Page](s.send(ctx, function, "list", command{Namespace: namespace, After: nonEmpty(after), Limit: limit}))
+	return s.ListIn(ctx, group.Main(function), namespace, after, limit)
+}
+
+// ListIn returns a cell's objects that follow an ID, which may be "". The limit is 100 by default, and at most 1,000.
+func (s *Service) ListIn(ctx context.Context, key group.Key, namespace, after string, limit int) (Page, error) {
+	if err := s.CheckJurisdiction(key.Jurisdiction()); err != nil {
+		return Page{}, err
+	}
+	c := command{Namespace: namespace, After: nonEmpty(after), Limit: limit}
+	id, _ := ParseID(after) // the cell reports an invalid one
+	if j := JurisdictionOf(id); j == objectid.Anywhere || j == key.Jurisdiction() {
+		return decode[Page](s.send(ctx, key, "list", c))
+	}
+	// The ID must not leave its jurisdiction, so the cell starts slightly earlier.
+	c.After = new(formatID(ID{id[0], id[1]}))
+	for after = formatID(id); ; {
+		page, err := decode[Page](s.send(ctx, key, "list", c))
+		page.Objects = slices.DeleteFunc(page.Objects, func(o Object) bool { return o.ID <= after })
+		if err != nil || len(page.Objects) > 0 || page.Next == "" {
+			return page, err
+		}
+		c.After = &page.Next
+	}
 }
 
 // Inspect describes an object.
 func (s *Service) Inspect(ctx context.Context, ref Ref) (Details, error) {
-	return decode[Details](s.send(ctx, ref.Function, "inspect", command{Namespace: ref.Namespace, ID: ref.ID}))
+	return decode[Details](s.sendToOwner(ctx, ref, "inspect", command{}))
+}
+
+// InspectIn is Inspect for a caller that knows the object's cell.
+func (s *Service) InspectIn(ctx context.Context, key group.Key, ref Ref) (Details, error) {
+	return decode[Details](s.send(ctx, key, "inspect", command{Namespace: ref.Namespace, ID: ref.ID}))
 }
 
 // Keys lists an object's keys, like List.
 func (s *Service) Keys(ctx context.Context, ref Ref, prefix, after string, limit int) (KeyPage, error) {
-	return decode[KeyPage](s.send(ctx, ref.Function, "keys", command{Namespace: ref.Namespace, ID: ref.ID, Prefix: prefix, After: nonEmpty(after), Limit: limit}))
+	return decode[KeyPage](s.sendToOwner(ctx, ref, "keys", command{Prefix: prefix, After: nonEmpty(after), Limit: limit}))
 }
 
 // Query runs statements that only read, and returns a result for each.
 func (s *Service) Query(ctx context.Context, ref Ref, sql string) ([]sqlapi.Result, error) {
-	return decode[[]sqlapi.Result](s.send(ctx, ref.Function, "query", command{Namespace: ref.Namespace, ID: ref.ID, SQL: sql}))
+	return decode[[]sqlapi.Result](s.sendToOwner(ctx, ref, "query", command{SQL: sql}))
 }
 
 // Export returns an object's database as a SQLite file, which the caller must close.
 func (s *Service) Export(ctx context.Context, ref Ref) (io.ReadCloser, error) {
-	return s.send(ctx, ref.Function, "export", command{Namespace: ref.Namespace, ID: ref.ID})
+	return s.sendToOwner(ctx, ref, "export", command{})
 }
 
 // Delete deletes an object's database and alarm. The Storage of its instance fails with ErrDeleted.
 func (s *Service) Delete(ctx context.Context, ref Ref) error {
-	c := command{Namespace: ref.Namespace, ID: ref.ID}
-	_, err := decode[any](s.send(ctx, ref.Function, "find", c)) // separately, because a repeated deletion finds nothing
+	_, err := decode[any](s.sendToOwner(ctx, ref, "find", command{})) // separately, because a repeated deletion finds nothing
 	if err == nil {
-		_, err = decode[any](s.send(ctx, ref.Function, "delete", c))
+		_, err = decode[any](s.sendToOwner(ctx, ref, "delete", command{}))
 	}
 	return err
 }
 
-// DropNamespace deletes the objects of a class that the function no longer has.
+// DropNamespace deletes the objects of a class that the function no longer has. It starts only if every cell responds.
 func (s *Service) DropNamespace(ctx context.Context, function, namespace string) error {
-	_, err := s.List(ctx, function, namespace, "", 1) // as in Delete
-	if err == nil {
-		_, err = decode[any](s.send(ctx, function, "drop", command{Namespace: namespace}))
+	var holders []group.Key
+	for _, c := range group.Cells(s.view(), function) {
+		stored, err := s.NamespacesIn(ctx, c.Key)
+		if err != nil {
+			return err
+		}
+		if slices.ContainsFunc(stored, func(n Namespace) bool { return n.Name == namespace }) {
+			holders = append(holders, c.Key)
+		}
 	}
-	return err
-}
-
-// importResult ends the response to an import, which starts before the outcome is known.
-type importResult struct {
-	Objects int    `json:"objects"`
-	Error   string `json:"error,omitempty"`
-}
-
-// ImportNamespace stores the objects of an archive that WriteArchive has written, and returns their number. It replaces those
-// with the same IDs, and leaves the others alone.
-func (s *Service) ImportNamespace(ctx context.Context, function, namespace string, archive io.Reader) (objects int, err error) {
-	if _, err := s.Namespaces(ctx, function); err != nil { // waits for a failover, which a stream cannot do
-		return 0, err
+	if len(holders) == 0 {
+		return errNoNamespace(function, namespace)
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?namespace="+url.QueryEscape(namespace), io.NopCloser(archive))
-	if err != nil {
-		return 0, err
+	for _, key := range slices.Backward(holders) { // directories come last, so that no object outlives its entry
+		if _, err := decode[any](s.send(ctx, key, "drop", command{Namespace: namespace})); err != nil {
+			return err
+		}
 	}
-	r.ContentLength = -1
-	result, err := decode[importResult](group.SuccessfulBody(s.groups.Route(&group.Call{Kind: s.kind, Function: function, Name: operationImport, Request: r})))
-	if err == nil && result.Error != "" {
-		err = group.Errorf(http.StatusBadRequest, "%s", result.Error)
-	}
-	return result.Objects, err
+	return nil
 }
 
 // Seed is SeedGroup on the function's primary, which must be this node.

@@ -229,7 +229,7 @@ func TestObjectsAndAlarmsSurviveEveryKindOfCopy(t *testing.T) {
 					w.start(func(to *store.DB) error { return transfer(from, to) })
 				} else {
 					w.start(nil)
-					_, err := w.readArchive(ctx, w.group, "Cart", &archive)
+					_, err := (&importer{Service: w.Service, group: w.group, namespace: "Cart"}).run(ctx, &archive)
 					w.must(err)
 				}
 				if after := w.namespace(); after.Objects != 4 || after.Bytes != before.Bytes || !after.NextAlarm.Equal(before.NextAlarm) {

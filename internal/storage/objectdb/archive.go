@@ -5,14 +5,12 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
-	"fmt"
 	"io"
 	"net/url"
-	"path"
 	"strconv"
-	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/objectarchive"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -20,12 +18,9 @@ import (
 
 // An archive is a tar file with the entry ID.sqlite for each object. Its name and its alarm are in PAX records.
 const (
-	archiveSuffix = ".sqlite"
+	archiveSuffix = objectarchive.Suffix
 	recordName    = "PERIGEE.name"  // escaped as in a query
 	recordAlarm   = "PERIGEE.alarm" // in Unix milliseconds
-
-	// maxImporting is how many commits of an import may be in flight. They share their round trips.
-	maxImporting = 128
 )
 
 // WriteArchive writes the objects of a namespace, from any copy.
@@ -65,52 +60,16 @@ type archived struct {
 	pages io.Reader
 }
 
-// readArchive returns the number of objects that are durable.
-func (s *Service) readArchive(ctx context.Context, g *replica.Group, namespace string, archive io.Reader) (count int, err error) {
-	var inFlight []pagedb.Pending
-	settle := func(keep int) error {
-		for ; len(inFlight) > keep; inFlight, count = inFlight[1:], count+1 {
-			if err := inFlight[0].Wait(ctx); err != nil {
-				return err
-			}
-		}
-		return nil
-	}
-	for in := tar.NewReader(archive); err == nil; {
-		var h *tar.Header
-		if h, err = in.Next(); err != nil || h.Typeflag == tar.TypeDir {
-			continue
-		}
-		id, contents, invalid := parseEntry(h)
-		if contents.pages = in; invalid != nil {
-			err = invalid
-		} else if pending, failure := s.replace(ctx, g, Ref{g.Name(), namespace, id}, contents); failure != nil {
-			err = fmt.Errorf("import %s: %w", h.Name, failure)
-		} else {
-			inFlight = append(inFlight, pending)
-			err = settle(maxImporting)
-		}
-	}
-	if last := settle(0); err == io.EOF {
-		err = last
-	}
-	if t, err := s.termOf(g); err == nil {
-		t.alarms.expect(longAgo)
-	}
-	return count, err
-}
-
-func parseEntry(h *tar.Header) (id ID, a archived, err error) {
-	id, errID := ParseID(strings.TrimSuffix(path.Base(h.Name), archiveSuffix))
-	a.size = h.Size
+func parseEntry(h *tar.Header, pages io.Reader) (a archived, err error) {
+	a.size, a.pages = h.Size, pages
 	a.name, err = url.QueryUnescape(h.PAXRecords[recordName])
 	if text := h.PAXRecords[recordAlarm]; text != "" && err == nil {
 		a.alarm, err = strconv.ParseInt(text, 10, 64)
 	}
-	if errID != nil || err != nil || a.alarm < 0 || a.size%pagedb.PageSize != 0 {
-		return id, a, fmt.Errorf("the archive's entry %.100q is not an object: expected what `perigee state export` writes", h.Name)
+	if err != nil || a.alarm < 0 || a.size%pagedb.PageSize != 0 {
+		return a, objectarchive.InvalidEntry(h)
 	}
-	return id, a, nil
+	return a, nil
 }
 
 // replace commits other contents for an object, and fails the Storage of its instance. It does not wait for the commit.

@@ -23,7 +23,7 @@ const (
 	maxShownBytes   = 4 << 10 // bytes of a value that an operator sees
 )
 
-// inspection is an operator's command on the primary.
+// inspection is an operator's command on a cell's leader.
 type inspection struct {
 	*Service
 	command
@@ -38,34 +38,26 @@ func (s *Service) serve(ctx context.Context, g *replica.Group, call *group.Call)
 	}
 	r := call.Request
 	if call.Name == operationImport {
-		return stream(r, func(w io.Writer) error {
-			_, err := io.WriteString(w, "\n") // sends the head, for which the caller waits only briefly
-			if err != nil {
-				return err
-			}
-			var result importResult
-			if result.Objects, err = s.readArchive(r.Context(), g, r.URL.Query().Get("namespace"), r.Body); err != nil {
-				result.Error = err.Error()
-			}
-			_, _ = io.Copy(io.Discard, r.Body) // an HTTP/1 server cannot end a full-duplex call with an unread body
-			return json.NewEncoder(w).Encode(result)
-		}), nil
+		return s.serveImport(g, r), nil
 	}
 	in := inspection{Service: s, group: g}
 	body, _ := r.GetBody() // it is in memory
 	if err := json.NewDecoder(body).Decode(&in.command); err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "invalid command: %v", err)
 	}
-	in.ref, in.Limit = Ref{g.Name(), in.Namespace, in.ID}, min(cmp.Or(max(in.Limit, 0), defaultPageSize), maxPageSize)
+	in.ref, in.Limit = Ref{call.Function, in.Namespace, in.ID}, min(cmp.Or(max(in.Limit, 0), defaultPageSize), maxPageSize)
 	if call.Name == "export" {
 		if _, err := in.object(); err != nil {
-			return nil, err
+			return nil, CommandError(err)
 		}
-		return stream(r, func(w io.Writer) error { _, err := in.copy().Export(r.Context(), w); return err }), nil
+		return stream(r, func(w io.Writer) error {
+			_, err := in.copy().Export(r.Context(), w)
+			return cmp.Or(err, in.checkOwner())
+		}), nil
 	}
 	result, err := in.run(ctx, call.Name)
 	if err != nil {
-		return nil, err
+		return nil, CommandError(err)
 	}
 	return group.RespondJSON(r, result)
 }
@@ -87,11 +79,25 @@ func (in inspection) run(ctx context.Context, operation string) (any, error) {
 		return nil, in.drop(ctx)
 	case "delete":
 		return nil, in.delete(ctx)
+	case "owner":
+		ownership, err := in.Owns(in.group, in.ref)
+		return ownership.Placement, err
 	}
 	object, err := in.object()
 	if err != nil {
 		return nil, err
 	}
+	result, err := in.examine(ctx, operation, object)
+	return result, cmp.Or(in.checkOwner(), err)
+}
+
+// checkOwner follows a read, because an object that has just left looks empty.
+func (in inspection) checkOwner() error {
+	_, err := in.Owns(in.group, in.ref)
+	return err
+}
+
+func (in inspection) examine(ctx context.Context, operation string, object Object) (any, error) {
 	switch operation {
 	case "inspect":
 		return in.details(ctx, object)
@@ -117,13 +123,14 @@ func (in inspection) namespaces() ([]Namespace, error) {
 	return list, nil
 }
 
-func (in inspection) errNoNamespace() error {
-	return group.Errorf(http.StatusNotFound, "%s has stored no objects in the namespace %.140q", in.ref.Function, in.Namespace)
+func errNoNamespace(function, namespace string) error {
+	return group.Errorf(http.StatusNotFound, "%s has stored no objects in the namespace %.140q", function, namespace)
 }
 
-func describe(tx *store.Tx, d *store.Database) Object {
+func (in inspection) describe(tx *store.Tx, d *store.Database) Object {
 	details := tx.ObjectDetails(d)
-	return Object{formatID(details.ID), details.Name, d.Size(), d.Created, d.Modified, details.Alarm.At(), details.Retries}
+	owner := tx.Owner(store.ObjectDatabase(in.Namespace, details.ID))
+	return Object{formatID(details.ID), details.Name, d.Size(), d.Created, d.Modified, details.Alarm.At(), details.Retries, owner.Placement}
 }
 
 func (in inspection) list() (Page, error) {
@@ -138,14 +145,14 @@ func (in inspection) list() (Page, error) {
 	err := in.group.View(func(tx *store.Tx) error {
 		n := tx.Namespace(in.Namespace)
 		if n == nil {
-			return in.errNoNamespace()
+			return errNoNamespace(in.ref.Function, in.Namespace)
 		}
 		for d := range tx.Objects(n, after) {
 			if len(page.Objects) == in.Limit {
 				page.Next = page.Objects[in.Limit-1].ID
 				break
 			}
-			page.Objects = append(page.Objects, describe(tx, d))
+			page.Objects = append(page.Objects, in.describe(tx, d))
 		}
 		return nil
 	})
@@ -178,12 +185,12 @@ func (in inspection) object() (o Object, err error) {
 	err = in.group.View(func(tx *store.Tx) error {
 		d := tx.Database(in.ref.database())
 		if d == nil {
-			return group.Errorf(http.StatusNotFound, "the object %s in the namespace %.140q of %s stores nothing", formatID(in.ID), in.Namespace, in.ref.Function)
+			return errNotStored(in.ref)
 		}
-		o = describe(tx, d)
+		o = in.describe(tx, d)
 		return nil
 	})
-	return o, err
+	return o, cmp.Or(in.checkOwner(), err)
 }
 
 // copy returns the committed pages of the object. Reading them never delays its instance.

@@ -91,14 +91,23 @@ var (
 	ErrNamespace = errors.New("the Durable Object ID is not valid for this namespace")
 )
 
-// Parse decodes an ID and checks that it belongs to a namespace.
-func Parse(namespace, text string) (ID, error) {
+// Decode reverses ID.String. It accepts any 32 bytes.
+func Decode(text string) (ID, error) {
 	var id ID
 	if len(text) != hex.EncodedLen(len(id)) {
 		return ID{}, ErrSyntax
 	}
 	if _, err := hex.Decode(id[:], []byte(text)); err != nil {
 		return ID{}, ErrSyntax
+	}
+	return id, nil
+}
+
+// Parse decodes an ID and checks that it belongs to a namespace.
+func Parse(namespace, text string) (ID, error) {
+	id, err := Decode(text)
+	if err != nil {
+		return ID{}, err
 	}
 	kind, j := id[kindAt], id.Jurisdiction()
 	known := kind == kindUnique || kind == kindNamed && id.Cell() == 0
@@ -116,3 +125,11 @@ func (id ID) Jurisdiction() Jurisdiction { return Jurisdiction(id[jurisdictionAt
 
 // Cell returns the number of the cell that knows where the object is. For 0, that is the directory of the ID's jurisdiction.
 func (id ID) Cell() uint16 { return binary.BigEndian.Uint16(id[cellAt:]) }
+
+// ApparentJurisdiction is Jurisdiction for bytes that have not been validated. It returns Anywhere if they cannot be an ID.
+func (id ID) ApparentJurisdiction() Jurisdiction {
+	if kind := id[kindAt]; kind != kindUnique && kind != kindNamed || id.Jurisdiction() > FedRAMP {
+		return Anywhere
+	}
+	return id.Jurisdiction()
+}

@@ -1,0 +1,135 @@
+package adminapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
+	"github.com/perigee-edge/perigee/internal/ops/objectapi"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// moveObject fixes an object at the node or region in the parameter to. With auto, it lets the object follow its users again.
+func (api *Objects) moveObject(o objectRequest, ref objectdb.Ref) (any, error) {
+	ctx, place := o.Context(), strings.ToLower(o.URL.Query().Get("to"))
+	auto, err := strconv.ParseBool(cmp.Or(o.URL.Query().Get("auto"), "false"))
+	if err != nil || auto == (place != "") {
+		return nil, group.Errorf(http.StatusBadRequest, "give either the parameter to, with a node or a region, or auto=true")
+	}
+	action, placement := admin.ActionObjectMove, objectdb.Placement{Reason: "moved by an operator", Fixed: true}
+	if auto {
+		action, placement = admin.ActionObjectAuto, objectdb.Placement{Reason: "released by an operator"}
+	}
+	_, err = objectdb.AtOwner(ctx, api.Store, ref, func(owner objectdb.Owner) (any, error) {
+		_, err := api.describeAtOwner(ctx, owner, ref) // a mistyped name must not create an object
+		to := owner.Key
+		if err == nil && !auto {
+			to, err = api.ensureCellAt(o, place, owner.Key, ref.Jurisdiction())
+		}
+		if err != nil || auto && !owner.Fixed {
+			return nil, err
+		}
+		return nil, api.Activity.move(ctx, owner.Key, moveRequest{ref, to.Cell, placement})
+	})
+	if _, err := api.recordObjectCommand(o, action, err); err != nil {
+		return nil, err
+	}
+	owner, err := api.Store.FindOwner(ctx, ref)
+	id := objectid.ID(ref.ID).String()
+	return objectapi.Moved{ID: id, Location: api.locationOf(owner, id)}, err
+}
+
+// ensureCellAt returns a cell whose anchor is a node, or is in a region. It prefers the current cell, and then an existing one.
+func (api *Objects) ensureCellAt(o objectRequest, place string, current group.Key, j objectid.Jurisdiction) (group.Key, error) {
+	v := api.View()
+	var anchors []perigee.NodeID
+	refusal := group.Errorf(http.StatusBadRequest, "no node has the name or the region %.80q: see `perigee node ls`", place)
+	if !o.live.PlacesObjects() {
+		return current, group.Errorf(http.StatusConflict, "%s keeps its objects at its primary: deploy it with object_placement = %q, or move all of them with `perigee state move`", o.function, perigee.ObjectsNearUsers)
+	}
+	for _, p := range v.Observed.ByID() {
+		if string(p.ID) != place && string(p.Region) != place {
+			continue
+		}
+		switch err := group.CheckNewCell(v, o.function, p.ID, j); {
+		case !diagnosis.IsNodeUp(v, p.ID):
+			refusal = group.Errorf(http.StatusConflict, "cannot move the object to %s, which is down: start it, or choose another node", p.ID)
+		case err != nil:
+			refusal = group.Errorf(http.StatusConflict, "cannot move the object to %s: %v", p.ID, err)
+		default:
+			anchors = append(anchors, p.ID)
+		}
+	}
+	if len(anchors) == 0 {
+		return current, refusal
+	}
+	anchor := anchors[0]
+	for _, c := range group.Cells(v, o.function) {
+		switch {
+		case !slices.Contains(anchors, c.Anchor):
+		case c.Key == current:
+			return current, nil
+		case c.Key.Jurisdiction() == j:
+			anchor = c.Anchor
+		}
+	}
+	return api.Activity.groups.EnsureCell(o.Context(), o.function, anchor, j)
+}
+
+// moveRequest asks the leader of an object's cell to move it.
+type moveRequest struct {
+	Ref       objectdb.Ref
+	To        uint16
+	Placement objectdb.Placement
+}
+
+// moveResult ends the response to a moveRequest, which starts before the outcome is known.
+type moveResult struct {
+	Error     string
+	Elsewhere bool // the cell no longer owns the object
+}
+
+func (oa *ObjectActivity) move(ctx context.Context, from group.Key, m moveRequest) error {
+	request, _ := json.Marshal(m) // strings and numbers can be encoded
+	var result moveResult
+	if err := oa.send(ctx, from, moveObject, url.Values{"move": {string(request)}}, &result); err != nil {
+		result.Error = err.Error()
+	}
+	switch {
+	case result.Elsewhere:
+		return objectdb.CommandError(objectdb.ErrMoved)
+	case result.Error != "":
+		return group.Errorf(http.StatusServiceUnavailable, "the move was not confirmed: %s; `perigee objects show` says where the object is, and repeating the command is harmless", result.Error)
+	}
+	return nil
+}
+
+func (oa *ObjectActivity) serveMove(call *group.Call) (*http.Response, error) {
+	var m moveRequest
+	r := call.Request
+	if err := json.Unmarshal([]byte(r.URL.Query().Get("move")), &m); err != nil {
+		return nil, group.Errorf(http.StatusBadRequest, "invalid move: %v", err)
+	}
+	m.Ref.Function = call.Function
+	body, w := io.Pipe()
+	go func() {
+		_, _ = io.WriteString(w, "\n") // sends the head, for which the caller waits only briefly
+		var result moveResult
+		if err := oa.objects.Move(r.Context(), call.Key(), m.Ref, m.To, m.Placement); err != nil {
+			result = moveResult{err.Error(), objectdb.IsElsewhere(objectdb.CommandError(err))}
+		}
+		w.CloseWithError(json.NewEncoder(w).Encode(result))
+	}()
+	return &http.Response{StatusCode: http.StatusOK, Header: http.Header{}, ContentLength: -1, Body: body, Request: r}, nil
+}
