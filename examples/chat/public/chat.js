@@ -9,11 +9,13 @@ const heartbeatInterval = 10_000;
 /** @param {string} id */
 const element = (id) => /** @type {HTMLInputElement} */ (document.getElementById(id));
 
-/** @type {Map<string, { message: Message, item: HTMLElement }>} */
+/** @type {Map<string, { message: Message, item: HTMLElement, sentAt: number }>} */
 const pending = new Map();
 let lastNumber = 0;
 let failures = 0;
 let socket = connect();
+
+element('room').textContent = room;
 
 function connect() {
   const ws = new WebSocket(`${location.origin.replace('http', 'ws')}/rooms/${encodeURIComponent(room)}`);
@@ -48,7 +50,9 @@ function connect() {
     for (const message of messages) {
       if (message.number !== lastNumber + 1) continue; // it is shown already, or follows in a later page
       lastNumber++;
-      pending.get(message.id)?.item.remove();
+      const own = pending.get(message.id);
+      if (own) element('latency').textContent = `Stored in ${Math.round(performance.now() - own.sentAt)} ms`;
+      own?.item.remove();
       pending.delete(message.id);
       show('messages', message);
     }
@@ -73,6 +77,6 @@ element('form').addEventListener('submit', (event) => {
   const id = crypto.getRandomValues(new Uint32Array(4)).join('-');
   const message = { id, name: element('name').value, text: element('text').value };
   element('text').value = '';
-  pending.set(id, { message, item: show('pending', message) });
+  pending.set(id, { message, item: show('pending', message), sentAt: performance.now() });
   if (socket.readyState === WebSocket.OPEN) socket.send(JSON.stringify(message));
 });

@@ -1,4 +1,5 @@
 // Chat rooms that lose no message when a node fails. Each room is a Durable Object that numbers and stores its messages.
+// A room starts near its first visitor, and follows its users.
 //
 // A client sends {"after": NUMBER} for the messages that it has missed, and {"id", "name", "text"} to post one. The room
 // sends {"messages": [...], "more": BOOLEAN}. A client's own message coming back is the acknowledgement.
@@ -28,6 +29,10 @@ export class Room extends DurableObject<Env> {
     ctx.setWebSocketAutoResponse(new WebSocketRequestResponsePair('ping', 'pong'));
   }
 
+  count(): number {
+    return Number(this.ctx.storage.sql.exec('SELECT max(number) AS count FROM messages').one().count);
+  }
+
   fetch(): Response {
     const [client, server] = Object.values(new WebSocketPair());
     this.ctx.acceptWebSocket(server);
@@ -53,10 +58,10 @@ export class Room extends DurableObject<Env> {
 }
 
 export default {
-  fetch(request: Request, env: Env): Response | Promise<Response> {
+  async fetch(request: Request, env: Env): Promise<Response> {
     const room = /^\/rooms\/([\w-]{1,64})$/.exec(new URL(request.url).pathname)?.[1];
     if (!room) return new Response('Not found', { status: 404 });
-    if (request.headers.get('upgrade') !== 'websocket') return new Response('Expected a WebSocket', { status: 426 });
-    return env.ROOMS.getByName(room).fetch(request);
+    const stub = env.ROOMS.getByName(room);
+    return request.headers.get('upgrade') === 'websocket' ? stub.fetch(request) : Response.json({ room, messages: await stub.count() });
   },
 };
