@@ -12,6 +12,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -45,10 +46,21 @@ type node struct {
 	kind *group.Kind
 }
 
-// newWorld makes the first node the primary of cell 0.
+type nodes = []perigee.NodeID
+
+// inWorld runs a test with fake time. The first node is the primary of cell 0.
+func inWorld(t *testing.T, ids nodes, test func(*testing.T, *world)) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		t.Cleanup(func() { time.Sleep(2 * time.Minute) }) // goroutines may still wait for timers
+		test(t, newWorld(t, ids...))
+	})
+}
+
 func newWorld(t *testing.T, ids ...perigee.NodeID) *world {
 	m := perigee.Manifest{Name: chat, Objects: map[string]perigee.ObjectClass{"Room": {}}}
 	w := &world{Cluster: storagetest.New(t, m, ids...), t: t}
+	w.Delay = func(_, _ perigee.NodeID) time.Duration { return 5 * time.Millisecond }
 	w.Configure = w.configure
 	w.Send = func(next http.RoundTripper, r *http.Request) (*http.Response, error) {
 		if err := w.check(r); err != nil {
@@ -122,7 +134,7 @@ func (w *world) refuses(err error, text string) {
 
 func (w *world) await(what string, check func() error) {
 	w.t.Helper()
-	poll.NoError(w.t, 2*time.Minute, what, check)
+	poll.NoError(w.t, 5*time.Minute, what, check)
 }
 
 func (w *world) node(id perigee.NodeID) *node {
@@ -232,4 +244,14 @@ func (w *world) deploy(edit func(*perigee.Manifest)) {
 	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
 		d.Functions[chat], d.EndedPreviews = &perigee.Function{Name: chat, Live: &perigee.Revision{Manifest: m}}, nil
 	})
+}
+
+// isolate cuts the links between some nodes and the others.
+func (w *world) isolate(ids ...perigee.NodeID) {
+	w.onRequest.Store(new(func(r *http.Request) error {
+		if slices.Contains(ids, perigee.NodeID(r.URL.Host)) != slices.Contains(ids, perigee.NodeID(r.Header.Get("From"))) {
+			return errors.New("partitioned")
+		}
+		return nil
+	}))
 }
