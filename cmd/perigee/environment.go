@@ -67,7 +67,9 @@ func addEnvironmentFlags(t *clusterTarget, c *cobra.Command) {
 				err = functionFlag.Value.Set(name)
 			}
 		case functionFlag == nil && len(args) > 0:
-			args[0], err = t.environmentFunction(args[0], dir)
+			cell := cellSuffix.FindString(args[0])
+			args[0], err = t.environmentFunction(withoutCell(args[0]), dir)
+			args[0] += cell
 		default:
 			err = usageErrorf("--env and --preview need the name of a function")
 		}

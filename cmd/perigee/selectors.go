@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"os"
+	"regexp"
 	"slices"
 	"strings"
 
@@ -30,6 +31,16 @@ var selectorFlagsByCommand = map[string]string{"perigee deploy": "name", "perige
 // selectorOperands are the arguments that must not be empty, by their name in the usage line.
 var selectorOperands = []string{"FUNCTION", "URL|FUNCTION", "DIR", "DIR|FILE", "REVISION", "BUCKET", "QUEUE", "ID", "NODE"}
 
+// cellCommands accept one of a function's cells, such as chat@3, as FUNCTION.
+var cellCommands = []string{"perigee state move", "perigee state promote", "perigee state reset", "perigee state reinstate", "perigee state discard"}
+
+var cellSuffix = regexp.MustCompile(`@[1-9][0-9]{0,3}$`)
+
+// withoutCell returns the function of an argument that may name a cell.
+func withoutCell(argument string) string { return cellSuffix.ReplaceAllString(argument, "") }
+
+func namesCell(argument string) bool { return cellSuffix.MatchString(argument) }
+
 // checkSelectors rejects the empty selectors among a command's flags and arguments.
 func checkSelectors(cmd *cobra.Command, args []string) error {
 	for _, name := range append(slices.Clone(selectorFlags), selectorFlagsByCommand[cmd.CommandPath()]) {
@@ -47,6 +58,9 @@ func checkSelectors(cmd *cobra.Command, args []string) error {
 			return usageErrorf("%s is empty", name)
 		}
 		if name == "FUNCTION" { // the name becomes part of a URL, where other characters could address something else
+			if slices.Contains(cellCommands, cmd.CommandPath()) || cmd.CommandPath() == "perigee state ls" && len(args) == 1 {
+				arg = withoutCell(arg)
+			}
 			if err := perigee.CheckLabel(arg); err != nil {
 				return fmt.Errorf("invalid function name: %w", err)
 			}

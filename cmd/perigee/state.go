@@ -54,7 +54,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			s, err := p.State(cmd.Context(), strings.Join(args, ""))
+			s, err := p.State(cmd.Context(), withoutCell(strings.Join(args, "")))
 			if err != nil {
 				return err
 			}
@@ -496,7 +496,7 @@ func moveState(ctx context.Context, p *admin.Person, function string, to perigee
 			return err
 		case <-time.After(progressInterval):
 		}
-		if s, err := p.State(ctx, function); err == nil {
+		if s, err := p.State(ctx, withoutCell(function)); err == nil {
 			sizes := map[perigee.NodeID]perigee.Bytes{}
 			for _, k := range s.All() {
 				if k.Group() == function && k.Role != state.KeptAside && k.Role != state.KeptNATS && k.Role != state.KeptRead {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -26,8 +25,7 @@ func (t *clusterTarget) stateManager(ctx context.Context, function string) (*adm
 	if err != nil || p.Key == nil {
 		return p, err
 	}
-	function, _, _ = strings.Cut(function, "@") // a cell is managed through the nodes of its function
-	return t.allowedNode(ctx, p, function)
+	return t.allowedNode(ctx, p, withoutCell(function))
 }
 
 // maxRedials limits how long a command searches for a node when a firewall blocks all of them.
@@ -64,6 +62,3 @@ func (t *clusterTarget) via(ctx context.Context, p *admin.Person, id perigee.Nod
 	t.closeConn = func() { hangUp(); first() }
 	return via, nil
 }
-
-// namesCell reports whether an argument in place of a function names one of its cells.
-func namesCell(argument string) bool { return strings.Contains(argument, "@") }
