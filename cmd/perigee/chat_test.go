@@ -5,6 +5,7 @@ import (
 	"io"
 	"net/http"
 	"net/http/httptest"
+	"os"
 	"os/exec"
 	"path/filepath"
 	"strings"
@@ -29,8 +30,10 @@ func TestChatExampleLosesNoMessageWhenItsPrimaryIsKilled(t *testing.T) {
 	}
 	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	must(err)
-	example, err := filepath.Abs("../../examples/chat")
-	must(err)
+	example := filepath.Join(t.TempDir(), "chat")
+	must(os.CopyFS(example, os.DirFS("../../examples/chat")))
+	// Otherwise the room would start at the first tab's gateway, which must survive.
+	must(os.WriteFile(filepath.Join(example, "perigee.toml"), []byte(`object_placement = "primary"`), 0o644))
 	const nodes = 3
 	c, err := survive.ClusterConfig{Program: program, Dir: t.TempDir(), Nodes: nodes, Log: t.Output(), CodeDir: enginetest.CodeDir(t)}.Start(t.Context())
 	must(err)
