@@ -105,13 +105,16 @@ sql-part-forbidden:
 	$(call state_test,TestDatabasesAndBlobsNeverReachNodeOutsideResidency,./internal/test/lab/cluster)
 
 REALTIME_PROGRAM := calls sync latency broadcast memory alarms large kills idle
-REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) simulated)
+REALTIME_PLACED  := local lone follow spread
+REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) $(REALTIME_PLACED) simulated)
 
 .PHONY: bench-realtime
-bench-realtime: bin/perigee ## Durable Objects and their WebSockets compared with workerd (Linux; needs npm and wrk); ONLY=part,part selects parts
+bench-realtime: bin/perigee ## Durable Objects and their WebSockets compared with workerd (Linux, root; needs npm and wrk); ONLY=part,part selects parts
 	@$(MAKE) -s -k -j1 $(addprefix realtime-part-,$(REALTIME_PARTS))
 
 $(addprefix realtime-part-,$(REALTIME_PROGRAM)): realtime-part-%: bin/realtime/node_modules/workerd
+	$(call benchmark,realtime) $*
+$(addprefix realtime-part-,$(REALTIME_PLACED)): realtime-part-%:
 	$(call benchmark,realtime) $*
 bin/realtime/node_modules/workerd:
 	mkdir -p bin/realtime && echo '{}' >bin/realtime/package.json

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,6 +31,7 @@ type server struct {
 	prefix     string // prefix of the names of its figures
 	addr, host string
 	pid        int
+	client     *http.Client // the client for a node in a network namespace; otherwise nil
 }
 
 var client = &http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{MaxIdleConnsPerHost: 16}}
@@ -41,7 +43,7 @@ func (s server) call(ctx context.Context, counter, method string) (int, error) {
 		return 0, err
 	}
 	r.Host = s.host
-	resp, err := client.Do(r)
+	resp, err := cmp.Or(s.client, client).Do(r)
 	if err != nil {
 		return 0, err
 	}
@@ -64,13 +66,29 @@ func gateway(c *survive.Cluster, i int) server {
 	return server{addr: strings.TrimPrefix(url, "http://"), host: host, pid: c.PID(i)}
 }
 
+// sharedCodeDir returns the directory of compiled code that the nodes share with `perigee dev`.
+func sharedCodeDir() (string, error) {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return "", err
+	}
+	code := filepath.Join(cache, "perigee", "code")
+	return code, os.MkdirAll(code, 0o700)
+}
+
 // withCluster deploys the program to a new cluster in dir, which also receives its log.
 func (b *bench) withCluster(ctx context.Context, dir string, nodes int, use func(*survive.Cluster) error) error {
 	app, errApp := filepath.Abs(appDir)
-	cache, errCache := os.UserCacheDir()
-	code := filepath.Join(cache, "perigee", "code") // shared with `perigee dev`
-	if err := errors.Join(errApp, errCache, os.MkdirAll(dir, 0o700), os.MkdirAll(code, 0o700)); err != nil {
+	code, errCode := sharedCodeDir()
+	if err := errors.Join(errApp, errCode, os.MkdirAll(dir, 0o700)); err != nil {
 		return err
+	}
+	if nodes > 1 { // the parts with several nodes expect the objects at the primary
+		app = filepath.Join(dir, "app")
+		err := errors.Join(os.CopyFS(app, os.DirFS(appDir)), os.WriteFile(filepath.Join(app, "perigee.toml"), []byte(`object_placement = "primary"`), 0o644))
+		if err != nil {
+			return err
+		}
 	}
 	log, err := os.Create(filepath.Join(dir, "log"))
 	if err != nil {

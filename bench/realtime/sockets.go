@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -56,7 +57,7 @@ func (s server) join(ctx context.Context, name string, rooms, count int) ([]sock
 	for i := range sockets {
 		dialing.Go(func() error {
 			url := fmt.Sprintf("ws://%s/room/%s-%d", s.addr, name, i*rooms/count)
-			conn, _, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: socketClient, Host: s.host})
+			conn, _, err := websocket.Dial(ctx, url, &websocket.DialOptions{HTTPClient: cmp.Or(s.client, socketClient), Host: s.host})
 			if err != nil {
 				return fmt.Errorf("%ssocket %d: %w", s.prefix, i, err)
 			}
