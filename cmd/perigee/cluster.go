@@ -60,7 +60,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&region, "region", "", "`REGION` code of this machine (required)")
+	f.Var((*regionFlag)(&region), "region", "`REGION` code of this machine (required)")
 	f.StringVar(&dir, "dir", ".", "`DIR` in which to create the files; with /etc/perigee, the data goes to /var/lib/perigee")
 	f.StringVar(&id, "id", "", "node `ID` (default: the region and a number)")
 	f.StringVar(&zone, "zone", "", "availability `ZONE` of this machine within its region")

@@ -92,3 +92,14 @@ func parsePoint(s string) (p perigee.Point, ok bool) {
 	p.Lon, errLon = strconv.ParseFloat(strings.TrimSpace(lon), 64)
 	return p, errLat == nil && errLon == nil && math.Abs(p.Lat) <= 90 && math.Abs(p.Lon) <= 180
 }
+
+// regionFlag is a region code in any letter case.
+type regionFlag string
+
+func (r *regionFlag) String() string { return string(*r) }
+func (*regionFlag) Type() string     { return "string" }
+
+func (r *regionFlag) Set(code string) error {
+	*r = regionFlag(strings.ToLower(strings.TrimSpace(code)))
+	return nil
+}

@@ -48,7 +48,7 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&b.s3.SigningRegion, "signing-region", "", "the S3 service's own `NAME` for its region (default us-east-1)")
 	f.StringVar(&b.fingerprint, "fingerprint", "", "select the cluster with this `FINGERPRINT` from perigee backup status")
 	f.StringVar(&b.otherKey, "other-key", "", "`FILE` with an earlier or later operator key, for times at which --key was not valid")
-	f.StringVar(&b.region, "region", "", "`REGION` code of this machine")
+	f.Var((*regionFlag)(&b.region), "region", "`REGION` code of this machine")
 	f.StringVar(&b.id, "id", "", "node `ID` of this machine (default for a new node: the region and a number)")
 	addLabelFlag(f, &b.labels)
 }

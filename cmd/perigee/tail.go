@@ -57,7 +57,7 @@ func newTail(t *clusterTarget) *cobra.Command {
 	f.StringSliceVar(&q.Status, "status", nil, "comma-separated `STATUSES`: codes like 404, classes like 5xx, refused, exception, or error for 5xx, refused and exception together")
 	f.StringSliceVar(&q.Method, "method", nil, "comma-separated HTTP `METHODS`")
 	f.StringVar(&q.Path, "path", "", "path prefix, or a `PATTERN` for the whole path in which * matches any text")
-	f.StringVar((*string)(&q.Region), "region", "", "show only requests that entered or ran in this `REGION`")
+	f.Var((*regionFlag)(&q.Region), "region", "show only requests that entered or ran in this `REGION`")
 	f.StringVar((*string)(&q.Node), "node", "", "show only requests that entered at the node with this `ID`")
 	f.DurationVar(&q.MinDuration, "min-duration", 0, "show only requests that took at least this `DURATION`, like 500ms")
 	f.IntVarP(&q.Last, "last", "n", 0, "begin with the last `N` matching requests, up to 1000")

@@ -66,7 +66,7 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 		},
 	}
 	f := c.Flags()
-	f.StringVar(&region, "region", "", "`REGION` of the node that will join")
+	f.Var((*regionFlag)(&region), "region", "`REGION` of the node that will join")
 	f.StringVar(&role, "role", "node", "`ROLE` to grant: node, deploy or operator")
 	f.DurationVar(&ttl, "ttl", time.Hour, "`DURATION` until the token expires")
 	f.StringVar(&spec.Zone, "zone", "", "availability `ZONE` of the node within its region")
