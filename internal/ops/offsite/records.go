@@ -42,6 +42,7 @@ type Facts struct {
 	Services  []string          `json:"services,omitempty"` // the names in s3_services
 	Service   string            `json:"service,omitempty"`  // the name of the destination
 	Region    perigee.Region    `json:"region"`             // the region of the destination
+	Behind map[string]Lag `json:"behind,omitempty"` // the groups that the node leads and fails to upload
 }
 
 // Cluster is the metadata of a cluster as of a time.
@@ -54,6 +55,7 @@ type Cluster struct {
 	Records [][]byte       // the input of gossip.OpenPast
 	Journal []byte
 	Facts
+	Uploads Uploads
 	Damaged []*DamageError // the damaged objects for which the streams of other nodes stood in
 }
 
@@ -66,7 +68,9 @@ func (r *Reader) readCluster(ctx context.Context) error {
 		return err
 	}
 	records, read := map[perigee.Digest][]byte{}, map[perigee.Digest]bool{}
+	c.Uploads = Uploads{ends: map[perigee.NodeID]time.Time{}, behind: map[perigee.NodeID]map[string]Lag{}}
 	for _, sp := range spans {
+		c.Uploads.ends[sp.last.Author] = sp.last.Time
 		if read[sp.last.Records] && !sp.more || spans[0].last.Time.Sub(sp.last.Time) > mergeWindow {
 			continue
 		}
@@ -88,10 +92,17 @@ func (r *Reader) readCluster(ctx context.Context) error {
 		}
 		c.Services = slices.Compact(slices.Sorted(slices.Values(append(c.Services, node.facts.Services...))))
 		maps.Copy(records, node.records)
+		c.Uploads.behind[sp.last.Author] = node.facts.Behind
 		read[sp.last.Records] = true
 	}
 	if c.Node == "" {
 		return c.Damaged[0]
+	}
+	c.Uploads.overdue = c.Time.Add(-Heartbeat - silenceLimit)
+	for _, raw := range records {
+		if rec, err := record.DecodeTrusted(raw); err == nil { // replay has decoded it before
+			c.Uploads.noteRecord(rec.HLC.Time(), c.Time)
+		}
 	}
 	c.Records, err = gossip.MergeRecords(c.Genesis, slices.Collect(maps.Values(records)), func(m *perigee.Manifest) error { return bundle.CheckManifest(m, nil) })
 	return err

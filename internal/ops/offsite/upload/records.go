@@ -45,6 +45,7 @@ type inventory struct {
 	desired          perigee.Digest
 	records, journal map[perigee.Digest]bool
 	fallbacks        []backup.Fallback
+	behind map[string]offsite.Lag
 }
 
 func (u *recordUploader) run(ctx context.Context) {
@@ -56,7 +57,7 @@ func (u *recordUploader) run(ctx context.Context) {
 			if !backoff.Sleep(ctx, cfg.Interval) {
 				return
 			}
-			due = u.isBehind() || !slices.Equal(u.saved.Load().fallbacks, cfg.Fallbacks()) || time.Since(u.head.Time) > offsite.Heartbeat
+			due = u.isBehind() || u.hasNewFacts() || time.Since(u.head.Time) > offsite.Heartbeat
 		}
 		u.changed(time.Now())
 	}
@@ -77,6 +78,12 @@ func (u *recordUploader) finish(ctx context.Context) {
 func (u *recordUploader) isBehind() bool {
 	saved := u.saved.Load()
 	return saved == nil || saved.desired != u.d.cfg.View().Desired.Digest
+}
+
+func (u *recordUploader) hasNewFacts() bool {
+	saved := u.saved.Load()
+	sameGroups := maps.EqualFunc(saved.behind, u.d.groupsBehind(), func(_, _ offsite.Lag) bool { return true })
+	return !sameGroups || !slices.Equal(saved.fallbacks, u.d.cfg.Fallbacks())
 }
 
 func (u *recordUploader) attempt(ctx context.Context) error {
@@ -140,7 +147,7 @@ func (u *recordUploader) writeCopy(ctx context.Context) (err error) {
 // compare returns the changes since an inventory, the present inventory, and the header of a segment that leads to it.
 func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inventory, next offsite.Segment) {
 	cfg, began := &u.d.cfg, time.Now()
-	now = &inventory{cfg.View().Desired.Digest, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, cfg.Fallbacks()}
+	now = &inventory{cfg.View().Desired.Digest, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, cfg.Fallbacks(), u.d.groupsBehind()}
 	for line := range bytes.Lines(cfg.Journal()) { // before the records, so that it lists no change that they lack
 		id := digest.Sum(line)
 		now.journal[id] = true
@@ -163,8 +170,14 @@ func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inv
 			items = append(items, offsite.Item{Removed: id})
 		}
 	}
-	facts := &offsite.Facts{Fallbacks: now.fallbacks, Services: slices.Sorted(maps.Keys(cfg.S3)), Service: u.d.settings.Service, Region: u.d.settings.Region}
-	fmt.Fprint(all, facts.Services) // a reader skips streams with equal digests
+	facts := &offsite.Facts{
+Fallbacks: now.fallbacks,
+Services: slices.Sorted(maps.Keys(cfg.S3)),
+Service: u.d.settings.Service,
+Region: u.d.settings.Region,
+Behind: now.behind,
+}
+	fmt.Fprint(all, facts.Services, facts.Behind) // a reader skips streams with equal digests
 	next.Records, u.scanTime = digest.FromHash(all), time.Since(began)
 	return append(items, offsite.Item{Facts: facts}), now, next
 }

@@ -51,6 +51,18 @@ func (s *Service) Report() Report {
 	return out
 }
 
+// groupsBehind returns the groups of this node whose uploads fail or cannot keep up, by the same limits as `perigee status`.
+func (d *destination) groupsBehind() map[string]offsite.Lag {
+	behind := map[string]offsite.Lag{}
+	for name, u := range d.groupUploaders() {
+		p := u.report()
+		if lag := time.Duration(p.Lag); lag > 60*d.cfg.Interval || p.Error != "" && lag > 10*d.cfg.Interval {
+			behind[name] = offsite.Lag{Since: time.Now().Add(-lag).UTC(), Cause: cmp.Or(p.Error, "its upload had not finished")}
+		}
+	}
+	return behind
+}
+
 // externalStores includes the stores that were moved to S3 without a change of the manifest. fn may be nil.
 func (u *groupUploader) externalStores(fn *perigee.Function) (names []string) {
 	if fn == nil || len(fn.Live.Manifest.Blobs) == 0 {
