@@ -23,26 +23,11 @@ const (
 	recordAlarm   = "PERIGEE.alarm" // in Unix milliseconds
 )
 
-// WriteArchive writes the objects of a namespace, from any copy.
+// WriteArchive writes the objects that one cell owns in a namespace, from any copy. See MergeShares for all cells.
 func WriteArchive(w io.Writer, tx *store.Tx, n *store.Namespace) error {
-	out, page := tar.NewWriter(w), make([]byte, pagedb.PageSize)
+	out := tar.NewWriter(w)
 	for d := range tx.Objects(n, nil) {
-		o := tx.ObjectDetails(d)
-		h := &tar.Header{Name: formatID(o.ID) + archiveSuffix, Size: d.Size(), Mode: 0o644, ModTime: d.Modified, Format: tar.FormatPAX, PAXRecords: map[string]string{}}
-		if o.Name != "" {
-			h.PAXRecords[recordName] = url.QueryEscape(o.Name)
-		}
-		if o.Alarm.Time != 0 {
-			h.PAXRecords[recordAlarm] = strconv.FormatInt(o.Alarm.Time, 10)
-		}
-		err := out.WriteHeader(h)
-		for number := uint32(0); number < d.Pages && err == nil; number++ {
-			if tx.ReadPage(d, number, page); tx.Err() != nil {
-				return tx.Err()
-			}
-			_, err = out.Write(page)
-		}
-		if err != nil {
+		if err := writeEntry(out, tx, d, map[string]string{}); err != nil {
 			return err
 		}
 	}
@@ -50,6 +35,26 @@ func WriteArchive(w io.Writer, tx *store.Tx, n *store.Namespace) error {
 		return err
 	}
 	return out.Close()
+}
+
+// writeEntry adds an object to an archive, and its name and alarm to records.
+func writeEntry(out *tar.Writer, tx *store.Tx, d *store.Database, records map[string]string) error {
+	o, page := tx.ObjectDetails(d), make([]byte, pagedb.PageSize)
+	if o.Name != "" {
+		records[recordName] = url.QueryEscape(o.Name)
+	}
+	if o.Alarm.Time != 0 {
+		records[recordAlarm] = strconv.FormatInt(o.Alarm.Time, 10)
+	}
+	err := out.WriteHeader(&tar.Header{Name: formatID(o.ID) + archiveSuffix, Size: d.Size(), Mode: 0o644, ModTime: d.Modified, Format: tar.FormatPAX, PAXRecords: records})
+	for number := uint32(0); number < d.Pages && err == nil; number++ {
+		tx.ReadPage(d, number, page)
+		if tx.Err() != nil {
+			return tx.Err()
+		}
+		_, err = out.Write(page)
+	}
+	return err
 }
 
 // archived is the contents of an object.

@@ -19,6 +19,13 @@ func (tx *Tx) Renew(now time.Time) {
 	}
 }
 
+// EnsureNamespace creates an empty namespace unless it exists.
+func (tx *Tx) EnsureNamespace(name string, now time.Time) {
+	if tx.Namespace(name) == nil {
+		tx.createNamespace(Namespace{Name: name, Created: now})
+	}
+}
+
 // Detach removes what must not pass to another function: alarms, the earlier versions of databases and objects, and moves of
 // blob stores.
 func (tx *Tx) Detach(now time.Time) {

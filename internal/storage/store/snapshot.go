@@ -2,9 +2,11 @@ package store
 
 import (
 	"bufio"
+	"bytes"
 	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -118,6 +120,25 @@ func (db *DB) ReadSnapshot(in *bufio.Reader) error {
 		tx.exec("INSERT INTO "+table.name+" VALUES (?"+strings.Repeat(",?", table.columns-1)+")", values...)
 		return size, nil
 	})
+}
+
+// SnapshotSettings reads the settings from the start of a snapshot.
+func SnapshotSettings(start []byte) (s Settings, err error) {
+	for in := bufio.NewReader(bytes.NewReader(start)); ; {
+		number, err := in.ReadByte()
+		if err == nil && number != baseTables[0].number {
+			return s, nil
+		}
+		name, _, errName := readColumn(in)
+		value, _, errValue := readColumn(in)
+		if err := cmp.Or(err, errName, errValue); err != nil {
+			return s, fmt.Errorf("read the settings in a snapshot: %w", unexpectedEOF(err))
+		}
+		if record, _ := value.([]byte); name == settingsName {
+			err = json.Unmarshal(record, &s)
+			return s, err
+		}
+	}
 }
 
 // findTable returns the zero table if none has the number.
