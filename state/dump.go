@@ -52,13 +52,14 @@ type dumpBucket struct {
 
 const dumpPartTimeout = time.Minute
 
-// Dump passes all state of a function to part, in pieces that Restore and Restorer accept.
+// Dump passes the state of a function to part, in pieces that Restore and Restorer accept. Each further cell has its own dump,
+// under a name such as chat@3. Use DumpAll to get a matching set.
 func (s *Service) Dump(ctx context.Context, function string, part func([]byte) error) error {
 	err := s.dump(function, part, func(next map[string]uint64) ([]byte, error) { return s.fetchDumpPart(ctx, function, next) })
 	if !errors.Is(err, errNeedsSnapshot) {
 		return err
 	}
-	snapshot, err := s.groups.Stream(ctx, function, "/state/snapshot/"+function, func() (io.ReadCloser, error) { return s.openCurrentSnapshot(ctx, function) })
+	snapshot, err := s.groups.StreamCell(ctx, group.KeyNamed(function), "/state/snapshot/"+function, func() (io.ReadCloser, error) { return s.openCurrentSnapshot(ctx, function) })
 	if err != nil {
 		return err
 	}
@@ -68,7 +69,7 @@ func (s *Service) Dump(ctx context.Context, function string, part func([]byte) e
 // DumpCopy is like Dump, but reads this node's replica without asking the primary. It returns when that copy was last
 // known to be up to date, and the time of its newest entry. Either is zero if it is unknown.
 func (s *Service) DumpCopy(function string, part func([]byte) error) (confirmed, lastWrite time.Time, err error) {
-	g := s.groups.ReplicaOf(s.cfg.View(), function)
+	g := s.groups.CellReplica(s.cfg.View(), group.KeyNamed(function))
 	if g == nil || !g.Status().HasData {
 		return confirmed, lastWrite, fmt.Errorf("node %s has no copy of the state of %s", s.cfg.Self.ID, function)
 	}
@@ -93,8 +94,12 @@ func (s *Service) DumpCopy(function string, part func([]byte) error) (confirmed,
 // dump passes the parts that read returns to part, until the dump is whole. It returns errNeedsSnapshot only
 // before the first part.
 func (s *Service) dump(function string, part func([]byte) error, read func(next map[string]uint64) ([]byte, error)) error {
-	if rule, ok := group.MayHandle(s.cfg.View(), function, s.cfg.Self); !ok {
-		return fmt.Errorf("node %s may not store the state of %s: %s", s.cfg.Self.ID, function, rule)
+	key := group.KeyNamed(function)
+	if err := s.checkDumpable(key); err != nil {
+		return err
+	}
+	if key.Cell != 0 {
+		return errNeedsSnapshot
 	}
 	var number uint64
 	for next := map[string]uint64{}; ; {

@@ -22,6 +22,28 @@ import (
 type Copied struct {
 	Stores []Kept   `json:"stores"`          // the stores that were copied, as the source has them
 	Empty  []string `json:"empty,omitempty"` // the preview's other stores, such as "bucket carts"
+	// LeftOut has the numbers of the cells whose jurisdiction excludes this node. The preview's cells with those numbers are unavailable.
+	LeftOut []uint16 `json:"left_out,omitempty"`
+}
+
+func (c *Copied) find(name storeName) *Kept {
+	for i, k := range c.Stores {
+		if name == (storeName{k.Kind, k.Bucket}) {
+			return &c.Stores[i]
+		}
+	}
+	return nil
+}
+
+// add sums up the parts of a namespace.
+func (c *Copied) add(k Kept) {
+	total := c.find(storeName{k.Kind, k.Bucket})
+	if total == nil {
+		c.Stores = append(c.Stores, k)
+		return
+	}
+	total.Keys += k.Keys
+	total.Bytes += k.Bytes
 }
 
 // provenanceRecord is the name under which a preview's database stores its provenance.
@@ -35,7 +57,8 @@ type provenance struct {
 }
 
 // CopyToPreview gives a preview that is about to be deployed with the manifest m a copy of another function's data, as of one
-// moment. This node becomes its primary. Queues, alarms and the progress of triggers are left out, so that no work is done twice.
+// moment in each cell. This node becomes its primary. Queues, alarms and the progress of triggers are left out, so that no work
+// is done twice.
 func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.Manifest) (copied Copied, err error) {
 	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
@@ -44,29 +67,52 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 	if _, err := s.checkCopy(source, m); err != nil {
 		return copied, err
 	}
-	db, err := s.stageDump(st, source, func(part func([]byte) error) error { return s.Dump(ctx, source, part) })
-	if err != nil {
+	staged := &stagedCells{service: s, storage: st}
+	defer staged.discard()
+	if copied.LeftOut, err = staged.load(ctx, source); err != nil {
 		return copied, err
 	}
-	defer st.Replicas.Discard(db)
 	rules, err := s.checkCopy(source, m)
 	if err != nil {
 		return copied, err
 	}
-	err = db.Update(false, func(tx *store.Tx) (err error) {
-		now := time.Now()
-		copied, err = s.keepDeclared(tx, source, m)
-		tx.Detach(now)
-		tx.SetSettings(store.Settings{Number: tx.Settings().Number, Chooser: store.ChosenAutomatically})
-		tx.SetMeta(provenanceRecord, provenance{Function: source, Rules: *rules})
-		renew(tx, now)
-		return err
-	})
-	if err != nil {
-		return copied, err
+	now := time.Now()
+	for _, cell := range slices.Backward(staged.cells) { // cell 0 needs the stores of all others
+		err := cell.db.Update(false, func(tx *store.Tx) error {
+			err := s.keepDeclared(tx, source, m, &copied)
+			tx.Detach(now)
+			old := tx.Settings()
+			tx.SetSettings(store.Settings{Number: old.Number, Chooser: store.ChosenAutomatically, Cell: old.Cell, Cells: old.Cells})
+			if cell.key.Cell == 0 {
+				setProvenance(tx, provenance{Function: source, Rules: *rules}, copied.Stores)
+			}
+			renew(tx, now)
+			return err
+		})
+		if err != nil {
+			return copied, err
+		}
 	}
-	_, err = s.groups.Replace(ctx, st, group.Main(m.Name), db, false)
-	return copied, err
+	if len(copied.Stores) == 0 {
+		return copied, fmt.Errorf("the preview declares none of the stores that %s has on the nodes: use the names in `perigee state ls %[1]s`", source)
+	}
+	for name := range s.ownStores(m) {
+		if copied.find(name) == nil {
+			copied.Empty = append(copied.Empty, name.String())
+		}
+	}
+	slices.Sort(copied.Empty)
+	return copied, staged.install(ctx, m.Name)
+}
+
+// setProvenance also creates the namespaces that only other cells have, because the record ends with the stores beside it.
+func setProvenance(tx *store.Tx, from provenance, stores []Kept) {
+	tx.SetMeta(provenanceRecord, from)
+	for _, k := range stores {
+		if k.Kind == KindObjects {
+			tx.EnsureNamespace(k.Bucket, time.Now())
+		}
+	}
 }
 
 // renew keeps the stores from being deleted as the remains of an ended preview.
@@ -109,29 +155,21 @@ func (s *Service) checkCopy(source string, m *perigee.Manifest) (*perigee.Policy
 	return from.Policy(), nil
 }
 
-// keepDeclared drops the stores that a manifest does not keep on the nodes.
-func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest) (copied Copied, err error) {
+// keepDeclared drops the stores that a manifest does not keep on the nodes, and adds the others to copied.
+func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest, copied *Copied) error {
 	declared := s.ownStores(m)
 	for _, k := range s.describeTx(source, tx) {
 		if name := (storeName{k.Kind, k.Bucket}); declared[name] && k.Location == "" && k.Until.IsZero() {
-			copied.Stores = append(copied.Stores, k)
-			delete(declared, name)
+			copied.add(k)
 			continue
 		}
 		now := time.Now()
 		result := tx.Apply(1, &store.Command{ID: store.NewRequestID(now), Time: now.UnixMilli(), Ops: []store.Op{dropOp(k)}})
 		if result.Failure != store.Succeeded {
-			return copied, fmt.Errorf("leave out %s: failure %d", k.Describe(), result.Failure)
+			return fmt.Errorf("leave out %s: failure %d", k.Describe(), result.Failure)
 		}
 	}
-	if len(copied.Stores) == 0 {
-		return copied, fmt.Errorf("the preview declares none of the stores that %s has on the nodes: use the names in `perigee state ls %[1]s`", source)
-	}
-	for name := range declared {
-		copied.Empty = append(copied.Empty, name.String())
-	}
-	slices.Sort(copied.Empty)
-	return copied, nil
+	return nil
 }
 
 // ownStores returns the stores that a manifest declares for its own function, and whether each is kept on the nodes.

@@ -14,22 +14,23 @@ import (
 	"path/filepath"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
 // Restore loads a function's dump into the running node and makes the node its primary. next returns the parts that Dump
 // produced, then io.EOF. Without any parts, the function starts with empty buckets. Restore never replaces state that
-// is in use, and nothing is visible until the whole dump is on disk.
+// is in use, and nothing is visible until the whole dump is on disk. A further cell, such as chat@3, follows its function.
 func (s *Service) Restore(ctx context.Context, function string, next func() ([]byte, error)) error {
 	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
 		return err
 	}
+	s.awaitVacancy(ctx, group.KeyNamed(function))
 	if err := s.checkRestorable(function); err != nil {
 		return err
 	}
@@ -93,13 +94,30 @@ func (s *Service) stageDump(st *group.Storage, function string, dump dumpSource)
 	return db, nil
 }
 
+// vacancyWait is how long the news that a function's cell 0 was restored may take to reach the node of another cell.
+const vacancyWait = 10 * time.Second
+
+// awaitVacancy waits until this node knows that a further cell needs data.
+func (s *Service) awaitVacancy(ctx context.Context, key group.Key) {
+	if key.Cell == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, vacancyWait)
+	defer cancel()
+	for ; ctx.Err() == nil; backoff.Sleep(ctx, 10*time.Millisecond) {
+		if v := s.cfg.View(); key.AwaitsRestore(v) || key.Lost(v) || s.groups.LostHere(key) {
+			return
+		}
+	}
+}
+
 func (s *Service) checkRestorable(function string) error {
-	v := s.cfg.View()
-	if rule, ok := group.MayStore(v, function, s.cfg.Self); !ok {
+	v, key := s.cfg.View(), group.KeyNamed(function)
+	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
-	h := group.LatestHome(v, function)
-	if h != nil && !Lost(v, function) && !s.LostHere(function) || h == nil && (s.groups.ReplicaOf(v, function) != nil || pathExists(restoredPath(s.cfg.Dir, function))) {
+	h := key.LatestHome(v)
+	if h != nil && !Lost(v, function) && !s.LostHere(function) || h == nil && (s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function))) {
 		return fmt.Errorf("the state of %s still has a primary or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil
@@ -111,17 +129,18 @@ func pathExists(path string) bool {
 }
 
 func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, function string, db *store.DB) error {
-	generation := group.NextGeneration(group.LatestHome(s.cfg.View(), function))
+	key := group.KeyNamed(function)
+	generation := group.NextGeneration(key.LatestHome(s.cfg.View()))
 	if err := db.View(func(tx *store.Tx) error {
 		generation = max(generation, tx.Settings().Number%group.GenerationLimit)
 		return nil
 	}); err != nil {
 		return err
 	}
-	if err := s.groups.CreateGroup(st, group.Main(function), generation, db); err != nil {
+	if err := s.groups.CreateGroup(st, key, generation, db); err != nil {
 		return err
 	}
-	s.groups.AnnounceNewGroup(ctx, group.Main(function))
+	s.groups.AnnounceNewGroup(ctx, key)
 	return nil
 }
 
@@ -198,7 +217,7 @@ func (r *Restorer) Add(function string, part []byte) error {
 }
 
 func (r *Restorer) add(function string, part []byte) error {
-	if err := perigee.CheckLabel(function); err != nil {
+	if _, err := group.ParseKey(function); err != nil {
 		return err
 	}
 	if r.databases[function] == nil {
@@ -223,7 +242,7 @@ func (r *Restorer) add(function string, part []byte) error {
 // Rebuild is the alternative to Add for a source that creates a function's whole database in a directory. Its argument is
 // internal to Perigee.
 func (r *Restorer) Rebuild(function string, create func(dir string) (*store.DB, error)) error {
-	if err := perigee.CheckLabel(function); err != nil {
+	if _, err := group.ParseKey(function); err != nil {
 		return err
 	}
 	db, err := create(restoredPath(r.dir, function))
@@ -238,17 +257,17 @@ func (r *Restorer) syncDirs() error {
 	return errors.Join(atomicfile.SyncDir(filepath.Join(r.dir, restoredDir)), atomicfile.SyncDir(r.dir), atomicfile.SyncDir(filepath.Dir(r.dir)))
 }
 
-// startRestoredGroups starts the databases that a Restorer has written.
+// startRestoredGroups starts the databases that a Restorer has written. The name of a function sorts before those of its cells.
 func (s *Service) startRestoredGroups(ctx context.Context, st *group.Storage) error {
 	entries, _ := os.ReadDir(filepath.Join(s.cfg.Dir, restoredDir)) // usually there is no such directory
 	var errs []error
 	for _, e := range entries {
 		v, function := s.cfg.View(), e.Name()
 		db := store.Open(restoredPath(s.cfg.Dir, function))
-		switch {
-		case group.LatestHome(v, function) != nil:
+		switch key := group.KeyNamed(function); {
+		case key.LatestHome(v) != nil:
 			errs = append(errs, st.Replicas.KeepAside(function, db))
-		case v.Desired.Functions[function] != nil:
+		case v.Desired.Functions[key.Function] != nil:
 			errs = append(errs, s.createGroupFromDump(ctx, st, function, db))
 		}
 		db.Close()

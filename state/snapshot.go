@@ -50,10 +50,19 @@ func openSnapshot(g group.Copy) io.ReadCloser {
 
 // openCurrentSnapshot is openSnapshot on the primary.
 func (s *Service) openCurrentSnapshot(ctx context.Context, function string) (io.ReadCloser, error) {
+	g, err := s.currentReplica(ctx, function)
+	if err != nil {
+		return nil, err
+	}
+	return openSnapshot(g), nil
+}
+
+// currentReplica returns this node's replica of a group once it has all acknowledged writes.
+func (s *Service) currentReplica(ctx context.Context, function string) (group.Copy, error) {
 	if _, err := s.groups.AwaitStorage(ctx); err != nil {
 		return nil, err
 	}
-	g := s.groups.ReplicaOf(s.cfg.View(), function)
+	g := s.groups.CellReplica(s.cfg.View(), group.KeyNamed(function))
 	if g == nil {
 		return nil, newHTTPError(http.StatusMisdirectedRequest, "%s has no replica of the state of %s", s.cfg.Self.ID, function)
 	}
@@ -62,7 +71,7 @@ func (s *Service) openCurrentSnapshot(ctx context.Context, function string) (io.
 	if err := g.Barrier(ctx); err != nil {
 		return nil, s.groups.StorageError(function, g, err)
 	}
-	return openSnapshot(g), nil
+	return g, nil
 }
 
 func (s *Service) serveSnapshot(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

@@ -68,6 +68,7 @@ type Service struct {
 	groups      *group.Service
 	kind        *group.Kind
 	unconverted unconvertedData
+	holder      Holder
 
 	appliedLimits sync.Map // the limitSource of each function at its last write
 
