@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 )
 
@@ -12,9 +13,11 @@ func (n *Node) initObjectStore() {
 	groups := n.state.Groups()
 	n.objectStore = objectdb.New(objectdb.Config{
 		Pages: n.files.Set(), Write: groups.Write, TempDir: string(n.cfg.Dir), Full: n.disk.Full, Logger: n.log,
-		Now: func() time.Time { return time.Now().Add(-alarmDelay(n.gossip.Clocks())) },
+		Now:      func() time.Time { return time.Now().Add(-alarmDelay(n.gossip.Clocks())) },
+		BackedUp: func(key group.Key) uint64 { return n.backups.BackedUp(key) },
 	})
 	n.objectStore.Register(groups, n.View)
+	n.state.HoldWith(n.objectStore)
 }
 
 // maxDisputedAlarmDelay bounds the effect of a single peer's clock, which may be the one that is wrong.

@@ -13,7 +13,7 @@ import (
 type BackupStatus struct {
 	Fingerprint  string              `json:"fingerprint"` // identifies the cluster at a destination
 	Destinations []BackupDestination `json:"destinations"`
-	Uncovered    []string            `json:"uncovered,omitempty"` // the functions whose hard rules allow no destination
+	Uncovered    []string            `json:"uncovered,omitempty"` // the functions and cells whose rules allow no destination
 	External     []string            `json:"external,omitempty"`  // the blob stores in S3, as FUNCTION/STORE; no backup has their objects
 	Suspended    []string            `json:"suspended,omitempty"` // the services that were destinations until the cluster was restored
 	// Retentions has the latest period of each service that is or was a destination.
@@ -31,12 +31,22 @@ type BackupDestination struct {
 	Functions []BackupFunction `json:"functions,omitempty"`
 }
 
+// Parts returns the Functions, each followed by its Cells.
+func (d BackupDestination) Parts() (parts []BackupFunction) {
+	for _, f := range d.Functions {
+		parts = append(append(parts, f), f.Cells...)
+	}
+	return parts
+}
+
 // BackupFunction is the progress of a function's live code and state at one destination.
 type BackupFunction struct {
 	Function string `json:"function"`
 	BackupProgress
 	Excluded string `json:"excluded,omitempty"` // the hard rule that forbids the destination
 	Stranded bool   `json:"stranded,omitempty"` // the destination has state from before that rule
+	// Cells has the function's further groups, with names such as chat@3. Each has its own progress.
+	Cells []BackupFunction `json:"cells,omitempty"`
 }
 
 // BackupProgress says how current a part of a backup is.

@@ -15,7 +15,8 @@ import (
 	"github.com/perigee-edge/perigee/state"
 )
 
-// RestoreNeed describes the data of one function that a backup could supply.
+// RestoreNeed describes the data of one function that a backup could supply. Each further cell has its own, with a name such as
+// chat@3, once the function's cell 0 is in service.
 type RestoreNeed struct {
 	Function string           `json:"function"`
 	Node     perigee.NodeID   `json:"node,omitempty"`    // where to send the data; "" if no allowed node is up
@@ -24,6 +25,7 @@ type RestoreNeed struct {
 	Bundles  []perigee.Digest `json:"bundles,omitempty"` // missing bundles: the live revision's first, then rollback targets
 	Engines  []perigee.Digest `json:"engines,omitempty"` // the engines and layers that those bundles run on
 	Pending  []string         `json:"pending,omitempty"` // "code", "state" or both, if the function cannot work without them
+	Cells    []uint16         `json:"cells,omitempty"`   // for a cell: the numbers of all cells of its function
 }
 
 // RestoreNeeds lists the data that the cluster would accept from a backup.

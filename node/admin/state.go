@@ -190,7 +190,16 @@ func (e missingError) Is(target error) bool { return target == fs.ErrNotExist }
 
 // ExportBucket streams one node's copy of a bucket, with one JSON line (state.Exported) per key.
 func (c *Client) ExportBucket(ctx context.Context, k state.Kept) (io.ReadCloser, error) {
-	resp, err := c.do(ctx, http.MethodGet, "/v1/state-export/"+url.PathEscape(k.Function)+"/"+url.PathEscape(string(k.Node))+"/"+url.PathEscape(k.ID), nil)
+	return c.export(ctx, k, url.Values{"cell": {fmt.Sprint(k.Cell)}})
+}
+
+// ExportObjects streams the Durable Objects of a namespace from all cells, as a tar archive. See state.Service.ExportObjects.
+func (c *Client) ExportObjects(ctx context.Context, function, namespace string, jurisdictions []string) (io.ReadCloser, error) {
+	return c.export(ctx, state.Kept{Function: function, Node: "-", ID: state.KindObjects + ":" + namespace}, url.Values{"jurisdiction": jurisdictions})
+}
+
+func (c *Client) export(ctx context.Context, k state.Kept, query url.Values) (io.ReadCloser, error) {
+	resp, err := c.do(ctx, http.MethodGet, "/v1/state-export/"+url.PathEscape(k.Function)+"/"+url.PathEscape(string(k.Node))+"/"+url.PathEscape(k.ID)+"?"+query.Encode(), nil)
 	if err != nil {
 		return nil, err
 	}

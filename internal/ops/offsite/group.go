@@ -48,6 +48,7 @@ func cutCommand(changes []byte) (index uint64, c *store.Command, rest []byte, er
 // GroupInfo describes the state that Reader.Group has rebuilt.
 type GroupInfo struct {
 	Time    time.Time      // the time of the newest change or full copy in it
+	Group   uint64         // the ID of the Raft group that wrote it
 	Damaged []*DamageError // the damaged objects that it could do without
 }
 
@@ -69,6 +70,7 @@ func (r *Reader) Group(ctx context.Context, name, dir string) (*store.DB, GroupI
 	g := &groupContents{dir: dir}
 	sp, err := r.locate(ctx, r.site.Group(name))
 	if err == nil {
+		g.info.Group = sp.last.Position.Group
 		g.info.Damaged, err = r.replay(ctx, sp, g)
 	}
 	if err != nil {

@@ -8,7 +8,7 @@
 //
 //	genesis                     the genesis record, whose CA certifies the authors of all other objects
 //	nodes/NODE/                 a stream with the records that one node knows (records.go)
-//	groups/GROUP/               a stream with the state of one group (group.go)
+//	groups/GROUP/               a stream with the state of one group, such as chat or chat@3 (group.go)
 //	files/DIGEST-EDITION/PART   a bundle, engine or image layer (files.go)
 //	unused/KIND.NAME            marks one of the above for deletion (retention.go)
 //

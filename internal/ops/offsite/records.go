@@ -42,7 +42,7 @@ type Facts struct {
 	Services  []string          `json:"services,omitempty"` // the names in s3_services
 	Service   string            `json:"service,omitempty"`  // the name of the destination
 	Region    perigee.Region    `json:"region"`             // the region of the destination
-	Behind map[string]Lag `json:"behind,omitempty"` // the groups that the node leads and fails to upload
+	Behind    map[string]Lag    `json:"behind,omitempty"`   // the groups that the node leads and fails to upload
 }
 
 // Cluster is the metadata of a cluster as of a time.

@@ -159,10 +159,22 @@ func (d *destination) retry(ctx context.Context, p *progress, attempt func(conte
 }
 
 // allows reports whether a function's hard rules allow its code and state at a destination. The rules of a removed function
-// are unknown, so nothing more is uploaded for it.
-func allows(v *perigee.View, function string, b gossip.Backup) (rule string, ok bool) {
-	rule, ok = group.MayStore(v, function, perigee.NodeClaims{Region: b.Region})
-	return rule, ok && v.Desired.Functions[function] != nil
+// are unknown, so nothing more is uploaded for it. For the name of a cell, its jurisdiction applies too.
+func allows(v *perigee.View, name string, b gossip.Backup) (rule string, ok bool) {
+	key := group.KeyNamed(name)
+	rule, ok = key.MayStore(v, perigee.NodeClaims{Region: b.Region})
+	return rule, ok && v.Desired.Functions[key.Function] != nil
+}
+
+// groupsOf returns the name of a function, followed by those of its further cells.
+func groupsOf(v *perigee.View, function string) []string {
+	names := []string{function}
+	for _, c := range group.Cells(v, function) {
+		if c.Key.Cell != 0 {
+			names = append(names, c.Key.String())
+		}
+	}
+	return names
 }
 
 // checkRules is allows for the moment before an upload.
@@ -175,19 +187,20 @@ func (d *destination) checkRules(function string) error {
 
 // assignGroups runs an uploader for each allowed group that this node leads.
 func (d *destination) assignGroups(v *perigee.View) {
-	led := d.cfg.Groups.Led()
-	maps.DeleteFunc(led, func(name string, _ uint64) bool { _, ok := allows(v, name, d.settings); return !ok })
+	led := d.cfg.Groups.LedCells()
+	maps.DeleteFunc(led, func(key group.Key, _ uint64) bool { _, ok := allows(v, key.String(), d.settings); return !ok })
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	for name, u := range d.groups {
-		if _, ok := led[name]; !ok || d.cfg.Groups.ReplicaOf(v, name) != u.replica {
+		key := group.KeyNamed(name)
+		if _, ok := led[key]; !ok || d.cfg.Groups.CellReplica(v, key) != u.replica {
 			u.cancel()
 			delete(d.groups, name)
 		}
 	}
-	for name := range led {
-		if g := d.cfg.Groups.ReplicaOf(v, name); g != nil && d.groups[name] == nil {
-			d.groups[name] = d.startGroup(g)
+	for key := range led {
+		if g := d.cfg.Groups.CellReplica(v, key); g != nil && d.groups[key.String()] == nil {
+			d.groups[key.String()] = d.startGroup(g)
 		}
 	}
 }

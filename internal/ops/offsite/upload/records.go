@@ -45,7 +45,7 @@ type inventory struct {
 	desired          perigee.Digest
 	records, journal map[perigee.Digest]bool
 	fallbacks        []backup.Fallback
-	behind map[string]offsite.Lag
+	behind           map[string]offsite.Lag
 }
 
 func (u *recordUploader) run(ctx context.Context) {
@@ -171,12 +171,12 @@ func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inv
 		}
 	}
 	facts := &offsite.Facts{
-Fallbacks: now.fallbacks,
-Services: slices.Sorted(maps.Keys(cfg.S3)),
-Service: u.d.settings.Service,
-Region: u.d.settings.Region,
-Behind: now.behind,
-}
+		Fallbacks: now.fallbacks,
+		Services:  slices.Sorted(maps.Keys(cfg.S3)),
+		Service:   u.d.settings.Service,
+		Region:    u.d.settings.Region,
+		Behind:    now.behind,
+	}
 	fmt.Fprint(all, facts.Services, facts.Behind) // a reader skips streams with equal digests
 	next.Records, u.scanTime = digest.FromHash(all), time.Since(began)
 	return append(items, offsite.Item{Facts: facts}), now, next

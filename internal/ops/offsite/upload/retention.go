@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -81,8 +82,10 @@ func (d *destination) maintain(ctx context.Context) {
 
 func (d *destination) excludedFunctions(v *perigee.View) (names []string) {
 	for _, fn := range v.Desired.ByName() {
-		if _, ok := allows(v, fn.Name, d.settings); !ok {
-			names = append(names, fn.Name)
+		for _, name := range groupsOf(v, fn.Name) {
+			if _, ok := allows(v, name, d.settings); !ok {
+				names = append(names, name)
+			}
 		}
 	}
 	return names
@@ -130,7 +133,7 @@ func (d *destination) sweep(ctx context.Context) error {
 	needs := offsite.Needs{
 		Node: func(id perigee.NodeID) bool { return !v.Desired.Revoked[id] },
 		Group: func(name string) bool {
-			return v.Desired.Functions[name] != nil && !d.isReplaced(v, name, func(other *destination) bool {
+			return isInUse(v, group.KeyNamed(name)) && !d.isReplaced(v, name, func(other *destination) bool {
 				head, err := other.site.Group(name).Head(ctx)
 				return err == nil && head.HasCopy()
 			})
@@ -145,6 +148,12 @@ func (d *destination) sweep(ctx context.Context) error {
 		},
 	}
 	return d.site.Sweep(ctx, needs, time.Now().Add(-d.settings.Retention-sweepGrace*sweepIntervals*d.cfg.Interval))
+}
+
+// isInUse reports whether a group belongs to a deployed function. Without the record of cell 0, any cell might.
+func isInUse(v *perigee.View, key group.Key) bool {
+	_, listed := group.FindCell(v, key)
+	return v.Desired.Functions[key.Function] != nil && (listed || group.LatestHome(v, key.Function) == nil)
 }
 
 // isReplaced reports whether a function's rules exclude this destination, and allow another one for which has is true.

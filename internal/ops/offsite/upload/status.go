@@ -38,7 +38,7 @@ func (s *Service) Report() Report {
 			r.Records = new(d.records.report())
 		}
 		for name, u := range d.groupUploaders() {
-			if s.cfg.Groups.ReplicaOf(v, name) == u.replica {
+			if s.cfg.Groups.CellReplica(v, group.KeyNamed(name)) == u.replica {
 				r.Groups[name] = u.report()
 				r.External = append(r.External, u.externalStores(v.Desired.Functions[name])...)
 			}
@@ -104,9 +104,7 @@ func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 		out.Destinations = append(out.Destinations, destinationStatus(v, b, byNode))
 	}
 	for _, fn := range v.Desired.ByName() {
-		if !slices.ContainsFunc(enabled, func(b gossip.Backup) bool { _, ok := allows(v, fn.Name, b); return ok }) {
-			out.Uncovered = append(out.Uncovered, fn.Name)
-		}
+		out.Uncovered = append(out.Uncovered, uncoveredGroups(v, fn.Name, enabled)...)
 		for name, store := range fn.Live.Manifest.Blobs {
 			if store.Store != "" {
 				out.External = append(out.External, fn.Name+"/"+name)
@@ -115,6 +113,17 @@ func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 	}
 	out.External = slices.Compact(slices.Sorted(slices.Values(out.External)))
 	return out
+}
+
+// uncoveredGroups returns a function if it has no allowed destination, and otherwise those of its cells that have none.
+func uncoveredGroups(v *perigee.View, function string, enabled []gossip.Backup) []string {
+	names := slices.DeleteFunc(groupsOf(v, function), func(name string) bool {
+		return slices.ContainsFunc(enabled, func(b gossip.Backup) bool { _, ok := allows(v, name, b); return ok })
+	})
+	if slices.Contains(names, function) {
+		return names[:1]
+	}
+	return names
 }
 
 func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.NodeID]DestinationReport) admin.BackupDestination {
@@ -146,6 +155,15 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 			for _, d := range filesOf(fn.Live) {
 				f.BackupProgress = worst(f.BackupProgress, best(files[d], unreported(b, fn.Live.Created, "no running node uploads its code")))
 			}
+			for _, name := range groupsOf(v, fn.Name)[1:] {
+				cell := admin.BackupFunction{Function: name, Stranded: stranded[name]}
+				cell.Excluded, ok = allows(v, name, b)
+				if ok {
+					cell.BackupProgress = stateProgress(v, b, name, reports)
+					out.BackupProgress = worst(out.BackupProgress, cell.BackupProgress)
+				}
+				f.Cells = append(f.Cells, cell)
+			}
 			out.BackupProgress = worst(out.BackupProgress, f.BackupProgress)
 		} else {
 			f.Excluded, f.Stranded = rule, stranded[fn.Name]
@@ -156,9 +174,10 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 }
 
 func stateProgress(v *perigee.View, b gossip.Backup, function string, reports map[perigee.NodeID]DestinationReport) admin.BackupProgress {
-	h := group.LatestHome(v, function)
+	key := group.KeyNamed(function)
+	h := key.LatestHome(v)
 	switch {
-	case h == nil && group.AwaitsRestore(v, function):
+	case h == nil && key.AwaitsRestore(v):
 		return unreported(b, b.Since, "its state has not been restored yet")
 	case h == nil:
 		return admin.BackupProgress{Complete: true}
