@@ -61,7 +61,7 @@ var groups = map[string][]string{
 		"internal/cluster", "internal/lang/engine", "internal/ops/failures", "internal/storage", "internal/sys/timeslice", "gossip", "placement", "runtime", "state",
 		"node/admin", "node/billing", "node/control", "node/object", "node/queue", "node/worker",
 	},
-	"internal/ops/monitor": {"internal/cluster", "internal/ops", "gossip", "node", "placement", "state"},
+	"internal/ops/monitor": {"internal/cluster", "internal/ops", "internal/storage/group", "gossip", "node", "placement", "state"},
 	"internal/ops/adminapi": {
 		"internal/sys", "internal/cluster", "internal/ops", "internal/storage",
 		"edgeproxy", "gossip", "node", "placement", "queue", "runtime", "state", "usage",

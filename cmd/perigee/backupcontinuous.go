@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -147,11 +148,10 @@ func backupTable(s admin.BackupStatus) *display.Table {
 		out.AddRow("destination", describeDestination(d))
 		out.AddRow("  records", describeBackupProgress(d.Records))
 		for _, f := range d.Functions {
-			text := describeBackupProgress(f.BackupProgress)
-			if f.Excluded != "" {
-				text = "excluded by " + f.Excluded
+			out.AddRow("  function "+f.Function, describeBackupPart(f))
+			for _, cell := range f.Cells {
+				out.AddRow("    cell "+cell.Function, describeBackupPart(cell))
 			}
-			out.AddRow("  function "+f.Function, text)
 		}
 	}
 	for _, omission := range backupOmissions(s) {
@@ -164,6 +164,13 @@ func backupTable(s admin.BackupStatus) *display.Table {
 func describeDestination(d admin.BackupDestination) string {
 	d.Error = "" // it is shown with the part that has it
 	return fmt.Sprintf("%s in %s, keeps %s, %s", d.Service, d.Region, formatRetention(d.Retention), describeBackupProgress(d.BackupProgress))
+}
+
+func describeBackupPart(f admin.BackupFunction) string {
+	if f.Excluded != "" {
+		return "excluded by " + f.Excluded
+	}
+	return describeBackupProgress(f.BackupProgress)
 }
 
 func describeBackupProgress(p admin.BackupProgress) string {
@@ -181,7 +188,11 @@ func describeBackupProgress(p admin.BackupProgress) string {
 
 func backupOmissions(s admin.BackupStatus) (list []string) {
 	for _, name := range s.Uncovered {
-		list = append(list, "function "+name+", whose hard rules allow no destination")
+		if key := group.KeyNamed(name); key.Cell != 0 {
+			list = append(list, fmt.Sprintf("cell %s, whose jurisdiction %q allows no destination", key, key.Jurisdiction()))
+		} else {
+			list = append(list, "function "+name+", whose hard rules allow no destination")
+		}
 	}
 	for _, name := range s.External {
 		list = append(list, "blob store "+name+", which is in S3")

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 func newBackupVerify(t *clusterTarget) *cobra.Command {
@@ -26,7 +27,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			"value, blob and object, and runs SQLite's integrity check on each database. It needs no cluster, runs no\n" +
 			"function, trigger or alarm, and writes nothing to S3. A function with hard rules is unpacked only if they\n" +
 			"allow --region.\n\n" +
-			"The exit status is 1 if anything is damaged, missing or not allowed on this machine.",
+			"The exit status is 1 if anything is damaged, missing, outdated or not allowed on this machine.",
 		Example: "  perigee backup verify s3:vault --region fra\n  perigee backup verify eu.backup --function shop",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var key ed25519.PrivateKey
@@ -71,7 +72,9 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 	for _, v := range verdicts {
 		warnIfStale(cmd, source.Backup, v.Function)
 		result, asOf := "ok", "-"
-		if v.Excluded {
+		if key := group.KeyNamed(v.Function); v.Excluded && key.Cell != 0 {
+			result = fmt.Sprintf("kept out of this backup by its jurisdiction %q", key.Jurisdiction())
+		} else if v.Excluded {
 			result = "kept out of this backup by its hard rules"
 		}
 		if v.Excluded && named {
@@ -79,6 +82,9 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 		}
 		for _, problem := range v.Problems {
 			result, errs = "not verified", append(errs, errors.New(problem))
+		}
+		if v.Outdated && len(v.Problems) == 1 {
+			result = "outdated"
 		}
 		if !v.Time.IsZero() {
 			asOf = v.Time.Format(time.RFC3339)

@@ -9,8 +9,11 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -48,7 +51,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.Person, 
 	if source == "" {
 		return nil, fmt.Errorf("--copy-data: %s is not deployed: `perigee ls` lists all functions", wanted)
 	}
-	if p, err = d.target.futurePrimary(ctx, p, m); err != nil {
+	if p, err = d.target.nodeForCopy(ctx, p, source, m); err != nil {
 		return nil, err
 	}
 	show := display.NewProgress(stderr)
@@ -64,12 +67,28 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.Person, 
 	for _, name := range copied.Empty {
 		show.PrintStep("warning: %s was not copied, because it is in S3 or NATS, or %s has none of that name", name, source)
 	}
+	for _, cell := range copied.LeftOut {
+		key := group.Key{Function: m.Name, Cell: cell}
+		show.PrintStep("warning: cell %d was not copied, because its objects must stay in the jurisdiction %q: they are unavailable in the preview, unless you start them empty with `perigee state reset %s`", cell, key.Jurisdiction(), key)
+	}
 	return p, nil
 }
 
-// futurePrimary connects to a node that may store the state of a manifest's function. It prefers the present primary, and then
-// the connected node.
-func (t *clusterTarget) futurePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest) (*admin.Person, error) {
+// nodeForCopy connects to the node that makes a copy of a function's data. If possible, that node is in the jurisdiction of the
+// function's objects, because it leaves them out otherwise.
+func (t *clusterTarget) nodeForCopy(ctx context.Context, p *admin.Person, source string, m *perigee.Manifest) (*admin.Person, error) {
+	s, _ := p.State(ctx, source) // the copy fails for the same reason, or names what it leaves out
+	for _, j := range remote.CellJurisdictions(s, source) {
+		if within, err := t.futurePrimary(ctx, p, m, j); err == nil {
+			return within, nil
+		}
+	}
+	return t.futurePrimary(ctx, p, m, objectid.Anywhere)
+}
+
+// futurePrimary connects to a node that may store the state of a manifest's function within a jurisdiction. It prefers the
+// present primary, and then the connected node.
+func (t *clusterTarget) futurePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest, j objectid.Jurisdiction) (*admin.Person, error) {
 	s, err := p.State(ctx, m.Name)
 	if err != nil && !errors.Is(err, admin.ErrNotFound) {
 		return nil, err
@@ -86,8 +105,11 @@ func (t *clusterTarget) futurePrimary(ctx context.Context, p *admin.Person, m *p
 	}
 	nodes = slices.DeleteFunc(nodes, func(n admin.NodeStatus) bool {
 		_, ok := allowed(&m.Placement, n.NodeClaims, regions)
-		return !ok || n.State != perigee.NodeAlive
+		return !ok || n.State != perigee.NodeAlive || j != objectid.Anywhere && !slices.Contains(regions.Groups(n.Region), j.Group())
 	})
+	if len(nodes) == 0 && j != objectid.Anywhere {
+		return nil, fmt.Errorf("no running node may store the objects of %s with the jurisdiction %q: see `perigee node ls`", m.Name, j)
+	}
 	if len(nodes) == 0 {
 		return nil, fmt.Errorf("no running node may store the state of %s: see `perigee node ls`", m.Name)
 	}

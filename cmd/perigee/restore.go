@@ -89,6 +89,7 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	warnIfOutdated(cmd, sources[0], r.function)
 	defer warnOfBypassed(cmd, sources[0])
 	if r.resume {
+		warnOfLags(cmd, sources[0])
 		return r.target.resumeRestore(cmd, p, sources)
 	}
 	source, err := r.sourceOfFunction(sources)
@@ -98,7 +99,9 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	if err := r.checkCoverage(cmd, p, source); err != nil {
 		return err
 	}
-	warnIfStale(cmd, source.Backup, r.function)
+	for _, name := range append([]string{r.function}, source.Backup.Cells(r.function)...) {
+		warnIfStale(cmd, source.Backup, name)
+	}
 	if r.store != "" {
 		return r.restoreStore(cmd, p, source)
 	}

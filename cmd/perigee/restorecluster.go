@@ -177,6 +177,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, set *nodeConfigFlags, cfg jo
 
 func (m *restoredCluster) printWarnings(cmd *cobra.Command) {
 	warnIfOutdated(cmd, m.files[0], "")
+	warnOfLags(cmd, m.files[0])
 	warnOfBypassed(cmd, m.files[0])
 	noteExternalStores(cmd, m.Backup, "")
 	for i, f := range m.files {

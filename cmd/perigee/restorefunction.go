@@ -46,7 +46,7 @@ func (r *restoreCommand) checkCoverage(cmd *cobra.Command, p *admin.Person, sour
 	if err != nil {
 		return err
 	}
-	err = source.CheckCoverage(cmd.Context(), r.function, status)
+	err = source.CheckCoverage(cmd.Context(), r.function, r.store == "", status)
 	if err != nil && r.at == "" {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", err)
 		return nil
@@ -59,7 +59,8 @@ type functionRestore struct {
 	Function string               `json:"function"`
 	Revision perigee.RevisionID   `json:"revision,omitempty"` // the revision that was made live
 	State    *admin.ReplacedState `json:"state,omitempty"`
-	Undo     []string             `json:"undo"` // the commands that undo the restore
+	Undo     []string             `json:"undo"`              // the commands that undo the restore
+	Pending  []string             `json:"pending,omitempty"` // the cells that must be restored in their jurisdiction
 
 	live     *admin.FunctionStatus // live is nil if the function was removed.
 	saved    *perigee.Revision
@@ -84,30 +85,50 @@ func (r *restoreCommand) restoreFunction(cmd *cobra.Command, p *admin.Person, so
 		return fmt.Errorf("nothing to restore: %s had no data on the nodes as of %s, and its live revision stays", r.function, r.moment(source))
 	}
 	noteExternalStores(cmd, source.Backup, r.function)
+	var data *stateRestore
+	if hasState {
+		show.ShowPending("reading the data of %s", r.function)
+		if data, err = r.prepareState(ctx, p, source, &f.manifest); err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+		defer data.Close()
+		show.ClearPending()
+		p, f.Pending = data.primary(), data.LeftOut
+	}
 	if err := confirmOutage(cmd, f.warning(hasState, r.moment(source))); err != nil {
 		return err
 	}
 	if hasState {
-		if p, err = r.target.futurePrimary(ctx, p, &f.manifest); err != nil {
+		if err := f.restoreState(ctx, data, show); err != nil {
 			return err
-		}
-		show.ShowPending("restoring the data of %s", r.function)
-		replaced, err := source.ReplaceState(ctx, p.Client, r.function)
-		if err != nil {
-			return err
-		}
-		show.ClearPending()
-		f.State = &replaced
-		if replaced.Copy != "" {
-			f.Undo = append(f.Undo, fmt.Sprintf("perigee state reinstate %s %s/%s", r.function, replaced.Node, replaced.Copy))
 		}
 	}
 	if err = f.restoreCode(cmd, p); err != nil {
 		err = fmt.Errorf("restore the code of %s: %w", r.function, err)
 	}
 	err = errors.Join(err, r.target.printResult(cmd, f, "%s", f.summary(r.moment(source))))
-	if err == nil && hasState {
+	if !hasState {
+		return err
+	}
+	if err == nil {
 		r.target.reportReplication(cmd, p, r.function, "", settleTimeout)
+	}
+	return errors.Join(err, data.errLeftOut())
+}
+
+func (f *functionRestore) restoreState(ctx context.Context, data *stateRestore, show *display.Progress) error {
+	show.ShowPending("restoring the data of %s", f.Function)
+	replaced, err := data.Send(ctx, data.primary().Client, f.Function)
+	if err != nil {
+		return err
+	}
+	f.State = &replaced
+	if replaced.Copy != "" {
+		f.Undo = append(f.Undo, fmt.Sprintf("perigee state reinstate %s %s/%s", f.Function, replaced.Node, replaced.Copy))
+	}
+	err = data.sendCells(ctx, show)
+	if err != nil && len(f.Undo) > 0 {
+		return fmt.Errorf("%w\nto undo it: %s", err, f.Undo[0])
 	}
 	return err
 }
@@ -156,6 +177,9 @@ func (f *functionRestore) warning(hasState bool, moment string) string {
 	var effects []string
 	if hasState {
 		effects = append(effects, fmt.Sprintf("returns all stores and queues of %s to %s", f.Function, moment))
+	}
+	if len(f.Pending) > 0 {
+		effects = append(effects, fmt.Sprintf("makes the objects of %s unavailable until they are restored in their jurisdiction", display.List(f.Pending)))
 	}
 	if f.code != nil || f.promote != "" {
 		effects = append(effects, fmt.Sprintf("makes the code of revision %s live", f.saved.ID))

@@ -250,3 +250,10 @@ func warnIfOutdated(cmd *cobra.Command, s *restore.Source, function string) {
 		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
 	}
 }
+
+// warnOfLags names the groups whose uploads were failing.
+func warnOfLags(cmd *cobra.Command, s *restore.Source) {
+	for _, err := range s.Lags(cmd.Context()) {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", err)
+	}
+}

@@ -18,7 +18,9 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/state"
 )
 
 // Backup describes the contents of a verified backup.
@@ -35,7 +37,7 @@ type Backup struct {
 	// not get it.
 	Missing []string `json:"missing"`
 	// Stateless lists the functions whose buckets are not in the backup, because the node may not store them or could
-	// not get them.
+	// not get them. Like Unreached, Stale and Stranded, it can also name cells, such as chat@3.
 	Stateless []string `json:"stateless,omitempty"`
 	// Unreached lists the functions whose state is not in the backup although the node may store it.
 	Unreached []string `json:"unreached,omitempty"`
@@ -60,7 +62,9 @@ type Backup struct {
 	metadataHistory    *gossip.Past
 	journal            []byte // the history of changes; nil in a backup from an earlier release
 	bundles            map[perigee.Digest]bool
-	functionsWithState map[string]bool // keyed by function name
+	functionsWithState map[string]bool                  // keyed by the name of a group
+	registries         map[string]*perigee.CellRegistry // by function: the cells according to its state, once that has been read
+	uploads            offsite.Uploads
 }
 
 // HasBundle reports whether the backup contains a bundle or an engine.
@@ -90,7 +94,7 @@ func (b *Backup) MayHold(fn *perigee.Function) bool {
 	return allowed
 }
 
-// HasState reports whether the backup contains the state of a function.
+// HasState reports whether the backup contains the state of a function, or of one of its Cells.
 func (b *Backup) HasState(function string) bool { return b.functionsWithState[function] }
 
 // SameHead checks that a file that is being read again is still this backup, and returns the key that signed it.
@@ -106,7 +110,7 @@ func (b *Backup) SameHead(h *backup.Head) (ed25519.PublicKey, error) {
 // ReadBackup reads a whole backup and verifies its digests, author, records and bundles. Only the records are kept in
 // memory.
 func ReadBackup(r io.Reader) (*Backup, error) {
-	b := &Backup{Missing: []string{}}
+	b := &Backup{Missing: []string{}, registries: map[string]*perigee.CellRegistry{}}
 	var records [][]byte
 	bundles, kept := map[perigee.Digest]bool{}, map[string]bool{}
 	err := backup.Read(r, backup.Handler{
@@ -129,7 +133,17 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			bundles[d], b.Bytes = true, b.Bytes+size
 			return nil
 		},
-		State: func(function string, _ []byte) error { kept[function] = true; return nil },
+		State: func(name string, part []byte) error {
+			if kept[name] {
+				return nil
+			}
+			settings, err := state.DumpSettings(part)
+			if err != nil {
+				return fmt.Errorf("%w: state of %.80q: %v", backup.ErrDamaged, name, err)
+			}
+			kept[name], b.registries[name] = true, settings.Cells
+			return nil
+		},
 	})
 	if err != nil {
 		return nil, err
@@ -172,6 +186,9 @@ func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool
 		allowed := b.MayHold(fn)
 		if allowed && !kept[fn.Name] && (fn.Live.Manifest.KeepsState() || len(past.Homes[fn.Name]) > 0) {
 			b.Unreached = append(b.Unreached, fn.Name)
+		}
+		if kept[fn.Name] {
+			b.summarizeCells(fn.Name)
 		}
 		if engine := fn.Live.Manifest.Engine; allowed && (!bundles[fn.Live.Bundle] || !engine.IsZero() && !bundles[engine]) {
 			b.Unfetched = append(b.Unfetched, fn.Name)

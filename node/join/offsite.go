@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -29,6 +30,8 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		continuous: true,
 		author:     perigee.NodeClaims{Region: c.Region},
 		journal:    c.Journal,
+		registries: map[string]*perigee.CellRegistry{},
+		uploads:    c.Uploads,
 	}
 	if err := b.openRecords(c.Records); err != nil {
 		return nil, err
@@ -45,11 +48,11 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 	files, kept := map[perigee.Digest]bool{}, map[string]bool{}
 	for _, name := range groups {
 		// Outdated state must not be restored, because it would keep out the current state from another destination.
-		if fn := b.Desired().Functions[name]; fn != nil && !b.MayHold(fn) {
+		if !b.MayHoldGroup(name) {
 			b.Stranded = append(b.Stranded, name)
 			continue
 		}
-		kept[name] = len(b.Desired().Homes[name]) > 0
+		kept[name] = len(b.Desired().Homes[group.KeyNamed(name).Function]) > 0
 	}
 	for _, fn := range b.Desired().Functions {
 		for _, d := range FilesOf(append([]*perigee.Revision{fn.Live}, fn.Kept...)...) {
@@ -105,23 +108,36 @@ func (cfg RestoreConfig) download(ctx context.Context, functions []*perigee.Func
 				return err
 			}
 		}
-		if !b.HasState(fn.Name) {
-			continue
-		}
-		err := restorer.Rebuild(fn.Name, func(dir string) (*store.DB, error) {
-			db, info, err := cfg.Offsite.Group(ctx, fn.Name, dir)
-			if info.Time.After(b.Made) {
-				b.Made = info.Time.UTC()
-			}
-			for _, damage := range info.Damaged {
-				out.Bypassed = append(out.Bypassed, damage.Object)
-			}
-			return db, err
-		})
-		b.functionsWithState[fn.Name] = err == nil
-		if err != nil && !out.tolerate(err) {
+		if err := cfg.downloadGroup(ctx, restorer, fn.Name, out); err != nil {
 			return err
 		}
+		for _, name := range b.Cells(fn.Name) {
+			if err := cfg.downloadGroup(ctx, restorer, name, out); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (cfg RestoreConfig) downloadGroup(ctx context.Context, restorer *state.Restorer, name string, out *Restored) error {
+	b := out.Backup
+	if !out.takes(name) {
+		return nil
+	}
+	err := restorer.Rebuild(name, func(dir string) (*store.DB, error) {
+		db, info, err := b.RebuildGroup(ctx, cfg.Offsite, name, dir)
+		if info.Time.After(b.Made) {
+			b.Made = info.Time.UTC()
+		}
+		for _, damage := range info.Damaged {
+			out.Bypassed = append(out.Bypassed, damage.Object)
+		}
+		return db, err
+	})
+	b.functionsWithState[name] = err == nil
+	if err != nil && !out.tolerate(err) {
+		return err
 	}
 	return nil
 }

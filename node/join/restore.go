@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -54,11 +55,20 @@ type Restored struct {
 	Revoked []perigee.KeyID
 	// Unreadable describes the damage that has left functions pending, and Bypassed lists the damaged objects that have not.
 	Unreadable, Bypassed []string
+
+	firstNode perigee.NodeClaims
+}
+
+// takes reports whether the state of a group goes from the backup to the first node.
+func (r *Restored) takes(name string) bool {
+	b, key := r.Backup, group.KeyNamed(name)
+	_, allowed := key.MayHandle(b.view(), r.firstNode)
+	return allowed && b.HasState(name) && b.HasState(key.Function)
 }
 
 // Pending is a part of a function that Restore could not put on the first node.
 type Pending struct {
-	Function string         `json:"function"`
+	Function string         `json:"function"`        // or one of its cells, such as chat@3
 	Kind     string         `json:"kind"`            // "code" or "state"
 	Bundle   perigee.Digest `json:"bundle,omitzero"` // set for code
 	Rule     string         `json:"rule,omitempty"`  // the placement rule that excludes the first node, if any
@@ -180,6 +190,7 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 	if err := vfs.Replace(vfs.OS{}, cfg.Dir.Path(history.FileName), out.Backup.journal); err != nil {
 		return err
 	}
+	out.firstNode = c.firstNode.Identity.Claims()
 	var functions []*perigee.Function
 	wanted, layers := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
 	for _, fn := range now.ByName() {
@@ -222,6 +233,8 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 		}
 		if saved := out.Backup.HasState(fn.Name); saved && !allowed || !saved && state.AwaitsRestore(&perigee.View{Desired: now}, fn.Name) {
 			out.Pending = append(out.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
+		} else {
+			out.Pending = append(out.Pending, out.Backup.pendingCells(fn.Name, out.firstNode)...)
 		}
 		for _, name := range now.Unset(&fn.Live.Manifest) {
 			out.Unset = append(out.Unset, fn.Name+"/"+name)
@@ -246,7 +259,8 @@ func (cfg RestoreConfig) unpackFile(ctx context.Context, functions []*perigee.Fu
 		Record: func([]byte) error { return nil },
 		Bundle: put,
 		State: func(function string, part []byte) (err error) {
-			if ctx.Err() != nil || !slices.ContainsFunc(functions, func(fn *perigee.Function) bool { return fn.Name == function }) {
+			owns := func(fn *perigee.Function) bool { return fn.Name == group.KeyNamed(function).Function }
+			if ctx.Err() != nil || !slices.ContainsFunc(functions, owns) || !out.takes(function) {
 				return ctx.Err()
 			}
 			if kept == nil {

@@ -133,7 +133,13 @@ func (k *keptStores) loadFile(path string, load func(*os.File) error) bool {
 func (k *keptStores) loadObjects(ctx context.Context, function, class string, archive io.Reader) error {
 	ctx, hangUpAll := context.WithCancel(ctx)
 	defer hangUpAll()
-	_, err := remote.ImportObjects(ctx, function, class, archive, func(j objectid.Jurisdiction) (*admin.Person, error) {
+	_, err := remote.ImportObjects(ctx, function, class, archive, k.connector(ctx, function))
+	return err
+}
+
+// connector returns a function that connects to a node in a jurisdiction until ctx ends.
+func (k *keptStores) connector(ctx context.Context, function string) func(objectid.Jurisdiction) (*admin.Person, error) {
+	return func(j objectid.Jurisdiction) (*admin.Person, error) {
 		nodes, err := remote.JurisdictionNodes(ctx, k.client, function, j)
 		if err != nil {
 			return nil, err
@@ -143,8 +149,7 @@ func (k *keptStores) loadObjects(ctx context.Context, function, class string, ar
 			context.AfterFunc(ctx, hangUp)
 		}
 		return via, err
-	})
-	return err
+	}
 }
 
 // loadDatabase converts the file, because its owner may have edited or replaced it.
@@ -206,18 +211,18 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	}
 	s, err := k.client.State(ctx, "")
 	for _, store := range slices.Concat(s.Databases, s.Blobs, s.Objects) {
-		path, version := k.file(store.Function, store.Kind, store.Bucket), fmt.Sprint(store.Bookmark, store.Keys, store.Bytes)
+		path, version := k.file(store.Function, store.Kind, store.Bucket), versionOf(s, store)
 		saved, loaded := k.saved[path]
-		if !loaded || store.Location != "" || store.Role != state.KeptHome && store.Role != state.KeptRemoved || saved == version && !(last && store.Kind == state.KindBlob) {
+		if !loaded || store.Location != "" || !isAtPrimary(store) || saved == version && !(last && store.Kind == state.KindBlob) {
 			continue
 		}
-		if failure := k.saveFile(ctx, store, path); failure != nil {
+		if failure := k.saveFile(ctx, s, store, path); failure != nil {
 			err = errors.Join(err, fmt.Errorf("save %s: %w", path, failure))
 		} else {
 			k.saved[path] = version
 		}
 	}
-	for function, h := range s.Homes {
+	for function, h := range s.Groups() {
 		if h.Trouble != "" {
 			err = errors.Join(err, fmt.Errorf("the last changes to the stores of %s were not saved: %s", function, h.Trouble))
 		}
@@ -225,12 +230,30 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	return err
 }
 
-func (k *keptStores) saveFile(ctx context.Context, store state.Kept, path string) error {
+func isAtPrimary(k state.Kept) bool { return k.Role == state.KeptHome || k.Role == state.KeptRemoved }
+
+// versionOf returns a text that changes with a store, in any of its cells.
+func versionOf(s admin.State, store state.Kept) (version string) {
+	for _, k := range s.All() {
+		if k.Function == store.Function && k.ID == store.ID && isAtPrimary(k) {
+			version += fmt.Sprintln(k.Cell, k.Bookmark, k.Keys, k.Bytes)
+		}
+	}
+	return version
+}
+
+func (k *keptStores) saveFile(ctx context.Context, s admin.State, store state.Kept, path string) error {
 	if store.Kind == state.KindSQL && store.Bytes == 0 {
 		return nil // nothing was ever written
 	}
 	if err := os.MkdirAll(filepath.Dir(path), 0o700); err != nil {
 		return err
+	}
+	if store.Kind == state.KindObjects {
+		ctx, hangUpAll := context.WithCancel(ctx)
+		defer hangUpAll()
+		export := remote.ObjectExport{Function: store.Function, Namespace: store.Bucket, State: s, Connect: k.connector(ctx, store.Function)}
+		return atomicfile.WriteFunc(path, func(f *os.File) error { return errors.Join(export.Write(ctx, f), f.Sync()) })
 	}
 	contents, err := k.client.ExportBucket(ctx, store)
 	if err != nil {

@@ -11,6 +11,7 @@
 //	3 bundle  the BLAKE3 digest of an archive, 32 bytes, and the archive
 //	5 state   the length of a function's name, 1 byte; the name; a part of the function's dump (package state)
 //	6 store   like state, for a part that starts with SnapshotPrefix
+//	7 cells   empty; present if a function has cells, whose store entries have names such as chat@3
 //	4 end     once, last: the Ed25519 signature, by the node of the head's chain, over the ASCII text
 //	          "perigee backup v1\x00" and the BLAKE3 digest of all bytes before this entry
 //
@@ -20,7 +21,7 @@
 //
 // The signature detects truncation, corruption and removed entries. All records precede the first bundle. Releases
 // without buckets can read a backup only if it has no state entries, and releases without SQL databases and blobs
-// only if it has no store entries.
+// only if it has no store entries. Releases without cells reject a cells entry.
 package backup
 
 import (
@@ -52,6 +53,7 @@ const (
 	kindEnd    entryKind = 4
 	kindState  entryKind = 5
 	kindStore  entryKind = 6
+	kindCells  entryKind = 7
 )
 
 // SnapshotPrefix starts each part of the dump of a function that has more than buckets.

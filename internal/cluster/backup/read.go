@@ -70,6 +70,8 @@ func (b *reader) readAll(h Handler) error {
 			last, err = k, b.readBundle(length, h)
 		case k == kindState || k == kindStore:
 			last, err = k, b.readStatePart(length, h)
+		case k == kindCells && length == 0:
+			last = k
 		default:
 			return invalidBackupError("unexpected entry before byte %d: kind %d, %d bytes", b.offset, k, length)
 		}

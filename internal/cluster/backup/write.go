@@ -62,6 +62,9 @@ func (b *Writer) State(function string, part []byte) error {
 	return b.write(part)
 }
 
+// RequireCells makes earlier releases reject the file. They would restore only some of a function's objects.
+func (b *Writer) RequireCells() error { return b.writeEntry(kindCells, nil) }
+
 // Close ends the backup, signed with the key of the head's certificate. The underlying writer stays open.
 func (b *Writer) Close(key ed25519.PrivateKey) error {
 	return b.writeEntry(kindEnd, ed25519.Sign(key, signedMessage(b.hasher)))

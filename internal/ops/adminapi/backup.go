@@ -78,21 +78,17 @@ func (api *Backups) backupState(ctx context.Context, b *backup.Writer, allowStal
 		if len(api.View().Desired.Homes[fn.Name]) == 0 {
 			continue
 		}
-		begun := false
-		write := func(part []byte) error { begun = true; return b.State(fn.Name, part) }
-		err := api.State.Dump(ctx, fn.Name, write)
-		if err != nil && !begun && allowStale {
-			mark := backup.StaleState{Function: fn.Name}
-			if mark.Confirmed, mark.LastWrite, err = api.State.DumpCopy(fn.Name, write); err == nil {
-				stale = append(stale, mark)
-			}
-		}
-		if err != nil && begun {
-			return err // a partial dump must not look complete
+		dumped, err := api.State.DumpAll(ctx, fn.Name, allowStale, b.State)
+		if err == nil && dumped.UsesCells {
+			err = b.RequireCells()
 		}
 		if err != nil {
-			api.Log.Warn("state omitted from the backup", "function", fn.Name, "err", err)
+			return err // a partial dump must not look complete
 		}
+		for name, err := range dumped.Omitted {
+			api.Log.Warn("state omitted from the backup", "function", name, "err", err)
+		}
+		stale = append(stale, dumped.Stale...)
 	}
 	return b.Stale(stale)
 }

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/monitor"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -53,7 +54,7 @@ func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 	name := r.PathValue("function")
 	var fn *perigee.Function
 	if !control.Await(r.Context(), api.Gossip, deploy.AuthorWait, func() bool { // this node may have just joined
-		fn = api.View().Desired.Functions[name]
+		fn = api.View().Desired.Functions[group.KeyNamed(name).Function]
 		return fn != nil
 	}) {
 		WriteError(w, http.StatusNotFound, fmt.Errorf("function %q not found on %s", name, api.ID()))
@@ -74,10 +75,11 @@ func (api *Restores) receiveRestore(w http.ResponseWriter, r *http.Request) {
 func (api *Restores) restoreItem(w http.ResponseWriter, r *http.Request, fn *perigee.Function) error {
 	body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
 	if r.PathValue("item") == "state" {
-		if err := api.checkNoCopySurvives(r.Context(), fn.Name); err != nil {
+		name := r.PathValue("function") // it may be that of a cell
+		if err := api.checkNoCopySurvives(r.Context(), name); err != nil {
 			return err
 		}
-		return api.State.Restore(r.Context(), fn.Name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
+		return api.State.Restore(r.Context(), name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
 	}
 	d, err := perigee.ParseDigest(r.PathValue("item"))
 	if err != nil {

@@ -154,29 +154,6 @@ func (api *State) serveBucket(w http.ResponseWriter, r *http.Request) {
 	_, _ = io.Copy(control.PacedWriter(w), resp.Body) // the client detects a truncated body
 }
 
-func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
-	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
-	if err := state.Allows(api.View(), function, api.Claims()); err != nil && node != api.ID() {
-		WriteError(w, http.StatusForbidden, err)
-		return
-	}
-	out := control.PacedWriter(w)
-	var err error
-	if node == api.ID() {
-		err = api.State.Export(function, id, out)
-	} else {
-		var resp *http.Response
-		if resp, err = control.Get(r.Context(), api.Control(node), "/state/export/"+url.PathEscape(function)+"/"+url.PathEscape(id)); err == nil {
-			defer resp.Body.Close()
-			_, err = io.Copy(out, resp.Body)
-		}
-	}
-	if err != nil { // the client must not mistake a partial export for a complete one
-		api.Log.Warn("failed to export a bucket", "function", function, "peer", node, "err", err)
-		panic(http.ErrAbortHandler)
-	}
-}
-
 // serveStateMove asks the primary of a function's state to move it to another node.
 func (api *State) serveStateMove(r *http.Request) (any, error) {
 	function, to := r.PathValue("function"), perigee.NodeID(r.URL.Query().Get("to"))

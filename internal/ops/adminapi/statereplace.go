@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/deploy"
@@ -18,7 +19,8 @@ import (
 func (api *Restores) serveStateReplace(w http.ResponseWriter, r *http.Request) {
 	function := r.PathValue("function")
 	respondEventually(w, func() (any, error) {
-		if err := perigee.CheckLabel(function); err != nil {
+		key, err := group.ParseKey(function)
+		if err != nil {
 			return nil, err
 		}
 		body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
@@ -26,7 +28,9 @@ func (api *Restores) serveStateReplace(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			return nil, err
 		}
-		api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateRestore, Function: function})
+		if key.Cell == 0 { // the other cells are part of the same restore
+			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateRestore, Function: function})
+		}
 		return admin.ReplacedState{Node: api.ID(), Copy: aside}, nil
 	})
 }

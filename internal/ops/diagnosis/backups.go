@@ -3,9 +3,11 @@ package diagnosis
 import (
 	"cmp"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -24,9 +26,19 @@ func BackupProblems(s admin.BackupStatus) (out []admin.Problem) {
 		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, nil,
 			"continuous backup to %s has been off since the cluster was restored: run `perigee backup enable %[1]s`, or `perigee backup disable %[1]s` to do without it", service))
 	}
-	if len(s.Uncovered) > 0 {
-		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, s.Uncovered,
-			"continuous backup omits the code and state of %s, whose hard rules allow none of its destinations: enable an S3 service in an allowed region", Abbreviate(s.Uncovered)))
+	var functions []string
+	for _, name := range s.Uncovered {
+		key := group.KeyNamed(name)
+		if key.Cell == 0 {
+			functions = append(functions, name)
+			continue
+		}
+		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, []string{key.Function},
+			"continuous backup omits the objects of %s, whose jurisdiction %q allows none of its destinations: enable an S3 service in %s", key, key.Jurisdiction(), key.Jurisdiction().Group()))
+	}
+	if len(functions) > 0 {
+		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, functions,
+			"continuous backup omits the code and state of %s, whose hard rules allow none of its destinations: enable an S3 service in an allowed region", Abbreviate(functions)))
 	}
 	for _, name := range s.External {
 		function, store, _ := strings.Cut(name, "/")
@@ -41,12 +53,13 @@ func destinationProblems(d admin.BackupDestination) (out []admin.Problem) {
 		out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, nil, "the backup of the cluster's records to %s %s", d.Service, describeLag(d.Records)))
 	}
 	var stranded []string
-	for _, f := range d.Functions {
+	for _, f := range d.Parts() {
+		function := group.KeyNamed(f.Function).Function
 		if isBackupBehind(f.BackupProgress) {
-			out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, []string{f.Function}, "the backup of %s to %s %s", f.Function, d.Service, describeLag(f.BackupProgress)))
+			out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, []string{function}, "the backup of %s to %s %s", f.Function, d.Service, describeLag(f.BackupProgress)))
 		}
-		if f.Stranded {
-			stranded = append(stranded, f.Function)
+		if f.Stranded && !slices.Contains(stranded, function) {
+			stranded = append(stranded, function)
 		}
 	}
 	if len(stranded) > 0 {

@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
@@ -22,6 +24,9 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 	pending := map[string]admin.RestoreNeed{}
 	for _, need := range s.PendingRestores {
 		pending[need.Function] = need
+		if key := group.KeyNamed(need.Function); key.Cell != 0 && key.AwaitsRestore(s.View) {
+			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, key.Function, "perigee state ls", pendingCellWarning(key, need)))
+		}
 	}
 	for _, fn := range s.View.Desired.ByName() {
 		need := pending[fn.Name]
@@ -40,6 +45,18 @@ func pendingRestoreWarning(need admin.RestoreNeed) string {
 		return text + fmt.Sprintf("join a node that its placement allows (see `perigee placement show %s`)", need.Function)
 	}
 	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
+}
+
+func pendingCellWarning(key group.Key, need admin.RestoreNeed) string {
+	j, objects := key.Jurisdiction(), "without a jurisdiction"
+	if j != objectid.Anywhere {
+		objects = fmt.Sprintf("with the jurisdiction %q", j)
+	}
+	text := fmt.Sprintf("restore of %s is pending, so calls to the Durable Objects of %s %s fail: ", key, key.Function, objects)
+	if need.Node == "" {
+		return text + "join a node that may store them"
+	}
+	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume SOURCE`, or give up the objects in this cell with `perigee state reset %s`", key)
 }
 
 func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissing bool) []admin.Problem {

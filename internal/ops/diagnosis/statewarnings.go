@@ -39,7 +39,7 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 	}
 	functions := map[finding][]string{}
 	for _, key := range s.Groups("") {
-		if _, ended := s.View.Desired.EndedPreviews[key.Function]; ended {
+		if _, ended := s.View.Desired.EndedPreviews[key.Function]; ended || key.AwaitsRestore(s.View) { // outageWarnings has the latter
 			continue
 		}
 		name := key.String()

@@ -1,8 +1,13 @@
 package monitor
 
 import (
+	"cmp"
+	"maps"
+	"slices"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -26,6 +31,7 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 	v := survey.View
 	needs, plans := []admin.RestoreNeed{}, r.Plans.At(v)
 	for _, fn := range v.Desired.ByName() {
+		needs = append(needs, r.pendingCells(survey, fn.Name)...)
 		need := admin.RestoreNeed{Function: fn.Name}
 		need.Lost, need.Node = survey.Lost(fn.Name)
 		fixedNode := need.Node != ""
@@ -58,6 +64,40 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 		needs = append(needs, need)
 	}
 	return needs
+}
+
+// pendingCells lists the further cells of a function that have no data.
+func (r *Restores) pendingCells(survey *diagnosis.StateSurvey, function string) (needs []admin.RestoreNeed) {
+	v, cells := survey.View, group.Cells(survey.View, function)
+	for _, c := range cells[min(1, len(cells)):] {
+		need := admin.RestoreNeed{Function: c.Key.String(), State: true, Pending: []string{"state"}}
+		need.Lost, need.Node = survey.Lost(need.Function)
+		if !need.Lost && !c.AwaitsRestore(v) {
+			continue
+		}
+		// If the cell has been in service, its function was replaced since, and only the operator knows the matching backup.
+		need.Lost = len(v.Desired.CellHomes[perigee.CellKey(c.Key)]) > 0
+		need.Node = cmp.Or(need.Node, r.nodeForCell(v, c))
+		for _, other := range cells {
+			need.Cells = append(need.Cells, other.Key.Cell)
+		}
+		needs = append(needs, need)
+	}
+	return needs
+}
+
+// nodeForCell prefers this node, which the sender is known to reach. The cell then moves to its anchor by itself.
+func (r *Restores) nodeForCell(v *perigee.View, c group.Cell) perigee.NodeID {
+	for _, id := range append([]perigee.NodeID{r.Claims().ID, c.Anchor}, slices.Sorted(maps.Keys(v.Observed.Nodes))...) {
+		p := v.Observed.Nodes[id]
+		if p == nil || !p.Routable() || v.Desired.Revoked[id] {
+			continue
+		}
+		if _, ok := c.MayStore(v, p.NodeClaims); ok {
+			return id
+		}
+	}
+	return ""
 }
 
 // BundleAvailable reports whether a running node can supply a revision's bundle.

@@ -3,12 +3,16 @@ package restore
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // An idle function uploads nothing, so its backup looks like one that has stopped. This file tells the two apart.
@@ -26,16 +30,71 @@ func (s *Source) Warnings(function string) (list []string) {
 		list = append(list, fmt.Sprintf("the nodes stopped writing to %s within an hour after %s", s.Path, formatTime(s.CreatedAt)))
 	}
 	for _, name := range s.Backup.Stranded {
-		if function == "" || function == name {
+		if function == "" || function == group.KeyNamed(name).Function {
 			list = append(list, fmt.Sprintf("%s has only outdated state of %s, whose hard rules now exclude it: use an allowed destination, or --at with a time before the rules changed", s.Path, name))
 		}
 	}
 	return list
 }
 
+// Lags returns the results of CheckLag for all groups.
+func (s *Source) Lags(ctx context.Context) (list []error) {
+	for _, fn := range s.Backup.Desired().ByName() {
+		for _, name := range s.savedGroups(fn.Name) {
+			if err := s.CheckLag(ctx, name); err != nil {
+				list = append(list, err)
+			}
+		}
+	}
+	return list
+}
+
+// savedGroups returns the groups of a function whose state is in the backup.
+func (s *Source) savedGroups(function string) []string {
+	return slices.DeleteFunc(append([]string{function}, s.Backup.Cells(function)...), func(name string) bool { return !s.Backup.HasState(name) })
+}
+
+// CheckLag returns an error if the backup itself shows that the uploads of a group have not reached the chosen time. The newest
+// records decide, because uploads catch up after an outage.
+func (s *Source) CheckLag(ctx context.Context, name string) error {
+	newest := s.Backup
+	if i := slices.IndexFunc(s.Later, func(b *join.Backup) bool { return b.Epoch == s.Backup.Epoch }); i >= 0 {
+		newest = s.Later[i]
+	}
+	lag, behind := newest.Lag(name)
+	if !behind {
+		return nil
+	}
+	end, err := s.Offsite.GroupEnd(ctx, name)
+	if err != nil {
+		return err
+	}
+	if saved := lag.Since.Add(-usualLag); saved.After(end) {
+		end = saved
+	}
+	if !s.at.IsZero() && !s.at.After(end) {
+		return nil
+	}
+	return s.errBehind(name, lag.Cause, end)
+}
+
+func (s *Source) errBehind(name, cause string, end time.Time) error {
+	return fmt.Errorf("%s may lack changes of %s (%s): the last good time is %s", s.Path, name, cause, formatTime(end))
+}
+
 // CheckCoverage returns an error if a continuous backup may lack changes of a function from before the chosen time. The status
 // is that of the running cluster.
-func (s *Source) CheckCoverage(ctx context.Context, function string, status admin.BackupStatus) error {
+func (s *Source) CheckCoverage(ctx context.Context, function string, withCells bool, status admin.BackupStatus) error {
+	err := s.checkGroupCoverage(ctx, function, status)
+	for _, name := range s.Backup.Cells(function) {
+		if withCells && s.Backup.HasState(name) {
+			err = errors.Join(err, s.checkGroupCoverage(ctx, name, status))
+		}
+	}
+	return err
+}
+
+func (s *Source) checkGroupCoverage(ctx context.Context, function string, status admin.BackupStatus) error {
 	at, cause := cmp.Or(s.at, time.Now()), "the cluster no longer uploads it there"
 	p, uploading := progressOf(status, &s.Offsite.Cluster, function)
 	if uploading {
@@ -56,13 +115,13 @@ func (s *Source) CheckCoverage(ctx context.Context, function string, status admi
 	if !at.After(end) {
 		return nil
 	}
-	return fmt.Errorf("%s may lack changes of %s (%s): the last good time is %s", s.Path, function, cause, formatTime(end))
+	return s.errBehind(function, cause, end)
 }
 
 // progressOf returns false unless the cluster backs up a function to the directory that c was read from.
 func progressOf(status admin.BackupStatus, c *offsite.Cluster, function string) (admin.BackupProgress, bool) {
 	for _, d := range status.Destinations {
-		for _, f := range d.Functions {
+		for _, f := range d.Parts() {
 			if d.Service == c.Service && f.Function == function {
 				return f.BackupProgress, f.Excluded == "" && status.Fingerprint == offsite.Fingerprint(record.ID(c.Genesis))
 			}

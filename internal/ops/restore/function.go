@@ -1,7 +1,6 @@
 package restore
 
 import (
-	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -26,27 +25,6 @@ func (s *Source) Serving(fn *perigee.Function) *perigee.Revision {
 		}
 	}
 	return fn.Live
-}
-
-// ReplaceState sends a function's state to its primary. The node changes nothing unless all of it arrives and is verified.
-func (s *Source) ReplaceState(ctx context.Context, c *admin.Client, function string) (replaced admin.ReplacedState, err error) {
-	var upload *stateUpload
-	err = s.scan(ctx, nil, []string{function}, backup.Handler{State: func(_ string, part []byte) error {
-		if upload == nil { // not earlier, because a node ends an upload that stalls
-			w, done := startPipedRequest(func(body io.Reader) (err error) {
-				replaced, err = c.ReplaceState(ctx, function, body)
-				return err
-			})
-			upload = &stateUpload{function, w, done}
-		}
-		upload.write(part)
-		return ctx.Err()
-	}})
-	if upload == nil {
-		return replaced, cmp.Or(err, s.errLacks("state", function))
-	}
-	err = cmp.Or(err, upload.finish(err))
-	return replaced, err
 }
 
 // Code is the files of a revision, in the temporary directory.

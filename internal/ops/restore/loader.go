@@ -143,7 +143,11 @@ func (l *Loader) sendAvailable(ctx context.Context, files []*Source, progress Pr
 		if err != nil {
 			return true, err
 		}
-		waiting = waiting || len(sent) < len(offers)
+		// The cluster asks for a function's further cells only once its cell 0 is in service.
+		cellsFollow := slices.ContainsFunc(all, func(n admin.RestoreNeed) bool {
+			return n.State && slices.ContainsFunc(f.Backup.Cells(n.Function), f.Backup.HasState)
+		})
+		waiting = waiting || len(sent) < len(offers) || cellsFollow
 	}
 	return waiting, nil
 }

@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -51,6 +52,10 @@ func (f *Source) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dial
 		if o.Node == "" {
 			continue
 		}
+		if err := f.checkCells(o); err != nil {
+			errs = append(errs, err)
+			continue
+		}
 		if f.Offsite != nil {
 			if err := f.CheckMachine(o.Function); err != nil {
 				errs = append(errs, err)
@@ -76,6 +81,20 @@ func (f *Source) Send(ctx context.Context, offers []admin.RestoreNeed, dial Dial
 		}
 	}
 	return sent, errors.Join(errs...)
+}
+
+// checkCells refuses a cell whose objects may be in another one for which the cluster has no place.
+func (f *Source) checkCells(need admin.RestoreNeed) error {
+	key := group.KeyNamed(need.Function)
+	if key.Cell == 0 {
+		return nil
+	}
+	for _, name := range f.Backup.Cells(key.Function) {
+		if other := group.KeyNamed(name); other.Jurisdiction() == key.Jurisdiction() && !slices.Contains(need.Cells, other.Cell) {
+			return fmt.Errorf("%s was not loaded, because %s also has objects in %s, which is newer than the restored state of %s: use an earlier backup, or restore all of it with `perigee restore --function %[4]s`", key, f.Path, other, key.Function)
+		}
+	}
+	return nil
 }
 
 // nodeTransfer is the transfer from one file to one node.

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
@@ -78,18 +79,23 @@ func (s *Source) Rules(function string) (*perigee.Policy, *perigee.Regions) {
 	return &perigee.Policy{}, s.Backup.Desired().Regions
 }
 
-// CheckMachine returns an error unless a function's Rules allow its code and data on the Machine.
+// CheckMachine returns an error unless a function's Rules allow its code and data on the Machine. For the name of a cell, its
+// jurisdiction applies too.
 func (s *Source) CheckMachine(function string) error {
-	p, regions := s.Rules(function)
-	at := s.Machine.Claims
+	key, at := group.KeyNamed(function), s.Machine.Claims
+	p, regions := s.Rules(key.Function)
+	jurisdiction, within := key.MayHandle(&perigee.View{Desired: &perigee.Desired{Regions: regions}}, at)
+	if at.Region == "" && !within {
+		return fmt.Errorf("%s has the %s, and would be unpacked on this machine: say where it is with --region", function, jurisdiction)
+	}
 	if at.Region == "" && len(p.Residency)+len(p.Pin)+len(p.Forbid) > 0 {
 		return fmt.Errorf("%s has hard placement rules, and would be unpacked on this machine: say where it is with --region", function)
 	}
 	if _, ok := regions.Lookup(at.Region); !ok && at.Region != "" {
 		return fmt.Errorf("unknown region %.40q: `perigee region ls` lists the regions", at.Region)
 	}
-	if rule, ok := placement.Allowed(p, at, regions); !ok {
-		return fmt.Errorf("%s may not be unpacked on this machine in %s (%s): run the command on an allowed one", function, at.Region, rule)
+	if rule, ok := placement.Allowed(p, at, regions); !ok || !within {
+		return fmt.Errorf("%s may not be unpacked on this machine in %s (%s): run the command on an allowed one", function, at.Region, cmp.Or(rule, jurisdiction))
 	}
 	return nil
 }
@@ -161,14 +167,11 @@ type Data struct {
 	Time time.Time // the time of the backup file, or of the newest change in a continuous backup
 }
 
-// Rebuild unpacks the state of each function in turn, passes it to use, and deletes it.
+// Rebuild unpacks the state of each function or cell in turn, passes it to use, and deletes it.
 func (s *Source) Rebuild(ctx context.Context, functions []string, use func(function string, data Data) error) error {
 	for _, function := range functions {
-		if err := s.CheckMachine(function); err != nil {
+		if err := s.checkReadable(function); err != nil {
 			return err
-		}
-		if !s.Backup.HasState(function) {
-			return s.errLacks("state", function)
 		}
 	}
 	temp, err := os.MkdirTemp("", "perigee-restore-")
@@ -181,17 +184,32 @@ func (s *Source) Rebuild(ctx context.Context, functions []string, use func(funct
 		return s.rebuildFromFile(ctx, dir, functions, use)
 	}
 	for _, function := range functions {
-		db, info, err := s.Offsite.Group(ctx, function, dir)
+		data, err := s.download(ctx, function, dir)
 		if err != nil {
 			return err
 		}
-		s.noteBypassed(info.Damaged)
-		data := Data{state.NewOffline(function, db), info.Time.UTC()}
 		if err := errors.Join(use(function, data), data.Close()); err != nil {
 			return err
 		}
 	}
 	return nil
+}
+
+func (s *Source) checkReadable(name string) error {
+	if err := s.CheckMachine(name); err != nil || s.Backup.HasState(name) {
+		return err
+	}
+	return s.errLacks("state", name)
+}
+
+// download rebuilds a group of a continuous backup in a new directory.
+func (s *Source) download(ctx context.Context, name, dir string) (Data, error) {
+	db, info, err := s.Backup.RebuildGroup(ctx, s.Offsite, name, dir)
+	if err != nil {
+		return Data{}, err
+	}
+	s.noteBypassed(info.Damaged)
+	return Data{state.NewOffline(name, db), info.Time.UTC()}, nil
 }
 
 // rebuildFromFile makes one pass over the file, in which the parts of a function are consecutive.

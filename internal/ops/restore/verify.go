@@ -12,18 +12,20 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/state"
 )
 
-// Verdict is the result of verifying one function.
+// Verdict is the result of verifying one function, or one of its further cells.
 type Verdict struct {
 	Function string    `json:"function"`
 	Time     time.Time `json:"time,omitzero"` // the Data.Time of its state
 	Stores   int       `json:"stores"`
 	Bytes    int64     `json:"bytes"` // the size of the stores
-	// Excluded is set if the function's hard rules keep it out of this backup.
+	// Excluded is set if the function's hard rules or the cell's jurisdiction keep it out of this backup.
 	Excluded bool     `json:"excluded,omitempty"`
+	Outdated bool     `json:"outdated,omitempty"` // one of the Problems is that its uploads were failing
 	Problems []string `json:"problems,omitempty"`
 }
 
@@ -35,42 +37,85 @@ type Verifier struct {
 	Progress      func(function string)
 }
 
-// Verify returns a verdict for each function.
+// Verify returns a verdict for each function, followed by one for each of its further cells.
 func (v Verifier) Verify(ctx context.Context, functions []*perigee.Function) ([]*Verdict, error) {
 	s, files := v.Source, map[perigee.Digest]error{}
-	list, byName := []*Verdict{}, map[string]*Verdict{}
-	verifyState := func(function string, data Data) error {
-		v.Progress(function)
-		byName[function].note(v.verifyState(ctx, data, byName[function]))
-		return ctx.Err()
-	}
-	var inFile []string
+	run := &verification{Verifier: v, list: []*Verdict{}, byName: map[string]*Verdict{}, objects: map[string]census{}}
 	for _, fn := range functions {
-		verdict := &Verdict{Function: fn.Name, Excluded: !s.Backup.MayHold(fn) && !s.Backup.HasState(fn.Name)}
-		list, byName[fn.Name] = append(list, verdict), verdict
-		if verdict.Excluded {
-			continue
-		}
-		if err := s.CheckMachine(fn.Name); err != nil {
-			verdict.note(err)
+		verdict, allowed := run.begin(fn.Name)
+		if !allowed {
 			continue
 		}
 		v.Progress(fn.Name)
 		verdict.note(v.verifyCode(ctx, fn, files))
-		switch {
-		case slices.Contains(s.Backup.Unreached, fn.Name):
-			verdict.note(s.errLacks("state", fn.Name))
-		case !s.Backup.HasState(fn.Name):
-		case s.Offsite != nil:
-			verdict.note(s.Rebuild(ctx, []string{fn.Name}, verifyState))
-		default:
-			inFile = append(inFile, fn.Name)
+		run.verifyGroup(ctx, verdict)
+		for _, name := range s.Backup.Cells(fn.Name) {
+			if verdict, allowed := run.begin(name); allowed {
+				run.verifyGroup(ctx, verdict)
+			}
 		}
 	}
-	if len(inFile) == 0 {
-		return list, ctx.Err()
+	if len(run.inFile) > 0 {
+		if err := run.rebuild(ctx, run.inFile...); err != nil {
+			return nil, err
+		}
 	}
-	return list, s.Rebuild(ctx, inFile, verifyState)
+	for function, objects := range run.objects {
+		run.byName[function].note(objects.check(function, func(cell uint16) bool {
+			verdict := run.byName[group.Key{Function: function, Cell: cell}.String()]
+			return verdict == nil || !verdict.Time.IsZero()
+		}))
+	}
+	return run.list, ctx.Err()
+}
+
+// verification is one call of Verify.
+type verification struct {
+	Verifier
+	list    []*Verdict
+	byName  map[string]*Verdict
+	objects map[string]census // by function
+	inFile  []string          // the groups that are left for a single pass over the file
+}
+
+// begin adds the verdict for a group, and reports whether the group may be read here.
+func (v *verification) begin(name string) (verdict *Verdict, allowed bool) {
+	b := v.Source.Backup
+	verdict = &Verdict{Function: name, Excluded: !b.MayHoldGroup(name) && !b.HasState(name)}
+	v.list, v.byName[name] = append(v.list, verdict), verdict
+	if !verdict.Excluded {
+		verdict.note(v.Source.CheckMachine(name))
+	}
+	return verdict, !verdict.Excluded && len(verdict.Problems) == 0
+}
+
+func (v *verification) verifyGroup(ctx context.Context, verdict *Verdict) {
+	switch s, name := v.Source, verdict.Function; {
+	case !s.Backup.HasState(name):
+		if slices.Contains(s.Backup.Unreached, name) || group.KeyNamed(name).Cell != 0 {
+			verdict.note(s.errLacks("state", name))
+		}
+	case s.Offsite == nil:
+		v.inFile = append(v.inFile, name)
+	default:
+		verdict.note(v.rebuild(ctx, name))
+		lag := s.CheckLag(ctx, name)
+		verdict.Outdated = lag != nil
+		verdict.note(lag)
+	}
+}
+
+func (v *verification) rebuild(ctx context.Context, groups ...string) error {
+	return v.Source.Rebuild(ctx, groups, func(name string, data Data) error {
+		v.Progress(name)
+		verdict, function := v.byName[name], group.KeyNamed(name).Function
+		verdict.note(v.verifyState(ctx, data, verdict))
+		if v.objects[function] == nil {
+			v.objects[function] = census{}
+		}
+		verdict.note(data.DB().View(v.objects[function].add))
+		return ctx.Err()
+	})
 }
 
 func (v *Verdict) note(err error) {

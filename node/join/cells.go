@@ -1,0 +1,123 @@
+package join
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"os"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/store"
+)
+
+// A backup has the state of each of a function's groups under the group's name, such as chat for cell 0 and chat@3.
+
+// Cells returns the names of a function's further cells, whether or not the backup has their state. For a continuous backup, the
+// result can grow when the function's cell 0 is rebuilt.
+func (b *Backup) Cells(function string) (names []string) {
+	for _, c := range b.registry(function).Ready() {
+		names = append(names, group.Key{Function: function, Cell: c.Number}.String())
+	}
+	return names
+}
+
+// registry prefers the list in the state of cell 0, because that is the one that a restore puts into service.
+func (b *Backup) registry(function string) *perigee.CellRegistry {
+	if stored, ok := b.registries[function]; ok {
+		return stored
+	}
+	return b.publishedRegistry(function)
+}
+
+func (b *Backup) publishedRegistry(function string) *perigee.CellRegistry {
+	if h := group.LatestHome(b.view(), function); h != nil {
+		return h.Cells
+	}
+	return nil
+}
+
+func (b *Backup) view() *perigee.View { return &perigee.View{Desired: b.Desired()} }
+
+// MayHoldGroup is like MayHold for the name of a group, and also applies its jurisdiction.
+func (b *Backup) MayHoldGroup(name string) bool {
+	key := group.KeyNamed(name)
+	fn := b.Desired().Functions[key.Function]
+	_, allowed := key.MayHandle(b.view(), b.author)
+	return allowed && (fn == nil || b.MayHold(fn))
+}
+
+// summarizeCells lists the missing cells of a function whose cell 0 is in the backup.
+func (b *Backup) summarizeCells(function string) {
+	for _, name := range b.Cells(function) {
+		if b.HasState(name) {
+			continue
+		}
+		b.Stateless = append(b.Stateless, name)
+		if b.MayHoldGroup(name) {
+			b.Unreached = append(b.Unreached, name)
+		}
+	}
+}
+
+// pendingCells returns the cells of a function that a restore has not put on the first node.
+func (b *Backup) pendingCells(function string, first perigee.NodeClaims) (list []Pending) {
+	for _, name := range b.Cells(function) {
+		rule, allowed := group.KeyNamed(name).MayHandle(b.view(), first)
+		if !allowed || !b.HasState(name) {
+			list = append(list, Pending{Function: name, Kind: "state", Rule: rule})
+		}
+	}
+	return list
+}
+
+// RebuildGroup is offsite.Reader.Group with the checks that keep the streams of a function's cells consistent. Rebuild cell 0
+// first. It is internal to Perigee, and not safe for concurrent use.
+func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir string) (*store.DB, offsite.GroupInfo, error) {
+	db, info, err := r.Group(ctx, name, dir)
+	if err != nil {
+		return nil, info, err
+	}
+	if key := group.KeyNamed(name); key.Cell == 0 {
+		err = db.Update(false, func(tx *store.Tx) error { b.completeRegistry(tx, name); return nil })
+	} else {
+		err = b.checkHistory(key, info.Group)
+	}
+	if err != nil {
+		db.Close()
+		return nil, info, errors.Join(err, os.RemoveAll(dir))
+	}
+	return db, info, nil
+}
+
+// completeRegistry adds the cells that only the records know, because the uploads of cell 0 were behind.
+func (b *Backup) completeRegistry(tx *store.Tx, function string) {
+	settings := tx.Settings()
+	for _, c := range b.publishedRegistry(function).Ready() {
+		if stored, known := settings.Cells.Find(c.Number); !known || stored.Pending {
+			settings.Cells, settings.Uses = settings.Cells.With(c), settings.Uses|store.Cells
+			tx.SetSettings(settings)
+		}
+	}
+	b.registries[function] = settings.Cells
+}
+
+// checkHistory refuses a cell and a cell 0 that are on different sides of a restore of their function. Such a restore raises
+// the lowest Raft group ID in each entry of the registry.
+func (b *Backup) checkHistory(key group.Key, id uint64) error {
+	stored, _ := b.registry(key.Function).Find(key.Cell)
+	published, _ := b.publishedRegistry(key.Function).Find(key.Cell)
+	if id < stored.Group || stored.Group < published.Group && published.Group <= id {
+		return fmt.Errorf("%w of %s that matches the rest of %s, whose state had been replaced but was not fully uploaded: choose another time with --at", offsite.ErrNoCopy, key, key.Function)
+	}
+	return nil
+}
+
+// Lag reports whether the uploads of a group to a continuous backup were failing. Its result is internal to Perigee.
+func (b *Backup) Lag(name string) (offsite.Lag, bool) {
+	if h := group.KeyNamed(name).LatestHome(b.view()); h != nil && b.continuous {
+		return b.uploads.Lag(name, h)
+	}
+	return offsite.Lag{}, false
+}
