@@ -1,8 +1,10 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
@@ -17,8 +19,9 @@ import (
 // until it has been replaced too, so restored and present objects never mix.
 type stateRestore struct {
 	*restore.Replacement
-	function string
-	nodes    map[objectid.Jurisdiction]*admin.Person // the node that receives the cells of each jurisdiction
+	function    string
+	resumeFlags string                                  // the flags that select the same time at another destination
+	nodes       map[objectid.Jurisdiction]*admin.Person // the node that receives the cells of each jurisdiction
 }
 
 // prepareState reads the state of a function and connects to the nodes for it. It changes nothing. The caller closes the result.
@@ -31,7 +34,10 @@ func (r *restoreCommand) prepareState(ctx context.Context, p *admin.Person, sour
 	if err != nil {
 		return nil, err
 	}
-	s := &stateRestore{replacement, r.function, map[objectid.Jurisdiction]*admin.Person{objectid.Anywhere: primary}}
+	s := &stateRestore{Replacement: replacement, function: r.function, nodes: map[objectid.Jurisdiction]*admin.Person{objectid.Anywhere: primary}}
+	if source.Offsite != nil {
+		s.resumeFlags = " --at " + cmp.Or(r.at, time.Now().UTC().Format(time.RFC3339))
+	}
 	if len(s.Cells)+len(s.LeftOut) > 0 {
 		err = requireCells(ctx, p)
 	}
@@ -76,5 +82,5 @@ func (s *stateRestore) errLeftOut() error {
 	if len(s.LeftOut) == 0 {
 		return nil
 	}
-	return fmt.Errorf("still pending: %s, whose objects are unavailable: run `perigee restore --resume SOURCE` in their jurisdiction, with a backup from there", display.List(s.LeftOut))
+	return fmt.Errorf("still pending: %s, whose objects are unavailable: run `perigee restore --resume SOURCE%s` in their jurisdiction, with a backup from there", display.List(s.LeftOut), s.resumeFlags)
 }

@@ -33,9 +33,6 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) error {
 			key := group.KeyNamed(args[0])
 			p, err := t.stateClient(cmd.Context(), key.Function)
-			if err == nil {
-				p, err = t.withinJurisdiction(cmd.Context(), p, key.Function, key.Jurisdiction())
-			}
 			if err != nil {
 				return err
 			}
@@ -57,6 +54,9 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: the archive has only the objects of cell %d: `perigee state ls %s` lists the others\n", key.Cell, key.Function)
 			}
 			k, err := findBucket(cmd.Context(), p, key, name, id)
+			if err == nil && key.Cell != 0 && p.Remote() { // other nodes may not be allowed to relay it
+				p, err = t.via(cmd.Context(), p, k.Node)
+			}
 			if err != nil {
 				return err
 			}
