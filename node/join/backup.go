@@ -65,6 +65,7 @@ type Backup struct {
 	functionsWithState map[string]bool                  // keyed by the name of a group
 	registries         map[string]*perigee.CellRegistry // by function: the cells according to its state, once that has been read
 	uploads            offsite.Uploads
+	pinned             map[string]*offsite.Reader // by function: the Reader for all its groups
 }
 
 // HasBundle reports whether the backup contains a bundle or an engine.

@@ -75,11 +75,19 @@ func (b *Backup) pendingCells(function string, first perigee.NodeClaims) (list [
 // RebuildGroup is offsite.Reader.Group with the checks that keep the streams of a function's cells consistent. Rebuild cell 0
 // first. It is internal to Perigee, and not safe for concurrent use.
 func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir string) (*store.DB, offsite.GroupInfo, error) {
-	db, info, err := r.Group(ctx, name, dir)
+	key := group.KeyNamed(name)
+	if b.pinned[key.Function] == nil {
+		pinned, err := r.Pin(ctx, append(b.Cells(key.Function), key.Function))
+		if err != nil {
+			return nil, offsite.GroupInfo{}, err
+		}
+		b.pinned[key.Function] = pinned
+	}
+	db, info, err := b.pinned[key.Function].Group(ctx, name, dir)
 	if err != nil {
 		return nil, info, err
 	}
-	if key := group.KeyNamed(name); key.Cell == 0 {
+	if key.Cell == 0 {
 		err = db.Update(false, func(tx *store.Tx) error { b.completeRegistry(tx, name); return nil })
 	} else {
 		err = b.checkHistory(key, info.Group)

@@ -32,6 +32,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		journal:    c.Journal,
 		registries: map[string]*perigee.CellRegistry{},
 		uploads:    c.Uploads,
+		pinned:     map[string]*offsite.Reader{},
 	}
 	if err := b.openRecords(c.Records); err != nil {
 		return nil, err

@@ -64,6 +64,25 @@ func (r *Reader) GroupEnd(ctx context.Context, name string) (time.Time, error) {
 	return head.Time, nil
 }
 
+// Pin returns a Reader that ignores what is added to some groups from now on. The streams of a running cluster would otherwise
+// be read up to different times, and an object that moves in between could be in none of them.
+func (r *Reader) Pin(ctx context.Context, groups []string) (*Reader, error) {
+	if !r.at.IsZero() || len(groups) < 2 {
+		return r, nil
+	}
+	pinned := *r
+	for _, name := range groups {
+		end, err := r.GroupEnd(ctx, name)
+		if err != nil {
+			return nil, fmt.Errorf("state of %s: %w", name, err)
+		}
+		if !end.IsZero() && !end.Before(pinned.at) {
+			pinned.at = end.Add(time.Millisecond) // a damaged segment after the end must still be noticed
+		}
+	}
+	return &pinned, nil
+}
+
 // Group rebuilds the store of a group in a new directory. The caller closes it and deletes the directory. After an error,
 // which may be ErrNoCopy or a DamageError, nothing is left.
 func (r *Reader) Group(ctx context.Context, name, dir string) (*store.DB, GroupInfo, error) {

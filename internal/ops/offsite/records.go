@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"path"
 	"slices"
 	"time"
 
@@ -70,7 +71,8 @@ func (r *Reader) readCluster(ctx context.Context) error {
 	records, read := map[perigee.Digest][]byte{}, map[perigee.Digest]bool{}
 	c.Uploads = Uploads{ends: map[perigee.NodeID]time.Time{}, behind: map[perigee.NodeID]map[string]Lag{}}
 	for _, sp := range spans {
-		c.Uploads.ends[sp.last.Author] = sp.last.Time
+		id := perigee.NodeID(path.Base(sp.dir))
+		c.Uploads.ends[id] = sp.last.Time
 		if read[sp.last.Records] && !sp.more || spans[0].last.Time.Sub(sp.last.Time) > mergeWindow {
 			continue
 		}
@@ -92,7 +94,7 @@ func (r *Reader) readCluster(ctx context.Context) error {
 		}
 		c.Services = slices.Compact(slices.Sorted(slices.Values(append(c.Services, node.facts.Services...))))
 		maps.Copy(records, node.records)
-		c.Uploads.behind[sp.last.Author] = node.facts.Behind
+		c.Uploads.behind[id] = node.facts.Behind
 		read[sp.last.Records] = true
 	}
 	if c.Node == "" {
