@@ -23,9 +23,20 @@ func TestBackupFileRestoresObjectsThatWereMoving(t *testing.T) {
 	runCellBackup(t, "files.txt", "", storyCommands())
 }
 
+func TestPendingAndLostCellsAreLoadedFromBackupFile(t *testing.T) {
+	needCellBackups(t)
+	runCellBackup(t, "pending.txt", "", storyCommands())
+}
+
+func needCellBackups(t *testing.T) {
+	if os.Getenv("PERIGEE_CELL_BACKUPS") == "" {
+		t.Skip("very long test: run `make test-cell-backups`")
+	}
+}
+
 // In the script, `outage TEXT [METHOD]` refuses the requests whose path contains the text, and `outage` ends that.
 func TestContinuousBackupRestoresObjectsThatWereMoving(t *testing.T) {
-	need.Long(t)
+	needCellBackups(t)
 	proxy := s3test.Start(t).Proxy()
 	t.Cleanup(proxy.Close)
 	var services string
