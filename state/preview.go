@@ -22,7 +22,7 @@ import (
 type Copied struct {
 	Stores []Kept   `json:"stores"`          // the stores that were copied, as the source has them
 	Empty  []string `json:"empty,omitempty"` // the preview's other stores, such as "bucket carts"
-	// LeftOut has the numbers of the cells whose jurisdiction excludes this node. The preview's cells with those numbers are unavailable.
+	// LeftOut has the numbers of the cells whose jurisdiction excludes this node. Calls to their objects fail in the preview.
 	LeftOut []uint16 `json:"left_out,omitempty"`
 }
 
@@ -82,7 +82,7 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 			err := s.keepDeclared(tx, source, m, &copied)
 			tx.Detach(now)
 			old := tx.Settings()
-			tx.SetSettings(store.Settings{Number: old.Number, Chooser: store.ChosenAutomatically, Cell: old.Cell, Cells: old.Cells})
+			tx.SetSettings(store.Settings{Number: old.Number, Chooser: store.ChosenAutomatically, Cell: old.Cell, Cells: s.placeableCells(old.Cells, m)})
 			if cell.key.Cell == 0 {
 				setProvenance(tx, provenance{Function: source, Rules: *rules}, copied.Stores)
 			}
@@ -103,6 +103,23 @@ func (s *Service) CopyToPreview(ctx context.Context, source string, m *perigee.M
 	}
 	slices.Sort(copied.Empty)
 	return copied, staged.install(ctx, m.Name)
+}
+
+// placeableCells returns a registry without the jurisdictions in which a manifest allows no node. Calls to their objects fail
+// for that reason, and their cells would prevent the deploy.
+func (s *Service) placeableCells(r *perigee.CellRegistry, m *perigee.Manifest) *perigee.CellRegistry {
+	if r == nil {
+		return nil
+	}
+	v, kept := s.cfg.View(), r.With()
+	kept.Cells = slices.DeleteFunc(kept.Cells, func(c perigee.Cell) bool {
+		return !slices.ContainsFunc(v.Observed.ByID(), func(p *perigee.Peer) bool {
+			_, within := group.Key{Function: m.Name, Cell: c.Number}.MayHandle(v, p.NodeClaims)
+			_, allowed := placement.Allowed(&m.Placement, p.NodeClaims, v.Desired.Regions)
+			return within && allowed && !v.Desired.Revoked[p.ID]
+		})
+	})
+	return kept
 }
 
 // setProvenance also creates the namespaces that only other cells have, because the record ends with the stores beside it.

@@ -69,7 +69,7 @@ func (d *deployCommand) copyDataToPreview(ctx context.Context, p *admin.Person, 
 	}
 	for _, cell := range copied.LeftOut {
 		key := group.Key{Function: m.Name, Cell: cell}
-		show.PrintStep("warning: cell %d was not copied, because its objects must stay in the jurisdiction %q: they are unavailable in the preview, unless you start them empty with `perigee state reset %s`", cell, key.Jurisdiction(), key)
+		show.PrintStep("warning: cell %d was not copied, because its objects must stay in the jurisdiction %q: calls to them fail in the preview", cell, key.Jurisdiction())
 	}
 	return p, nil
 }
