@@ -109,6 +109,7 @@ var commandImports = []string{
 	"internal/sys", "internal/builder", "internal/cli", "internal/cluster", "internal/container", "internal/host", "internal/lang", "internal/ops", "internal/test/need",
 	"internal/storage/blob", "internal/storage/objectarchive", "internal/storage/objectid", "internal/storage/sqlapi",
 	"internal/storage/hrana", "internal/storage/protocolenv", "internal/storage/s3api",
+	"internal/storage/group", // for the names of cells
 	"bill", "configs", "edgeproxy", "node", "placement", "queue", "runtime", "schedule", "state", "usage",
 }
 

@@ -62,7 +62,10 @@ func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 func TestCellThatAwaitsItsRestoreIsUnavailable(t *testing.T) {
 	s := withCell(perigee.Cell{Number: 1}, "x")
 	s.View.Desired.CellHomes = nil
-	if got := s.warnings(time.Now()); len(got) != 1 || !strings.Contains(got[0].Message, "shop@1") || !strings.Contains(got[0].Message, "restore") {
+	snapshot := Snapshot{View: s.View}
+	snapshot.PendingRestores = []admin.RestoreNeed{{Function: "shop@1", Node: "x", State: true}}
+	got := append(s.warnings(time.Now()), snapshot.pendingCellProblems()...)
+	if len(got) != 1 || !strings.Contains(got[0].Message, "restore of shop@1 is pending") {
 		t.Errorf("got %+v", got)
 	}
 }

@@ -24,9 +24,6 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 	pending := map[string]admin.RestoreNeed{}
 	for _, need := range s.PendingRestores {
 		pending[need.Function] = need
-		if key := group.KeyNamed(need.Function); key.Cell != 0 && key.AwaitsRestore(s.View) {
-			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, key.Function, "perigee state ls", pendingCellWarning(key, need)))
-		}
 	}
 	for _, fn := range s.View.Desired.ByName() {
 		need := pending[fn.Name]
@@ -36,7 +33,7 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 			out = append(out, s.functionUnavailableWarning(fn, slices.Contains(need.Pending, "code"))...)
 		}
 	}
-	return out
+	return append(out, s.pendingCellProblems()...)
 }
 
 func pendingRestoreWarning(need admin.RestoreNeed) string {
@@ -45,6 +42,15 @@ func pendingRestoreWarning(need admin.RestoreNeed) string {
 		return text + fmt.Sprintf("join a node that its placement allows (see `perigee placement show %s`)", need.Function)
 	}
 	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
+}
+
+func (s *Snapshot) pendingCellProblems() (out []admin.Problem) {
+	for _, need := range s.PendingRestores {
+		if key := group.KeyNamed(need.Function); key.Cell != 0 && key.AwaitsRestore(s.View) {
+			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, key.Function, "perigee state ls", pendingCellWarning(key, need)))
+		}
+	}
+	return out
 }
 
 func pendingCellWarning(key group.Key, need admin.RestoreNeed) string {
