@@ -61,12 +61,16 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab fuzz mutants bombs test-releases test-moves release test-systemd
+	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab fuzz mutants bombs test-object-calls test-releases test-moves release test-systemd
 
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
 	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_CELL_BACKUPS=1 PERIGEE_LONG=1 \
 		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='-run "ObjectsThatWereMoving|LostCells"'
+
+.PHONY: test-object-calls
+test-object-calls: ## check the order of calls to Durable Objects during random moves, kills and restores (SEEDS, default 1000)
+	go test -trimpath -vet=off ./node/object -count 1 -timeout 2h -run '^TestCallsRunInOrderAndAtMostOnce' -seeds $(or $(SEEDS),1000)
 
 .PHONY: test-languages
 test-languages: bin/perigee bin/dotnet ## run the container examples in seven languages (Debian; needs runc, micromamba, npm, pip and Maven); ONLY=NAME for one
