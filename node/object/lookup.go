@@ -13,7 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
-// A lookup has no messages of its own. The calls go to the first of these cells, which runs or redirects them:
+// A lookup normally has no messages of its own. The calls go to the first of these cells, which runs or redirects them:
 //
 //  1. the successor that a redirect has named
 //  2. the cell in the cache
@@ -36,6 +36,7 @@ type lookup struct {
 	redirects    int
 	offer        *objectdb.Placement // the calls carry it to the present link; may be nil
 	offered      bool
+	locating     bool // locateExisting has been started
 	cached       bool // the cache has the cell of the present link
 }
 
@@ -79,6 +80,10 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 	}
 	cell, offer, err := r.firstCellLocked(v, head, birth)
 	state.offer, state.offered = offer, err == nil
+	if err != nil && !state.locating {
+		state.locating = true
+		go rt.locateExisting()
+	}
 	return cell, err
 }
 

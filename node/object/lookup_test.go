@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -84,6 +85,18 @@ func TestNewObjectStartsNearItsCallerOrItsHint(t *testing.T) {
 	})
 }
 
+func TestOnlyNewObjectsWaitForANewCell(t *testing.T) {
+	t.Parallel()
+	inWorld(t, twoContinents[:4], withOcean, func(w *world) {
+		old := room("old", objectid.Anywhere)
+		w.expect("fra-1", old, "a", "fra")
+		if took := w.expect("syd-1", old, "b", "fra"); took > 10*oceanDelay {
+			w.t.Errorf("a stored object took %v", took)
+		}
+		w.expect("syd-1", room("new", objectid.Anywhere), "c", "syd")
+	})
+}
+
 func TestUniqueIDFromAnotherEnvironmentGetsItsCell(t *testing.T) {
 	t.Parallel()
 	inWorld(t, twoContinents[:3], withOcean, func(w *world) {
@@ -128,6 +141,26 @@ func TestObjectsWorkWhileTheirDirectoryIsDown(t *testing.T) {
 		}
 		time.Sleep(10 * time.Second)
 		w.expect("syd-3", room("new", objectid.Anywhere), "new", "syd")
+	})
+}
+
+func TestCallCannotOvertakeARedirectedOne(t *testing.T) {
+	t.Parallel()
+	inWorld(t, twoContinents[:4], withOcean, func(w *world) {
+		stub := room("restless", objectid.Anywhere)
+		w.expect("fra-1", stub, "a", "fra")
+		w.check(w.move(stub, "fra-1"))
+		w.expect("syd-1", stub, "", "fra-1")
+		w.check(w.move(stub, "fra-2"))
+
+		// The object returns after its cached cell has redirected the first call, and before the second call arrives there.
+		first := w.send("syd-1", 0, stub, "first")
+		time.Sleep(oceanDelay + 10*time.Millisecond)
+		second := w.send("syd-1", 0, stub, "second")
+		w.check(w.move(stub, "fra-1"))
+		if w.await(first).err != nil || !slices.Contains(w.await(second).journal, "first") {
+			w.t.Errorf("the second call saw %v (%v, %v)", second.journal, first.err, second.err)
+		}
 	})
 }
 

@@ -17,10 +17,9 @@ import (
 // should start. That cell claims it from the birth cell, and one round trip yields either the object or its location.
 
 const (
-	// newCellWait is how long after the first request for a cell calls wait for it. Objects then start in their birth cell.
-	newCellWait = 2 * time.Second
-	// hintedCellWait replaces newCellWait for a call with a location hint.
-	hintedCellWait = 5 * time.Second
+	// newCellWait is how long after the first request for a cell new objects wait for it. They then start in their birth cell.
+	// Creating a cell takes about ten round trips if its voters are near the primary, which may be across the world.
+	newCellWait = 5 * time.Second
 
 	newCellTimeout = time.Minute
 	// These pauses follow a failure to create a cell. Calls fail while their jurisdiction has no directory.
@@ -58,15 +57,29 @@ func (r *router) firstCellLocked(v *perigee.View, head *callHead, birth uint16) 
 	case ok:
 		return cell, &offer, nil
 	}
-	wait := newCellWait
-	if offer.Fixed {
-		wait = hintedCellWait
-	}
 	request := r.requestCellLocked(v, site, newCellRetry)
-	if request.running && time.Since(request.began) < wait {
+	if request.running && time.Since(request.began) < newCellWait {
 		return 0, nil, errCellPending
 	}
 	return birth, nil, nil
+}
+
+// locateExisting ends a route's wait for a new cell if its object is not new.
+func (rt *route) locateExisting() {
+	r := rt.router
+	ctx, cancel := context.WithTimeout(r.service.ctx, newCellWait)
+	defer cancel()
+	if !r.beginSearch(ctx) {
+		return
+	}
+	defer r.endSearch()
+	at, err := r.service.cfg.Store.Locate(ctx, r.ref(rt.object))
+	if err != nil || at.Ownership == (objectdb.Ownership{}) {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.locations.put(rt.object, at.Cell)
 }
 
 func (r *router) chooseSite(head *callHead) (cellSite, objectdb.Placement, bool) {

@@ -128,12 +128,10 @@ func (rt *route) runSearch(ctx context.Context, s *search, cells []group.Key) {
 
 // findOwner asks cells in parallel, and returns the first that owns an object.
 func (r *router) findOwner(ctx context.Context, o objectKey, cells []group.Key) (uint16, bool) {
-	select {
-	case r.searches <- struct{}{}:
-		defer func() { <-r.searches }()
-	case <-ctx.Done():
+	if !r.beginSearch(ctx) {
 		return 0, false
 	}
+	defer r.endSearch()
 	type answer struct {
 		cell uint16
 		owns bool
@@ -149,6 +147,18 @@ func (r *router) findOwner(ctx context.Context, o objectKey, cells []group.Key) 
 	}
 	return 0, false
 }
+
+// beginSearch waits until fewer than maxSearches are running, and returns false if ctx ends first.
+func (r *router) beginSearch(ctx context.Context) bool {
+	select {
+	case r.searches <- struct{}{}:
+		return true
+	case <-ctx.Done():
+		return false
+	}
+}
+
+func (r *router) endSearch() { <-r.searches }
 
 func (s *Service) askOwns(ctx context.Context, key group.Key, o objectKey) bool {
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/?"+paramOwns, bytes.NewReader(o.encode())) // the URL is valid
