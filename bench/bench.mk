@@ -105,7 +105,7 @@ sql-part-forbidden:
 	$(call state_test,TestDatabasesAndBlobsNeverReachNodeOutsideResidency,./internal/test/lab/cluster)
 
 REALTIME_PROGRAM := calls sync latency broadcast memory alarms large kills idle
-REALTIME_PLACED  := local lone follow spread
+REALTIME_PLACED  := local lone follow spread move-kills jurisdiction
 REALTIME_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(REALTIME_PROGRAM) $(REALTIME_PLACED) simulated)
 
 .PHONY: bench-realtime

@@ -32,12 +32,26 @@ type killResults struct {
 	failovers                             []time.Duration
 	writes, reads                         int
 	lost, duplicates, stale, missedAlarms int
+	reordered, orderedCalls               int
 }
 
-// measureKills runs several clusters side by side, because a failover is mostly waiting.
+// measureKills kills the node of an object and deletes its disk.
 func (b *bench) measureKills(ctx context.Context, dir string) error {
-	fmt.Fprintln(os.Stderr, "SEED", b.seed)
 	var r killResults
+	err := b.runKills(ctx, dir, &r, (*killRun).run)
+	printFigure("failover_p50_s", stats.NearestRank(r.failovers, 0.5).Seconds())
+	printFigure("failover_p99_s", stats.NearestRank(r.failovers, 0.99).Seconds())
+	printFigure("failover_max_s", stats.NearestRank(r.failovers, 1).Seconds())
+	printCount("kill_lost", r.lost, r.writes)
+	printCount("kill_duplicates", r.duplicates, r.writes)
+	printCount("kill_stale", r.stale, r.reads+r.writes)
+	printCount("kill_missed_alarms", r.missedAlarms, len(r.failovers))
+	return err
+}
+
+// runKills runs several clusters side by side, because a failover is mostly waiting.
+func (b *bench) runKills(ctx context.Context, dir string, r *killResults, run func(k *killRun, ctx context.Context, kills int) error) error {
+	fmt.Fprintln(os.Stderr, "SEED", b.seed)
 	var clusters errgroup.Group
 	clusters.SetLimit(5)
 	for i, left := 0, b.scaled(100); left > 0; i, left = i+1, left-killsPerCluster {
@@ -47,21 +61,14 @@ func (b *bench) measureKills(ctx context.Context, dir string) error {
 			defer start()
 			return b.withCluster(ctx, filepath.Join(dir, strconv.Itoa(i)), voters, func(c *survive.Cluster) error {
 				start()
-				k := &killRun{cluster: c, results: &r, rng: rand.New(rand.NewPCG(b.seed, uint64(i))), issued: map[int]bool{}}
-				return k.run(ctx, min(left, killsPerCluster))
+				k := &killRun{cluster: c, results: r, rng: rand.New(rand.NewPCG(b.seed, uint64(i))), issued: map[int]bool{}}
+				return run(k, ctx, min(left, killsPerCluster))
 			})
 		})
 		<-ready // only the first cluster may have to compile the engine
 	}
 	err := clusters.Wait()
-	printFigure("failover_p50_s", stats.NearestRank(r.failovers, 0.5).Seconds())
-	printFigure("failover_p99_s", stats.NearestRank(r.failovers, 0.99).Seconds())
-	printFigure("failover_max_s", stats.NearestRank(r.failovers, 1).Seconds())
-	printCount("kill_lost", r.lost, r.writes)
-	printCount("kill_duplicates", r.duplicates, r.writes)
-	printCount("kill_stale", r.stale, r.reads+r.writes)
-	printCount("kill_missed_alarms", r.missedAlarms, len(r.failovers))
-	if r.lost+r.duplicates+r.stale+r.missedAlarms > 0 {
+	if r.lost+r.duplicates+r.stale+r.missedAlarms+r.reordered > 0 {
 		err = errors.Join(err, errors.New("an object broke its guarantees"))
 	}
 	return err
@@ -69,9 +76,10 @@ func (b *bench) measureKills(ctx context.Context, dir string) error {
 
 // killRun has clients of all nodes take numbers from one counter while its node is killed.
 type killRun struct {
-	cluster *survive.Cluster
-	results *killResults
-	rng     *rand.Rand
+	cluster  *survive.Cluster
+	gateways [voters]server
+	results  *killResults
+	rng      *rand.Rand
 
 	// results.mu guards these.
 	issued  map[int]bool
@@ -79,6 +87,9 @@ type killRun struct {
 }
 
 func (k *killRun) run(ctx context.Context, kills int) error {
+	for i := range k.gateways {
+		k.gateways[i] = gateway(k.cluster, i)
+	}
 	founder, err := k.cluster.WaitReplicated(ctx, function)
 	for ; kills > 0 && err == nil; kills-- {
 		// Any other primary would hand the leadership back just before the kill.
@@ -97,20 +108,32 @@ func (k *killRun) run(ctx context.Context, kills int) error {
 }
 
 func (k *killRun) kill(ctx context.Context, primary int) error {
-	survivor := gateway(k.cluster, (primary+1+k.rng.IntN(voters-1))%voters)
-	if _, err := gateway(k.cluster, primary).awaitCall(ctx, "numbers", "read"); err != nil {
+	survivor := k.gateways[(primary+1+k.rng.IntN(voters-1))%voters]
+	if _, err := k.gateways[primary].awaitCall(ctx, "numbers", "read"); err != nil {
 		return err
 	}
-	stop := k.startClients(ctx)
+	stop := k.startClients(ctx, "read", "write")
 	defer stop()
-	alarms, err := survivor.awaitCall(ctx, "clock", "arm") // it is due before, during or after the kill
+	if err := k.killAndCheck(ctx, primary, survivor, "clock"); err != nil {
+		return err
+	}
+	stop()
+	if err := os.RemoveAll(k.cluster.StateDir(primary)); err != nil {
+		return err
+	}
+	return k.cluster.StartNode(ctx, primary)
+}
+
+// killAndCheck kills a node, and checks that the counter and an alarm of the object clock have survived.
+func (k *killRun) killAndCheck(ctx context.Context, victim int, survivor server, clock string) error {
+	alarms, err := survivor.awaitCall(ctx, clock, "arm") // it is due before, during or after the kill
 	if err != nil {
 		return err
 	}
 	time.Sleep(time.Duration(100+k.rng.IntN(1000)) * time.Millisecond)
 
 	killed := time.Now()
-	k.cluster.KillNode(primary)
+	k.cluster.KillNode(victim)
 	var floor, value int
 	if err := await(ctx, func() (err error) { floor, value, err = k.check(ctx, survivor, "read"); return err }); err != nil {
 		return fmt.Errorf("call after the kill: %w", err)
@@ -119,28 +142,23 @@ func (k *killRun) kill(ctx context.Context, primary int) error {
 
 	missed := 1
 	for deadline := time.Now().Add(alarmTimeout); missed > 0 && time.Now().Before(deadline) && sleep(ctx, 100*time.Millisecond) == nil; {
-		if n, _ := survivor.call(ctx, "clock", "alarms"); n > alarms {
+		if n, _ := survivor.call(ctx, clock, "alarms"); n > alarms {
 			missed = 0
 		}
 	}
-	stop()
 	r := k.results
 	r.mu.Lock()
 	r.failovers, r.lost, r.missedAlarms = append(r.failovers, failover), r.lost+max(0, floor-value), r.missedAlarms+missed
 	r.mu.Unlock()
-	if err := os.RemoveAll(k.cluster.StateDir(primary)); err != nil {
-		return err
-	}
-	return k.cluster.StartNode(ctx, primary)
+	return nil
 }
 
-// startClients reads and writes through every node. stop waits for the calls that are running.
-func (k *killRun) startClients(ctx context.Context) (stop func()) {
+// startClients calls methods through every node. stop waits for the calls that are running.
+func (k *killRun) startClients(ctx context.Context, methods ...string) (stop func()) {
 	running, cancel := context.WithCancel(ctx)
 	var clients sync.WaitGroup
-	for i := range voters {
-		s := gateway(k.cluster, i)
-		for _, method := range []string{"read", "write"} {
+	for _, s := range k.gateways {
+		for _, method := range methods {
 			clients.Go(func() {
 				for sleep(running, callPause) == nil {
 					_, _, _ = k.check(ctx, s, method) // calls may fail during a failover
@@ -157,7 +175,7 @@ func (k *killRun) check(ctx context.Context, s server, method string) (floor, va
 	r.mu.Lock()
 	floor = k.highest
 	r.mu.Unlock()
-	if value, err = s.call(ctx, "numbers", method); err != nil {
+	if value, err = s.call(ctx, "numbers", method); err != nil || method == "burst" { // The object checks a burst itself.
 		return floor, 0, err
 	}
 	r.mu.Lock()

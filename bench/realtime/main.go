@@ -43,6 +43,7 @@ func main() {
 func run(ctx context.Context) (err error) {
 	b := &bench{host: cmp.Or(os.Getenv("HOST_IP"), "127.0.0.1")}
 	parts := map[string]func(ctx context.Context, dir string) error{
+		"move-kills": b.measureMoveKills, "jurisdiction": b.measureJurisdiction,
 		"kills": b.measureKills, "calls": b.measureCalls, "latency": b.measureLatency, "memory": b.measureMemory,
 		"broadcast": b.measureBroadcast, "idle": b.measureIdle, "alarms": b.measureAlarms, "large": b.measureLarge,
 		"sync": b.measureSync, "local": b.measureLocal, "lone": b.measureLone, "follow": b.measureFollow, "spread": b.measureSpread,
