@@ -65,8 +65,9 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		v.warmUpLocally(candidates)
 		v.wakeNearer(candidates)
 		candidates[0].Reason = v.reasonWithData(&candidates[0])
-		stays := v.stayAtPrimary(candidates, now)
-		if v.chooseRegion(candidates, stays, now) && !stays {
+		candidates, inRegion := v.keepSocketInRegion(candidates, demand, now)
+		stays := !inRegion && v.stayAtPrimary(candidates, now)
+		if v.chooseRegion(candidates, stays || inRegion, now) && !stays {
 			v.measurement.routed(candidates, now)
 		}
 		node, err := v.tryFirstCandidate(ctx, candidates, now)

@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -73,5 +74,20 @@ func TestPrimaryOfObjectsMustServeAllCallers(t *testing.T) {
 	}
 	if got := nodesForNewPrimary(v, fn, []perigee.NodeID{"fra", "wdc"}); !slices.Equal(got, []perigee.NodeID{"par"}) {
 		t.Errorf("the first upload goes to %v", got)
+	}
+}
+
+func TestCanaryRunsWhereObjectsAreInUse(t *testing.T) {
+	m := perigee.Manifest{Name: "chat", Objects: map[string]perigee.ObjectClass{"Room": {}}}
+	view := viewtest.New(m)
+	view.AddNodes(uint32(feature.Cells), "fra", "syd")
+	view.Claim("chat", &perigee.Home{Node: "fra", Number: 1 << 44})
+	view.AddCell("chat", perigee.Cell{Number: 1, Anchor: "syd"})
+	next := &perigee.Function{Name: "chat", Live: &perigee.Revision{ID: "next", Manifest: m}}
+	for _, id := range []perigee.NodeID{"syd", "fra"} {
+		view.ChangePeer(id, func(p *perigee.Peer) { p.Objects = map[string]perigee.ObjectFlags{"chat": perigee.ObjectsActive} })
+		if got := primaryForCanary(view.View(), next); got != id {
+			t.Errorf("the canary is %s, want %s", got, id)
+		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -115,15 +116,21 @@ func nodesForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.Nod
 	return ids // the state moves when such a node is back
 }
 
-// primaryForCanary returns the primary if it should run a new revision first, and otherwise "". A canary on another node
-// would never execute the code that runs at the primary.
+// primaryForCanary returns the leader of a group if it should run a new revision first, and otherwise "". A canary on another
+// node would never execute the code that runs there. That is the primary, unless only other cells have objects in use.
 func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 	live := v.Desired.Functions[fn.Name]
 	h, err := state.Home(v, fn.Name)
 	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || live != nil && live.Live.ID == fn.Live.ID {
 		return ""
 	}
-	if p := v.Observed.Nodes[h.Node]; p == nil || !p.Routable() || !mayServeAllCallers(v, fn, p) {
+	suits := func(p *perigee.Peer) bool { return p != nil && p.Routable() && mayServeAllCallers(v, fn, p) }
+	for _, c := range group.Cells(v, fn.Name) {
+		if p := v.Observed.Nodes[c.Leader]; suits(p) && p.Objects[fn.Name]&perigee.ObjectsActive != 0 && fn.Live.Manifest.Isolation != "single" {
+			return p.ID
+		}
+	}
+	if !suits(v.Observed.Nodes[h.Node]) {
 		return ""
 	}
 	return h.Node

@@ -158,6 +158,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		spending.End() // the instance's lease accounts for the socket
 		spendingEnded = true
 		defer l.trackSingleSocket(ctx, &h.rev.Manifest, resident.Socket)()
+		if h.rev.Manifest.PlacesObjects() {
+			defer l.replicator.objectSockets.track(fn.Name)()
+		}
 		l.serveSocket(ctx, resident, r.Body, w)
 	} else if err == nil {
 		err = m.tunnelWebSocket(ctx, r.Body)

@@ -10,9 +10,13 @@ import (
 )
 
 // Wanted returns the state in which this node should have a revision. That is the planned one, except for code that runs at
-// the primary. Every member of its group keeps it loaded, so that a failover waits for no download or compilation.
+// the leader of a group. Every member keeps it loaded, so that a failover waits for no download or compilation. So does a
+// node whose clients have sockets to Durable Objects.
 func (r *Replicator) Wanted(view *perigee.View, fn *perigee.Function, plan placement.Plan) perigee.Warmth {
 	if fn.Live.Manifest.RunsAtPrimary() && r.state.Groups().MayBecomePrimary(view, fn.Name) {
+		return perigee.Warm
+	}
+	if fn.Policy().Max == 0 && r.objectSockets.areRecent(fn.Name) && r.placementAllows(view, &localRevision{rev: fn.Live}) {
 		return perigee.Warm
 	}
 	return Wanted(plan, r.self().ID)

@@ -77,6 +77,8 @@ type Replicator struct {
 	containerLoads map[*loadQueue]*loadQueue
 	wakeCalls      sync.Map // the keys are the recent wakeCall values
 
+	objectSockets objectSockets
+
 	idleStats       idleTimeStats   // time between requests, by function
 	trafficMeter    trafficMeter    // used only by the caller of Traffic
 	splitMeter      splitMeter      // requests of traffic splits

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -44,6 +45,9 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 			caller = placement.StateCaller{Region: anchor, EachOperation: true}
 		}
 	}
+	if m.PlacesObjects() && !caller.EachOperation && l.runsBesideData(fn, r, caller.Region) {
+		ctx = locality.BesideData(ctx, fn.Name)
+	}
 	// A trigger, or a function that calls itself, expects to see the writes that led to the request.
 	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
 	session := group.SessionOf(ctx, fn.Name)
@@ -58,6 +62,15 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		session.MarkSafe()
 	}
 	return ctx
+}
+
+// runsBesideData reports whether a request has left its entry region because its route follows its data.
+func (l *Local) runsBesideData(fn *perigee.Function, r *http.Request, entry perigee.Region) bool {
+	routes := l.replicator.routes
+	if routes == nil || entry == "" || entry == l.replicator.self().Region || r.Header.Get("Upgrade") != "" {
+		return false
+	}
+	return routes.RouteCost(fn, r.Method, r.URL.Path, routestats.ClassOf(r, entry)).FollowsData()
 }
 
 // firstRequestTime returns when the revision got its first request on this node. Its migrations and its release command have

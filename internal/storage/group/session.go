@@ -156,6 +156,7 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	}
 	session := SessionOf(c.Request.Context(), c.Function)
 	if session == nil {
+		countForInstance(c)
 		resp, err := s.routeWithProof(c, session)
 		if b := takeBookmark(resp); !c.ReadOnly {
 			shareWrite(c.Request.Context(), c.Function, b)

@@ -1,0 +1,45 @@
+package edgeproxy
+
+import (
+	"slices"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// keepSocketInRegion puts a node of this region first among the candidates for the handshake of a function that places its
+// Durable Objects. A socket passes through the node of its handshake for life, which outweighs a cold start or a download.
+// It reports whether the first candidate is final.
+func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, demand placement.Demand, now time.Time) ([]placement.Candidate, bool) {
+	if v.upgrade == nil || v.attempts > 0 || demand.Steer.Mode != placement.SteerNone || !v.fn.Live.Manifest.PlacesObjects() {
+		return candidates, false
+	}
+	policy := v.fn.Policy()
+	if len(policy.Prefer) > 0 || policy.Near != "" && policy.Near != perigee.NearClient {
+		return candidates, false
+	}
+	if candidates[0].Region == v.proxy.cfg.Region {
+		return candidates, true
+	}
+	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(v.proxy.cfg.Region)}
+	for _, c := range placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Candidates {
+		if f := v.nodeStats(c.Node, now); f.Failing || f.EjectedUntil.After(now) || c.Score.Wait > 0 || policy.Max > 0 && !v.hasBundle(c.Node) {
+			continue
+		}
+		switch {
+		case !v.hasBundle(c.Node):
+			c.Reason = placement.ReasonColdFetch
+		case !c.Warm:
+			c.Reason = placement.ReasonColdNearest
+		case c.Node == v.proxy.cfg.Self:
+			c.Reason = placement.ReasonLocalWarm
+		default:
+			c.Reason = placement.ReasonNearestWarm
+		}
+		candidates[0].Reason = placement.ReasonNext
+		others := slices.DeleteFunc(candidates, func(other placement.Candidate) bool { return other.Node == c.Node })
+		return slices.Insert(others, 0, c), true
+	}
+	return candidates, false
+}
