@@ -379,6 +379,7 @@ func (n *Node) initGateway() error {
 		spans = n.traceExporter
 	}
 	local := worker.NewLocal(n.replicator, n.usage, n.budgets, n.logBuffer.Crashed)
+	local.ObjectCrashed = n.logBuffer.CrashedWithin
 	n.objects.SetRunner(local)
 	n.proxy, err = edgeproxy.New(edgeproxy.Config{
 		Self: me.ID, Region: me.Region, View: n.View, Rollout: n.rollouts.Of, Local: n.withWebhookGate(local), WarmUp: local.WarmUp,

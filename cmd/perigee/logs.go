@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"io"
@@ -26,7 +27,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 			if since < 0 {
 				return usageErrorf("--since %v: expected a positive duration, like 10m", since)
 			}
-			p, err := t.clientInsideResidency(cmd.Context(), args[0])
+			p, err := t.clientForLogs(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
@@ -54,6 +55,21 @@ func newLogs(t *clusterTarget) *cobra.Command {
 	return c
 }
 
+// clientForLogs is like clientInsideResidency, but prefers a node in the jurisdiction of the function's Durable Objects.
+// Through another node, a notice takes the place of their output.
+func (t *clusterTarget) clientForLogs(ctx context.Context, function string) (*admin.Person, error) {
+	p, err := t.clientInsideResidency(ctx, function)
+	if err != nil || !p.Remote() {
+		return p, err
+	}
+	if fn, _, err := p.Function(ctx, function); err == nil && fn.LogRelay != "" {
+		if inside, err := t.via(ctx, p, fn.LogRelay); err == nil {
+			return inside, nil
+		}
+	}
+	return p, nil
+}
+
 // printLogEvent writes log lines to out and notices about missing lines to notes. As JSON, both go to out.
 func printLogEvent(out, notes io.Writer, e *admin.LogEvent, asJSON bool) (err error) {
 	switch l := e.Line; {
@@ -71,6 +87,8 @@ func printLogEvent(out, notes io.Writer, e *admin.LogEvent, asJSON bool) (err er
 		_, err = fmt.Fprintf(notes, "%s: %d lines were dropped: this reader was too slow\n", e.Node, e.Missed)
 	case e.Missed > 0:
 		_, err = fmt.Fprintf(notes, "%d older lines are not shown: use --since or --node\n", e.Missed)
+	case e.Omitted != "":
+		_, err = fmt.Fprintf(notes, "%s: %s\n", e.Node, e.Omitted)
 	case e.Error != "":
 		_, err = fmt.Fprintf(notes, "%s: logs unavailable: %s\n", e.Node, e.Error)
 	}

@@ -71,7 +71,7 @@ func clientForRequests(cmd *cobra.Command, t *clusterTarget, function string) (*
 	if function == "" {
 		return t.adminClient(cmd.Context())
 	}
-	return t.clientInsideResidency(cmd.Context(), function)
+	return t.clientForLogs(cmd.Context(), function)
 }
 
 func tailRequests(cmd *cobra.Command, t *clusterTarget, q admin.TailQuery) error {
@@ -115,6 +115,8 @@ func printTailNotice(w io.Writer, e *admin.TailEvent) {
 		fmt.Fprintf(w, "%s: skipped %s because there are too many: add a filter\n", e.Node, display.Plural(int(e.Missed), "request"))
 	case e.Error != "":
 		fmt.Fprintf(w, "%s: requests unavailable: %s\n", e.Node, e.Error)
+	case e.Omitted != "":
+		fmt.Fprintf(w, "%s: %s\n", e.Node, e.Omitted)
 	case e.Resumed:
 		fmt.Fprintf(w, "%s: requests available again\n", e.Node)
 	case len(e.Withheld) > 0:

@@ -119,6 +119,8 @@ type FunctionStatus struct {
 	URLs    []string         `json:"urls"`
 	// OutOfScope is set if the caller's key may not see the function's requests, logs and data.
 	OutOfScope bool `json:"out_of_scope,omitempty"`
+	// LogRelay names a node inside the jurisdiction of some of the function's Durable Objects, if the queried node is in none.
+	LogRelay perigee.NodeID `json:"log_relay,omitempty"`
 	// Rollout is the progress of the live revision's rollout, or nil if it is complete.
 	Rollout *placement.Rollout `json:"rollout,omitempty"`
 	// SplitStatus is the state of the function's traffic split, or nil if it has none. After an automatic rollback it
@@ -304,6 +306,7 @@ type LogEvent struct {
 	Missed   uint64         `json:"missed,omitempty"`    // lines dropped because of a slow reader or the size limit
 	Error    string         `json:"error,omitempty"`     // why the node's logs are unavailable
 	CaughtUp bool           `json:"caught_up,omitempty"` // all buffered lines have been sent
+	Omitted  string         `json:"omitted,omitempty"`   // says that a jurisdiction keeps some of the node's lines from the queried node
 }
 
 // LogLine is a line of guest output or the reason a request failed. It is safe to print to a terminal.

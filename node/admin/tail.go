@@ -85,6 +85,8 @@ type TailEvent struct {
 	Resumed bool           `json:"resumed,omitempty"` // Node is available again after an Error
 	// Withheld lists the functions whose requests are omitted because their residency excludes the queried node.
 	Withheld []string `json:"withheld,omitempty"`
+	// Omitted says that a jurisdiction keeps some events of Node from the queried node.
+	Omitted string `json:"omitted,omitempty"`
 	// CaughtUp follows the buffered requests. With Follow, every later request is either sent or counted in Missed.
 	CaughtUp bool `json:"caught_up,omitempty"`
 }

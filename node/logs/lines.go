@@ -70,11 +70,16 @@ func lineSize(line *runtime.Line) int { return lineOverheadBytes + len(line.Text
 
 // Crashed logs the reason a guest failed.
 func (l *Lines) Crashed(function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {
+	l.CrashedWithin("", function, rev, request, err)
+}
+
+// CrashedWithin is like Crashed, and sets the line's Within.
+func (l *Lines) CrashedWithin(within, function string, rev perigee.RevisionID, request string, err *runtime.GuestError) {
 	text := "request failed: " + string(err.Kind)
 	if err.Detail != "" {
 		text += ": " + err.Detail
 	}
-	l.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelError, Function: function, Revision: rev, Request: request, Text: printableLine(text)})
+	l.Keep(runtime.Line{Time: time.Now(), Level: slog.LevelError, Function: function, Revision: rev, Request: request, Text: printableLine(text), Within: within})
 }
 
 // printableLine truncates s and replaces its non-printable characters.

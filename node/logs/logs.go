@@ -19,6 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/runtime"
@@ -47,7 +48,8 @@ type Query struct {
 	Function string
 	since    time.Time // zero = all buffered lines
 	follow   bool
-	Node     perigee.NodeID // "" = all nodes; used only by the admin API
+	Node     perigee.NodeID     // "" = all nodes; used only by the admin API
+	relay    perigee.NodeClaims // the node to which the client is connected
 }
 
 func (q Query) path() string {
@@ -101,7 +103,7 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 	defer r.close()
 	beat := time.NewTicker(heartbeatInterval)
 	defer beat.Stop()
-	behind := true
+	behind, omitted := true, false
 	for {
 		list, missed, wake := r.read(maxLinesPerBatch)
 		events := make([]admin.LogEvent, 0, len(list)+1)
@@ -109,7 +111,13 @@ func (l *Logs) localLogs(ctx context.Context, q Query, emit func([]admin.LogEven
 			events = append(events, admin.LogEvent{Node: l.self.ID, Missed: missed})
 		}
 		for i := range list {
-			events = append(events, l.logEvent(&list[i]))
+			switch within := list[i].Within; {
+			case within == "" || objectaccess.MayRelay(l.gossip.View(), within, q.relay):
+				events = append(events, l.logEvent(&list[i]))
+			case !omitted:
+				omitted = true
+				events = append(events, admin.LogEvent{Node: l.self.ID, Omitted: objectaccess.RelayNotice(within, q.relay.ID, l.self.ID)})
+			}
 		}
 		if len(list) == 0 && behind {
 			behind = false
@@ -183,6 +191,7 @@ func (l *Logs) ServeNodeLogs(w http.ResponseWriter, r *http.Request) {
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
 	}
+	q.relay, _ = control.PeerOf(r)
 	out := newLogWriter(w)
 	if err := l.localLogs(r.Context(), q, out.write); err != nil {
 		_ = out.write([]admin.LogEvent{{Node: l.self.ID, Error: err.Error()}}) // the client may have disconnected
@@ -192,6 +201,7 @@ func (l *Logs) ServeNodeLogs(w http.ResponseWriter, r *http.Request) {
 // readLogs sends the lines of any member, local or remote, to emit.
 func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func([]admin.LogEvent) error) error {
 	if p.ID == l.self.ID {
+		q.relay = l.self
 		return l.localLogs(ctx, q, emit)
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -282,7 +292,7 @@ func (m *logMerger) add(events []admin.LogEvent) {
 		switch {
 		case e.Line != nil:
 			m.lines = append(m.lines, e)
-		case e.Missed > 0:
+		case e.Missed > 0, e.Omitted != "":
 			m.missingLineNotices = append(m.missingLineNotices, e)
 		}
 	}

@@ -24,6 +24,9 @@ import (
 
 // Local lets edgeproxy invoke functions on this node.
 type Local struct {
+	// ObjectCrashed is called when a Durable Object with a jurisdiction fails. It is optional, and must be set before any use.
+	ObjectCrashed func(within, function string, rev perigee.RevisionID, request string, err *runtime.GuestError)
+
 	replicator   *Replicator
 	usage        *usage.Table
 	budgets      *billing.Budgets

@@ -60,7 +60,11 @@ func (l *Local) RunObject(ctx context.Context, rev *perigee.Revision, o *mailbox
 	}
 	if guest, ok := errors.AsType[*runtime.GuestError](err); ok {
 		l.usage.Add(key, &usage.Counts{Errors: 1}, time.Now())
-		l.onGuestError(m.Name, rev.ID, o.Mailbox.LastRequestID(), guest)
+		if o.Within == "" {
+			l.onGuestError(m.Name, rev.ID, o.Mailbox.LastRequestID(), guest)
+		} else if l.ObjectCrashed != nil {
+			l.ObjectCrashed(o.Within, m.Name, rev.ID, o.Mailbox.LastRequestID(), guest)
+		}
 	}
 	return err
 }

@@ -26,7 +26,7 @@ func requestsPage(v *visit) page {
 }
 
 func requestsTab(v *visit, f *admin.FunctionStatus) page {
-	list, command := v.followRequests(f.Name, v.nodeInsideResidency(f.Function))
+	list, command := v.followRequests(f.Name, cmp.Or(f.LogRelay, v.nodeInsideResidency(f.Function)))
 	return page{Template: "function-requests", Title: "Requests", Commands: []string{command}, Data: list}
 }
 
@@ -48,7 +48,7 @@ func (v *visit) followRequests(function string, node perigee.NodeID) (requestLis
 			case e.Withheld != nil:
 				f.withhold(e.Withheld)
 			default:
-				f.report(e.Node, e.Error, e.Missed, e.CaughtUp)
+				f.report(e.Node, cmp.Or(e.Error, e.Omitted), e.Missed, e.CaughtUp)
 			}
 			return nil
 		})
@@ -90,10 +90,10 @@ func logsCommand(function, text string) string {
 // the nodes have buffered.
 func (v *visit) followLogs(fn *admin.FunctionStatus, text string) feedView[*admin.LogLine] {
 	key := logsCommand(fn.Name, text) + " " + v.version // a log stream does not resume a node that has returned
-	return follow(v, key, v.nodeInsideResidency(fn.Function), func(ctx context.Context, c Cluster, f *feed[*admin.LogLine]) error {
+	return follow(v, key, cmp.Or(fn.LogRelay, v.nodeInsideResidency(fn.Function)), func(ctx context.Context, c Cluster, f *feed[*admin.LogLine]) error {
 		return c.Logs(ctx, fn.Name, admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
 			if e.Line == nil {
-				f.report(e.Node, e.Error, e.Missed, e.CaughtUp)
+				f.report(e.Node, cmp.Or(e.Error, e.Omitted), e.Missed, e.CaughtUp)
 			} else if strings.Contains(e.Line.Request, text) || strings.Contains(strings.ToLower(e.Line.Text), text) {
 				f.add(e.Line)
 			}

@@ -2,6 +2,7 @@ package dev
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"html"
 	"io"
@@ -152,6 +153,7 @@ func writeErrorPage(w http.ResponseWriter, r *http.Request, text string) {
 // streamLogs prints the function's log and keeps the lines of recent requests.
 func (f *functionProxy) streamLogs(ctx context.Context) {
 	var last time.Time // time of the last printed line, to skip duplicates after reconnecting
+	detours := 0
 	for attempt := 0; ctx.Err() == nil; attempt++ {
 		ctx, cancel := context.WithCancel(ctx)
 		since := last
@@ -161,6 +163,10 @@ func (f *functionProxy) streamLogs(ctx context.Context) {
 		f.mu.Unlock()
 		members := f.cluster.Members() // try each in turn, because nodes outside the residency refuse
 		_ = members[attempt%len(members)].Client().Logs(ctx, name, admin.LogsQuery{Follow: true}, func(e admin.LogEvent) error {
+			if e.Omitted != "" && detours < len(members) { // another node may be inside the jurisdiction of those lines
+				detours++
+				return errors.New(e.Omitted)
+			}
 			if e.Line != nil && e.Line.Time.After(since) {
 				last = e.Line.Time
 				fmt.Fprintln(f.stderr, e.Line.Text)

@@ -8,6 +8,8 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/logs"
@@ -101,7 +103,7 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan, inScope bool) admin.FunctionStatus {
 	s := admin.FunctionStatus{
 		Function: fn, Heads: api.Gossip.Heads(fn.Name), Past: api.Gossip.Past(fn.Name), Holders: []admin.Holder{}, OutOfScope: !inScope,
-		Plan: plan, Rollout: api.Rollouts.Of(v, fn), SplitStatus: api.Rollouts.SplitOf(v, fn),
+		Plan: plan, Rollout: api.Rollouts.Of(v, fn), SplitStatus: api.Rollouts.SplitOf(v, fn), LogRelay: logRelay(v, fn.Name),
 	}
 	if s.SplitStatus != nil && !inScope {
 		s.SplitStatus = s.SplitStatus.WithoutCounts()
@@ -169,4 +171,20 @@ func (api *Functions) serveLogs(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	api.Logs.Serve(w, r, q)
+}
+
+// logRelay returns admin.FunctionStatus.LogRelay.
+func logRelay(v *perigee.View, function string) (relay perigee.NodeID) {
+	self := v.Observed.Nodes[v.Observed.Self]
+	for _, c := range group.Cells(v, function) {
+		within, leader := c.Key.Jurisdiction().Group(), v.Observed.Nodes[c.Leader]
+		switch {
+		case within == "":
+		case self != nil && objectaccess.MayRelay(v, within, self.NodeClaims):
+			return ""
+		case leader != nil && leader.State == perigee.NodeAlive:
+			relay = cmp.Or(relay, leader.ID)
+		}
+	}
+	return relay
 }

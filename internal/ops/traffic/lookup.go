@@ -10,6 +10,7 @@ import (
 	"sync"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -43,8 +44,12 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 		if err == nil && (l.Request != nil || l.Withheld != "") {
 			mu.Lock()
 			defer mu.Unlock()
-			found = &l
-			cancel() // only one node has the request
+			if found == nil || found.Request == nil {
+				found = &l
+			}
+			if l.Request != nil { // beside a withheld event of an object, a gateway may have the request that called it
+				cancel()
+			}
 		}
 		return err
 	}, func(p *perigee.Peer, err error) {
@@ -92,6 +97,8 @@ func (s *Service) localLookup(ctx context.Context, id string, key perigee.KeyID,
 	case !allowedOn(relay):
 		l.Node = s.cfg.Self.ID
 		l.Withheld = fmt.Sprintf("node %s is outside the residency of this request: run this command on a node inside it, such as %s", relay.ID, s.cfg.Self.ID)
+	case !objectaccess.MayRelay(s.cfg.View(), r.Within, relay):
+		l.Node, l.Withheld = s.cfg.Self.ID, objectaccess.RelayNotice(r.Within, relay.ID, s.cfg.Self.ID)
 	default:
 		l.Request = s.describe(r)
 	}

@@ -3,7 +3,7 @@
 // A Recorder keeps three things: totals per function for Prometheus, a day of statistics per minute, and a bounded
 // number of recent requests. Statistics contain only counts and names from the cluster's configuration, so they are
 // saved to disk (files.go) and may pass through any node. Recent requests contain paths and error messages. They stay
-// in memory, and are sent only to nodes within their function's residency.
+// in memory, and are sent only to nodes within their function's residency and their object's jurisdiction.
 //
 // A Service combines the Recorders of all nodes for the admin API. Nodes use these routes on the control connection:
 //

@@ -9,10 +9,12 @@ import (
 	"fmt"
 	"net/http"
 	"strings"
+	"sync/atomic"
 	"time"
 	"unicode"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -32,8 +34,11 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 		return err
 	}
 	residency := residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{s.cfg.Self, relay}}
+	omitted := omissions{view: s.cfg.View, self: s.cfg.Self.ID, relay: relay}
 	match := func(r *request) bool {
-		return filter.matches(r, s.cfg.Self.Region) && visible(r.Function) && residency.allows(r)
+		// The other filters come last, or the notice would tell whether an object with some name exists.
+		selected := filter.query.Function == "" || filter.query.Function == r.Function
+		return selected && visible(r.Function) && residency.allows(r) && omitted.allows(r) && filter.matches(r, s.cfg.Self.Region)
 	}
 	var f *follower
 	if filter.query.Follow {
@@ -44,7 +49,7 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 	if err != nil {
 		return err
 	}
-	if err := emit(append(s.events(list), admin.TailEvent{Node: s.cfg.Self.ID, CaughtUp: true})); err != nil || f == nil {
+	if err := emit(append(omitted.appendNotice(s.events(list)), admin.TailEvent{Node: s.cfg.Self.ID, CaughtUp: true})); err != nil || f == nil {
 		return err
 	}
 	tick := time.NewTicker(followInterval)
@@ -56,7 +61,7 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 		case <-tick.C:
 		}
 		list, missed := s.cfg.Recorder.next(f)
-		events := s.events(list)
+		events := omitted.appendNotice(s.events(list))
 		if missed > 0 {
 			events = append(events, admin.TailEvent{Node: s.cfg.Self.ID, Missed: missed})
 		}
@@ -68,6 +73,32 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 		}
 		lastSent = time.Now()
 	}
+}
+
+// omissions keeps the events of Durable Objects within their jurisdictions, and tells a stream once that it lacks some.
+type omissions struct {
+	view     func() *perigee.View
+	self     perigee.NodeID
+	relay    perigee.NodeClaims
+	within   atomic.Value // the Within of an omitted event
+	reported bool         // only appendNotice uses it
+}
+
+func (o *omissions) allows(r *request) bool {
+	ok := objectaccess.MayRelay(o.view(), r.Within, o.relay)
+	if !ok {
+		o.within.Store(r.Within)
+	}
+	return ok
+}
+
+func (o *omissions) appendNotice(events []admin.TailEvent) []admin.TailEvent {
+	within, omitted := o.within.Load().(string)
+	if !omitted || o.reported {
+		return events
+	}
+	o.reported = true
+	return append(events, admin.TailEvent{Node: o.self, Omitted: objectaccess.RelayNotice(within, o.relay.ID, o.self)})
 }
 
 func (s *Service) events(list []request) []admin.TailEvent {
