@@ -1,6 +1,7 @@
 package node
 
 import (
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/node/object"
 )
@@ -10,6 +11,10 @@ func (n *Node) initObjects() {
 	n.objects = object.New(object.Config{
 		Self: n.Claims(), View: n.View, Watch: n.gossip.Watch, Groups: n.state.Groups(), Store: n.objectStore,
 		Memory: int64(n.cfg.MemoryBudget / 8), Metrics: object.NewMetrics(n.metricsRegistry), Logger: n.log,
+		Crowded: func(id perigee.RevisionID) bool { return n.runtime.ObjectsCrowded(id) },
+		Publish: func(flags map[string]perigee.ObjectFlags) {
+			n.gossip.SetRow(func(r *perigee.Row) { r.Objects = flags })
+		},
 		Observe: func(s edgeproxy.RequestSummary) { n.observeEvent(s) },
 	})
 }

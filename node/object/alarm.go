@@ -80,7 +80,7 @@ func (s *Service) observeAlarmStart(a objectdb.Alarm) {
 // recordLateAlarm does nothing unless the alarm is late.
 func (s *Service) recordLateAlarm(a objectdb.Alarm, state string) {
 	if late := time.Since(a.Ready); late >= lateAlarm {
-		s.recordFailure(a.Function, s.pathOf(a), failureLateAlarm, fmt.Sprintf("%v after it was due, %s", late.Round(time.Second), state))
+		s.recordFailureOf(a.Ref, s.pathOf(a), failureLateAlarm, fmt.Sprintf("%v after it was due, %s", late.Round(time.Second), state))
 	}
 }
 

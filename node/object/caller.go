@@ -1,7 +1,6 @@
 package object
 
 import (
-	"cmp"
 	"context"
 
 	"github.com/perigee-edge/perigee"
@@ -41,7 +40,7 @@ func (c caller) LocalizeID(ctx context.Context, class, id string) (string, error
 	if err != nil {
 		return "", err
 	}
-	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), origin: group.OriginOf(ctx, c.manifest.Name)}
+	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), origin: c.service.locality.Origin(ctx, c.manifest.Name, t.Function)}
 	cell := c.service.routerOf(t.Function).cellForUniqueID(v, &head)
 	return t.ID.InCell(t.Namespace, cell).String(), nil
 }
@@ -68,11 +67,8 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	if err := group.Allows(v, t.Function, s.cfg.Self); err != nil {
 		return nil, err
 	}
-	// An object has no origin, so its calls within the function do not hold the primary where it is.
-	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: stub.Name, hint: stub.Hint, origin: group.OriginOf(ctx, c.manifest.Name)}
-	if t.Function != c.manifest.Name {
-		head.origin = cmp.Or(head.origin, s.cfg.Self.Region)
-	}
+	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: stub.Name, hint: stub.Hint, origin: s.locality.Origin(ctx, c.manifest.Name, t.Function)}
+	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
@@ -32,6 +33,7 @@ type object struct {
 	term      *term
 	ref       objectdb.Ref
 	mailbox   *mailbox.Mailbox
+	meter     *locality.Meter
 	posted    chan struct{}
 	clients   clientregion.Clients
 	memory    atomic.Int64 // bytes of its instance
@@ -57,6 +59,7 @@ type object struct {
 
 func newObject(t *term, ref objectdb.Ref) *object {
 	o := &object{term: t, ref: ref, posted: make(chan struct{}, 1), since: time.Now()}
+	o.meter = t.service.locality.Meter(t.key, ref)
 	o.mailbox = mailbox.NewForObject(t.service.budgetOf(t.key.Function), func() { signal(o.posted) })
 	return o
 }
@@ -99,6 +102,7 @@ func (o *object) closeSockets() {
 }
 
 func (o *object) run() {
+	defer o.meter.Release()
 	defer o.restart()
 	t := o.term
 	var failingSince time.Time
@@ -180,7 +184,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	}
 	o.mu.Lock()
 	if o.life == nil {
-		o.life, o.endLife = context.WithCancel(clientregion.WithClients(c.ctx, &o.clients))
+		o.life, o.endLife = context.WithCancel(clientregion.WithClients(o.meter.Context(c.ctx), &o.clients))
 		o.code, o.path = c, ""
 	}
 	name := o.name
@@ -213,7 +217,7 @@ func (o *object) runInstance() *mailbox.Reset {
 	// A failure closes the object's sockets, so it waits out a brief shortage of memory.
 	for began := time.Now(); ; {
 		err = s.runner.RunObject(ctx, c.revision, &mailbox.Object{
-			Mailbox: o.mailbox, Gate: gate, Class: c.class, ID: hex.EncodeToString(o.ref.ID[:]), Name: name,
+			Mailbox: o.mailbox, Gate: gate, Class: c.class, ID: hex.EncodeToString(o.ref.ID[:]), Name: name, Within: jurisdictionOf(o.ref).Group(),
 			Ops: storage.Ops(), EndTurn: storage.Commit, Failed: o.observeException,
 			Lease: mailbox.Lease{Context: o.life, Record: func(u mailbox.Usage) error { o.memory.Store(u.MemoryBytes); return nil }},
 		})
@@ -283,6 +287,7 @@ func (o *object) resetFor(err error) *mailbox.Reset {
 	case errors.Is(err, objectdb.ErrMoving), errors.As(err, new(*objectdb.ElsewhereError)):
 		reset = &mailbox.Reset{Code: socket.CloseRestart, Reason: "the Durable Object is moving to another node"}
 	case errors.Is(err, runtime.ErrOverloaded):
+		o.term.service.locality.NoteOverload(o.ref.Function)
 		reset = &mailbox.Reset{Code: socket.CloseOverloaded, Reason: "the Durable Object cannot start: " + err.Error()}
 	default:
 		if !errors.As(err, new(*runtime.GuestError)) {

@@ -3,6 +3,7 @@ package object
 import (
 	"cmp"
 	"encoding/hex"
+	"fmt"
 	"maps"
 	"net/http"
 	"net/url"
@@ -17,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
 type eventKind int
@@ -123,8 +125,12 @@ func (o *object) summary(requestID, method string, started time.Time) edgeproxy.
 	if o.path == "" {
 		o.path = objectPath(class, o.name, o.ref.ID)
 	}
-	s.Path = o.path
+	s.Path, s.Within = o.path, jurisdictionOf(o.ref).Group()
 	return s
+}
+
+func jurisdictionOf(ref objectdb.Ref) objectid.Jurisdiction {
+	return objectid.ID(ref.ID).Jurisdiction()
 }
 
 func objectPath(class, name string, id objectdb.ID) string {
@@ -169,7 +175,7 @@ type failureLog struct {
 }
 
 func (o *object) recordFailure(cause, reason string) {
-	o.term.service.recordFailure(o.ref.Function, o.summary("", "", time.Time{}).Path, cause, reason)
+	o.term.service.recordFailureOf(o.ref, o.summary("", "", time.Time{}).Path, cause, reason)
 }
 
 // recordDroppedAlarm is the argument of objectdb.Service.ObserveDroppedAlarms.
@@ -178,7 +184,7 @@ func (s *Service) recordDroppedAlarm(a objectdb.Alarm, cause error) {
 	if cause != nil {
 		reason = cause.Error()
 	}
-	s.recordFailure(a.Function, s.pathOf(a), failureAlarm, reason)
+	s.recordFailureOf(a.Ref, s.pathOf(a), failureAlarm, reason)
 }
 
 func (s *Service) pathOf(a objectdb.Alarm) string {
@@ -187,6 +193,17 @@ func (s *Service) pathOf(a objectdb.Alarm) string {
 		class = a.Namespace
 	}
 	return objectPath(class, a.Name, a.ID)
+}
+
+// recordFailureOf leaves out the name and the exception of an object with a jurisdiction, because any node may read Failures.
+func (s *Service) recordFailureOf(ref objectdb.Ref, path, cause, reason string) {
+	if j := jurisdictionOf(ref); j != objectid.Anywhere {
+		path = fmt.Sprintf("an object of %s with the jurisdiction %s", ref.Namespace, j)
+		if cause != failureLateAlarm {
+			reason = fmt.Sprintf("%s; `perigee tail %s --status error --no-follow` has the details", cause, ref.Function)
+		}
+	}
+	s.recordFailure(ref.Function, path, cause, reason)
 }
 
 func (s *Service) recordFailure(function, path, cause, reason string) {

@@ -45,6 +45,9 @@ func (o *object) acquire() error {
 	ctx, cancel := context.WithTimeout(t.admitting, ownershipWait)
 	defer cancel()
 	owned, err := store.AwaitOwns(ctx, t.group, o.ref)
+	if err == nil && !owned.Stored && owned.Time == 0 && o.life == nil {
+		o.meter.MarkNew()
+	}
 	offer := o.offer.Swap(nil)
 	if offer == nil {
 		return err

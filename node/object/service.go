@@ -46,6 +46,10 @@ type Config struct {
 	Groups *group.Service
 	Store  *objectdb.Service
 
+	// Only FollowUsers needs these.
+	Crowded func(perigee.RevisionID) bool        // see runtime.Runtime.ObjectsCrowded
+	Publish func(map[string]perigee.ObjectFlags) // sets Row.Objects
+
 	Memory  int64                          // bytes for the messages that wait in mailboxes and output gates; default 128 MiB
 	Observe func(edgeproxy.RequestSummary) // receives each event of an object; optional
 	Metrics *Metrics                       // optional
@@ -93,7 +97,7 @@ func New(c Config) *Service {
 		c.Observe = func(edgeproxy.RequestSummary) {}
 	}
 	s := &Service{cfg: c, id: rand.Text(), routers: map[string]*router{}, terms: map[group.Key]*term{}, budgets: map[string]*messageBudget{}}
-	s.locality = locality.New(locality.Config{Self: c.Self, View: c.View})
+	s.locality = follower{s}.newLocality()
 	s.messages.limit = max(c.Memory, 128<<20)
 	s.ctx, s.cancel = context.WithCancel(context.Background())
 	s.kind = &group.Kind{
@@ -101,7 +105,7 @@ func New(c Config) *Service {
 		FromPeer: s.receiveLink, FromProcess: s.receiveLink,
 		NewFeatures: group.NewFeature("Durable Objects"),
 		Serve:       s.serveLink, Expire: s.endStaleTerms,
-		InCells: true,
+		InCells: true, Upkeep: follower{s}.noticePin,
 	}
 	c.Groups.Register(s.kind)
 	c.Store.HandleInUse(s.isInUse)

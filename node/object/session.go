@@ -190,6 +190,7 @@ type servedCall struct {
 	object  *object
 	port    mailbox.Peer
 	started time.Time
+	round   uint32 // see locality.Meter.Begin
 
 	messages, heldMessages atomic.Int64
 	running, callerLeft    atomic.Bool // see confirmAbandoned
@@ -235,6 +236,9 @@ func (c *servedCall) receive(f mailbox.Frame) {
 
 // Started implements mailbox.StartObserver.
 func (c *servedCall) Started() {
+	if c.session != nil {
+		c.object.meter.CountCall(c.head.origin, c.head.hint)
+	}
 	c.running.Store(true)
 	c.confirmAbandoned()
 }
@@ -257,12 +261,14 @@ func (c *servedCall) upgrade() {
 	c.release()
 	c.observe(eventFetch, c.started, mailbox.Frame{Kind: mailbox.FrameUpgrade})
 	cfg := &c.object.term.service.cfg
-	untrack := cfg.Groups.TrackSocket(c.object.term.group.Name(), c.head.origin, func() (all, held int64) {
-		return c.messages.Load(), c.heldMessages.Load()
-	})
+	c.object.meter.End(c.round)
+	messages := func() (all, held int64) { return c.messages.Load(), c.heldMessages.Load() }
+	untrack := cfg.Groups.TrackSocket(c.object.term.group.Name(), c.head.origin, messages)
+	unmeter := c.object.meter.TrackSocket(c.head.origin, messages)
 	cfg.Metrics.sockets.Inc()
 	c.socket, c.release = true, func() {
 		untrack()
+		unmeter()
 		cfg.Metrics.sockets.Dec()
 	}
 }
@@ -272,6 +278,9 @@ func (c *servedCall) finish(last mailbox.Frame) {
 	defer c.mu.Unlock()
 	if c.release == nil {
 		return
+	}
+	if !c.socket {
+		c.object.meter.End(c.round)
 	}
 	c.object.clients.Leave(c.head.client)
 	c.release()

@@ -99,7 +99,7 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 		default: // a later round has room
 		}
 	}
-	return m.isNewLocked() || !isLocal && !l.pinned
+	return m.isNewLocked() || m.failures > 0 || !isLocal && !l.pinned
 }
 
 // isBusyLocked reports whether a move must wait for the object's events.
