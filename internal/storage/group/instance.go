@@ -22,6 +22,11 @@ func WithInstance(ctx context.Context, function string, origin perigee.Region, o
 	return context.WithValue(ctx, instanceKey{}, instance{function, origin, onCall})
 }
 
+// AsTraffic makes this node's own calls to a function's primary count as traffic from its region.
+func (s *Service) AsTraffic(ctx context.Context, function string) context.Context {
+	return WithInstance(ctx, function, s.cfg.Self.Region, func() {})
+}
+
 func countForInstance(c *Call) {
 	i, ok := c.Request.Context().Value(instanceKey{}).(instance)
 	if !ok || c.Key() != Main(i.function) {

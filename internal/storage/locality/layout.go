@@ -87,19 +87,12 @@ func newLayout(v *perigee.View, key layoutKey, self perigee.NodeClaims) *layout 
 
 // anchorsFor returns the healthy nodes that have a cell for a jurisdiction or could get one, ordered by ID.
 func anchorsFor(v *perigee.View, fn *perigee.Function, j objectid.Jurisdiction) (nodes []*perigee.Peer) {
-	cells := map[perigee.NodeID]group.Cell{}
-	directory, hasDirectory := group.Directory(v, fn.Name, j)
-	for _, c := range slices.Backward(group.Cells(v, fn.Name)) { // cell 0 wins
-		if c.Key.Jurisdiction() == j || hasDirectory && c.Key.Cell == directory {
-			cells[c.Anchor] = c
-		}
-	}
 	var ids []perigee.NodeID
 	for _, p := range v.Observed.ByID() {
 		if p.State != perigee.NodeAlive || p.Draining || p.Full || p.Twin != "" || v.Desired.Revoked[p.ID] {
 			continue
 		}
-		c, exists := cells[p.ID]
+		c, exists := group.CellAt(v, fn.Name, p.ID, j)
 		if exists && isServing(v, c, p) || !exists && group.CheckNewCell(v, fn.Name, p.ID, j) == nil {
 			nodes, ids = append(nodes, p), append(ids, p.ID)
 		}
@@ -109,11 +102,12 @@ func anchorsFor(v *perigee.View, fn *perigee.Function, j objectid.Jurisdiction) 
 	return withoutUnlessAll(nodes, func(p *perigee.Peer) bool { return p.Objects[fn.Name]&perigee.ObjectsOverloaded != 0 })
 }
 
-// isServing reports whether a cell may stay at its anchor, and has a leader.
-func isServing(v *perigee.View, c group.Cell, anchor *perigee.Peer) bool {
-	_, allowed := c.Key.MayStore(v, anchor.NodeClaims)
+// isServing reports whether a cell may stay at its anchor, and has a leader in that region.
+func isServing(v *perigee.View, cell group.Key, anchor *perigee.Peer) bool {
+	c, _ := group.FindCell(v, cell)
+	_, allowed := cell.MayStore(v, anchor.NodeClaims)
 	leader := v.Observed.Nodes[c.Leader]
-	return allowed && leader != nil && leader.Routable()
+	return allowed && leader != nil && leader.Routable() && leader.Region == anchor.Region
 }
 
 func withoutUnlessAll(nodes []*perigee.Peer, unwanted func(*perigee.Peer) bool) []*perigee.Peer {

@@ -136,6 +136,9 @@ func (p peers) call(ctx context.Context, cell uint16, verb string, body []byte) 
 
 func (p peers) Send(ctx context.Context, to uint16, r *objectmove.Request) (_ *objectmove.Response, err error) {
 	key, body := group.Key{Function: p.self.Function, Cell: to}, objectmove.Encode(r)
+	if r.Op.Kind == store.OpSeal && p.groups != nil { // first calls wait for this claim, so the directory follows it
+		ctx = p.groups.AsTraffic(ctx, key.Function)
+	}
 	route := func() ([]byte, error) { return p.call(ctx, to, string(r.Verb), body) }
 	var response []byte
 	if r.Op.Kind == store.OpCopyPart {
