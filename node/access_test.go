@@ -129,6 +129,8 @@ var adminRoutes = []struct {
 	{route: "POST /v1/objects/{function}/{class}/query", needs: deployKey, status: 404, resident: true},
 	{route: "GET /v1/objects/{function}/{class}/export", needs: deployKey, status: 404, resident: true},
 	{route: "POST /v1/objects/{function}/{class}/delete", needs: deployKey, status: 404, resident: true},
+	{route: "POST /v1/objects/{function}/{class}/move", needs: deployKey, status: 404, resident: true},
+	{route: "GET /v1/objects/{function}/-/cells", needs: deployKey, resident: true},
 	{route: "POST /v1/objects/{function}/{class}/import", needs: deployKey, status: 404, resident: true},
 	{route: "POST /v1/objects/{function}/{class}/drop", needs: deployKey, status: 404, resident: true},
 	{route: "/v1/queue/{function}/{line}", request: "POST /v1/queue/shop/mail?delay=1h", body: literalBody(private), needs: deployKey, status: 202, resident: true},
