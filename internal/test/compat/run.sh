@@ -16,7 +16,7 @@ check() {
 }
 check 127.0.33 state-kept &
 state=$!
-check 127.0.35 cluster-kept &
+check 127.0.35 cluster-kept cells-kept &
 cluster=$!
 check 127.0.36 stores-kept &
 stores=$!

@@ -1,0 +1,75 @@
+#!/bin/bash
+# cells-kept.sh [CHECKOUT] upgrades a cluster with Durable Objects from release ddfab048 to CHECKOUT/bin/perigee, spreads the
+# objects over cells, and checks what operators do next. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
+. "$(dirname "$0")/cluster.sh"
+old=$(release_program "$FOURTH" "$SRC") || exit 2
+SHARE_CODE=1 IP[mad]=$NET.24
+
+mkdir chat; cp "$HERE/testdata/fn/$FOURTH/cells/index.js" chat
+jq -n '{
+	name: "chat", main: "index.js", compatibility_date: "2026-04-01", migrations: [{tag: "v1", new_sqlite_classes: ["Room"]}],
+	durable_objects: {bindings: [{name: "ROOMS", class_name: "Room"}]}
+}' > chat/wrangler.json
+
+deploy() { cli ams deploy chat --rollout all --timeout 9m; }
+add() { curl -sS --fail-with-body -m 60 -H "Host: chat.fn.example.com" "http://${IP[$1]}:8080/$2/$3"; } # NODE OBJECT WORD
+leader() { query ams ".cells.\"$1\".replication | select(.changing | not) | .primary" state ls chat; }
+
+# refused TEXT COMMAND… requires that a command never succeeds, and waits until its error contains a text.
+refused() {
+	retry says_or_succeeds "$@"
+	[ "$OUT" != succeeded ] || fail "${*:2}: expected a refusal with '$1'"
+}
+says_or_succeeds() { if "${@:2}" > refusal 2>&1; then echo succeeded; else cat refusal; grep -qF "$1" refusal; fi; }
+
+step "the old release stores objects on three nodes"
+"$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
+cp ams/operator.key .
+run_node ams "$old"; join_others "$old"
+retry deploy
+retry is_primary_or_moves chat ams
+expect a add lon room a
+
+JUDGING=1
+step "there is no further cell while a node runs the old release"
+upgrade_after TERM ams; upgrade_after TERM fra
+refused "jurisdiction" add ams eu a
+expect ab add lon room b
+expect null query ams .cells state ls chat
+
+step "after the last upgrade, an old object moves to a new cell"
+upgrade_after TERM lon
+echo 'object_placement = "users"' > chat/perigee.toml
+retry deploy
+becomes ams-1 query ams .homes.chat.node state ls chat
+retry query ams .cell objects move chat Room room fra-1
+cell=chat@$OUT
+expect abc add lon room c
+expect a add lon eu a
+
+step "the old release can neither join nor take over a node"
+retry query ams .token token create --region mad
+mkdir mad
+refused "too old for the cluster" run_program "$old" --config mad/node.toml node run --join "$OUT" $(flags mad)
+refused "too old for the cluster" cli fra node upgrade "$old"
+
+step "the cells survive an upgrade in place"
+retry cli ams state move chat@1001 fra-1
+upgrade_in_place fra
+expect abcd add lon room d
+expect ab add lon eu b
+becomes fra-1 leader "$cell"
+becomes fra-1 leader chat@1001
+
+step "changes that would strand a cell are refused"
+refused "allows no node in eu27" cli ams placement set chat --residency lon
+refused "chat@1001" cli ams node rm fra-1
+
+step "a promotion replaces the lost primary of a cell"
+becomes true query ams 'all(.homes[], .cells[]; .replication | .warning == null and .changing != true and all(.replicas[]; .current))' state ls chat
+end "$WORK/fra" KILL 2> /dev/null
+retry cli ams state promote chat@1001
+expect abc add lon eu c
+retry cli ams node rm fra-1
+expect abcde add lon room e
+finish
