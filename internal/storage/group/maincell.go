@@ -2,7 +2,6 @@ package group
 
 import (
 	"context"
-	"io"
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
@@ -17,9 +16,6 @@ func Home(v *perigee.View, function string) (*perigee.Home, error) { return Main
 
 // LatestHome is Key.LatestHome for cell 0.
 func LatestHome(v *perigee.View, function string) *perigee.Home { return Main(function).LatestHome(v) }
-
-// Lost is Key.Lost for cell 0.
-func Lost(v *perigee.View, function string) bool { return Main(function).Lost(v) }
 
 // Allows is Key.Allows for cell 0.
 func Allows(v *perigee.View, function string, node perigee.NodeClaims) error {
@@ -50,11 +46,6 @@ func (s *Service) Leads(function string) bool { return s.LeadsCell(Main(function
 // Fetch is FetchCell for cell 0.
 func (s *Service) Fetch(ctx context.Context, function, path string, request []byte, local func() ([]byte, error)) ([]byte, error) {
 	return s.FetchCell(ctx, Main(function), path, request, local)
-}
-
-// Stream is StreamCell for cell 0.
-func (s *Service) Stream(ctx context.Context, function, path string, local func() (io.ReadCloser, error)) (io.ReadCloser, error) {
-	return s.StreamCell(ctx, Main(function), path, local)
 }
 
 // LinkToPrimary is LinkToCell for cell 0.
