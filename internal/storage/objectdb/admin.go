@@ -111,7 +111,8 @@ func (s *Service) receive(function, operation string, r *http.Request) (*group.C
 
 func (s *Service) newCall(ctx context.Context, key group.Key, operation string, body []byte) *group.Call {
 	r, _ := http.NewRequestWithContext(ctx, http.MethodPost, "http://perigee/", bytes.NewReader(body)) // the URL is valid
-	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: operation, Request: r, Repeatable: true}
+	writes := operation == "delete" || operation == "drop"
+	return &group.Call{Kind: s.kind, Function: key.Function, Cell: key.Cell, Name: operation, Request: r, Repeatable: true, ReadOnly: !writes}
 }
 
 func (s *Service) send(ctx context.Context, key group.Key, operation string, c command) (io.ReadCloser, error) {
