@@ -171,6 +171,11 @@ func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perig
 			fmt.Fprintf(w, "[objects.%s]: %s, %s, %s\n", class, display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
 		}
 	}
+	for _, name := range slices.Sorted(maps.Keys(s.Cells)) {
+		if s.Cells[name].Trouble != "" {
+			fmt.Fprintf(w, "the cell %s is unavailable, so its objects may not be counted: see `perigee status`\n", name)
+		}
+	}
 }
 
 // formatObjectNodes says where the objects of a namespace run.
