@@ -97,6 +97,18 @@ func TestOnlyNewObjectsWaitForANewCell(t *testing.T) {
 	})
 }
 
+func TestEmptyObjectIsPlacedAgainAfterItWasForgotten(t *testing.T) {
+	t.Parallel()
+	inWorld(t, twoContinents[:4], withOcean, func(w *world) {
+		stub := room("limiter", objectid.Anywhere)
+		w.expect("syd-1", stub, "", "syd")
+		w.expect("fra-1", stub, "", "syd")
+		time.Sleep(11 * time.Minute)
+		w.expect("fra-1", stub, "a", "fra")
+		w.expect("syd-1", stub, "b", "fra")
+	})
+}
+
 func TestUniqueIDFromAnotherEnvironmentGetsItsCell(t *testing.T) {
 	t.Parallel()
 	inWorld(t, twoContinents[:3], withOcean, func(w *world) {
