@@ -76,6 +76,7 @@ func TestObjectsAreFoundInAnyCell(t *testing.T) {
 	guest.deploy("guest", "")
 	guest.expect([]string{"GET", "/add"}, "200 2")
 
+	s.expectBody(fra, "/other/add", "1")
 	s.moveRoom("other", syd)
 	moving, staying := s.connectTo(fra, "/"+room), s.connectTo(fra, "/other")
 	s.expectBody(fra, "/"+room+"/remind", "undefined")
