@@ -78,7 +78,9 @@ func (s *StateSurvey) isPartOfOtherCopy(c group.AsideCopy) bool {
 		return false
 	}
 	for _, report := range s.Reports {
-		if slices.ContainsFunc(report.SetAside, func(other group.AsideCopy) bool { return other.Function == key.Function && other.Note.Era == c.Note.Era }) {
+		if slices.ContainsFunc(report.SetAside, func(other group.AsideCopy) bool {
+			return other.Function == key.Function && other.Note.Era == c.Note.Era
+		}) {
 			return true
 		}
 	}
