@@ -32,7 +32,7 @@ var selectorFlagsByCommand = map[string]string{"perigee deploy": "name", "perige
 var selectorOperands = []string{"FUNCTION", "URL|FUNCTION", "DIR", "DIR|FILE", "REVISION", "BUCKET", "QUEUE", "ID", "NODE"}
 
 // cellCommands accept one of a function's cells, such as chat@3, as FUNCTION.
-var cellCommands = []string{"perigee state move", "perigee state promote", "perigee state reset", "perigee state reinstate", "perigee state discard"}
+var cellCommands = []string{"perigee state move", "perigee state promote", "perigee state reset", "perigee state reinstate", "perigee state discard", "perigee state export"}
 
 var cellSuffix = regexp.MustCompile(`@[1-9][0-9]{0,3}$`)
 
