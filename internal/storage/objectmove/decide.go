@@ -16,9 +16,17 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	}
 	birth, corrections := unlisted.Birth, map[uint16]store.Owner{}
 	winner, epoch := chooseOwner(birth, rows, states)
+	// An earlier copy may be the only one in the backups. So it is sealed as by the move that its cell has lost, and released as
+	// usual. The lowest epoch that such a move can have had ranks it below all later copies.
+	sealedAfter := func(previous uint64) store.Owner {
+		return store.Owner{Object: unlisted.Object, Birth: birth, State: store.Sealed, Epoch: previous + 1, Location: winner, LocationEpoch: epoch}
+	}
 	for cell, o := range rows {
-		// An earlier sealed copy is released as usual, when the backups allow it.
-		if cell != winner && (o.State == store.Owned || o.State == store.Sealed && o.Epoch > epoch) {
+		switch {
+		case cell == winner:
+		case o.State == store.Owned && o.Epoch < epoch && states[cell].Forked:
+			corrections[cell] = sealedAfter(o.Epoch)
+		case o.State == store.Owned || o.State == store.Sealed && o.Epoch > epoch:
 			corrections[cell] = unlisted
 		}
 	}
@@ -38,6 +46,9 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 	present := rows[birth]
 	if _, deleted := corrections[birth]; present.State == store.Sealed && !deleted {
 		entry.State = store.Sealed
+	}
+	if !present.HasLeft() {
+		entry = sealedAfter(min(max(present.Epoch, states[birth].Clock), epoch-1))
 	}
 	if entry.State != present.State || entry.Location != present.Location || entry.LocationEpoch != present.LocationEpoch {
 		corrections[birth] = entry
@@ -69,12 +80,31 @@ func chooseOwner(birth uint16, rows map[uint16]store.Owner, states map[uint16]st
 	return winner, epoch
 }
 
-// isLost reports whether a row places an object in a forked cell, and no copy is as late as that move.
+// isLost reports whether a row places an object in a forked or missing cell, and no copy is as late as that move.
 func isLost(rows map[uint16]store.Owner, states map[uint16]store.Ownership) bool {
 	for _, o := range rows {
-		if _, epoch := chooseOwner(o.Birth, rows, states); o.LocationEpoch > epoch && states[o.Location].Forked {
+		state, exists := states[o.Location]
+		_, epoch := chooseOwner(o.Birth, rows, states)
+		if o.LocationEpoch > epoch && (state.Forked || !exists) {
 			return true
 		}
 	}
 	return false
+}
+
+// isSetBack reports whether an object continues without the writes of a cell that it had moved to. Either that cell has lost
+// the move, or it has come back after an earlier reconciliation gave the object to another cell.
+func isSetBack(rows map[uint16]store.Owner, states map[uint16]store.Ownership, before map[uint16]*Response) bool {
+	for cell, o := range rows {
+		winner, _ := chooseOwner(o.Birth, rows, states)
+		if states[winner].Forked { // both are from a backup, which may have been taken during the move
+			continue
+		}
+		takenBack := cell == winner && o.State == store.Sealed && states[o.Peer].Forked
+		overtaken := cell != winner && o.State == store.Owned && before[winner] != nil && before[cell].State.Generation < before[winner].State.Generation
+		if takenBack || overtaken {
+			return true
+		}
+	}
+	return isLost(rows, states)
 }

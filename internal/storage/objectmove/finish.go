@@ -139,6 +139,13 @@ func (d *departures) commitFor(h handover, cell uint16, kind store.OpKind) (*Res
 	if err != nil {
 		return nil, err
 	}
+	for ; len(op.Objects) > store.MaxOwnerBatch; op.Objects = op.Objects[store.MaxOwnerBatch:] { // a reconciliation seals many in one epoch
+		part := op
+		part.Objects = op.Objects[:store.MaxOwnerBatch]
+		if _, err := d.commitIn(d.ctx, cell, kind, part); err != nil {
+			return nil, err
+		}
+	}
 	return d.commitIn(d.ctx, cell, kind, op)
 }
 

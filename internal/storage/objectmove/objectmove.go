@@ -89,6 +89,8 @@ type Cell struct {
 
 	changed  chan struct{} // it wakes Run
 	examined atomic.Uint64 // the log index at which Run last looked for work
+	// seen is the state at that index, so that Problems need not read the database.
+	seen atomic.Pointer[store.Ownership]
 	// backlogged is set while the cell has maxSealedObjects.
 	backlogged atomic.Bool
 	// doubt is set when the cells seem to need a reconciliation.

@@ -72,9 +72,10 @@ type reconciliation struct {
 	*Cell
 	members    []uint16
 	generation uint64
+	before     map[uint16]*Response       // the members' descriptions before the freeze
 	states     map[uint16]store.Ownership // the members' states while they are frozen
 	corrected  int                        // the number of objects whose rows disagreed
-	lost       int                        // the number of objects whose latest move no cell has
+	lost       int                        // the number of objects for which isSetBack holds
 	examples   []string                   // the first of those
 }
 
@@ -84,7 +85,7 @@ func (c *Cell) reconcile(members []uint16) error {
 		return err
 	}
 	// The time keeps a restore of all cells from repeating a generation.
-	r := &reconciliation{Cell: c, members: members, generation: uint64(time.Now().UnixMicro()), states: map[uint16]store.Ownership{}}
+	r := &reconciliation{Cell: c, members: members, before: cells, generation: uint64(time.Now().UnixMicro()), states: map[uint16]store.Ownership{}}
 	needed := false
 	for _, resp := range cells {
 		needed = needed || needsReconciliation(resp.State) || resp.State.Generation != cells[c.number].State.Generation
@@ -102,14 +103,17 @@ func (c *Cell) reconcile(members []uint16) error {
 			return err
 		}
 	}
-	if err := r.commitInAll(members, store.OpThaw); err != nil {
+	if r.lost > 0 {
+		c.cfg.Logger.Warn("objects that had moved to a restored, promoted or reinstated cell continue empty or from an earlier copy",
+			"function", c.cfg.Group.Name(), "objects", r.lost, "examples", r.examples)
+	}
+	if _, err := c.commit(store.OpThaw, store.OwnerOp{Generation: r.generation, SetBack: r.lost}); err != nil {
+		return err
+	}
+	if err := r.commitInAll(members[1:], store.OpThaw); err != nil {
 		return err
 	}
 	c.cfg.Logger.Info("reconciled the objects of a function's cells", "function", c.cfg.Group.Name(), "cells", len(members), "corrected", r.corrected)
-	if r.lost > 0 {
-		c.cfg.Logger.Warn("a restored or promoted cell lacks objects that had moved to it; they continue empty or from an earlier copy",
-			"function", c.cfg.Group.Name(), "objects", r.lost, "examples", r.examples)
-	}
 	return nil
 }
 
@@ -182,7 +186,7 @@ func (r *reconciliation) compare(namespace string) error {
 func (r *reconciliation) correct(objects map[string]map[uint16]store.Owner) error {
 	byCell := map[uint16][]store.Owner{}
 	for object, rows := range objects {
-		if isLost(rows, r.states) {
+		if isSetBack(rows, r.states, r.before) {
 			r.lost++
 			r.examples = append(r.examples, strings.TrimPrefix(object, "~"))[:min(r.lost, maxExamples)]
 		}

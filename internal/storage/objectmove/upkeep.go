@@ -60,6 +60,7 @@ func (c *Cell) wake() {
 // startJobs starts separate jobs for each other cell, so that an unreachable one holds up only its own objects.
 func (c *Cell) startJobs(tx *store.Tx) error {
 	state := tx.Ownership()
+	c.seen.Store(&state)
 	if needsReconciliation(state) || c.doubt.Load() {
 		c.startJob("reconcile", "cannot reconcile its objects with the other cells; until then none can move, and a restored or promoted cell serves none", c.reconcileStep)
 	}
@@ -137,7 +138,7 @@ func (js *jobs) attempt(j *job, step func() (time.Duration, error)) time.Duratio
 	return pause
 }
 
-// Problems describes the work that keeps failing. The subject of each text is the cell. No text names an object.
+// Problems describes the work that keeps failing, and recent losses. The subject of each text is the cell. No text names an object.
 func (c *Cell) Problems() (texts []string) {
 	c.jobs.mu.Lock()
 	defer c.jobs.mu.Unlock()
@@ -148,6 +149,11 @@ func (c *Cell) Problems() (texts []string) {
 	}
 	if c.backlogged.Load() {
 		texts = append(texts, fmt.Sprintf("places no new objects near their users, because %d moves wait for backups or replicas", maxSealedObjects))
+	}
+	if s := c.seen.Load(); s != nil && s.SetBack > 0 && time.Since(time.UnixMilli(s.SetBackAt)) < time.Hour {
+		texts = append(texts, fmt.Sprintf("found at %s that %d of the Durable Objects may be empty or outdated, because a cell was promoted, reset, restored or reinstated; "+
+			"recover them from a set-aside copy with `perigee state export --id` and `perigee state import`, or from a backup with `perigee restore --function`; "+
+			"its node's log has examples, and this warning ends after an hour", time.UnixMilli(s.SetBackAt).UTC().Format(time.RFC3339), s.SetBack))
 	}
 	slices.Sort(texts)
 	return slices.Compact(texts)

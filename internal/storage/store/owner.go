@@ -235,6 +235,11 @@ type Ownership struct {
 
 	// Forked means that the cell may have lost commits since it was last reconciled, so its rows cannot be trusted.
 	Forked bool `json:"forked,omitempty"`
+
+	// SetBack counts the objects that continue empty or from an earlier copy since the reconciliation at SetBackAt, in Unix
+	// milliseconds. Only the cell that led it has these fields.
+	SetBack   int   `json:"set_back,omitempty"`
+	SetBackAt int64 `json:"set_back_at,omitempty"`
 }
 
 const ownershipName = "ownership"
@@ -251,7 +256,7 @@ func (tx *Tx) Ownership() (o Ownership) {
 func (tx *Tx) forkOwnership() {
 	if tx.uses(Cells | Owners) {
 		o := tx.Ownership()
-		o.Forked, o.Frozen, o.Holds = true, false, nil
+		o.Forked, o.Frozen, o.Holds, o.SetBack = true, false, nil, 0
 		tx.SetMeta(ownershipName, o)
 	}
 }

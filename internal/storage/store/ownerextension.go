@@ -28,7 +28,7 @@ const (
 	OpJoin    OpKind = 93 // take on Generation, if the cell is new
 	OpFreeze  OpKind = 94 // start the reconciliation Generation
 	OpCorrect OpKind = 95 // bring rows into the states that the reconciliation has chosen
-	OpThaw    OpKind = 96 // end the reconciliation
+	OpThaw    OpKind = 96 // end the reconciliation, which has set back SetBack objects
 )
 
 // The failures of these operations, and of commits.
@@ -49,6 +49,7 @@ type OwnerOp struct {
 	Copy       uint64      `cbor:"4,keyasint,omitempty"`
 	Part       *CopyPart   `cbor:"5,keyasint,omitempty"`
 	Header     *CopyHeader `cbor:"6,keyasint,omitempty"` // it is nil for objects that store nothing
+	SetBack    int         `cbor:"7,keyasint,omitempty"`
 }
 
 type ownerExtension struct{}
@@ -156,6 +157,9 @@ func (c *ownerChange) reconcile(kind OpKind) Failure {
 		c.forEach(c.correct)
 	case kind == OpThaw: // until now, the clock had to show which moves this cell has seen
 		s.Clock, s.Frozen, s.Forked, s.Refused = s.Generation, false, false, nil
+		if c.SetBack > 0 {
+			s.SetBack, s.SetBackAt = c.SetBack, c.now.UnixMilli()
+		}
 	}
 	return Succeeded
 }

@@ -162,11 +162,15 @@ func (c *ownerChange) setPlacement(_ []byte, row, arg Owner) {
 	}
 }
 
-// correct gives a row the state of arg. With Owned, the cell's copy becomes the object. With Sealed, only the location
-// changes. With the other states, the copy is deleted.
+// correct gives a row the state of arg. With Owned, the cell's copy becomes the object. With Sealed, it is kept until its
+// release, and a row that is sealed already changes only its location. With the other states, the copy is deleted.
 func (c *ownerChange) correct(key []byte, row, arg Owner) {
 	switch {
-	case arg.State == Away:
+	case arg.State == Sealed && !row.HasLeft() && c.tx.objectAt(key) != nil:
+		c.tx.renameObject(c.tx.objectAt(key), sealedKey(key))
+		arg.Peer, arg.Placement, arg.numberOffset = arg.Location, row.Placement, row.numberOffset
+		c.tx.saveOwner(key, arg)
+	case arg.State == Away, arg.State == Sealed && row.State != Sealed:
 		key = c.tx.createObjectKey(arg.Object, c.now)
 		c.deleteCopy(key, row)
 		c.tx.saveOwner(key, arg.released(c.self))
