@@ -19,12 +19,13 @@ func (s *Service) newKind() *group.Kind {
 // peerRoutes returns the routes that other nodes use besides bucket requests.
 func (s *Service) peerRoutes() map[string]group.PeerHandler {
 	return map[string]group.PeerHandler{
-		"POST /state/log/{function}":        s.groups.FromAllowedNode(s.serveDumpPart),
-		"POST /state/snapshot/{function}":   s.groups.FromAllowedNode(s.serveSnapshot),
-		"POST /state/objects/{function}":    s.groups.FromAllowedNode(s.serveShare),
-		"GET /state/export/{function}/{id}": s.groups.FromAllowedNode(s.serveExport),
-		"POST /state/provenance/{function}": s.serveProvenance,
-		"GET /state/kept":                   s.serveBucketList,
+		"POST /state/log/{function}":         s.groups.FromAllowedNode(s.serveDumpPart),
+		"POST /state/snapshot/{function}":    s.groups.FromAllowedNode(s.serveSnapshot),
+		"POST /state/objects/{function}":     s.groups.FromAllowedNode(s.serveShare),
+		"GET /state/export/{function}/{id}":  s.groups.FromAllowedNode(s.serveExport),
+		"POST /state/provenance/{function}":  s.serveProvenance,
+		"POST /state/has-objects/{function}": s.serveHasObjects,
+		"GET /state/kept":                    s.serveBucketList,
 	}
 }
 

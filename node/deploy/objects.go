@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -32,11 +33,19 @@ func (d *Deployer) checkObjects(ctx context.Context, v *perigee.View, next *peri
 			return err
 		}
 	}
+	if feature.AnyPredates(v, feature.Cells) {
+		return d.checkListedObjects(ctx, v, live, next)
+	}
+	return d.state.CheckKeepsJurisdictions(ctx, next)
+}
+
+// checkListedObjects stands in for state.Service.CheckKeepsJurisdictions, whose question an earlier release cannot answer.
+func (d *Deployer) checkListedObjects(ctx context.Context, v *perigee.View, live, next *perigee.Function) error {
 	if live == nil || len(live.Live.Manifest.Objects) == 0 || len(v.Desired.Homes[next.Name]) == 0 {
 		return nil
 	}
-	for _, j := range []objectid.Jurisdiction{objectid.EU, objectid.FedRAMP} {
-		if !objectaccess.ResidesIn(live.Policy(), j.Group(), v.Desired.Regions) || objectaccess.ResidesIn(next.Policy(), j.Group(), v.Desired.Regions) {
+	for _, j := range group.UnconfinedJurisdictions(v, next.Policy()) {
+		if !objectaccess.ResidesIn(live.Policy(), j.Group(), v.Desired.Regions) {
 			continue
 		}
 		switch object, err := d.findObjectIn(ctx, next.Name, j); {

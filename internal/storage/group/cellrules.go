@@ -8,6 +8,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -32,6 +34,30 @@ func CheckKeepsCells(v *perigee.View, next *perigee.Function) error {
 		}
 	}
 	return nil
+}
+
+// UnconfinedJurisdictions returns the jurisdictions that a policy lets cell 0 leave.
+func UnconfinedJurisdictions(v *perigee.View, policy *perigee.Policy) []objectid.Jurisdiction {
+	return slices.DeleteFunc([]objectid.Jurisdiction{objectid.EU, objectid.FedRAMP}, func(j objectid.Jurisdiction) bool {
+		return objectaccess.ResidesIn(policy, j.Group(), v.Desired.Regions)
+	})
+}
+
+// checkConfined returns an error if an earlier copy of cell 0 has objects that the present placement would let leave their
+// jurisdiction.
+func (key Key) checkConfined(v *perigee.View, db *store.DB) error {
+	fn := v.Desired.Functions[key.Function]
+	if fn == nil || key.Cell != 0 { // the deploy of a removed function makes this check
+		return nil
+	}
+	return db.View(func(tx *store.Tx) error {
+		for _, j := range UnconfinedJurisdictions(v, fn.Policy()) {
+			if tx.HasObjectIn(j) {
+				return fmt.Errorf("this copy has Durable Objects with the jurisdiction %q that only a residency kept there: run `perigee placement set %s --residency %s` first", j, key, j.Group())
+			}
+		}
+		return nil
+	})
 }
 
 // hasNodeUnder reports whether a policy allows a member of the cluster within the cell's jurisdiction.

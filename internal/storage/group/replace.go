@@ -13,6 +13,9 @@ import (
 // If keep is set, the present replicas are set aside, and aside is the AsideCopy.ID of the one on this node. Otherwise they
 // are deleted. Replacing cell 0 takes all further cells out of service until they are replaced too; see cellfork.go.
 func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.DB, keep bool) (aside string, err error) {
+	if err := key.checkConfined(s.cfg.View(), db); err != nil {
+		return "", err
+	}
 	origin := key.replacedOrigin(s.cfg.View(), keep)
 	generation := s.nextGeneration(st, key)
 	if err := db.View(func(tx *store.Tx) error {
