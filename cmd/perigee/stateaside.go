@@ -16,7 +16,9 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "reinstate FUNCTION NODE/COPY", Short: "Put set-aside state back into service", Args: asideArgs,
 		Long: "Reinstate replaces a function's state with a copy that was set aside, and makes that copy's node the primary.\n" +
-			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n\n" + asideCopyHelp,
+			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n\n" +
+			"A Durable Object that another cell has taken over since stays as it is there. The copy of a single cell is\n" +
+			"therefore kept, so that you can export and import its objects.\n\n" + asideCopyHelp,
 		Example: "  perigee state reinstate shop fra-1/df3k2x9a1b7c",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateManager(cmd.Context(), args[0])

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
 // AsideCopy is a copy of a function's state that another one has superseded. It stays until an operator decides its fate.
@@ -136,9 +137,21 @@ func (s *Service) reinstate(st *Storage, key Key, stored replica.Stored) error {
 	if err := s.cfg.Full(); err != nil {
 		return err
 	}
+	db := store.Open(stored.Dir)
+	err := key.checkConfined(s.cfg.View(), db)
+	db.Close()
+	if err != nil {
+		return err
+	}
 	generation := s.nextGeneration(st, key)
-	_, err := st.Replicas.Reinstate(stored, newGroupID(generation), generation)
+	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, key.meetsLiveCells(s.cfg.View(), stored.Note().Era))
 	return err
+}
+
+// meetsLiveCells reports whether a copy from an era would be reinstated beside cells that have carried on without it. Its
+// version of any object that they serve is then deleted, so the original must stay for an export.
+func (key Key) meetsLiveCells(v *perigee.View, era int64) bool {
+	return HasCells(v, key.Function) && (era == sinceOf(registryOf(v, key.Function)) || key.Cell != 0 && !key.AwaitsRestore(v))
 }
 
 func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

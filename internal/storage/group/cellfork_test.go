@@ -63,7 +63,12 @@ func TestPromotedCellReturnsToItsAnchorAndSetsTheOldCopyAside(t *testing.T) {
 		w.start("fra-1")
 		w.awaitMembers(key, "fra-1", "ams-1")
 		w.count("lon-1", key, 3)
-		w.awaitAside(key, 1)
+		id := w.awaitAside(key, 1)["fra-1"]
+
+		// The original stays, because other cells may have taken over some of its objects.
+		w.must(w.node("fra-1").Reinstate(t.Context(), key, id))
+		w.count("lon-1", key, 2)
+		w.must(w.node("fra-1").Discard(t.Context(), key, id))
 	})
 }
 

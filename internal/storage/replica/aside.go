@@ -92,8 +92,9 @@ func (h *Host) DeleteUnused(s Stored) error {
 }
 
 // Reinstate starts a new group from a database that Unused has listed, as Promote does from a replica. Any present replica
-// is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys.
-func (h *Host) Reinstate(s Stored, group, number uint64) (lostKeys int, err error) {
+// is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys. An intact original is
+// deleted unless keep is set.
+func (h *Host) Reinstate(s Stored, group, number uint64, keep bool) (lostKeys int, err error) {
 	err = h.withUnused(s, func() error {
 		if old := h.Group(s.Name); old != nil && old.group >= group {
 			return fmt.Errorf("the state of %s was replaced in the meantime", s.Name)
@@ -125,7 +126,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64) (lostKeys int, err erro
 		}); err != nil {
 			return err
 		}
-		if err := h.create(s.Name, staged, state); err != nil {
+		if err := h.create(s.Name, staged, state); err != nil || keep {
 			return err
 		}
 		db.Close()
