@@ -4,7 +4,10 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
+
+	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
@@ -83,4 +86,30 @@ func (s *stateRestore) errLeftOut() error {
 		return nil
 	}
 	return fmt.Errorf("still pending: %s, whose objects are unavailable: run `perigee restore --resume SOURCE%s` in their jurisdiction, with a backup from there", display.List(s.LeftOut), s.resumeFlags)
+}
+
+// warnOfUnknownCells names the cells of backups that are not pending only because the cluster has never heard of them. That
+// happens if it was restored from an older backup. The groups in known are left out, because the records may not show them yet.
+func warnOfUnknownCells(cmd *cobra.Command, p *admin.Person, files []*restore.Source, known []string) {
+	for _, f := range files {
+		for _, fn := range f.Backup.Desired().ByName() {
+			cells := f.Backup.Cells(fn.Name)
+			if len(cells) == 0 {
+				continue
+			}
+			present, err := p.State(cmd.Context(), fn.Name)
+			if err != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: cannot compare the cells of %s with %s: %v\n", fn.Name, f.Path, err)
+				continue
+			}
+			cells = slices.DeleteFunc(cells, func(name string) bool {
+				_, listed := present.Cells[name]
+				return listed || slices.Contains(known, name)
+			})
+			if len(cells) > 0 && present.Homes[fn.Name].Node != "" {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has cells that the cluster does not know (%s), so their Durable Objects were not loaded: return the whole function to this backup with `perigee restore %[1]s --function %[3]s`\n",
+					f.Path, display.List(cells), fn.Name)
+			}
+		}
+	}
 }

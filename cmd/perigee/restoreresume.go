@@ -70,6 +70,7 @@ func (t *clusterTarget) resumeRestore(cmd *cobra.Command, p *admin.Person, files
 			errs = append(errs, fmt.Errorf("%s is restored, but: %w", name, err))
 		}
 	}
+	warnOfUnknownCells(cmd, p, files, append(pending, restored...))
 	if len(errs) == 0 {
 		text.WriteString("nothing is pending\n")
 	}
