@@ -37,6 +37,7 @@ func TestEmptyOrInvalidTargetOptionFailsInsteadOfUsingDefaultCluster(t *testing.
 		{line: "rm shop@1", want: "invalid function name"},
 		{line: "state promote shop@1/x", want: "invalid function name"},
 		{line: "state promote shop@1 --env staging", want: fallback},
+		{line: "state export shop@1 Room", want: fallback},
 		{line: "rm shop?x", want: "invalid function name"},
 		{line: "cache purge --tag a --function ''", want: "--function is empty"},
 		{line: "key create --functions ''", want: "--functions is empty"},

@@ -44,6 +44,9 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if key.Cell == 0 {
+				key.Cell = cellOfAsideID(s.Objects, id)
+			}
 			isNamespace, narrowed := namesNamespace(s, name), cmd.Flags().Changed("jurisdiction")
 			switch {
 			case isNamespace && id == "" && key.Cell == 0 && (len(s.Cells) > 0 || narrowed):
@@ -75,6 +78,17 @@ func newStateExport(t *clusterTarget) *cobra.Command {
 	c.Flags().StringVar(&id, "id", "", "export the bucket with this `ID` in the output of state ls; NODE/ID selects one node's copy")
 	c.Flags().StringVar(&jurisdiction, "jurisdiction", "", "export only the Durable Objects of this `JURISDICTION`: eu, fedramp or none")
 	return c
+}
+
+// cellOfAsideID returns the cell of the set-aside namespace that --id names, or 0. Unlike the IDs of replicas, such an ID differs
+// between cells.
+func cellOfAsideID(namespaces []state.Kept, id string) uint16 {
+	for _, k := range namespaces {
+		if k.Role == state.KeptAside && (id == k.ID || id == string(k.Node)+"/"+k.ID) {
+			return k.Cell
+		}
+	}
+	return 0
 }
 
 // namesNamespace reports whether a name is that of a namespace. Other kinds of store take precedence.

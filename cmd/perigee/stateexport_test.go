@@ -1,0 +1,19 @@
+package main
+
+import (
+	"testing"
+
+	"github.com/perigee-edge/perigee/state"
+)
+
+func TestSetAsideIDSelectsItsCell(t *testing.T) {
+	namespaces := []state.Kept{
+		{Cell: 1, Node: "syd-1", ID: "objects:Room", Role: state.KeptHome},
+		{Cell: 2, Node: "syd-1", ID: "objects:Room@x", Role: state.KeptAside},
+	}
+	for id, want := range map[string]uint16{"": 0, "objects:Room": 0, "objects:Room@x": 2, "syd-1/objects:Room@x": 2, "fra-1/objects:Room@x": 0} {
+		if got := cellOfAsideID(namespaces, id); got != want {
+			t.Errorf("%q selects cell %d, want %d", id, got, want)
+		}
+	}
+}
