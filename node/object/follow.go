@@ -61,6 +61,10 @@ func (f follower) Owns(cell group.Key, ref objectdb.Ref) (objectdb.Ownership, er
 	return f.cfg.Store.Owns(t.group, ref)
 }
 
+func (f follower) Move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement, ifBusy locality.IfBusy) error {
+	return f.move(ctx, from, ref, to, p, ifBusy)
+}
+
 // Stored leaves the objects of deleted classes out. It ends early if the replica fails, which reports that itself.
 func (f follower) Stored(cell group.Key) iter.Seq[objectdb.Ref] {
 	return func(yield func(objectdb.Ref) bool) {

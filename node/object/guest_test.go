@@ -17,7 +17,7 @@ import (
 
 // journalRunner runs objects in Go, through the host operations that JavaScript uses. An object appends the first word of each
 // call to a stored journal, and answers with its node and the journal. The first entry sets an alarm, which appends "alarm".
-// A call without a word stores nothing.
+// A call without a word stores nothing. The word "timer" gives the instance a pending timer, and "hang" gets no answer.
 type journalRunner struct {
 	world *world
 	node  perigee.NodeID
@@ -31,7 +31,9 @@ func (r journalRunner) ObjectRevision(function, namespace string) (*perigee.Revi
 
 func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *mailbox.Object) error {
 	wake := make(chan struct{}, 1)
-	o.Mailbox.Attach(mailbox.Guest{Object: o, Wake: wake, Notify: func() { signal(wake) }})
+	ctx, end := context.WithCancelCause(ctx)
+	defer end(nil)
+	o.Mailbox.Attach(mailbox.Guest{Object: o, End: end, Wake: wake, Notify: func() { signal(wake) }})
 	o.Mailbox.NotifyAlarms()
 	host := hostcall.Host{Context: ctx, Charge: func(int) {}, Await: func(wait func()) { wait() }}
 	g := &guest{session: hostcall.NewSession(host, o.Ops, mailbox.Ops(func(context.Context) *mailbox.Mailbox { return o.Mailbox }))}
@@ -46,7 +48,9 @@ func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *ma
 		case <-ctx.Done():
 		case <-o.Lease.Context.Done():
 		case <-time.After(time.Second):
-			return mailbox.ErrAsleep
+			if g.work == mailbox.NoWork {
+				return mailbox.ErrAsleep
+			}
 		}
 	}
 	if err := errors.Join(context.Cause(ctx), g.err); err != nil {
@@ -57,12 +61,21 @@ func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *ma
 }
 
 func (r journalRunner) handle(g *guest, handle, kind int) {
-	const kindCall, kindAlarm = 9, 11
+	const kindCall, kindAlarm, kindIdle = 9, 11, 13
 	data, _ := g.call("mailbox.data").(string)
 	switch kind {
+	case kindIdle:
+		g.call("object.idle", int(g.work))
 	case kindCall:
 		word, _, _ := strings.Cut(data, " ")
 		r.world.noteRun(word)
+		switch word {
+		case "timer":
+			g.work = mailbox.Timers
+		case "hang":
+			g.work = mailbox.PendingWork
+			return
+		}
 		g.call("channel.sendText", fmt.Sprintf("%d.%s%s", handle, r.node, g.appendToJournal(word)))
 	case kindAlarm:
 		var alarm struct{ Token int }
@@ -78,6 +91,7 @@ func (r journalRunner) handle(g *guest, handle, kind int) {
 // guest makes host calls until the first one fails.
 type guest struct {
 	session *hostcall.Session
+	work    mailbox.Work
 	err     error
 }
 

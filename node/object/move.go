@@ -4,20 +4,35 @@ import (
 	"context"
 	"errors"
 	"sync"
+	"time"
 
+	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+)
+
+const (
+	// A move that must lose no work holds new calls for up to yieldForCalls while earlier ones run, and for up to
+	// yieldForBackground if only timers or waitUntil are pending.
+	yieldForCalls      = 2 * time.Second
+	yieldForBackground = 100 * time.Millisecond
+	yieldInterval      = 5 * time.Millisecond
 )
 
 // Move moves an object from a cell that this node leads to another one. The object runs while most of its data is copied. Then
 // its instance finishes, its sockets close with the code 1012, and further calls wait until they can follow it. A move to the same
 // cell changes only the placement.
 func (s *Service) Move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement) error {
+	return s.move(ctx, from, ref, to, p, locality.Interrupt)
+}
+
+func (s *Service) move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement, ifBusy locality.IfBusy) error {
 	t, err := s.ledTerm(from)
 	if err != nil {
 		return err
 	}
-	return s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref) })
+	return s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref, ifBusy) })
 }
 
 // pause asks the goroutine of an object to run no instance.
@@ -29,7 +44,7 @@ type pause struct {
 var errAlreadyMoving = errors.New("the Durable Object is already moving")
 
 // pause returns once an object has neither an instance nor sockets. Its calls wait in the mailbox until resume is called.
-func (t *term) pause(ctx context.Context, ref objectdb.Ref) (resume func(), _ error) {
+func (t *term) pause(ctx context.Context, ref objectdb.Ref, ifBusy locality.IfBusy) (resume func(), _ error) {
 	p := &pause{stopped: make(chan struct{}), resumed: make(chan struct{})}
 	o, err := t.requestPause(ref, p)
 	if err != nil {
@@ -40,8 +55,12 @@ func (t *term) pause(ctx context.Context, ref objectdb.Ref) (resume func(), _ er
 		close(p.resumed)
 		signal(o.posted)
 	})
-	o.restart()
 	signal(o.posted)
+	if ifBusy == locality.Stay && !o.yield(p) {
+		resume()
+		return nil, locality.ErrBusy
+	}
+	o.restart()
 	select {
 	case <-p.stopped:
 		return resume, nil
@@ -52,6 +71,23 @@ func (t *term) pause(ctx context.Context, ref objectdb.Ref) (resume func(), _ er
 	}
 	resume()
 	return nil, err
+}
+
+// yield asks the instance of a paused object to go to sleep, and reports whether it has. Otherwise it runs on with its sockets.
+func (o *object) yield(p *pause) bool {
+	for began, limit := time.Now(), yieldForCalls; time.Since(began) < limit; {
+		o.mailbox.Yield()
+		select {
+		case <-p.stopped:
+			o.mailbox.CancelYield() // for the next instance
+			return true
+		case <-time.After(yieldInterval):
+		}
+		if o.mailbox.ReportedWork() != mailbox.NoWork {
+			limit = yieldForBackground
+		}
+	}
+	return !o.mailbox.CancelYield()
 }
 
 func (t *term) requestPause(ref objectdb.Ref, p *pause) (*object, error) {

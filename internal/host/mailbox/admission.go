@@ -117,7 +117,7 @@ func (m *Mailbox) endOldestCallLocked(f Frame) {
 // admitsCallLocked reports whether the guest may take a call. If only a permit is missing, it begins to acquire one.
 func (m *Mailbox) admitsCallLocked() bool {
 	o := m.object
-	if o == nil || len(o.queue) == 0 || o.draining || o.asleep || o.blockedUpTo != 0 {
+	if o == nil || len(o.queue) == 0 || o.draining || o.yielding || o.asleep || o.blockedUpTo != 0 {
 		return false
 	}
 	a := o.admission

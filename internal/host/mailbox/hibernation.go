@@ -24,7 +24,7 @@ type sleepOffer struct {
 }
 
 // OfferSleep asks an object's instance to end, unless it has callers or more work than tolerated. Sockets that cannot
-// hibernate count as callers, except after Drain. The result says whether the instance is ending with ErrAsleep.
+// hibernate count as callers, except after Drain or Yield. The result says whether the instance is ending with ErrAsleep.
 func (m *Mailbox) OfferSleep(tolerated Work) <-chan bool {
 	offer := &sleepOffer{tolerated, make(chan bool, 1)}
 	m.mu.Lock()
@@ -38,9 +38,30 @@ func (m *Mailbox) OfferSleep(tolerated Work) <-chan bool {
 	return offer.result
 }
 
+// Yield holds further calls back, and asks the instance to end unless it would lose any work. The caller repeats it until the
+// instance has ended, or calls CancelYield.
+func (m *Mailbox) Yield() {
+	m.mu.Lock()
+	if o := m.object; !o.yielding {
+		o.yielding, o.work = true, NoWork
+	}
+	m.mu.Unlock()
+	m.OfferSleep(NoWork)
+}
+
+// CancelYield lets the instance take calls again. It returns false if the instance is already ending.
+func (m *Mailbox) CancelYield() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.object.yielding = false
+	m.notifyLocked()
+	return !m.object.asleep
+}
+
 func (m *Mailbox) maySleepLocked(tolerated Work) bool {
 	o := m.object
-	if o.asleep || o.blockedUpTo != 0 || !o.draining && len(o.queue)+len(m.queue) > 0 {
+	leaving := o.draining || o.yielding
+	if o.asleep || o.blockedUpTo != 0 || !leaving && len(o.queue) > 0 || !o.draining && len(m.queue) > 0 {
 		return false
 	}
 	for _, s := range m.streams {
@@ -49,7 +70,7 @@ func (m *Mailbox) maySleepLocked(tolerated Work) bool {
 			if tolerated < PendingWork && (!o.draining || ch != nil && !ch.socket) {
 				return false
 			}
-		case ch.started && !ch.ended && ch.hibernatable == nil && !(ch.socket && o.draining):
+		case ch.started && !ch.ended && ch.hibernatable == nil && !(ch.socket && leaving):
 			return false
 		}
 	}

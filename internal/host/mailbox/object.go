@@ -47,6 +47,7 @@ type objectState struct {
 	// These describe the present instance.
 	tookEvent   bool
 	draining    bool    // it takes no more calls
+	yielding    bool    // it takes no calls for now; see Yield
 	asleep      bool    // it takes no more events
 	blockedUpTo int     // the input gate holds calls and the events of handles up to this one; 0 = it is open
 	held        []event // by the input gate

@@ -11,7 +11,7 @@ const (
 	// socketPatience is how long a move waits for a moment without sockets. An object that calls others waits as long for
 	// them to come to it.
 	socketPatience = time.Minute
-	// longEventPatience is how long it waits for long calls and alarms. An event stream may never end.
+	// longEventPatience is how long an object that is slower than at the primary may stay busy. No other move interrupts work.
 	longEventPatience = 15 * time.Minute
 	// awakePatience is how long a new object without sockets may take to fall asleep, so that its background work can finish.
 	awakePatience = 30 * time.Second
@@ -104,7 +104,7 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 
 // isBusyLocked reports whether a move must wait for the object's events.
 func (m *Meter) isBusyLocked(next move, now time.Time) bool {
-	return m.events.mayBeLong(now) && (next.verdict == nil || now.Sub(m.dueAt) < longEventPatience)
+	return m.events.mayBeLong(now) && next.ifBusy == Stay
 }
 
 // settleLocked returns the move of a new object to where it should have started. Its first calls have a round to finish.
@@ -143,5 +143,9 @@ func (m *Meter) followLocked(l *layout, now time.Time) (move, bool) {
 	if !ok || now.Before(due) {
 		return move{}, false
 	}
-	return move{meter: m, Choice: Choice{Anchor: l.anchorAt(v, m.ref.ID), Reason: v.reason}, verdict: &v}, true
+	next := move{meter: m, Choice: Choice{Anchor: l.anchorAt(v, m.ref.ID), Reason: v.reason}, verdict: &v}
+	if v.returns && now.Sub(m.dueAt) >= longEventPatience {
+		next.ifBusy = Interrupt
+	}
+	return next, true
 }

@@ -80,6 +80,24 @@ func TestMoveWaitsForALongCall(t *testing.T) {
 	})
 }
 
+func TestBusyObjectIsInterruptedOnlyToReturnToItsStores(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		w.locked(func() { w.busy = true })
+		game, tenant := w.store("game", "fra-1", plain), w.store("tenant", "syd-1", plain)
+		use := func(int) {
+			w.call(game, "syd", 0)
+			w.call(tenant, "syd", 3)
+		}
+		repeat(10*time.Minute, 5*time.Second, use)
+		w.expect(t, tenant, "syd", 0)
+		repeat(20*time.Minute, 5*time.Second, use)
+		w.expect(t, tenant, "fra", 1)
+		w.locked(func() { w.busy = false })
+		repeat(time.Minute, 5*time.Second, use)
+		w.expect(t, game, "syd", 2)
+	})
+}
+
 func TestObjectStaysWithoutAClearGain(t *testing.T) {
 	random := rand.New(rand.NewPCG(1, 2))
 	sydney := func(int) perigee.Region { return "syd" }

@@ -101,7 +101,7 @@ func (s *Service) gather(ctx context.Context, g gathering) time.Duration {
 			continue
 		}
 		moves.Go(func() error {
-			err := s.move(ctx, meterKey{g.cell, ref}, o.Size, g.to, objectdb.Placement{Reason: g.reason})
+			err := s.move(ctx, meterKey{g.cell, ref}, o.Size, g.to, objectdb.Placement{Reason: g.reason}, Interrupt)
 			if err != nil {
 				failures.Add(1)
 			}

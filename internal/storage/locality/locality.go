@@ -11,6 +11,7 @@ package locality
 import (
 	"cmp"
 	"context"
+	"errors"
 	"iter"
 	"log/slog"
 	"sync"
@@ -53,8 +54,21 @@ type Objects interface {
 	Owns(group.Key, objectdb.Ref) (objectdb.Ownership, error)
 	// Stored yields a cell's objects that have data. The caller may move them meanwhile.
 	Stored(group.Key) iter.Seq[objectdb.Ref]
-	Move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement) error
+	Move(ctx context.Context, from group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement, ifBusy IfBusy) error
 }
+
+// IfBusy says what a move does with an object whose calls, timers or waitUntil do not end promptly.
+type IfBusy int
+
+const (
+	// Stay lets the move fail with ErrBusy.
+	Stay IfBusy = iota
+	// Interrupt ends the object's work, as a deploy does.
+	Interrupt
+)
+
+// ErrBusy means that an object has stayed where it is, with its instance and its sockets.
+var ErrBusy = errors.New("a move would interrupt the work of the object")
 
 // Service is one node's part in placing objects. Its methods are safe for concurrent use.
 type Service struct {

@@ -29,6 +29,7 @@ type move struct {
 	Choice
 	meter   *Meter
 	verdict *verdict // nil for a new object
+	ifBusy  IfBusy
 }
 
 var errPutOff = errors.New("the move is not worth its cost yet")
@@ -41,7 +42,7 @@ func (s *Service) runMoves(ctx context.Context) {
 		case next := <-s.moves:
 			began := time.Now()
 			err := s.carryOut(ctx, next)
-			if err != nil && !errors.Is(err, errPutOff) && ctx.Err() == nil {
+			if err != nil && !errors.Is(err, errPutOff) && !errors.Is(err, ErrBusy) && ctx.Err() == nil {
 				s.warn(next.meter.cell, err)
 			}
 			next.meter.endMove(err, time.Since(began))
@@ -63,7 +64,7 @@ func (s *Service) carryOut(ctx context.Context, next move) error {
 	if !ok || to == m.cell && !next.Fixed {
 		return err
 	}
-	return s.move(ctx, m.meterKey, o.Size, to.Cell, objectdb.Placement{Reason: next.Reason, Fixed: next.Fixed, Series: o.Series})
+	return s.move(ctx, m.meterKey, o.Size, to.Cell, objectdb.Placement{Reason: next.Reason, Fixed: next.Fixed, Series: o.Series}, next.ifBusy)
 }
 
 // check reports whether a move still applies. It returns the object with the Series of that move.
@@ -77,7 +78,7 @@ func (s *Service) check(next move) (_ objectdb.Ownership, ok bool, _ error) {
 	case err != nil, o.Fixed, !o.Stored && !inUse: // an empty object is placed anew by its next call
 		return o, false, nil
 	case busy:
-		return o, false, errPutOff
+		return o, false, ErrBusy
 	case next.verdict == nil:
 		return o, o.Time == 0, nil
 	}
@@ -108,14 +109,17 @@ func isReady(v *perigee.View, cell group.Key, anchor perigee.NodeID) bool {
 	return fn != nil && p != nil && RegionOf(v, cell) == p.Region && (isLoaded(fn.Live) || slices.ContainsFunc(fn.Kept, isLoaded))
 }
 
-func (s *Service) move(ctx context.Context, from meterKey, bytes int64, to uint16, p objectdb.Placement) error {
+func (s *Service) move(ctx context.Context, from meterKey, bytes int64, to uint16, p objectdb.Placement, ifBusy IfBusy) error {
 	ctx, cancel := context.WithTimeout(ctx, moveTimeout+time.Duration(bytes/slowestCopyRate)*time.Second)
 	defer cancel()
-	return s.cfg.Objects.Move(ctx, from.cell, from.ref, to, p)
+	return s.cfg.Objects.Move(ctx, from.cell, from.ref, to, p, ifBusy)
 }
 
 func (m *Meter) endMove(err error, took time.Duration) {
-	const maxDoublings = 7
+	const (
+		maxDoublings = 7
+		busyFactor   = 50 // an attempt copies the object and holds its calls, which may take 2% of the time
+	)
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.moving = false
@@ -124,6 +128,8 @@ func (m *Meter) endMove(err error, took time.Duration) {
 		m.traffic, m.settled, m.wanted, m.failures = traffic{}, true, "", 0
 	case errors.Is(err, errPutOff):
 		m.retryAt, m.wanted = time.Now().Add(retryDelay), ""
+	case errors.Is(err, ErrBusy):
+		m.retryAt = time.Now().Add(max(retryDelay, busyFactor*took))
 	default: // each attempt may have closed the object's sockets
 		m.retryAt = time.Now().Add(retryDelay<<m.failures + took)
 		m.failures = min(m.failures+1, maxDoublings)

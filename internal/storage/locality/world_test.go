@@ -30,6 +30,7 @@ type world struct {
 	flags    map[perigee.NodeID]perigee.ObjectFlags
 	attempts int
 	moveErr  error
+	busy     bool // all objects have pending timers
 }
 
 type storedObject struct {
@@ -119,9 +120,12 @@ func (w *world) Stored(cell group.Key) iter.Seq[objectdb.Ref] {
 	return slices.Values(slices.DeleteFunc(slices.Collect(maps.Keys(w.objects)), func(ref objectdb.Ref) bool { return w.objects[ref].cell != cell }))
 }
 
-func (w *world) Move(_ context.Context, _ group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement) error {
+func (w *world) Move(_ context.Context, _ group.Key, ref objectdb.Ref, to uint16, p objectdb.Placement, ifBusy IfBusy) error {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.busy && ifBusy == Stay {
+		return ErrBusy
+	}
 	w.attempts++
 	if w.moveErr == nil {
 		p.Time = time.Now().UnixMilli()
