@@ -200,7 +200,7 @@ func (c *connection) compatible(f frame) frame {
 		return f
 	}
 	head := *f.head
-	head.hint, head.offer = "", nil
+	head.hint, head.offer, head.claimant = "", nil, nil
 	if c.omitsClient {
 		head.client = ""
 	}

@@ -16,7 +16,8 @@ import (
 // Between nodes, a frame is one byte for its kind, whose high bit marks text, then the number of its channel and its code as
 // varints, and then its data. The first frame of a channel goes on with the fields of callHead. The data and those fields
 // each start with their length as a varint. The client's region is present only if the kind has clientBit. With placementBit, the
-// hint and the offer follow. An offer is empty, or a byte that is 1 for a fixed placement, followed by the reason.
+// hint, the offer and the claimant follow. An offer is empty, or a byte that is 1 for a fixed placement, followed by the reason.
+// A claimant is empty or two bytes.
 
 // frame is a frame of one of a link's channels, which the caller numbers in ascending order.
 type frame struct {
@@ -36,19 +37,21 @@ type callHead struct {
 
 	hint  string              // the stub's locationHint, or ""
 	offer *objectdb.Placement // the cell should claim the object if it is new; may be nil
+	// claimant is the cell that claims the object while the call tries the birth cell; see claim.go. It may be nil.
+	claimant *uint16
 }
 
 func (h *callHead) object() objectKey { return objectKey{h.namespace, h.id} }
 
-func (h *callHead) hasPlacement() bool { return h.hint != "" || h.offer != nil }
+func (h *callHead) hasPlacement() bool { return h.hint != "" || h.offer != nil || h.claimant != nil }
 
 // withOffer leaves h unchanged, because a session in this process may still read it.
-func (h *callHead) withOffer(offer *objectdb.Placement) *callHead {
-	if offer == nil {
+func (h *callHead) withOffer(offer *objectdb.Placement, claimant *uint16) *callHead {
+	if offer == nil && claimant == nil {
 		return h
 	}
 	head := *h
-	head.offer = offer
+	head.offer, head.claimant = offer, claimant
 	return &head
 }
 
@@ -120,6 +123,7 @@ func appendFrame(b []byte, f frame) []byte {
 		}
 		if h.hasPlacement() {
 			b = group.AppendField(group.AppendField(b, h.hint), encodeOffer(h.offer))
+			b = group.AppendField(b, encodeClaimant(h.claimant))
 		}
 	}
 	return b
@@ -133,6 +137,13 @@ func encodeOffer(offer *objectdb.Placement) string {
 		return "\x01" + offer.Reason
 	}
 	return "\x00" + offer.Reason
+}
+
+func encodeClaimant(cell *uint16) []byte {
+	if cell == nil {
+		return nil
+	}
+	return binary.BigEndian.AppendUint16(nil, *cell)
 }
 
 var errMalformedFrame = errors.New("malformed frame")
@@ -175,6 +186,9 @@ func readHead(r *bufio.Reader, kind byte) (_ *callHead, err error) {
 		h.hint = string(next())
 		if offer := next(); len(offer) > 0 {
 			h.offer = &objectdb.Placement{Fixed: offer[0] == 1, Reason: string(offer[1:])}
+		}
+		if cell := next(); len(cell) == 2 {
+			h.claimant = new(binary.BigEndian.Uint16(cell))
 		}
 	}
 	if err == nil && len(id) != len(h.id) {

@@ -50,7 +50,7 @@ func (l *link) sendLocked(rt *route) {
 		c.link, c.channel, c.refused = l, l.last, false
 		l.calls[c.channel] = c
 		rt.inFlight++
-		l.conn.out.push(l.conn.compatible(frame{c.frames[0], c.channel, c.head.withOffer(rt.lookup.offer)}))
+		l.conn.out.push(l.conn.compatible(frame{c.frames[0], c.channel, c.head.withOffer(rt.lookup.offer, rt.lookup.claimant)}))
 		for _, f := range c.frames[1:] {
 			l.conn.out.push(frame{Frame: f, channel: c.channel})
 		}
@@ -68,6 +68,10 @@ func (l *link) waitLocked(rt *route) {
 		l.waiting[rt] = time.Now()
 		l.watchForStallLocked(rt)
 	}
+	l.startDialLocked()
+}
+
+func (l *link) startDialLocked() {
 	if l.conn == nil && !l.dialing {
 		l.dialing = true
 		go l.dial()

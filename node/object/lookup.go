@@ -18,7 +18,7 @@ import (
 //  1. the successor that a redirect has named
 //  2. the cell in the cache
 //  3. the cell in which a new object should start, once; the calls offer it the object (see newobject.go)
-//  4. the birth cell, which always knows
+//  4. the birth cell, which always knows; it sends the calls to a new object back once (see claim.go)
 
 const (
 	// lookupPatience is how long a call waits for a move to end, or for a cell to appear. Either may include a failover.
@@ -35,6 +35,7 @@ type lookup struct {
 	hasSuccessor bool
 	redirects    int
 	offer        *objectdb.Placement // the calls carry it to the present link; may be nil
+	claimant     *uint16             // they carry this too; may be nil
 	offered      bool
 	locating     bool // locateExisting has been started
 	cached       bool // the cache has the cell of the present link
@@ -46,6 +47,9 @@ type pendingError struct{ error }
 // lookUpLocked gives a route a link, lets it sleep, or fails its calls.
 func (rt *route) lookUpLocked() {
 	r := rt.router
+	if rt.lookup.offer == nil || rt.lookup.hasSuccessor { // only the step from an offer to the birth cell keeps it
+		rt.lookup.claimant = nil
+	}
 	rt.lookup.offer, rt.lookup.cached = nil, false
 	cell, err := rt.nextCellLocked(r.service.cfg.View())
 	if err == nil {
@@ -65,7 +69,7 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 		return state.successor, nil
 	}
 	if cell, ok := r.locations.get(rt.object); ok && r.mayHold(v, cell, id) {
-		state.cached = true
+		state.cached, state.claimant = true, nil
 		return cell, nil
 	}
 	head := rt.queue[0].head
@@ -80,6 +84,9 @@ func (rt *route) nextCellLocked(v *perigee.View) (uint16, error) {
 	}
 	cell, offer, err := r.firstCellLocked(v, head, birth)
 	state.offer, state.offered = offer, err == nil
+	if offer != nil && cell != birth {
+		state.claimant = r.claimantLocked(cell, birth)
+	}
 	if err != nil && !state.locating {
 		state.locating = true
 		go rt.locateExisting()

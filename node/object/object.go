@@ -41,8 +41,8 @@ type object struct {
 	// outputWaits says whether the instance's latest output had to wait for a replica. That is exact enough to place the primary.
 	outputWaits atomic.Bool
 
-	offer atomic.Pointer[objectdb.Placement] // a caller's offer that checkOwner has yet to consider
-	pause atomic.Pointer[pause]              // nil unless a move keeps the object from running
+	offer atomic.Pointer[callHead] // a call with an offer that checkOwner has yet to consider
+	pause atomic.Pointer[pause]    // nil unless a move keeps the object from running
 
 	// life lasts across hibernation. When it is done, the instance finishes and the sockets close. It is nil until the first
 	// instance starts. Only the object's goroutine writes it.

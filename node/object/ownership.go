@@ -44,27 +44,27 @@ func (o *object) acquire() error {
 	t, store := o.term, o.term.service.cfg.Store
 	ctx, cancel := context.WithTimeout(t.admitting, ownershipWait)
 	defer cancel()
+	c := t.runningClaim(o.ref) // first, because it may succeed at any time
 	owned, err := store.AwaitOwns(ctx, t.group, o.ref)
 	if err == nil && !owned.Stored && owned.Time == 0 && o.life == nil {
 		o.meter.MarkNew()
 	}
-	offer := o.offer.Swap(nil)
-	if offer == nil {
-		return err
-	}
+	head := o.offer.Swap(nil)
 	elsewhere, _ := errors.AsType[*objectdb.ElsewhereError](err)
 	unknown := elsewhere != nil && !elsewhere.Known
-	newWithHint := err == nil && offer.Fixed && !owned.Fixed && !owned.Stored && o.life == nil
+	newWithHint := err == nil && head != nil && head.offer.Fixed && !owned.Fixed && !owned.Stored && o.life == nil
 	if !unknown && !newWithHint {
 		return err
 	}
-	placing, stop := context.WithTimeout(ctx, placeTimeout)
-	defer stop()
-	cell, err := store.Place(placing, t.group, o.ref, *offer)
-	if err != nil {
-		t.service.cfg.Logger.Debug("cannot place a Durable Object", "cell", t.key, "err", err)
-	} else if cell != t.key.Cell {
-		return &objectdb.ElsewhereError{Cell: cell, Known: true}
+	if c == nil && head != nil {
+		c = t.startClaim(o.ref, *head.offer)
+	}
+	if c == nil || unknown && head != nil && head.claimant != nil {
+		return err
+	}
+	<-c.done
+	if c.err == nil && c.cell != t.key.Cell {
+		return &objectdb.ElsewhereError{Cell: c.cell, Known: true}
 	}
 	_, err = store.AwaitOwns(ctx, t.group, o.ref)
 	return err

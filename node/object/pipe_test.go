@@ -13,7 +13,7 @@ import (
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {
-	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", "oc", &objectdb.Placement{Reason: "hint", Fixed: true}}}))
+	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", "oc", &objectdb.Placement{Reason: "hint", Fixed: true}, new(uint16(0))}}))
 	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(socket.CloseRestart, "reason"), channel: 1}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		first, err := readFrame(bufio.NewReader(bytes.NewReader(data)))
@@ -27,7 +27,7 @@ func FuzzFramesSurviveEncoding(f *testing.F) {
 }
 
 func TestClientRegionIsSentOnlyToPrimariesThatCanReadIt(t *testing.T) {
-	call := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{origin: "fra", client: "syd", hint: "oc", offer: &objectdb.Placement{}}}
+	call := frame{mailbox.Frame{Kind: mailbox.FrameCall}, 1, &callHead{origin: "fra", client: "syd", hint: "oc", offer: &objectdb.Placement{}, claimant: new(uint16(3))}}
 	old := appendFrame(nil, (&connection{omitsClient: true, predatesCells: true}).compatible(call))
 	if want := "\x01\x01\x00\x00\x00\x20" + string(make([]byte, 32)) + "\x00\x00\x03fra"; string(old) != want {
 		t.Errorf("an earlier release gets %q, want %q", old, want)

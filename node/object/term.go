@@ -36,6 +36,7 @@ type term struct {
 	abort     context.CancelCauseFunc
 	running   sync.WaitGroup // the objects
 	finished  chan struct{}  // closed when the objects and the sessions have ended
+	claims    sync.Map       // the running *claim by objectdb.Ref
 
 	mu        sync.Mutex // guards the fields below; acquired before the mutex of a mailbox
 	objects   map[objectdb.Ref]*object
@@ -168,6 +169,8 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	if err != nil {
 		return false
 	}
+	ref := objectdb.Ref{Function: t.key.Function, Namespace: c.head.namespace, ID: c.head.id}
+	claimable := t.isClaimable(ref, c.head)
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.admitting.Err() != nil {
@@ -180,9 +183,14 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 		c.reply(redirect)
 		return true
 	}
-	o := t.objectLocked(objectdb.Ref{Function: t.key.Function, Namespace: c.head.namespace, ID: c.head.id})
+	if claimable && t.objects[ref] == nil {
+		release()
+		c.reply(redirectFrame(*c.head.claimant, true))
+		return true
+	}
+	o := t.objectLocked(ref)
 	if c.head.offer != nil {
-		o.offer.CompareAndSwap(nil, c.head.offer)
+		o.offer.CompareAndSwap(nil, c.head)
 	}
 	o.learnName(c.head.name)
 	o.clients.Enter(c.head.client)
