@@ -40,7 +40,7 @@ func (t *term) startClaim(ref objectdb.Ref, offer objectdb.Placement) *claim {
 		defer t.claims.Delete(ref)
 		ctx, cancel := context.WithTimeout(t.admitting, placeTimeout)
 		defer cancel()
-		c.cell, c.err = t.service.cfg.Store.Place(ctx, t.group, ref, offer)
+		c.cell, c.err = t.service.cfg.Store.Place(ctx, t.group, ref, t.service.locality.PlacementIn(t.key, offer))
 		if c.err != nil {
 			t.service.cfg.Logger.Debug("cannot place a Durable Object", "cell", t.key, "err", c.err)
 		}

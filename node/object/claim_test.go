@@ -5,8 +5,22 @@ import (
 	"testing"
 	"time"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
+
+func TestHintedObjectInCellZeroKeepsItsRegion(t *testing.T) {
+	t.Parallel()
+	inWorld(t, []perigee.NodeID{"fra-1", "syd-1", "syd-2"}, withOcean, func(w *world) {
+		stub := room("hinted", objectid.Anywhere)
+		stub.Hint = "weur"
+		w.expect("fra-1", stub, "a", "fra-1")
+		at, err := w.node("syd-1").cfg.Store.Locate(w.t.Context(), refOf(stub))
+		if err != nil || at.Region != "fra" {
+			w.t.Errorf("the object is at %+v (%v)", at, err)
+		}
+	})
+}
 
 func TestFirstCallCrossesTheOceanOnceForOldAndNewObjects(t *testing.T) {
 	t.Parallel()

@@ -32,6 +32,7 @@ func (s *Service) move(ctx context.Context, from group.Key, ref objectdb.Ref, to
 	if err != nil {
 		return err
 	}
+	p = s.locality.PlacementIn(group.Key{Function: from.Function, Cell: to}, p)
 	return s.cfg.Store.Move(ctx, t.group, ref, to, p, func(ctx context.Context) (func(), error) { return t.pause(ctx, ref, ifBusy) })
 }
 

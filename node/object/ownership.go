@@ -49,6 +49,7 @@ func (o *object) acquire() error {
 	if err == nil && !owned.Stored && owned.Time == 0 && o.life == nil {
 		o.meter.MarkNew()
 	}
+	o.meter.NotePlacement(owned.Placement)
 	head := o.offer.Swap(nil)
 	elsewhere, _ := errors.AsType[*objectdb.ElsewhereError](err)
 	unknown := elsewhere != nil && !elsewhere.Known

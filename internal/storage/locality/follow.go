@@ -87,9 +87,12 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 	}
 	next, ok := m.settleLocked(l, now)
 	isLocal := l.isLocal(&m.traffic.newer) && l.isLocal(&m.traffic.open)
-	if isLocal || l.pinned {
+	switch {
+	case m.displaced != nil:
+		next, ok = m.restoreLocked(l)
+	case isLocal || l.pinned:
 		m.wanted = ""
-	} else if !ok {
+	case !ok:
 		next, ok = m.followLocked(l, now)
 	}
 	if ok && !m.isBusyLocked(next, now) {
@@ -99,7 +102,7 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 		default: // a later round has room
 		}
 	}
-	return m.isNewLocked() || m.failures > 0 || !isLocal && !l.pinned
+	return m.isNewLocked() || m.displaced != nil || m.failures > 0 || !isLocal && !l.pinned
 }
 
 // isBusyLocked reports whether a move must wait for the object's events.

@@ -199,6 +199,17 @@ func TestObjectThatHadToStartInItsBirthCellMovesSoon(t *testing.T) {
 	})
 }
 
+func TestFixedObjectGoesBackAfterThePrimaryHasTakenItAway(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		p := w.nodes["fra-1"].PlacementIn(group.Main("chat"), fixed.Placement)
+		ref := w.store("hinted", "fra-1", objectdb.Ownership{Placement: p})
+		w.Claim("chat", &perigee.Home{Node: "syd-1", Number: 2 << 44})
+		w.meter(ref).NotePlacement(p)
+		repeat(5*time.Minute, 5*time.Second, func(int) { w.call(ref, "syd", 0) })
+		w.expect(t, ref, "fra", 1)
+	})
+}
+
 func TestSleepingObjectsComeBackToThePrimary(t *testing.T) {
 	inWorld(t, func(t *testing.T, w *world) {
 		free, hinted := w.store("free", "syd-1", plain), w.store("hinted", "syd-1", fixed)

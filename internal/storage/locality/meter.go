@@ -40,6 +40,8 @@ type Meter struct {
 	bornAt    time.Time // zero unless MarkNew was called
 	settled   bool      // it no longer counts as new
 
+	displaced *objectdb.Placement // nil unless it is fixed in another region
+
 	wanted   perigee.Region // where the latest verdict would move it
 	dueAt    time.Time      // when it may move there
 	moving   bool

@@ -27,9 +27,10 @@ const (
 // move is a decision that waits for its turn.
 type move struct {
 	Choice
-	meter   *Meter
-	verdict *verdict // nil for a new object
-	ifBusy  IfBusy
+	meter    *Meter
+	verdict  *verdict            // nil for a new or a displaced object
+	restores *objectdb.Placement // the placement of a displaced object, or nil
+	ifBusy   IfBusy
 }
 
 var errPutOff = errors.New("the move is not worth its cost yet")
@@ -75,10 +76,12 @@ func (s *Service) check(next move) (_ objectdb.Ownership, ok bool, _ error) {
 	inUse, sockets, busy := m.users > 0, len(m.sockets), m.isBusyLocked(next, time.Now())
 	m.mu.Unlock()
 	switch {
-	case err != nil, o.Fixed, !o.Stored && !inUse: // an empty object is placed anew by its next call
+	case err != nil, o.Fixed && next.restores == nil, !o.Stored && !inUse: // an empty object is placed anew by its next call
 		return o, false, nil
 	case busy:
 		return o, false, ErrBusy
+	case next.restores != nil:
+		return o, o.Placement == *next.restores, nil
 	case next.verdict == nil:
 		return o, o.Time == 0, nil
 	}
@@ -126,6 +129,7 @@ func (m *Meter) endMove(err error, took time.Duration) {
 	switch {
 	case err == nil:
 		m.traffic, m.settled, m.wanted, m.failures = traffic{}, true, "", 0
+		m.displaced = nil
 	case errors.Is(err, errPutOff):
 		m.retryAt, m.wanted = time.Now().Add(retryDelay), ""
 	case errors.Is(err, ErrBusy):

@@ -96,7 +96,7 @@ func scanArrival(row *sqlite3.Stmt) Arrival {
 		round:        row.ColumnInt(4),
 		Touched:      timeIn(row, 5),
 		numberOffset: uint64(row.ColumnInt64(6)),
-		placement:    Placement{Reason: row.ColumnText(7), Fixed: row.ColumnBool(8), Series: row.ColumnInt(9)},
+		placement:    Placement{Reason: row.ColumnText(7), Fixed: row.ColumnBool(8), Series: row.ColumnInt(9), Region: row.ColumnText(10)},
 	}
 }
 
@@ -137,8 +137,8 @@ func (tx *Tx) deleteArrival(key []byte, number uint64, now time.Time, budget int
 }
 
 func (c *ownerChange) saveArrival(key []byte, a Arrival) {
-	c.tx.exec("INSERT OR REPLACE INTO arrivals VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
-		key, a.Copy, int(c.Peer), a.Ticket, a.round, c.now.UnixMilli(), a.numberOffset, a.placement.Reason, a.placement.Fixed, a.placement.Series)
+	c.tx.exec("INSERT OR REPLACE INTO arrivals VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+		key, a.Copy, int(c.Peer), a.Ticket, a.round, c.now.UnixMilli(), a.numberOffset, a.placement.Reason, a.placement.Fixed, a.placement.Series, a.placement.Region)
 }
 
 // receive applies OpBeginCopy, OpCopyPart and OpReserve.

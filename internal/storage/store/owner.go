@@ -16,13 +16,14 @@ CREATE TABLE owners (
 	key BLOB PRIMARY KEY, state INTEGER NOT NULL, epoch INTEGER NOT NULL, birth INTEGER NOT NULL,
 	peer INTEGER NOT NULL, ticket INTEGER NOT NULL, location INTEGER NOT NULL, location_epoch INTEGER NOT NULL,
 	reason TEXT NOT NULL, fixed INTEGER NOT NULL, series INTEGER NOT NULL, placed INTEGER NOT NULL,
-	number_offset INTEGER NOT NULL, empty_since INTEGER) WITHOUT ROWID;
+	number_offset INTEGER NOT NULL, empty_since INTEGER, region TEXT NOT NULL) WITHOUT ROWID;
 CREATE INDEX owners_sealed ON owners (peer, birth, epoch) WHERE state = 2;
 CREATE INDEX owners_empty ON owners (empty_since) WHERE empty_since IS NOT NULL;
 CREATE TABLE arrivals (
 	key BLOB NOT NULL, copy INTEGER NOT NULL, source INTEGER NOT NULL, ticket INTEGER NOT NULL, round INTEGER NOT NULL,
 	touched INTEGER NOT NULL, number_offset INTEGER NOT NULL,
-	reason TEXT NOT NULL, fixed INTEGER NOT NULL, series INTEGER NOT NULL, PRIMARY KEY (key, copy)) WITHOUT ROWID`
+	reason TEXT NOT NULL, fixed INTEGER NOT NULL, series INTEGER NOT NULL, region TEXT NOT NULL,
+	PRIMARY KEY (key, copy)) WITHOUT ROWID`
 
 // OwnerState is the relation of a cell to an object.
 type OwnerState uint8
@@ -41,6 +42,8 @@ type Placement struct {
 	Fixed  bool   `cbor:"2,keyasint,omitempty"` // a hint or an operator chose the place
 	Series int    `cbor:"3,keyasint,omitempty"` // the number of moves that followed each other closely
 	Time   int64  `cbor:"4,keyasint,omitempty"` // the store sets it, in Unix milliseconds
+	// Region is where a fixed object of cell 0 belongs, because that cell moves with the primary. It is "" for other objects.
+	Region string `cbor:"5,keyasint,omitempty"`
 }
 
 // Owner is what a cell knows about the ownership of an object.
@@ -118,7 +121,7 @@ func scanOwner(row *sqlite3.Stmt, object string) Owner {
 		Ticket:        uint64(row.ColumnInt64(5)),
 		Location:      uint16(row.ColumnInt(6)),
 		LocationEpoch: uint64(row.ColumnInt64(7)),
-		Placement:     Placement{row.ColumnText(8), row.ColumnBool(9), row.ColumnInt(10), row.ColumnInt64(11)},
+		Placement:     Placement{row.ColumnText(8), row.ColumnBool(9), row.ColumnInt(10), row.ColumnInt64(11), row.ColumnText(14)},
 		numberOffset:  uint64(row.ColumnInt64(12)),
 		emptySince:    timeIn(row, 13),
 	}
@@ -145,9 +148,9 @@ func (tx *Tx) saveOwner(key []byte, o Owner) {
 		return
 	}
 	p := o.Placement
-	tx.exec("INSERT OR REPLACE INTO owners VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, nullif(?, 0))",
+	tx.exec("INSERT OR REPLACE INTO owners VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, ?, nullif(?, 0), ?)",
 		key, int(o.State), o.Epoch, int(o.Birth), int(o.Peer), o.Ticket, int(o.Location), o.LocationEpoch,
-		p.Reason, p.Fixed, p.Series, p.Time, o.numberOffset, storedTime(o.emptySince))
+		p.Reason, p.Fixed, p.Series, p.Time, o.numberOffset, storedTime(o.emptySince), p.Region)
 }
 
 // setEmptySince records when an owned object lost its database. The zero time means that it has one again.

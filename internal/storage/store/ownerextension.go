@@ -56,7 +56,7 @@ type ownerExtension struct{}
 
 var ownerLayout = layout{
 	bit: Owners, firstOp: OpBeginCopy, lastOp: OpThaw, schema: ownerSchema,
-	tables: []table{{50, "owners", 14}, {51, "arrivals", 10}},
+	tables: []table{{50, "owners", 15}, {51, "arrivals", 11}},
 }
 
 func (ownerExtension) layout() *layout         { return &ownerLayout }
