@@ -17,10 +17,13 @@ const (
 	minGainShare   = 0.1
 	minGainPerTrip = 5 * time.Millisecond
 	// The regions that gain must gain minGainToLoss times as much as the others lose. To move back, the ratio of their
-	// traffic would have to change by the square of it.
+	// traffic would have to change by the square of it. This does not apply to a move to the primary's region, or the first
+	// caller of a shared object could leave it slower than it would be there.
 	minGainToLoss = 2
 	// minSignificance is the gain in standard deviations. It keeps a few random calls from moving an object.
 	minSignificance = 3
+	// primarySignificance replaces it for a move to the primary's region, where a mistake costs nothing new.
+	primarySignificance = 1.5
 
 	// A move must save as much waiting within repayTime as it causes: movePause, once more for each socket, plus the copy.
 	repayTime = time.Hour
@@ -94,6 +97,9 @@ func (l *layout) improves(s site, w *window) bool {
 	for _, r := range w.regions {
 		loss += max(0, -r.trips*l.gainPerTrip(s, r.region))
 	}
+	if s.region == l.primary {
+		loss = 0
+	}
 	needed := max((minGainToLoss-1)*loss, minGainShare*l.wait(l.here, w), minGainPerTrip.Seconds()*w.trips())
 	return len(w.regions) < maxRegions && l.gain(s, w) > needed
 }
@@ -105,6 +111,9 @@ func (l *layout) isSignificant(s site, w *window) bool {
 	for _, r := range w.regions {
 		gain := l.gainPerTrip(s, r.region) + commit
 		variance += r.trips * gain * gain
+	}
+	if s.region == l.primary {
+		return l.gain(s, w) >= primarySignificance*math.Sqrt(variance)
 	}
 	return l.gain(s, w) >= minSignificance*math.Sqrt(variance)
 }

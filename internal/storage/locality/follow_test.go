@@ -123,6 +123,14 @@ func TestObjectStaysWithoutAClearGain(t *testing.T) {
 	}
 }
 
+func TestSharedObjectDoesNotStayWithAMinorityThatCalledFirst(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		ref := w.store("limiter", "syd-1", plain)
+		repeat(20*time.Minute, time.Second, func(i int) { w.call(ref, regions[i%5%2], 0) })
+		w.expect(t, ref, "fra", 1)
+	})
+}
+
 func TestRepeatedMovesAndFailuresBecomeRare(t *testing.T) {
 	for _, err := range []error{nil, errors.New("no majority")} {
 		inWorld(t, func(t *testing.T, w *world) {
