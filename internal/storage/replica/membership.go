@@ -275,7 +275,12 @@ func (g *Group) greetMembers() {
 
 // Ask makes a replica without a leader contact a node that may be one. All members that it knows may have been replaced.
 func (g *Group) Ask(node perigee.NodeID) {
-	g.enqueue(func() { g.send(node, envelope{kind: kindHello}) })
+	g.enqueue(func() {
+		// The leader would dismiss an invited replica that it has not added yet.
+		if g.state.Applied > 0 || time.Since(g.leaderless) > joinTimeout {
+			g.send(node, envelope{kind: kindHello})
+		}
+	})
 }
 
 // Resign hands the leadership to another voter if there is one, without changing the membership. It returns when this

@@ -3,6 +3,7 @@ package replica
 import (
 	"context"
 	"errors"
+	"strconv"
 	"strings"
 	"testing"
 	"time"
@@ -118,6 +119,21 @@ func TestRemovedMemberLearnsOfRemovalFromNewMembers(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		c.group("c").Ask("d")
 		c.awaitNoFiles("c")
+	})
+}
+
+// A new Home record makes every replica ask, including one that the leader is about to add.
+func TestInvitedReplicaIsNotDismissedBeforeItJoins(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(voters("a"))
+		request := `{"group":` + strconv.FormatUint(c.status("a").Group, 10) + `}`
+		_, err := c.host("b").Serve(context.Background(), "a", CallJoin, testName, strings.NewReader(request))
+		c.must(err)
+		c.group("b").Ask("a")
+		time.Sleep(joinTimeout / 2)
+		if c.group("b") == nil {
+			c.t.Error("the replica has deleted itself during its invitation")
+		}
 	})
 }
 
