@@ -138,7 +138,7 @@ race: ## run the short tests under the race detector (needs a C compiler)
 # An engine compiles in minutes under the race detector, so run a test without it first, as CI does.
 .PHONY: race-guests
 race-guests: ## run Durable Objects in JavaScript on a cluster under the race detector (needs a C compiler)
-	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,-race -run ^TestObjectsKeepTheirGuaranteesOnCluster) ./internal/builder/project
+	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,-race -run ^TestObjectsKeepTheirGuaranteesOnCluster|^TestObjectsAreFoundInAnyCell) ./internal/builder/project
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME
