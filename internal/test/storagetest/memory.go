@@ -46,6 +46,7 @@ func (t memoryTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		resp.Request, resp.Body = r, cancelingBody{w.body, cancel}
 		return resp, nil
 	case <-ctx.Done():
+		cancel()
 		return nil, cmp.Or(context.Cause(r.Context()), io.ErrClosedPipe)
 	}
 }
