@@ -66,7 +66,7 @@ test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
 	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_CELL_BACKUPS=1 PERIGEE_LONG=1 \
-		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='-run "ObjectsThatWereMoving|LostCells"'
+		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='-run ObjectsThatWereMoving|LostCells'
 
 .PHONY: test-object-calls
 test-object-calls: ## check the order of calls to Durable Objects during random moves, kills and restores (SEEDS, default 1000)
