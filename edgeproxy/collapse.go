@@ -36,8 +36,14 @@ func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *ca
 	case <-ctx.Done():
 		return nil, v.rootCause(ctx, context.Cause(ctx))
 	}
-	now := time.Now()
-	if e := f.entry; e != nil && !f.onlyForFirstClient && (f.servesStaleOnError && e.Matches(q.header) || e.Shared(q.header, q.requestCacheControl, now)) {
+	e := f.entry
+	if e == nil || f.onlyForFirstClient {
+		return nil, nil
+	}
+	if f.responseCache.store.Invalidated(q.key, e) { // this request may have joined after a purge
+		return nil, nil
+	}
+	if f.servesStaleOnError && e.Matches(q.header) || e.Shared(q.header, q.requestCacheControl, time.Now()) {
 		return e, nil
 	}
 	return nil, nil

@@ -2,6 +2,7 @@ package edgeproxy
 
 import (
 	"fmt"
+	"net/http"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -83,6 +84,28 @@ func TestResponseRequestedBeforePurgeIsNotCached(t *testing.T) {
 		equal(t, "early", early.body(), "begin end")
 		equal(t, "late", late.body(), "begin end")
 		equal(t, "runs", guest.runs(), 2)
+	})
+}
+
+// A request that arrives after the purge can still join the revalidation of the purged response.
+func TestRequestAfterPurgeDoesNotShareThePurgedResponse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, guest, w := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=10, stale-if-error=100", "Cache-Tag", "one")
+		fetched(p, "GET", "/")
+		time.Sleep(15 * time.Second)
+		fail := make(chan struct{})
+		guest.handler = func(w http.ResponseWriter, _ *http.Request) {
+			<-fail
+			http.Error(w, "down", http.StatusInternalServerError)
+		}
+		early := start(p, "/")
+		time.Sleep(time.Second)
+		w.purge(1, perigee.PurgeMatch{Tag: "one"})
+		late := start(p, "/")
+		synctest.Wait()
+		close(fail)
+		equal(t, "early", early.body(), "answer 1")
+		equal(t, "late", late.body(), "down\n")
 	})
 }
 

@@ -100,7 +100,7 @@ func (c *Cache) Store(k Key, e *Entry) bool {
 	}
 	c.mu.RLock()
 	defer c.mu.RUnlock()
-	if c.purgeLog.invalidatedSince(e.requestedAt, e.purgeKeys(k)...) || c.unsafeMethodLog.invalidatedSince(e.requestedAt, k) {
+	if c.invalidatedLocked(k, e) {
 		return false
 	}
 	c.store.Compute(k, func(old *variantSet, _ bool) (*variantSet, otter.ComputeOp) {
@@ -115,6 +115,17 @@ func (c *Cache) Store(k Key, e *Entry) bool {
 		return r, otter.WriteOp
 	})
 	return true
+}
+
+// Invalidated reports whether an entry was purged or invalidated after its request was sent.
+func (c *Cache) Invalidated(k Key, e *Entry) bool {
+	c.mu.RLock()
+	defer c.mu.RUnlock()
+	return c.invalidatedLocked(k, e)
+}
+
+func (c *Cache) invalidatedLocked(k Key, e *Entry) bool {
+	return c.purgeLog.invalidatedSince(e.requestedAt, e.purgeKeys(k)...) || c.unsafeMethodLog.invalidatedSince(e.requestedAt, k)
 }
 
 // Drop removes an entry from the cache. The entry may be nil.
