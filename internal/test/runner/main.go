@@ -78,6 +78,9 @@ func (r runner) run(args []string) error {
 		}
 	}
 	res.summarize(r.out)
+	if err == nil && res.passed+len(res.retried)+len(res.skipped) == 0 {
+		err = errors.New("no test was selected; check the packages and the -run pattern")
+	}
 	if r.skippedTestsFile != "" {
 		err = errors.Join(err, saveTests(r.skippedTestsFile, res.skipped))
 	}

@@ -44,6 +44,7 @@ func TestRunnerRetriesOnlyListedTestsAndFailsOnUnexpectedSkips(t *testing.T) {
 		{name: "a listed test is retried", run: "Timing", want: "Passed only when retried: sample.TestTimingErrorFailsOnlyFirstRun"},
 		{name: "a retry can fail", run: "Always", fails: true, want: "Failed: sample.TestAlwaysFailsEvenWhenRetried\n    sample_test.go:11: wrong result"},
 		{name: "other tests are not retried", run: "Timing|Loss", fails: true, want: "lost a write"},
+		{name: "a pattern that matches nothing fails", run: "Renamed", fails: true, want: "0 passed"},
 		{name: "a panic is not retried", run: "Panic", fails: true, want: "panic: crash"},
 		{name: "an unexpected skip fails", run: "Tools", runner: runner{failOnUnexpectedSkip: true}, fails: true, want: "needs a compiler"},
 		{name: "an expected skip passes", run: "Pass|Tools", runner: runner{failOnUnexpectedSkip: true, allowedSkips: []string{"needs"}, skippedTestsFile: saved}, want: "sample.TestToolsSubtestSkipsWithoutCompiler/c++"},
