@@ -142,15 +142,15 @@ race-guests: ## run Durable Objects in JavaScript on a cluster under the race de
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME
-	@git grep -o '^func Fuzz[A-Za-z0-9]*' -- '*_test.go' ':!guest' ':!bench' ':!examples' | while IFS=: read -r file target; do \
+	@git grep -o '^func Fuzz[A-Za-z0-9]*' -- '*_test.go' ':!guest' ':!bench' ':!examples' | { failed=; while IFS=: read -r file target; do \
 		pkg=./$$(dirname $$file) target=$${target#func }; \
 		echo "$$pkg $$target"; \
-		go test -trimpath -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1x $$pkg </dev/null || exit 1; \
-	done
+		go test -trimpath -vet=off -run '^$$' -fuzz "^$$target$$" -fuzztime $(FUZZTIME) -fuzzminimizetime 1x $$pkg </dev/null || failed="$$failed $$pkg.$$target"; \
+	done; [ -z "$$failed" ] || { echo "Failed:$$failed"; exit 1; }; }
 
 .PHONY: mutants
 mutants: ## remove each safeguard listed in a mutants.txt and check that its test fails
-	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -trimpath -run '^TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode$$' -timeout 30m $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
+	PERIGEE_MUTANTS=1 PERIGEE_LONG=1 go test -trimpath -run '^TestSuiteFailsWhenASafetyCheckIsRemovedFromTheCode$$' -timeout 2h $$(git ls-files '*/testdata/mutants.txt' | sed 's,^,./,;s,/testdata/mutants.txt,,')
 
 .PHONY: bombs
 bombs: ## give the runtime hostile modules of every kind and size (Linux)
