@@ -63,9 +63,11 @@ func checkMutantFails(t *testing.T, file, src, test string) {
 			t.Fatal(err)
 		}
 	}
-	// A mutated test may wait a minute for a condition before it fails.
-	c := exec.CommandContext(t.Context(), "go", "test", "-trimpath", "-vet=off", "-count=1", "-timeout=3m", "-overlay", filepath.Join(dir, "overlay.json"), "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
-	c.Env = append(os.Environ(), "PERIGEE_MUTANTS=")
+	// A mutated test may wait a minute for a condition before it fails. Most of the CPU time goes to the compiler, which is
+	// faster without inlining and with fewer garbage collections.
+	c := exec.CommandContext(t.Context(), "go", "test", "-trimpath", "-vet=off", "-count=1", "-timeout=3m", "-failfast",
+		"-gcflags=-l -dwarf=false", "-exec=env -u GOGC", "-overlay", filepath.Join(dir, "overlay.json"), "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
+	c.Env = append(os.Environ(), "PERIGEE_MUTANTS=", "GOGC=800")
 	out, err := c.CombinedOutput()
 	switch {
 	case err == nil:
