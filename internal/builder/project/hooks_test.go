@@ -7,9 +7,12 @@ import (
 
 func TestDeployWarnsIfLibraryMatchesNoStartupHook(t *testing.T) {
 	const nest = "node_modules/@nestjs/core/helpers/context-id-factory.js"
+	const hono = "node_modules/hono/dist/cjs/hono.js"
 	for name, tt := range map[string]struct{ file, text, manifest, want string }{
 		"known version":      {nest, "export function id() { return { id: Math.random() }; }", "", ""},
 		"unknown version":    {nest, "export const id = () => ({ id: Math.random() })", "", "NestJS"},
+		"known CommonJS":     {hono, "exports.id = () => new a.SmartRouter({ routers: [new b.RegExpRouter(), new c.TrieRouter()] })", "", ""},
+		"unknown CommonJS":   {hono, "exports.id = () => new a.TrieRouter()", "", "Hono"},
 		"hooks off":          {nest, "export const id = 1", "startup_hooks = false", ""},
 		"build output":       {"server/entry.js", "export const id = 'q:manifest-hash'", "", "Qwik"},
 		"the app's own code": {"server/entry.js", "export const id = 1", "", ""},

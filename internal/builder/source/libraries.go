@@ -40,6 +40,14 @@ var libraryHooks = []libraryHook{
 		[]edit{replace(`new SmartRouter\(\{\s*routers: \[new RegExpRouter\(\), new TrieRouter\(\)\]\s*\}\)`, "perigeeRouter(() => $0)")},
 		"import { precompiledRouter as perigeeRouter } from 'perigee:js/libraries/hono.ts';\n",
 	},
+	{ // Does the same for apps that load Hono with require.
+		honoLibrary, "/node_modules/hono/dist/cjs/hono.js",
+		[]edit{replace(
+			`new \w+\.SmartRouter\(\{\s*routers: \[new \w+\.RegExpRouter\(\), new \w+\.TrieRouter\(\)\]\s*\}\)`,
+			"require('perigee:js/libraries/hono.ts').precompiledRouter(() => $0)",
+		)},
+		"",
+	},
 	{ // Selects the parser that Zod uses on Workers. Its other parser would generate code in each request.
 		zodLibrary, "/node_modules/zod/v4/core/util.js",
 		[]edit{replace(`navigator\?\.userAgent\?\.includes\("Cloudflare"\)`, "true")},
