@@ -18,10 +18,17 @@ type Verdict struct {
 	Reason Reason            `json:"reason"`
 	Rule   string            `json:"rule,omitempty"` // the deciding rule in manifest syntax; empty for a default
 	Gain   uint32            `json:"gain,omitempty"` // total latency saved, in milliseconds per second of traffic
+
+	// LeadsCell is set by the admin API if the node leads a cell of the function's Durable Objects. The node then runs the
+	// function even if the plan has not chosen it.
+	LeadsCell bool `json:"leads_cell,omitempty"`
 }
 
 // Text explains the verdict in one line.
 func (v Verdict) Text() string {
+	if v.LeadsCell && (v.Reason == ReasonNotNeeded || v.Reason == ReasonOverMax) {
+		return "leads a cell of Durable Objects"
+	}
 	switch v.Reason {
 	case ReasonDown:
 		return fmt.Sprintf("allowed, but %s", v.State)

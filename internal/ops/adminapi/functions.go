@@ -99,11 +99,30 @@ func revisionState(fn *perigee.Function, rev *perigee.Revision) string {
 	return admin.RevisionOld
 }
 
+// withCellLeaders marks the verdicts of the nodes that lead a function's further cells.
+func withCellLeaders(v *perigee.View, function string, plan placement.Plan) placement.Plan {
+	homes := v.Desired.Homes[function]
+	if len(homes) == 0 || homes[0].Cells == nil {
+		return plan
+	}
+	leaders := map[perigee.NodeID]bool{}
+	for _, cell := range homes[0].Cells.Ready() {
+		if claims := v.Desired.CellHomes[perigee.CellKey{Function: function, Cell: cell.Number}]; len(claims) > 0 {
+			leaders[claims[0].Node] = true
+		}
+	}
+	plan.Verdicts = slices.Clone(plan.Verdicts)
+	for i, verdict := range plan.Verdicts {
+		plan.Verdicts[i].LeadsCell = leaders[verdict.Node]
+	}
+	return plan
+}
+
 // functionStatus describes a function. Only a caller with the function in its scope gets the request counts of a split.
 func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan placement.Plan, inScope bool) admin.FunctionStatus {
 	s := admin.FunctionStatus{
 		Function: fn, Heads: api.Gossip.Heads(fn.Name), Past: api.Gossip.Past(fn.Name), Holders: []admin.Holder{}, OutOfScope: !inScope,
-		Plan: plan, Rollout: api.Rollouts.Of(v, fn), SplitStatus: api.Rollouts.SplitOf(v, fn), LogRelay: logRelay(v, fn.Name),
+		Plan: withCellLeaders(v, fn.Name, plan), Rollout: api.Rollouts.Of(v, fn), SplitStatus: api.Rollouts.SplitOf(v, fn), LogRelay: logRelay(v, fn.Name),
 	}
 	if s.SplitStatus != nil && !inScope {
 		s.SplitStatus = s.SplitStatus.WithoutCounts()
