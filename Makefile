@@ -66,7 +66,7 @@ test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
 	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_CELL_BACKUPS=1 PERIGEE_LONG=1 \
-		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='-run ObjectsThatWereMoving|LostCells'
+		$(MAKE) test PACKAGES=./cmd/perigee TESTFLAGS='$(TESTFLAGS) -run ObjectsThatWereMoving|LostCells'
 
 .PHONY: test-object-calls
 test-object-calls: ## check the order of calls to Durable Objects during random moves, kills and restores (SEEDS, default 1000)
@@ -104,6 +104,7 @@ test-releases: ## run random sequences of deploys, rollbacks, splits and restart
 test-moves: ## move Durable Objects during 1,000 seeded runs with kills and restores (SEEDS), and forget 100,000 deleted ones
 	go test -trimpath -vet=off ./internal/storage/objectdb -v -count 1 -timeout 1h -run '^(TestObjectsSurviveMoves|TestDeletedObjectsLeaveNoRows)' \
 		-seeds $(or $(SEEDS),1000) -deleted 100000
+	PERIGEE_LONG=1 go test -trimpath -vet=off ./internal/storage/group -count 1 -timeout 1h -run '^TestCellsHaveNoRivals' -seeds $(or $(SEEDS),100)
 
 .PHONY: test-acme
 test-acme: bin/pebble ## test automatic certificates against Pebble (needs curl)
