@@ -23,7 +23,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 	var via string
 	var allowStale bool
 	c := &cobra.Command{
-		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and stored data to a file",
+		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and stored data, to a file or continuously",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
 			"the buckets, queues, SQL databases, Durable Objects and embedded blobs of functions, but no blobs in S3.\n" +
 			"It omits the code and data of functions whose placement excludes the node that takes it, and names\n" +

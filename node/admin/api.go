@@ -1,5 +1,5 @@
 // Package admin defines a node's admin API: its JSON types, a Client, a Person that signs changes with a user's key,
-// and the admin socket. The server is in package node.
+// and the admin socket. The handlers are in internal/ops/adminapi.
 //
 // The API is served on the admin socket and on the mesh port (ALPN perigee-admin/1). On the mesh, reads require a key
 // that the cluster knows. Usage and logs require an operator key or a key that may deploy the function. Every change is
