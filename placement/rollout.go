@@ -223,6 +223,9 @@ func (r *Rollout) Text() string {
 		}
 		return strings.Join(s, ", ")
 	}
+	if r.Stage != StageStopped && len(r.Failed) > 0 {
+		return "passed on " + ids(r.Passed) + ", but failed on " + ids(r.Failed)
+	}
 	switch r.Stage {
 	case StageOne:
 		return "testing on canary node " + string(r.Canary)

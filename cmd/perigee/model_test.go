@@ -275,8 +275,11 @@ func (m *releaseModel) observe() (serving *modelRevision, s *admin.FunctionStatu
 	if err := m.checkHead(s.Head); err != nil {
 		return nil, s, err
 	}
-	if s.Rollout != nil && s.Rollout.Stage != placement.StageStopped {
-		return nil, s, fmt.Errorf("the rollout is undecided: %s: %+v", s.Rollout.Text(), s.Holders)
+	if r := s.Rollout; r != nil && r.Stage != placement.StageStopped {
+		// A bad revision that skipped the canary on most nodes stays live there, even if it fails on the others.
+		if serving = known(s.Live); len(r.Failed) == 0 || serving.kind == goodRevision {
+			return nil, s, fmt.Errorf("the rollout is undecided: %s: %+v", r.Text(), s.Holders)
+		}
 	}
 	if split := s.SplitStatus; split != nil && split.State != placement.SplitRolledBack {
 		if m.candidate = known(s.Split.Candidate); !split.Running() || m.candidate.kind != goodRevision && split.Percent > 0 {

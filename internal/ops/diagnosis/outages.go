@@ -84,6 +84,9 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 			fmt.Sprintf("the rollout of revision %s of %s failed, so revision %s is serving: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Before, fn.Name, fn.Name))}
 	case bundleMissing:
 		return unavailable("perigee show", fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name))
+	case rollout != nil && len(rollout.Failed) > 0:
+		return []admin.Problem{functionProblem(admin.ProblemRolloutFailed, admin.SeverityWarning, fn.Name, "perigee logs",
+			fmt.Sprintf("revision %s of %s %s, so only some replicas run it: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Text(), fn.Name, fn.Name))}
 	}
 	return nil
 }
