@@ -72,6 +72,8 @@ func checkMutantFails(t *testing.T, file, src, test string) {
 	switch {
 	case err == nil:
 		t.Errorf("%s still passes with this safeguard removed", test)
+	case strings.Contains(string(out), "panic: test timed out"), strings.Contains(string(out), "runtime: out of memory") && !strings.Contains(string(out), "[build failed]"):
+		t.Logf("%s hangs or exhausts the memory with this safeguard removed", test)
 	case !strings.Contains(string(out), "--- FAIL: "+test): // subtest results are indented
 		t.Errorf("the mutated test did not run: %v\n%s", err, out)
 	}
