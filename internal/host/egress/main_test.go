@@ -24,6 +24,9 @@ func dialLoopbackOnly(d *net.Dialer, ctx context.Context, network, address strin
 	if a, err := netip.ParseAddrPort(address); err == nil && a.Addr().Unmap().IsLoopback() {
 		return d.DialContext(ctx, network, address)
 	}
+	if d.Control == nil {
+		return nil, fmt.Errorf("no Guard checks %s, but tests connect only to loopback", address)
+	}
 	if err := d.Control(network, address, nil); err != nil {
 		return nil, &net.OpError{Op: "dial", Net: network, Err: err}
 	}

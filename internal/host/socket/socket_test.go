@@ -23,6 +23,7 @@ type echoServer struct {
 	limit    int64
 	reserved atomic.Int64
 	writable atomic.Int32
+	received atomic.Int32
 	status   chan int
 	done     chan struct{}
 }
@@ -52,7 +53,7 @@ func serveEcho(t *testing.T, memory int64) *echoServer {
 	return s
 }
 
-func (s *echoServer) Message(m Message)         { s.Send(m); s.Next() }
+func (s *echoServer) Message(m Message)         { s.received.Add(1); s.Send(m); s.Next() }
 func (s *echoServer) Writable()                 { s.writable.Add(1) }
 func (s *echoServer) Closed(code int, _ string) { s.status <- code }
 func (s *echoServer) Release(n int64)           { s.reserved.Add(-n) }
@@ -212,6 +213,9 @@ func TestMessageSizeIsLimited(t *testing.T) {
 				}()
 				if got := s.transcript(t, false); !slices.Equal(got, c.want) {
 					t.Errorf("got %q, want %q", got, c.want)
+				}
+				if c.size > MaxMessage && s.received.Load() > 0 { // its echo would be refused with the same code
+					t.Error("the function received the message")
 				}
 			})
 		})

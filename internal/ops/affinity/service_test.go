@@ -147,7 +147,7 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 
 func (w *world) deploy(id perigee.RevisionID, policy perigee.Policy) {
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{ID: id, Manifest: perigee.Manifest{
-		Outbound: []string{"*", "tcp://db.example.com:5432"}, State: map[string]perigee.Bucket{"orders": {}}, Placement: policy,
+		Outbound: []string{"*", "https://*", "tcp://db.example.com:5432"}, State: map[string]perigee.Bucket{"orders": {}}, Placement: policy,
 	}}}
 	w.locked(func() {
 		w.view = &perigee.View{Observed: w.view.Observed, Desired: &perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{"shop": fn}}}

@@ -145,7 +145,7 @@ func arrives(t *testing.T, what string, b []byte, first, second, want net.Packet
 	got := make([]byte, 100)
 	_ = want.SetReadDeadline(time.Now().Add(time.Minute))
 	if n, _, err := want.ReadFrom(got); err != nil || string(got[:n]) != string(b) {
-		t.Errorf("%s: %q, %v", what, got[:n], err)
+		t.Fatalf("%s: %q, %v", what, got[:n], err)
 	}
 	for _, other := range []net.PacketConn{first, second} {
 		if other == nil || other == want {
