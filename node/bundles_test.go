@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/deploy"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // pair starts two nodes that know each other, both signers. stop stops the second.
@@ -141,5 +142,40 @@ func TestInvalidOrForbiddenPeerBundleRequestsAreRefused(t *testing.T) {
 	}
 	if err := s.Node.Run(t.Context()); err == nil {
 		t.Error("a node ran twice")
+	}
+}
+
+// A placement change sends the bundle before it writes its record. The revision is already live, so that alone must not
+// end the pending deploy.
+func TestNewReplicaKeepsRevisionWhilePlacementChangeIsPending(t *testing.T) {
+	s := newSingle(t)
+	p := s.pack("shop", guest("shop"), perigee.Policy{Pin: []string{"syd"}})
+	rev, revision, _ := s.sign(p)
+	live := &record.Pointer{Function: "shop", Revision: record.ID(revision), Rollout: placement.RolloutAll} // no node can run a canary
+	_, pointer, err := record.Sign(s.operator, s.membership.Genesis.Cluster, s.membership.Epoch, s.gossip.Now(), nil, live)
+	if err != nil {
+		t.Fatal(err)
+	}
+	if _, err := s.gossip.Submit(t.Context(), revision, pointer); err != nil {
+		t.Fatal(err)
+	}
+	moved := *s.View().Desired.Functions["shop"]
+	moved.Placement = &perigee.Policy{Pin: []string{"fra"}}
+	if err := s.replicator.Expect(&moved); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.bundleStore.Put(t.Context(), rev.Bundle, int64(rev.Size), p.Archive.Open()); err != nil {
+		t.Fatal(err)
+	}
+	if err := s.replicator.Ensure(t.Context(), rev, perigee.Held, ""); err != nil {
+		t.Fatal(err)
+	}
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel() // Run still reconciles once
+	if err := s.replicator.Run(ctx); err != nil {
+		t.Fatal(err)
+	}
+	if !s.bundleStore.HasRevision(rev) {
+		t.Error("the bundle was deleted before the record of the change arrived")
 	}
 }

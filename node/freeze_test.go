@@ -48,6 +48,7 @@ func files(t *testing.T, dir join.Dir) map[string]string {
 // Operations in progress in the old process fail with a retryable error, and nothing in the data directory changes.
 func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	s := newSingle(t)
+	rev, _, _ := s.sign(s.pack("late", guest("late"), perigee.Policy{}))
 	blob := make([]byte, 4096)
 	half, err := s.dataDirLease.Create(filepath.Join(string(s.dir), "bundles", "half"))
 	if err != nil {
@@ -81,6 +82,7 @@ func TestOldProcessRefusesWritesAfterHandover(t *testing.T) {
 	for what, err := range map[string]error{
 		"store a bundle": s.bundleStore.Put(t.Context(), digest.Sum(blob), int64(len(blob)), bytes.NewReader(blob)),
 		"go on with one": second(half.Write(blob)),
+		"start a canary": s.replicator.Ensure(t.Context(), rev, perigee.Warm, ""),
 	} {
 		if !errors.Is(err, control.ErrRestarts) {
 			t.Errorf("%s: %v", what, err)
