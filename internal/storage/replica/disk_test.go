@@ -2,6 +2,7 @@ package replica
 
 import (
 	"bytes"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"os"
@@ -169,6 +170,25 @@ func TestSoleVoterRestoredFromOldCopyQuarantinesItsOutdatedData(t *testing.T) {
 	}
 }
 
+// A lineage covers only applied entries. For the rest of its log, a learner relies on the terms to differ.
+func TestSoleVoterRestoredFromOldCopyDoesNotRepeatItsTerm(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(withLearner("a", "b"))
+		c.stop("ab")
+		dir, terms := filepath.Join(c.dir, "a"), map[uint64]bool{}
+		c.must(os.Rename(dir, dir+".backup"))
+		for range 3 { // two random terms may be equal by chance
+			c.must(os.CopyFS(dir, os.DirFS(dir+".backup")))
+			c.start("a")
+			terms[c.status(c.leader()).Term] = true
+			c.wipe("a")
+		}
+		if len(terms) == 1 {
+			c.t.Errorf("every start from the same copy led to the same term: %v", terms)
+		}
+	})
+}
+
 func TestFirstMemberRestoredFromOldCopyCannotOverwriteNewerWrites(t *testing.T) {
 	simulate(t, func(c *cluster) {
 		c.found(voters("a"))
@@ -181,6 +201,17 @@ func TestFirstMemberRestoredFromOldCopyCannotOverwriteNewerWrites(t *testing.T) 
 		for range 30 { // more entries than the real group has
 			_, err := c.propose("a", time.Second, command(putOp("k", "forked")))
 			c.must(err)
+		}
+
+		// An invitation from an earlier release has no history that would reveal the fork.
+		a := c.group("a")
+		invitation, err := json.Marshal(joinRequest{Group: a.group, Applied: a.Status().Applied, Members: []uint64{a.id}})
+		c.must(err)
+		for _, node := range nodes("bcd") {
+			_, err := c.host(node).serveJoin("a", testName, bytes.NewReader(invitation))
+			if err == nil || !strings.Contains(err.Error(), "follows another leader") {
+				c.t.Fatalf("invitation of %s: got %v, want a refusal because it has a leader", node, err)
+			}
 		}
 		c.heal()
 		time.Sleep(10 * time.Second)

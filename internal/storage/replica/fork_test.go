@@ -101,6 +101,27 @@ func TestFormerLeaderRestoredFromOldCopyCannotOverwriteCurrentData(t *testing.T)
 	}
 }
 
+// The change counts for more than who leads, and who was the sole voter before the fork.
+func TestOnlySideOfForkThatChangedVotersWins(t *testing.T) {
+	const founder, learner = 1, 2
+	side := func(id, term uint64, leads bool) *history {
+		l := foundingLineage(founder, Origin{})
+		l.Terms = append(l.Terms, termBeginning(5, term, markPending))
+		return &history{ID: id, Term: term, Applied: 9, Members: []uint64{founder, learner}, Leads: leads, Lineage: l}
+	}
+	for _, ids := range [][2]uint64{{founder, learner}, {learner, founder}} {
+		for _, leads := range []bool{false, true} {
+			changed, unchanged := side(ids[0], 2, leads), side(ids[1], 3, !leads)
+			l := &changed.Lineage
+			l.Configured = l.at(7)
+			l.Changes = append(l.Changes, voterChange{position: l.Configured})
+			if !unchanged.givesWayTo(changed) || changed.givesWayTo(unchanged) {
+				t.Errorf("member %d (leader: %t) has changed the voters, but does not win", changed.ID, leads)
+			}
+		}
+	}
+}
+
 // Without a later change of the voters, the learner has the current copy.
 func TestLearnerWithCurrentDataReplacesVoterRestoredFromOldCopy(t *testing.T) {
 	for name, before := range map[string]Target{"added later": voters("a"), "standby": withLearner("a", "b"), "async": withAsyncLearner("a", "b")} {
@@ -209,7 +230,17 @@ func TestLearnerRemovedByOutdatedVoterKeepsItsNewerWrites(t *testing.T) {
 		c.start("a")
 		c.reach(withLearner("a", "c"))
 		c.put("k", "later")
+
+		// The notice of the removal arrives before any message from b can reveal the fork.
+		c.setLinks("b", allNodes, link{broken: true})
 		c.start("b")
+		a, b := c.group("a"), c.group("b")
+		inGroup(a, func() { a.dismissRemoved(configuration{Nodes: map[uint64]perigee.NodeID{b.id: "b"}}) })
+		time.Sleep(time.Second)
+		if len(c.files("b", dirGroups)) == 0 {
+			c.t.Fatal("b gave up its replica without comparing the copies")
+		}
+		c.heal()
 		aside := c.awaitAside("b")
 		if c.expect("k", "later"); !aside.Note().HasOwnWrites(Origin{}) {
 			c.t.Errorf("the note is %+v", aside.Note())

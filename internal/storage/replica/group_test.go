@@ -13,6 +13,7 @@ import (
 	"time"
 
 	pb "go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/test/mutant"
@@ -83,6 +84,23 @@ func TestIsolatedLeaderServesNoStaleRead(t *testing.T) {
 		if e, err := c.read("a", "k", time.Minute); !errors.Is(err, ErrNotLeader) {
 			c.t.Errorf("the deposed leader read %q, %v", e.Value, err)
 		}
+	})
+}
+
+// A replica handles all queued messages before Raft reports the new leader. It must not act as the leader meanwhile.
+func TestDeposedLeaderStepsDownBeforeItsNextMessage(t *testing.T) {
+	simulate(t, func(c *cluster) {
+		c.found(Target{Leader: "a", Voters: nodes("abc")})
+		a, b := c.group("a"), c.group("b")
+		term := a.Status().Term + 1
+		heartbeat, err := proto.Marshal(&pb.Message{Type: new(pb.MsgHeartbeat), From: &b.id, To: &a.id, Term: &term})
+		c.must(err)
+		inGroup(a, func() {
+			a.receive("b", envelope{kind: kindRaft, from: b.id, to: a.id, term: term, payload: heartbeat})
+			if a.isLeader() {
+				c.t.Error("a still leads after a heartbeat from a later term")
+			}
+		})
 	})
 }
 
