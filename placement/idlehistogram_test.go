@@ -45,4 +45,11 @@ func TestPastIdleTimesPredictWhenFunctionShouldBeLoaded(t *testing.T) {
 	if hourly.Loaded(55*time.Minute, grace) {
 		t.Error("three million short idle times later it is still an hourly one")
 	}
+	busy.Add(time.Hour, 1<<20)
+	for range 10 { // without decay, the long idle times would remain 9% of the samples
+		busy.Add(time.Second, 1<<20)
+	}
+	if busy.Loaded(55*time.Minute, grace) {
+		t.Error("old idle times weigh as much as recent ones")
+	}
 }

@@ -184,6 +184,23 @@ func TestScalerAddsNearbyReplicasWhenConcurrentRequestsExceedCapacity(t *testing
 	}
 }
 
+// An additional replica stays while its gain is too low to add it, but high enough to keep it.
+func TestScalerKeepsAdditionalReplicaBetweenThresholds(t *testing.T) {
+	s := newStage(t, perigee.Policy{}, "fra", "sin", "syd")
+	way := estimateRTT(s.view.Desired.Regions, "syd", "sin").Seconds()
+	for _, step := range []struct {
+		gain float64
+		want bool
+	}{{0.035, false}, {0.1, true}, {0.035, true}, {0.01, false}} {
+		// The busy regions occupy the base replicas, which could move to syd at lower thresholds.
+		s.calls(map[string]float64{"fra": 10, "sin": 10, "syd": step.gain / way})
+		s.seconds(int(minReplicaAge/time.Second) + 5)
+		if got := s.in("syd"); got != step.want {
+			t.Fatalf("at a gain of %v, replica in syd = %v, want %v: %v", step.gain, got, step.want, s.optional())
+		}
+	}
+}
+
 // Demand that hovers around a threshold or comes and goes must not move replicas, and no demand moves them quickly.
 func TestScalerIgnoresFluctuatingDemand(t *testing.T) {
 	need.LongOrRace(t)
