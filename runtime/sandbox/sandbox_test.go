@@ -244,6 +244,9 @@ func TestMemoryBudgetIsSharedBetweenModules(t *testing.T) {
 	if n := hold(a); n != share {
 		t.Errorf("%d instances of 64 KiB, and an image, in the share of one module, 576 KiB", n)
 	}
+	if a.Reserve(1) { // Unlike a new instance, a reservation may use the headroom, so only the module's limit refuses it.
+		t.Fatal("one module holds more than three quarters of the budget")
+	}
 	if n := hold(b); n != 2 {
 		t.Errorf("%d instances of 64 KiB, and an image, in what is left of 768 KiB", n)
 	}
