@@ -152,6 +152,13 @@ func TestCompiledCodeIsReusedOnlyIfUnchanged(t *testing.T) {
 		"another's receipt": func() error { return editDigest(receipts[0], `"module": "b3:`) },
 		"an other engine":   func() error { return edit(receipts[0], `"engine": "wazero`, `"engine": "wazero-0`) },
 		"an entry outside":  func() error { return edit(receipts[0], `"entry": "`, `"entry": "../code/`) },
+		"a wrong checksum": func() error {
+			b, err := os.ReadFile(receipts[0])
+			if err != nil {
+				return err
+			}
+			return os.WriteFile(receipts[0], bytes.Replace(b, []byte(`"made": "2`), []byte(`"made": "1`), 1), 0o600)
+		},
 	} {
 		if err := damage(); err != nil {
 			t.Fatalf("%s: %v", name, err)
@@ -169,6 +176,7 @@ func TestCompiledCodeIsReusedOnlyIfUnchanged(t *testing.T) {
 	}
 }
 
+// edit replaces text in a compile record. It keeps the checksum valid, so that the checks of the fields are reached.
 func edit(name, old, new string) error {
 	b, err := os.ReadFile(name)
 	if err != nil {
@@ -177,7 +185,11 @@ func edit(name, old, new string) error {
 	if !bytes.Contains(b, []byte(old)) {
 		return errors.New("nothing to edit")
 	}
-	return os.WriteFile(name, bytes.Replace(b, []byte(old), []byte(new), 1), 0o600)
+	b, err = runtime.WithValidChecksum(bytes.Replace(b, []byte(old), []byte(new), 1))
+	if err != nil {
+		return err
+	}
+	return os.WriteFile(name, b, 0o600)
 }
 
 // editDigest changes the first digit of the digest that follows a key.

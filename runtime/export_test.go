@@ -1,6 +1,10 @@
 package runtime
 
-import "github.com/perigee-edge/perigee"
+import (
+	"encoding/json"
+
+	"github.com/perigee-edge/perigee"
+)
 
 // Exports for the tests of the compiler process's limits.
 var (
@@ -10,6 +14,16 @@ var (
 
 // Instrumented is above 1 under the race detector.
 const Instrumented = raceLimitMultiplier
+
+// WithValidChecksum returns an edited compile record with its checksum updated.
+func WithValidChecksum(record []byte) ([]byte, error) {
+	var rec compileRecord
+	if err := json.Unmarshal(record, &rec); err != nil {
+		return nil, err
+	}
+	rec.Checksum = rec.checksum()
+	return json.Marshal(rec)
+}
 
 // HandshakeWaits reports whether a handshake of a revision is waiting for memory.
 func (r *Runtime) HandshakeWaits(id perigee.RevisionID) bool {

@@ -147,21 +147,25 @@ func TestClientDisconnectKeepsInstanceReusable(t *testing.T) {
 	if u, err := r.Invoke(ctx, "f", httptest.NewRecorder(), get("/"), nil); !errors.Is(err, gone) || u.Wall != 0 {
 		t.Errorf("left before: %v, the guest ran for %v", err, u.Wall)
 	}
-	resets := 0
-	for range 20 {
-		if _, err := r.Invoke(t.Context(), "f", unwilling{http.Header{}}, get("/"), nil); err == nil {
-			t.Fatal("an answer that was not taken is no error")
+	// A Go guest outlives its client, so the failed write is discarded. For a plain module, it is an error.
+	load(t, r, "plain", Answer("fine"), perigee.Limits{})
+	for _, id := range []perigee.RevisionID{"f", "plain"} {
+		resets := 0
+		for range 20 {
+			if _, err := r.Invoke(t.Context(), id, unwilling{http.Header{}}, get("/"), nil); err == nil {
+				t.Fatal("an answer that was not taken is no error")
+			}
+			_, u, err := invoke(t, r, id, get("/"))
+			if err != nil {
+				t.Fatal(err)
+			}
+			if u.Start == runtime.StartReset {
+				resets++
+			}
 		}
-		_, u, err := invoke(t, r, "f", get("/"))
-		if err != nil {
-			t.Fatal(err)
+		if resets < 10 {
+			t.Errorf("%s: %d instances of 20 were used again", id, resets)
 		}
-		if u.Start == runtime.StartReset {
-			resets++
-		}
-	}
-	if resets < 10 {
-		t.Errorf("%d instances of 20 were used again", resets)
 	}
 }
 

@@ -33,3 +33,14 @@ func TestStartupLimitCountsCPUTimeAndWaitsButNotTimeWithoutCPU(t *testing.T) {
 		stop()
 	}
 }
+
+func TestStartupClockAddsUpWaits(t *testing.T) {
+	clock := &startupClock{cpuTime: func() time.Duration { return 0 }}
+	await := clock.countWaits(func(wait func()) { wait() })
+	for range 5 {
+		await(func() { time.Sleep(time.Millisecond) })
+	}
+	if used := clock.used(); used < 5*time.Millisecond {
+		t.Errorf("five waits of 1 ms count as %v", used)
+	}
+}
