@@ -49,11 +49,13 @@ func bareTunnel(t *testing.T, to *Link, conf *tls.Config, letIn bool) net.Conn {
 		t.Fatal(err)
 	}
 	if letIn {
-		poll.Until(t, "the tunnel is let in", func() bool {
-			return slices.ContainsFunc(to.openTunnels(), func(o *tunnel) bool { return o.remote == addrPort(c.LocalAddr()) })
-		})
+		poll.Until(t, "the tunnel is let in", func() bool { return isAdmitted(to, c) })
 	}
 	return c
+}
+
+func isAdmitted(to *Link, c net.Conn) bool {
+	return slices.ContainsFunc(to.openTunnels(), func(o *tunnel) bool { return o.remote == addrPort(c.LocalAddr()) })
 }
 
 // ends waits for the other side to close a connection.
@@ -132,7 +134,15 @@ func TestNonMemberTunnelsAreLimitedInNumberAndCloseWhenIdle(t *testing.T) {
 	b, _, _ := m.fenced("b", func(c *Config) { c.Join, c.MaxNonMemberConns = http.NotFoundHandler(), 8 })
 	first := bareTunnel(t, b, joinerTLS(), true)
 	bareTunnel(t, b, joinerTLS(), true)
-	ends(t, "one too many from here", bareTunnel(t, b, joinerTLS(), false))
+	third := bareTunnel(t, b, joinerTLS(), false)
+	poll.Until(t, "the third tunnel from one source is refused", func() bool {
+		if isAdmitted(b, third) { // it would still close, once it is idle
+			t.Fatal("a third tunnel from one source was admitted")
+		}
+		_ = third.SetReadDeadline(time.Now().Add(20 * time.Millisecond))
+		_, err := third.Read(make([]byte, 1))
+		return err != nil && !errors.Is(err, os.ErrDeadlineExceeded)
+	})
 
 	writePacket(t, first, []byte{1, 2, 3})
 	member := bareTunnel(t, b, m.identity("a").PeerClientTLS(ALPNControl, "b", nil), true)

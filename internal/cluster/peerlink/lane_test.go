@@ -10,6 +10,7 @@ import (
 	"math/rand/v2"
 	"net/http"
 	"net/netip"
+	"slices"
 	"strconv"
 	"sync/atomic"
 	"testing"
@@ -209,6 +210,39 @@ func TestLargeBodiesUseDedicatedConnectionsThatAreReusedThenClosed(t *testing.T)
 	})
 }
 
+func TestDownloadGetsDedicatedConnectionOnlyIfBudgetCoversItsWindow(t *testing.T) {
+	for budget, want := range map[perigee.Bytes]bool{initialLaneWindow - 1: false, initialLaneWindow: true} {
+		synctest.Test(t, func(t *testing.T) {
+			w := newWorld(t)
+			w.change = func(c *Config) { c.WindowBudget = budget }
+			a, _ := w.pair(t, transfers(new(atomic.Int64)))
+			body := startDownload(t, a, 1<<30)
+			defer body.Close()
+			if _, err := io.CopyN(io.Discard, body, 1<<20); err != nil {
+				t.Fatal(err)
+			}
+			if got := slices.ContainsFunc(a.conns.snapshot(), hasDedicatedLane); got != want {
+				t.Errorf("budget of %d bytes: dedicated lane is %v, want %v", budget, got, want)
+			}
+		})
+	}
+}
+
+// hasDedicatedLane reports whether a shared connection receives on a lane other than the common one.
+func hasDedicatedLane(c *conn) bool {
+	if c.lanes == nil {
+		return false
+	}
+	c.lanes.mu.Lock()
+	defer c.lanes.mu.Unlock()
+	for _, lane := range c.lanes.receiving {
+		if !lane.common {
+			return true
+		}
+	}
+	return false
+}
+
 func TestIdleDedicatedConnectionReleasesWindowMemory(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWorld(t)
@@ -321,14 +355,18 @@ func TestConnectionsUsingNewerFlowControlAreReplacedAfterPeerDowngrade(t *testin
 		w := newWorld(t)
 		w.change = func(c *Config) { c.Level = func(perigee.NodeID) uint32 { return level.Load() } }
 		a, _ := w.pair(t, transfers(new(atomic.Int64)))
+		usesFixedWindows := func() bool {
+			return slices.ContainsFunc(a.conns.connsToNode("b"), func(c *conn) bool { return c.alive() && c.fixedWindows })
+		}
 		download(t, a, 1)
+		if !usesFixedWindows() {
+			t.Fatal("no connection has fixed windows, although the peer can use lanes")
+		}
 		level.Store(uint32(feature.Lanes) - 1) // a rollback
 		time.Sleep(6 * time.Second)
 		download(t, a, 1)
-		for _, c := range a.conns.connsToNode("b") {
-			if c.alive() && c.fixedWindows {
-				t.Error("a connection with fixed windows still takes requests")
-			}
+		if usesFixedWindows() {
+			t.Error("a connection with fixed windows still takes requests")
 		}
 	})
 }
@@ -392,6 +430,10 @@ func TestNonMemberWithTooManyUnfinishedStreamsIsDisconnected(t *testing.T) {
 	}
 	_, _ = last.Write([]byte{0}) // opens all of them
 	poll.Until(t, "the connection closes", func() bool { return c.conn.quicConn.Context().Err() != nil })
+	var closed *quic.ApplicationError
+	if err := context.Cause(c.conn.quicConn.Context()); !errors.As(err, &closed) || closed.ErrorCode != closeCodeTooManyConns {
+		t.Errorf("the connection closed with %v, want the code for too many streams", err)
+	}
 }
 
 func (m *mesh) nodeAt(addr netip.AddrPort) perigee.NodeID {

@@ -306,23 +306,26 @@ func TestTCPIsDialledImmediatelyAfterRecentUDPFailure(t *testing.T) {
 // If the peer does not respond when the membership protocol opens a stream, the link switches transport long before the
 // idle timeout.
 func TestMembershipStreamsSwitchToTCPWhenUDPGetsNoReply(t *testing.T) {
+	const idleTimeout = time.Hour // an idle timeout would also lead to a new connection over TCP
 	m := newMesh(t)
-	a, fence, _ := m.fenced("a", func(c *Config) { c.MinAcceptTimeout, c.UDPRetryInterval = 50*time.Millisecond, time.Hour })
-	b, _, _ := m.fenced("b", nil)
-	raw, err := a.DialRaw(t.Context(), b.Addr())
-	if err != nil {
-		t.Fatal(err)
-	}
-	_ = raw.Close()
-	fence.up.Store(true)
-	poll.Until(t, "streams go over TCP", func() bool {
+	a, fence, _ := m.fenced("a", func(c *Config) {
+		c.MinAcceptTimeout, c.UDPRetryInterval, c.IdleTimeout = 50*time.Millisecond, time.Hour, idleTimeout
+	})
+	b, _, _ := m.fenced("b", func(c *Config) { c.IdleTimeout = idleTimeout })
+	streamUsesTCP := func() bool {
 		raw, err := a.DialRaw(t.Context(), b.Addr())
 		if err != nil {
 			t.Fatal(err)
 		}
 		defer raw.Close()
 		return tunnelOf(raw.(*rawConn).conn.quicConn) != nil
+	}
+	poll.Until(t, "streams go over UDP", func() bool {
+		a.switchPeerToUDP(b.Addr()) // on a busy machine, TCP may have connected first
+		return !streamUsesTCP()
 	})
+	fence.up.Store(true)
+	poll.Until(t, "streams go over TCP", streamUsesTCP)
 }
 
 func TestHandshakeRejectedOverUDPIsNotRetriedOverTCP(t *testing.T) {
