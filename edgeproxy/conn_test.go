@@ -4,11 +4,13 @@ import (
 	"bufio"
 	"bytes"
 	"crypto/tls"
+	"errors"
 	"fmt"
 	"io"
 	"net"
 	"net/http"
 	"net/netip"
+	"os"
 	"runtime"
 	"strings"
 	"sync/atomic"
@@ -320,7 +322,12 @@ func dialH2(t *testing.T, p *Proxy, ca *testCA, read bool) *h2 {
 // Each flood consists of frames that RFC 9113 allows but that no legitimate client sends in such numbers.
 func TestHTTP2FrameFloodsCloseConnection(t *testing.T) {
 	ca := newCA(t)
-	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), newHops(), withTLS(t, ca), quiet)
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(func(_ http.ResponseWriter, r *http.Request) { <-r.Context().Done() }), newHops(), withTLS(t, ca), quiet, func(c *Config) {
+		c.IdleTimeout = time.Hour
+	})
+	for _, l := range p.listeners {
+		l.server.HTTP2.SendPingTimeout = time.Hour // the client answers no pings, which would also close the connection
+	}
 	run(t, p)
 	for _, flood := range []struct {
 		name string
@@ -347,7 +354,7 @@ func TestHTTP2FrameFloodsCloseConnection(t *testing.T) {
 		{"settings", true, 5000, func(c *h2, i int) error { return c.WriteSettings() }},
 		{"windows", true, 5000, func(c *h2, i int) error { return c.WriteWindowUpdate(0, 1) }},
 		{"unknown frames", true, 5000, func(c *h2, i int) error { return c.WriteRawFrame(0xfa, 0, 0, nil) }},
-		{"empty data", true, 5000, func(c *h2, i int) error {
+		{"empty data", true, 40_000, func(c *h2, i int) error {
 			if i == 0 {
 				return c.WriteHeaders(http2.HeadersFrameParam{StreamID: 1, BlockFragment: c.head, EndHeaders: true})
 			}
@@ -369,6 +376,7 @@ func TestHTTP2FrameFloodsCloseConnection(t *testing.T) {
 	} {
 		t.Run(flood.name, func(t *testing.T) {
 			c := dialH2(t, p, ca, flood.read)
+			_ = c.conn.SetReadDeadline(time.Time{}) // only the server may end the connection
 			sent, ended := 0, func() bool {
 				select {
 				case <-c.ended:
@@ -391,5 +399,43 @@ func TestHTTP2FrameFloodsCloseConnection(t *testing.T) {
 			}
 			t.Logf("ended after %d frames", sent)
 		})
+	}
+}
+
+// The client waits for each response, so its requests stay within the frame budget and the stream limit.
+func TestRepeatedMalformedRequestsCloseHTTP2Connection(t *testing.T) {
+	const requests = 500 // about 20 are allowed, and two more per second
+	ca := newCA(t)
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withTLS(t, ca), quiet)
+	run(t, p)
+	c := dialH2(t, p, ca, false)
+	if err := c.WriteWindowUpdate(0, 1<<30); err != nil { // room for all responses
+		t.Fatal(err)
+	}
+	fields := append(c.head, bytes.Repeat([]byte("\x00\x01a\x01b"), maxHeaderCount+1)...)
+	for i := range requests {
+		if err := c.roundTrip(uint32(2*i+1), fields); err != nil {
+			if i == 0 || errors.Is(err, os.ErrDeadlineExceeded) {
+				t.Errorf("request %d: %v", i, err)
+			}
+			return
+		}
+	}
+	t.Errorf("the connection is still open after %d malformed requests", requests)
+}
+
+// roundTrip sends a request without a body, and discards frames until the response body ends.
+func (c *h2) roundTrip(stream uint32, fields []byte) error {
+	if err := c.WriteHeaders(http2.HeadersFrameParam{StreamID: stream, BlockFragment: fields, EndStream: true, EndHeaders: true}); err != nil {
+		return err
+	}
+	for {
+		f, err := c.ReadFrame()
+		if err != nil {
+			return err
+		}
+		if data, ok := f.(*http2.DataFrame); ok && data.StreamEnded() {
+			return nil
+		}
 	}
 }

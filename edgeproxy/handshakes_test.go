@@ -43,7 +43,8 @@ func shake(t *testing.T, ctx context.Context, p *Proxy, ca *testCA, from string,
 	}
 	t.Cleanup(func() { socket.Close() })
 	conn, err := quic.Dial(ctx, watchedPackets{socket, came}, p.cfg.OnHTTP3.LocalAddr(),
-		&tls.Config{RootCAs: ca.pool(), ServerName: testHost, NextProtos: []string{"h3"}, VerifyConnection: check}, nil)
+		&tls.Config{RootCAs: ca.pool(), ServerName: testHost, NextProtos: []string{"h3"}, VerifyConnection: check},
+		&quic.Config{MaxIdleTimeout: time.Hour})
 	if err == nil {
 		t.Cleanup(func() { _ = conn.CloseWithError(0, "") })
 	}
@@ -84,7 +85,9 @@ func TestQUICLimitsUnvalidatedHandshakes(t *testing.T) {
 // ones do not count.
 func TestUnfinishedQUICHandshakesAreLimitedEvenAfterAddressValidation(t *testing.T) {
 	ca := newCA(t)
-	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca))
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops(), withH3(t, ca), func(c *Config) {
+		c.IdleTimeout = time.Hour // closing a connection also releases its handshake
+	})
 	p.h3.handshakes, p.h3.handshakeTimeout = &conn.Handshakes{Unproven: conn.NewLimiter(0, 0), Proven: conn.NewLimiter(2, 1)}, time.Minute // every client must validate its address
 	run(t, p)
 	room := func(from string) bool { return p.h3.handshakes.Proven.Room(conn.ClientOf(netip.MustParseAddr(from))) }

@@ -650,11 +650,13 @@ func TestDrainServesConnectionAwaitingClientHello(t *testing.T) {
 // slowListener notices a Close only when it is closed again, as can happen on a busy machine.
 type slowListener struct {
 	net.Listener
-	again chan struct{}
-	once  sync.Once
+	accepting atomic.Bool
+	again     chan struct{}
+	once      sync.Once
 }
 
 func (l *slowListener) Accept() (net.Conn, error) {
+	l.accepting.Store(true)
 	conn, err := l.Listener.Accept()
 	if err != nil {
 		<-l.again
@@ -685,6 +687,7 @@ func TestDrainWaitsForRequestsForwardedByPeers(t *testing.T) {
 	slow := &slowListener{Listener: l, again: make(chan struct{})}
 	p := newProxy(t, newWorld("fra-1", "wdc-1"), "fra-1", local, newHops(), func(c *Config) { c.OnHTTP = slow })
 	run(t, p)
+	poll.Until(t, "the server uses the listener", slow.accepting.Load) // otherwise Shutdown would not close it again
 	hop := make(chan *hopRecorder)
 	go func() { rec, _ := sendHop(p, hopRequest()); hop <- rec }()
 	<-running
