@@ -122,10 +122,18 @@ lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHOR
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
 racepackages = go list $(PACKAGES) | grep -Ev '/perigee/($(sequential))$$'
+# These packages start no goroutines and only compute, and instrumenting them costs more than the tests themselves.
+# List none whose object file has generic code of package sync: the linker may keep that copy, which causes false reports.
+uninstrumented = ./internal/wasm/wasmbin crypto/internal/fips140/edwards25519/... \
+	$(addprefix $(wazero)/internal/engine/wazevo/,backend/... frontend ssa) \
+	$(addprefix github.com/evanw/esbuild/internal/js_,ast lexer parser printer)
+# SQLite stays instrumented, or two goroutines could share a connection unnoticed. It checks its own bounds.
+raceflags = -race $(foreach pattern,$(uninstrumented),-gcflags=$(pattern)=-race=false) \
+	-gcflags=github.com/ncruces/go-sqlite3-wasm/...=-d=checkptr=0
 
 .PHONY: race-build
 race-build: ## compile what the target race needs, without running it
-	CGO_ENABLED=1 go list -trimpath -race -export -test $$($(racepackages)) >/dev/null
+	CGO_ENABLED=1 go list -trimpath $(raceflags) -export -test $$($(racepackages)) >/dev/null
 
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler)
@@ -133,13 +141,13 @@ race: ## run the short tests under the race detector (needs a C compiler)
 	go list $(PACKAGES) >/dev/null
 	for only in -v ''; do \
 		packages=$$($(racepackages) | grep $$only /internal/cli/devcluster) || continue; \
-		CGO_ENABLED=1 $(call gotest,-race -short) $$packages || exit 1; \
+		CGO_ENABLED=1 $(call gotest,$(raceflags) -short) $$packages || exit 1; \
 	done
 
 # An engine compiles in minutes under the race detector, so run a test without it first, as CI does.
 .PHONY: race-guests
 race-guests: ## run Durable Objects in JavaScript on a cluster under the race detector (needs a C compiler)
-	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,-race -run ^TestObjectsKeepTheirGuaranteesOnCluster|^TestObjectsAreFoundInAnyCell) ./internal/builder/project
+	CGO_ENABLED=1 PERIGEE_LONG=1 $(call gotest,$(raceflags) -run ^TestObjectsKeepTheirGuaranteesOnCluster|^TestObjectsAreFoundInAnyCell) ./internal/builder/project
 
 .PHONY: fuzz
 fuzz: ## run every fuzz target for FUZZTIME
