@@ -117,7 +117,7 @@ test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, 
 
 .PHONY: lab
 lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHORT=1 runs a subset
-	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 -p 1 $(if $(SHORT),-short)' ./internal/test/lab/...
+	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 $(if $(SHORT),-short -p 2,-p 1)' ./internal/test/lab/...
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
