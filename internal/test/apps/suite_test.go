@@ -41,13 +41,20 @@ func newSuite(t *testing.T) *suite {
 }
 
 func TestSampleAppsRespondTheSameOnPerigeeAsOnTheirOriginalRuntimes(t *testing.T) {
+	selected := false
 	for _, suffix := range hookVariants(t) {
 		s := newSuite(t) // a new node, because some apps expect empty buckets
 		for _, a := range loadApps(t) {
 			if a.withoutHooks = suffix != ""; a.Quick || !quickOnly() {
-				t.Run(a.name+suffix, func(t *testing.T) { s.compare(t, a) })
+				t.Run(a.name+suffix, func(t *testing.T) {
+					selected = true
+					s.compare(t, a)
+				})
 			}
 		}
+	}
+	if !selected {
+		t.Error("no app was selected: check APP, and leave out QUICK")
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 func TestEveryLanguageAnswersThroughGatewayInAnotherRegion(t *testing.T) {
 	c := startCluster(t)
+	selected := false
 	for _, example := range []struct {
 		name, base, path, want string
 		more                   func(app)
@@ -23,6 +24,7 @@ func TestEveryLanguageAnswersThroughGatewayInAnotherRegion(t *testing.T) {
 		{"powershell", "powershell", "/?name=Zo%C3%AB", "Hello, Zoë, from PowerShell in wdc\n", nil},
 	} {
 		t.Run(example.name, func(t *testing.T) {
+			selected = true
 			a := c.example(t, example.name, example.base)
 			must(t, a.deploy())
 			var clients sync.WaitGroup
@@ -35,6 +37,9 @@ func TestEveryLanguageAnswersThroughGatewayInAnotherRegion(t *testing.T) {
 				a.expect(example.path, 200, example.want)
 			}
 		})
+	}
+	if !selected {
+		t.Error("no language was selected: check ONLY")
 	}
 }
 
