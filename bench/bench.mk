@@ -225,11 +225,11 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 		CGO_LDFLAGS="-L$$lib/linux-$$(uname -m) -lwasmtime -lm -ldl -pthread" go build -o ../bin/bench . && ../bin/bench $(BENCH)
 
 .PHONY: bench-http
-bench-http: bin/perigee ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, npm, pip and cargo); BENCH="-only NAME -rounds 3" selects
+bench-http: bin/perigee node24 ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
 	-$(if $(findstring -baseline,$(BENCH)),,$(MAKE) bin/wasmtime)
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
-	cd bench && go build -trimpath -o ../bin/benchmarks/http ./http && ../bin/benchmarks/http $(BENCH)
+	cd bench && go build -trimpath -o ../bin/benchmarks/http ./http && PATH="$(REFERENCE_PATH)" ../bin/benchmarks/http $(BENCH)
 
 .PHONY: bench-containers
 bench-containers: bin/perigee bin/caddy ## containers compared with Caddy, and their lifecycle (needs Debian, runc, tini, wrk, npm, pip and micromamba); BENCH="-only express,start" selects

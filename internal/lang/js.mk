@@ -19,7 +19,7 @@ REFERENCE_PATH := $(CURDIR)/bin/node24/bin:$(PATH):$(CURDIR)/bin/python314/bin
 node24:
 	@PATH="$(REFERENCE_PATH)" node --version 2>/dev/null | grep -q '^v24\.' || \
 		micromamba create -y -q -p $(CURDIR)/bin/node24 -c conda-forge nodejs=24.16.0 || \
-		{ echo "make test-apps needs Node.js 24 on PATH, or micromamba to install it"; exit 1; }
+		{ echo "this target needs Node.js 24 on PATH, or micromamba to install it"; exit 1; }
 
 .PHONY: python314
 python314:
