@@ -1,4 +1,4 @@
-# `make help` lists the targets. CI runs the same targets; see docs/testing.md.
+# `make help` lists the targets. CI runs the same targets; see docs/internals/testing.md.
 .DEFAULT_GOAL := help
 
 # A recipe fails when any command in a pipe fails.
@@ -207,7 +207,7 @@ test-systemd: release ## check both units and the limits of containers in a virt
 	packaging/systemd.sh
 
 .PHONY: bench bench-help
-bench: bin/perigee ## measure a whole cluster; docs/bench.md explains the results
+bench: bin/perigee ## measure a whole cluster; docs/internals/bench.md explains the results
 	$(call benchmark,cluster)
 bench-help: ## list the other benchmarks
 	@$(targets) bench/bench.mk

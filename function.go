@@ -5,7 +5,7 @@ import (
 	"time"
 )
 
-// Manifest is a function's configuration from perigee.toml, documented in docs/manifest.md. It is part of a signed
+// Manifest is a function's configuration from perigee.toml, documented in docs/reference/manifest.md. It is part of a signed
 // revision, so every node can verify its author.
 type Manifest struct {
 	Name      string            `toml:"name" json:"name"`

@@ -1,4 +1,4 @@
-# Benchmark targets, included by the Makefile. Each prints "name value" lines, which docs/bench.md explains.
+# Benchmark targets, included by the Makefile. Each prints "name value" lines, which docs/internals/bench.md explains.
 
 WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3

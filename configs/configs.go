@@ -1,5 +1,5 @@
 // Package configs parses and validates node.toml, the settings file of a node. The node.toml in this directory
-// documents every setting and is the source of docs/config.md. A node's region, zone and roles are not settings: they
+// documents every setting and is the source of docs/reference/config.md. A node's region, zone and roles are not settings: they
 // come from its certificate.
 //
 // The directory also contains the systemd units and the AppArmor profile.

@@ -10,7 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/gendoc"
 )
 
-// TestDocListsAllSettings generates the tables of docs/config.md from node.toml. TestSampleConfigShowsEveryDefault
+// TestDocListsAllSettings generates the tables of docs/reference/config.md from node.toml. TestSampleConfigShowsEveryDefault
 // checks that node.toml has every setting with its default and a comment.
 func TestDocListsAllSettings(t *testing.T) {
 	typeNames := map[string]string{
@@ -39,5 +39,5 @@ func TestDocListsAllSettings(t *testing.T) {
 		description := page.ReplaceAllString(strings.ReplaceAll(comment, "\n#", ""), "[$1]($1)")
 		fmt.Fprintf(&doc, "| `%s` | %s | `%s` | %s |\n", key, types[key], value, description)
 	}
-	gendoc.Check(t, "../docs/config.md", doc.String())
+	gendoc.Check(t, "../docs/reference/config.md", doc.String())
 }

@@ -1,4 +1,4 @@
-# Alert rules for a Perigee cluster. docs/monitoring.md explains how to load them.
+# Alert rules for a Perigee cluster. docs/operate/monitoring.md explains how to load them.
 #
 # They expect one scrape job per cluster, with a name that starts with "perigee".
 # Rates are over five minutes. Rules about a share of requests also need a minimum

@@ -17,7 +17,7 @@ import (
 // because a slow disk must not slow down clients.
 const accessLogQueueSize = 4096
 
-// accessLog writes a line of JSON per request. docs/accesslog.md explains the fields.
+// accessLog writes a line of JSON per request. docs/operate/accesslog.md explains the fields.
 type accessLog struct {
 	w      io.Writer
 	lines  chan []byte // log lines waiting to be written; the channel is never closed

@@ -76,9 +76,9 @@ func TestAccessLogOmitsSecrets(t *testing.T) {
 	}
 }
 
-// TestAccessLogFieldsAreDocumented compares the fields in docs/accesslog.md with the fields that are written.
+// TestAccessLogFieldsAreDocumented compares the fields in docs/operate/accesslog.md with the fields that are written.
 func TestAccessLogFieldsAreDocumented(t *testing.T) {
-	doc, err := os.ReadFile("../docs/accesslog.md")
+	doc, err := os.ReadFile("../docs/operate/accesslog.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -87,7 +87,7 @@ func TestAccessLogFieldsAreDocumented(t *testing.T) {
 		if cells := strings.Split(row, "|"); len(cells) == 4 {
 			for _, m := range regexp.MustCompile("`([a-z_]+)`").FindAllStringSubmatch(cells[1], -1) {
 				if explained[m[1]] {
-					t.Errorf("docs/accesslog.md explains %s twice", m[1])
+					t.Errorf("docs/operate/accesslog.md explains %s twice", m[1])
 				}
 				explained[m[1]] = true
 			}
@@ -97,12 +97,12 @@ func TestAccessLogFieldsAreDocumented(t *testing.T) {
 	for i := range line.NumField() {
 		name, _, _ := strings.Cut(line.Field(i).Tag.Get("json"), ",")
 		if !explained[name] {
-			t.Errorf("docs/accesslog.md does not explain %q", name)
+			t.Errorf("docs/operate/accesslog.md does not explain %q", name)
 		}
 		delete(explained, name)
 	}
 	for name := range explained {
-		t.Errorf("docs/accesslog.md explains %q, which is not written", name)
+		t.Errorf("docs/operate/accesslog.md explains %q, which is not written", name)
 	}
 }
 

@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Limits that can abort or reject a request. They are the values of the limit key in receipts; see docs/placement.md.
+// Limits that can abort or reject a request. They are the values of the limit key in receipts; see docs/deploy/placement.md.
 const (
 	LimitTimeout     = "timeout"     // limits.timeout
 	LimitFuel        = "fuel"        // limits.fuel

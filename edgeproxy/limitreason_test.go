@@ -16,9 +16,9 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TestLimitReasonsAreDocumented compares the table of docs/limits.md with the values that receipts can have.
+// TestLimitReasonsAreDocumented compares the table of docs/reference/limits.md with the values that receipts can have.
 func TestLimitReasonsAreDocumented(t *testing.T) {
-	b, err := os.ReadFile("../docs/limits.md")
+	b, err := os.ReadFile("../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -29,13 +29,13 @@ func TestLimitReasonsAreDocumented(t *testing.T) {
 		got = append(got, m[1])
 	}
 	if !slices.Equal(got, allLimitNames()) {
-		t.Errorf("docs/limits.md lists %q, the code has %q", got, allLimitNames())
+		t.Errorf("docs/reference/limits.md lists %q, the code has %q", got, allLimitNames())
 	}
 }
 
-// TestClientLimitsMatchDocs compares the client limits in docs/limits.md with the code.
+// TestClientLimitsMatchDocs compares the client limits in docs/reference/limits.md with the code.
 func TestClientLimitsMatchDocs(t *testing.T) {
-	b, err := os.ReadFile("../docs/limits.md")
+	b, err := os.ReadFile("../docs/reference/limits.md")
 	if err != nil {
 		t.Fatal(err)
 	}

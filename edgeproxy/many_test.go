@@ -67,7 +67,7 @@ func TestEveryGatewayReachesPinnedFunction(t *testing.T) {
 	}
 }
 
-// TestProxyExportsEveryDocumentedMetric compares the metrics with those that docs/metrics.md must explain.
+// TestProxyExportsEveryDocumentedMetric compares the metrics with those that docs/reference/metrics.md must explain.
 func TestProxyExportsEveryDocumentedMetric(t *testing.T) {
 	h := newHops().on("lhr-1", refuses("lhr-1", perigee.RefusedSilent)).on("fra-1", answers(""))
 	p := newProxy(t, near(), "wdc-1", failing(nil), h)

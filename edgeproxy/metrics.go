@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics are the counters of one Proxy. docs/metrics.md explains them.
+// Metrics are the counters of one Proxy. docs/reference/metrics.md explains them.
 type Metrics struct {
 	requests                 *prometheus.CounterVec
 	requestDuration          *prometheus.HistogramVec

@@ -26,7 +26,7 @@ const (
 //
 //	/livez    200 while the process is running
 //	/readyz   200 if the node should receive traffic, otherwise 503 and the reason; also mentions a full disk
-//	/metrics  Prometheus metrics, listed in docs/metrics.md
+//	/metrics  Prometheus metrics, listed in docs/reference/metrics.md
 func (n *Node) healthHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })

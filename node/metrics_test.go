@@ -29,7 +29,7 @@ import (
 	"github.com/perigee-edge/perigee/usage"
 )
 
-// metric is one line of docs/metrics.md.
+// metric is one line of docs/reference/metrics.md.
 type metric struct{ name, kind, labels, help string }
 
 // collected records the collectors that packages register.
@@ -82,7 +82,7 @@ func kindOf(c prometheus.Collector, name string) string {
 	return "gauge"
 }
 
-// TestMetricsDocMatchesExportedMetrics generates the tables of docs/metrics.md, and checks that a real node exports
+// TestMetricsDocMatchesExportedMetrics generates the tables of docs/reference/metrics.md, and checks that a real node exports
 // exactly those metrics.
 func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	var reg collected
@@ -113,7 +113,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 			checkName(t, m, help[i])
 		}
 	}
-	gendoc.Check(t, "../docs/metrics.md", metricTables(t, made))
+	gendoc.Check(t, "../docs/reference/metrics.md", metricTables(t, made))
 
 	exported, _ := described(t, newSingle(t).metricsRegistry)
 	names := map[string]bool{}

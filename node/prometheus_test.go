@@ -146,9 +146,9 @@ budget = { amount = "1", price = { requests = "1" } }
 	}
 	noError(t, p.get("rules", nil, &rules))
 	selector := regexp.MustCompile(`\b(perigee_\w+|up)(\{[^}]*\})?`)
-	kinds, err := os.ReadFile("../docs/troubleshooting.md")
+	kinds, err := os.ReadFile("../docs/operate/troubleshooting.md")
 	noError(t, err)
-	reference, err := os.ReadFile("../docs/metrics.md") // generated from the registry
+	reference, err := os.ReadFile("../docs/reference/metrics.md") // generated from the registry
 	noError(t, err)
 	alerted := map[string]admin.Severity{} // the worst alert of each function
 	for _, group := range rules.Groups {

@@ -18,7 +18,7 @@ import (
 // writeManual writes the files that are the same on all systems to dir: the manual page, the shell completions and the
 // compressed changelogs.
 func writeManual(dir string, v version) error {
-	reference, err := os.ReadFile("docs/cli.md")
+	reference, err := os.ReadFile("docs/reference/cli.md")
 	if err != nil {
 		return err
 	}

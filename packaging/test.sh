@@ -1,5 +1,5 @@
 #!/usr/bin/env bash
-# Installs this machine's release files from dist/ and serves functions with them, as docs/install.md describes.
+# Installs this machine's release files from dist/ and serves functions with them, as docs/start/install.md describes.
 #
 # The test runs in its own mount, network and PID namespaces, on a temporary overlay of the root file system in which
 # the repository is hidden. Only Go's build cache is shared with the machine. systemd does not run there: the test

@@ -1,6 +1,6 @@
 // Package placement decides where functions run. PlanFunction chooses the nodes that keep a replica of a function (its
 // "holders"), Route chooses the node that serves a request, Allowed evaluates a policy's hard rules, and Check finds
-// contradictions in a policy before it is deployed. See docs/placement.md for the user documentation.
+// contradictions in a policy before it is deployed. See docs/deploy/placement.md for the user documentation.
 //
 // The package is pure. Its inputs are values (a View, measurements of peers, the time, a random number) and its outputs
 // are decisions with their reasons. It has no global state, goroutines, clock, I/O or logging. Its functions are

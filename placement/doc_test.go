@@ -22,7 +22,7 @@ var obeyed = []string{"residency", "pin", "pin_exempt", "forbid", "callers", "pr
 
 func manual(t *testing.T) string {
 	t.Helper()
-	b, err := os.ReadFile("../docs/placement.md")
+	b, err := os.ReadFile("../docs/deploy/placement.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +34,7 @@ func section(t *testing.T, doc, heading string) string {
 	t.Helper()
 	_, rest, ok := strings.Cut(doc, "\n"+heading)
 	if !ok {
-		t.Fatalf("docs/placement.md has no heading %q", heading)
+		t.Fatalf("docs/deploy/placement.md has no heading %q", heading)
 	}
 	level := strings.IndexByte(heading, ' ')
 	for i, line := range strings.Split(rest, "\n") {
@@ -101,12 +101,12 @@ func TestPlacementDocListsEveryRoutingReasonAndErrorCause(t *testing.T) {
 		text, known := section(t, doc, tt.heading), constants(t, tt.typ)
 		for _, word := range known {
 			if !strings.Contains(text, "`"+word+"`") {
-				t.Errorf("%q of docs/placement.md lacks %s", tt.heading, word)
+				t.Errorf("%q of docs/deploy/placement.md lacks %s", tt.heading, word)
 			}
 		}
 		for _, row := range rows(text) {
 			if !slices.Contains(known, row) {
-				t.Errorf("%q of docs/placement.md explains %s, which the code does not have", tt.heading, row)
+				t.Errorf("%q of docs/deploy/placement.md explains %s, which the code does not have", tt.heading, row)
 			}
 		}
 	}
@@ -129,7 +129,7 @@ func TestPlacementDocExplainsEveryPolicyKey(t *testing.T) {
 		seen++
 		part := section(t, keys, "### `"+key+"`")
 		if !strings.Contains(part, "```toml") || !strings.Contains(part, key+" ") {
-			t.Errorf("docs/placement.md has no example of %s", key)
+			t.Errorf("docs/deploy/placement.md has no example of %s", key)
 		}
 	}
 	if seen != len(obeyed) {
@@ -218,7 +218,7 @@ func TestPlacementDocQuotesActualMessages(t *testing.T) {
 
 	p := planOf(cluster(t, "ams-1", "ams-2", "fra-1 dead", "fra-2", "wdc-1"), perigee.Policy{Pin: []string{"fra", "ams"}, Warm: map[string]int{"fra": 1}})
 	if table := strings.ReplaceAll(texts(p), ": ", "  "); !strings.Contains(strings.ReplaceAll(doc, ": ", "  "), table) {
-		t.Errorf("docs/placement.md does not quote the plan\n%s", table)
+		t.Errorf("docs/deploy/placement.md does not quote the plan\n%s", table)
 	}
 	for _, p := range []Plan{
 		planOf(cluster(t, "fra-1", "ams-1 dead"), perigee.Policy{Pin: []string{"fra", "ams"}}),
@@ -228,11 +228,11 @@ func TestPlacementDocQuotesActualMessages(t *testing.T) {
 	}
 	quotes := regexp.MustCompile("(?s)```text\n(.*?)\n```").FindAllStringSubmatch(section(t, doc, "## Placement errors"), -1)
 	if len(quotes) == 0 {
-		t.Error("docs/placement.md quotes no refusal")
+		t.Error("docs/deploy/placement.md quotes no refusal")
 	}
 	for _, q := range quotes {
 		if !said[q[1]] {
-			t.Errorf("docs/placement.md quotes what nobody says: %s", q[1])
+			t.Errorf("docs/deploy/placement.md quotes what nobody says: %s", q[1])
 		}
 	}
 }

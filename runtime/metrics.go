@@ -6,7 +6,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics holds a Runtime's Prometheus metrics, which docs/metrics.md lists.
+// Metrics holds a Runtime's Prometheus metrics, which docs/reference/metrics.md lists.
 type Metrics struct {
 	invocations        *prometheus.CounterVec // outcome: ok, exception, canceled, overloaded, failed, or a kind of GuestError
 	invokeSeconds      prometheus.Histogram

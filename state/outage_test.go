@@ -11,7 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// Each row of the failure tables in docs/replication.md has a test:
+// Each row of the failure tables in docs/operate/replication.md has a test:
 //
 //	The primary crashes       TestRequestsSucceedThroughoutFailover, TestManualFailoverKeepsSeparateCopyOfWritesThatOnlyOldPrimaryHad,
 //	                          TestUnreplicatedBucketIsUnavailableUntilItsNodeRestarts

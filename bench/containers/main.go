@@ -1,5 +1,5 @@
 // Command containers measures functions that run from container images. Run it with `make bench-containers`;
-// docs/bench.md explains the output.
+// docs/internals/bench.md explains the output.
 package main
 
 import (

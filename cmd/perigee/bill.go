@@ -24,7 +24,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 		Use: "bill --tariff FILE", Short: "Calculate a month's costs from a tariff", Args: exactArgs(),
 		Long: "Bill multiplies the usage of one calendar month (UTC) by the prices in a tariff, using exact\n" +
 			"arithmetic. The focus format follows the FinOps Open Cost and Usage Specification 1.2.\n\n" +
-			"See docs/bill.md for the tariff format. examples/tariffs contains AWS Lambda's prices for\n" +
+			"See docs/operate/bill.md for the tariff format. examples/tariffs contains AWS Lambda's prices for\n" +
 			"comparison.",
 		Example: "  perigee bill --tariff tariff.toml\n  perigee bill --tariff tariff.toml --month 2026-12 --format focus > december.csv",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -43,7 +43,7 @@ func newBill(t *clusterTarget) *cobra.Command {
 				return usageErrorf("--format %q: use csv, json or focus, or leave it out", format)
 			}
 			if tariff == "" {
-				return usageErrorf("--tariff is missing: name a file with prices; docs/bill.md shows one")
+				return usageErrorf("--tariff is missing: name a file with prices; docs/operate/bill.md shows one")
 			}
 			text, err := strict.ReadFile(tariff)
 			if err != nil {

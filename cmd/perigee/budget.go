@@ -14,7 +14,7 @@ func newBudget(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "budget", Short: "Show monthly budgets and current spending", Args: exactArgs(),
 		Long: "Budget lists this month's function and account budgets, with the spending of all nodes so far.\n" +
-			"Declare budgets in the manifest, as described in docs/bill.md.",
+			"Declare budgets in the manifest, as described in docs/operate/bill.md.",
 		Example: "  perigee budget",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())

@@ -24,7 +24,7 @@ func newBuild(t *clusterTarget) *cobra.Command {
 		Example: "  perigee build app.ts -o app.wasm\n  wasmtime serve -S cli app.wasm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if !source.IsJavaScript(args[0]) {
-				return usageErrorf("%s is not a JavaScript or TypeScript file; docs/languages.md explains how to build components in other languages", args[0])
+				return usageErrorf("%s is not a JavaScript or TypeScript file; docs/write/languages.md explains how to build components in other languages", args[0])
 			}
 			if out == "" {
 				out = strings.TrimSuffix(filepath.Base(args[0]), filepath.Ext(args[0])) + ".wasm"

@@ -23,7 +23,7 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "ls [FUNCTION]", Short: "List schedules with their recent and next runs", Args: maxArgs(1),
 		Long: "List the schedules of one function or of all functions. LAST shows the time and response status of recent\n" +
-			"runs, newest first. See docs/triggers.md for how to declare a schedule.",
+			"runs, newest first. See docs/write/triggers.md for how to declare a schedule.",
 		Example: "  perigee cron ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())

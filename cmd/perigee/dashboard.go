@@ -22,7 +22,7 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 		Long: "Serve the dashboard on this machine's loopback interface until you press Ctrl-C. It queries the cluster\n" +
 			"with your key, so it shows what the other commands may show you. Nothing new listens on the nodes.\n\n" +
 			"The printed link signs in one browser. When another browser visits the dashboard, a new link is printed.\n" +
-			"See docs/dashboard.md.",
+			"See docs/operate/dashboard.md.",
 		Example: "  perigee dashboard\n  perigee --context prod dashboard --no-open --listen 127.0.0.1:9000",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			l, err := dashboard.Listen(listen)

@@ -14,7 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// The example cluster of docs/placement.md has three nodes. Two have the function, and the client is near the third.
+// The example cluster of docs/deploy/placement.md has three nodes. Two have the function, and the client is near the third.
 func TestExplainOutputMatchesDocs(t *testing.T) {
 	nodes := map[perigee.NodeID]*perigee.Peer{}
 	for id, warmth := range map[perigee.NodeID]perigee.Warmth{"fra-1": perigee.Warm, "wdc-1": perigee.Warm, "syd-1": perigee.Absent} {
@@ -47,7 +47,7 @@ func TestExplainOutputMatchesDocs(t *testing.T) {
 	if err := explainRoute(cmd, &admin.RouteExplanation{From: "Sydney", Client: "syd", RouteReport: report}); err != nil {
 		t.Fatal(err)
 	}
-	doc, err := os.ReadFile("../../docs/placement.md")
+	doc, err := os.ReadFile("../../docs/deploy/placement.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -55,10 +55,10 @@ func TestExplainOutputMatchesDocs(t *testing.T) {
 	quoted, _, _ = strings.Cut(quoted, "```")
 	for line := range strings.Lines(quoted) {
 		if line != "…\n" && !strings.Contains("\n"+out.String(), "\n"+line) {
-			t.Errorf("docs/placement.md shows %q, the program prints\n%s", line, out.String())
+			t.Errorf("docs/deploy/placement.md shows %q, the program prints\n%s", line, out.String())
 		}
 	}
 	if !ok {
-		t.Error("docs/placement.md does not show what the program prints")
+		t.Error("docs/deploy/placement.md does not show what the program prints")
 	}
 }

@@ -31,14 +31,14 @@ var guideBlockPattern = regexp.MustCompile("(?m)^## .*$|(?:^(.*)\n\n)?^```(\\w+)
 // guideFilePattern finds the name of the file at the end of a paragraph.
 var guideFilePattern = regexp.MustCompile("`([\\w.]+)`:$")
 
-// TestDeploymentGuideCommandsGiveDocumentedOutput follows docs/deploying.md on a cluster of three nodes. It saves each
+// TestDeploymentGuideCommandsGiveDocumentedOutput follows docs/deploy/deploying.md on a cluster of three nodes. It saves each
 // code block to the file that the paragraph before it names, and runs each line of a shell block as a process. A
 // comment "prints: TEXT" or "fails: TEXT" gives the expected result. The only change is that `perigee dev` gets free
 // ports.
 func TestDeploymentGuideCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "git")
-	text, err := os.ReadFile("../../docs/deploying.md")
+	text, err := os.ReadFile("../../docs/deploy/deploying.md")
 	if err != nil {
 		t.Fatal(err)
 	}

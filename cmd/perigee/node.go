@@ -205,7 +205,7 @@ func checkRemovable(id perigee.NodeID, nodes []admin.NodeStatus) error {
 		return fmt.Errorf("node %s cannot remove itself: run this command on another node, or select one with --context", id)
 	case signers == 0 && gone.State == perigee.NodeDead && gone.HasRole(perigee.RoleSigner):
 		return errors.New("the node is dead and no signer is up, so nodes cannot join or renew certificates: bring it " +
-			"or another signer back (docs/troubleshooting.md, \"All signers are lost\"), then remove it")
+			"or another signer back (docs/operate/troubleshooting.md, \"All signers are lost\"), then remove it")
 	case signers == 0 && gone.HasRole(perigee.RoleSigner):
 		return errors.New("the node is the only signer, and without a signer nodes cannot join or renew certificates: " +
 			"first join another with `perigee token create --region REGION --signer yes`")

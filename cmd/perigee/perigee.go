@@ -1,6 +1,6 @@
 // Perigee is an edge-distributed function gateway. This one binary is both the node and the command-line client.
 //
-// Run "perigee help" or see docs/cli.md for the commands.
+// Run "perigee help" or see docs/reference/cli.md for the commands.
 package main
 
 import (

@@ -21,7 +21,7 @@ func newQueueLs(t *clusterTarget) *cobra.Command {
 		Use: "ls [FUNCTION]", Short: "List queues and their backlogs", Args: maxArgs(1),
 		Long: "List the queues of one function or of all functions. DEAD counts dead letters, which are messages that\n" +
 			"failed every attempt. A count with + is a lower bound. If a queue cannot be read, its counts are ? and the\n" +
-			"exit code is 1. See docs/triggers.md for how to declare a queue.",
+			"exit code is 1. See docs/write/triggers.md for how to declare a queue.",
 		Example: "  perigee queue ls digest",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())

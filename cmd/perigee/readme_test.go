@@ -23,7 +23,7 @@ import (
 func TestReadmeCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
 	var readme []byte
-	for _, page := range []string{"README.md", "docs/quickstart.md"} {
+	for _, page := range []string{"README.md", "docs/start/quickstart.md"} {
 		text, err := os.ReadFile("../../" + page)
 		if err != nil {
 			t.Fatal(err)

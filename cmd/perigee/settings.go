@@ -61,7 +61,7 @@ func newDataDir(config string) string {
 // renderTOML returns a node.toml that contains only the keys set by flags.
 func (s *nodeConfigFlags) renderTOML(path string) []byte {
 	var b strings.Builder
-	fmt.Fprintf(&b, "# Settings of this node. See docs/config.md for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
+	fmt.Fprintf(&b, "# Settings of this node. See docs/reference/config.md for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
 	for i, k := range nodeConfigFlagDefs {
 		if s.flags.Changed(k.flag) {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])

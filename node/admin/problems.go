@@ -81,7 +81,7 @@ func (s Subject) String() string {
 // ProblemKind identifies a type of problem. The values are stable, and later releases may add more.
 type ProblemKind string
 
-// The kinds of problem. docs/troubleshooting.md describes each one.
+// The kinds of problem. docs/operate/troubleshooting.md describes each one.
 const (
 	ProblemRegionDown         ProblemKind = "region_down"         // no node of a region is running
 	ProblemNodeDown           ProblemKind = "node_down"           // a node is dead or stopped

@@ -46,7 +46,7 @@ const (
 	failureLateAlarm = "late-alarm"
 )
 
-// Metrics holds a Service's Prometheus metrics, which docs/metrics.md lists.
+// Metrics holds a Service's Prometheus metrics, which docs/reference/metrics.md lists.
 type Metrics struct {
 	awake, sockets prometheus.Gauge
 	events         [len(eventMethods)]prometheus.Counter

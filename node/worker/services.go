@@ -19,7 +19,7 @@ type guestService struct {
 	open func(*bindings, *perigee.Revision, *guestTransports) http.RoundTripper
 }
 
-// guestServices lists all services. docs/bindings.md explains how to add one.
+// guestServices lists all services. docs/internals/bindings.md explains how to add one.
 var guestServices = []guestService{
 	{".state.internal", func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return countedBuckets{&rev.Manifest, bs.state.TransportFor(&rev.Manifest, t.outbound)}

@@ -2,4 +2,4 @@
 package advice
 
 // Container is the remedy for code that cannot run as WebAssembly.
-const Container = "run the app natively with [container] in perigee.toml (docs/containers.md)"
+const Container = "run the app natively with [container] in perigee.toml (docs/write/containers.md)"

@@ -54,7 +54,7 @@ type Module struct {
 }
 
 // ManualAdapterAdvice is the advice for a program that cannot be adapted.
-const ManualAdapterAdvice = `add these two lines to the program instead, and build it with -buildmode=c-shared (see docs/go.md):
+const ManualAdapterAdvice = `add these two lines to the program instead, and build it with -buildmode=c-shared (see docs/write/go.md):
 	import "` + guestImportPath + `"
 	func init() { guest.Serve(yourHandler) }`
 

@@ -38,7 +38,7 @@ var frameworksNeedingAdapter = []string{"next", "nuxt", "astro", "@sveltejs/kit"
 
 func (f packageFile) checkFramework() error {
 	if i := slices.IndexFunc(frameworksNeedingAdapter, f.dependsOn); i >= 0 {
-		return fmt.Errorf("this project uses %s: build it with its Cloudflare adapter and a Wrangler configuration, or set source and files in perigee.toml (see docs/migrate.md)", frameworksNeedingAdapter[i])
+		return fmt.Errorf("this project uses %s: build it with its Cloudflare adapter and a Wrangler configuration, or set source and files in perigee.toml (see docs/start/migrate.md)", frameworksNeedingAdapter[i])
 	}
 	return nil
 }

@@ -37,7 +37,7 @@ func (p *Project) procfileWarnings() (warnings []string) {
 				warnings = append(warnings, fmt.Sprintf("Procfile: the command `%s` of the process web does not run: in perigee.toml, set build to a command that creates files, and release to one that migrates a database", skipped))
 			}
 		default:
-			warnings = append(warnings, fmt.Sprintf("Procfile: the process %s (`%s`) does not run: use a queue or a schedule for background work (see docs/triggers.md)", process, command))
+			warnings = append(warnings, fmt.Sprintf("Procfile: the process %s (`%s`) does not run: use a queue or a schedule for background work (see docs/write/triggers.md)", process, command))
 		}
 	}
 	return warnings

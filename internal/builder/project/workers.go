@@ -65,7 +65,7 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 	m, o := p.Manifest, &p.platform
 	switch {
 	case source.IsPython(p.entryFile):
-		return errors.New("main: Python Workers are not supported: see docs/python.md for WSGI and ASGI apps")
+		return errors.New("main: Python Workers are not supported: see docs/write/python.md for WSGI and ASGI apps")
 	case p.entryFile == "" && p.staticDir == "" && m.Build == "":
 		return fmt.Errorf("neither main nor assets.directory is set: if a framework generates them, %s", buildFirstAdvice)
 	case p.entryFile == "":

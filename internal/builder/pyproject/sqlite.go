@@ -26,7 +26,7 @@ func (c *collector) isReplicated(name string) bool {
 
 // adviseOnDatabases suggests a replicated database to a project that seems to need one.
 func (c *collector) adviseOnDatabases() {
-	const advice = "to write to it, add these lines to perigee.toml: [sql.main] file = %q (see docs/sql.md)"
+	const advice = "to write to it, add these lines to perigee.toml: [sql.main] file = %q (see docs/data/sql.md)"
 	if len(c.Databases) > 0 {
 		return
 	}

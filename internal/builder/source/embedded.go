@@ -99,7 +99,7 @@ func setupEmbedded(b esbuild.PluginBuild) {
 	b.OnResolve(esbuild.OnResolveOptions{Filter: `^cloudflare:`}, func(a esbuild.OnResolveArgs) (esbuild.OnResolveResult, error) {
 		file := findEmbedded("js/cloudflare/" + strings.TrimPrefix(a.Path, "cloudflare:"))
 		if file == "" {
-			return esbuild.OnResolveResult{}, fmt.Errorf("%s is not supported: see docs/javascript-compat.md for the available modules", a.Path)
+			return esbuild.OnResolveResult{}, fmt.Errorf("%s is not supported: see docs/reference/javascript-compat.md for the available modules", a.Path)
 		}
 		return resolveBuiltin(file, a.Kind), nil
 	})

@@ -26,14 +26,14 @@ var unsupportedModuleAdvice = map[string]string{
 	"dgram":         "a function can use TCP but not UDP",
 	"domain":        "use AsyncLocalStorage from node:async_hooks",
 	"http2":         "use fetch or node:http",
-	"sqlite":        "use a bucket (docs/state.md) or a database server",
+	"sqlite":        "use a bucket (docs/data/state.md) or a database server",
 	"vm":            "use new Function(code) to evaluate code",
 }
 
 func unsupportedMessage(name string) string {
 	remedy, ok := unsupportedModuleAdvice[name]
 	if !ok {
-		remedy = "see docs/javascript-compat.md for the available modules, or " + advice.Container
+		remedy = "see docs/reference/javascript-compat.md for the available modules, or " + advice.Container
 	}
 	return fmt.Sprintf("node:%s is not supported: %s", name, remedy)
 }

@@ -13,12 +13,12 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
-// pages document the keys of those manifest tables that docs/manifest.md only mentions.
-var pages = map[string]string{"container": "manifest.md", "placement": "placement.md", "budget": "bill.md", "cache": "cache.md", "on[]": "triggers.md", "assets": "migrate.md", "lambda": "migrate.md", "wrangler": "migrate.md"}
+// pages document the keys of those manifest tables that docs/reference/manifest.md only mentions.
+var pages = map[string]string{"container": "reference/manifest.md", "placement": "deploy/placement.md", "budget": "operate/bill.md", "cache": "write/cache.md", "on[]": "write/triggers.md", "assets": "start/migrate.md", "lambda": "start/migrate.md", "wrangler": "start/migrate.md"}
 
-// Each key must appear once with its default, in docs/manifest.md or on the page for its table.
+// Each key must appear once with its default, in docs/reference/manifest.md or on the page for its table.
 func TestDocListsEveryManifestKey(t *testing.T) {
-	doc, err := os.ReadFile("../../../docs/manifest.md")
+	doc, err := os.ReadFile("../../../docs/reference/manifest.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestDocListsEveryManifestKey(t *testing.T) {
 		switch {
 		case value == "none":
 			if !isZero(key) {
-				t.Errorf("docs/manifest.md says that %s has no default", key)
+				t.Errorf("docs/reference/manifest.md says that %s has no default", key)
 			}
 		case value != "required" && !strings.Contains(key, "[]"):
 			m, err := ParseManifest("f.toml", []byte(fmt.Sprintf("%s%s = %s\n", head, key, value)))
@@ -42,7 +42,7 @@ func TestDocListsEveryManifestKey(t *testing.T) {
 				want.StartupHooks, zeroValue = new(true), true
 			}
 			if err != nil || !reflect.DeepEqual(*m, want) || isZero(key) != zeroValue {
-				t.Errorf("docs/manifest.md says that %s is %s by default: %v", key, value, err)
+				t.Errorf("docs/reference/manifest.md says that %s is %s by default: %v", key, value, err)
 			}
 		}
 	}
@@ -60,7 +60,7 @@ func TestDocListsEveryManifestKey(t *testing.T) {
 	slices.Sort(keys)
 	slices.Sort(want)
 	if !slices.Equal(keys, want) {
-		t.Errorf("docs/manifest.md has rows for\n%v\nthe manifest has\n%v", keys, want)
+		t.Errorf("docs/reference/manifest.md has rows for\n%v\nthe manifest has\n%v", keys, want)
 	}
 }
 
@@ -90,7 +90,7 @@ func fieldIndex(t reflect.Type, tag string) []int {
 // TestDocExampleManifestsAreValid validates the manifests in the reference and the guides.
 func TestDocExampleManifestsAreValid(t *testing.T) {
 	var doc []byte
-	for _, page := range []string{"manifest", "deploying", "environments", "outbound", "static-sites"} {
+	for _, page := range []string{"reference/manifest", "deploy/deploying", "deploy/environments", "write/outbound", "write/static-sites"} {
 		text, err := os.ReadFile("../../../docs/" + page + ".md")
 		if err != nil {
 			t.Fatal(err)

@@ -5,7 +5,7 @@
 // it over from the function's current revision.
 //
 // To change a default, add a line to the table below, and put the new behavior behind its AppliesTo, in the builder or
-// on the node. Then regenerate docs/compatibility.md with `go test ./internal/cluster/defaults -update`. A fix for data
+// on the node. Then regenerate docs/deploy/compatibility.md with `go test ./internal/cluster/defaults -update`. A fix for data
 // loss, for security or for a wrong result applies to every function and gets no line.
 package defaults
 

@@ -19,7 +19,7 @@ func TestManualListsEveryChangedDefault(t *testing.T) {
 		}
 		text += fmt.Sprintf("| %s | %s. | %s. |\n", c.Release, c.Now, c.Before)
 	}
-	gendoc.Check(t, "../../../docs/compatibility.md", text)
+	gendoc.Check(t, "../../../docs/deploy/compatibility.md", text)
 }
 
 func TestCurrentIsThisRelease(t *testing.T) {

@@ -13,7 +13,7 @@ import (
 // Kind names the type of a payload.
 type Kind string
 
-// Record kinds. Package gossip enforces who may write each; see docs/security.md.
+// Record kinds. Package gossip enforces who may write each; see docs/operate/security.md.
 const (
 	KindGenesis  Kind = "genesis"
 	KindToken    Kind = "token"

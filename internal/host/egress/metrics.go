@@ -7,7 +7,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 )
 
-// Metrics holds the outbound traffic metrics, which docs/metrics.md describes.
+// Metrics holds the outbound traffic metrics, which docs/reference/metrics.md describes.
 type Metrics struct {
 	requests      *prometheus.CounterVec
 	inFlight      prometheus.Gauge

@@ -151,7 +151,7 @@ func TestEveryLocaleHasDataAndIsDocumented(t *testing.T) {
 			}
 		}
 	}
-	doc, err := os.ReadFile("../../../docs/intl.md")
+	doc, err := os.ReadFile("../../../docs/reference/intl.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -159,7 +159,7 @@ func TestEveryLocaleHasDataAndIsDocumented(t *testing.T) {
 		documented = append(documented, string(m[1]))
 	}
 	if slices.Sort(documented); !slices.Equal(documented, languages) {
-		t.Errorf("docs/intl.md lists %v, want %v", documented, languages)
+		t.Errorf("docs/reference/intl.md lists %v, want %v", documented, languages)
 	}
 }
 

@@ -8,7 +8,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// adminRoute is a route of the admin API. Package admin and docs/admin-api.md document its request and response.
+// adminRoute is a route of the admin API. Package admin and docs/reference/admin-api.md document its request and response.
 type adminRoute struct {
 	pattern    string // as in http.ServeMux
 	permission permission

@@ -1,4 +1,4 @@
-// Package objectapi defines the responses of the admin routes below /v1/objects, which docs/admin-api.md lists.
+// Package objectapi defines the responses of the admin routes below /v1/objects, which docs/reference/admin-api.md lists.
 package objectapi
 
 import (

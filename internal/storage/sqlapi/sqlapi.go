@@ -1,5 +1,5 @@
 // Package sqlapi defines the messages of the SQL service: the JSON that guests exchange with NAME.sql.internal, which
-// docs/sql-api.md describes, and migrations. It runs no SQL.
+// docs/reference/sql-api.md describes, and migrations. It runs no SQL.
 package sqlapi
 
 import (

@@ -49,7 +49,7 @@ func (c *Conn) runUnattributed(ctx context.Context, request *sqlapi.Request, tra
 
 func errSeveralEvents() *sqlapi.Error {
 	return sqlapi.Errorf(sqlapi.CodeBusy, sqlapi.Unavailable, "database is locked: a transaction cannot stay open on a connection that several running "+
-		"requests share; use batch(), or deploy the function again with this release (docs/sql.md, \"Concurrent requests in one instance\")")
+		"requests share; use batch(), or deploy the function again with this release (docs/data/sql.md, \"Concurrent requests in one instance\")")
 }
 
 func (c *Conn) beginIsolation(isolation scope.Isolation) {

@@ -10,7 +10,7 @@ import (
 
 var codeSpan = regexp.MustCompile("`([^`]+)`")
 
-// TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp ties the tables in docs/javascript-compat.md to the suite. Each row names the apps that
+// TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp ties the tables in docs/reference/javascript-compat.md to the suite. Each row names the apps that
 // test it, and those apps use every API in the row's first column. Each JavaScript app and each Node.js module has a
 // row.
 func TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp(t *testing.T) {
@@ -21,7 +21,7 @@ func TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp(t *testing.T) {
 		}
 	}
 	listed := map[string]bool{}
-	for _, row := range compatibilityRows(readFile(t, "../../../docs/javascript-compat.md")) {
+	for _, row := range compatibilityRows(readFile(t, "../../../docs/reference/javascript-compat.md")) {
 		text := ""
 		for name := range strings.SplitSeq(row[len(row)-1], ", ") {
 			if sources[name] == "" {
@@ -38,14 +38,14 @@ func TestEveryAPIInJavaScriptCompatibilityDocIsUsedByTestApp(t *testing.T) {
 	}
 	for name := range sources {
 		if !listed[name] {
-			t.Errorf("no row of docs/javascript-compat.md names the app %s", name)
+			t.Errorf("no row of docs/reference/javascript-compat.md names the app %s", name)
 		}
 	}
 	modules, err := filepath.Glob("../../lang/js/node/*.ts")
 	check(t, err)
 	for _, file := range modules {
 		if name := "node:" + strings.TrimSuffix(filepath.Base(file), ".ts"); !listed[name] {
-			t.Errorf("docs/javascript-compat.md has no row for %s", name)
+			t.Errorf("docs/reference/javascript-compat.md has no row for %s", name)
 		}
 	}
 }

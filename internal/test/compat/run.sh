@@ -1,6 +1,6 @@
 #!/bin/bash
 # run.sh runs all compatibility checks against bin/perigee. The checks mostly wait, so they run in parallel, each on its
-# own loopback addresses. A failed check is never retried. docs/testing.md describes the checks.
+# own loopback addresses. A failed check is never retried. docs/internals/testing.md describes the checks.
 . "$(dirname "$0")/lib.sh"
 cd "$HERE/../../.."
 old_program "$PWD" > /dev/null

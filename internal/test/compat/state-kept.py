@@ -3,7 +3,7 @@
 It populates two nodes of OLD, upgrades fra-1 with `node upgrade` and wdc-1 after kill -9, and restores OLD's backup with NEW.
 Each node is the primary of one function with a standby and one without, so that replication cannot hide data loss.
 
-The checks use only HTTPS and the command line, so any storage engine that follows docs/state.md and docs/triggers.md passes.
+The checks use only HTTPS and the command line, so any storage engine that follows docs/data/state.md and docs/write/triggers.md passes.
 Transient failures (no connection, 5xx, a failed command) are retried for RETRY_TIMEOUT seconds.
 """
 import base64

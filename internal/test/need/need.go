@@ -41,7 +41,7 @@ func Conformance(t testing.TB) string {
 	t.Helper()
 	dir := os.Getenv("PERIGEE_CONFORMANCE")
 	if dir == "" {
-		t.Skip("needs third-party test data: set PERIGEE_CONFORMANCE (see docs/testing.md)")
+		t.Skip("needs third-party test data: set PERIGEE_CONFORMANCE (see docs/internals/testing.md)")
 	}
 	return dir
 }

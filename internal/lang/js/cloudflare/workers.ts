@@ -18,7 +18,7 @@ export class WorkerEntrypoint {
 // Frameworks export subclasses of these even if no binding uses them, so only creating an instance fails.
 function unsupported(feature: string): () => never {
   return function () {
-    throw new TypeError(`Perigee does not support ${feature}: see docs/migrate.md`);
+    throw new TypeError(`Perigee does not support ${feature}: see docs/start/migrate.md`);
   };
 }
 

@@ -1,4 +1,4 @@
-// Atomic batches of checks, writes and queue messages (docs/state.md).
+// Atomic batches of checks, writes and queue messages (docs/data/state.md).
 import { isBytes, viewOf } from '../host.ts';
 import { runtimeFetch } from '../web/fetch.ts';
 import { toBase64 } from './bytes.ts';

@@ -1,4 +1,4 @@
-// Orders the calls to one database, and gives each event of an instance its own connection in the host (docs/sql-api.md).
+// Orders the calls to one database, and gives each event of an instance its own connection in the host (docs/reference/sql-api.md).
 import { engineClearTimeout, engineSetTimeout, instance } from '../runtime/engine.ts';
 import { currentEvent, type EventScope } from '../runtime/event-scope.ts';
 import { transport } from '../runtime/transport.ts';

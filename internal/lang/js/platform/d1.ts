@@ -1,4 +1,4 @@
-// D1 on a replicated database. docs/sql-api.md describes the requests. The host converts values and builds the rows, so a
+// D1 on a replicated database. docs/reference/sql-api.md describes the requests. The host converts values and builds the rows, so a
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';

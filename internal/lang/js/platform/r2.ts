@@ -1,4 +1,4 @@
-// R2 on a blob store (docs/blobs.md). A body that the program passes on unread never becomes a JavaScript stream.
+// R2 on a blob store (docs/data/blobs.md). A body that the program passes on unread never becomes a JavaScript stream.
 import { isBytes, viewOf } from '../host.ts';
 import { runtimeFetch } from '../web/fetch.ts';
 import { bind } from './config.ts';

@@ -22,6 +22,6 @@ bind('hyperdrive', ({ name }): Perigee.Hyperdrive => {
 bind('unsupported', ({ name }) => new Proxy({}, {
   get(target, key) {
     if (typeof key === 'symbol' || key in target || key === 'then' || key === 'toJSON') return Reflect.get(target, key);
-    throw new TypeError(`Perigee does not support the binding ${name}: see docs/migrate.md`);
+    throw new TypeError(`Perigee does not support the binding ${name}: see docs/start/migrate.md`);
   },
 }));

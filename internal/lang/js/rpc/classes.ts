@@ -16,7 +16,7 @@ export const rpc: { createStub?(target: unknown): RpcStub } = {};
 
 export class RpcStub {
   constructor(target: unknown) {
-    if (!rpc.createStub) throw new TypeError('Perigee supports RPC stubs only in programs with Durable Objects: see docs/migrate.md');
+    if (!rpc.createStub) throw new TypeError('Perigee supports RPC stubs only in programs with Durable Objects: see docs/start/migrate.md');
     return rpc.createStub(target);
   }
 }

@@ -6,7 +6,7 @@ const maxCauses = 5;
 function formatError(error: Error, depth = 0): string {
   const frames = new Set(String(error.stack).split('\n').filter((line) => line.startsWith('    at ')));
   const lines = [`${error.name}: ${error.message}`];
-  if (/^"?WebAssembly"? is not defined/.test(error.message)) lines.push('    WebAssembly is not supported: see docs/javascript-compat.md for alternatives');
+  if (/^"?WebAssembly"? is not defined/.test(error.message)) lines.push('    WebAssembly is not supported: see docs/reference/javascript-compat.md for alternatives');
   for (const frame of frames) lines.push(frame.replace(/\((.*)\)$/, '$1'));
   const { cause } = error;
   if (cause && depth < maxCauses) lines.push(`caused by ${cause instanceof Error ? formatError(cause, depth + 1) : describe(cause)}`);

@@ -21,7 +21,7 @@ function untilRequest(): Promise<void> {
     instance.missed = 'the network';
     throw new Error('the warm-up request cannot open connections: choose a path for "warm" that needs no database');
   }
-  if (!instance.deferred && !nodeSettings?.shared && !nodeSettings?.single) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/databases.md)');
+  if (!instance.deferred && !nodeSettings?.shared && !nodeSettings?.single) console.warn('top-level code opens a connection: each request will open it and run the code that waits for it (docs/write/databases.md)');
   try {
     host('start.deferred');
   } catch {

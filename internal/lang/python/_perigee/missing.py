@@ -4,15 +4,15 @@ import sys
 
 from .program import settings
 
-CONTAINER = 'To keep the package, run the app natively with [container] in perigee.toml (docs/containers.md).'
+CONTAINER = 'To keep the package, run the app natively with [container] in perigee.toml (docs/write/containers.md).'
 
 # Packages that cannot work without their native code, by the name under which they are imported.
 UNSUPPORTED = {
     'PIL': 'Pillow needs native code, which cannot run as WebAssembly.',
     'numpy': 'NumPy needs native code, which cannot run as WebAssembly. Neither can pandas or other packages that build on it.',
-    'asyncpg': 'asyncpg needs native code, which cannot run as WebAssembly. Use psycopg 3, which also supports asyncio (docs/databases.md).',
+    'asyncpg': 'asyncpg needs native code, which cannot run as WebAssembly. Use psycopg 3, which also supports asyncio (docs/write/databases.md).',
     'psycopg2': 'psycopg2 needs native code, which cannot run as WebAssembly. Use psycopg 3, whose SQLAlchemy URLs start with '
-                'postgresql+psycopg:// (docs/databases.md).',
+                'postgresql+psycopg:// (docs/write/databases.md).',
 }
 
 
@@ -37,7 +37,7 @@ def explain_native(error: ImportError) -> str | None:
         name += f'.{getattr(error, "name_from", "")}'
     if package in UNSUPPORTED and (name in native or name == package):
         return f'{UNSUPPORTED[package]} {CONTAINER}'
-    return f'{name} is a native module, which cannot run as WebAssembly. Use a pure Python alternative (docs/python.md). {CONTAINER}' if name in native else None
+    return f'{name} is a native module, which cannot run as WebAssembly. Use a pure Python alternative (docs/write/python.md). {CONTAINER}' if name in native else None
 
 
 def explain_absent(name: str) -> str:
@@ -46,6 +46,6 @@ def explain_absent(name: str) -> str:
         if f'/{file}'.endswith(f'/{name.replace(".", "/")}.py'):
             return f'{file} was left out of the bundle: {reason}'
     if name.partition('.')[0] in sys.stdlib_module_names:
-        return f'{name} is a part of the standard library that is not available in a function (docs/python.md).'
+        return f'{name} is a part of the standard library that is not available in a function (docs/write/python.md).'
     return (f'{name} is not in the bundle. If it is your own module, check .gitignore and .perigeeignore. If it belongs to a dependency, '
             'declare that dependency in requirements.txt or pyproject.toml. `perigee deploy --dry-run` lists the bundled files.')

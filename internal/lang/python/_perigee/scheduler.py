@@ -19,7 +19,7 @@ from . import events
 GRACE = 10
 DAEMON_GRACE = 1
 
-LIMITATION = 'threads run one at a time in a function and cannot take turns (docs/python.md)'
+LIMITATION = 'threads run one at a time in a function and cannot take turns (docs/write/python.md)'
 sleep = time.sleep
 
 

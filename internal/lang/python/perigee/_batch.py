@@ -1,4 +1,4 @@
-"""Atomic batches of checks, writes and queue messages (docs/state.md)."""
+"""Atomic batches of checks, writes and queue messages (docs/data/state.md)."""
 import base64
 import json
 import operator

@@ -1,4 +1,4 @@
-"""Blob stores (docs/blobs.md)."""
+"""Blob stores (docs/data/blobs.md)."""
 import io
 import json
 from collections.abc import Iterable, Iterator, Mapping

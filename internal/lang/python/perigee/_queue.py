@@ -1,4 +1,4 @@
-"""Queues (docs/triggers.md)."""
+"""Queues (docs/write/triggers.md)."""
 import base64
 import gzip
 import json

@@ -1,4 +1,4 @@
-"""Key-value buckets (docs/state.md)."""
+"""Key-value buckets (docs/data/state.md)."""
 import json
 import re
 from collections.abc import Iterator

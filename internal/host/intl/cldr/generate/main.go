@@ -24,7 +24,7 @@ var npmPackages = []string{
 	"cldr-cal-buddhist-full@39.0.0", "cldr-cal-persian-full@46.1.0",
 }
 
-// includedLanguages are included with all their regional variants. Keep the list in docs/intl.md in sync.
+// includedLanguages are included with all their regional variants. Keep the list in docs/reference/intl.md in sync.
 var includedLanguages = strings.Fields(`af ar bg bn ca cs cy da de el en es et eu fa fi fil fr ga gl he hi hr hu id is it ja ko
 	lt lv ms mt nb nl nn no pl pt ro ru sk sl sr sv sw ta th tr uk ur vi zh`)
 

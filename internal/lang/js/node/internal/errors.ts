@@ -12,7 +12,7 @@ export function abortError(signal: AbortSignal): Error {
   return Object.assign(codedError('ABORT_ERR', 'The operation was aborted'), { name: 'AbortError', cause: signal.reason });
 }
 
-export function notSupported(feature: string, advice = 'see docs/javascript-compat.md'): Error {
+export function notSupported(feature: string, advice = 'see docs/reference/javascript-compat.md'): Error {
   return codedError('ERR_METHOD_NOT_IMPLEMENTED', `${feature} is not supported: ${advice}`);
 }
 

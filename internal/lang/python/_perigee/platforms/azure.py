@@ -45,7 +45,7 @@ class Function:
         for binding in bindings:
             if binding['type'].lower() not in ('httptrigger', 'http'):
                 raise TypeError(f'the Azure function {name} has a {binding["type"]} binding, but only HTTP bindings are supported: '
-                                f'use a Perigee trigger (docs/triggers.md), or set AzureWebJobs_{name}_Disabled = "true" under [env]')
+                                f'use a Perigee trigger (docs/write/triggers.md), or set AzureWebJobs_{name}_Disabled = "true" under [env]')
         by_type = {binding['type'].lower(): binding for binding in bindings}
         trigger = by_type['httptrigger']
         host = read_json('host.json') if os.path.exists('host.json') else {}

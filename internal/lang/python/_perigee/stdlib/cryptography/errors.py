@@ -10,7 +10,7 @@ def error(name: str, *args: object, module: str = 'exceptions') -> Exception:
 
 
 def unsupported(feature: str) -> Exception:
-    return error('UnsupportedAlgorithm', f'Perigee does not support {feature} of the package cryptography: see docs/python-library.md')
+    return error('UnsupportedAlgorithm', f'Perigee does not support {feature} of the package cryptography: see docs/reference/python-library.md')
 
 
 class Placeholder(type):
