@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 const (
@@ -35,6 +36,11 @@ type hybridClock struct {
 	lastTimestamp         record.HLC                     // latest timestamp issued or observed
 	latestRecordTimestamp record.HLC                     // latest timestamp observed in a record
 	peerOffsets           map[perigee.NodeID]clockSample // latest sample for each peer
+
+	// The results of judge.
+	verdict    clustertime.Verdict
+	correction time.Duration
+	judgedAt   time.Time
 }
 
 // clockSample is a peer's clock minus ours.
@@ -96,7 +102,9 @@ func (c *hybridClock) removePeerSample(peer perigee.NodeID) {
 
 // expireOffsets drops old samples, so that a departed peer with a wrong clock stops affecting the median.
 func (c *hybridClock) expireOffsets(now time.Time) {
-	maps.DeleteFunc(c.peerOffsets, func(_ perigee.NodeID, o clockSample) bool { return now.Sub(o.sampledAt).Abs() > clockSampleTTL })
+	maps.DeleteFunc(c.peerOffsets, func(_ perigee.NodeID, o clockSample) bool {
+		return now.Sub(o.sampledAt).Abs() > clockSampleTTL || clustertime.Jumped(o.sampledAt, now)
+	})
 }
 
 // skew returns this node's offset from the median of all clocks, including its own. It is positive if this node is

@@ -268,7 +268,7 @@ func (c *Collected) add(list []*recordEntry) {
 // Step processes one event and returns its effects.
 func (c *Core) Step(now time.Time, e Event) Effects {
 	c.effects = Effects{}
-	c.expirePreviews(now)
+	c.expirePreviews(now.Add(c.clock.correction))
 	e.apply(c, now)
 	c.runTimers(now)
 	c.effects.Wake = c.nextWake(now)

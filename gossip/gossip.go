@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
@@ -103,6 +104,7 @@ type Gossip struct {
 
 	wakeObserveLoop  chan struct{} // capacity 1; never closed
 	clockOffsetKnown atomic.Bool
+	clusterTime      clustertime.Clock
 	nodeJoined       atomic.Bool // a node joined since the last iteration of observeLoop
 	running          atomic.Bool
 

@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // These constants control how often this node publishes its status. Changes that affect routing go to all nodes
@@ -102,6 +103,9 @@ func (o *localStatus) setClockOffset(off time.Duration) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	if d := perigee.Offset(off.Round(100 * time.Millisecond)); o.status.ClockOff != d {
+		if time.Duration(d-o.status.ClockOff).Abs() > clustertime.Tolerance { // it affects the choice of primaries
+			o.hasUrgentChange = true
+		}
 		o.status.ClockOff, o.hasRoutineChange = d, true
 		o.wakeLocked()
 	}

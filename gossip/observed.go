@@ -17,7 +17,7 @@ const (
 
 // refreshObserved builds the Observed part of the View from node status and membership, and publishes it if it changed.
 func (g *Gossip) refreshObserved(now time.Time) {
-	size := len(g.currentObserved().Nodes)
+	size, onlyMember := len(g.currentObserved().Nodes), g.isOnlyMember()
 	g.mu.Lock()
 	states, rows, dropped := g.core.statuses.pruneAndGetNodeStates(now, func(s *verifiedStatus) perigee.NodeState {
 		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod)
@@ -27,6 +27,8 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	}
 	off := g.core.clock.skew()
 	known := g.core.clock.hasEnoughSamples(max(len(g.core.peers), g.previouslyAlivePeers))
+	g.core.clock.judge(now, onlyMember)
+	defer g.clusterTime.Set(g.core.clock.verdict, g.core.clock.correction, now) // the step below first revives previews
 	g.mu.Unlock()
 	defer g.clockOffsetKnown.Store(known)
 	g.metrics.ClockOff.Set(off.Seconds())

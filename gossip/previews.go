@@ -9,8 +9,8 @@ import (
 )
 
 // A preview expires when its TTL has passed since its latest deployment. Nodes cannot sign a removal, so each node
-// decides this by its own clock, and the desired state depends on recordSet.now as well as on the records. Nodes agree
-// once all their clocks have passed the deadline.
+// decides this by its own clock, unless a majority outvotes that. The desired state thus depends on recordSet.now as
+// well as on the records. Nodes agree once all their clocks have passed the deadline.
 //
 // Expiry never collects the latest deployment. The next deploy lists it as a parent, and it keeps older deployments
 // from taking effect when an offline node returns. If that node brings a newer deployment, the preview is live again

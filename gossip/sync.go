@@ -151,7 +151,7 @@ func (s *syncSession) handleSyncResponse(now time.Time, m Message, err error) {
 	}
 	tell := m.(*syncResponse)
 	s.respondingNode = tell.Node
-	s.clock.sampleOffset(tell.Node, time.UnixMilli(tell.Now), s.syncStartedAt, now)
+	s.sampleClock(tell, now)
 	if len(tell.BucketDigests) > 0 && tell.MerkleRoot != s.Root() {
 		theirs, _ := splitDigests(tell.BucketDigests)
 		s.pendingBuckets = s.differingMerkleBuckets(theirs)

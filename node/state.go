@@ -19,7 +19,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Dir: n.cfg.Dir.Path("buckets"), Socket: n.cfg.Dir.Path("state.sock"), Self: n.Claims(), View: n.View,
 		Watch: n.gossip.Watch, Control: n.meshLink.Control, Bulk: n.meshLink.Bulk, Peer: control.PeerOf, Claim: n.claimState, ClaimCell: n.claimCell, Logger: n.log,
 		Full: n.disk.Full, Room: n.disk.Room, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
-		RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
+		Clock: n.gossip.ClusterTime(), RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
 	n.initSQL()
 	n.initObjectStore()

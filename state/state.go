@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -42,6 +43,8 @@ type Config struct {
 
 	// Rollout returns the progress of a function's live revision, or nil once it runs everywhere. It is optional.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
+	// Clock dates writes, and says whether data may expire. Without it, the system clock is trusted.
+	Clock *clustertime.Clock
 	// Room returns the bytes that can be written before the disk counts as full. It is optional.
 	Room func() int64
 	// RTT returns the measured round-trip time to a node. It is optional.
@@ -83,7 +86,7 @@ func New(c Config) *Service {
 	s.groups = group.New(group.Config{
 		Dir: c.Dir, Socket: c.Socket, Self: c.Self, View: c.View, Watch: c.Watch, Control: c.Control, Bulk: c.Bulk, Peer: c.Peer,
 		Claim: c.Claim, ClaimCell: c.ClaimCell, Full: c.Full, Room: c.Room, RTT: c.RTT, Upgrading: c.Upgrading, Moved: c.Moved, Logger: s.log,
-		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader,
+		Fallback: s.fallbackManifest, Legacy: s.newLegacyReader, Clock: c.Clock,
 	})
 	s.kind.Routes = s.peerRoutes()
 	s.groups.Register(s.kind)

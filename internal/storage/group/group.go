@@ -34,6 +34,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // Config holds the dependencies of a Service.
@@ -58,6 +59,8 @@ type Config struct {
 	Fallback func(*perigee.View, *perigee.Function) *perigee.Manifest
 	// Legacy returns the reader of earlier releases' data. New calls it once.
 	Legacy func(*Service) Legacy
+	// Clock dates writes, and says whether data may expire. It is optional.
+	Clock *clustertime.Clock
 	// Room returns the bytes that can be written before the disk counts as full. It is optional.
 	Room func() int64
 	// RTT returns the measured round-trip time to a node. It is optional.
@@ -173,3 +176,6 @@ func (s *Service) Found(ctx context.Context, function string) error {
 
 // Self returns the claims of this node.
 func (s *Service) Self() perigee.NodeClaims { return s.cfg.Self }
+
+// Clock returns Config.Clock.
+func (s *Service) Clock() *clustertime.Clock { return s.cfg.Clock }
