@@ -25,7 +25,7 @@ func TestDocListsAllSettings(t *testing.T) {
 		types["containers."+field.Tag.Get("toml")] = typeNames[field.Type.String()]
 	}
 	entry := regexp.MustCompile(`(?m)^# --- (.+) ---$|^# (.+(?:\n# .+)*)\n([\w.]+) = (.+)$`)
-	page := regexp.MustCompile(`docs/([\w-]+\.md)`)
+	page := regexp.MustCompile(`docs/(\w+/([\w-]+\.md))`)
 	var doc strings.Builder
 	for _, m := range entry.FindAllStringSubmatch(string(sample), -1) {
 		heading, comment, key, value := m[1], m[2], m[3], m[4]
@@ -36,7 +36,7 @@ func TestDocListsAllSettings(t *testing.T) {
 		if types[key] == "" {
 			t.Errorf("add the type of %s to typeNames", key)
 		}
-		description := page.ReplaceAllString(strings.ReplaceAll(comment, "\n#", ""), "[$1]($1)")
+		description := page.ReplaceAllString(strings.ReplaceAll(comment, "\n#", ""), "[$2](../$1)")
 		fmt.Fprintf(&doc, "| `%s` | %s | `%s` | %s |\n", key, types[key], value, description)
 	}
 	gendoc.Check(t, "../docs/reference/config.md", doc.String())
