@@ -33,6 +33,13 @@ func (b build) writeArchive(w io.Writer) error {
 	for _, name := range []string{"perigee.1.gz", "perigee.bash", "perigee.zsh", "perigee.fish"} {
 		entries = append(entries, entry{name: dir + name, mode: 0o644, source: filepath.Join(b.manualDir, name)})
 	}
+	pages, err := manualFiles()
+	if err != nil {
+		return err
+	}
+	for _, page := range pages {
+		entries = append(entries, entry{name: dir + page, mode: 0o644, source: page})
+	}
 	if b.os == "linux" {
 		entries = append(entries,
 			entry{name: dir + "perigee.service", mode: 0o644, source: "configs/perigee.service"},

@@ -9,6 +9,7 @@ import (
 
 	"github.com/goreleaser/nfpm/v2"
 	"github.com/goreleaser/nfpm/v2/deb"
+	"github.com/goreleaser/nfpm/v2/files"
 )
 
 // writeDeb writes the Debian package that deb/nfpm.yaml describes.
@@ -29,6 +30,17 @@ func (b build) writeDeb(w io.Writer) error {
 	info, err := config.Get("deb")
 	if err != nil {
 		return err
+	}
+	pages, err := manualFiles()
+	if err != nil {
+		return err
+	}
+	for _, page := range pages {
+		info.Contents = append(info.Contents, &files.Content{
+			Source:      page,
+			Destination: "/usr/share/doc/perigee/" + page,
+			FileInfo:    &files.ContentFileInfo{Mode: 0o644},
+		})
 	}
 	info.MTime = b.time
 	return deb.Default.Package(nfpm.WithDefaults(info), w)

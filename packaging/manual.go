@@ -75,3 +75,9 @@ func writeGzip(path string, data []byte) error {
 	_, err = z.Write(data)
 	return errors.Join(err, z.Close(), os.WriteFile(path, b.Bytes(), 0o644))
 }
+
+// manualFiles returns the paths of the manual's pages and images, which error messages refer to.
+func manualFiles() ([]string, error) {
+	paths, err := filepath.Glob("docs/*/*.*")
+	return append(paths, "docs/README.md"), err
+}

@@ -106,6 +106,7 @@ test_package() {
 	printf '#!/bin/sh\nexec bash /release/test.sh systemctl "$@"\n' | install -m 0755 /dev/stdin /usr/bin/systemctl
 	expect 'cluster init --dir /etc/perigee' dpkg -i "$files".deb
 	[ -z "$(dpkg --verify perigee)" ] || fail "the package's checksums are wrong"
+	expect usr/share/doc/perigee/docs/operate/backup.md dpkg -L perigee
 	! grep -E ' (start|enable) ' /tmp/systemctl.log || fail "the package started a node without a cluster"
 	expect "commit $COMMIT" perigee --version
 	if type -P systemd-analyze >/dev/null; then
@@ -149,6 +150,7 @@ test_package() {
 
 test_archive() {
 	step "archive"
+	expect docs/operate/backup.md tar -tzf "$files".tar.gz
 	tar -xzf "$files".tar.gz
 	archived=$PWD/${files##*/}/perigee
 	expect "commit $COMMIT" "$archived" --version
