@@ -36,7 +36,13 @@ const (
 type scope struct {
 	example           Request
 	anyClient, anyURL bool
-	anyRoute          bool // does not affect includes; see ejection.covers
+	routes            routeSet // the routes of the requests; only these may be sent to another replica
+}
+
+func scopeOf(r Request) scope {
+	s := scope{example: r}
+	s.routes.add(r.Route)
+	return s
 }
 
 func (s *scope) includes(r Request) bool {
@@ -46,7 +52,28 @@ func (s *scope) includes(r Request) bool {
 func (s *scope) widen(r Request) {
 	s.anyClient = s.anyClient || r.Client != s.example.Client
 	s.anyURL = s.anyURL || r.URL != s.example.URL
-	s.anyRoute = s.anyRoute || r.Route != s.example.Route
+	s.routes.add(r.Route)
+}
+
+// routeSet holds the routes that have failed. When it overflows, it stands for all routes, because a broken replica would
+// otherwise have to fail once on each.
+type routeSet struct {
+	routes [8]uint64
+	size   int
+	all    bool
+}
+
+func (s *routeSet) has(route uint64) bool { return s.all || slices.Contains(s.routes[:s.size], route) }
+
+func (s *routeSet) add(route uint64) {
+	switch {
+	case s.has(route):
+	case s.size == len(s.routes):
+		s.all = true
+	default:
+		s.routes[s.size] = route
+		s.size++
+	}
 }
 
 // recentFailures holds a replica's latest outcomes.
@@ -88,7 +115,7 @@ func (t *Tracker) watchForFailures(r *replica, request Request, res Result, now 
 		}
 	case c != nil && now.Sub(c.activeAt) < maxTicketWait: // one comparison at a time
 	case bits.OnesCount16(f.outcomes) >= failuresToSuspect && !res.Canary:
-		c = &comparison{suspect: r, scope: scope{example: request}, leftOut: t.excuse, startedAt: now, activeAt: now}
+		c = &comparison{suspect: r, scope: scopeOf(request), leftOut: t.excuse, startedAt: now, activeAt: now}
 		for _, earlier := range f.requests {
 			c.scope.widen(earlier)
 		}
@@ -130,7 +157,7 @@ type Counts struct{ Failed, Requests int }
 func (c Counts) rate() float64 { return float64(c.Failed) / float64(max(1, c.Requests)) }
 
 func (c *comparison) includes(r Request) bool {
-	return c.scope.includes(r) && !c.leftOut.covers(r, c.startedAt)
+	return c.scope.includes(r) && c.scope.routes.has(r.Route) && !c.leftOut.covers(r, c.startedAt)
 }
 
 func (c *comparison) avoids(r *replica) bool {
@@ -229,7 +256,7 @@ func (c *comparison) count(k *ticket) {
 		return
 	}
 	if c.peerFailures == nil {
-		c.peerFailures = &scope{example: k.request}
+		c.peerFailures = new(scopeOf(k.request))
 	}
 	c.peerFailures.widen(k.request)
 	if !slices.Contains(c.failedPeers, k.ranOn) {

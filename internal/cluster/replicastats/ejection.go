@@ -54,9 +54,9 @@ func (r *replica) isEjected(now time.Time) bool {
 	return r.ejection != nil && now.Sub(r.ejection.confirmedAt) < ejectionMaxAge
 }
 
-// covers reports whether the ejection applies to a request. While only one route has failed, the others stay.
+// covers reports whether the ejection applies to a request. Routes that have not failed stay.
 func (e *ejection) covers(r Request) bool {
-	return e.failing.anyRoute || r.Route == e.failing.example.Route
+	return e.failing.routes.has(r.Route)
 }
 
 // Ejections returns the ejected replicas, oldest first.
@@ -113,7 +113,9 @@ func bitOf(hash uint64) uint64 { return 1 << (hash % 64) }
 func (t *Tracker) recordProbe(r *replica, p *Plan, res Result, now time.Time) Change {
 	e := r.ejection
 	if !e.covers(p.request) {
-		e.failing.anyRoute = res.Outcome == Failed
+		if res.Outcome == Failed {
+			e.failing.routes.add(p.request.Route)
+		}
 		return Unchanged
 	}
 	if res.Outcome == Failed {

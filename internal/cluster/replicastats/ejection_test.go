@@ -173,3 +173,34 @@ func TestEjectionForOneRouteSparesTheOthersUntilTheyFailToo(t *testing.T) {
 		expectFailed(t, "both routes", w.run(10, 60), 0.02)
 	})
 }
+
+func TestRoutesThatFailEverywhereMoveNoOtherRoute(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		for _, broken := range []uint64{1, 3} {
+			w, moved := newWorld(seed, 20*ms, 0, 250*ms), 0
+			w.request = func() Request { return Request{URL: w.rand.Uint64(), Route: w.rand.Uint64N(10), Safe: true} }
+			for id, n := range w.nodes {
+				n.fails = func(r Request) bool {
+					if id != "a" && r.Route >= broken {
+						moved++
+					}
+					return r.Route < broken
+				}
+			}
+			w.run(10, 180)
+			if moved > 0 {
+				t.Errorf("with %d broken routes, %d requests for healthy ones left the nearest replica", broken, moved)
+			}
+		}
+	})
+}
+
+func TestReplicaThatFailsOnManyRoutesIsAvoidedForAll(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newWorld(seed, 20*ms, 0, 91*ms)
+		w.request = func() Request { return Request{URL: w.rand.Uint64(), Route: w.rand.Uint64(), Safe: true} }
+		w.nodes["a"].fails = always
+		expectFailed(t, "a route for each request", w.run(10, 60), 0.05)
+		w.expectEjected(t, "a")
+	})
+}
