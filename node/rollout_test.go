@@ -1,6 +1,7 @@
 package node_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -87,6 +88,39 @@ func TestGoodRevisionRollsOutToAllNodes(t *testing.T) {
 		}
 		return nil
 	})
+}
+
+func TestReplacedRevisionNeverReturnsAfterTheRollout(t *testing.T) {
+	f := cluster(t, "fra", "wdc")
+	policy := perigee.Policy{Warm: map[string]int{"fra": 1}} // wdc-1 only stores the function
+	for _, body := range []string{"old", "new"} {
+		deploy(t, f, pack(t, "shop", wasmtest.Answer(body), policy))
+		eventually(t, time.Minute, "over", func() error {
+			for _, m := range f.Members() {
+				v := m.View()
+				fn := v.Desired.Functions["shop"]
+				if fn == nil || fn.Live.ID != status(t, f.Operator(), "shop").Live.ID {
+					return fmt.Errorf("%s lacks the deploy", m.ID())
+				}
+				if r := placement.NewRollouts(v).Of(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1", "wdc-1"}}, ""); r != nil {
+					return fmt.Errorf("%s: %s", m.ID(), r.Text())
+				}
+			}
+			return nil
+		})
+	}
+	fra := f.Member("fra-1")
+	if err := errors.Join(fra.Stop(), f.Restart(t.Context(), fra)); err != nil {
+		t.Fatal(err)
+	}
+	for range 10 {
+		for _, m := range f.Members() {
+			if a, _ := get(t.Context(), f, m, "shop"); a.body == "old" {
+				t.Fatalf("the replaced revision answered through %s", m.ID())
+			}
+		}
+	}
+	served(t, f, "shop", "new")
 }
 
 // Without a health path, a node requests a new revision's first route before any client can. Any status counts as

@@ -27,6 +27,8 @@ func rolloutWorld(text string) (map[perigee.NodeID]*perigee.Peer, *perigee.Funct
 		switch say {
 		case "passed":
 			p.Revisions["new"] = perigee.Warm
+		case "restarted":
+			p.Trials["new"] = perigee.TrialNone
 		case "held":
 			p.Revisions["new"], p.Trials["new"] = perigee.Held, perigee.Untried
 		case "trying":
@@ -63,6 +65,7 @@ func TestCanaryResultsDecideWhichNodesRunNewRevision(t *testing.T) {
 		{"passed in the region", "ams-1:held ams-2: fra-1:passed fra-2:passed", StageAll, "ams-1 ams-2 fra-1 fra-2"},
 		{"passed in two regions", "ams-1:passed ams-2: fra-1:passed fra-2:", StageAll, "ams-1 ams-2 fra-1 fra-2"},
 		{"passed everywhere", "ams-1:passed ams-2:passed fra-1:passed fra-2:passed", "", "ams-1 ams-2 fra-1 fra-2"},
+		{"passed before a restart", "ams-1:restarted ams-2:restarted fra-1:restarted fra-2:passed", "", "ams-1 ams-2 fra-1 fra-2"},
 		{"failed on the first", "ams-1:held ams-2: fra-1:failed fra-2:", StageStopped, ""},
 		{"failed on the first, which is gone", "ams-1:held ams-2: fra-1:failed* fra-2:", StageStopped, ""},
 		{"failed on the second", "ams-1: ams-2: fra-1:passed fra-2:failed", StageStopped, ""},

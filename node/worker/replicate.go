@@ -108,7 +108,8 @@ type Replicator struct {
 	needsBundleGC             bool // there may be unused bundles
 
 	dormant    map[perigee.RevisionID]bool // see dormantContainers
-	sandboxErr error                       // the result of the latest check of the sandbox service
+	passes     earlierPasses
+	sandboxErr error // the result of the latest check of the sandbox service
 }
 
 // retryBackoff is the backoff state of a revision that failed to download or load.
@@ -211,6 +212,7 @@ func NewReplicator(cfg Config) *Replicator {
 	r.containers = newContainerExecutor(cfg, r.requestRound)
 	r.containerLoads = map[*loadQueue]*loadQueue{r.foregroundLoads: newLoadQueue(minForegroundLoads), r.backgroundLoads: newLoadQueue(minForegroundLoads)}
 	r.dormant = dormantContainers(cfg.Gossip.View(), cfg.Usage, time.Now())
+	r.passes = r.canaries.earlierPasses(cfg.Gossip.View())
 	r.lifetimeCtx, r.cancelLifetime = context.WithCancel(context.Background())
 	r.canaries.onChange, r.canaries.unanswered = r.publishStatus, r.unansweredRequests
 	r.publishStatus()
@@ -284,6 +286,9 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		plan := plans.Plan(fn)
 		if fn.Rollout == placement.RolloutAll {
 			r.canaries.clearSplitFailure(fn.Live.ID)
+		}
+		if passedOnWarmReplicas(r.rollouts.Of(view, fn), plan) {
+			r.canaries.adoptPass(fn.Live.ID)
 		}
 		mine := r.rollouts.On(view, fn, r.self().ID)
 		if mine != fn {
@@ -514,12 +519,13 @@ func (r *Replicator) publishStatus() {
 	for id, h := range r.revisions.all() {
 		warmth[id] = h.replicaState
 	}
+	r.passes.forget(r.gossip.View(), warmth)
 	stopped := r.containers.Stopped() // an entry takes less room than two revisions
-	r.unadvertisedRevisionCount = len(warmth) + 2*len(stopped) - gossip.MaxRevisions
+	r.unadvertisedRevisionCount = len(warmth) + len(r.passes) + 2*len(stopped) - gossip.MaxRevisions
 	for _, id := range r.rollbackRevisionsLocked(r.unadvertisedRevisionCount) {
 		delete(warmth, id)
 	}
-	trials, splits := r.canaries.publishedStates(), r.splitMeter.reports()
+	trials, splits := r.passes.addTo(r.canaries.publishedStates()), r.splitMeter.reports()
 	r.gossip.SetRow(func(row *perigee.Row) {
 		row.Revisions, row.Trials, row.Splits, row.Stopped = warmth, trials, splits, stopped
 	})

@@ -21,6 +21,8 @@ type rolloutSet struct {
 	all    *placement.Rollouts
 	byName map[string]*placement.Rollout
 	splits map[string]*placement.Split // by function
+
+	finished map[perigee.RevisionID]bool // the live revisions whose rollout this node has seen complete
 }
 
 // NewRollouts returns an empty rollout cache.
@@ -29,10 +31,13 @@ func NewRollouts(p *Plans) *Rollouts { return &Rollouts{plans: p} }
 // refresh recomputes the rollouts for a View.
 func (r *Rollouts) refresh(v *perigee.View) {
 	set := &rolloutSet{view: v, all: r.reportedRollouts(v), byName: map[string]*placement.Rollout{}, splits: map[string]*placement.Split{}}
+	set.finished = make(map[perigee.RevisionID]bool, len(v.Desired.Functions))
 	plans := r.plans.At(v)
 	for name, fn := range v.Desired.Functions {
-		if ro := set.all.Of(fn, plans.Plan(fn), ""); ro != nil {
+		if ro := r.unlessFinished(set.all.Of(fn, plans.Plan(fn), "")); ro != nil {
 			set.byName[name] = ro
+		} else {
+			set.finished[fn.Live.ID] = true
 		}
 		if fn.Split != nil {
 			set.splits[name] = set.all.SplitOf(fn, plans.Plan(fn))
@@ -41,12 +46,22 @@ func (r *Rollouts) refresh(v *perigee.View) {
 	r.snapshot.Store(set)
 }
 
+// unlessFinished returns nil for a rollout that was complete before, and has failed nowhere. New replicas and restarts would
+// otherwise return it to a stage in which the replaced revision serves.
+func (r *Rollouts) unlessFinished(ro *placement.Rollout) *placement.Rollout {
+	set := r.snapshot.Load()
+	if ro != nil && set != nil && set.finished[ro.Live] && len(ro.Failed) == 0 {
+		return nil
+	}
+	return ro
+}
+
 // Of returns the progress of a function's rollout, or nil if it is complete.
 func (r *Rollouts) Of(v *perigee.View, fn *perigee.Function) *placement.Rollout {
 	if set := r.snapshot.Load(); set != nil && set.view.Desired == v.Desired {
 		return set.byName[fn.Name]
 	}
-	return r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), "") // the cache predates the latest deploy
+	return r.unlessFinished(r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), "")) // the cache predates the latest deploy
 }
 
 // SplitOf returns the state of a function's traffic split, or nil if it has none.
@@ -82,6 +97,6 @@ func (r *Rollouts) On(v *perigee.View, fn *perigee.Function, id perigee.NodeID) 
 // canaryPassedOnOtherNodes reports whether the live revision has passed on other nodes, so that this node can skip the
 // canary run.
 func (r *Rollouts) canaryPassedOnOtherNodes(v *perigee.View, fn *perigee.Function, self perigee.NodeID) bool {
-	ro := r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), self)
+	ro := r.unlessFinished(r.reportedRollouts(v).Of(fn, r.plans.At(v).Plan(fn), self))
 	return ro == nil || ro.Stage == placement.StageAll
 }
