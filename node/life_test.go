@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
+	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 	"github.com/perigee-edge/perigee/node"
 )
 
@@ -368,5 +369,18 @@ func TestDrainingSoleReplicaHandsFunctionToAnotherNodeFirst(t *testing.T) {
 	t.Logf("%d requests", stop())
 	if s, err := holder.Client().Status(t.Context()); err != nil || s.Ready || s.Why != "draining" {
 		t.Errorf("%+v, %v", s, err)
+	}
+}
+
+func TestRestartedGatewayAnswersItsFirstRequest(t *testing.T) {
+	f := cluster(t, "fra", "syd")
+	deploy(t, f, pack(t, "shop", wasmtest.Answer("ok"), perigee.Policy{Pin: []string{"fra"}}))
+	served(t, f, "shop", "ok")
+	syd := f.Member("syd-1")
+	if err := errors.Join(syd.Stop(), f.Restart(t.Context(), syd)); err != nil {
+		t.Fatal(err)
+	}
+	if a, err := get(t.Context(), f, syd, "shop"); err != nil || a.body != "ok" {
+		t.Errorf("got %+v, %v", a, err)
 	}
 }

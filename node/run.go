@@ -102,6 +102,7 @@ func (n *Node) Run(ctx context.Context) error {
 		stopComponents(slices.Concat([]runningComponent{traffic, places, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
 	}
+	n.awaitRoutes(ctx, failed)
 	outer := []runningComponent{start("object placement", n.objects.FollowUsers), start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), traffic, places}
 	if n.traceExporter != nil {
 		outer = append(outer, start("traces", n.traceExporter.Run)) // stopped after the last request
