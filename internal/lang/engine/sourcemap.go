@@ -28,15 +28,22 @@ func SourceMapper(source fs.FS) func(line string) string {
 		if !strings.Contains(line, bundledScriptName) {
 			return line
 		}
-		if line = read().translate(line); strings.Contains(line, " perigee:") || strings.Contains(line, " (perigee:") {
-			return "" // hide stack frames of Perigee's own JavaScript layer
+		hasOnePosition := strings.Count(line, bundledScriptName+":") == 1
+		line = read().translate(line)
+		if hasOnePosition && runtimeFramePattern.MatchString(line) {
+			return ""
 		}
-		if strings.HasPrefix(line, "perigee:") {
-			_, line, _ = strings.Cut(line, " ")
-		}
-		return line
+		return runtimePrefixPattern.ReplaceAllString(line, "")
 	}
 }
+
+// Positions in Perigee's own JavaScript layer are hidden only where that removes nothing that the program wrote.
+var (
+	// runtimeFramePattern matches a line that is one stack frame, whose name may have a keyword such as "async".
+	runtimeFramePattern = regexp.MustCompile(`^\s*at (?:\S+ ){0,3}\(?perigee:\S+:\d+:\d+\)?\s*$`)
+	// runtimePrefixPattern matches the position that the engine prints before an uncaught exception.
+	runtimePrefixPattern = regexp.MustCompile(`^perigee:\S+:\d+:\d+:?(?: |$)`)
+)
 
 const bundledScriptName = "source.js"
 

@@ -23,3 +23,21 @@ func TestSourceMapperTranslatesPositions(t *testing.T) {
 		t.Errorf("by a damaged map: %q", got)
 	}
 }
+
+func TestSourceMapperDropsOnlyLinesThatAreOneFrameOfTheRuntime(t *testing.T) {
+	translate := SourceMapper(InMemoryFS(map[string][]byte{sourceMapFileName: []byte(`{"sources":["app.ts","perigee:runtime"],"mappings":"AAAA;ACAA"}`)}))
+	for _, c := range [][2]string{
+		{"    at async run (source.js:2:1)\n", ""},
+		{"    at source.js:2:1", ""},
+		{"source.js:2:1 Error: no", "Error: no"},
+		{`{"stack":"Error\n    at run (source.js:2:1)"}`, `{"stack":"Error\n    at run (perigee:runtime:1:1)"}`},
+		{"order 17 failed at run (source.js:2:1)", "order 17 failed at run (perigee:runtime:1:1)"},
+		{"    at run (source.js:2:1) order=17", "    at run (perigee:runtime:1:1) order=17"},
+		{"at source.js:1:1 at source.js:2:1", "at app.ts:1:1 at perigee:runtime:1:1"},
+		{"perigee:order-17 source.js:1:1", "perigee:order-17 app.ts:1:1"},
+	} {
+		if got := translate(c[0]); got != c[1] {
+			t.Errorf("%q: got %q, want %q", c[0], got, c[1])
+		}
+	}
+}
