@@ -118,6 +118,10 @@ func (c *call) copyObject(options blob.PutOptions) (*http.Response, error) {
 	}
 	defer data.Close()
 	if directive == "COPY" {
+		// A rename is a copy and a deletion, so a rename to the same name relies on this refusal.
+		if bucket, key, _ := c.sourceName(); bucket == c.bucket && key == c.key {
+			return nil, Errorf(http.StatusBadRequest, "InvalidRequest", "cannot copy an object onto itself without changing its metadata: choose another key, or use the metadata directive REPLACE")
+		}
 		options.Metadata = source.Metadata
 	}
 	o, err := c.store.Put(c.Context(), c.key, data, source.Size, options)
@@ -127,16 +131,25 @@ func (c *call) copyObject(options blob.PutOptions) (*http.Response, error) {
 	return c.respondXML("CopyObjectResult", copyResult{quote(o.ETag), formatTime(o.Uploaded)})
 }
 
-// openSource reads the source of a copy.
-func (c *call) openSource(part *blob.Range) (*blob.Object, io.ReadCloser, error) {
+// sourceName returns the object that a copy reads.
+func (c *call) sourceName() (bucket, key string, err error) {
 	escaped, version, _ := strings.Cut(c.Header.Get(copySource), "?versionId=")
 	path, err := url.PathUnescape(escaped)
-	bucket, key := Target(&url.URL{Path: path})
+	bucket, key = Target(&url.URL{Path: path})
 	switch {
 	case err != nil || key == "":
-		return nil, nil, invalid("invalid source of a copy: use BUCKET/KEY, percent-encoded")
+		return "", "", invalid("invalid source of a copy: use BUCKET/KEY, percent-encoded")
 	case version != "" && version != "null":
-		return nil, nil, notImplemented("versions")
+		return "", "", notImplemented("versions")
+	}
+	return bucket, key, nil
+}
+
+// openSource reads the source of a copy.
+func (c *call) openSource(part *blob.Range) (*blob.Object, io.ReadCloser, error) {
+	bucket, key, err := c.sourceName()
+	if err != nil {
+		return nil, nil, err
 	}
 	store, err := c.server.open(bucket)
 	if err != nil {

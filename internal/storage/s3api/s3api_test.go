@@ -85,6 +85,18 @@ func TestDamagedOrUnsupportedWriteChangesNothing(t *testing.T) {
 	c.want("HEAD", "/a", "", 200, "Content-Encoding:[gzip]")
 }
 
+func TestCopyOntoItselfMustReplaceTheMetadata(t *testing.T) {
+	c := newClient(t)
+	c.want("PUT", "/a", "", 404, "NoSuchKey", copySource, "files/a")
+	c.want("PUT", "/a", "tea", 200, "")
+	for _, source := range []string{"files/a", "/files/%61", "files/a?versionId=null"} {
+		c.want("PUT", "/a", "", 400, "InvalidRequest", copySource, source)
+	}
+	c.want("PUT", "/a", "", 200, "", copySource, "files/a", "X-Amz-Metadata-Directive", "REPLACE", "X-Amz-Meta-By", "me")
+	c.want("PUT", "/b", "", 200, "", copySource, "files/a")
+	c.want("GET", "/b", "", 200, "x-amz-meta-by:[me]]tea")
+}
+
 func TestListingContinuesAfterAPrefixAndNeverAltersAKey(t *testing.T) {
 	c := newClient(t)
 	for _, key := range []string{"a/1", "a/2", "b%20+", "c%01"} {
