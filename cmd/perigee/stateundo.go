@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 )
 
 // undoFile receives the records whose import undoes an import into a bucket. It is not buffered, so it also covers an
@@ -76,14 +77,21 @@ func (u *undoFile) save(key string) error {
 
 // add leaves out the modification time, because an import would skip an expired record and keep the wrong value.
 func (u *undoFile) add(e importRecord) error {
-	record := map[string]any{"key": e.Key}
+	record := struct {
+		Tag     string  `json:"etag"` // must come first
+		Key     string  `json:"key"`
+		Type    string  `json:"type,omitempty"`
+		Value   *string `json:"value,omitempty"`
+		Base64  []byte  `json:"base64,omitempty"`
+		Deleted bool    `json:"deleted,omitempty"`
+	}{Tag: backupscan.UndoTag, Key: e.Key}
 	switch value := e.Data(); {
 	case e.Deleted:
-		record["deleted"] = true
+		record.Deleted = true
 	case utf8.Valid(value):
-		record["type"], record["value"] = e.Type, string(value)
+		record.Type, record.Value = e.Type, new(string(value))
 	default:
-		record["type"], record["base64"] = e.Type, value
+		record.Type, record.Base64 = e.Type, value
 	}
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -23,6 +23,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/builder/advice"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 )
 
 // Config describes a build.
@@ -81,6 +82,7 @@ type builder struct {
 type goPackage struct {
 	Dir, ImportPath, Name   string
 	GoFiles, IgnoredGoFiles []string
+	EmbedFiles              []string
 	Standard                bool
 	Incomplete              bool // the package or a dependency has an error
 	Module                  struct {
@@ -109,6 +111,9 @@ func Build(ctx context.Context, config Config) (*Module, error) {
 		err = b.listPackages(ctx)
 	}
 	if err != nil {
+		return nil, err
+	}
+	if err := b.checkEmbeddedFiles(); err != nil {
 		return nil, err
 	}
 	for _, p := range drivers {
@@ -196,7 +201,7 @@ func (b *builder) inModuleCache(path string) bool {
 
 func (b *builder) listPackages(ctx context.Context, flags ...string) error {
 	b.packages = nil
-	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,IgnoredGoFiles,Standard,Incomplete,Module"}, flags, b.Flags, []string{"--", b.Package})...)
+	out, err := b.runGo(ctx, slices.Concat([]string{"list", "-deps", "-buildvcs=false", "-json=Dir,ImportPath,Name,GoFiles,IgnoredGoFiles,EmbedFiles,Standard,Incomplete,Module"}, flags, b.Flags, []string{"--", b.Package})...)
 	if err != nil {
 		return err
 	}
@@ -209,6 +214,18 @@ func (b *builder) listPackages(ctx context.Context, flags ...string) error {
 	}
 	if len(b.packages) == 0 || b.mainPackage().Name != "main" || !b.mainPackage().Module.Main {
 		return fmt.Errorf("%s is not a main package of the module in %s: set source in perigee.toml to the file with func main", b.Package, b.Dir)
+	}
+	return nil
+}
+
+// checkEmbeddedFiles refuses a backup that a pattern of go:embed matches.
+func (b *builder) checkEmbeddedFiles() error {
+	for _, p := range b.packages {
+		for _, name := range p.EmbedFiles {
+			if file := filepath.Join(p.Dir, name); !p.Standard && !b.inModuleCache(file) && backupscan.File(file) {
+				return fmt.Errorf("cannot embed %s, which %s: %s", file, backupscan.Reason, backupscan.Advice)
+			}
+		}
 	}
 	return nil
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/fstest"
 )
 
 // TestSampleProjectsRunOnCluster in package project builds and runs whole programs.
@@ -104,5 +105,19 @@ func TestLibPQGetsItsBuildTagBesideThoseOfTheProject(t *testing.T) {
 		if got := strings.Join(b.Flags, " "); got != want {
 			t.Errorf("got the flags %q, want %q", got, want)
 		}
+	}
+}
+
+func TestEmbeddedBackupIsRefused(t *testing.T) {
+	dir := t.TempDir()
+	if err := os.CopyFS(dir, fstest.MapFS{
+		"go.mod":  {Data: []byte("module app\ngo 1.26.0\n")},
+		"main.go": {Data: []byte("package main\nimport \"embed\"\n//go:embed data\nvar data embed.FS\nfunc main() {}\n")},
+		"data/ls": {Data: []byte("PGBAK\x00\x00\x01")},
+	}); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Build(t.Context(), Config{Dir: dir, Package: "."}); err == nil || !strings.Contains(err.Error(), "ls, which contains a backup") {
+		t.Errorf("got %v", err)
 	}
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/credentials"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -96,14 +97,18 @@ func (p *packer) newFilter(root string) (func(entry) bool, error) {
 	return func(e entry) bool {
 		name := path.Join(p.container.Add, e.path)
 		ignored, matched := rules.Match(name, e.IsDir())
+		inPackage := strings.Contains(name, "node_modules/") || strings.Contains(name, "site-packages/")
 		switch {
 		case os.SameFile(e.FileInfo, base), os.SameFile(e.FileInfo, layers):
+			return true
+		case !ignored && !inPackage && e.Mode().IsRegular() && backupscan.File(filepath.Join(root, e.path)):
+			p.notes = append(p.notes, fmt.Sprintf("%s is left out, because it %s: %s", name, backupscan.Reason, backupscan.Advice))
 			return true
 		case matched:
 			return ignored
 		case slices.Contains(strings.Fields(clutterNames), strings.ToLower(e.Name())):
 			return true
-		case strings.Contains(name, "node_modules/"), strings.Contains(name, "site-packages/"):
+		case inPackage:
 			return e.Name()[0] == '.' && credentials.IsKnownName(e.Name()) // a package may need the keys that it has published
 		case holdsCredentials(filepath.Join(root, e.path), e):
 			p.notes = append(p.notes, fmt.Sprintf("%s is left out, because it may contain credentials: use secrets, or write !%[1]s in %s", name, ignoreFile))

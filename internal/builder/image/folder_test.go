@@ -115,3 +115,14 @@ func TestUnusableFoldersAreRefused(t *testing.T) {
 	a.write("other/.wh.server", "")
 	a.refuses(base, "add = 'other'", "marks a deleted file")
 }
+
+func TestFolderLeavesOutBackupsEvenIfARuleIncludesThem(t *testing.T) {
+	a := newAuthor(t)
+	a.write("main.js", "text")
+	a.write("ls", "PGBAK\x00\x00\x01")
+	a.write(".perigeeignore", "!*")
+	p := a.pack(imagetest.Layout(t, small(t)), "add = '.'")
+	if _, packed := p.headers(t)["app/ls"]; packed || len(p.Notes) != 1 || !strings.HasPrefix(p.Notes[0], "ls is left out") {
+		t.Errorf("packed: %t, with the notes %q", packed, p.Notes)
+	}
+}

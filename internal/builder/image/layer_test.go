@@ -4,8 +4,12 @@ import (
 	"archive/tar"
 	"bytes"
 	"compress/gzip"
+	"errors"
+	"io"
 	"path/filepath"
+	"strings"
 	"testing"
+	"testing/fstest"
 
 	v1 "github.com/google/go-containerregistry/pkg/v1"
 
@@ -40,4 +44,16 @@ func FuzzAcceptedLayerStaysInsideTheRoot(f *testing.F) {
 			}
 		}
 	})
+}
+
+func TestLayerWithABackupIsRefused(t *testing.T) {
+	var b bytes.Buffer
+	w := tar.NewWriter(&b)
+	if err := errors.Join(w.AddFS(fstest.MapFS{"app/ls": {Data: []byte("PGBAK\x00\x00\x01")}}), w.Close()); err != nil {
+		t.Fatal(err)
+	}
+	sum, _, _ := v1.SHA256(bytes.NewReader(b.Bytes()))
+	if _, err := convertLayer(io.Discard, &b, sum, perigee.MiB); err == nil || !strings.Contains(err.Error(), `"app/ls" contains a backup`) {
+		t.Errorf("got %v", err)
+	}
 }

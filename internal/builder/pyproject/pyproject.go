@@ -17,6 +17,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/advice"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 )
 
 // LibDir is the directory of Contents.Files that holds the dependencies.
@@ -116,6 +117,7 @@ const (
 var omissionAdvice = []struct{ reason, advice string }{
 	{reasonGitignore, "if the app needs one of these files, list it under include in perigee.toml; otherwise list it in .perigeeignore to silence this warning"},
 	{reasonCredentials, "the app cannot read these files, so pass their values with secrets or [env] in perigee.toml"},
+	{backupscan.Reason, backupscan.Advice},
 	{reasonBadSymlink, "copy the link's target into the project if the app needs it"},
 	{reasonHomeOrTempDir, "move the app to its own directory to deploy all of its files"},
 }

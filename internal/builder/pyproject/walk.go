@@ -13,6 +13,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/builder/credentials"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 	"github.com/perigee-edge/perigee/internal/sys/gitignore"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -130,6 +131,8 @@ func (c *collector) visit(d walkState, entry fs.DirEntry) error {
 		return c.walk(d)
 	case !info.Mode().IsRegular():
 		c.Omitted[name] = reasonSpecialFile
+	case backupscan.File(file):
+		c.Omitted[name] = backupscan.Reason
 	default:
 		return c.addFile(name, info.Size(), func() ([]byte, error) { return os.ReadFile(file) })
 	}

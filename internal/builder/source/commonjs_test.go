@@ -93,3 +93,12 @@ func TestStartupHooksCanBeTurnedOff(t *testing.T) {
 		}
 	}
 }
+
+func TestIncludedFolderWithABackupIsRefused(t *testing.T) {
+	o := Options{Include: []string{"data"}}
+	o.Platform.Node = true
+	_, err := Bundle(write(t, map[string]string{"app.js": "require('fs').readdirSync('data')", "data/ls": "PGBAK\x00\x00\x01"}), "app.js", o)
+	if err == nil || !strings.Contains(err.Error(), "ls, which contains a backup") {
+		t.Errorf("got %v", err)
+	}
+}

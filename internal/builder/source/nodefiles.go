@@ -9,6 +9,8 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 )
 
 // maxIncludedBytes bounds the files that node:fs can read, because they are held in the function's memory.
@@ -63,6 +65,9 @@ func (p *resolver) includedFilesModule() (string, error) {
 		}
 		if !info.Mode().IsRegular() {
 			return "", fmt.Errorf("cannot include %s, which is not a regular file: if it is a link to a folder, include that folder instead", file)
+		}
+		if backupscan.File(file) {
+			return "", fmt.Errorf("cannot include %s, which %s: %s", file, backupscan.Reason, backupscan.Advice)
 		}
 		if size += info.Size(); size > maxIncludedBytes {
 			return "", fmt.Errorf(`the included files exceed %d MiB: in perigee.toml, serve static files with "files" and list only the others in "include"`, maxIncludedBytes>>20)

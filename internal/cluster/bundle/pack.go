@@ -14,6 +14,7 @@ import (
 	"golang.org/x/text/unicode/norm"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
@@ -206,6 +207,10 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		}
 		if !d.Type().IsRegular() {
 			return fmt.Errorf("%s is %s: a bundle holds only regular files, so copy or remove it", at, describeFileType(d.Type()))
+		}
+		if backupscan.FS(p.root.FS(), at) {
+			p.recordExclusion(at, "such a file "+backupscan.Reason+"; "+backupscan.Advice)
+			return nil
 		}
 		info, err := d.Info()
 		if err != nil {

@@ -383,3 +383,14 @@ func must(t *testing.T, err error) {
 		t.Fatal(err)
 	}
 }
+
+func TestStaticFilesLeaveOutBackups(t *testing.T) {
+	dir := t.TempDir()
+	write(t, dir, site)
+	write(t, dir, contents{"public/ls": "PGBAK\x00\x00\x01"})
+	a, err := Pack(dir, siteManifest())
+	must(t, err)
+	if a.Digest != packSite(t).Digest || !strings.Contains(strings.Join(a.Notes, "\n"), "public/ls is left out") {
+		t.Errorf("the backup was packed, or is not in the notes %q", a.Notes)
+	}
+}
