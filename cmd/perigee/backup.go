@@ -19,11 +19,23 @@ import (
 	"github.com/perigee-edge/perigee/node/join"
 )
 
+// newBackup returns the group of backup commands, which with a file as its argument is also short for `backup create`.
 func newBackup(t *clusterTarget) *cobra.Command {
+	c := newBackupCreate(t)
+	c.Use, c.Short = "backup FILE", "Back up cluster metadata, function bundles and stored data, to a file or continuously"
+	c.Long = "`perigee backup FILE` is short for `perigee backup create FILE`. It refuses a name that looks like a\n" +
+		"subcommand, and on a terminal asks about any other name without a dot, a slash or a digit."
+	c.Args, c.SuggestionsMinimumDistance = backupArgs, 2
+	c.PreRunE = func(cmd *cobra.Command, args []string) error { return confirmBackupName(cmd, args[0]) }
+	c.AddCommand(newBackupCreate(t), newBackupEnable(t), newBackupDisable(t), newBackupStatus(t), newBackupVerify(t))
+	return c
+}
+
+func newBackupCreate(t *clusterTarget) *cobra.Command {
 	var via string
 	var allowStale bool
 	c := &cobra.Command{
-		Use: "backup FILE", Short: "Back up cluster metadata, function bundles and stored data, to a file or continuously",
+		Use: "create FILE", Short: "Back up the cluster to an unencrypted file",
 		Long: "A backup contains the cluster's configuration, the code of live revisions and rollback targets, and\n" +
 			"the buckets, queues, SQL databases, Durable Objects and embedded blobs of functions, but no blobs in S3.\n" +
 			"It omits the code and data of functions whose placement excludes the node that takes it, and names\n" +
@@ -34,7 +46,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 			"own replica of such state instead.\n\n" +
 			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
 			"separately.",
-		Example: "  perigee backup perigee-$(date +%F).backup\n  perigee backup --node wdc-1 us.backup",
+		Example: "  perigee backup create perigee-$(date +%F).backup\n  perigee backup create --node wdc-1 us.backup",
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if exists(args[0]) {
@@ -70,7 +82,6 @@ func newBackup(t *clusterTarget) *cobra.Command {
 				args[0], b.Node, display.List(b.Unreached), next)
 		},
 	}
-	c.AddCommand(newBackupEnable(t), newBackupDisable(t), newBackupStatus(t), newBackupVerify(t))
 	c.Flags().StringVar(&via, "node", "", "download the backup from this `NODE` (default: the connected node)")
 	c.Flags().BoolVar(&allowStale, "allow-stale", false, "if a function's state has no reachable primary, save the node's replica, marked with its age")
 	return c

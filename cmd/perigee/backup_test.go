@@ -36,3 +36,16 @@ func TestOnlyAnInterruptedBackupSaysToRunItAgain(t *testing.T) {
 		t.Errorf("a response that is not a backup: %v", err)
 	}
 }
+
+func TestWrongBackupSubcommandIsNotAFileName(t *testing.T) {
+	for words, refused := range map[string]bool{
+		"ls LS list restore verfy veriyf Verify stats enabel disabled creat": true,
+		"./ls verify.backup nightly state stable latest b s backup status2":  false,
+	} {
+		for word := range strings.FieldsSeq(words) {
+			if err := newBackup(&clusterTarget{}).ValidateArgs([]string{word}); errors.As(err, new(usageError)) != refused {
+				t.Errorf("backup %s: got %v", word, err)
+			}
+		}
+	}
+}

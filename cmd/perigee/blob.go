@@ -180,6 +180,9 @@ func newBlobRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := confirmOutage(cmd, fmt.Sprintf("deleting %s from blob store %s of %s cannot be undone", display.List(args[2:]), args[1], args[0])); err != nil {
+				return err
+			}
 			for _, key := range args[2:] {
 				resp, err := p.Blob(cmd.Context(), args[0], args[1], blobRequest(http.MethodDelete, url.Values{"key": {key}}, nil))
 				if err != nil {
@@ -206,6 +209,11 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
+			}
+			if abortUploads {
+				if err := confirmOutage(cmd, fmt.Sprintf("the move discards all unfinished uploads to blob store %s of %s", args[1], args[0])); err != nil {
+					return err
+				}
 			}
 			progress := display.NewProgress(cmd.ErrOrStderr())
 			describe := func(m admin.BlobMove) string {

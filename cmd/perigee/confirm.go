@@ -14,19 +14,46 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
+// yesEnvVar is like --yes for all commands. Unlike the flag, it is harmless to releases that do not know it.
+const yesEnvVar = "PERIGEE_YES"
+
 // addYesFlag adds the flag that confirmOutage reads.
 func addYesFlag(c *cobra.Command) *cobra.Command {
 	c.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
 	return c
 }
 
-// confirmOutage warns about a change that stops a function from serving or deletes data. On a terminal, it also asks whether to continue.
+// confirmOutage warns about a change that stops a function from serving or deletes data, and names the connected cluster.
+// On a terminal, it also asks whether to continue. The command must be in destructiveCommands.
 func confirmOutage(cmd *cobra.Command, warning string) error {
 	fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", warning)
+	printCluster(cmd)
+	return askOnTerminal(cmd)
+}
+
+// targetKey finds the clusterTarget in a command's context.
+type targetKey struct{}
+
+// printCluster makes a forgotten --context visible. It prints nothing if the command has not connected to a cluster.
+func printCluster(cmd *cobra.Command) {
+	if t, ok := cmd.Context().Value(targetKey{}).(*clusterTarget); ok && t.description != "" {
+		fmt.Fprintf(cmd.ErrOrStderr(), "this changes %s\n", t.description)
+	}
+}
+
+// askOnTerminal asks whether to continue, if someone can both see the question and answer it.
+func askOnTerminal(cmd *cobra.Command) error {
 	yes, _ := cmd.Flags().GetBool("yes")
 	in, ok := cmd.InOrStdin().(*os.File)
 	if yes || !ok || !term.IsTerminal(int(in.Fd())) || !display.NewProgress(cmd.ErrOrStderr()).IsTerminal {
 		return nil
+	}
+	switch value := os.Getenv(yesEnvVar); strings.ToLower(value) {
+	case "1", "true", "yes":
+		return nil
+	case "", "0", "false", "no":
+	default:
+		return fmt.Errorf("invalid %s=%.20q: set it to 1 to skip questions, or unset it", yesEnvVar, value)
 	}
 	answer := make(chan error, 1)
 	go func() { answer <- askToContinue(in, cmd.ErrOrStderr()) }()

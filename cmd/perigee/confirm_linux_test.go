@@ -6,11 +6,14 @@ import (
 	"io"
 	"math/rand/v2"
 	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"time"
 
 	"golang.org/x/sys/unix"
+
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 )
 
 // openTerminal returns both ends of a pseudo-terminal.
@@ -38,6 +41,7 @@ func openTerminal(t *testing.T) (keyboard, terminal *os.File) {
 
 func TestRemovalOnTerminalWaitsForConfirmation(t *testing.T) {
 	t.Setenv(homeEnvVar, t.TempDir())
+	t.Setenv(yesEnvVar, "")
 	c := newCommandCluster(t, 1, t.TempDir())
 	m := &releaseModel{c: c, counts: &modelCounts{byName: map[string]int{}}, name: "shop", rng: rand.New(rand.NewPCG(1, 1))}
 	if err := m.setSecret(); err != nil {
@@ -94,6 +98,90 @@ func TestRemovalOnTerminalWaitsForConfirmation(t *testing.T) {
 			return nil
 		}); err != nil {
 			t.Fatal(err)
+		}
+	}
+}
+
+func TestDeclinedCommandsNameClusterAndLossAndChangeNothing(t *testing.T) {
+	t.Setenv(homeEnvVar, t.TempDir())
+	t.Setenv(yesEnvVar, "")
+	c := newCommandCluster(t, 1, t.TempDir())
+	command := func(line string, in io.Reader, stderr io.Writer) (int, string) {
+		var out strings.Builder
+		ctx, cancel := context.WithTimeout(t.Context(), modelPatience)
+		defer cancel()
+		return run(ctx, append(strings.Fields(line), "--config", c.configs[0]), in, &out, stderr), out.String()
+	}
+	script := func(line, input string) string {
+		t.Helper()
+		code, out := command(line, strings.NewReader(input), t.Output())
+		if code != 0 {
+			t.Fatalf("%s: exit %d", line, code)
+		}
+		return out
+	}
+	decline := func(line string) (code int, screen string) {
+		keyboard, terminal := openTerminal(t)
+		if _, err := keyboard.WriteString("n\n"); err != nil {
+			t.Fatal(err)
+		}
+		code, _ = command(line, terminal, terminal)
+		terminal.Close()
+		text, _ := io.ReadAll(keyboard) // it ends with EIO
+		return code, string(text)
+	}
+	dir := t.TempDir()
+	write(t, filepath.Join(dir, "perigee.toml"), "name = 'shop'\nwasm = 'f.wasm'\n[state.carts]\n[blob.photos]\n[sql.main]\n[[on]]\nqueue = 'jobs'\npath = '/jobs'\n")
+	write(t, filepath.Join(dir, "f.wasm"), string(environmentGuest(99)))
+	script("deploy "+dir, "")
+	script("state put shop carts anna", "tea")
+	script("blob put shop photos a.jpg", "cup")
+	script("secret set shop UNUSED", "value")
+
+	cluster := fmt.Sprintf("cluster %s (configured in %s)", c.Operator().Cluster, c.configs[0])
+	for line, loss := range map[string]string{
+		"blob move shop photos --to s3:media --abort-uploads": "unfinished uploads",
+		"blob rm shop photos a.jpg":                           "a.jpg from blob store photos",
+		"node rm fra-1 --lose-state":                          "the state of shop depends on it",
+		"preview rm shop cart":                                "data and secrets",
+		"queue purge shop jobs":                               "from queue jobs of shop",
+		"queue purge shop jobs --dead":                        "dead letters from queue jobs",
+		"rm shop":                                             "code and secrets",
+		"secret rm shop UNUSED":                               "secret UNUSED",
+		"sql erase-history shop main":                         "any earlier time",
+		"sql rm shop main":                                    "cannot be undone",
+		"state discard shop fra-1/a":                          "copy fra-1/a",
+		"state reinstate shop fra-1/a":                        "replaces all data of shop",
+		"state reset shop":                                    "all stored data of shop",
+		"state rm shop carts anna":                            `"anna" from bucket carts`,
+	} {
+		code, screen := decline(line)
+		if code != 1 || !strings.Contains(screen, loss) || !strings.Contains(screen, cluster) || !strings.Contains(screen, "canceled: nothing was changed") {
+			t.Errorf("%s: exit %d with %q, want a question about %q in %s", line, code, screen, loss, cluster)
+		}
+	}
+	if got := script("state get shop carts anna", "") + script("blob get shop photos a.jpg", ""); got != "teacup" {
+		t.Errorf("the data is now %q", got)
+	}
+	if code, screen := decline("backup nightly"); code != 1 || os.Remove("nightly") == nil {
+		t.Errorf("a declined backup: exit %d with %q", code, screen)
+	}
+
+	// Deploys recognize the files that the commands really write.
+	script("backup create "+dir+"/ls", "")
+	script("state import shop carts --undo-file "+dir+"/undo", `{"key": "anna", "value": "coffee"}`)
+	write(t, dir+"/photos", script("state export shop photos", ""))
+	for _, name := range []string{"ls", "undo", "photos"} {
+		if !backupscan.File(filepath.Join(dir, name)) {
+			t.Errorf("a deploy would pack %s", name)
+		}
+	}
+
+	script("queue purge shop jobs", "n\n") // a script is not asked
+	for value, want := range map[string]int{"1": 0, "0": 1, "maybe": 1} {
+		t.Setenv(yesEnvVar, value)
+		if code, screen := decline("queue purge shop jobs"); code != want {
+			t.Errorf("%s=%s: exit %d with %q", yesEnvVar, value, code, screen)
 		}
 	}
 }

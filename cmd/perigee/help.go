@@ -33,6 +33,7 @@ Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 func helpTopics() []*cobra.Command {
 	return []*cobra.Command{
 		{Use: "contexts", Short: "How a command selects its cluster and key", Long: contextsHelpText},
+		{Use: "confirmations", Short: "Commands that can destroy data", Long: confirmationsHelpText()},
 		{Use: "output", Short: "JSON output and exit status", Long: outputHelpText},
 	}
 }

@@ -133,6 +133,11 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			id, token := perigee.NodeID(args[0]), rand.Text()
+			if lose { // before the lock, which could expire during the question
+				if err := confirmStateLoss(cmd, p, id); err != nil {
+					return err
+				}
+			}
 			lock, err := lockRemoval(cmd.Context(), p, id, token, display.NewProgress(cmd.ErrOrStderr()))
 			ctx, cancel := context.WithTimeout(cmd.Context(), admin.RemovalLockLifetime/2) // the lock must outlast the revocation
 			defer cancel()
@@ -168,6 +173,23 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")
 	return c
+}
+
+// confirmStateLoss calls confirmOutage with the functions and cells whose state depends on a node.
+func confirmStateLoss(cmd *cobra.Command, p *admin.Person, id perigee.NodeID) error {
+	s, _ := p.State(cmd.Context(), "") // --lose-state must work while the state cannot be listed
+	var affected []string
+	for name, h := range s.Groups() {
+		if removalObstacle(name, h, id) != "" {
+			affected = append(affected, name)
+		}
+	}
+	slices.Sort(affected)
+	warning := fmt.Sprintf("removing %s loses any data that only this node has", id)
+	if len(affected) > 0 {
+		warning += "; the state of " + display.List(affected) + " depends on it"
+	}
+	return confirmOutage(cmd, warning)
 }
 
 // lockRemoval waits until no other node is being removed. Removals that are each safe can together cost a function's

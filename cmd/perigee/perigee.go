@@ -49,7 +49,7 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	root.SetOut(stdout)
 	root.SetErr(stderr)
 	addCompletion(root)
-	cmd, err := root.ExecuteContextC(ctx)
+	cmd, err := root.ExecuteContextC(context.WithValue(ctx, targetKey{}, &t))
 	var usage usageError
 	var status exitStatus
 	switch {
@@ -107,6 +107,7 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	root.AddCommand(newAdmitCommand(), newLicenses())
 	root.AddCommand(helpTopics()...)
 	addEnvironmentFlags(t, root)
+	addYesFlags(root)
 	// Cobra lists a topic as if it were a command.
 	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), "{{rpad .CommandPath .CommandPathPadding}}", "{{.Root.Name}} help {{rpad .Name .NamePadding}}", 1))
 	root.SetHelpCommand(newHelp())

@@ -1,6 +1,7 @@
 package main
 
 import (
+	"fmt"
 	"slices"
 	"strings"
 	"time"
@@ -80,6 +81,9 @@ func newPreviewRm(t *clusterTarget) *cobra.Command {
 			}
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
+				return err
+			}
+			if err := confirmOutage(cmd, fmt.Sprintf("removing %s deletes its data and secrets", e)); err != nil {
 				return err
 			}
 			ack, err := p.Remove(cmd.Context(), name)

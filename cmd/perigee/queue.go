@@ -9,6 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/queue"
 )
 
@@ -136,6 +137,11 @@ func (t *clusterTarget) changeQueue(cmd *cobra.Command, action, function, name s
 	if err != nil {
 		return err
 	}
+	if action == "purge" {
+		if err := confirmOutage(cmd, purgeWarning(cmd, p, function, name, ids)); err != nil {
+			return err
+		}
+	}
 	n, err := p.ChangeQueue(cmd.Context(), action, function, name, ids)
 	if err != nil {
 		return err
@@ -145,6 +151,28 @@ func (t *clusterTarget) changeQueue(cmd *cobra.Command, action, function, name s
 	}
 	fmt.Fprintf(cmd.OutOrStdout(), "%d messages %s\n", n, verb)
 	return nil
+}
+
+// purgeWarning says what a purge deletes. name may be that of a queue's dead letters.
+func purgeWarning(cmd *cobra.Command, p *admin.Person, function, name string, ids []string) string {
+	what := "all messages"
+	list, _ := p.Queues(cmd.Context(), function) // the purge explains a failure
+	for _, s := range list {
+		count, noun := s.Waiting, "waiting message"
+		if name == queue.Dead(s.Queue) {
+			name, count, noun = s.Queue, s.Dead, "dead letter"
+		}
+		if name == s.Queue {
+			what = "all " + noun + "s"
+			if s.Trouble == "" && !s.More {
+				what = display.Plural(count, noun)
+			}
+		}
+	}
+	if len(ids) > 0 {
+		what = display.List(ids)
+	}
+	return fmt.Sprintf("deleting %s from queue %s of %s cannot be undone", what, name, function)
 }
 
 func newQueueKey(t *clusterTarget) *cobra.Command {

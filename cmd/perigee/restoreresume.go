@@ -184,6 +184,9 @@ func newStateReset(t *clusterTarget) *cobra.Command {
 					}
 				}
 			}
+			if err := confirmOutage(cmd, fmt.Sprintf("the reset gives up all stored data of %s, and `perigee restore --resume` will no longer load it", args[0])); err != nil {
+				return err
+			}
 			if err := restore.ResetState(cmd.Context(), p.Client, args[0]); err != nil {
 				return err
 			}

@@ -204,12 +204,14 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			}
 			for _, s := range list {
 				if s.Name == args[1] {
-					if s.Used && isForAllPreviews(cmd) {
-						if err := confirmOutage(cmd, "running previews need "+s.Name+", and cannot be loaded again without it"); err != nil {
-							return err
-						}
+					warning, err := secretRemovalWarning(cmd, p, args[0], args[1])
+					if err != nil {
+						return err
 					}
-					if err := confirmSecretRemoval(cmd, p, args[0], args[1]); err != nil {
+					if s.Used && isForAllPreviews(cmd) {
+						warning = "running previews need " + s.Name + ", and cannot be loaded again without it"
+					}
+					if err := confirmOutage(cmd, warning); err != nil {
 						return err
 					}
 					ack, err := p.RemoveSecret(cmd.Context(), args[0], args[1])
@@ -224,13 +226,14 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 	})
 }
 
-// confirmSecretRemoval calls confirmOutage if a revision that gets requests needs the secret.
-func confirmSecretRemoval(cmd *cobra.Command, p *admin.Person, function, name string) error {
+// secretRemovalWarning names a revision that gets requests and needs the secret, or else the loss of its value.
+func secretRemovalWarning(cmd *cobra.Command, p *admin.Person, function, name string) (string, error) {
+	loss := fmt.Sprintf("deleting the secret %s of %s cannot be undone", name, function)
 	fn, _, err := p.Function(cmd.Context(), function)
 	if errors.Is(err, admin.ErrNotFound) {
-		return nil
+		return loss, nil
 	} else if err != nil {
-		return err
+		return "", err
 	}
 	serving := []*perigee.Revision{fn.Live}
 	if fn.Split != nil {
@@ -243,8 +246,8 @@ func confirmSecretRemoval(cmd *cobra.Command, p *admin.Person, function, name st
 	}
 	for _, rev := range serving {
 		if slices.Contains(rev.Manifest.SecretNames(), name) {
-			return confirmOutage(cmd, fmt.Sprintf("revision %s of %s needs %s, and cannot be loaded again without it", rev.ID, function, name))
+			return fmt.Sprintf("revision %s of %s needs %s, and cannot be loaded again without it", rev.ID, function, name), nil
 		}
 	}
-	return nil
+	return loss, nil
 }

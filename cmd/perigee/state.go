@@ -337,6 +337,9 @@ func newStateRm(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := confirmOutage(cmd, fmt.Sprintf("deleting %q from bucket %s of %s cannot be undone", args[2], args[1], args[0])); err != nil {
+				return err
+			}
 			resp, err := p.Bucket(cmd.Context(), args[0], args[1], remote.KeyRequest(http.MethodDelete, args[2], "", nil))
 			if err != nil {
 				return err

@@ -26,6 +26,9 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			node, id, _ := strings.Cut(args[1], "/")
+			if err := confirmOutage(cmd, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0])); err != nil {
+				return err
+			}
 			if err := p.ReinstateState(cmd.Context(), args[0], perigee.NodeID(node), id); err != nil {
 				return err
 			}
@@ -50,6 +53,9 @@ func newStateDiscard(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			node, id, _ := strings.Cut(args[1], "/")
+			if err := confirmOutage(cmd, fmt.Sprintf("deleting the set-aside copy %s of %s cannot be undone, and it may have writes that no other copy has", args[1], args[0])); err != nil {
+				return err
+			}
 			if err := p.DiscardState(cmd.Context(), args[0], perigee.NodeID(node), id); err != nil {
 				return err
 			}

@@ -42,6 +42,11 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			case plan.Outcome == admin.PromotionDone:
 				fmt.Fprintln(cmd.ErrOrStderr(), formatCopyAge(plan))
 			}
+			if plan.Outcome != admin.PromotionUnnecessary {
+				if err := confirmOutage(cmd, fmt.Sprintf("%s loses the writes that are missing or unreadable in the promoted copy", args[0])); err != nil {
+					return err
+				}
+			}
 			result, err := p.FailOverState(cmd.Context(), args[0], perigee.NodeID(at), force)
 			if err != nil {
 				return err

@@ -38,14 +38,20 @@ type clusterTarget struct {
 
 	noFailover bool // the command acts on the node that it connects to, so no other node may take the local one's place
 
-	closeConn func() // closes the connection; nil if there is none
+	description string // the connected cluster and what selected it; "" before adminClient
+	closeConn   func() // closes the connection; nil if there is none
 }
 
 // adminClient connects to the cluster for the duration of the command. The client's key is nil if it can only read.
 func (t *clusterTarget) adminClient(ctx context.Context) (p *admin.Person, err error) {
-	if p, t.closeConn, err = t.connect(ctx); err != nil {
+	s, err := t.selectCluster()
+	if err != nil {
 		return nil, err
 	}
+	if p, t.closeConn, err = s.connect(ctx, s.name); err != nil {
+		return nil, err
+	}
+	t.description = fmt.Sprintf("cluster %s (%s %s)", p.Cluster, s.kind, s.name)
 	return p, t.checkSelectedFunction(ctx, p)
 }
 
@@ -92,34 +98,50 @@ func (t *clusterTarget) close() {
 }
 
 func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), error) {
+	s, err := t.selectCluster()
+	if err != nil {
+		return nil, nil, err
+	}
+	return s.connect(ctx, s.name)
+}
+
+// clusterSelection is the context, file or credential that selects a command's cluster.
+type clusterSelection struct {
+	kind, name string
+	connect    func(ctx context.Context, name string) (*admin.Person, func(), error)
+}
+
+// selectCluster applies the order of contextsHelpText.
+func (t *clusterTarget) selectCluster() (clusterSelection, error) {
 	switch env, errVariables := os.Getenv(contextEnvVar), checkClusterVariables(); {
 	case t.configFile != "" && t.contextName != "":
-		return nil, nil, usageErrorf("--config and --context both name a cluster: give one of them")
+		return clusterSelection{}, usageErrorf("--config and --context both name a cluster: give one of them")
 	case t.configFile != "":
-		return t.connectViaSocket(ctx, t.configFile)
+		return clusterSelection{"configured in", t.configFile, t.connectViaSocket}, nil
 	case t.contextName != "":
-		return t.connectViaContext(ctx, t.contextName)
+		return clusterSelection{"context", t.contextName, t.connectViaContext}, nil
 	case errVariables != nil:
-		return nil, nil, errVariables
+		return clusterSelection{}, errVariables
 	case usesCredential():
-		return t.connectViaCredential(ctx)
+		connect := func(ctx context.Context, _ string) (*admin.Person, func(), error) { return t.connectViaCredential(ctx) }
+		return clusterSelection{"credential in", credentialEnvVar, connect}, nil
 	case env != "":
-		return t.connectViaContext(ctx, env)
+		return clusterSelection{"context", env, t.connectViaContext}, nil
 	case isPresent(localConfigFile):
-		return t.connectViaSocket(ctx, localConfigFile)
+		return clusterSelection{"configured in", localConfigFile, t.connectViaSocket}, nil
 	}
 	switch name, err := currentContext(); {
 	case err == nil:
-		return t.connectViaContext(ctx, name)
+		return clusterSelection{"context", name, t.connectViaContext}, nil
 	case !errors.Is(err, errNoCurrentContext):
-		return nil, nil, err
+		return clusterSelection{}, err
 	case isPresent(systemConfigFile):
-		return t.connectLocally(ctx, systemConfigFile)
+		return clusterSelection{"configured in", systemConfigFile, t.connectLocally}, nil
 	}
 	if _, err := loadContext(dev.ContextName); err == nil {
-		return nil, nil, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", dev.ContextName, contextEnvVar)
+		return clusterSelection{}, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", dev.ContextName, contextEnvVar)
 	}
-	return nil, nil, fmt.Errorf("no cluster is selected: there is no %s here and no context: log in with `perigee "+
+	return clusterSelection{}, fmt.Errorf("no cluster is selected: there is no %s here and no context: log in with `perigee "+
 		"login TOKEN`, start one with `perigee dev`, or create one with `perigee cluster init`", localConfigFile)
 }
 

@@ -1,0 +1,96 @@
+package main
+
+import (
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/spf13/cobra"
+)
+
+// Every command is in exactly one of the three lists below, by its path without "perigee". A test walks the command tree.
+
+// destructiveCommands call confirmOutage before they cause the loss that is described here. Each gets the flag --yes.
+var destructiveCommands = map[string]string{
+	"backup enable":        "older restore points, with a shorter --retention",
+	"blob move":            "unfinished uploads, with --abort-uploads",
+	"blob rm":              "the named objects",
+	"deploy":               "data that the revision drops or expires",
+	"node rm":              "state that depends on the node, with --lose-state",
+	"objects drop":         "all objects of a class",
+	"objects rm":           "an object's storage and alarm",
+	"preview rm":           "a preview's data and secrets",
+	"promote":              "data that the revision drops or expires",
+	"queue purge":          "waiting messages or dead letters",
+	"restore":              "writes after the backup",
+	"rm":                   "a function's code and secrets, and later its data",
+	"rollback":             "data that the revision drops or expires",
+	"secret rm":            "a secret's value",
+	"sql erase-history":    "the earlier versions of a database",
+	"sql import":           "the present tables",
+	"sql migrations apply": "whatever the migrations delete",
+	"sql restore":          "writes after the chosen time",
+	"sql rm":               "a database",
+	"state discard":        "a set-aside copy",
+	"state promote":        "writes that the promoted copy lacks",
+	"state reinstate":      "writes that the reinstated copy lacks",
+	"state reset":          "state that a backup or a lost node could still supply",
+	"state rm":             "a key's value",
+}
+
+// writingCommands store the values or run the code that the user supplies, as a client of the app would. They cannot tell
+// a loss from an intended write, and often have their data on standard input, so they do not ask.
+var writingCommands = []string{
+	"blob proxy", "blob put", "cert import", "cron run", "dev", "invoke", "queue retry", "run", "secret import", "secret set",
+	"sql exec", "sql proxy", "sql shell", "state import", "state put", "trigger test",
+}
+
+// preservingCommands delete and overwrite none of a cluster's stored data.
+var preservingCommands = []string{
+	"admit", "bill", "budget", "build", "cache purge", "check", "cron ls", "dashboard", "history", "licenses", "login", "logs", "ls",
+	"new", "plan", "preview ls", "sandbox", "secret ls", "show", "split", "status", "tail", "types", "usage", "what-if",
+	"backup", "backup create", "backup disable", "backup status", "backup verify",
+	"blob get", "blob ls", "blob revoke-urls", "blob sign",
+	"cert ca", "cert ls", "cert renew",
+	"cluster init", "cluster join",
+	"context ls", "context use",
+	"explain placement", "explain route",
+	"key create", "key ls", "key rename", "key revoke",
+	"node drain", "node ls", "node run", "node upgrade",
+	"objects cells", "objects export", "objects keys", "objects ls", "objects move", "objects show", "objects sql",
+	"placement set", "placement show",
+	"queue key", "queue ls", "queue peek",
+	"region add", "region ls",
+	"sql export", "sql history", "sql ls", "sql migrations ls",
+	"state export", "state get", "state ls", "state move",
+	"token create", "token ls", "token revoke",
+}
+
+// commandName returns the name under which a command is declared.
+func commandName(c *cobra.Command) string { return strings.TrimPrefix(c.CommandPath(), "perigee ") }
+
+// addYesFlags gives --yes to the destructive commands at or below c.
+func addYesFlags(c *cobra.Command) {
+	if destructiveCommands[commandName(c)] != "" && c.Flags().Lookup("yes") == nil {
+		addYesFlag(c)
+	}
+	for _, sub := range c.Commands() {
+		addYesFlags(sub)
+	}
+}
+
+func confirmationsHelpText() string {
+	var text strings.Builder
+	text.WriteString("Before a command destroys data, it names the loss and the cluster. If standard input and standard\n" +
+		"error are terminals, it then asks whether to continue. --yes or " + yesEnvVar + "=1 skips the question.\n\n" +
+		"These commands can destroy data:\n\n")
+	for _, name := range slices.Sorted(maps.Keys(destructiveCommands)) {
+		fmt.Fprintf(&text, "    %-22s%s\n", name, destructiveCommands[name])
+	}
+	text.WriteString("\nThese commands write your values or run your code, which can overwrite data. They never ask:\n")
+	for row := range slices.Chunk(writingCommands, 4) {
+		text.WriteString("\n    " + strings.Join(row, ", "))
+	}
+	return text.String()
+}
