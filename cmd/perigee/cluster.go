@@ -32,8 +32,9 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			"It also creates the context \"local\", so that commands reach this cluster from any directory. The context\n" +
 			"is selected unless you already use another one.\n\n" +
 			nodeConfigFlagsHelp,
-		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443",
-		Args:    exactArgs(),
+		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443\n" +
+			"  perigee cluster init --region fra --domain fn.example.com --dns 203.0.113.7:53 --dns-servers ns1.example.com,ns2.example.com",
+		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if region == "" {
 				return usageErrorf("--region is missing: specify this machine's region, for example --region fra")
@@ -49,6 +50,9 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			if _, err := set.parse(m.Config); err != nil {
 				return err
 			}
+			if len(set.dnsServers) > 0 && domain == join.DefaultDomain {
+				return usageErrorf("--dns needs a domain that you can delegate, such as --domain fn.example.com")
+			}
 			if err := m.write(&set, join.FoundConfig{
 				Dir: join.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels, Domain: domain,
 				OperatorName: keyName,
@@ -56,7 +60,9 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			m.createContext(cmd.ErrOrStderr())
-			return m.printSummary(t, cmd)
+			err := m.printSummary(t, cmd)
+			printDelegation(cmd.ErrOrStderr(), domain, set.dnsServers)
+			return err
 		},
 	}
 	f := c.Flags()
@@ -165,6 +171,7 @@ func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error 
 back up %s and %s now, then take %s off this machine
 next: %s
 then, for each further machine: perigee token create --region REGION
+put the second machine near this one, because each write waits for its nearest copy
 `, operatorKeyFile, rootCAFile, rootCAFile, m.NextCommand)
 	return err
 }

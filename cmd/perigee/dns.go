@@ -35,10 +35,37 @@ func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.Person, h
 	for _, host := range hosts {
 		if webcert.IsPublicHost(host) {
 			if text := formatMissingDNSRecords(host, gateways, resolveHost(ctx, host)); text != "" {
-				fmt.Fprint(w, text)
+				fmt.Fprint(w, preferGeoDNS(text, host, nodes))
 			}
 		}
 	}
+}
+
+// preferGeoDNS amends the advice to add an address record for each gateway, with which clients choose one at random.
+func preferGeoDNS(advice, host string, nodes []admin.NodeStatus) string {
+	for _, n := range nodes {
+		for zone := range n.Zones {
+			if ingress.InZone(host, zone) {
+				return fmt.Sprintf("%s does not resolve to this cluster yet: check that the NS records of %s name its GeoDNS servers, and that their port 53 is open\n", host, zone)
+			}
+		}
+	}
+	if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.Region != nodes[0].Region }) {
+		advice += "clients choose among these at random: leave out the gateways that are far from your data, or use GeoDNS (docs/operate/gateways.md)\n"
+	}
+	return advice
+}
+
+// printDelegation prints the records that hand a new cluster's domain to its name servers, if it has any.
+func printDelegation(w io.Writer, domain string, servers []string) {
+	if len(servers) == 0 {
+		return
+	}
+	fmt.Fprintln(w, "\nfor GeoDNS, add these records at your DNS provider, and an A record for each name server:")
+	for _, server := range servers {
+		fmt.Fprintf(w, "  %s.  NS  %s.\n", domain, server[strings.Index(server, "=")+1:]) // without NODE=
+	}
+	fmt.Fprintf(w, "join the other name servers with: --dns ADDRESS:53 --dns-servers %s\n", strings.Join(servers, ","))
 }
 
 // publicGatewayAddrs returns the public addresses of the nodes that serve HTTPS.

@@ -2,9 +2,12 @@ package main
 
 import (
 	"net/netip"
+	"slices"
+	"strings"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -37,5 +40,39 @@ func TestDNSAdviceListsRecordsToAddOrReplace(t *testing.T) {
 	})
 	if len(got) != 2 || got[0] != netip.MustParseAddr("203.0.113.7") || got[1] != netip.MustParseAddr("203.0.113.9") {
 		t.Errorf("gateways: %v", got)
+	}
+}
+
+func TestClusterInitSetsUpGeoDNS(t *testing.T) {
+	t.Setenv(homeEnvVar, t.TempDir())
+	dir := t.TempDir()
+	const domain, address, servers = " --domain fn.example.com", " --dns 127.0.0.1:53", " --dns-servers fra-1=ns1.example.com,ns2.example.com"
+	for _, c := range []struct {
+		flags, want string
+		code        int
+	}{
+		{domain + address, "needs both flags", 2},
+		{domain + servers, "needs both flags", 2},
+		{address + servers, "needs a domain", 2},
+		{domain + address + servers, "fn.example.com.  NS  ns1.example.com.", 0},
+	} {
+		var out strings.Builder
+		if code := run(t.Context(), strings.Fields("cluster init --region fra --dir "+dir+c.flags), nil, &out, &out); code != c.code || !strings.Contains(out.String(), c.want) {
+			t.Errorf("%s: exit %d: %s", c.flags, code, &out)
+		}
+	}
+	if cfg, err := configs.Load(dir + "/node.toml"); err != nil || cfg.DNS != "127.0.0.1:53" || !slices.Equal(cfg.DNSServers, []string{"fra-1=ns1.example.com", "ns2.example.com"}) {
+		t.Errorf("got dns = %q and dns_servers = %q, %v", cfg.DNS, cfg.DNSServers, err)
+	}
+}
+
+func TestDNSAdviceDoesNotUndoGeoDNS(t *testing.T) {
+	nodes := make([]admin.NodeStatus, 2)
+	nodes[0].Region, nodes[1].Region, nodes[1].Zones = "fra", "syd", map[string]uint32{"fn.example.com": 0}
+	if got := preferGeoDNS("A records\n", "shop.fn.example.com", nodes); strings.Contains(got, "A records") || !strings.Contains(got, "NS records of fn.example.com") {
+		t.Errorf("inside the zone: %s", got)
+	}
+	if got := preferGeoDNS("A records\n", "example.com", nodes); !strings.Contains(got, "A records\nclients choose") {
+		t.Errorf("outside the zone: %s", got)
 	}
 }

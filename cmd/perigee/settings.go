@@ -5,6 +5,8 @@ import (
 	"io"
 	"net/netip"
 	"os"
+	"slices"
+	"strconv"
 	"strings"
 
 	"github.com/spf13/pflag"
@@ -16,11 +18,13 @@ import (
 // nodeConfigFlags holds the keys of a new node.toml that flags may set. An existing file is never changed.
 type nodeConfigFlags struct {
 	flags  *pflag.FlagSet
-	values [9]string // flag values, in the order of nodeConfigFlagDefs
+	values [10]string // flag values, in the order of nodeConfigFlagDefs
+
+	dnsServers []string
 }
 
 // nodeConfigFlagDefs maps flags to node.toml keys and configs.Node fields.
-var nodeConfigFlagDefs = [9]struct {
+var nodeConfigFlagDefs = [10]struct {
 	key, flag, usage string
 	of               func(*configs.Node) *string
 }{
@@ -33,10 +37,11 @@ var nodeConfigFlagDefs = [9]struct {
 	{"acme_roots", "acme-roots", "PEM `FILE` with root certificates for the ACME server (default: the system's)", func(n *configs.Node) *string { return &n.ACMERoots }},
 	{"acme_eab", "acme-eab", "ACME external account binding, given as `ID:KEY`", func(n *configs.Node) *string { return &n.ACMEEAB }},
 	{"admin_http", "admin-http", "listen `ADDRESS` for /livez, /readyz and /metrics", func(n *configs.Node) *string { return &n.AdminHTTP }},
+	{"dns", "dns", "listen `ADDRESS` for GeoDNS, which sends clients to their nearest gateway; needs --dns-servers", func(n *configs.Node) *string { return &n.DNS }},
 }
 
-const nodeConfigFlagsHelp = `The flags --listen, --advertise, --https, --http, --admin-http and --acme-… are written to a new
-node.toml. An empty address disables that listener. An existing node.toml is never modified.`
+const nodeConfigFlagsHelp = `The flags --listen, --advertise, --https, --http, --admin-http, --dns… and --acme-… are written to a
+new node.toml. An empty address disables that listener. An existing node.toml is never modified.`
 
 func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 	s.flags = f
@@ -48,6 +53,7 @@ func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 		}
 		f.StringVar(&s.values[i], k.flag, "", usage)
 	}
+	f.StringSliceVar(&s.dnsServers, "dns-servers", nil, "comma-separated host `NAMES` of all nodes with --dns, as in the domain's NS records")
 }
 
 // newDataDir returns the data_dir of a new node.toml, which is next to the file unless it is the system-wide one.
@@ -67,6 +73,13 @@ func (s *nodeConfigFlags) renderTOML(path string) []byte {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])
 		}
 	}
+	if len(s.dnsServers) > 0 {
+		var quoted []string
+		for _, name := range s.dnsServers {
+			quoted = append(quoted, strconv.Quote(name))
+		}
+		fmt.Fprintf(&b, "dns_servers = [%s]\n", strings.Join(quoted, ", "))
+	}
 	return []byte(b.String())
 }
 
@@ -85,6 +98,9 @@ func (s *nodeConfigFlags) load(path string, warn io.Writer) (cfg configs.Node, f
 			fmt.Fprintf(warn, "--%s %s is ignored: %s already exists and sets %s = %q: change it there\n", k.flag, s.values[i], path, k.key, has)
 		}
 	}
+	if len(s.dnsServers) > 0 && !slices.Equal(s.dnsServers, cfg.DNSServers) {
+		fmt.Fprintf(warn, "--dns-servers is ignored: %s already exists and sets dns_servers = %q: change it there\n", path, cfg.DNSServers)
+	}
 	return adaptListenAddresses(cfg), false, nil
 }
 
@@ -101,6 +117,9 @@ func adaptListenAddresses(cfg configs.Node) configs.Node {
 
 // parse validates the flags as a configuration without writing it.
 func (s *nodeConfigFlags) parse(path string) (configs.Node, error) {
+	if address, _ := s.flags.GetString("dns"); (address == "") != (len(s.dnsServers) == 0) {
+		return configs.Node{}, usageErrorf("GeoDNS needs both flags, as in --dns 203.0.113.7:53 --dns-servers ns1.example.com,ns2.example.com")
+	}
 	cfg, err := configs.Parse("", s.renderTOML(path))
 	if err != nil {
 		return cfg, usageErrorf("invalid node settings in the flags: %w", err)
