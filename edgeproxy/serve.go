@@ -182,6 +182,9 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	if v.serveQueueMessage() {
 		return
 	}
+	if p.cfg.Gateways != nil && v.targetFunction == nil {
+		p.cfg.Gateways.NoteArrival(v.host, client, cmp.Or(v.receipt.Via, p.cfg.Region), v.startedAt)
+	}
 	if !v.redirectToNearer(client) {
 		v.runFunction(w)
 	}

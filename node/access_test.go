@@ -83,6 +83,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/requests", request: "GET /v1/requests?last=10&function=shop", needs: deployKey, resident: true},
 	{route: "GET /v1/history", needs: placementKey, filtered: true},
 	{route: "GET /v1/history", request: "GET /v1/history?function=shop", needs: placementKey},
+	{route: "GET /v1/functions/{function}/hints", request: "GET /v1/functions/shop/hints", needs: deployKey},
 	{route: "GET /v1/functions/{function}/routes", request: "GET /v1/functions/shop/routes", needs: deployKey},
 	{route: "GET /v1/functions/{function}/startup", request: "GET /v1/functions/shop/startup", needs: deployKey},
 	{route: "GET /v1/budgets", needs: deployKey, filtered: true},

@@ -55,6 +55,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		Detours:             n.meshLink.Detours(),
 		CertificateWarnings: n.webCerts.Worries(now),
 		MeshCAExpires:       n.membership.MeshEnd(),
+		Arrivals:            n.gatewayChooser.Arrivals(v, now),
 		GeoDatabaseErrors:   n.geoLocator.Problems(),
 		QueueWarnings:       n.queue.Warnings(),
 		WriteOverloads:      n.state.Groups().Overloads(now),

@@ -150,6 +150,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 			fmt.Fprintf(stderr, "hint: %s\n", startup.Advice)
 		}
 	}
+	printHints(stderr, shapeHints(ctx, p, m.Name))
 	printMissingDNSRecords(ctx, stderr, p, functionHosts(status))
 	return nil
 }

@@ -30,7 +30,8 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 		Use: "placement FUNCTION", Short: "Explain why each node does or does not host a function", Args: exactArgs("FUNCTION"),
 		Long: "For a function with state, the output also names the primary and the other replicas, the guarantee that\n" +
 			"holds for writes, and their latency. For a function that makes calls, it shows each route's round trips,\n" +
-			"the region where the route runs, the time that this saves, and what a hard rule costs.",
+			"the region where the route runs, the time that this saves, and what a hard rule costs. Hints say when\n" +
+			"distant replicas or gateways cost time, and what would help.",
 		Example: "  perigee explain placement shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -50,13 +51,14 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 					home = &h
 				}
 			}
-			routes := measuredRoutes(cmd.Context(), p, s)
+			routes, hints := measuredRoutes(cmd.Context(), p, s), shapeHints(cmd.Context(), p, s.Name)
 			if t.jsonOutput {
 				return printJSON(cmd.OutOrStdout(), struct {
 					*admin.FunctionStatus
 					State   *admin.StateHome `json:"state,omitempty"`
 					Routing *admin.Routes    `json:"routing,omitempty"`
-				}{s, home, routes})
+					Hints   []admin.Problem  `json:"hints,omitempty"`
+				}{s, home, routes, hints})
 			}
 			if err := explainPlacement(cmd, s, routes); err != nil {
 				return err
@@ -69,6 +71,7 @@ func newExplainPlacement(t *clusterTarget) *cobra.Command {
 			if s.Live.Manifest.KeepsState() && homeErr == nil {
 				explainState(cmd.OutOrStdout(), s.Name, home)
 			}
+			printHints(cmd.OutOrStdout(), hints)
 			if homeErr != nil && p.Key != nil && checkKeyScope(cmd.Context(), p, &perigee.Manifest{Name: s.Name}) != nil {
 				fmt.Fprintf(cmd.OutOrStdout(), "\nThe state is not shown: %v\n", homeErr)
 				return nil

@@ -43,6 +43,12 @@ type commandCluster struct {
 }
 
 func newCommandCluster(t *testing.T, nodes int, codeDir string) *commandCluster {
+	return startCommandCluster(t, devcluster.Config{
+		CodeDir: codeDir, Regions: []perigee.Region{"fra", "ams", "lon"}[:nodes], NoLatency: true, CanaryDuration: modelCanary, UnloadDelay: 500 * time.Millisecond,
+	})
+}
+
+func startCommandCluster(t *testing.T, cfg devcluster.Config) *commandCluster {
 	dir, err := os.MkdirTemp("/dev/shm", "perigee-model") // most of a command's time would otherwise go to fsync
 	if err != nil {
 		dir, err = os.MkdirTemp("", "model") // t.TempDir can be too long for a socket's path
@@ -51,10 +57,8 @@ func newCommandCluster(t *testing.T, nodes int, codeDir string) *commandCluster 
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { os.RemoveAll(dir) })
-	cluster, err := devcluster.Start(t.Context(), devcluster.Config{
-		Dir: dir, CodeDir: codeDir, Regions: []perigee.Region{"fra", "ams", "lon"}[:nodes], Admit: []string{os.Args[0], "admit"},
-		PlainHTTP: true, NoLatency: true, CanaryDuration: modelCanary, UnloadDelay: 500 * time.Millisecond, Logger: slog.New(slog.DiscardHandler),
-	})
+	cfg.Dir, cfg.Admit, cfg.PlainHTTP, cfg.Logger = dir, []string{os.Args[0], "admit"}, true, slog.New(slog.DiscardHandler)
+	cluster, err := devcluster.Start(t.Context(), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

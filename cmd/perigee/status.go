@@ -68,7 +68,7 @@ func printHealth(w io.Writer, h admin.Health) {
 		if printed[p.Kind]++; printed[p.Kind] > maxProblemsPerKind {
 			continue
 		}
-		fmt.Fprintf(w, "%-9s %s\n", p.Severity, p.Message)
+		fmt.Fprintf(w, "%-9s %s\n", p.Severity, strings.ReplaceAll(p.Message, "\n", "\n          "))
 		if more := len(p.Functions) - maxFunctionsPerProblem; more > 0 {
 			fmt.Fprintf(w, "%9s affects: %s and %d more\n", "", strings.Join(p.Functions[:maxFunctionsPerProblem], ", "), more)
 		} else if len(p.Functions) > 0 {

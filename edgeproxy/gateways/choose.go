@@ -34,6 +34,8 @@ type Config struct {
 type Chooser struct {
 	conf  Config
 	cache atomic.Pointer[hostGatewayCache]
+
+	arrivals arrivalSample
 }
 
 // New makes a Chooser.

@@ -14,6 +14,7 @@
 //	GET  /v1/rows                 [][]byte, the signed status of each node
 //	GET  /v1/functions/{name}/secrets  []SecretStatus
 //	GET  /v1/functions/{name}/routes   Routes
+//	GET  /v1/functions/{name}/hints    []Problem
 //	GET  /v1/tokens               []TokenStatus
 //	GET  /v1/usage                Usage; ?function= for one
 //	GET  /v1/usage/hours          billing.Report; ?from=&to= in RFC 3339 format, ?by_hour=true, ?function= for one

@@ -103,6 +103,7 @@ const (
 	ProblemCertificate        ProblemKind = "certificate"         // a certificate expires soon or must be replaced
 	ProblemQuarantine         ProblemKind = "quarantine"          // a record cannot be read
 
+	ProblemDistantGateway     ProblemKind = "distant_gateway"     // many clients enter far from their nearest gateway
 	ProblemGatewayUnreachable ProblemKind = "gateway_unreachable" // other nodes cannot reach a gateway's public address
 	ProblemDNS                ProblemKind = "dns"                 // the settings of the name servers cannot take effect, or disagree
 	ProblemGeoDatabase        ProblemKind = "geo_database"        // a geolocation database cannot be used
@@ -139,6 +140,7 @@ const (
 	ProblemDatabaseLocked    ProblemKind = "database_locked"     // writers have waited in vain for the write lock of a SQL database
 	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded, cannot start or have lost an alarm
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state
+	ProblemDistantReplica    ProblemKind = "distant_replica"     // writes wait for a replica that is far from the primary
 	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic
 	ProblemReadReplica       ProblemKind = "read_replica"        // a read replica is not current, so reads on its node go to the primary
 

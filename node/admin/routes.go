@@ -18,3 +18,8 @@ type Routes struct {
 func (c *Client) Routes(ctx context.Context, function string) (r Routes, err error) {
 	return r, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/routes", &r)
 }
+
+// Hints returns the entries of the cluster's status that say how its shape slows a function down.
+func (c *Client) Hints(ctx context.Context, function string) (hints []Problem, err error) {
+	return hints, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/hints", &hints)
+}

@@ -164,7 +164,8 @@ func (p *Project) LocalReadsHint() string {
 	if m.Reads != "" || !slices.ContainsFunc(p.workersKVBuckets, func(name string) bool { return m.State[name].Reads == "" && m.State[name].Store == "" }) {
 		return ""
 	}
-	return `KV reads go to the primary and see the latest write, which Workers KV does not promise: set reads = "local" in perigee.toml to serve them nearby, at most 5 s old, or reads = "primary" to keep this`
+	return `KV reads go to the primary and see the latest write, which Workers KV does not promise: set reads = "local" in perigee.toml to serve them nearby, or reads = "primary" to keep this; ` +
+		"local reads, also of D1 and R2, can be 5 s old, so a logout can take effect late, and saving what was read can undo another user's change"
 }
 
 func (p *Project) applyWranglerBindings(c *wrangler.Config) error {

@@ -32,6 +32,10 @@ func (api *Cluster) serveStatus(r *http.Request) (any, error) {
 	return api.Monitor.Status(access.CallerKey(r)), nil
 }
 
+func (api *Cluster) serveHints(r *http.Request) (any, error) {
+	return api.Monitor.Hints(r.Context(), r.PathValue("function")), nil
+}
+
 func (api *Cluster) nodeStatuses() []admin.NodeStatus {
 	out, relays := []admin.NodeStatus{}, map[perigee.NodeID]perigee.NodeID{}
 	for _, d := range api.Link.Detours() {

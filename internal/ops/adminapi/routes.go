@@ -36,6 +36,7 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/functions/{name}", anyKey, stream(api.Functions.serveFunction)},
 		{"GET /v1/functions/{name}/secrets", anyKey, jsonHandler(func(r *http.Request) (any, error) { return api.Functions.secretStatus(r.PathValue("name")), nil })},
 		{"GET /v1/functions/{name}/compatibility", anyKey, jsonHandler(api.Deploys.serveCompatibility)},
+		{"GET /v1/functions/{function}/hints", api.functionInScope, jsonHandler(api.Cluster.serveHints)},
 		{"GET /v1/functions/{function}/routes", api.functionInScope, jsonHandler(api.Routing.serveRoutes)},
 		{"GET /v1/functions/{function}/startup", api.functionInScope, jsonHandler(api.Startups.serveStartup)},
 		{"POST /v1/plan", anyKey, jsonHandler(api.Deploys.servePlan)},

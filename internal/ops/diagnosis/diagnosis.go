@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
@@ -91,6 +92,7 @@ type Local struct {
 	IssuerFailingSince  time.Time
 
 	// Geolocation and DNS
+	Arrivals          gateways.Arrivals
 	GeoDatabaseErrors []string
 	DNS               *DNSSettings // nil if this node is no name server
 
@@ -123,6 +125,8 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		s.detourProblems(),
 		s.State.placementHints(),
 		s.State.jurisdictionHints(),
+		s.State.DistantReplicaHints(s.View.Desired.ByName()...),
+		s.distantGatewayHints(),
 	), messages(warnings)
 }
 
@@ -134,7 +138,7 @@ func (s *Snapshot) FunctionProblems() []admin.Problem {
 // LocalProblems returns the problems that only this node can see, for the status of another node. It uses neither
 // Functions nor State.
 func (s *Snapshot) LocalProblems() []admin.Problem {
-	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems())
+	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.distantGatewayHints())
 	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
 			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),

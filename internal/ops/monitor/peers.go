@@ -58,7 +58,11 @@ func (mon *Monitor) peerProblems(ctx context.Context) []admin.Problem {
 
 // ServeProblems handles GET /problems from another node.
 func (mon *Monitor) ServeProblems(w http.ResponseWriter, _ *http.Request) {
+	control.WriteJSON(w, http.StatusOK, mon.localProblems())
+}
+
+func (mon *Monitor) localProblems() []admin.Problem {
 	s := mon.snapshot()
 	s.Local = mon.Local(s.View, s.Now)
-	control.WriteJSON(w, http.StatusOK, s.LocalProblems())
+	return s.LocalProblems()
 }
