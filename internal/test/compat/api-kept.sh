@@ -7,7 +7,7 @@ SRC=$(cd "${1:-$PWD}" && pwd); P=${BIN:-$SRC/bin/perigee}; [ -x "$P" ] || die "$
 NOW=$(mktemp -d); trap 'rm -rf "$NOW"' EXIT
 WORK= "$HERE/surface.sh" "$P" "$NOW" 2> "$NOW/err" || { tail -3 "$NOW/err" >&2; die "failed to list the current interface"; }
 # An external Go program that uses every released name with its type must still compile. Aliases are allowed.
-for u in {,$SECOND/,$THIRD/,$FOURTH/}{uses,uses-guest}; do
+for u in {,$SECOND/,$THIRD/,$FOURTH/,$FIFTH/}{uses,uses-guest}; do
 	D=$NOW/$u; mkdir -p "$D"; cp "$HERE/testdata/surface/$u.txt" "$D/uses.go"
 	gone=$(sed -n 's,^\t[_p0-9]* "github.com/perigee-edge/perigee/\(.*\)"$,\1,p' "$D/uses.go" | while read -r p; do compgen -G "$SRC/$p/*.go" > /dev/null || echo "$p"; done)
 	[ -z "$gone" ] || { fault "Go, $u: removed packages:" $gone; continue; }
@@ -20,7 +20,8 @@ for u in {,$SECOND/,$THIRD/,$FOURTH/}{uses,uses-guest}; do
 	[ -z "$inner" ] || { echo "note: known differences from 0.1.0, $(wc -l <<< "$inner") lines:"; sed -n '1,20s/^/  /p' <<< "$inner"; }
 	[ -z "$gone" ] || { fault "Go, $u: removed or changed:"; sed -n '1,60s/^/  /p' <<< "$gone"; }
 done
-for f in {,$SECOND/,$THIRD/,$FOURTH/}{cli,metrics,http,json} {$SECOND,$THIRD,$FOURTH}/routes; do # configuration keys are checked below
+(cd "$SRC" && go run -trimpath "$HERE/tags.go" $(cut -d' ' -f1 "$HERE/testdata/surface/$FIFTH/tags.txt" | uniq)) > "$NOW/tags.txt" || die "failed to list the keys of Go types"
+for f in {,$SECOND/,$THIRD/,$FOURTH/}{cli,metrics,http,json} {$SECOND,$THIRD,$FOURTH}/routes $FIFTH/{cli,http,json,routes,tags}; do
 	gone=$(LC_ALL=C comm -23 <(LC_ALL=C sort "$HERE/testdata/surface/$f.txt") <(LC_ALL=C sort "$NOW/${f#*/}.txt"))
 	# A scrape shows types and labels, but omits metrics without samples. TestReleasedMetricsAreStillRegistered in package node therefore
 	# checks the lines that have only a name against the registry.
@@ -40,6 +41,7 @@ for f in {,$SECOND/,$THIRD/,$FOURTH/}{cli,metrics,http,json} {$SECOND,$THIRD,$FO
 	fi
 	if [ -z "$gone" ]; then fine "$f: $(wc -l < "$HERE/testdata/surface/$f.txt") recorded, all present"; continue; fi
 	fault "$f: removed or changed:"; sed 's/^/  /' <<< "$gone"
+	[ "${f#*/}" != json ] || grep '^failed: ' "$NOW/err" || true
 done
 # Every released key of the manifest and of node.toml must still be accepted. 380a7d85 added none to node.toml.
 if out=$("$P" check "$HERE/testdata/fn/all" 2>&1); then fine "a manifest with every key is accepted"; else fault "a manifest with every key: $out"; fi
@@ -47,16 +49,16 @@ D=$(mktemp -d); "$P" cluster init --region fra --dir "$D" --listen $NET.5:7443 >
 sed 's,^data_dir = .*,data_dir = "data",' "$HERE/testdata/fn/node.toml" > "$D/node.toml"
 if out=$("$P" node run --check --config "$D/node.toml" 2>&1); then fine "a node.toml with every key is accepted"; else fault "a node.toml with every key: $out"; fi
 printf '[default]\naws_access_key_id = dummy\naws_secret_access_key = dummy\n' > "$D/media.credentials"
-for r in $SECOND $FOURTH; do
+for r in $SECOND $FOURTH $FIFTH; do
 	cat "$HERE/testdata/fn/$r/node.toml" > "$D/node.toml"
 	if out=$("$P" node run --check --config "$D/node.toml" 2>&1); then fine "$r: its keys of node.toml are accepted"; else fault "$r: its keys of node.toml: $out"; fi
 done
 # Some keys are mutually exclusive, so there are several manifests. A tariff with every key was read by surface.sh.
-for m in $SECOND/{stateful,site,source} $THIRD/{private,assets,lambda,worker} $FOURTH/{module,source}; do
+for m in $SECOND/{stateful,site,source} $THIRD/{private,assets,lambda,worker} $FOURTH/{module,source} $FIFTH/{container,source}; do
 	mkdir -p "$D/$m/public"; cp "$HERE/testdata/fn/env.wasm" "$D/$m/f.wasm"; cp "$HERE/testdata/fn/keeper.ts" "$D/$m/"; echo . > "$D/$m/public/index.html"; cp "$HERE/testdata/fn/$m.toml" "$D/$m/perigee.toml"
 	case $m in
 	*/lambda) cp "$HERE/testdata/fn/$THIRD/lambda.js" "$D/$m/" ;;
-	$FOURTH/source) cp -r "$HERE/testdata/fn/$FOURTH/shop/"{*.js,migrations} "$D/$m/" ;;
+	$FOURTH/source | $FIFTH/source) cp -r "$HERE/testdata/fn/$FOURTH/shop/"{*.js,migrations} "$D/$m/" ;;
 	*/worker) cp "$HERE/testdata/fn/$THIRD/wrangler.toml" "$D/$m/" ;;
 	esac
 	if out=$("$P" check "$D/$m" 2>&1); then fine "the manifest $m.toml is accepted"; else fault "the manifest $m.toml: $out"; fi

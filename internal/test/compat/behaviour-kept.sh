@@ -3,7 +3,7 @@
 # answer the same after the node is upgraded to CHECKOUT/bin/perigee, and after each of two redeploys. RELEASE selects the
 # release, by default the last. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-RELEASE=${RELEASE:-$FOURTH} ORIGIN=${IP[ams]}:9000 SHARE_CODE=1
+RELEASE=${RELEASE:-$FIFTH} ORIGIN=${IP[ams]}:9000 SHARE_CODE=1
 old=$(release_program "$RELEASE" "$SRC") || exit 2
 
 # These headers differ between requests, or depend on when a body is flushed. Programs echo request headers in the
@@ -55,6 +55,7 @@ compare() { record "$1"; diff -r -U 0 -F '^> ' released "$1" > differences || fa
 
 step "$RELEASE deploys the projects, and they answer"
 cp -r "$HERE/testdata/projects" .
+[ ! -d "$HERE/testdata/fn/$RELEASE/projects" ] || cp -r "$HERE/testdata/fn/$RELEASE/projects" . # these need that release
 cp "$SRC/internal/cli/devcluster/testdata/spin.wasm" projects/rust/; cp "$SRC/runtime/abi/cgi/testdata/upper.wasm" projects/cgi/
 sed -i "s/ORIGIN/$ORIGIN/" projects/*/perigee.toml
 HOME=$REAL_HOME python3 "$HERE/testdata/origin.py" "${IP[ams]}" 9000 2>> origin.log & PIDS+=($!)

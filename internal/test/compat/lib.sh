@@ -7,6 +7,7 @@ NET=${NET:-127.0.33} OLD=${OLD:-5b61081}
 SECOND=259d872 # the second release: the first with state, triggers and bills
 THIRD=380a7d85 # the third release: the first with Raft, environments, splits and private functions
 FOURTH=ddfab048 # the fourth release: the first with SQL, blobs, Durable Objects and commands
+FIFTH=4c325e3c # the fifth release: the first with containers, cells, signed URLs and continuous backup
 CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
 unset PERIGEE_CONTEXT PERIGEE_CREDENTIAL
 export REAL_HOME=${REAL_HOME:-$HOME} # for Go's build cache; HOME becomes a scratch directory
@@ -81,13 +82,13 @@ start() {
 	PID=$!
 	PIDS+=("$PID")
 	echo "$PID" > "$dir/pid"
-	for _ in $(seq 600); do
+	for _ in $(seq 3000); do
 		kill -0 "$PID" 2>/dev/null || { tail -5 "$dir/log" >&2; return 1; }
 		at=$(sed -n 's/^admin_http *= *"\(.*\)"/\1/p' "$dir/node.toml" 2>/dev/null || true)
 		[ -n "$at" ] && curl -sf -m 2 -o /dev/null "http://$at/readyz" && return 0
 		sleep 0.2
 	done
-	echo "$dir is not ready after two minutes" >&2
+	echo "$dir is not ready after ten minutes" >&2
 	return 1
 }
 

@@ -4,7 +4,11 @@
 . "$(dirname "$0")/lib.sh"
 cd "$HERE/../../.."
 old_program "$PWD" > /dev/null
-for release in $SECOND $THIRD $FOURTH; do release_program "$release" "$PWD" > /dev/null; done
+for release in $SECOND $THIRD $FOURTH $FIFTH; do release_program "$release" "$PWD" > /dev/null; done
+
+# A node compiles at nice level 10. Checks with a higher priority would starve the compilers of the others, and old releases
+# abandon an upgrade that takes too long.
+[ "$(nice)" -ge 10 ] || renice 10 -p $$ > /dev/null
 
 # check NETWORK NAME… runs the named checks one after another.
 check() {
@@ -18,10 +22,12 @@ check 127.0.33 state-kept &
 state=$!
 check 127.0.35 cluster-kept cells-kept &
 cluster=$!
-check 127.0.36 stores-kept &
+RELEASE=$FIFTH check 127.0.36 stores-kept behaviour-kept &
 stores=$!
+check 127.0.38 backup-kept &
+backup=$!
 { RELEASE=$THIRD check 127.0.37 behaviour-kept && RELEASE=$FOURTH check 127.0.37 behaviour-kept; } &
 behaviour=$!
 check 127.0.34 usage-upgrade mixed api-kept old-data-opens calls-kept || FAILED=1
-for pid in $state $cluster $stores $behaviour; do wait "$pid" || FAILED=1; done
+for pid in $state $cluster $stores $backup $behaviour; do wait "$pid" || FAILED=1; done
 exit $FAILED
