@@ -20,7 +20,8 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 		Use: "promote FUNCTION", Short: "Force a failover when a function's state cannot elect a primary", Args: exactArgs("FUNCTION"),
 		Long: "State with three replicas fails over automatically. Use promote when two of the three are lost, or when\n" +
 			"the primary of state with only a standby is lost. It makes the most recent copy on a running node the\n" +
-			"primary, and changes nothing if the replicas have a primary or elect one.\n\n" +
+			"primary, and changes nothing if the replicas have a primary or elect one. It does the same for each cell\n" +
+			"of the function's Durable Objects that has lost its majority; --at and --force do not apply to those.\n\n" +
 			"Writes that had not reached that copy are lost, so promote first prints how old the copy is; --dry-run stops\n" +
 			"there. If a node that has those writes returns, its data is set aside: find it with `perigee state ls`, and\n" +
 			"read it with `perigee state export --id` or go back to it with `perigee state reinstate`.\n\n" +
@@ -31,18 +32,32 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			plan, err := p.PlanFailOver(cmd.Context(), args[0], perigee.NodeID(at), force)
-			switch {
-			case err != nil:
+			before, err := p.State(cmd.Context(), args[0])
+			if err != nil {
 				return err
+			}
+			lost := cellsWithoutMajority(before, args[0])
+			// A working primary must not stand in the way of its cells.
+			if r := before.Homes[args[0]].Replication; len(lost) > 0 && r != nil && at == "" && !force {
+				at = string(r.Primary)
+			}
+			plan, err := p.PlanFailOver(cmd.Context(), args[0], perigee.NodeID(at), force)
+			if err != nil {
+				return err
+			}
+			cells, errCells := promoteCells(cmd.Context(), lost, p.PlanFailOver)
+			switch {
 			case dryRun && plan.Outcome == "":
 				return errors.New("the connected node runs a release without --dry-run: upgrade it, or select another node with --context")
 			case dryRun:
-				return t.printResult(cmd, plan, "%s\n", formatPlannedPromotion(args[0], plan))
+				return errors.Join(errCells, t.printResult(cmd, promotionReport{Promotion: plan, Cells: cells},
+					"%s\n", cells.format(args[0], plan, formatPlannedPromotion)))
+			case len(cells) > 0:
+				fmt.Fprintln(cmd.ErrOrStderr(), cells.format(args[0], plan, formatPlannedPromotion))
 			case plan.Outcome == admin.PromotionDone:
 				fmt.Fprintln(cmd.ErrOrStderr(), formatCopyAge(plan))
 			}
-			if plan.Outcome != admin.PromotionUnnecessary {
+			if plan.Outcome != admin.PromotionUnnecessary || len(cells) > 0 {
 				if err := confirmOutage(cmd, fmt.Sprintf("%s loses the writes that are missing or unreadable in the promoted copy", args[0])); err != nil {
 					return err
 				}
@@ -51,26 +66,31 @@ func newStatePromote(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			cells, err = promoteCells(cmd.Context(), cells.names(), p.FailOverState)
+			errCells = errors.Join(errCells, err)
 			var s admin.State
 			if t.jsonOutput {
 				if s, err = p.State(cmd.Context(), args[0]); err != nil {
 					return err
 				}
 			}
-			err = t.printResult(cmd, struct {
-				admin.Promotion
-				Home admin.StateHome `json:"home"`
-			}{result, s.Groups()[args[0]]}, "%s\n", formatPromotion(args[0], result))
+			err = t.printResult(cmd, promotionReport{result, new(s.Groups()[args[0]]), cells}, "%s\n", cells.format(args[0], result, formatPromotion))
 			if err == nil && result.Outcome != admin.PromotionUnnecessary {
 				t.reportReplication(cmd, p, args[0], "", settleTimeout)
 			}
-			return err
+			return errors.Join(err, errCells)
 		},
 	}
 	c.Flags().StringVar(&at, "at", "", "`NODE` whose copy to promote (default: the most recent copy on a running node)")
 	c.Flags().BoolVar(&force, "force", false, "promote even if the primary is up, or the copy is incomplete or damaged")
 	c.Flags().BoolVar(&dryRun, "dry-run", false, "show which copy would be promoted and how old it is, and change nothing")
 	return c
+}
+
+type promotionReport struct {
+	admin.Promotion
+	Home  *admin.StateHome `json:"home,omitempty"` // nil in a dry run
+	Cells cellPromotions   `json:"cells,omitempty"`
 }
 
 const cellArgumentHelp = "In place of FUNCTION, you can name one cell of its Durable Objects, such as chat@3."
