@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -54,6 +55,9 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	if err != nil {
 		return fmt.Errorf("read %s: %w; nothing was changed", source, err)
 	}
+	if err := checkImportLimits(cmd, db, scratch); err != nil {
+		return fmt.Errorf("check %s: %w; nothing was changed", source, err)
+	}
 	if converted.Orphans > 0 {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: a foreign key has no parent row in %s: PRAGMA foreign_key_check lists them\n", display.Plural(converted.Orphans, "row"))
 	}
@@ -80,6 +84,20 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 		return err
 	}
 	return t.printResult(cmd, result, "imported %s (%s) into %s\n%s", display.Plural(converted.Tables, "table"), display.Size(perigee.Bytes(info.Size())), db, replacementHint(db, result))
+}
+
+// checkImportLimits only warns if the function is in Python and opens the database with its own SQLite.
+func checkImportLimits(cmd *cobra.Command, db sqltool.Database, path string) error {
+	exceeded := sqltool.CheckLimits(cmd.Context(), path)
+	if exceeded == nil {
+		return nil
+	}
+	fn, _, err := db.Client.Function(cmd.Context(), db.Function)
+	if err != nil || !strings.HasSuffix(fn.Live.Manifest.Source, ".py") || fn.Live.Manifest.SQL[db.Name].File == "" {
+		return exceeded
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "warning: Python can use all of this data, but `perigee sql` and other languages cannot: %v\n", exceeded)
+	return nil
 }
 
 // progressReader shows how much has been read.

@@ -19,8 +19,8 @@ import (
 
 const (
 	maxConnMemory     = 64 << 20
-	maxRowBytes       = 4 << 20
-	maxStatementBytes = 1 << 20
+	maxRowBytes       = sqlapi.MaxRowBytes
+	maxStatementBytes = sqlapi.MaxStatementBytes
 	maxPatternBytes   = 1000 // of LIKE and GLOB, whose time grows with the product of both lengths
 	maxTriggerDepth   = 32
 
