@@ -181,7 +181,7 @@ func encodeDumpPart(header dumpHeader, entries *bytes.Buffer) ([]byte, error) {
 }
 
 func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (dumpHeader, error) {
-	if !tx.HasOnlyBuckets() || tx.Meta(provenanceRecord, new(provenance)) {
+	if !tx.HasOnlyBuckets() || tx.Settings().Restore.Pending || tx.Meta(provenanceRecord, new(provenance)) {
 		return dumpHeader{Snapshot: true}, nil
 	}
 	header := dumpHeader{Number: tx.Settings().Number, Sync: !tx.Settings().Async, Chooser: tx.Settings().Chooser, Whole: true}

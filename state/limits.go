@@ -24,7 +24,7 @@ type limitSource struct {
 func (s *Service) applyNewLimits(ctx context.Context, g *replica.Group) error {
 	v := s.cfg.View()
 	fn := v.Desired.Functions[g.Name()]
-	if fn == nil || len(fn.Kept) == 0 {
+	if fn == nil || len(fn.Kept) == 0 || s.groups.OnHold(v, g) {
 		return nil
 	}
 	source := limitSource{fn.Live.ID, fn.Head, s.rolloutStopped(v, fn)}

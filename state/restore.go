@@ -137,6 +137,9 @@ func (s *Service) createGroupFromDump(ctx context.Context, st *group.Storage, fu
 	}); err != nil {
 		return err
 	}
+	if err := s.groups.Reserve(ctx, key, db); err != nil {
+		return err
+	}
 	if err := s.groups.CreateGroup(st, key, generation, db); err != nil {
 		return err
 	}

@@ -55,6 +55,17 @@ func (c *Client) ReplaceState(ctx context.Context, function string, dump io.Read
 	return r, c.post(ctx, "/v1/state-replace/"+url.PathEscape(function), dump, &r)
 }
 
+// ReplaceStateFor is like ReplaceState, but the data is unavailable until its cells have arrived and a revision is live. The
+// revision "any" waits only for the cells.
+func (c *Client) ReplaceStateFor(ctx context.Context, function string, revision perigee.RevisionID, dump io.Reader) (r ReplacedState, err error) {
+	return r, c.post(ctx, "/v1/state-replace/"+url.PathEscape(function)+"?revision="+url.QueryEscape(string(revision)), dump, &r)
+}
+
+// ReinstateStateFor is like ReinstateState, but waits as ReplaceStateFor does.
+func (c *Client) ReinstateStateFor(ctx context.Context, function string, revision perigee.RevisionID, node perigee.NodeID, id string) error {
+	return c.post(ctx, asidePath("reinstate", function, node, id)+"?revision="+url.QueryEscape(string(revision)), nil, new(struct{}))
+}
+
 // CopyState copies a function's data to a preview that is about to be deployed. The node becomes the preview's primary.
 func (c *Client) CopyState(ctx context.Context, source string, preview *perigee.Manifest) (copied state.Copied, err error) {
 	manifest, err := json.Marshal(preview)

@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
@@ -155,6 +156,7 @@ func (d *Deployer) Deploy(ctx context.Context, revision, pointer []byte, archive
 // validateAndPlan runs all checks that do not need the bundle and plans the placement. On error, fn is nil if the records could
 // not be verified.
 func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte) (fn *perigee.Function, plan placement.Plan, err error) {
+	ctx = group.WithRevision(ctx, group.Exempt)
 	fn, err = d.proposedFunction(ctx, revision, pointer)
 	if err != nil {
 		return nil, plan, err
@@ -241,6 +243,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 		Name: p.Manifest.Name, Head: record.ID(pointer), Placement: ptr.Placement, Rollout: ptr.Rollout,
 		Live: &perigee.Revision{
 			ID: record.RevisionID(record.ID(revision)), Manifest: p.Manifest, Bundle: p.Bundle, Size: p.Size, Author: r.Key, Created: r.HLC.Time(),
+			Message: p.Message,
 		},
 	}
 	if startsSplit(ptr, revision) {

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/sqladmin"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
@@ -56,7 +57,7 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 			err = d.assignStatePrimary(ctx, fn, d.self)
 		}
 		if err == nil {
-			done, err = d.sql.MigrateRevision(ctx, m, name, all)
+			done, err = d.sql.MigrateRevision(group.WithRevision(ctx, group.OriginalID(fn.Live)), m, name, all)
 		}
 		if e, ok := errors.AsType[*sqlapi.Error](err); ok && e.Reason == sqlapi.UnknownOutcome {
 			return report, fmt.Errorf("migrate the database %s: %w: deploy again, which applies only what is missing (%s)", name, err, migrationsMayRemain)
@@ -79,6 +80,7 @@ func (d *Deployer) keepUndoPoints(ctx context.Context, fn *perigee.Function) err
 	if d.sqlAdmin == nil || len(feature.Lacking(v, feature.UndoPoints)) > 0 {
 		return nil
 	}
+	ctx = group.WithRevision(ctx, group.OriginalID(fn.Live))
 	for name := range fn.Live.Manifest.SQL {
 		owner, stored, err := sqldb.Resolve(v, &fn.Live.Manifest, name, d.selfClaims)
 		if err != nil || len(v.Desired.Homes[owner]) == 0 { // the command cannot reach it, or it does not exist yet

@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -73,6 +74,7 @@ func errUnsatisfied(plan placement.Plan) error {
 
 // CheckPromotions rejects a batch of records that sends clients to an existing revision which could not serve them.
 func (d *Deployer) CheckPromotions(ctx context.Context, records ...[]byte) error {
+	ctx = group.WithRevision(ctx, group.Exempt)
 	v := d.gossip.View()
 	for _, raw := range records {
 		_, ptr, err := decodeRecord[*record.Pointer](raw)

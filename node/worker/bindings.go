@@ -56,9 +56,9 @@ func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *
 	}
 	spec.Outbound, spec.Dial, spec.egress = t.guestRoundTripper, t.dialer(), t.outbound
 	if b.Source != nil {
-		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), bs.databaseFiles(&rev.Manifest)
+		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), bs.databaseFiles(rev)
 		if bs.objectsFor != nil {
-			spec.Objects = bs.objectsFor(&rev.Manifest)
+			spec.Objects = bs.objectsOf(rev)
 		}
 		if spec.Dial != nil {
 			spec.Resolve = t.outbound.Resolve

@@ -23,8 +23,8 @@ const pythonRoot = "/app/source"
 var commandTransactions = pagedb.Options{IdleTimeout: 5 * time.Minute, Timeout: -1}
 
 // databaseFiles returns the databases that a revision opens with its own SQLite, or nil. Only Python has one.
-func (bs *bindings) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
-	names := map[string]string{}
+func (bs *bindings) databaseFiles(rev *perigee.Revision) *sqlfile.Databases {
+	m, names := &rev.Manifest, map[string]string{}
 	for name, d := range m.SQL {
 		if path.IsAbs(d.File) {
 			names[path.Clean(d.File)] = name
@@ -40,7 +40,7 @@ func (bs *bindings) databaseFiles(m *perigee.Manifest) *sqlfile.Databases {
 		if command {
 			options = commandTransactions
 		}
-		session := bs.files.NewSession(ctx, m, options)
+		session := bs.files.NewSession(group.WithRevision(ctx, group.OriginalID(rev)), m, options)
 		if request := group.SessionOf(ctx, m.Name); request.IsSafe() {
 			session.ReadLocally(request.Since())
 		}

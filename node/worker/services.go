@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
@@ -61,12 +62,13 @@ var guestServices = []guestService{
 // serviceRouter passes each request of a guest to a service, or else to the outbound transport.
 type serviceRouter struct {
 	manifest *perigee.Manifest
+	revision perigee.RevisionID  // see group.WithRevision
 	services []http.RoundTripper // in the order of guestServices
 	outbound http.RoundTripper
 }
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
-	router := &serviceRouter{manifest: &rev.Manifest, outbound: t.outbound}
+	router := &serviceRouter{manifest: &rev.Manifest, revision: group.OriginalID(rev), outbound: t.outbound}
 	for _, s := range guestServices {
 		router.services = append(router.services, s.open(bs, rev, t))
 	}
@@ -91,7 +93,7 @@ func (s *serviceRouter) send(r *http.Request) (*http.Response, error) {
 	}
 	for i, service := range s.services {
 		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {
-			return service.RoundTrip(r)
+			return service.RoundTrip(r.WithContext(group.WithRevision(r.Context(), s.revision)))
 		}
 	}
 	return s.outbound.RoundTrip(r)

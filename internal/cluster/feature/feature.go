@@ -43,6 +43,8 @@ const (
 	UndoPoints Feature = 8
 	// ReplacedState replaces a function's state with a backup, and copies it to a preview within its hard rules.
 	ReplacedState Feature = 8
+	// AtomicRestore keeps restored data on hold until its revision is live, and names the revision of each call.
+	AtomicRestore Feature = 9
 	// DescribeSQL returns the columns and parameters of a statement without running it.
 	DescribeSQL Feature = 8
 	// SignedURLs applies the Raft commands that set a blob store's signing key, and serves the URLs signed with it.

@@ -79,7 +79,7 @@ func (api *Restores) restoreItem(w http.ResponseWriter, r *http.Request, fn *per
 		if err := api.checkNoCopySurvives(r.Context(), name); err != nil {
 			return err
 		}
-		return api.State.Restore(r.Context(), name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
+		return api.State.Restore(api.withHoldOfFunction(r.Context(), name), name, func() ([]byte, error) { return restore.ReadDumpPart(body) })
 	}
 	d, err := perigee.ParseDigest(r.PathValue("item"))
 	if err != nil {
@@ -118,4 +118,14 @@ func (api *Restores) checkNoCopySurvives(ctx context.Context, function string) e
 		}
 	}
 	return nil
+}
+
+// withHoldOfFunction makes a cell that is loaded during an unfinished restore wait for the same revision as cell 0.
+func (api *Restores) withHoldOfFunction(ctx context.Context, name string) context.Context {
+	key := group.KeyNamed(name)
+	if key.Cell == 0 {
+		return ctx
+	}
+	_, r := api.Reports.Survey(ctx, key.Function).UnfinishedRestore(key.Function)
+	return group.WithRevision(ctx, r.Restore.Revision)
 }

@@ -37,13 +37,14 @@ func (api *State) actOnAside(r *http.Request, action string, local func(ctx cont
 	function, node, id := r.PathValue("function"), perigee.NodeID(r.PathValue("node")), r.PathValue("id")
 	switch v := api.View(); {
 	case node == api.ID():
-		return local(r.Context(), function, id)
+		return local(forRevision(r), function, id)
 	case !diagnosis.IsNodeUp(v, node):
 		return fmt.Errorf("%.80s is not a running node: see `perigee node ls`", node)
 	case !feature.Supports(v.Observed.Nodes[node], feature.Forks):
 		return fmt.Errorf("%s runs a release that cannot %s set-aside state: upgrade it first", node, action)
 	}
-	return api.relayStateCommand(r.Context(), "node", node, "/state/"+action+"/"+url.PathEscape(function)+"/"+url.PathEscape(id))
+	query := url.Values{"revision": r.URL.Query()["revision"]}
+	return api.relayStateCommand(r.Context(), "node", node, "/state/"+action+"/"+url.PathEscape(function)+"/"+url.PathEscape(id)+"?"+query.Encode())
 }
 
 // awaitNewPrimary gives gossip a moment to bring the record that follows before.

@@ -1,6 +1,7 @@
 package adminapi
 
 import (
+	"context"
 	"encoding/json"
 	"fmt"
 	"net/http"
@@ -24,7 +25,7 @@ func (api *Restores) serveStateReplace(w http.ResponseWriter, r *http.Request) {
 			return nil, err
 		}
 		body := control.PacedReader(w, r, time.Now().Add(restoreUploadTimeout))
-		aside, err := api.State.Replace(r.Context(), function, func() ([]byte, error) { return restore.ReadDumpPart(body) })
+		aside, err := api.State.Replace(forRevision(r), function, func() ([]byte, error) { return restore.ReadDumpPart(body) })
 		if err != nil {
 			return nil, err
 		}
@@ -70,4 +71,9 @@ func respondEventually(w http.ResponseWriter, work func() (any, error)) {
 		return
 	}
 	control.WriteJSON(w, http.StatusOK, result)
+}
+
+// forRevision returns the context that reserves restored data for the revision that a request names, if any.
+func forRevision(r *http.Request) context.Context {
+	return group.WithRevision(r.Context(), perigee.RevisionID(r.URL.Query().Get("revision")))
 }

@@ -18,7 +18,7 @@ import (
 func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 	if err := s.RestoreErr; err != nil {
 		out = s.ownProblems(admin.ProblemRestore, admin.SeverityCritical, "perigee ls", []string{
-			fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume FILE`", err),
+			fmt.Sprintf("loading a backup failed: %v: fix the cause, or run `perigee restore --resume SOURCE`", err),
 		})
 	}
 	pending := map[string]admin.RestoreNeed{}
@@ -41,7 +41,7 @@ func pendingRestoreWarning(need admin.RestoreNeed) string {
 	if need.Node == "" {
 		return text + fmt.Sprintf("join a node that its placement allows (see `perigee placement show %s`)", need.Function)
 	}
-	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume FILE`, or start with empty buckets with `perigee state reset %s`", need.Function)
+	return text + fmt.Sprintf("if this persists, load a backup that contains it with `perigee restore --resume SOURCE`, or start with empty buckets with `perigee state reset %s`", need.Function)
 }
 
 func (s *Snapshot) pendingCellProblems() (out []admin.Problem) {
@@ -83,7 +83,7 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 		return []admin.Problem{functionProblem(admin.ProblemRolloutFailed, admin.SeverityWarning, fn.Name, "perigee logs",
 			fmt.Sprintf("the rollout of revision %s of %s failed, so revision %s is serving: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Before, fn.Name, fn.Name))}
 	case bundleMissing:
-		return unavailable("perigee show", fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume FILE`", fn.Name))
+		return unavailable("perigee show", fmt.Sprintf("no running node has the code of function %s: start a node that has it, deploy it again, or run `perigee restore --resume SOURCE`", fn.Name))
 	case rollout != nil && len(rollout.Failed) > 0:
 		return []admin.Problem{functionProblem(admin.ProblemRolloutFailed, admin.SeverityWarning, fn.Name, "perigee logs",
 			fmt.Sprintf("revision %s of %s %s, so only some replicas run it: see `perigee logs %s`, then deploy a fix or run `perigee rollback %s`", rollout.Live, fn.Name, rollout.Text(), fn.Name, fn.Name))}

@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -59,6 +60,9 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 				inService = s.ReplicaOn(copies[0], c.Function)
 			}
 			text, critical := c.Describe(id, inService.Origin)
+			if flag := revisionFlag(inService); flag != "" && c.Rule == "" && inService.Origin.Restored && c.Note.Group == inService.Origin.Group {
+				text = strings.TrimSuffix(text, "`") + flag + "`" // it ends with the command that reinstates the copy
+			}
 			p := stateProblem(admin.ProblemStateSetAside, admin.SeverityWarning, []string{c.Function}, text)
 			if p.Since = c.Since; critical {
 				p.Severity = admin.SeverityCritical

@@ -242,7 +242,7 @@ func (s *StateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 	case survivor != "":
 		return fmt.Sprintf("%s%s%s, or fail over to %s with `perigee state promote %s`", unavailable, cause, start, survivor, function)
 	case state.Lost(s.View, function):
-		return fmt.Sprintf("%s%sno running node has a copy, so load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", unavailable, cause, function)
+		return fmt.Sprintf("%s%sno running node has a copy, so load a backup with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %s`", unavailable, cause, function)
 	}
-	return unavailable + cause + start + "; no other replica is up, so if the data is lost, remove the dead nodes with --lose-state and run `perigee restore --resume FILE`"
+	return unavailable + cause + start + "; no other replica is up, so if the data is lost, remove the dead nodes with --lose-state and run `perigee restore --resume SOURCE`"
 }

@@ -76,7 +76,7 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 			out = append(out, stateProblem(kind, severity, []string{name}, text))
 		}
 	}
-	out = slices.Concat(out, s.ForkProblems(""), s.repairProblems(), s.FullProblems(""), s.removedProblems())
+	out = slices.Concat(out, s.ForkProblems(""), s.restoreProblems(), s.repairProblems(), s.FullProblems(""), s.removedProblems())
 	slices.SortFunc(out, func(a, b admin.Problem) int { return cmp.Compare(a.Message, b.Message) })
 	return out
 }

@@ -105,13 +105,14 @@ func (s *Service) Discard(ctx context.Context, key Key, id string) error {
 }
 
 // Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
-// state that it replaces are set aside in turn. A copy of cell 0 brings back the cells that were set aside with it.
+// state that it replaces are set aside in turn. A copy of cell 0 brings back the cells that were set aside with it. If ctx
+// names a revision, the data is on hold until that is live.
 func (s *Service) Reinstate(ctx context.Context, key Key, id string) error {
 	st, stored, err := s.findAside(ctx, key, id)
 	var era int64
 	if err == nil {
 		era = stored.Note().Era
-		err = s.reinstate(st, key, stored)
+		err = s.reinstate(ctx, st, key, stored)
 	}
 	if err != nil {
 		return fmt.Errorf("reinstate set-aside state of %s: %w", key, err)
@@ -124,7 +125,7 @@ func (s *Service) Reinstate(ctx context.Context, key Key, id string) error {
 	return s.reinstateCells(context.WithoutCancel(ctx), key.Function, era)
 }
 
-func (s *Service) reinstate(st *Storage, key Key, stored replica.Stored) error {
+func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored replica.Stored) error {
 	if s.cfg.View().Desired.Functions[key.Function] == nil {
 		return errors.New("the function was removed: deploy it again first")
 	}
@@ -144,7 +145,7 @@ func (s *Service) reinstate(st *Storage, key Key, stored replica.Stored) error {
 		return err
 	}
 	generation := s.nextGeneration(st, key)
-	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, key.meetsLiveCells(s.cfg.View(), stored.Note().Era))
+	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, key.meetsLiveCells(s.cfg.View(), stored.Note().Era), s.newRestore(ctx, key))
 	return err
 }
 
@@ -160,7 +161,8 @@ func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Res
 
 func (s *Service) serveReinstate(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	group, _ := strconv.ParseUint(r.URL.Query().Get("group"), 10, 64) // only reinstateCell sends it
-	return respondWithOutcome(r, s.reinstateAfter(r.Context(), KeyIn(r), r.PathValue("id"), group))
+	ctx := WithRevision(r.Context(), perigee.RevisionID(r.URL.Query().Get("revision")))
+	return respondWithOutcome(r, s.reinstateAfter(ctx, KeyIn(r), r.PathValue("id"), group))
 }
 
 // isRedundant reports whether a set-aside copy has only been replaced by the same data under a new group ID.

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"slices"
 	"sync"
 
@@ -91,7 +92,7 @@ func (s *Service) reinstateCell(ctx context.Context, key Key, group uint64, copi
 	case copies[i].node == s.cfg.Self.ID:
 		return s.reinstateAfter(ctx, key, copies[i].ID, group)
 	}
-	_, err := RequestFromPeer(ctx, s.cfg.Control(copies[i].node), http.MethodPost, fmt.Sprintf("/state/reinstate/%s/%s?group=%d", key, copies[i].ID, group), nil)
+	_, err := RequestFromPeer(ctx, s.cfg.Control(copies[i].node), http.MethodPost, fmt.Sprintf("/state/reinstate/%s/%s?group=%d&revision=%s", key, copies[i].ID, group, url.QueryEscape(string(revisionOf(ctx)))), nil)
 	return err
 }
 

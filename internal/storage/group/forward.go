@@ -78,6 +78,9 @@ func forwardedRequest(ctx context.Context, path string, c *Call) *http.Request {
 	if c.Kind.Forward != nil {
 		c.Kind.Forward(out, r)
 	}
+	if id := revisionOf(r.Context()); id != "" {
+		out.Header.Set(headerRevision, string(id))
+	}
 	if c.operation != nil {
 		out.Header.Set(headerOperation, formatOperation(c.operation))
 	}
@@ -142,6 +145,7 @@ func receive(r *http.Request, decode func(function, name string, r *http.Request
 		return nil, Errorf(http.StatusBadRequest, "invalid uri parameter: %v", err)
 	}
 	ctx := context.WithValue(r.Context(), operationKey{}, parseOperation(r.Header.Get(headerOperation)))
+	ctx = WithRevision(ctx, perigee.RevisionID(r.Header.Get(headerRevision)))
 	r = r.WithContext(context.WithValue(ctx, offerKey{}, decodeJSON[offer](r.Header.Get(headerProof))))
 	r.URL = u
 	return decode(KeyIn(r).Function, r.PathValue("name"), r)

@@ -27,7 +27,7 @@ func (key Key) Home(v *perigee.View) (*perigee.Home, error) {
 	}
 	h := claims[0]
 	if primaryAndStandbyRemoved(v, h) {
-		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: promote a remaining replica if `perigee state ls %[1]s` lists one, load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %[1]s`", key, h.Node)
+		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster, and there is no standby: promote a remaining replica if `perigee state ls %[1]s` lists one, load a backup with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %[1]s`", key, h.Node)
 	}
 	if v.Desired.Revoked[h.Node] {
 		return h, fmt.Errorf("the state of %s was on %s, which was removed from the cluster: if no other node takes over, fail over to the standby with `perigee state promote %s`", key, h.Node, key)

@@ -11,14 +11,14 @@ import (
 func (s *Service) Led() map[string]uint64 {
 	v, led := s.cfg.View(), map[string]uint64{}
 	for function := range v.Desired.Homes {
-		if id, ok := s.ledGroup(v, Main(function)); ok {
+		if id, ok := s.ledGroup(v, Main(function)); ok && !s.isOnHold(v, Main(function)) {
 			led[function] = id
 		}
 	}
 	return led
 }
 
-// LedCells is like Led for all cells, including cell 0.
+// LedCells is like Led for all cells, including cell 0. It also has those that a restore keeps on hold.
 func (s *Service) LedCells() map[Key]uint64 {
 	v, led := s.cfg.View(), map[Key]uint64{}
 	for _, key := range Keys(v) {
@@ -32,11 +32,17 @@ func (s *Service) LedCells() map[Key]uint64 {
 // CellPrimary returns the node that most likely leads a group.
 func (s *Service) CellPrimary(key Key) perigee.NodeID { return s.primaryOf(s.cfg.View(), key) }
 
-// LeadsCell reports whether LedCells includes a group, unless this process has resigned and its View is out of date.
+// LeadsCell reports whether LedCells includes a group, unless that is on hold, or this process has resigned and its View is
+// out of date.
 func (s *Service) LeadsCell(key Key) bool {
 	_, ok := s.ledGroup(s.cfg.View(), key)
 	_, resigned := s.resigned.Load(key)
-	return ok && !resigned
+	return ok && !resigned && !s.isOnHold(s.cfg.View(), key)
+}
+
+func (s *Service) isOnHold(v *perigee.View, key Key) bool {
+	g := s.CellReplica(v, key)
+	return g != nil && s.OnHold(v, g)
 }
 
 func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {

@@ -108,7 +108,7 @@ func (s *Service) promote(ctx context.Context, key Key, force bool) error {
 	}
 	generation, lostKeys := s.nextGeneration(st, key), 0
 	if g == nil {
-		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation, false)
+		lostKeys, err = st.Replicas.Reinstate(abandoned[len(abandoned)-1], newGroupID(generation), generation, false, store.Restore{})
 	} else {
 		lostKeys, err = st.Replicas.Promote(key.String(), newGroupID(generation), generation)
 	}

@@ -70,6 +70,9 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	if h := key.LatestHome(v); mayBeReplaced(h, g, s.cfg.Self.ID) {
 		return nil, &retryError{text: replacedPrimaryText(key, s.cfg.Self.ID, h), primary: h.Node}
 	}
+	if err := s.checkRestore(v, g, c); err != nil {
+		return nil, err
+	}
 	ctx, cancel := context.WithTimeout(r.Context(), failoverWait)
 	defer cancel()
 	c.started = true

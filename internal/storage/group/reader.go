@@ -128,6 +128,9 @@ func (s *Service) checkReadReplica(v *perigee.View, function string, node perige
 	if _, ok := MayStore(v, function, node); !ok || v.Desired.Functions[function] == nil || v.Desired.Revoked[node.ID] {
 		return Errorf(http.StatusForbidden, "%s may not store the state of %.80q", node.ID, function)
 	}
+	if g := s.ReplicaOf(v, function); g != nil && s.OnHold(v, g) {
+		return RetryLater("a restore of %s has not finished", function)
+	}
 	return checkReplicaCall(v, replica.CallMessages, Main(function), node.ID, s.cfg.Self.ID)
 }
 

@@ -17,6 +17,12 @@ func (s *Service) Replace(ctx context.Context, st *Storage, key Key, db *store.D
 		return "", err
 	}
 	origin := key.replacedOrigin(s.cfg.View(), keep)
+	if g := s.CellReplica(s.cfg.View(), key); g != nil && keep && g.Status().Origin.Restored && s.OnHold(s.cfg.View(), g) {
+		origin = g.Status().Origin // the undo of a repeated restore returns to the data from before its first attempt
+	}
+	if err := s.Reserve(ctx, key, db); err != nil {
+		return "", err
+	}
 	generation := s.nextGeneration(st, key)
 	if err := db.View(func(tx *store.Tx) error {
 		generation = max(generation, tx.Settings().Number%GenerationLimit)

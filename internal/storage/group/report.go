@@ -56,6 +56,7 @@ type LocalReplica struct {
 	Outdated   bool           `json:"outdated,omitempty"` // it leads, but serves nothing because another node was the primary later
 	Abstains   bool           `json:"abstains,omitempty"` // it is from an old copy of its disk, and does not vote until it has caught up
 	Origin     replica.Origin `json:"origin,omitzero"`
+	Restore    store.Restore  `json:"restore,omitzero"` // it is pending while the data is on hold
 
 	// These are set only by the primary.
 	Full    []string     `json:"full,omitempty"`    // see Kind.Full
@@ -141,6 +142,8 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 	}
 	r.Group, r.Term, r.Applied, r.Confirmed, r.Leader = status.Group, status.Term, status.Applied, g.Confirmed(), status.Leader
 	r.Async, r.Origin, r.Abstains = s.replicatesAsync(v, key, status), status.Origin, status.Abstains
+	r.Restore = status.Settings.Restore
+	r.Restore.Pending = s.OnHold(v, g)
 	r.Leaderless = status.Leader == "" && time.Since(status.Leaderless) > electionWait
 	for _, m := range status.Members {
 		r.Members = append(r.Members, Replica{Node: m.Node, Voter: m.Voter})
@@ -218,7 +221,7 @@ func (s *Service) missingPrimaryCopyText(v *perigee.View, key Key, h *perigee.Ho
 	case h.Standby != "":
 		return text + fmt.Sprintf(": the other replicas take over only if they are up and known to have all writes, so start their nodes; if this lasts, run `perigee state promote %s`, which can lose the last writes", key)
 	}
-	return text + fmt.Sprintf(": load a backup with `perigee restore --resume FILE`, or start empty with `perigee state reset %s`", key)
+	return text + fmt.Sprintf(": load a backup with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %s`", key)
 }
 
 // repairs returns the replicas that this node has recently discarded. It omits a primary's copy that nothing has replaced yet,

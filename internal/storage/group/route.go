@@ -167,7 +167,7 @@ func UnavailableError(c *Call, cause error) error {
 // is recent enough.
 func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	g := s.CellReplica(v, c.Key())
-	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed || mayBeReplaced(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
+	if _, allowed := c.Key().MayStore(v, s.cfg.Self); g == nil || !allowed || s.checkRestore(v, g, c) != nil || mayBeReplaced(c.Key().LatestHome(v), g, s.cfg.Self.ID) {
 		return nil
 	}
 	status, confirmed := g.Status(), g.Confirmed()

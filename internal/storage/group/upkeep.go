@@ -28,6 +28,13 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 			st.Replicas.Replan()
 		}
 	}
+	if g.Status().Settings.Restore.Pending {
+		if !r.OnHold(v, g) {
+			r.finishRestore(g)
+		}
+		next.nextCheckAt = now
+		return next
+	}
 	var ending bool
 	next.nextCheckAt, ending = r.maintainCells(v, g, now)
 	for _, k := range r.kinds {

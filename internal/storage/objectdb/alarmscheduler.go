@@ -84,6 +84,9 @@ func (s *alarmScheduler) scan(now time.Time) {
 		if tx.Ownership().Forked { // the end of the reconciliation starts another scan
 			return nil
 		}
+		if tx.Settings().Restore.Pending { // so does the upkeep that follows a restore
+			return nil
+		}
 		for _, n := range tx.Namespaces() {
 			if !t.service.runsAlarms(t.key.Function, n) {
 				continue

@@ -93,8 +93,8 @@ func (h *Host) DeleteUnused(s Stored) error {
 
 // Reinstate starts a new group from a database that Unused has listed, as Promote does from a replica. Any present replica
 // is set aside. Of a damaged database, it keeps the readable part and returns the number of lost keys. An intact original is
-// deleted unless keep is set.
-func (h *Host) Reinstate(s Stored, group, number uint64, keep bool) (lostKeys int, err error) {
+// deleted unless keep is set, and its copy gets restore as its Settings.Restore.
+func (h *Host) Reinstate(s Stored, group, number uint64, keep bool, restore store.Restore) (lostKeys int, err error) {
 	err = h.withUnused(s, func() error {
 		if old := h.Group(s.Name); old != nil && old.group >= group {
 			return fmt.Errorf("the state of %s was replaced in the meantime", s.Name)
@@ -119,6 +119,7 @@ func (h *Host) Reinstate(s Stored, group, number uint64, keep bool) (lostKeys in
 				var old persistentState
 				original.Meta(stateRecord, &old)
 				_, err := applyRemainingLog(original, tx, old.Applied)
+				tx.SetRestore(restore)
 				h.cfg.Forking(s.Name, group, true, tx)
 				h.fork(tx, state, number, Origin{})
 				return err

@@ -246,7 +246,7 @@ func TestLearnerRemovedByOutdatedVoterKeepsItsNewerWrites(t *testing.T) {
 			c.t.Errorf("the note is %+v", aside.Note())
 		}
 		c.setTarget(withLearner("b", "a"))
-		_, err := c.host("b").Reinstate(aside, 2, 0, false)
+		_, err := c.host("b").Reinstate(aside, 2, 0, false, store.Restore{})
 		c.must(err)
 		c.awaitAside("a")
 		c.expect("k", "forgotten")

@@ -117,7 +117,7 @@ func (c *Conn) release() {
 	closing := &call{callHead: callHead{Token: c.token, Close: true}, request: &sqlapi.Request{}}
 	c.token, c.inTransaction = "", false
 	go func() {
-		ctx, cancel := context.WithTimeout(context.Background(), closeTimeout)
+		ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), group.Exempt), closeTimeout)
 		defer cancel()
 		_, _ = c.exchange(ctx, closing, []byte("{}"))
 	}()

@@ -4,6 +4,7 @@ import (
 	"context"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
@@ -37,7 +38,7 @@ func (c *Conn) keepAlive(token string) {
 		return
 	}
 	h := &heartbeats{token: token}
-	h.ctx, h.stop = context.WithCancel(context.Background())
+	h.ctx, h.stop = context.WithCancel(group.WithRevision(context.Background(), group.Exempt))
 	h.expiry = time.AfterFunc(lifetime, h.stop)
 	h.first = time.AfterFunc(pagedb.HeartbeatInterval, func() {
 		for ticks := time.Tick(pagedb.HeartbeatInterval); h.ctx.Err() == nil; {

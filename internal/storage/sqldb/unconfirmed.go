@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
@@ -152,7 +153,7 @@ func (c *Conn) awaitOtherReadings(ctx context.Context, traits sqlapi.Traits) *re
 
 // verify asks the primary to confirm a reading. It does not need the turn.
 func (c *Conn) verify(reading pagedb.Reading) error {
-	ctx, cancel := context.WithTimeout(context.Background(), guestTimeout)
+	ctx, cancel := context.WithTimeout(group.WithRevision(context.Background(), group.Exempt), guestTimeout)
 	defer cancel()
 	var err error
 	for range maxRefusals {

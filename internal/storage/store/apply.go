@@ -134,9 +134,9 @@ func (b *Bucket) evicted(history []*Entry) []*Entry {
 
 // fits reports whether writing e keeps the bucket within its size limit, or at least does not enlarge it.
 func (b *Bucket) fits(e *Entry, history []*Entry) bool {
-	growth := e.cost()
+	growth := e.Cost()
 	for _, old := range b.evicted(history) {
-		growth -= old.cost()
+		growth -= old.Cost()
 	}
 	return b.Limits.Size == 0 || growth <= 0 || b.Bytes+growth <= b.Limits.Size
 }
@@ -180,13 +180,13 @@ func (tx *Tx) write(b *Bucket, e *Entry, history []*Entry) {
 	}
 	tx.exec("INSERT INTO entries VALUES (?, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
 		b.rowID(e.Position), b.id, []byte(e.Key), flags, e.Version.Number, e.Version.Seq, e.Time.UnixMilli(), expires, []byte(e.Type), e.Value)
-	b.Next, b.Bytes, b.dirty = e.Position+1, b.Bytes+e.cost(), true
+	b.Next, b.Bytes, b.dirty = e.Position+1, b.Bytes+e.Cost(), true
 	tx.countKeys(b, e.Key, keys)
 }
 
 func (tx *Tx) deleteRow(b *Bucket, e *Entry) {
 	tx.exec("DELETE FROM entries WHERE position = ?", b.rowID(e.Position))
-	b.Bytes, b.dirty = b.Bytes-e.cost(), true
+	b.Bytes, b.dirty = b.Bytes-e.Cost(), true
 }
 
 func (tx *Tx) countKeys(b *Bucket, key string, delta int) {

@@ -61,8 +61,8 @@ func (e *Entry) HasValue(l Limits, now time.Time) bool {
 // entryOverhead approximates the bytes that an entry takes beyond its key, type and value.
 const entryOverhead = 32
 
-// cost returns how much an entry counts towards its bucket's size. Tombstones are free, so a delete always fits.
-func (e *Entry) cost() int64 {
+// Cost returns how much an entry counts towards its bucket's size. Tombstones are free, so a delete always fits.
+func (e *Entry) Cost() int64 {
 	if e.Removed {
 		return 0
 	}

@@ -30,6 +30,8 @@ type Settings struct {
 	Cells *perigee.CellRegistry `json:"cells,omitempty"`
 	// CellsSince is the CellRegistry.Since of the registry to which a further cell belongs.
 	CellsSince int64 `json:"cells_since,omitempty"`
+	// Restore describes the restore that has brought this data, if one has.
+	Restore Restore `json:"restore,omitzero"`
 }
 
 // Values of Settings.Chooser.
@@ -49,6 +51,11 @@ type Move struct {
 // setPrimary applies OpSetPrimary.
 func (tx *Tx) setPrimary(op *Op) Failure {
 	s := tx.Settings()
+	if slices.Contains(op.IfMatch, finishRestore) {
+		s.Restore.Pending = false
+		tx.SetSettings(s)
+		return Succeeded
+	}
 	if len(op.IfMatch) > 0 && !slices.Contains(op.IfMatch, s.Chooser) {
 		return ConditionFailed
 	}

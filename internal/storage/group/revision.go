@@ -1,0 +1,52 @@
+package group
+
+import (
+	"context"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// A context can name the revision for which an operation is done. That is the sender of a Call, or the revision for which
+// Replace and Reinstate reserve their data; see restore.go.
+
+const (
+	// AnyRevision reserves restored data for whichever revision is live.
+	AnyRevision perigee.RevisionID = "any"
+	// Exempt marks the calls that no restore refuses: the reads that check a deploy, and those that only maintain the transaction
+	// of an admitted call.
+	Exempt perigee.RevisionID = "exempt"
+
+	// headerRevision carries the revision of a forwarded call.
+	headerRevision = "Perigee-Caller-Revision"
+
+	restoredPrefix, restoredSuffix = "revision ", ", restored from a backup"
+)
+
+// RestoredMessage returns the Revision.Message with which a restore deploys the code of a revision again.
+func RestoredMessage(rev *perigee.Revision) string {
+	return restoredPrefix + string(OriginalID(rev)) + restoredSuffix
+}
+
+// OriginalID returns the ID of a revision, or of the one whose code a restore has deployed again. The new ID is of no use to a
+// restore, which loads the data before it signs that deploy.
+func OriginalID(rev *perigee.Revision) perigee.RevisionID {
+	if rest, ok := strings.CutSuffix(rev.Message, restoredSuffix); ok {
+		if id, ok := strings.CutPrefix(rest, restoredPrefix); ok && len(id) == len(rev.ID) {
+			return perigee.RevisionID(id)
+		}
+	}
+	return rev.ID
+}
+
+type revisionKey struct{}
+
+// WithRevision returns a context for the operations of a revision. id is an OriginalID, one of the constants, or "" for none.
+func WithRevision(ctx context.Context, id perigee.RevisionID) context.Context {
+	return context.WithValue(ctx, revisionKey{}, id)
+}
+
+func revisionOf(ctx context.Context) perigee.RevisionID {
+	id, _ := ctx.Value(revisionKey{}).(perigee.RevisionID)
+	return id
+}
