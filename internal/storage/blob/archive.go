@@ -104,6 +104,15 @@ func ReadArchive(r io.Reader, put func(*http.Request) error) (objects int, err e
 	}
 }
 
+// CheckWrite returns the key of a request from ReadArchive, and an error if the key or the metadata exceeds a limit.
+func CheckWrite(r *http.Request) (key string, err error) {
+	in, err := parseRequest(r)
+	if err != nil {
+		return "", err
+	}
+	return in.key, cmp.Or(checkKeys(in.key), in.options.Metadata.check())
+}
+
 func storeRequest(method string, query url.Values) *http.Request {
 	return &http.Request{Method: method, URL: &url.URL{Path: "/", RawQuery: query.Encode()}, Header: http.Header{}, Body: http.NoBody}
 }

@@ -24,6 +24,7 @@ type Reverter struct {
 	Undo *os.File
 
 	Written, Deleted int
+	saved            map[string]bool
 }
 
 // Revert reverts the object with a key, or the whole store if key is "". It leaves equal objects alone.
@@ -35,10 +36,14 @@ func (r *Reverter) Revert(tx *store.Tx, s *store.BlobStore, key string) error {
 		}
 		return r.put(tx, b)
 	}
-	if err := r.deleteOthers(tx, s); err != nil { // first, to make room
+	reverted := map[string]bool{}
+	if err := r.makeRoom(tx, s, reverted); err != nil {
 		return err
 	}
 	for b := range allBlobs(tx, s) {
+		if reverted[b.Key] {
+			continue
+		}
 		if err := r.put(tx, b); err != nil {
 			return fmt.Errorf("restore %.80q: %w", b.Key, err)
 		}
@@ -46,7 +51,8 @@ func (r *Reverter) Revert(tx *store.Tx, s *store.BlobStore, key string) error {
 	return tx.Err()
 }
 
-func (r *Reverter) deleteOthers(tx *store.Tx, s *store.BlobStore) error {
+// makeRoom deletes the objects that were added, and reverts those that have grown.
+func (r *Reverter) makeRoom(tx *store.Tx, s *store.BlobStore, reverted map[string]bool) error {
 	for query := (url.Values{}); ; {
 		resp, err := r.Send(storeRequest(http.MethodGet, query))
 		if err != nil {
@@ -57,10 +63,17 @@ func (r *Reverter) deleteOthers(tx *store.Tx, s *store.BlobStore) error {
 			return err
 		}
 		for _, o := range page.Objects {
-			if tx.Blob(s, o.Key) != nil || tx.Err() != nil {
+			b := tx.Blob(s, o.Key)
+			if b != nil && b.Size < o.Size {
+				reverted[b.Key] = true
+				if err := r.put(tx, b); err != nil {
+					return fmt.Errorf("restore %.80q: %w", b.Key, err)
+				}
+			}
+			if b != nil || tx.Err() != nil {
 				continue
 			}
-			if err := r.change(o.Key, objectRequest(http.MethodDelete, o.Key)); err != nil {
+			if err := r.Change(o.Key, objectRequest(http.MethodDelete, o.Key)); err != nil {
 				return fmt.Errorf("delete %.80q: %w", o.Key, err)
 			}
 			r.Deleted++
@@ -90,7 +103,7 @@ func (r *Reverter) put(tx *store.Tx, b *store.Blob) error {
 	done := make(chan error, 1)
 	go func() {
 		defer content.Close()
-		done <- r.change(b.Key, uploadRequest(b.Key, metadata, b.Size, content))
+		done <- r.Change(b.Key, uploadRequest(b.Key, metadata, b.Size, content))
 	}()
 	w.CloseWithError(writeContent(w, tx, b))
 	if err := <-done; err != nil {
@@ -116,8 +129,18 @@ func (r *Reverter) get(method, key string) (*Object, io.ReadCloser, error) {
 	return o, resp.Body, nil
 }
 
-func (r *Reverter) change(key string, request *http.Request) error {
-	if r.Undo != nil {
+// Size returns the size of an object in the running store, or 0. It is safe for concurrent use.
+func (r *Reverter) Size(key string) (int64, error) {
+	o, body, err := r.get(http.MethodHead, key)
+	if o == nil {
+		return 0, err
+	}
+	return o.Size, body.Close()
+}
+
+// Change sends a request that replaces or deletes an object. Only the first change of each key is saved.
+func (r *Reverter) Change(key string, request *http.Request) error {
+	if r.Undo != nil && !r.saved[key] {
 		end, err := r.Undo.Seek(0, io.SeekCurrent)
 		if err != nil {
 			return err
@@ -125,6 +148,10 @@ func (r *Reverter) change(key string, request *http.Request) error {
 		if err := r.save(key); err != nil {
 			return errors.Join(fmt.Errorf("save the present object: %w", err), r.Undo.Truncate(end))
 		}
+		if r.saved == nil {
+			r.saved = map[string]bool{}
+		}
+		r.saved[key] = true
 	}
 	resp, err := r.Send(request)
 	if err != nil {

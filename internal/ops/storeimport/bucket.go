@@ -1,0 +1,209 @@
+package storeimport
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net/http"
+	"os"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/state/engine"
+)
+
+// Bucket is one import into a bucket.
+type Bucket struct {
+	Send         Sender
+	Space        Space
+	KeepsHistory bool      // so an overwritten value may free no space
+	Undo         *os.File  // optional; it is not buffered, so it also covers an import that is interrupted
+	Oldest       time.Time // records that were modified earlier count as expired, and are skipped
+	// SkipEqual leaves equal values alone, so that they keep their ETag and expiry, and cause no events.
+	SkipEqual bool
+	Progress  func(changed int) // optional
+
+	mu                        sync.Mutex // guards Undo, Progress and the fields below
+	Written, Deleted, Expired int
+	saved                     map[string]bool
+}
+
+// Import writes the records of an export, up to the first that it cannot read. If a key is repeated, the later record wins.
+func (b *Bucket) Import(in io.Reader) error {
+	b.saved = map[string]bool{}
+	return withInput(in, func(open func() io.Reader) error {
+		var writes []write
+		invalid, err := b.each(open(), func(_ int, e importRecord) error {
+			if size := len(e.Data()); size > engine.MaxValue {
+				return fmt.Errorf("nothing was written: the value of %.80q has %d bytes, but the limit is %d: split it, or put it in a blob store", e.Key, size, engine.MaxValue)
+			}
+			if b.Space.Limit > 0 {
+				writes = append(writes, write{e.Key, e.cost()})
+			}
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if errors.Is(invalid, errLimit) {
+			return fmt.Errorf("nothing was written: %w", invalid)
+		}
+		passes, err := b.plan(writes, open)
+		if err != nil {
+			return err
+		}
+		for _, selects := range passes {
+			invalid, err = b.run(open(), selects, b.apply)
+			if err != nil {
+				return err
+			}
+		}
+		return invalid
+	})
+}
+
+func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
+	var equal sync.Map // only with a history does it matter which writes are skipped
+	if b.KeepsHistory && b.SkipEqual && b.Space.Limit > 0 {
+		_, err := b.run(open(), func(int) bool { return true }, func(e importRecord) error {
+			present, err := b.read(e.Key)
+			equal.Store(e.Key, present.sameValue(e))
+			return err
+		})
+		if err != nil {
+			return nil, err
+		}
+	}
+	return b.Space.plan(writes, func(w write) (int64, error) {
+		if skipped, _ := equal.Load(w.key); b.KeepsHistory && w.size > 0 && skipped != true {
+			return 0, nil
+		}
+		present, err := b.read(w.key)
+		if present.Type == untyped { // it may be stored without a type
+			present.Type = ""
+		}
+		return present.cost(), err
+	})
+}
+
+// each calls f for the records that have not expired. invalid says why the input ended early, and err is that of f.
+func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) (invalid, err error) {
+	in, invalid := newImportReader(from)
+	if invalid != nil {
+		return invalid, nil
+	}
+	b.Expired = 0
+	for index := 0; err == nil; {
+		switch e, invalid := in.next(); {
+		case invalid == io.EOF:
+			return nil, nil
+		case invalid != nil:
+			return invalid, nil
+		case !e.Modified.IsZero() && e.Modified.Before(b.Oldest):
+			b.Expired++
+		default:
+			err = f(index, e)
+			index++
+		}
+	}
+	return nil, err
+}
+
+// run is like each, but concurrent.
+func (b *Bucket) run(from io.Reader, selects pass, f func(importRecord) error) (invalid, err error) {
+	var requests batch
+	invalid, err = b.each(from, func(i int, e importRecord) error {
+		if !selects(i) {
+			return nil
+		}
+		return requests.start(e.Key, func() error { return f(e) })
+	})
+	return invalid, cmp.Or(err, requests.wait())
+}
+
+func (b *Bucket) apply(e importRecord) error {
+	if b.Undo != nil || b.SkipEqual {
+		present, err := b.read(e.Key)
+		if err != nil || b.SkipEqual && present.sameValue(e) {
+			return err
+		}
+		if err := b.save(present); err != nil {
+			return fmt.Errorf("save the earlier value of %q: %w", e.Key, err)
+		}
+	}
+	r, count := keyRequest(http.MethodPut, e.Key, bytes.NewReader(e.Data())), &b.Written
+	if e.Deleted {
+		r, count = keyRequest(http.MethodDelete, e.Key, nil), &b.Deleted
+	} else if e.Type != "" {
+		r.Header.Set("Content-Type", e.Type)
+	}
+	resp, err := b.Send(r)
+	if err != nil {
+		return fmt.Errorf("write %q: %w", e.Key, err)
+	}
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	*count++
+	if b.Progress != nil {
+		b.Progress(b.Written + b.Deleted)
+	}
+	return resp.Body.Close()
+}
+
+// save records a value, unless an earlier one is recorded. It leaves out the modification time, because an import would skip an
+// expired record and keep the wrong value.
+func (b *Bucket) save(e importRecord) error {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if b.Undo == nil || b.saved[e.Key] {
+		return nil
+	}
+	b.saved[e.Key] = true
+	record := struct {
+		Tag     string  `json:"etag"` // must come first
+		Key     string  `json:"key"`
+		Type    string  `json:"type,omitempty"`
+		Value   *string `json:"value,omitempty"`
+		Base64  []byte  `json:"base64,omitempty"`
+		Deleted bool    `json:"deleted,omitempty"`
+	}{Tag: backupscan.UndoTag, Key: e.Key}
+	if e.Type != untyped { // naming the default would take more space than the value had
+		record.Type = e.Type
+	}
+	switch value := e.Data(); {
+	case e.Deleted:
+		record.Deleted = true
+	case utf8.Valid(value):
+		record.Value = new(string(value))
+	default:
+		record.Base64 = value
+	}
+	return json.NewEncoder(b.Undo).Encode(record)
+}
+
+// read returns the present value of a key, or its absence.
+func (b *Bucket) read(key string) (e importRecord, err error) {
+	resp, err := b.Send(keyRequest(http.MethodGet, key, nil))
+	e.Key, e.Deleted = key, errors.Is(err, fs.ErrNotExist)
+	if e.Deleted {
+		return e, nil
+	} else if err != nil {
+		return e, fmt.Errorf("read %q: %w", key, err)
+	}
+	defer resp.Body.Close()
+	e.Type = resp.Header.Get("Content-Type")
+	e.Base64, err = io.ReadAll(resp.Body)
+	return e, err
+}
+
+func keyRequest(method, key string, value io.Reader) *http.Request {
+	r, _ := http.NewRequest(method, "http://bucket/", value) // the URL is constant
+	r.URL.Path += key
+	return r
+}
