@@ -44,7 +44,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			if function != "" {
 				functions = slices.DeleteFunc(slices.Clone(functions), func(fn *perigee.Function) bool { return fn.Name != function })
 				if len(functions) == 0 {
-					return fmt.Errorf("%s has no function %s as of %s", source.Path, function, flags.moment(source))
+					return fmt.Errorf("%s has no function %s as of %s", source.Path, function, source.Moment())
 				}
 			}
 			show := display.NewProgress(cmd.ErrOrStderr())

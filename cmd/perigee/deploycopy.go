@@ -2,20 +2,17 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
-	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/placement"
 )
 
 // productionArg is the value of --copy-data that selects the function without an environment.
@@ -86,40 +83,11 @@ func (t *clusterTarget) nodeForCopy(ctx context.Context, p *admin.Person, source
 	return t.futurePrimary(ctx, p, m, objectid.Anywhere)
 }
 
-// futurePrimary connects to a node that may store the state of a manifest's function within a jurisdiction. It prefers the
-// present primary, and then the connected node.
+// futurePrimary connects to the node that restore.FuturePrimary chooses.
 func (t *clusterTarget) futurePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest, j objectid.Jurisdiction) (*admin.Person, error) {
-	s, err := p.State(ctx, m.Name)
-	if err != nil && !errors.Is(err, admin.ErrNotFound) {
+	id, err := restore.FuturePrimary(ctx, p, m, j)
+	if err != nil {
 		return nil, err
 	}
-	nodes, errNodes := p.Nodes(ctx)
-	catalogue, errRegions := p.Regions(ctx)
-	plan, errPlan := p.Plan(ctx, m)
-	if err := errors.Join(errNodes, errRegions, errPlan); err != nil {
-		return nil, err
-	}
-	allowed, regions := placement.Allowed, perigee.NewRegions(catalogue)
-	if m.RunsAtPrimary() {
-		allowed = placement.AllowedForAllCallers
-	}
-	nodes = slices.DeleteFunc(nodes, func(n admin.NodeStatus) bool {
-		_, ok := allowed(&m.Placement, n.NodeClaims, regions)
-		return !ok || n.State != perigee.NodeAlive || j != objectid.Anywhere && !slices.Contains(regions.Groups(n.Region), j.Group())
-	})
-	if len(nodes) == 0 && j != objectid.Anywhere {
-		return nil, fmt.Errorf("no running node may store the objects of %s with the jurisdiction %q: see `perigee node ls`", m.Name, j)
-	}
-	if len(nodes) == 0 {
-		return nil, fmt.Errorf("no running node may store the state of %s: see `perigee node ls`", m.Name)
-	}
-	rank := func(n admin.NodeStatus) int {
-		planned := slices.Contains(plan.Holders, n.ID)
-		return slices.Index([]bool{n.ID == s.Homes[m.Name].Node, planned && n.Self, planned, true}, true)
-	}
-	best := slices.MinFunc(nodes, func(a, b admin.NodeStatus) int { return rank(a) - rank(b) })
-	if !feature.ReplacedState.InLevel(best.Manifests) {
-		return nil, fmt.Errorf("%s runs an earlier release: upgrade it first", best.ID)
-	}
-	return t.via(ctx, p, best.ID)
+	return t.via(ctx, p, id)
 }

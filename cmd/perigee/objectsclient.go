@@ -60,13 +60,6 @@ func objectCells(ctx context.Context, p *admin.Person, function string) (cells [
 	return cells, err
 }
 
-// importObjects imports each object of an archive through a node in its jurisdiction.
-func (t *clusterTarget) importObjects(ctx context.Context, p *admin.Person, function, class string, archive io.Reader) (int, error) {
-	return remote.ImportObjects(ctx, function, class, archive, func(j objectid.Jurisdiction) (*admin.Person, error) {
-		return t.withinJurisdiction(ctx, p, function, j)
-	})
-}
-
 // reportOmitted names the cells that a list lacks. It returns an error if any of them is unreachable.
 func reportOmitted(stderr io.Writer, omitted []objectapi.Omission) error {
 	unreachable := 0

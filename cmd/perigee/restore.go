@@ -88,24 +88,22 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	}
 	warnIfOutdated(cmd, sources[0], r.function)
 	defer warnOfBypassed(cmd, sources[0])
+	c := r.target.forRestore(cmd, p)
 	if r.resume {
 		warnOfLags(cmd, sources[0])
-		return r.target.resumeRestore(cmd, p, sources)
+		return r.target.resumeRestore(cmd, c, sources)
 	}
-	source, err := r.sourceOfFunction(sources)
+	source, err := c.Select(cmd.Context(), sources, r.function, r.store == "")
 	if err != nil {
-		return err
-	}
-	if err := r.checkCoverage(cmd, p, source); err != nil {
 		return err
 	}
 	for _, name := range append([]string{r.function}, source.Backup.Cells(r.function)...) {
 		warnIfStale(cmd, source.Backup, name)
 	}
 	if r.store != "" {
-		return r.restoreStore(cmd, p, source)
+		return r.restoreStore(cmd, c, source)
 	}
-	return r.restoreFunction(cmd, p, source)
+	return r.restoreFunction(cmd, c, source)
 }
 
 // checkFlags rejects the flags that the selected kind of restore would ignore.

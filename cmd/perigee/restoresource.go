@@ -220,14 +220,6 @@ func describeMachine(ctx context.Context, p *admin.Person, stated perigee.NodeCl
 	return m, cmp.Or(errFunctions, errNodes, errRegions)
 }
 
-// moment names the time of a source.
-func (b *backupFlags) moment(s *restore.Source) string {
-	if s.Offsite == nil {
-		return s.CreatedAt.Format(time.RFC3339)
-	}
-	return cmp.Or(b.at, "the newest backup")
-}
-
 // repeat returns the arguments that select a destination again, even after a restored cluster has begun to write to it.
 func (b *backupFlags) repeat(s *restore.Source) string {
 	text := s.Path

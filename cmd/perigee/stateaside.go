@@ -7,20 +7,26 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 const asideCopyHelp = "`perigee status` and `perigee state ls` name each set-aside copy as NODE/COPY. A copy has all the buckets,\n" +
 	"queues, databases and blobs of the function."
 
 func newStateReinstate(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
+	var revision string
+	c := &cobra.Command{
 		Use: "reinstate FUNCTION NODE/COPY", Short: "Put set-aside state back into service", Args: asideArgs,
 		Long: "Reinstate replaces a function's state with a copy that was set aside, and makes that copy's node the primary.\n" +
-			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n\n" +
+			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n" +
+			"The settings and triggers of the live revision apply to the copy. To undo a restore of code and data, add --revision.\n\n" +
 			"A Durable Object that another cell has taken over since stays as it is there. The copy of a single cell is\n" +
 			"therefore kept, so that you can export and import its objects.\n\n" + asideCopyHelp,
 		Example: "  perigee state reinstate shop fra-1/df3k2x9a1b7c",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := rejectEmptyFlags(cmd, "revision"); err != nil {
+				return err
+			}
 			p, err := t.stateManager(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -29,7 +35,12 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			if err := confirmOutage(cmd, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0])); err != nil {
 				return err
 			}
-			if err := p.ReinstateState(cmd.Context(), args[0], perigee.NodeID(node), id); err != nil {
+			if revision == "" {
+				err = p.ReinstateState(cmd.Context(), args[0], perigee.NodeID(node), id)
+			} else {
+				err = t.forRestore(cmd, p).Reinstate(cmd.Context(), args[0], admin.ReplacedState{Node: perigee.NodeID(node), Copy: id}, perigee.RevisionID(revision))
+			}
+			if err != nil {
 				return err
 			}
 			err = t.printResult(cmd, map[string]string{"primary": node}, "reinstated the state of %s on %s; the state that it replaces is set aside\n", args[0], node)
@@ -39,6 +50,8 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			return err
 		},
 	}
+	c.Flags().StringVar(&revision, "revision", "", "make this `REVISION` live in the same step, so that no other one runs on the data")
+	return c
 }
 
 func newStateDiscard(t *clusterTarget) *cobra.Command {

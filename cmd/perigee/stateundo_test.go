@@ -12,11 +12,11 @@ func TestRestrictedDataGetsNoDefaultUndoFile(t *testing.T) {
 	home := t.TempDir()
 	t.Setenv(homeEnvVar, home)
 	fn := &perigee.Function{Name: "shop", Live: &perigee.Revision{}}
-	if path, err := defaultUndoPath(fn, "carts", time.Now()); !strings.HasPrefix(path, home) || err != nil {
+	if path, err := defaultUndoPath(fn, "", "carts", time.Now()); !strings.HasPrefix(path, home) || err != nil {
 		t.Errorf("without rules: %q, %v", path, err)
 	}
 	for _, fn.Placement = range []*perigee.Policy{{Residency: []string{"eu"}}, {Pin: []string{"fra"}}, {Forbid: []string{"us"}}} {
-		if path, err := defaultUndoPath(fn, "carts", time.Now()); path != "" || err != nil {
+		if path, err := defaultUndoPath(fn, "", "carts", time.Now()); path != "" || err != nil {
 			t.Errorf("with %+v: %q, %v", fn.Placement, path, err)
 		}
 	}

@@ -1,85 +1,343 @@
 package restore
 
 import (
+	"cmp"
 	"context"
-	"encoding/hex"
 	"errors"
 	"fmt"
-	"io"
-	"os"
-	"path/filepath"
 	"slices"
+	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/placement"
 )
 
-// Serving returns the revision of a function that was serving at the time of the backup.
-func (s *Source) Serving(fn *perigee.Function) *perigee.Revision {
-	for _, rev := range fn.Kept {
-		served := func(f backup.Fallback) bool { return f.Function == fn.Name && f.Serving == rev.ID }
-		if slices.ContainsFunc(s.Backup.Fallbacks, served) && !join.OpensAccess(&fn.Live.Manifest, &rev.Manifest) {
-			return rev
+// A function is restored in this order: plan, read, confirm, replace cell 0, replace the further cells, make the code live. The
+// nodes keep the data on hold until the last step, so that step alone decides whether the restore takes effect.
+
+// rollbackTimeout limits the undo of a failed restore, which goes on after the operator has interrupted the command.
+const rollbackTimeout = time.Minute
+
+// RestoredFunction is the result of Cluster.RestoreFunction.
+type RestoredFunction struct {
+	Function string               `json:"function"`
+	Revision perigee.RevisionID   `json:"revision,omitempty"` // the revision that was made live
+	State    *admin.ReplacedState `json:"state,omitempty"`
+	Undo     []string             `json:"undo"`              // the commands that undo the restore
+	Pending  []string             `json:"pending,omitempty"` // the cells that must be restored in their jurisdiction
+}
+
+type functionRestore struct {
+	Cluster // its Admin becomes the future primary
+	RestoredFunction
+	source   *Source
+	dataOnly bool
+	began    time.Time
+
+	live     *admin.FunctionStatus // live is nil if the function was removed.
+	saved    *perigee.Revision
+	manifest perigee.Manifest   // the saved manifest with the placement that will apply
+	promote  perigee.RevisionID // the revision to make live, if the nodes still have it
+	code     *Code              // the code to deploy, if they do not
+
+	data     *Replacement                            // data is nil if the function had no state.
+	nodes    map[objectid.Jurisdiction]*admin.Person // the node that receives the cells of each jurisdiction
+	hasCells bool                                    // in the backup or in the cluster
+	oldNode  perigee.NodeID                          // a member that cannot keep data on hold
+}
+
+// RestoreFunction returns a function to the code and data of a backup. The result is nil unless the restore has taken effect.
+func (c *Cluster) RestoreFunction(ctx context.Context, source *Source, function string, dataOnly bool) (*RestoredFunction, error) {
+	f := &functionRestore{Cluster: *c, RestoredFunction: RestoredFunction{Function: function}, source: source, dataOnly: dataOnly, began: time.Now()}
+	defer f.close()
+	if err := f.plan(ctx); err != nil {
+		return nil, fmt.Errorf("%w; nothing was changed", err)
+	}
+	if !source.Backup.HasState(function) && !f.changesCode() {
+		return nil, fmt.Errorf("nothing to restore: %s had no data on the nodes as of %s, and its live revision stays", function, source.Moment())
+	}
+	if err := f.readData(ctx); err != nil {
+		return nil, fmt.Errorf("nothing was changed: %w", err)
+	}
+	if err := f.Confirm(f.effect()); err != nil {
+		return nil, err
+	}
+	steps := []func(context.Context) error{f.replaceData, f.replaceCode}
+	if f.oldNode != "" && f.promote != "" { // without a hold, only this order keeps the live revision from the restored data
+		slices.Reverse(steps)
+	}
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return nil, f.abandon(ctx, err)
 		}
 	}
-	return fn.Live
+	f.Undo = f.undoCommands()
+	var err error
+	if f.Revision != "" {
+		err = f.AwaitServing(f.Admin, function, f.Revision)
+	}
+	return &f.RestoredFunction, errors.Join(err, f.errPending())
 }
 
-// Code is the files of a revision, in the temporary directory.
-type Code struct {
-	rev *perigee.Revision
-	dir string
+func (f *functionRestore) changesCode() bool { return f.code != nil || f.promote != "" }
+
+// plan decides how the code is restored.
+func (f *functionRestore) plan(ctx context.Context) error {
+	if _, err := f.Admin.RestoreNeeds(ctx); err != nil { // it refuses any key but an operator's
+		return err
+	}
+	live, _, err := f.Admin.Function(ctx, f.Function)
+	if err != nil && !errors.Is(err, admin.ErrNotFound) {
+		return err
+	}
+	f.live, f.saved = live, f.source.Serving(f.source.Backup.Desired().Functions[f.Function])
+	rules, _ := f.source.Rules(f.Function)
+	f.manifest = f.saved.Manifest
+	f.manifest.Placement = *rules
+	switch {
+	case slices.Contains(f.source.Backup.Unreached, f.Function):
+		return fmt.Errorf("%s lacks the state of %s: use another backup", f.source.Path, f.Function)
+	case live == nil && f.dataOnly:
+		return fmt.Errorf("%s is not deployed: leave out --data-only", f.Function)
+	case f.dataOnly, live != nil && group.OriginalID(live.Live) == group.OriginalID(f.saved) && runsAlone(live, live.Live.ID):
+		return nil
+	case f.Admin.Key == nil:
+		return errors.New("restoring code must be signed: add --key, or keep the live revision with --data-only")
+	case live != nil && join.OpensAccess(&live.Live.Manifest, &f.manifest):
+		return fmt.Errorf("revision %s admits callers that %s now refuses: keep the live revision with --data-only", f.saved.ID, f.Function)
+	}
+	if err := f.checkSecrets(ctx, &f.manifest); err != nil {
+		return err
+	}
+	if live != nil && storedRevision(live, f.saved.ID) != nil {
+		f.promote = f.saved.ID
+		return nil
+	}
+	f.code, err = f.source.ExtractCode(ctx, f.saved)
+	return err
 }
 
-// ExtractCode unpacks and verifies the files of a revision. The caller closes the result.
-func (s *Source) ExtractCode(ctx context.Context, rev *perigee.Revision) (*Code, error) {
-	if err := s.CheckMachine(rev.Manifest.Name); err != nil {
-		return nil, err
+// runsAlone reports whether a revision is live, and neither a split nor a rollout gives requests to another one.
+func runsAlone(fn *admin.FunctionStatus, id perigee.RevisionID) bool {
+	return fn.Live.ID == id && fn.Split == nil && (fn.Rollout == nil || fn.Rollout.Before == "" || fn.Rollout.Stage == placement.StageAll)
+}
+
+// storedRevision returns the ID and the message of a revision, or nil unless a running node has its bundle.
+func storedRevision(fn *admin.FunctionStatus, id perigee.RevisionID) *perigee.Revision {
+	for _, r := range fn.Revisions {
+		if r.ID == id && len(r.Nodes) > 0 {
+			return &perigee.Revision{ID: id, Message: r.Message}
+		}
 	}
-	if !s.hasCode(rev) {
-		return nil, s.errLacks("code", rev.Manifest.Name)
+	return nil
+}
+
+// readData reads the state of the function, and connects to the nodes for it.
+func (f *functionRestore) readData(ctx context.Context) (err error) {
+	if !f.source.Backup.HasState(f.Function) {
+		return nil
 	}
-	dir, err := os.MkdirTemp("", "perigee-restore-")
-	if err != nil {
-		return nil, err
+	f.Progress("reading the data of %s", f.Function)
+	f.nodes = map[objectid.Jurisdiction]*admin.Person{}
+	if err := f.connect(ctx, objectid.Anywhere); err != nil {
+		return err
 	}
-	c := &Code{rev, dir}
-	err = s.scan(ctx, join.FilesOf(rev), nil, backup.Handler{Bundle: func(d perigee.Digest, _ int64, r io.Reader) error {
-		f, err := os.Create(c.path(d))
-		if err != nil {
+	f.Admin = f.nodes[objectid.Anywhere]
+	if f.data, err = f.source.Prepare(ctx, f.Function); err != nil {
+		return err
+	}
+	present, err := f.Admin.State(ctx, f.Function)
+	if err != nil && !errors.Is(err, admin.ErrNotFound) {
+		return err
+	}
+	f.Pending, f.hasCells = f.data.LeftOut, len(present.Cells)+len(f.source.Backup.Cells(f.Function)) > 0
+	if err := f.checkReleases(ctx); err != nil {
+		return err
+	}
+	for _, name := range f.data.Cells {
+		if err := f.connect(ctx, group.KeyNamed(name).Jurisdiction()); err != nil {
 			return err
 		}
-		_, err = io.Copy(f, r)
-		return errors.Join(err, f.Close())
-	}})
+	}
+	if f.dataOnly {
+		for _, loss := range lossesUnder(&f.live.Live.Manifest, &f.manifest) {
+			f.Warn("%s: deploy other settings first, or leave out --data-only", loss)
+		}
+	}
+	return nil
+}
+
+func (f *functionRestore) connect(ctx context.Context, j objectid.Jurisdiction) error {
+	if f.nodes[j] != nil {
+		return nil
+	}
+	id, err := FuturePrimary(ctx, f.Admin, &f.manifest, j)
+	if err == nil {
+		f.nodes[j], err = f.Via(ctx, id)
+	}
+	return err
+}
+
+func (f *functionRestore) checkReleases(ctx context.Context) error {
+	id, err := f.nodeLacking(ctx, feature.Cells)
 	if err != nil {
-		return nil, errors.Join(fmt.Errorf("code of %s: %w", rev.Manifest.Name, err), c.Close())
+		return err
 	}
-	return c, nil
+	if id != "" && len(f.data.Cells)+len(f.Pending) > 0 {
+		return fmt.Errorf("%s runs a release without cells: upgrade it first", id)
+	}
+	if f.live != nil && f.changesCode() {
+		f.oldNode, err = f.warnIfNotAtomic(ctx)
+	}
+	return err
 }
 
-func (s *Source) hasCode(rev *perigee.Revision) bool {
-	return !slices.ContainsFunc(join.FilesOf(rev), func(d perigee.Digest) bool { return !s.Backup.HasBundle(d) })
+func (f *functionRestore) effect() string {
+	var effects []string
+	if f.data != nil {
+		effects = append(effects, fmt.Sprintf("returns all stores and queues of %s to %s", f.Function, f.source.Moment()))
+	}
+	if len(f.Pending) > 0 {
+		effects = append(effects, fmt.Sprintf("makes the objects of %s unavailable until they are restored in their jurisdiction", strings.Join(f.Pending, ", ")))
+	}
+	if f.changesCode() {
+		effects = append(effects, fmt.Sprintf("makes the code of revision %s live", f.saved.ID))
+	}
+	if f.code != nil && f.manifest.Release != "" {
+		effects = append(effects, "runs its release command again")
+	}
+	return "the restore " + strings.Join(effects, ", and ")
 }
 
-func (c *Code) path(d perigee.Digest) string { return filepath.Join(c.dir, hex.EncodeToString(d[:])) }
+// replaceData begins with cell 0, which sets all other cells aside at once, so restored and present objects never mix.
+func (f *functionRestore) replaceData(ctx context.Context) error {
+	if f.data == nil {
+		return nil
+	}
+	revision := group.OriginalID(f.saved)
+	if f.dataOnly {
+		revision = group.AnyRevision
+	}
+	for _, name := range append([]string{f.Function}, f.data.Cells...) {
+		f.Progress("restoring the data of %s", name)
+		replaced, err := f.data.Send(ctx, f.nodes[group.KeyNamed(name).Jurisdiction()].Client, name, revision)
+		if err != nil {
+			return fmt.Errorf("restore the data of %s: %w", name, err)
+		}
+		f.State = cmp.Or(f.State, &replaced)
+	}
+	return nil
+}
 
-// Deploy deploys the code as a new revision with the manifest m.
-func (c *Code) Deploy(ctx context.Context, p *admin.Person, m *perigee.Manifest, opt admin.DeployOptions, progress func(admin.DeployEvent)) (admin.Deployed, error) {
-	archive, err := os.Open(c.path(c.rev.Bundle))
+// replaceCode skips the stages of a rollout, in which the newer code would go on serving.
+func (f *functionRestore) replaceCode(ctx context.Context) (err error) {
+	opt := admin.DeployOptions{If: admin.NoRevision, Rollout: placement.RolloutAll}
+	if f.live != nil {
+		opt.If, opt.Placement = f.live.Live.ID, admin.PlacementKeep
+	}
+	var deployed admin.Deployed
+	switch {
+	case f.promote != "":
+		deployed, err = f.Admin.Promote(ctx, f.Function, f.promote, opt)
+	case f.code != nil:
+		deployed, err = f.code.Deploy(ctx, f.Admin, &f.manifest, opt, func(e admin.DeployEvent) {
+			if e.Step == admin.StepOutput {
+				f.Output(e.Data)
+			}
+		})
+	}
 	if err != nil {
-		return admin.Deployed{}, err
+		return fmt.Errorf("restore the code of %s: %w", f.Function, err)
 	}
-	defer archive.Close()
-	opt.Commit, opt.Message = c.rev.Commit, fmt.Sprintf("revision %s, restored from a backup", c.rev.ID)
-	opt.Layer = func(d perigee.Digest) (io.ReadSeekCloser, error) { return os.Open(c.path(d)) }
-	if !m.Engine.IsZero() {
-		opt.Engine = func() ([]byte, error) { return os.ReadFile(c.path(m.Engine)) }
+	if deployed.Changed {
+		f.Revision = deployed.Revision
 	}
-	return p.DeployWith(ctx, opt, m, c.rev.Bundle, c.rev.Size, archive, progress)
+	return nil
 }
 
-// Close deletes the files.
-func (c *Code) Close() error { return os.RemoveAll(c.dir) }
+// abandon undoes a failed restore if that is safe, and otherwise says how to go on.
+func (f *functionRestore) abandon(ctx context.Context, cause error) error {
+	if f.State == nil && f.Revision == "" {
+		return fmt.Errorf("%w\nunless only the node's response was lost, nothing was changed: run this command again, or check with `perigee status`", cause)
+	}
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), rollbackTimeout)
+	defer cancel()
+	if f.mayRollBack(ctx) {
+		f.Progress("putting the earlier data of %s back", f.Function)
+		revision := group.AnyRevision
+		if runsAlone(f.live, f.live.Live.ID) { // in case the failed step takes effect after all
+			revision = group.OriginalID(f.live.Live)
+		}
+		if f.Admin.ReinstateStateFor(ctx, f.Function, revision, f.State.Node, f.State.Copy) == nil {
+			return fmt.Errorf("%w\nthe restore was undone, so %s has its earlier code and data", cause, f.Function)
+		}
+	}
+	err := fmt.Errorf("%w\nthe restore may be unfinished, in which case the data of %s is unavailable until you run this command again: see `perigee status`", cause, f.Function)
+	if undo := f.undoCommands(); len(undo) > 0 {
+		return fmt.Errorf("%w\nto undo it: %s", err, strings.Join(undo, " && "))
+	}
+	return err
+}
+
+// mayRollBack requires that the restored data has never served. It also excludes further cells, whose nodes may still be setting
+// their copies aside, so that an undo would miss the most recent ones.
+func (f *functionRestore) mayRollBack(ctx context.Context) bool {
+	if f.live == nil || f.State == nil || f.State.Copy == "" || f.oldNode != "" {
+		return false
+	}
+	now, _, err := f.Admin.Function(ctx, f.Function)
+	return err == nil && now.Head == f.live.Head && !f.hasCells
+}
+
+func (f *functionRestore) undoCommands() []string {
+	commands, hasCopy := []string{}, f.State != nil && f.State.Copy != ""
+	if hasCopy {
+		commands = append(commands, fmt.Sprintf("perigee state reinstate %s %s/%s", f.Function, f.State.Node, f.State.Copy))
+	}
+	switch {
+	case f.live == nil && f.Revision == "": // only a deployed function can reinstate its state
+		return nil
+	case f.live == nil:
+		commands = append(commands, "perigee rm "+f.Function)
+	case hasCopy && f.changesCode():
+		commands[0] += " --revision " + string(servingRevision(f.live))
+	case f.Revision != "":
+		commands = append(commands, fmt.Sprintf("perigee promote %s %s", f.Function, servingRevision(f.live)))
+	}
+	return commands
+}
+
+// servingRevision keeps an undo from forcing a revision into service that has not passed its rollout.
+func servingRevision(fn *admin.FunctionStatus) perigee.RevisionID {
+	if fn.Rollout != nil && fn.Rollout.Stage != placement.StageAll {
+		return cmp.Or(fn.Rollout.Before, fn.Live.ID)
+	}
+	return fn.Live.ID
+}
+
+// errPending names the cells that still lack their data, if there are any.
+func (f *functionRestore) errPending() error {
+	if len(f.Pending) == 0 {
+		return nil
+	}
+	flags := ""
+	if f.source.Offsite != nil { // the same time at another destination
+		flags = " --at " + formatTime(cmp.Or(f.source.at, f.began))
+	}
+	return fmt.Errorf("still pending: %s, whose objects are unavailable: run `perigee restore --resume SOURCE%s` in their jurisdiction, with a backup from there", strings.Join(f.Pending, ", "), flags)
+}
+
+func (f *functionRestore) close() {
+	if f.code != nil {
+		f.code.Close()
+	}
+	if f.data != nil {
+		f.data.Close()
+	}
+}

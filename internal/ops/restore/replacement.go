@@ -7,6 +7,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -68,13 +69,14 @@ func (r *Replacement) add(ctx context.Context, name string, objects census) erro
 	return data.DB().View(objects.add)
 }
 
-// Send replaces one group on a node. The node changes nothing unless all of its state arrives and is verified.
-func (r *Replacement) Send(ctx context.Context, c *admin.Client, name string) (replaced admin.ReplacedState, err error) {
+// Send replaces one group on a node, and reserves it for a revision.
+// The node changes nothing unless all of its state arrives and is verified.
+func (r *Replacement) Send(ctx context.Context, c *admin.Client, name string, revision perigee.RevisionID) (replaced admin.ReplacedState, err error) {
 	var upload *stateUpload
 	err = r.dump(ctx, name, func(part []byte) error {
 		if upload == nil { // not earlier, because a node ends an upload that stalls
 			w, done := startPipedRequest(func(body io.Reader) (err error) {
-				replaced, err = c.ReplaceState(ctx, name, body)
+				replaced, err = c.ReplaceStateFor(ctx, name, revision, body)
 				return err
 			})
 			upload = &stateUpload{name, w, done}

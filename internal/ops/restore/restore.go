@@ -2,6 +2,8 @@
 // may store them, unpacks a function's data on the operator's machine, and verifies backups. Package join creates the first
 // node of a restored cluster.
 //
+// A Cluster has the steps that restore a function, one store or the missing data of a running cluster.
+//
 // The Loader completes a restore from files whose first node is outside the residency of some functions. That data goes
 // straight from the file to an allowed node and is never written anywhere else. No node can decrypt a continuous backup.
 //

@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/ops/storeimport"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/state"
@@ -57,12 +58,9 @@ func pipe(write func(io.Writer) error, read func(io.Reader) error) error {
 	return <-done
 }
 
-// Sender sends a request in the guest protocol to a store of the running cluster. An unsuccessful status is an error.
-type Sender = func(*http.Request) (*http.Response, error)
-
 // BucketChanges passes the input of `perigee state import` to use. Importing it makes the live bucket equal to this one, or
 // only one key if key is not "". Deletions come first, to make room.
-func (s Store) BucketChanges(ctx context.Context, live Sender, key string, use func(io.Reader) error) error {
+func (s Store) BucketChanges(ctx context.Context, live storeimport.Sender, key string, use func(io.Reader) error) error {
 	if key != "" {
 		record, err := s.record(key)
 		if err != nil {
@@ -100,7 +98,7 @@ func (s Store) record(key string) (record []byte, err error) {
 	return record, err
 }
 
-func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live Sender, w io.Writer) error {
+func (s Store) writeDeletions(ctx context.Context, tx *store.Tx, live storeimport.Sender, w io.Writer) error {
 	for query := (url.Values{"order": {"key"}}); ; {
 		r, _ := http.NewRequestWithContext(ctx, http.MethodGet, "http://bucket/?"+query.Encode(), nil) // the URL is valid
 		resp, err := live(r)

@@ -1,0 +1,137 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Cluster is a running cluster into which an operator restores. All fields are required.
+type Cluster struct {
+	Admin *admin.Person
+	// Via connects to a node for the rest of the restore.
+	Via func(context.Context, perigee.NodeID) (*admin.Person, error)
+	// MissingSecrets returns the secrets that a manifest needs and that have no value.
+	MissingSecrets func(context.Context, *admin.Person, *perigee.Manifest) ([]string, error)
+	// AwaitServing returns an error unless a revision serves soon.
+	AwaitServing func(p *admin.Person, function string, id perigee.RevisionID) error
+
+	Confirm  func(effect string) error // precedes the first change, which an error cancels
+	Warn     func(format string, args ...any)
+	Progress func(format string, args ...any)
+	Output   func([]byte) // receives the output of migrations and release commands
+}
+
+// Select returns the newest source that may hold a function. If that one is incomplete, an older one must not silently take its
+// place. Select refuses a chosen time that a continuous backup has not reached.
+func (c *Cluster) Select(ctx context.Context, sources []*Source, function string, withCells bool) (*Source, error) {
+	err := fmt.Errorf("%s has no function %s as of %s: choose a time at which it was deployed", sources[0].Path, function, sources[0].Moment())
+	for _, s := range sources {
+		fn := s.Backup.Desired().Functions[function]
+		if fn == nil {
+			continue
+		}
+		if !s.Backup.MayHold(fn) && !s.Backup.HasState(function) {
+			err = fmt.Errorf("the hard rules of %s keep it out of %s: use a backup from a place that they allow", function, s.Path)
+			continue
+		}
+		if err := s.CheckMachine(function); err != nil {
+			return nil, err
+		}
+		return s, c.checkCoverage(ctx, s, function, withCells)
+	}
+	return nil, err
+}
+
+func (c *Cluster) checkCoverage(ctx context.Context, s *Source, function string, withCells bool) error {
+	if s.Offsite == nil || !s.Backup.Disabled.IsZero() { // the latter has its own warning
+		return nil
+	}
+	status, err := c.Admin.BackupStatus(ctx)
+	if err != nil {
+		return err
+	}
+	err = s.CheckCoverage(ctx, function, withCells, status)
+	if err != nil && s.at.IsZero() {
+		c.Warn("%v", err)
+		return nil
+	}
+	return err
+}
+
+// Moment names the time of the Source.
+func (s *Source) Moment() string {
+	switch {
+	case s.Offsite == nil:
+		return s.CreatedAt.Format(time.RFC3339)
+	case s.at.IsZero():
+		return "the newest backup"
+	}
+	return s.at.Format(time.RFC3339Nano)
+}
+
+func (c *Cluster) checkSecrets(ctx context.Context, m *perigee.Manifest) error {
+	missing, err := c.MissingSecrets(ctx, c.Admin, m)
+	if err != nil || len(missing) == 0 {
+		return err
+	}
+	return fmt.Errorf("secret %s has no value: set it with `perigee secret set %s %s`", strings.Join(missing, ", "), m.Name, missing[0])
+}
+
+// nodeLacking returns a member whose release lacks a feature, or "".
+func (c *Cluster) nodeLacking(ctx context.Context, f feature.Feature) (perigee.NodeID, error) {
+	nodes, err := c.Admin.Nodes(ctx)
+	for _, n := range nodes {
+		if (n.State == perigee.NodeAlive || n.Manifests > 0) && !f.InLevel(n.Manifests) {
+			return n.ID, nil
+		}
+	}
+	return "", err
+}
+
+// FuturePrimary chooses a node that may store the state of a manifest's function within a jurisdiction. It prefers the
+// present primary, and then the connected node.
+func FuturePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest, j objectid.Jurisdiction) (perigee.NodeID, error) {
+	s, err := p.State(ctx, m.Name)
+	if err != nil && !errors.Is(err, admin.ErrNotFound) {
+		return "", err
+	}
+	nodes, errNodes := p.Nodes(ctx)
+	catalogue, errRegions := p.Regions(ctx)
+	plan, errPlan := p.Plan(ctx, m)
+	if err := errors.Join(errNodes, errRegions, errPlan); err != nil {
+		return "", err
+	}
+	allowed, regions := placement.Allowed, perigee.NewRegions(catalogue)
+	if m.RunsAtPrimary() {
+		allowed = placement.AllowedForAllCallers
+	}
+	nodes = slices.DeleteFunc(nodes, func(n admin.NodeStatus) bool {
+		_, ok := allowed(&m.Placement, n.NodeClaims, regions)
+		return !ok || n.State != perigee.NodeAlive || j != objectid.Anywhere && !slices.Contains(regions.Groups(n.Region), j.Group())
+	})
+	if len(nodes) == 0 && j != objectid.Anywhere {
+		return "", fmt.Errorf("no running node may store the objects of %s with the jurisdiction %q: see `perigee node ls`", m.Name, j)
+	}
+	if len(nodes) == 0 {
+		return "", fmt.Errorf("no running node may store the state of %s: see `perigee node ls`", m.Name)
+	}
+	rank := func(n admin.NodeStatus) int {
+		planned := slices.Contains(plan.Holders, n.ID)
+		return slices.Index([]bool{n.ID == s.Homes[m.Name].Node, planned && n.Self, planned, true}, true)
+	}
+	best := slices.MinFunc(nodes, func(a, b admin.NodeStatus) int { return rank(a) - rank(b) })
+	if !feature.ReplacedState.InLevel(best.Manifests) {
+		return "", fmt.Errorf("%s runs an earlier release: upgrade it first", best.ID)
+	}
+	return best.ID, nil
+}

@@ -1,0 +1,59 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Reinstate puts a set-aside copy back into service together with a revision. As in a restore, the data is on hold until that is live.
+func (c *Cluster) Reinstate(ctx context.Context, function string, aside admin.ReplacedState, id perigee.RevisionID) error {
+	live, _, err := c.Admin.Function(ctx, function)
+	if err != nil {
+		return err
+	}
+	rev := storedRevision(live, id)
+	if rev == nil {
+		return fmt.Errorf("nothing was changed: no running node has revision %s of %s: deploy its code first, and leave out --revision", id, function)
+	}
+	reinstate := func() error {
+		return c.Admin.ReinstateStateFor(ctx, function, group.OriginalID(rev), aside.Node, aside.Copy)
+	}
+	if runsAlone(live, id) {
+		return reinstate()
+	}
+	if c.Admin.Key == nil {
+		return errors.New("nothing was changed: changing the revision must be signed: add --key")
+	}
+	if i := slices.IndexFunc(live.Kept, func(r *perigee.Revision) bool { return r.ID == id }); i >= 0 {
+		if err := c.checkSecrets(ctx, &live.Kept[i].Manifest); err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+	}
+	if _, err := c.warnIfNotAtomic(ctx); err != nil {
+		return err
+	}
+	if err := reinstate(); err != nil {
+		return err
+	}
+	if _, err := c.Admin.Promote(ctx, function, id, admin.DeployOptions{Rollout: placement.RolloutAll}); err != nil {
+		return fmt.Errorf("the data is back, but is unavailable until you run `perigee promote %s %s --rollout all`: %w", function, id, err)
+	}
+	return c.AwaitServing(c.Admin, function, id)
+}
+
+// warnIfNotAtomic returns a member that cannot keep data on hold, or "".
+func (c *Cluster) warnIfNotAtomic(ctx context.Context) (perigee.NodeID, error) {
+	id, err := c.nodeLacking(ctx, feature.AtomicRestore)
+	if id != "" {
+		c.Warn("%s runs an earlier release, so code and data change one after the other, and the settings and triggers of one revision can delete the data of the other: upgrade all nodes first if you can", id)
+	}
+	return id, err
+}
