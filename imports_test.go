@@ -88,7 +88,7 @@ var groups = map[string][]string{
 	"internal/storage/locality": {"internal/sys/backoff", "internal/storage", "internal/host/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
-	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "placement", "state", "node/admin", "node/join"},
+	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
 	"internal/ops/storeimport": {"internal/cluster/backupscan", "internal/cluster/storename", "internal/storage", "state", "node/admin"},

@@ -22,6 +22,22 @@ func (g *Gossip) Records() [][]byte {
 	return g.core.verifiedRecords()
 }
 
+// StoredRecords is Gossip.Records for the directory and the key of a stopped node.
+func StoredRecords(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateKey, check func(*perigee.Manifest) error) ([][]byte, error) {
+	_, stored, err := openLog(fsys, dir, snapshotMACKey(key), nil)
+	if err != nil {
+		return nil, err
+	}
+	core, err := coreOfEpoch(genesis, check)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := core.load(time.Now(), stored.archivedLogins, stored.verifiedRecords, stored.unverifiedRecords); err != nil {
+		return nil, err
+	}
+	return core.verifiedRecords(), nil
+}
+
 // Past is the cluster metadata loaded from a backup. It is not safe for concurrent use.
 type Past struct {
 	core            *Core
@@ -54,21 +70,26 @@ func OpenPast(genesis []byte, records [][]byte, check func(*perigee.Manifest) er
 
 // coreFromRecords returns a Core loaded with records, and the records that it could not use.
 func coreFromRecords(genesis []byte, records [][]byte, check func(*perigee.Manifest) error) (c *Core, opaque [][]byte, err error) {
-	epochs, err := record.OpenGenesis(genesis)
-	if err != nil {
-		return nil, nil, err
-	}
-	g := epochs[len(epochs)-1].Genesis
-	root, err := x509.ParseCertificate(g.Root)
-	if err != nil {
-		return nil, nil, fmt.Errorf("genesis record: root certificate: %w", err)
-	}
-	c, err = NewCore(CoreConfig{Cluster: g.Cluster, Root: root, Genesis: genesis, CheckManifest: check, Max: DefaultMaxState, Chance: newRand()})
+	c, err = coreOfEpoch(genesis, check)
 	if err != nil {
 		return nil, nil, err
 	}
 	opaque, err = c.Load(time.Now(), nil, records)
 	return c, opaque, err
+}
+
+// coreOfEpoch returns a Core that has yet to be loaded.
+func coreOfEpoch(genesis []byte, check func(*perigee.Manifest) error) (*Core, error) {
+	epochs, err := record.OpenGenesis(genesis)
+	if err != nil {
+		return nil, err
+	}
+	g := epochs[len(epochs)-1].Genesis
+	root, err := x509.ParseCertificate(g.Root)
+	if err != nil {
+		return nil, fmt.Errorf("genesis record: root certificate: %w", err)
+	}
+	return NewCore(CoreConfig{Cluster: g.Cluster, Root: root, Genesis: genesis, CheckManifest: check, Max: DefaultMaxState, Chance: newRand()})
 }
 
 // Desired returns the desired state at the time of the backup.

@@ -4,8 +4,10 @@ import (
 	"errors"
 	"io"
 	"os"
+	"sync"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -55,4 +57,13 @@ func (o *Offline) Close() error {
 	err := o.loader.close()
 	o.DB().Close()
 	return errors.Join(err, os.RemoveAll(o.DB().Dir()))
+}
+
+// DumpStopped is Service.Dump for a replica on the disk of a stopped node. Its argument is internal to Perigee.
+func DumpStopped(c replica.StoppedCopy, part func([]byte) error) error {
+	r, w := io.Pipe()
+	var reading sync.WaitGroup
+	defer reading.Wait()
+	reading.Go(func() { w.CloseWithError(c.View(func(tx *store.Tx) error { return tx.WriteSnapshot(w) })) })
+	return splitSnapshot(r, part)
 }
