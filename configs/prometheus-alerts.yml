@@ -280,6 +280,14 @@ groups:
           summary: "The backup from {{ $labels.instance }} to {{ $labels.service }} is {{ $value | humanizeDuration }} behind."
           description: "Run `perigee backup status` to see the cause."
 
+      - alert: PerigeeBackupForked
+        expr: max by (job, service) (perigee_backup_forks) > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "The backup at {{ $labels.service }} has several histories, and the cluster lacks the writes of one."
+          description: "Run `perigee status` to see their times and the remedy."
+
       - alert: PerigeeBackupUncovered
         expr: max by (job, reason, name) (perigee_backup_uncovered{reason!="s3_blobs"}) > 0
         for: 15m

@@ -20,6 +20,9 @@ type Backup struct {
 	Off       bool      // the destination is disabled, and Retention is its last period
 	// Former is set if the record predates a restore. It then has no effect, because the original cluster may still run.
 	Former bool
+
+	PruneFrom time.Time // nothing expires before this time
+	Resolves  int       // the highest history over which an operator has chosen this cluster's data, or 0
 }
 
 // Backups returns the present and past destinations, sorted by name. The caller must not modify the result.
@@ -32,6 +35,7 @@ func reduceBackups(list []*recordEntry, auth *authState) (all []Backup) {
 	latest := map[string]Backup{}
 	for _, e := range list {
 		if b := e.body.(*record.Backup); auth.checkAuthorized(e) == nil {
+			pruneFrom := cmp.Or(b.PruneFrom, e.rec.HLC.Time().Add(record.BackupGrace).Unix())
 			latest[b.Service] = Backup{
 				Service:   b.Service,
 				Region:    b.Region,
@@ -39,6 +43,8 @@ func reduceBackups(list []*recordEntry, auth *authState) (all []Backup) {
 				Since:     e.rec.HLC.Time().UTC(),
 				Off:       b.Retention == 0,
 				Former:    e.rec.Epoch < auth.epoch,
+				PruneFrom: time.Unix(pruneFrom, 0).UTC(),
+				Resolves:  b.Resolves,
 			}
 		}
 	}

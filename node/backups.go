@@ -26,11 +26,14 @@ func (n *Node) initBackups() {
 		Records:   n.gossip.Records,
 		Journal:   n.history.Export,
 		Fallbacks: func() []backup.Fallback { return n.adminAPI.Backups.FailedRolloutFallbacks() },
+		Addresses: func() backup.Addresses { return n.adminAPI.Backups.Addresses() },
 		Groups:    n.state.Groups(),
 		Files:     n.replicator,
 		Room:      n.disk.Room,
 		S3:        n.cfg.S3,
 		Logger:    n.log,
+
+		ClockTrusted: n.gossip.ClusterTime().Trusted,
 	})
 	n.metricsRegistry.MustRegister(n.backups)
 }

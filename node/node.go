@@ -77,7 +77,7 @@ import (
 )
 
 // ErrRemoved is returned by New and Run when an operator has removed this node from the cluster.
-var ErrRemoved = errors.New("this node was removed from the cluster: delete its data directory, or join again as another node")
+var ErrRemoved = errors.New("this node was removed from the cluster: save any data that only it has with `perigee node export FILE`, and join again as another node with an empty data directory")
 
 // Node is one member of a cluster. Create it with New, then call either Run (once) or Close.
 type Node struct {

@@ -18,6 +18,10 @@ type BackupStatus struct {
 	Suspended    []string            `json:"suspended,omitempty"` // the services that were destinations until the cluster was restored
 	// Retentions has the latest period of each service that is or was a destination.
 	Retentions map[string]perigee.Duration `json:"retentions,omitempty"`
+	// PruneFrom has, for the same services, the time before which nothing expires.
+	PruneFrom map[string]time.Time `json:"prune_from,omitempty"`
+	// OlderNodes lists the members whose release ignores PruneFrom and keeps no separate histories.
+	OlderNodes []string `json:"older_nodes,omitempty"`
 }
 
 // BackupDestination is an S3 service to which the cluster is backed up. Its progress is the worst of its parts.
@@ -29,6 +33,20 @@ type BackupDestination struct {
 	BackupProgress
 	Records   BackupProgress   `json:"records"`
 	Functions []BackupFunction `json:"functions,omitempty"`
+	Forks     []BackupFork     `json:"forks,omitempty"`
+}
+
+// BackupFork says that a destination has two histories, of which one lacks writes of the other. Either History or Fingerprint is set.
+type BackupFork struct {
+	History  int            `json:"history,omitempty"` // the history that Node began, because it lacked writes of history 1
+	Node     perigee.NodeID `json:"node,omitempty"`
+	Function string         `json:"function,omitempty"` // a function or a cell; "" for the records of Node
+
+	Fingerprint string `json:"fingerprint,omitempty"` // identifies another epoch of the cluster
+	Epoch       uint32 `json:"epoch,omitempty"`
+
+	Began    time.Time `json:"began"`     // the start of History or Epoch
+	OtherEnd time.Time `json:"other_end"` // the last known write of history 1 or Epoch
 }
 
 // Parts returns the Functions, each followed by its Cells.
@@ -67,14 +85,41 @@ func (c *Client) BackupStatus(ctx context.Context) (s BackupStatus, err error) {
 	return s, c.getRecent(ctx, "/v1/backup/status", &s)
 }
 
-// EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies.
+// EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a change
+// to a shorter retention period, nothing expires for a day.
 func (p *Person) EnableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
+	return p.enableBackup(ctx, service, retention, 0)
+}
+
+// ResolveBackup chooses the data of this cluster over the Forks of a destination, and starts new full copies.
+func (p *Person) ResolveBackup(ctx context.Context, d BackupDestination) (Ack, error) {
+	highest := 1
+	for _, f := range d.Forks {
+		highest = max(highest, f.History)
+	}
+	return p.enableBackup(ctx, d.Service, time.Duration(d.Retention), highest)
+}
+
+func (p *Person) enableBackup(ctx context.Context, service string, retention time.Duration, resolves int) (Ack, error) {
 	var checked BackupService
 	if err := p.post(ctx, "/v1/backup/check/"+url.PathEscape(service), nil, &checked); err != nil {
 		return Ack{}, err
 	}
-	seconds := max(1, int64(retention.Seconds())) // 0 would switch the backup off instead of being refused
-	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, Region: checked.Region, Retention: seconds, Genesis: checked.Genesis})
+	s, err := p.BackupStatus(ctx)
+	if err != nil {
+		return Ack{}, err
+	}
+	b := &record.Backup{
+		Service:   service,
+		Region:    checked.Region,
+		Retention: max(1, int64(retention.Seconds())), // 0 would switch the backup off instead of being refused
+		Resolves:  resolves,
+		Genesis:   checked.Genesis,
+	}
+	if retention >= time.Duration(s.Retentions[service]) { // a delay that is running continues, and no new one begins
+		b.PruneFrom = max(1, s.PruneFrom[service].Unix())
+	}
+	return p.signAndSubmit(ctx, nil, b)
 }
 
 // DisableBackup stops the uploads to an S3 service, and the deletions there. It records the present retention period.

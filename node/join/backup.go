@@ -57,6 +57,7 @@ type Backup struct {
 	Disabled time.Time `json:"disabled,omitzero"`
 
 	genesis            []byte
+	addresses          backup.Addresses // nil in a backup from an earlier release
 	continuous         bool
 	author             perigee.NodeClaims
 	metadataHistory    *gossip.Past
@@ -125,6 +126,10 @@ func ReadBackup(r io.Reader) (*Backup, error) {
 			}
 			if list, err := backup.ReadStale(r); err != nil || list != nil {
 				b.Stale = list
+				return err
+			}
+			if list, err := backup.ReadAddresses(r); err != nil || list != nil {
+				b.addresses = list
 				return err
 			}
 			if list, err := backup.ReadFallbacks(r); err != nil || list != nil {

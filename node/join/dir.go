@@ -165,7 +165,7 @@ func (m *Membership) Key() ed25519.PublicKey {
 }
 
 func (d Dir) alreadyMemberError() error {
-	return fmt.Errorf("data directory %s already belongs to a cluster: use another data_dir, or remove this one to start over", d)
+	return fmt.Errorf("data directory %s already belongs to a cluster: use another data_dir, or move this one away to start over", d)
 }
 
 // Fill writes the files of a new member. The caller must hold the lock. The genesis record is written last and marks
@@ -223,7 +223,7 @@ func (d Dir) SaveChain(chain [][]byte) error {
 // Advice for errors about unusable files.
 const (
 	adviceNoCluster      = "create a cluster with `perigee cluster init`, or join one with `perigee node run --join TOKEN`"
-	adviceRejoin         = "restore the file from a backup of this machine, or delete the data directory and join again with a new token and another id"
+	adviceRejoin         = "restore the file from a backup of this machine, or move the data directory away and join again with a new token and another id"
 	adviceRestoreCAFiles = "restore signer.pem and web.pem from a backup of this machine, or from another signer's data directory"
 	adviceCopyGossipKey  = "copy the file from another node's data directory"
 	adviceMissingSeeds   = "without this file the node contacts its last known peers, and needs advertise in node.toml if it " +

@@ -18,32 +18,40 @@ import (
 // The epoch must follow the one with the known genesis record and must have been started by a trusted operator. The
 // node's certificate must belong to that epoch.
 func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, trusted func(ed25519.PublicKey) bool) (e record.Epoch, err error) {
-	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, nil))
-	if err != nil {
-		return e, err
-	}
-	s := &joinSession{client: c, addr: addr}
-	defer s.close()
-	b, err := s.get(ctx, "/genesis")
-	if err != nil {
-		return e, err
-	}
-	epochs, err := record.OpenGenesis(b)
+	epochs, certified, err := fetchEpochs(ctx, addr)
 	if err != nil {
 		return e, err
 	}
 	now := epochs[len(epochs)-1]
 	before := slices.IndexFunc(epochs, func(e record.Epoch) bool { return e.ID == known })
-	shown, ok := identity.PeerRoot(c.TLS())
 	switch {
 	case before < 0 || before == len(epochs)-1:
 		return e, fmt.Errorf("the node belongs to cluster %s, and was not restored from a backup of the cluster that this machine knows", now.Genesis.Cluster)
 	case !trusted(now.Genesis.Operator):
 		return e, fmt.Errorf("the node's cluster was restored by key %s, which is not a known operator key", record.KeyIDOf(now.Genesis.Operator))
-	case !ok || !slices.Equal(shown.Raw, now.Genesis.Root):
+	case !certified:
 		return e, errors.New("the node's certificate was not issued by the restored cluster that the node claims to belong to")
 	}
 	return now, nil
+}
+
+// fetchEpochs returns the epochs of the node at addr, and whether its certificate belongs to the last one.
+func fetchEpochs(ctx context.Context, addr string) (epochs []record.Epoch, certified bool, err error) {
+	c, err := peerlink.Dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, nil))
+	if err != nil {
+		return nil, false, err
+	}
+	s := &joinSession{client: c, addr: addr}
+	defer s.close()
+	b, err := s.get(ctx, "/genesis")
+	if err != nil {
+		return nil, false, err
+	}
+	if epochs, err = record.OpenGenesis(b); err != nil {
+		return nil, false, err
+	}
+	shown, ok := identity.PeerRoot(c.TLS())
+	return epochs, ok && slices.Equal(shown.Raw, epochs[len(epochs)-1].Genesis.Root), nil
 }
 
 // epochFetchTimeout is the connection timeout for each node.

@@ -27,6 +27,7 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		Fallbacks:  slices.Clone(c.Fallbacks),
 		Services:   slices.Clone(c.Services),
 		genesis:    c.Genesis,
+		addresses:  c.Addresses,
 		continuous: true,
 		author:     perigee.NodeClaims{Region: c.Region},
 		journal:    c.Journal,

@@ -19,7 +19,7 @@ import (
 )
 
 // ErrSuperseded means that the cluster was restored from a backup and this node belongs to the old epoch.
-var ErrSuperseded = errors.New("the cluster was restored from a backup: delete this node's data directory, and join again")
+var ErrSuperseded = errors.New("the cluster was restored from a backup without this node")
 
 const (
 	removalCheckInterval      = 5 * time.Second  // minimum interval between checks
@@ -116,7 +116,7 @@ func (s *RevocationCheck) Worries(now time.Time) []string {
 	}
 	return []string{fmt.Sprintf("all peers have rejected this node since %s, but none has proof that it was removed: "+
 		"look for it in `perigee node ls` on another node; if it is not there, or the cluster was restored from a "+
-		"backup, delete this node's data directory and join again (%v)",
+		"backup, stop this node, save its data with `perigee node export FILE`, and join again with an empty data directory (%v)",
 		s.rejectedByPeersSince.UTC().Format(time.RFC3339), s.lastCheckErr)}
 }
 
@@ -170,7 +170,14 @@ func (s *RevocationCheck) checkClusterRestored(ctx context.Context, addr string,
 	if err != nil {
 		return fmt.Errorf("%w; %w", other, err)
 	}
-	return fmt.Errorf("%w: the cluster is in epoch %d, and this node is in epoch %d", ErrSuperseded, now.Number, s.membership.Epoch)
+	genesis, err := record.Decode(now.Raw)
+	if err != nil {
+		return err
+	}
+	return fmt.Errorf("%w: the cluster is in epoch %d since %s, and this node is in epoch %d and ran until %s, so it may have the only copy of newer writes: "+
+		"keep its data directory, save them with `perigee node export FILE`, and load them with `perigee restore FILE --function NAME`; "+
+		"then join again with an empty data directory; if the restore was a mistake, stop the node at %s and start this one again",
+		ErrSuperseded, now.Number, genesis.HLC.Time().UTC().Format(time.RFC3339), s.membership.Epoch, time.Now().UTC().Format(time.RFC3339), addr)
 }
 
 // handleMembershipCheck returns the records that removed the requesting node, whose certificate may have expired.

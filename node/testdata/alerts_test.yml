@@ -90,6 +90,7 @@ tests:
       - {series: 'perigee_gossip_log_append_failures_total', values: '0+1x60'}
       - {series: 'perigee_gossip_clock_offset_seconds', values: '-2x60'}
       - {series: 'perigee_backup_lag_seconds', values: '0+60x60'}
+      - {series: 'perigee_backup_forks', values: '1x60'}
       - {series: 'perigee_backup_uncovered{reason="rules"}', values: '1x60'}
       - {series: 'perigee_node_certificate_left_seconds', values: '500000x60'}
       - {series: 'perigee_node_web_certificate_left_seconds', values: '500000x60'}
@@ -127,6 +128,7 @@ tests:
           - {labels: '{alertname="PerigeeDiskFull"}', value: 1}
           - {labels: '{alertname="PerigeeDiskErrors"}', value: 1}
           - {labels: '{alertname="PerigeeBackupBehind"}', value: 1}
+          - {labels: '{alertname="PerigeeBackupForked"}', value: 1}
           - {labels: '{alertname="PerigeeBackupUncovered"}', value: 1}
           - {labels: '{alertname="PerigeeClockOffset"}', value: 1}
           - {labels: '{alertname="PerigeeNodeCertificateExpires"}', value: 1}

@@ -55,6 +55,8 @@ const (
 	QuorumRounds Feature = 8
 	// ContinuousBackup uploads records, code and state to the destinations that record.Backup names.
 	ContinuousBackup Feature = 8
+	// BackupHistories keeps both sides of a fork in a continuous backup, and waits before it applies a shorter retention.
+	BackupHistories Feature = 9
 
 	// RulesThroughCalls passes the client's region on to called functions, and places a function where its callees accept
 	// its calls.

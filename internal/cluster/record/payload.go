@@ -310,9 +310,17 @@ type Backup struct {
 	Retention int64          `json:"retention,omitempty"` // the period in seconds; 0 switches the backup off
 	// LastRetention is the period before the backup was switched off. Resuming with a shorter one would delete backups.
 	LastRetention int64 `json:"last_retention,omitempty"`
+	// PruneFrom is the Unix time before which nothing expires. 0 stands for BackupGrace after the time of the record, which
+	// leaves time to correct a Retention that is too short.
+	PruneFrom int64 `json:"prune_from,omitempty"`
+	// Resolves, unless it is 0, prefers this cluster's data to other epochs and to the histories up to this number.
+	Resolves int `json:"resolves,omitempty"`
 	// Genesis is the ID of the cluster's genesis record. It lets the author's key recognize the cluster at the destination.
 	Genesis perigee.Digest `json:"genesis"`
 }
+
+// BackupGrace is the delay before a shorter retention period deletes anything.
+const BackupGrace = 24 * time.Hour
 
 // Limits of Backup.Retention.
 const (

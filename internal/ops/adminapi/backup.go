@@ -57,6 +57,9 @@ func (api *Backups) Write(ctx context.Context, to io.Writer, allowStale bool) er
 	if err := b.History(journal); err != nil {
 		return err
 	}
+	if err := b.Addresses(api.Addresses()); err != nil {
+		return err
+	}
 	written := map[perigee.Digest]bool{}
 	for _, fn := range api.View().Desired.ByName() {
 		for _, rev := range append([]*perigee.Revision{fn.Live}, fn.Kept...) {
@@ -128,6 +131,17 @@ func backupBlob(b *backup.Writer, store *bundle.Store, d perigee.Digest, written
 	}
 	defer r.Close()
 	return b.Bundle(d, size, r)
+}
+
+// Addresses returns the last known address of each member.
+func (api *Backups) Addresses() backup.Addresses {
+	list := backup.Addresses{}
+	for _, m := range api.Gossip.Members() {
+		if m.Addr.IsValid() {
+			list[m.ID] = m.Addr
+		}
+	}
+	return list
 }
 
 // FailedRolloutFallbacks lists the functions that serve an earlier revision because their rollout failed, or

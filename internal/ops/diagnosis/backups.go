@@ -17,14 +17,14 @@ const (
 	maxFailingBackupLag = 10 * time.Second
 )
 
-// BackupProblems reports a continuous backup that is behind, and the data that it omits.
+// BackupProblems reports a continuous backup that is behind or has forked, and the data that it omits.
 func BackupProblems(s admin.BackupStatus) (out []admin.Problem) {
 	for _, d := range s.Destinations {
 		out = append(out, destinationProblems(d)...)
 	}
 	for _, service := range s.Suspended {
 		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, nil,
-			"continuous backup to %s has been off since the cluster was restored: run `perigee backup enable %[1]s`, or `perigee backup disable %[1]s` to do without it", service))
+			"continuous backup to %s has been off since the cluster was restored: unless this is a drill, run `perigee backup enable %[1]s`, or `perigee backup disable %[1]s` to do without it", service))
 	}
 	var functions []string
 	for _, name := range s.Uncovered {
@@ -49,6 +49,7 @@ func BackupProblems(s admin.BackupStatus) (out []admin.Problem) {
 }
 
 func destinationProblems(d admin.BackupDestination) (out []admin.Problem) {
+	out = forkProblems(d)
 	if isBackupBehind(d.Records) {
 		out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, nil, "the backup of the cluster's records to %s %s", d.Service, describeLag(d.Records)))
 	}
@@ -64,9 +65,45 @@ func destinationProblems(d admin.BackupDestination) (out []admin.Problem) {
 	}
 	if len(stranded) > 0 {
 		out = append(out, backupProblem(admin.ProblemBackupStranded, admin.SeverityWarning, stranded,
-			"the S3 service %s has earlier backups of %s, whose hard rules now forbid %s: they expire once an allowed destination has a copy, or you can delete them from the bucket", d.Service, Abbreviate(stranded), d.Region))
+			"the S3 service %s has earlier backups of %s, whose hard rules now forbid %s: they expire once an allowed destination has a copy, and after that you can also delete them from the bucket", d.Service, Abbreviate(stranded), d.Region))
 	}
 	return out
+}
+
+// forkProblems returns one problem for each further history and each rival epoch.
+func forkProblems(d admin.BackupDestination) (out []admin.Problem) {
+	for i, f := range d.Forks {
+		same := func(g admin.BackupFork) bool { return g.History == f.History && g.Fingerprint == f.Fingerprint }
+		if slices.IndexFunc(d.Forks, same) < i {
+			continue
+		}
+		var functions []string
+		for _, g := range d.Forks {
+			if same(g) && g.Function != "" {
+				functions = append(functions, group.KeyNamed(g.Function).Function)
+			}
+		}
+		functions = slices.Compact(slices.Sorted(slices.Values(functions)))
+		text, severity, flag := DescribeFork(f), admin.SeverityCritical, "--history NUMBER"
+		if len(functions) > 1 {
+			text += " (this affects " + Abbreviate(functions) + ")"
+		}
+		if f.Fingerprint != "" { // it may be a drill
+			severity, flag = admin.SeverityWarning, "--fingerprint "+f.Fingerprint
+		}
+		out = append(out, backupProblem(admin.ProblemBackupForked, severity, functions,
+			"the backup at %s has forked, and keeps both sides: %s: get any data that you need with `perigee restore s3:%[1]s %[3]s --function NAME`, then choose this cluster's data with `perigee backup resolve %[1]s`", d.Service, text, flag))
+	}
+	return out
+}
+
+// DescribeFork names both sides of a fork with their times.
+func DescribeFork(f admin.BackupFork) string {
+	began, end := f.Began.UTC().Format(time.RFC3339Nano), f.OtherEnd.UTC().Format(time.RFC3339Nano)
+	if f.Fingerprint != "" {
+		return fmt.Sprintf("epoch %d (%s) ran from %s until at least %s, and has writes that this cluster lacks", f.Epoch, f.Fingerprint, began, end)
+	}
+	return fmt.Sprintf("history 1 has changes to %s until %s that %s lacked when it began history %d at %s", cmp.Or(f.Function, "the cluster's records"), end, f.Node, f.History, began)
 }
 
 func isBackupBehind(p admin.BackupProgress) bool {

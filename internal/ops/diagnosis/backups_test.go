@@ -36,3 +36,11 @@ func TestBackupIsReportedOnlyIfBehindOrPartial(t *testing.T) {
 		}
 	}
 }
+
+func TestEachHistoryAndRivalEpochIsOneProblem(t *testing.T) {
+	forks := []admin.BackupFork{{History: 2, Function: "shop"}, {History: 2, Function: "shop@1"}, {History: 2}, {Epoch: 2, Fingerprint: "abc"}}
+	got := BackupProblems(admin.BackupStatus{Destinations: []admin.BackupDestination{{Service: "vault", Forks: forks}}})
+	if len(got) != 2 || got[0].Severity != admin.SeverityCritical || got[0].Subject.Function != "shop" || !strings.Contains(got[1].Message, "--fingerprint abc") {
+		t.Errorf("got %+v", got)
+	}
+}

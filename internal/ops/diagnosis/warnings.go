@@ -105,7 +105,7 @@ func (s *Snapshot) memberWarnings() (out []admin.Problem) {
 		if m.Twin != "" {
 			out = append(out, admin.Problem{
 				Kind: admin.ProblemNodeDuplicate, Severity: admin.SeverityCritical, Subject: nodeSubject(m.Peer), Command: "perigee node ls",
-				Message: fmt.Sprintf("%s runs on two machines, at %s, with copies of one data directory: stop one of them, delete its data directory, and join it with a token of its own",
+				Message: fmt.Sprintf("%s runs on two machines, at %s, with copies of one data directory: stop one of them, save its data with `perigee node export FILE`, move its data directory away, and join it with a token of its own",
 					m.ID, strings.Join(slices.Compact([]string{m.Addr.String(), m.Twin}), " and ")),
 			})
 		}

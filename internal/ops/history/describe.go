@@ -38,6 +38,9 @@ func describe(a gossip.Applied) *entry {
 		if p.Retention == 0 {
 			e.Action = admin.ActionBackupDisable
 		}
+		if p.Resolves > 0 {
+			e.Detail = "resolves a fork"
+		}
 	case *record.Genesis:
 		if e.Action = admin.ActionClusterInit; p.PreviousGenesis != nil {
 			e.Action = admin.ActionClusterRestore

@@ -57,11 +57,7 @@ func (r *Reader) Groups(ctx context.Context) ([]string, error) { return r.site.G
 
 // GroupEnd returns the time of a group's newest segment, whatever the Reader's time. It is zero if there is none.
 func (r *Reader) GroupEnd(ctx context.Context, name string) (time.Time, error) {
-	head, _, err := r.site.Group(name).intactUpTo(ctx, maxSegment)
-	if head == nil {
-		return time.Time{}, err
-	}
-	return head.Time, nil
+	return r.follow(r.site.Group(name)).end(ctx)
 }
 
 // Pin returns a Reader that ignores what is added to some groups from now on. The streams of a running cluster would otherwise
@@ -87,7 +83,7 @@ func (r *Reader) Pin(ctx context.Context, groups []string) (*Reader, error) {
 // which may be ErrNoCopy or a DamageError, nothing is left.
 func (r *Reader) Group(ctx context.Context, name, dir string) (*store.DB, GroupInfo, error) {
 	g := &groupContents{dir: dir}
-	sp, err := r.locate(ctx, r.site.Group(name))
+	sp, err := r.locate(ctx, r.follow(r.site.Group(name)))
 	if err == nil {
 		g.info.Group = sp.last.Position.Group
 		g.info.Damaged, err = r.replay(ctx, sp, g)

@@ -43,6 +43,7 @@ type header struct {
 	Chain   [][]byte       `json:"chain"` // the author's certificates
 	Body    perigee.Digest `json:"body"`
 	Segment *Segment       `json:"segment,omitempty"`
+	Fork    *Fork          `json:"fork,omitempty"`
 	Size    int64          `json:"size,omitempty"` // the size of the whole file, in the parts of a file
 }
 

@@ -11,6 +11,10 @@
 //	groups/GROUP/               a stream with the state of one group, such as chat or chat@3 (group.go)
 //	files/DIGEST-EDITION/PART   a bundle, engine or image layer (files.go)
 //	unused/KIND.NAME            marks one of the above for deletion (retention.go)
+//	histories/N/KIND/NAME/      the stream of a node or a group whose writer lacks writes of the original one (fork.go)
+//	forks/EVENT.N.KIND.NAME     says that such a stream "began" or "ended"
+//	choices/TIME                marks that an operator preferred this epoch to all others, in Unix milliseconds (epochs.go)
+//	clock/NODE                  a mark that exists while a node reads the time of the service
 //
 // A stream (stream.go) consists of copies/ID/PART, which are full copies, and of log/NUMBER, which are segments of changes.
 //
@@ -34,12 +38,16 @@ import (
 )
 
 const (
-	rootDir    = "_backup/"
-	genesisKey = "genesis"
-	nodesDir   = "nodes/"
-	groupsDir  = "groups/"
-	filesDir   = "files/"
-	unusedDir  = "unused/"
+	rootDir      = "_backup/"
+	genesisKey   = "genesis"
+	nodesDir     = "nodes/"
+	groupsDir    = "groups/"
+	filesDir     = "files/"
+	unusedDir    = "unused/"
+	historiesDir = "histories/"
+	forksDir     = "forks/"
+	choicesDir   = "choices/"
+	clockDir     = "clock/"
 )
 
 // Bucket stores the objects. See blob.Bucket for the methods.
@@ -92,6 +100,8 @@ type Site struct {
 	epochs  []record.Epoch // the epoch and its predecessors
 	root    *x509.Certificate
 	authors sync.Map // by certificate chain: the verified author
+	forks   sync.Map // by blob.BucketEntry: the Fork that it describes
+	ends    sync.Map // by epochState: the last write of another epoch that has long been silent
 }
 
 // NewSite returns the directory that belongs to a genesis record. It makes no request.

@@ -141,6 +141,26 @@ func TestPruneKeepsThePeriodAndTheNewestCopy(t *testing.T) {
 	})
 }
 
+func TestCopyFromClockThatIsBehindDoesNotExpireItsPredecessor(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.segment(f.count(1))
+		time.Sleep(48 * time.Hour)
+		c := f.copy()
+		c.Time = f.times[1]
+		f.adopt(c, true)
+		must(f.group.Prune(t.Context(), time.Now().Add(-time.Hour)))
+		f.want(f.times[1], 1)
+	})
+}
+
+func TestDamagedMarkDoesNotHideHistory(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.replace(f.group.In(2).forkKey(forkBegan), []byte("rotten"))
+		_, _, err := f.read(newest)
+		wantError(t, err, "choose one with --history")
+	})
+}
+
 func (f *fixture) putFile(d perigee.Digest, data []byte) error {
 	return f.site.PutFile(f.t.Context(), f.sealer, d, func() (io.ReadCloser, int64, error) {
 		return io.NopCloser(bytes.NewReader(data)), int64(len(data)), nil

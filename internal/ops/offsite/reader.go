@@ -28,6 +28,7 @@ type Options struct {
 	At      time.Time          // the time to read; zero = the newest
 	Trust   string             // the Fingerprint of the cluster; optional
 	Genesis []byte             // the genesis record of the running cluster, in place of Trust; optional
+	History int                // the side of a fork to read; required if there is one
 }
 
 // Reader reads a backup as of a time. It writes nothing to the destination, and is safe for concurrent use.
@@ -38,12 +39,16 @@ type Reader struct {
 	key   age.Identity
 	at    time.Time
 	files map[perigee.Digest][]string
+
+	history int
+	forks   Forks // those that exist as of the time, and those of the history
 }
 
 // candidate is a directory at the destination, with the result of reading its records.
 type candidate struct {
 	*Reader
 	err error
+	end time.Time // its last write, whatever the Reader's time
 }
 
 // Open finds the cluster and reads its records. If the cluster has been restored before, it uses the epoch of that time.
@@ -63,9 +68,9 @@ func Open(ctx context.Context, b Bucket, o Options) (*Reader, error) {
 	var found []candidate
 	absent := fmt.Errorf("%w of the cluster: check the bucket and the prefix", ErrNoCopy)
 	for _, site := range sites {
-		r := &Reader{site: site, key: key, at: o.At}
+		r := &Reader{site: site, key: key, at: o.At, history: o.History}
 		if err := r.readCluster(ctx); !errors.Is(err, ErrNoCopy) {
-			found = append(found, candidate{r, err})
+			found = append(found, candidate{Reader: r, err: err})
 		} else if err != ErrNoCopy { // it says when the backup begins
 			absent = err
 		}
@@ -76,13 +81,16 @@ func Open(ctx context.Context, b Bucket, o Options) (*Reader, error) {
 	if len(found) == 0 {
 		return nil, absent
 	}
-	r, err := choose(found)
+	r, err := choose(ctx, found)
 	if err != nil {
 		return nil, err
 	}
 	if !pinned && !r.isVouchedFor(o.Key.Public().(ed25519.PublicKey), sites) {
 		return nil, fmt.Errorf("this key has neither created cluster %s nor enabled its backup, so it cannot tell whether the backup is genuine: "+
 			"if `perigee backup status` showed the fingerprint %s, confirm it with --fingerprint", r.Cluster.ID, Fingerprint(r.site.epoch.ID))
+	}
+	if err := r.checkHistory(ctx); err != nil {
+		return nil, err
 	}
 	r.files, err = r.site.completeFiles(ctx)
 	return r, err
@@ -153,7 +161,7 @@ func lineageOf(b Bucket, genesis []byte) (sites []*Site, err error) {
 }
 
 // choose returns the candidate that has replaced all others. It ignores the clusters of other operators.
-func choose(found []candidate) (*Reader, error) {
+func choose(ctx context.Context, found []candidate) (*Reader, error) {
 	own := map[perigee.ClusterID]bool{}
 	for _, c := range found {
 		own[c.Cluster.ID] = own[c.Cluster.ID] || !errors.Is(c.err, ErrWrongKey)
@@ -162,27 +170,42 @@ func choose(found []candidate) (*Reader, error) {
 	if len(found) == 0 {
 		return nil, ErrWrongKey
 	}
-	latest := found[0]
-	genesis, err := record.Decode(latest.Cluster.Genesis)
-	if err != nil {
-		return nil, err
+	if len(found) == 1 {
+		return found[0].Reader, found[0].err
 	}
-	// A cluster that went on after it was restored elsewhere, as in a drill, has not been replaced.
-	isRival := func(c candidate) bool {
-		return !latest.site.descendsFrom(c.site) || c.Cluster.Time.After(genesis.HLC.Time())
+	for i, c := range found {
+		end, err := c.site.lastWriteOf(ctx, c.site)
+		if err != nil {
+			return nil, err
+		}
+		found[i].end = end
 	}
-	if !slices.ContainsFunc(found[1:], isRival) {
-		return latest.Reader, latest.err
+	for _, c := range found {
+		if wins, err := c.replacesAll(ctx, found); wins || err != nil {
+			return c.Reader, cmp.Or(err, c.err)
+		}
 	}
 	var list []string
 	for _, c := range found {
-		condition := "written until " + formatTime(c.Cluster.Time)
+		condition := fmt.Sprintf("written from %s until %s", formatTime(c.site.began()), formatTime(c.end))
 		if c.err != nil {
 			condition = c.err.Error()
 		}
 		list = append(list, fmt.Sprintf("%s (%s, epoch %d, %s)", Fingerprint(c.site.epoch.ID), c.Cluster.ID, c.Cluster.Epoch, condition))
 	}
 	return nil, fmt.Errorf("the destination has backups of several clusters: choose one with --fingerprint: %s", strings.Join(list, ", "))
+}
+
+func (c candidate) replacesAll(ctx context.Context, found []candidate) (bool, error) {
+	for _, other := range found {
+		if other.site == c.site {
+			continue
+		}
+		if replaced, err := c.site.replaces(ctx, other.site, other.end); !replaced {
+			return false, err
+		}
+	}
+	return true, nil
 }
 
 func (s *Site) descendsFrom(other *Site) bool {

@@ -44,6 +44,7 @@ type Facts struct {
 	Service   string            `json:"service,omitempty"`  // the name of the destination
 	Region    perigee.Region    `json:"region"`             // the region of the destination
 	Behind    map[string]Lag    `json:"behind,omitempty"`   // the groups that the node leads and fails to upload
+	Addresses backup.Addresses  `json:"addresses,omitempty"`
 }
 
 // Cluster is the metadata of a cluster as of a time.
@@ -64,6 +65,9 @@ type Cluster struct {
 func (r *Reader) readCluster(ctx context.Context) error {
 	c, epoch := &r.Cluster, r.site.epoch
 	c.ID, c.Epoch, c.Genesis = epoch.Genesis.Cluster, epoch.Number, epoch.Raw
+	if err := r.readForks(ctx); err != nil {
+		return err
+	}
 	spans, err := r.locateNodes(ctx)
 	if err != nil {
 		return err
@@ -72,8 +76,12 @@ func (r *Reader) readCluster(ctx context.Context) error {
 	c.Uploads = Uploads{ends: map[perigee.NodeID]time.Time{}, behind: map[perigee.NodeID]map[string]Lag{}}
 	for _, sp := range spans {
 		id := perigee.NodeID(path.Base(sp.dir))
-		c.Uploads.ends[id] = sp.last.Time
-		if read[sp.last.Records] && !sp.more || spans[0].last.Time.Sub(sp.last.Time) > mergeWindow {
+		if sp.last.Time.After(c.Uploads.ends[id]) {
+			c.Uploads.ends[id] = sp.last.Time
+		}
+		// The side of a fork that has stopped may have the only copy of some records.
+		outdated := spans[0].last.Time.Sub(sp.last.Time) > mergeWindow && !slices.ContainsFunc(r.forks, func(f Fork) bool { return f.Stream.name == sp.name })
+		if read[sp.last.Records] && !sp.more || outdated {
 			continue
 		}
 		var node nodeContents
@@ -112,13 +120,17 @@ func (r *Reader) readCluster(ctx context.Context) error {
 
 // locateNodes returns the streams of the nodes, most recent first.
 func (r *Reader) locateNodes(ctx context.Context) (spans []*span, err error) {
-	names, err := subdirectories(ctx, r.site.bucket, r.site.dir+nodesDir)
+	var further Forks
+	if r.history < FirstHistory {
+		further = r.forks
+	}
+	streams, err := r.site.streams(ctx, nodesDir, further)
 	if err != nil {
 		return nil, err
 	}
 	absent := ErrNoCopy
-	for _, name := range names {
-		switch sp, err := r.locate(ctx, r.site.Node(perigee.NodeID(name))); {
+	for _, st := range streams {
+		switch sp, err := r.locate(ctx, r.follow(st)); {
 		case err == nil:
 			spans = append(spans, sp)
 		case asDamage(err) != nil:

@@ -1,6 +1,7 @@
 package offsite
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -11,6 +12,21 @@ import (
 
 // deleteBatch is the number of keys that S3 deletes in one request.
 const deleteBatch = 1000
+
+// Now returns the time of the S3 service, which is the modification time of a new object.
+func (s *Site) Now(ctx context.Context, self perigee.NodeID) (time.Time, error) {
+	key := s.dir + clockDir + string(self)
+	if err := s.ensure(ctx, key, []byte("now\n")); err != nil { // a leftover is older, which only delays deletions
+		return time.Time{}, err
+	}
+	entries, err := s.bucket.List(ctx, s.dir+clockDir, "", 0)
+	for _, e := range entries {
+		if e.Name == string(self) {
+			return e.Modified, s.bucket.Delete(ctx, key)
+		}
+	}
+	return time.Time{}, cmp.Or(err, fmt.Errorf("the S3 service does not list %s", key))
+}
 
 // Prune deletes the objects that no restore as of the cutoff or later needs. It keeps the copy that was the newest at the
 // cutoff, however old that is, and deletes nothing unless that copy has all its parts.
@@ -35,6 +51,9 @@ func (st Stream) Prune(ctx context.Context, cutoff time.Time) (next time.Time, e
 	parts, err := st.site.bucket.List(ctx, st.copyDir(kept.Copy.ID), "", 0)
 	if err != nil {
 		return next, err
+	}
+	if len(parts) > 0 && parts[0].Modified.After(cutoff) { // the clock of its writer was behind
+		return parts[0].Modified, nil
 	}
 	if int64(len(parts)) >= partCount(kept.Copy.Bytes) {
 		err = st.deleteBefore(ctx, kept.Copy, copies)
@@ -167,26 +186,34 @@ func (s *Site) markKey(name string) string {
 
 // Unmark cancels the deletion of a stream that is in use again.
 func (st Stream) Unmark(ctx context.Context) error {
-	return st.site.bucket.Delete(ctx, st.site.markKey(strings.TrimSuffix(strings.TrimPrefix(st.dir, st.site.dir), "/")))
+	return st.site.bucket.Delete(ctx, st.site.markKey(st.name))
 }
 
-func (s *Site) deleteUnused(ctx context.Context, name string) error {
-	dirs := []string{s.dir + name + "/"}
-	if !strings.HasPrefix(name, filesDir) {
-		st := Stream{s, dirs[0]}
-		copies, err := subdirectories(ctx, s.bucket, st.dir+copiesDir)
-		if err != nil {
-			return err
-		}
-		dirs[0] = st.dir + logDir
-		for _, id := range copies {
-			dirs = append(dirs, st.copyDir(id))
-		}
+func (s *Site) deleteUnused(ctx context.Context, name string) (err error) {
+	if strings.HasPrefix(name, filesDir) {
+		err = s.deleteDir(ctx, s.dir+name+"/")
+	} else {
+		err = s.stream(name, FirstHistory).delete(ctx)
 	}
-	for _, dir := range dirs {
-		if err := s.deleteDir(ctx, dir); err != nil {
-			return err
-		}
+	if err != nil {
+		return err
 	}
 	return s.bucket.Delete(ctx, s.markKey(name))
+}
+
+func (st Stream) delete(ctx context.Context) error {
+	copies, err := subdirectories(ctx, st.site.bucket, st.dir+copiesDir)
+	if err != nil {
+		return err
+	}
+	dirs := []string{st.dir + logDir}
+	for _, id := range copies {
+		dirs = append(dirs, st.copyDir(id))
+	}
+	for _, dir := range dirs {
+		if err := st.site.deleteDir(ctx, dir); err != nil {
+			return err
+		}
+	}
+	return nil
 }

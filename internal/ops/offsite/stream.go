@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
@@ -18,8 +19,10 @@ import (
 // Stream is a numbered sequence of segments. Each names the full copy that it builds on. A segment is written only if its
 // number is free, so two writers cannot both continue a stream, and neither can replace what the other wrote.
 type Stream struct {
-	site *Site
-	dir  string
+	site    *Site
+	dir     string
+	name    string // such as groups/shop
+	history int
 }
 
 // Segment is the header of a segment.
@@ -33,6 +36,7 @@ type Segment struct {
 
 	Position replica.Position `json:"position,omitzero"` // the state of a group after this segment
 	Records  perigee.Digest   `json:"records,omitzero"`  // identifies the records of a node after this segment
+	Changed  record.HLC       `json:"changed,omitempty"` // the time of the newest of those records that a user wrote
 
 	ID     perigee.Digest `json:"-"`
 	Author perigee.NodeID `json:"-"` // "" in the results of Append and Adopt
@@ -67,10 +71,23 @@ const (
 var ErrConflict = errors.New("another writer has continued the backup")
 
 // Group returns the stream of a group's state.
-func (s *Site) Group(name string) Stream { return Stream{s, s.dir + groupsDir + name + "/"} }
+func (s *Site) Group(name string) Stream { return s.stream(groupsDir+name, FirstHistory) }
 
 // Node returns the stream of a node's records.
-func (s *Site) Node(id perigee.NodeID) Stream { return Stream{s, s.dir + nodesDir + string(id) + "/"} }
+func (s *Site) Node(id perigee.NodeID) Stream { return s.stream(nodesDir+string(id), FirstHistory) }
+
+func (s *Site) stream(name string, history int) Stream {
+	if history == FirstHistory {
+		return Stream{s, s.dir + name + "/", name, history}
+	}
+	return Stream{s, fmt.Sprintf("%s%s%d/%s/", s.dir, historiesDir, history, name), name, history}
+}
+
+// History returns the number of the history that the stream belongs to.
+func (st Stream) History() int { return st.history }
+
+// In returns the stream of the same node or group in a history.
+func (st Stream) In(history int) Stream { return st.site.stream(st.name, history) }
 
 func segmentName(number uint64) string            { return fmt.Sprintf("%012d", maxSegment-number) }
 func (st Stream) segmentKey(number uint64) string { return st.dir + logDir + segmentName(number) }
@@ -105,6 +122,15 @@ func (st Stream) Head(ctx context.Context) (*Segment, error) {
 	}
 	head.Number, head.Copy = newest, Copy{}
 	return head, nil
+}
+
+// end returns the time of the newest segment, or zero if there is none.
+func (st Stream) end(ctx context.Context) (time.Time, error) {
+	head, _, err := st.intactUpTo(ctx, maxSegment)
+	if head == nil {
+		return time.Time{}, err
+	}
+	return head.Time, nil
 }
 
 // intactUpTo returns the last segment up to a number whose header is intact, or nil, and the last number that exists.

@@ -21,7 +21,7 @@ type Destination struct {
 	Keys []ed25519.PrivateKey
 }
 
-// Open reads the records as of the time in o, and the newest ones. It ignores o.Key.
+// Open reads the records as of the time in o, and the newest ones of all histories. It ignores o.Key.
 func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, error) {
 	r, b, err := d.read(ctx, o)
 	if err != nil {
@@ -32,11 +32,11 @@ func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, erro
 	}
 	s := &Source{Path: d.Name, CreatedAt: b.Made, Backup: b, Offsite: r, at: o.At}
 	s.noteBypassed(r.Cluster.Damaged)
-	if o.At.IsZero() {
+	if o.At.IsZero() && o.History == 0 {
 		return s, nil
 	}
 	// The cluster may have been restored since. If no single later epoch can be trusted, only this one counts.
-	o.At = time.Time{}
+	o.At, o.History = time.Time{}, offsite.AllHistories
 	if latest, newest, err := d.read(ctx, o); err == nil && newest.Cluster == b.Cluster {
 		s.Later = append(s.Later, newest)
 		s.LaterErr = d.readLastRules(ctx, s, latest, newest)
@@ -44,10 +44,10 @@ func (d Destination) Open(ctx context.Context, o offsite.Options) (*Source, erro
 			return s, nil
 		}
 	}
-	_, last, err := d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis})
+	_, last, err := d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, History: offsite.AllHistories})
 	s.LaterErr = errors.Join(s.LaterErr, err)
 	if damage, ok := errors.AsType[*offsite.DamageError](err); ok && !damage.LastGood.IsZero() {
-		_, last, err = d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, At: damage.LastGood})
+		_, last, err = d.read(ctx, offsite.Options{Genesis: r.Cluster.Genesis, At: damage.LastGood, History: offsite.AllHistories})
 	}
 	if err == nil {
 		s.Later = append(s.Later, last)
@@ -76,7 +76,7 @@ func (d Destination) readLastRules(ctx context.Context, s *Source, latest *offsi
 	}
 	slices.SortFunc(removals, time.Time.Compare)
 	for _, at := range slices.Backward(removals) {
-		_, before, err := d.read(ctx, offsite.Options{Genesis: latest.Cluster.Genesis, At: at.Add(-time.Millisecond)})
+		_, before, err := d.read(ctx, offsite.Options{Genesis: latest.Cluster.Genesis, At: at.Add(-time.Millisecond), History: offsite.AllHistories})
 		if err != nil {
 			return err
 		}
@@ -114,4 +114,24 @@ func (s *Source) EarlierFingerprint() string {
 		return ""
 	}
 	return offsite.Fingerprint(epochs[len(epochs)-2].ID)
+}
+
+// FindEarlier returns an earlier epoch at the destination that has a part which this one has never uploaded, or nil. That happens
+// if a restored cluster is lost before its first copy is complete.
+func (s *Source) FindEarlier(ctx context.Context, p join.Pending) (*offsite.Epoch, error) {
+	if s.Offsite == nil || !s.Backup.MayHoldGroup(p.Function) {
+		return nil, nil
+	}
+	if p.Kind == "state" {
+		if end, err := s.Offsite.GroupEnd(ctx, p.Function); err != nil || !end.IsZero() {
+			return nil, err
+		}
+		return s.Offsite.EarlierGroup(ctx, p.Function)
+	}
+	for _, d := range join.FilesOf(s.Backup.Desired().Functions[p.Function].Live) {
+		if !s.Offsite.HasFile(d) {
+			return s.Offsite.EarlierFile(ctx, d)
+		}
+	}
+	return nil, nil
 }

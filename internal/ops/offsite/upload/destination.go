@@ -44,6 +44,8 @@ type destination struct {
 	segments, copies *semaphore.Weighted
 	records          recordUploader
 	files            fileUploader
+	histories        histories
+	clock            serviceClock
 
 	ctx    context.Context
 	cancel context.CancelFunc
@@ -66,13 +68,14 @@ func (s *Service) startDestination(ctx context.Context, settings gossip.Backup, 
 		groups:    map[string]*groupUploader{},
 	}
 	d.ctx, d.cancel = context.WithCancel(ctx)
-	d.records.d, d.files.d = d, d
+	d.records.d, d.files.d, d.histories.d = d, d, d
 	d.records.changed(time.Now())
 	d.work.Go(func() { d.files.run(d.ctx) })
 	d.work.Go(func() {
 		if d.retry(d.ctx, &d.connection, d.connect) {
 			close(d.ready)
 			d.work.Go(func() { d.maintain(d.ctx) })
+			d.work.Go(func() { d.histories.run(d.ctx) })
 			d.records.run(d.ctx)
 		}
 	})
@@ -99,7 +102,10 @@ func (d *destination) connect(ctx context.Context) error {
 	if d.site, err = offsite.NewSite(d.metrics.measure(name, bucket), d.cfg.Genesis); err != nil {
 		return err
 	}
-	return d.site.Init(ctx)
+	if err := d.site.Init(ctx); err != nil || d.settings.Resolves == 0 {
+		return err
+	}
+	return d.site.Choose(ctx, d.settings.Since)
 }
 
 // Check returns the region of an S3 service, or an error if this node cannot back up to it.

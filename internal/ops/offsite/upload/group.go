@@ -10,7 +10,6 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
-	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
@@ -23,15 +22,12 @@ const (
 	headLifetime = 5 * time.Minute
 	// minRoom is the free space below which no log is kept for a destination that fails.
 	minRoom = 1 << 30
-	// rivalIntervals times Config.Interval is long enough for two connected primaries to find out which is current.
-	rivalIntervals = 30
-	confirmTimeout = 10 * time.Second
 )
 
 // groupUploader continues the stream of a group while this node leads it.
 //
 // Segments hold only committed entries, so a deposed primary can add nothing that its successor lacks. Replacing the history
-// in a stream takes more: see checkAuthority.
+// in a stream takes more: see locate.
 type groupUploader struct {
 	d       *destination
 	replica *replica.Group
@@ -48,10 +44,10 @@ type groupUploader struct {
 	pruner     *pruner
 	head       *offsite.Segment // nil if it must be read again
 	headReadAt time.Time
-	broken     error // why the log cannot continue head; nil if it can
-	backlog    bool  // the log has another full segment
-	hadOutage  bool  // the service has failed since the log last continued head
-	rivalSince time.Time
+	broken     error         // why the log cannot continue head; nil if it can
+	backlog    bool          // the log has another full segment
+	hadOutage  bool          // the service has failed since the log last continued head
+	open       offsite.Forks // the open forks of the group
 	fullCopy
 }
 
@@ -74,8 +70,6 @@ func (u *groupUploader) run(ctx context.Context) {
 			return
 		}
 	}
-	u.stream = u.d.site.Group(u.replica.Name())
-	u.pruner = u.d.startPruner(ctx, u.stream)
 	for {
 		began := time.Now()
 		if !u.d.retry(ctx, &u.state, u.attempt) {
@@ -152,10 +146,9 @@ func (u *groupUploader) attempt(ctx context.Context) error {
 	return nil
 }
 
-func (u *groupUploader) step(ctx context.Context) (err error) {
+func (u *groupUploader) step(ctx context.Context) error {
 	if u.head == nil || time.Since(u.headReadAt) > headLifetime {
-		if u.head, err = u.stream.Head(ctx); err != nil {
-			u.hadOutage = true
+		if err := u.locate(ctx); err != nil {
 			return err
 		}
 		u.headReadAt = time.Now().Round(0) // the monotonic clock stops while a machine is suspended
@@ -164,6 +157,9 @@ func (u *groupUploader) step(ctx context.Context) (err error) {
 		return err
 	}
 	if err := u.adoptCopy(ctx); err != nil {
+		return err
+	}
+	if err := u.endForks(ctx); err != nil {
 		return err
 	}
 	u.state.setComplete(u.head.Copy.Edition == u.d.sealer.Edition)
@@ -223,33 +219,6 @@ func (u *groupUploader) appendSegment(ctx context.Context) error {
 		u.state.savedUntil(time.Time{})
 	}
 	return nil
-}
-
-// checkAuthority returns an error unless this node may restart the stream. A majority must still follow it. That says
-// nothing about a sole voter, which may have been replaced behind its back. It therefore gives way to a history that it does
-// not know, for as long as the author of that history might be the real primary.
-func (u *groupUploader) checkAuthority(ctx context.Context) error {
-	if u.broken == nil {
-		return nil
-	}
-	ctx, cancel := context.WithTimeout(ctx, confirmTimeout)
-	defer cancel()
-	if _, err := u.replica.Confirm(ctx, u.head.Position); !errors.Is(err, replica.ErrForked) {
-		return err
-	}
-	v, author := u.d.cfg.View(), cmp.Or(u.head.Author, u.d.cfg.Self)
-	own, _ := u.replica.Progress()
-	if group.GenerationOf(own) > group.GenerationOf(u.head.Position.Group) || author == u.d.cfg.Self || v.Desired.Revoked[author] {
-		return nil
-	}
-	p := v.Observed.Nodes[author]
-	if inTouch := p != nil && p.State == perigee.NodeAlive && p.Digest == v.Desired.Digest; !inTouch || u.rivalSince.IsZero() {
-		u.rivalSince = time.Now()
-	}
-	if time.Since(u.rivalSince) > rivalIntervals*u.d.cfg.Interval {
-		return nil
-	}
-	return fmt.Errorf("the backup has writes from %s that %s lacks, so it is left as it is: reconnect %[1]s, or remove it with `perigee node rm %[1]s`", author, u.d.cfg.Self)
 }
 
 func (u *groupUploader) report() admin.BackupProgress {

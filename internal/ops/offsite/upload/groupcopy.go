@@ -43,13 +43,13 @@ func (u *groupUploader) startCopy(ctx context.Context) {
 		_, applied := u.replica.Progress()
 		u.hold.Move(applied)
 	}
-	head, done := u.head, make(chan copyResult, 1)
+	to, done := place{u.stream, u.head}, make(chan copyResult, 1)
 	u.uploading = done
-	u.d.work.Go(func() { done <- u.uploadCopy(ctx, head) })
+	u.d.work.Go(func() { done <- u.uploadCopy(ctx, to) })
 }
 
 // uploadCopy streams a snapshot. Its read transaction makes the write-ahead log grow, so it gives up when the service fails.
-func (u *groupUploader) uploadCopy(ctx context.Context, head *offsite.Segment) (r copyResult) {
+func (u *groupUploader) uploadCopy(ctx context.Context, to place) (r copyResult) {
 	if err := u.d.copies.Acquire(ctx, 1); err != nil {
 		return copyResult{err: err}
 	}
@@ -61,7 +61,7 @@ func (u *groupUploader) uploadCopy(ctx context.Context, head *offsite.Segment) (
 		if err := u.d.checkRules(u.replica.Name()); err != nil {
 			return err
 		}
-		r.Copy, err = u.stream.WriteCopy(ctx, u.d.sealer, head, tx.WriteSnapshot)
+		r.Copy, err = to.stream.WriteCopy(ctx, u.d.sealer, to.head, tx.WriteSnapshot)
 		r.Index, r.position = p.Index, p
 		return err
 	})
@@ -131,7 +131,7 @@ func (u *groupUploader) adoptCopy(ctx context.Context) (err error) {
 	if !next.Copy.Continues {
 		u.state.savedUntil(c.Time)
 	}
-	u.uploaded, u.rivalSince = nil, time.Time{}
+	u.uploaded = nil
 	u.pruner.schedule()
 	return u.appendSegment(ctx)
 }

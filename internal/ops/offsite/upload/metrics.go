@@ -12,8 +12,8 @@ import (
 )
 
 type metrics struct {
-	uploads, bytes *prometheus.CounterVec
-	lag, uncovered *prometheus.Desc
+	uploads, bytes        *prometheus.CounterVec
+	lag, forks, uncovered *prometheus.Desc
 }
 
 func newMetrics() metrics {
@@ -29,6 +29,8 @@ func newMetrics() metrics {
 		}, []string{"service"}),
 		lag: prometheus.NewDesc("perigee_backup_lag_seconds",
 			"Age of the oldest change that this node has yet to upload to a destination, or 0."+service+" Label kind: records, code, state.", []string{"service", "kind"}, nil),
+		forks: prometheus.NewDesc("perigee_backup_forks",
+			"Forked streams and rival epochs at a destination that await an operator's choice."+service, []string{"service"}, nil),
 		uncovered: prometheus.NewDesc("perigee_backup_uncovered",
 			"1 for data that continuous backup omits while it is enabled. Label reason: rules (no destination is allowed), "+
 				"s3_blobs (a blob store is in S3), restored (it has been off since a restore). Label name: the function, FUNCTION/STORE or the service.", []string{"reason", "name"}, nil),
@@ -40,6 +42,7 @@ func (s *Service) Describe(to chan<- *prometheus.Desc) {
 	s.metrics.uploads.Describe(to)
 	s.metrics.bytes.Describe(to)
 	to <- s.metrics.lag
+	to <- s.metrics.forks
 	to <- s.metrics.uncovered
 }
 
@@ -49,6 +52,7 @@ func (s *Service) Collect(to chan<- prometheus.Metric) {
 	s.metrics.bytes.Collect(to)
 	report := s.Report()
 	for service, r := range report {
+		to <- prometheus.MustNewConstMetric(s.metrics.forks, prometheus.GaugeValue, float64(len(r.Forks)), service)
 		lags := map[string]perigee.Duration{"code": 0, "state": 0}
 		if r.Records != nil {
 			lags["records"] = r.Records.Lag

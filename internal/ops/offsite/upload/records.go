@@ -38,6 +38,8 @@ type recordUploader struct {
 	head       *offsite.Segment
 	headReadAt time.Time
 	scanTime   time.Duration
+	open       offsite.Forks  // the open forks of this node's records
+	left       offsite.Stream // the stream before the present one, if any
 }
 
 // inventory identifies the metadata of a node at one moment.
@@ -46,12 +48,11 @@ type inventory struct {
 	records, journal map[perigee.Digest]bool
 	fallbacks        []backup.Fallback
 	behind           map[string]offsite.Lag
+	addresses        backup.Addresses
 }
 
 func (u *recordUploader) run(ctx context.Context) {
 	cfg := &u.d.cfg
-	u.stream = u.d.site.Node(cfg.Self)
-	u.pruner = u.d.startPruner(ctx, u.stream)
 	for u.d.retry(ctx, &u.progress, u.attempt) && backoff.Sleep(ctx, scanShare*u.scanTime) {
 		for due := false; !due; {
 			if !backoff.Sleep(ctx, cfg.Interval) {
@@ -83,11 +84,19 @@ func (u *recordUploader) isBehind() bool {
 func (u *recordUploader) hasNewFacts() bool {
 	saved := u.saved.Load()
 	sameGroups := maps.EqualFunc(saved.behind, u.d.groupsBehind(), func(_, _ offsite.Lag) bool { return true })
-	return !sameGroups || !slices.Equal(saved.fallbacks, u.d.cfg.Fallbacks())
+	return !sameGroups || !slices.Equal(saved.fallbacks, u.d.cfg.Fallbacks()) || !maps.Equal(saved.addresses, u.d.cfg.Addresses())
 }
 
 func (u *recordUploader) attempt(ctx context.Context) error {
-	if err := u.step(ctx); err != nil {
+	before := u.d.cfg.View().Desired.Digest
+	err := u.step(ctx)
+	if err == nil && u.stream.History() != offsite.FirstHistory && before != u.saved.Load().desired {
+		err = u.step(ctx) // the missing records may have arrived after locate
+	}
+	if err == nil {
+		err = u.endForks(ctx)
+	}
+	if err != nil {
 		u.headReadAt = time.Time{}
 		return fmt.Errorf("records: %w", err)
 	}
@@ -97,15 +106,10 @@ func (u *recordUploader) attempt(ctx context.Context) error {
 }
 
 func (u *recordUploader) step(ctx context.Context) error {
-	if time.Since(u.headReadAt) > headLifetime {
-		head, err := u.stream.Head(ctx)
-		if err != nil {
+	if time.Since(u.headReadAt) > headLifetime || u.stream.History() != offsite.FirstHistory {
+		if err := u.locate(ctx); err != nil {
 			return err
 		}
-		if u.head == nil || head.ID != u.head.ID {
-			u.saved.Store(nil)
-		}
-		u.head, u.headReadAt = head, time.Now().Round(0)
 	}
 	at, due := u.head.CopyDue(u.d.sealer.Edition, u.d.settings.Retention)
 	if u.saved.Load() == nil || due && time.Now().After(at) {
@@ -147,7 +151,14 @@ func (u *recordUploader) writeCopy(ctx context.Context) (err error) {
 // compare returns the changes since an inventory, the present inventory, and the header of a segment that leads to it.
 func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inventory, next offsite.Segment) {
 	cfg, began := &u.d.cfg, time.Now()
-	now = &inventory{cfg.View().Desired.Digest, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, cfg.Fallbacks(), u.d.groupsBehind()}
+	now = &inventory{
+		desired:   cfg.View().Desired.Digest,
+		records:   map[perigee.Digest]bool{},
+		journal:   map[perigee.Digest]bool{},
+		fallbacks: cfg.Fallbacks(),
+		behind:    u.d.groupsBehind(),
+		addresses: cfg.Addresses(),
+	}
 	for line := range bytes.Lines(cfg.Journal()) { // before the records, so that it lists no change that they lack
 		id := digest.Sum(line)
 		now.journal[id] = true
@@ -156,7 +167,7 @@ func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inv
 		}
 	}
 	records, all := cfg.Records(), digest.New()
-	next.Time = time.Now()
+	next.Time, next.Changed = time.Now(), lastChange(records)
 	for _, raw := range records {
 		id := record.ID(raw)
 		now.records[id] = true
@@ -176,6 +187,7 @@ func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inv
 		Service:   u.d.settings.Service,
 		Region:    u.d.settings.Region,
 		Behind:    now.behind,
+		Addresses: now.addresses,
 	}
 	fmt.Fprint(all, facts.Services, facts.Behind) // a reader skips streams with equal digests
 	next.Records, u.scanTime = digest.FromHash(all), time.Since(began)

@@ -2,7 +2,10 @@ package upload
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -18,15 +21,25 @@ const (
 	sweepGrace = 2
 	// prunesPerPeriod limits how often a stream is pruned within the retention period.
 	prunesPerPeriod = 24
+	// clockIntervals times Config.Interval is long enough for a node that starts to compare its clock with those of its peers.
+	clockIntervals = 10
 )
 
 // pruner applies the retention period to a stream. It makes no request while nothing can expire.
-type pruner struct{ newCopy chan struct{} }
+type pruner struct {
+	newCopy chan struct{}
+	cancel  context.CancelFunc
+}
 
 func (d *destination) startPruner(ctx context.Context, st offsite.Stream) *pruner {
-	p, period := &pruner{make(chan struct{}, 1)}, d.settings.Retention
+	ctx, cancel := context.WithCancel(ctx)
+	p, period := &pruner{make(chan struct{}, 1), cancel}, d.settings.Retention
 	var next time.Time
-	prune := func(ctx context.Context) (err error) {
+	prune := func(ctx context.Context) error {
+		cutoff, err := d.cutoff(ctx)
+		if err != nil {
+			return err
+		}
 		if err := d.copies.Acquire(ctx, 1); err != nil {
 			return err
 		}
@@ -34,10 +47,17 @@ func (d *destination) startPruner(ctx context.Context, st offsite.Stream) *prune
 		if err := st.Unmark(ctx); err != nil {
 			return err
 		}
-		next, err = st.Prune(ctx, time.Now().Add(-period))
+		if cutoff.IsZero() {
+			next = d.settings.PruneFrom.Add(-period)
+			return nil
+		}
+		next, err = st.Prune(ctx, cutoff)
 		return err
 	}
 	d.work.Go(func() {
+		for i := 0; i < clockIntervals && !d.cfg.ClockTrusted(); i++ {
+			backoff.Sleep(ctx, d.cfg.Interval)
+		}
 		for d.retry(ctx, new(progress), prune) {
 			if next.IsZero() {
 				select {
@@ -52,6 +72,13 @@ func (d *destination) startPruner(ctx context.Context, st offsite.Stream) *prune
 	return p
 }
 
+// stop does nothing if p is nil.
+func (p *pruner) stop() {
+	if p != nil {
+		p.cancel()
+	}
+}
+
 // schedule notes that the stream has a new full copy.
 func (p *pruner) schedule() { signal(p.newCopy) }
 
@@ -60,6 +87,42 @@ func signal(c chan struct{}) {
 	case c <- struct{}{}:
 	default:
 	}
+}
+
+// serviceClock has the last reading of the S3 service's time. All streams of a destination share it.
+type serviceClock struct {
+	mu     sync.Mutex // guards the fields below, and is held during a reading
+	time   time.Time
+	readAt time.Time
+}
+
+// cutoff returns the start of the retention period, or zero while nothing may expire. It takes the earlier of this node's time
+// and the service's, so that a clock that is ahead deletes nothing even if the cluster has no other node.
+func (d *destination) cutoff(ctx context.Context) (time.Time, error) {
+	// A node with an old disk may know neither the present period nor all functions, so its records are compared first.
+	for !d.records.progress.report().Complete {
+		if !backoff.Sleep(ctx, d.cfg.Interval) {
+			return time.Time{}, ctx.Err()
+		}
+	}
+	if d.histories.isForked() || !d.cfg.ClockTrusted() {
+		return time.Time{}, nil
+	}
+	c := &d.clock
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if time.Since(c.readAt) > min(time.Minute, d.settings.Retention/prunesPerPeriod) {
+		now, err := d.site.Now(ctx, d.cfg.Self)
+		if err != nil {
+			return time.Time{}, fmt.Errorf("read the time of the S3 service: %w", err)
+		}
+		c.time, c.readAt = now, time.Now()
+	}
+	now := slices.MinFunc([]time.Time{time.Now(), c.time}, time.Time.Compare)
+	if now.Before(d.settings.PruneFrom) {
+		return time.Time{}, nil
+	}
+	return now.Add(-d.settings.Retention), nil
 }
 
 // maintain audits and sweeps the destination periodically, and when the rules of another function exclude it.
@@ -120,17 +183,34 @@ func (d *destination) audit(ctx context.Context) error {
 // sweep lets the directories of removed nodes, functions and revisions expire. Those of a function whose rules now exclude
 // this destination expire only if another destination has replaced them.
 func (d *destination) sweep(ctx context.Context) error {
-	v := d.cfg.View()
-	if !seesMajority(v) {
+	if !seesMajority(d.cfg.View()) {
 		return nil
 	}
+	forks, err := d.histories.list(ctx)
+	if err != nil {
+		return err
+	}
+	cutoff, err := d.cutoff(ctx)
+	if err != nil || d.histories.isForked() { // a mark would start the period before the choice
+		return err
+	}
+	cutoff = cutoff.Add(-sweepGrace * sweepIntervals * d.cfg.Interval)
+	for _, f := range forks {
+		if !f.Ended.IsZero() && f.Ended.Before(cutoff) {
+			err = errors.Join(err, f.Delete(ctx))
+		}
+	}
+	return errors.Join(err, d.site.Sweep(ctx, d.needs(ctx, d.cfg.View()), cutoff))
+}
+
+func (d *destination) needs(ctx context.Context, v *perigee.View) offsite.Needs {
 	users := map[perigee.Digest][]string{}
 	for name, fn := range v.Desired.Functions {
 		for _, file := range keptFiles(fn) {
 			users[file] = append(users[file], name)
 		}
 	}
-	needs := offsite.Needs{
+	return offsite.Needs{
 		Node: func(id perigee.NodeID) bool { return !v.Desired.Revoked[id] },
 		Group: func(name string) bool {
 			return isInUse(v, group.KeyNamed(name)) && !d.isReplaced(v, name, func(other *destination) bool {
@@ -147,7 +227,6 @@ func (d *destination) sweep(ctx context.Context) error {
 			return used && (edition == d.sealer.Edition || !has(d))
 		},
 	}
-	return d.site.Sweep(ctx, needs, time.Now().Add(-d.settings.Retention-sweepGrace*sweepIntervals*d.cfg.Interval))
 }
 
 // isInUse reports whether a group belongs to a deployed function. Without the record of cell 0, any cell might.

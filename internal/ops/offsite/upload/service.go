@@ -1,6 +1,6 @@
 // Package upload is one node's part of continuous backup. For each enabled destination, the node uploads the records that it
 // knows (records.go), the code that it stores (files.go) and the state of the groups that it leads (group.go). Package
-// offsite defines the format.
+// offsite defines the format. A node that lacks writes of a stream continues in a separate history (forks.go).
 //
 // Nothing waits for an upload, and nothing is spooled: changes are read from the Raft log, which a group keeps up to a
 // limit. After a longer outage, the group is copied again. Run owns all goroutines.
@@ -39,11 +39,14 @@ type Config struct {
 	Records   func() [][]byte
 	Journal   func() []byte
 	Fallbacks func() []backup.Fallback
+	Addresses func() backup.Addresses
 	Groups    *group.Service
 	Files     FileStore
 	Room      func() int64 // returns the bytes that can be written before the disk counts as full
 	S3        map[string]blob.S3Config
 	Logger    *slog.Logger
+
+	ClockTrusted func() bool // reports whether the majority of nodes agrees with this node's clock
 
 	OpenBucket func(name string, c blob.S3Config) (Bucket, error) // default blob.OpenBucket
 	Interval   time.Duration                                      // the time between two segments of a stream; default 1 s
@@ -65,6 +68,7 @@ type FileStore interface {
 type Service struct {
 	cfg     Config
 	metrics metrics
+	start   startingPoint
 
 	mu           sync.Mutex // guards destinations
 	destinations map[string]*destination
@@ -78,7 +82,7 @@ func New(c Config) *Service {
 	if c.OpenBucket == nil {
 		c.OpenBucket = func(name string, c blob.S3Config) (Bucket, error) { return blob.OpenBucket(name, c) }
 	}
-	return &Service{cfg: c, metrics: newMetrics()}
+	return &Service{cfg: c, metrics: newMetrics(), start: startingPoint{time: time.Now(), changed: changedAtStart(c)}}
 }
 
 // Run follows the settings and the leaderships until ctx is canceled.

@@ -27,6 +27,7 @@ type DestinationReport struct {
 	Groups   map[string]admin.BackupProgress         `json:"groups"`
 	Stranded []string                                `json:"stranded,omitempty"`
 	External []string                                `json:"external,omitempty"` // the blob stores in S3, as FUNCTION/STORE
+	Forks    []admin.BackupFork                      `json:"forks,omitempty"`
 }
 
 // Report returns the progress of this node.
@@ -43,6 +44,7 @@ func (s *Service) Report() Report {
 				r.External = append(r.External, u.externalStores(v.Desired.Functions[name])...)
 			}
 		}
+		r.Forks = d.histories.report()
 		d.mu.Lock()
 		r.Stranded = d.stranded
 		d.mu.Unlock()
@@ -84,9 +86,10 @@ func (u *groupUploader) externalStores(fn *perigee.Function) (names []string) {
 func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 	v, enabled := s.cfg.View(), s.enabled()
 	out := admin.BackupStatus{Fingerprint: offsite.Fingerprint(record.ID(s.cfg.Genesis)), Destinations: []admin.BackupDestination{}}
-	out.Retentions = map[string]perigee.Duration{}
+	out.Retentions, out.PruneFrom = map[string]perigee.Duration{}, map[string]time.Time{}
+	out.OlderNodes = feature.Lacking(v, feature.BackupHistories)
 	for _, b := range s.cfg.Backups() {
-		out.Retentions[b.Service] = perigee.Duration(b.Retention)
+		out.Retentions[b.Service], out.PruneFrom[b.Service] = perigee.Duration(b.Retention), b.PruneFrom
 		if b.Former && !b.Off {
 			out.Suspended = append(out.Suspended, b.Service)
 		}
@@ -142,6 +145,7 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 		for d, p := range r.Files {
 			files[d] = append(files[d], p)
 		}
+		out.Forks = mergeForks(out.Forks, r.Forks)
 		for _, name := range r.Stranded {
 			stranded[name] = true
 		}
@@ -171,6 +175,21 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 		out.Functions = append(out.Functions, f)
 	}
 	return out
+}
+
+// mergeForks adds the forks that one node knows to a list. Nodes look at different times, so the latest end counts.
+func mergeForks(list, more []admin.BackupFork) []admin.BackupFork {
+	for _, f := range more {
+		i := slices.IndexFunc(list, func(g admin.BackupFork) bool {
+			return f.History == g.History && f.Function == g.Function && f.Node == g.Node && f.Fingerprint == g.Fingerprint
+		})
+		if i < 0 {
+			list = append(list, f)
+		} else if f.OtherEnd.After(list[i].OtherEnd) {
+			list[i] = f
+		}
+	}
+	return list
 }
 
 func stateProgress(v *perigee.View, b gossip.Backup, function string, reports map[perigee.NodeID]DestinationReport) admin.BackupProgress {

@@ -81,10 +81,16 @@ func TestDeposedPrimaryLeavesBackupOfItsSuccessorAlone(t *testing.T) {
 	for i := range 5 {
 		old.put(fmt.Sprint("racing", i), nil)
 	}
+	promoted.history, old.history = 1, 2
 	promoted.awaitSaved()
 	old.put("deposed", nil)
-	old.awaitFailure("writes from ams that fra lacks")
+	old.awaitForks(1)
+	old.awaitSaved()
+	promoted.put("later", nil)
 	promoted.awaitSaved()
+
+	old.stop("fra")
+	promoted.resolve(2)
 }
 
 func TestReplacedGroupRemainsAvailableForEarlierTimes(t *testing.T) {

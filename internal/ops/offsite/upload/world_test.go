@@ -47,6 +47,8 @@ type world struct {
 	settings atomic.Pointer[gossip.Backup]
 	operator atomic.Pointer[ed25519.PrivateKey]
 	room     atomic.Int64
+	records  atomic.Pointer[[][]byte]
+	history  int // the history that restore reads
 }
 
 type node struct {
@@ -59,6 +61,7 @@ func newWorld(t *testing.T, bucket upload.Bucket, keys *offsitetest.Cluster, ids
 	w := &world{Cluster: storagetest.New(t, m, ids...), t: t, keys: keys, bucket: bucket, nodes: map[perigee.NodeID]*node{}}
 	w.place(perigee.Policy{})
 	w.operator.Store(&keys.Operator)
+	w.records.Store(&[][]byte{keys.Genesis})
 	w.room.Store(1 << 40)
 	for _, id := range ids {
 		w.start(id)
@@ -109,9 +112,10 @@ func (w *world) start(id perigee.NodeID) {
 			return nil
 		},
 		Operators:  func() []ed25519.PublicKey { return []ed25519.PublicKey{w.operator.Load().Public().(ed25519.PublicKey)} },
-		Records:    func() [][]byte { return [][]byte{w.keys.Genesis} },
+		Records:    func() [][]byte { return *w.records.Load() },
 		Journal:    func() []byte { return nil },
 		Fallbacks:  func() []backup.Fallback { return nil },
+		Addresses:  func() backup.Addresses { return nil },
 		Groups:     groups,
 		Files:      w,
 		Room:       w.room.Load,
@@ -119,6 +123,8 @@ func (w *world) start(id perigee.NodeID) {
 		Logger:     w.Logger,
 		OpenBucket: func(string, blob.S3Config) (upload.Bucket, error) { return w.bucket, nil },
 		Interval:   interval,
+
+		ClockTrusted: func() bool { return true },
 	})
 	w.nodes[id] = &node{s, groups}
 	running.Go(func() { _ = s.Run(ctx) })
@@ -193,7 +199,7 @@ func contentsOf(view func(func(*store.Tx) error) error) (sum [32]byte, err error
 
 func (w *world) restore(at time.Time) (sum [32]byte, err error) {
 	ctx := w.t.Context()
-	r, err := offsite.Open(ctx, w.bucket, offsite.Options{Key: *w.operator.Load(), At: at, Genesis: w.keys.Genesis})
+	r, err := offsite.Open(ctx, w.bucket, offsite.Options{Key: *w.operator.Load(), At: at, Genesis: w.keys.Genesis, History: w.history})
 	if err != nil {
 		return sum, err
 	}
