@@ -27,7 +27,7 @@ func newBackup(t *clusterTarget) *cobra.Command {
 		"subcommand, and on a terminal asks about any other name without a dot, a slash or a digit."
 	c.Args, c.SuggestionsMinimumDistance = backupArgs, 2
 	c.PreRunE = func(cmd *cobra.Command, args []string) error { return confirmBackupName(cmd, args[0]) }
-	c.AddCommand(newBackupCreate(t), newBackupEnable(t), newBackupDisable(t), newBackupStatus(t), newBackupVerify(t))
+	c.AddCommand(newBackupCreate(t), newBackupEnable(t), newBackupDisable(t), newBackupStatus(t), newBackupResolve(t), newBackupVerify(t))
 	return c
 }
 
@@ -50,7 +50,7 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if exists(args[0]) {
-				return fmt.Errorf("%s already exists: choose another name, or remove it", args[0])
+				return fmt.Errorf("%s already exists: choose another name", args[0])
 			}
 			p, err := t.adminClient(cmd.Context())
 			if err == nil && via != "" {

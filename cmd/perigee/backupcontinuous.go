@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -28,7 +29,8 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 		Long: "SERVICE is a name in s3_services of node.toml. The nodes upload a full copy of the cluster's records, code\n" +
 			"and state, and then the changes of each second. Everything is signed, and encrypted to the operator keys.\n" +
 			"A function is included only if its hard rules allow the region of the service, so you can enable several.\n\n" +
-			"Running the command again starts new full copies, and can change the retention period.",
+			"Running the command again starts new full copies, and can change the retention period. A shorter period\n" +
+			"asks for confirmation on a terminal, and deletes nothing for a day.",
 		Example: "  perigee backup enable vault\n  perigee backup enable vault --retention 30d",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			service := strings.TrimPrefix(args[0], "s3:")
@@ -37,9 +39,9 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 			}
 			var period perigee.Duration
 			if cmd.Flags().Changed("retention") {
-				err := period.UnmarshalText([]byte(strings.ToLower(retention)))
-				if err != nil || time.Duration(period) < record.MinBackupRetention || time.Duration(period) > record.MaxBackupRetention {
-					return usageErrorf("--retention %q: want a period from 1h to 3650d, like 30d", retention)
+				var err error
+				if period, err = parseRetention(retention); err != nil {
+					return err
 				}
 			}
 			p, err := t.signingClient(cmd.Context())
@@ -51,6 +53,11 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			period = cmp.Or(period, s.Retentions[service], perigee.Duration(defaultBackupRetention))
+			if period < s.Retentions[service] {
+				if err := confirmOutage(cmd, describeShorterRetention(s, service, period)); err != nil {
+					return err
+				}
+			}
 			if _, err := p.EnableBackup(cmd.Context(), service, time.Duration(period)); err != nil {
 				return err
 			}
@@ -66,6 +73,26 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the previous one, or 7d)")
 	return c
+}
+
+func parseRetention(text string) (period perigee.Duration, err error) {
+	if strings.Contains(text, "M") {
+		return 0, usageErrorf("--retention %q: M could mean months or minutes: give the period in days or hours, like 90d", text)
+	}
+	err = period.UnmarshalText([]byte(strings.ToLower(text)))
+	if err != nil || time.Duration(period) < record.MinBackupRetention || time.Duration(period) > record.MaxBackupRetention {
+		return 0, usageErrorf("--retention %q: want a period from 1h to 3650d, like 30d", text)
+	}
+	return period, nil
+}
+
+func describeShorterRetention(s admin.BackupStatus, service string, period perigee.Duration) string {
+	before := s.Retentions[service]
+	text := fmt.Sprintf("the retention of %s drops from %s to %s, so older backups will be deleted", service, formatRetention(before), formatRetention(period))
+	if len(s.OlderNodes) > 0 || s.PruneFrom == nil {
+		return text + " immediately, because some nodes run a release before 0.6"
+	}
+	return fmt.Sprintf("%s in 24 hours: until then, `perigee backup enable %s --retention %s` keeps them", text, service, strings.NewReplacer(" days", "d", " day", "d").Replace(formatRetention(before)))
 }
 
 func newBackupDisable(t *clusterTarget) *cobra.Command {
@@ -146,6 +173,12 @@ func backupTable(s admin.BackupStatus) *display.Table {
 	out := display.NewTable("fingerprint", s.Fingerprint)
 	for _, d := range s.Destinations {
 		out.AddRow("destination", describeDestination(d))
+		if from := s.PruneFrom[d.Service]; time.Until(from) > 0 {
+			out.AddRow("  retention", "nothing expires before "+from.UTC().Format(time.RFC3339))
+		}
+		for _, f := range d.Forks {
+			out.AddRow("  fork", diagnosis.DescribeFork(f))
+		}
 		out.AddRow("  records", describeBackupProgress(d.Records))
 		for _, f := range d.Functions {
 			out.AddRow("  function "+f.Function, describeBackupPart(f))

@@ -14,6 +14,7 @@ import (
 // destructiveCommands call confirmOutage before they cause the loss that is described here. Each gets the flag --yes.
 var destructiveCommands = map[string]string{
 	"backup enable":        "older restore points, with a shorter --retention",
+	"backup resolve":       "the other histories of a backup, after the retention period",
 	"blob move":            "unfinished uploads, with --abort-uploads",
 	"blob rm":              "the named objects",
 	"deploy":               "data that the revision drops or expires",
@@ -57,7 +58,7 @@ var preservingCommands = []string{
 	"context ls", "context use",
 	"explain placement", "explain route",
 	"key create", "key ls", "key rename", "key revoke",
-	"node drain", "node ls", "node run", "node upgrade",
+	"node drain", "node export", "node ls", "node run", "node upgrade",
 	"objects cells", "objects export", "objects keys", "objects ls", "objects move", "objects show", "objects sql",
 	"placement set", "placement show",
 	"queue key", "queue ls", "queue peek",

@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 )
 
-// TestRecoveryDrill runs two scripts against SeaweedFS. Each gets the commands of the drill in docs/operate/backup.md as
+// TestRecoveryDrill runs three scripts against SeaweedFS. Each gets the commands of the drill in docs/operate/backup.md as
 // enable.sh and recover.sh, and has these commands besides those of TestStory:
 //
 //	now NAME        stores the time in $NAME
@@ -49,7 +49,7 @@ func TestRecoveryDrill(t *testing.T) {
 		})
 	}
 	testscript.Run(t, testscript.Params{
-		Files:               []string{"testdata/drill.txt", "testdata/outdatedbackup.txt"},
+		Files:               []string{"testdata/drill.txt", "testdata/outdatedbackup.txt", "testdata/forkedbackup.txt"},
 		RequireExplicitExec: true,
 		Cmds:                commands,
 		Setup: func(env *testscript.Env) error {

@@ -20,7 +20,7 @@ import (
 
 func newNode(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("node", "Run and manage nodes",
-		newNodeRun(t), newNodeLs(t), newNodeDrain(t), newNodeUpgrade(t), newNodeRm(t))
+		newNodeRun(t), newNodeLs(t), newNodeDrain(t), newNodeUpgrade(t), newNodeExport(t), newNodeRm(t))
 }
 
 func newNodeLs(t *clusterTarget) *cobra.Command {
@@ -122,7 +122,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactArgs("NODE"),
 		Long: "Rm disconnects the node from the cluster and moves its functions to other nodes. Its name cannot be\n" +
-			"reused. Afterwards, stop the node and delete its data directory.\n\n" +
+			"reused. Afterwards, stop the node. `perigee node export` can still save its data.\n\n" +
 			"State with three replicas fails over automatically, and another allowed node receives a new replica. Rm\n" +
 			"refuses, and names the next step, if the node has the only copy of a function's state, is needed for a\n" +
 			"majority, or is a primary without automatic failover. Concurrent removals wait for each other.",
@@ -168,7 +168,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 					"not use a public CA; if it may be compromised, `perigee backup` and `perigee restore` create "+
 					"new CAs")
 			}
-			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it and delete its data directory\n", args[0], display.List(ack.Stored))
+			return t.printResult(cmd, ack, "%s removed; recorded on %s\nits name can't be used again; stop it, and save any data that only it has with `perigee node export FILE`\n", args[0], display.List(ack.Stored))
 		},
 	}
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")

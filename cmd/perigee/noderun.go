@@ -243,7 +243,7 @@ func (r *nodeRunner) checkTokenCluster(token identity.Token) error {
 	}
 	if token.Genesis != record.ID(genesis) {
 		return fmt.Errorf("data directory %s belongs to a different cluster than the token: use another data_dir to "+
-			"join that cluster as well, or delete this directory to leave its cluster permanently", r.dataDir())
+			"join that cluster as well, or save its data with `perigee node export FILE` and move this directory away to leave its cluster", r.dataDir())
 	}
 	return nil
 }

@@ -2,12 +2,14 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"crypto/ed25519"
 	"fmt"
 	"os"
 	"path/filepath"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
@@ -27,7 +29,8 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		return usageErrorf("--region is missing: give the region of this machine, for example --region fra, or restore into a running cluster with --function")
 	}
 	m := restoredCluster{clusterFiles: newClusterFiles(r.dir, r.region), Pending: []pendingRestore{}}
-	if _, err := r.settings.parse(m.Config); err != nil {
+	settings, err := r.settings.parse(m.Config)
+	if err != nil {
 		return err
 	}
 	keyPath := cmp.Or(r.target.keyFile, m.OperatorKey)
@@ -43,6 +46,9 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	}
 	source, show := m.files[0], display.NewProgress(cmd.ErrOrStderr())
 	if err := r.checkLaterChanges(cmd, source, record.KeyIDOf(key.Public().(ed25519.PublicKey))); err != nil {
+		return err
+	}
+	if err := checkSurvivors(cmd, source, settings); err != nil {
 		return err
 	}
 	cfg := join.RestoreConfig{
@@ -71,17 +77,36 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		return err
 	}
 	m.printWarnings(cmd)
+	incomplete := r.findEarlierParts(cmd.Context(), source, m.Pending)
 	if err := m.printRestoreSummary(r.target, cmd); err != nil || len(m.Unreadable) == 0 {
-		return err
+		return cmp.Or(err, incomplete)
 	}
 	return fmt.Errorf("the cluster is restored, except for:\n%s\nstart the node, then run `perigee restore --resume %s --at TIME` with a good time", strings.Join(m.Unreadable, "\n"), m.resumeArgs)
+}
+
+// findEarlierParts completes the pending parts that only an earlier epoch has, and returns an error if there are any. They
+// are not loaded automatically, because they lack the writes since that epoch.
+func (r *restoreCommand) findEarlierParts(ctx context.Context, source *restore.Source, pending []pendingRestore) (incomplete error) {
+	for i, p := range pending {
+		e, err := source.FindEarlier(ctx, join.Pending{Function: p.Function, Kind: p.Kind})
+		if err != nil {
+			return fmt.Errorf("the cluster is restored, but its earlier epochs could not be searched for the pending parts: %w", err)
+		} else if e == nil {
+			continue
+		}
+		pending[i].Earlier = e.Fingerprint
+		pending[i].step = fmt.Sprintf("epoch %d ran until at least %s without saving it, but epoch %d has it as of %s; to accept that, start the node and run: perigee restore --resume %s",
+			source.Backup.Epoch, source.Backup.Made.Format(time.RFC3339), e.Number, e.End.Format(time.RFC3339), r.repeatFor(source, e.Fingerprint))
+		incomplete = fmt.Errorf("the cluster is restored, except for parts that only an earlier epoch has: load them with `perigee restore --resume %s`", r.repeatFor(source, e.Fingerprint))
+	}
+	return incomplete
 }
 
 // checkLaterChanges keeps a restore to an earlier time from silently reviving a key or lifting a hard rule.
 func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.Source, key perigee.KeyID) error {
 	var problem error
 	if source.LaterErr != nil {
-		problem = fmt.Errorf("keys that were revoked after %s may become valid again, because the newest records cannot be read: %w", r.at, source.LaterErr)
+		problem = fmt.Errorf("keys that were revoked after %s may become valid again, because the newest records cannot be read: %w", cmp.Or(r.at, "the fork"), source.LaterErr)
 	} else if slices.ContainsFunc(source.Later, func(b *join.Backup) bool { return b.Revoked(key) }) {
 		problem = fmt.Errorf("key %s was revoked later, and the restore makes it valid again", key)
 	}
@@ -95,7 +120,7 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 		if rule := placement.Loosens(fn.Policy(), newest, regions); rule != "" {
 			if _, allowed := placement.Allowed(fn.Policy(), source.Machine.Claims, regions); allowed {
 				if err := source.CheckMachine(fn.Name); err != nil {
-					return fmt.Errorf("by a rule from after %s, %w", r.at, err)
+					return fmt.Errorf("by a rule from after %s, %w", cmp.Or(r.at, "the fork"), err)
 				}
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s got the rule %s later: set it again with `perigee placement set` before other nodes join\n", fn.Name, rule)
@@ -108,12 +133,17 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 type pendingRestore struct {
 	Function string `json:"function"`
 	Kind     string `json:"kind"`
-	Rule     string `json:"rule,omitempty"` // the placement rule that excludes the first node
-	File     string `json:"file,omitempty"` // the backup that contains it, if any
+	Rule     string `json:"rule,omitempty"`    // the placement rule that excludes the first node
+	File     string `json:"file,omitempty"`    // the backup that contains it, if any
+	Earlier  string `json:"earlier,omitempty"` // the fingerprint of an earlier epoch that has it
+
+	step string // how to load it from there
 }
 
 func (p pendingRestore) nextStep(resumeArgs string) string {
 	switch {
+	case p.step != "":
+		return p.step
 	case p.File != "" && resumeArgs != "":
 		return fmt.Sprintf("join an allowed node (%s), and run there: perigee restore --resume %s", p.Rule, resumeArgs)
 	case p.File != "" && p.Rule != "":
@@ -229,7 +259,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 		function, name, _ := strings.Cut(s, "/")
 		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s%s\n", function, name, keyFlag)
 	}
-	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; never start a node of the old epoch "+
-		"again: delete its data directory\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)
+	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; nodes of the old epoch cannot rejoin, "+
+		"but may have newer writes, which `perigee node export FILE` saves\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)
 	return err
 }

@@ -30,6 +30,7 @@ const backupSourceHelp = "SOURCE is a backup file or a continuous backup. The la
 // backupFlags select a backup and a time, and describe this machine.
 type backupFlags struct {
 	at, fingerprint, otherKey string
+	history                   uint16
 	s3                        blob.S3Config
 
 	region, id string
@@ -38,7 +39,7 @@ type backupFlags struct {
 
 var (
 	s3AddressFlags   = []string{"endpoint", "credentials", "signing-region"}
-	destinationFlags = append([]string{"fingerprint", "other-key"}, s3AddressFlags...)
+	destinationFlags = append([]string{"fingerprint", "history", "other-key"}, s3AddressFlags...)
 )
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
@@ -47,6 +48,7 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&b.s3.Credentials, "credentials", "", "`FILE` with the S3 keys, in the format of ~/.aws/credentials")
 	f.StringVar(&b.s3.SigningRegion, "signing-region", "", "the S3 service's own `NAME` for its region (default us-east-1)")
 	f.StringVar(&b.fingerprint, "fingerprint", "", "select the cluster with this `FINGERPRINT` from perigee backup status")
+	f.Uint16Var(&b.history, "history", 0, "if the backup has forked, use the history with this `NUMBER`")
 	f.StringVar(&b.otherKey, "other-key", "", "`FILE` with an earlier or later operator key, for times at which --key was not valid")
 	f.Var((*regionFlag)(&b.region), "region", "`REGION` code of this machine")
 	f.StringVar(&b.id, "id", "", "node `ID` of this machine (default for a new node: the region and a number)")
@@ -81,7 +83,7 @@ func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, 
 	case len(args) > 1:
 		return nil, usageErrorf("name one continuous backup and nothing else: `perigee restore --resume` loads others afterwards")
 	default:
-		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{At: at, Genesis: genesis})
+		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{At: at, Genesis: genesis, History: int(b.history)})
 	}
 	for _, s := range sources {
 		s.Machine.Claims = perigee.NodeClaims{ID: perigee.NodeID(b.id), Region: perigee.Region(b.region), Labels: b.labels}
@@ -222,13 +224,22 @@ func describeMachine(ctx context.Context, p *admin.Person, stated perigee.NodeCl
 
 // repeat returns the arguments that select a destination again, even after a restored cluster has begun to write to it.
 func (b *backupFlags) repeat(s *restore.Source) string {
+	text := b.repeatFor(s, offsite.Fingerprint(record.ID(s.Offsite.Cluster.Genesis)))
+	if b.history != 0 {
+		text += fmt.Sprint(" --history ", b.history)
+	}
+	return text
+}
+
+// repeatFor is like repeat for any epoch at the destination.
+func (b *backupFlags) repeatFor(s *restore.Source, fingerprint string) string {
 	text := s.Path
 	for _, flag := range [][2]string{{"endpoint", b.s3.Endpoint}, {"credentials", b.s3.Credentials}, {"signing-region", b.s3.SigningRegion}, {"at", b.at}} {
 		if flag[1] != "" {
 			text += " --" + flag[0] + " " + flag[1]
 		}
 	}
-	return text + " --fingerprint " + offsite.Fingerprint(record.ID(s.Offsite.Cluster.Genesis))
+	return text + " --fingerprint " + fingerprint
 }
 
 func warnOfBypassed(cmd *cobra.Command, s *restore.Source) {
