@@ -56,7 +56,7 @@ func (u *groupUploader) findPlace(ctx context.Context, first place) (place, erro
 		}
 	}
 	has, err := u.has(ctx, first.head.Position)
-	if has || len(u.open) == 0 && succeeds(u.replica.Status(), first.head.Position) {
+	if has || len(u.open) == 0 && succeeds(u.replica.Status(), u.lowestGroup(), first.head.Position) {
 		return first, err
 	}
 	return empty, err
@@ -85,9 +85,22 @@ func (u *groupUploader) confirm(ctx context.Context, p replica.Position) (bool, 
 
 // succeeds reports whether a group was made to replace the one at a position. A promoted replica does so only if it had everything
 // up to there, because its operator could not know that the backup has more.
-func succeeds(s replica.Status, p replica.Position) bool {
+func succeeds(s replica.Status, lowestGroup uint64, p replica.Position) bool {
 	wasBehind := s.Origin.Group == p.Group && s.Origin.Index < p.Index
-	return group.GenerationOf(s.Group) > group.GenerationOf(p.Group) && !wasBehind
+	recreated := p.Group < lowestGroup && lowestGroup <= s.Group
+	return (recreated || group.GenerationOf(s.Group) > group.GenerationOf(p.Group)) && !wasBehind
+}
+
+// lowestGroup returns the lowest Raft group ID that a cell may have, or 0. It rises when the number of a deleted cell is used
+// again, which does not start a new generation.
+func (u *groupUploader) lowestGroup() uint64 {
+	key := group.KeyOf(u.replica)
+	h := group.LatestHome(u.d.cfg.View(), key.Function)
+	if h == nil || key.Cell == 0 {
+		return 0
+	}
+	entry, _ := h.Cells.Find(key.Cell)
+	return entry.Group
 }
 
 // checkAuthority returns an error if the stream must restart, and no majority follows this node.
