@@ -257,7 +257,7 @@ func (n *Node) watchView(ctx context.Context) error {
 // same ID on different sides of a partition. The earlier join wins on all nodes.
 func (n *Node) checkNodeIDConflict() error {
 	if key := n.gossip.NameKey(n.ID()); key != nil && !key.Equal(n.membership.Key()) {
-		return fmt.Errorf("another machine joined as %s at the same time and owns the name: delete this data "+
+		return fmt.Errorf("another machine joined as %s at the same time and owns the name: move away this data "+
 			"directory and join again with a new token and another id", n.ID())
 	}
 	return nil

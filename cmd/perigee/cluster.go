@@ -119,7 +119,7 @@ func (m *clusterFiles) prepareDir(files ...string) error {
 	}
 	for _, path := range files {
 		if exists(path) {
-			return fmt.Errorf("%s already exists: use another --dir, or remove it to start over", path)
+			return fmt.Errorf("%s already exists: use another --dir, or move it away to start over", path)
 		}
 	}
 	return nil
