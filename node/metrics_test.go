@@ -103,7 +103,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
 	newBlobRequestMetrics(&reg)
-	reg.MustRegister(upload.New(upload.Config{}))
+	reg.MustRegister(upload.New(upload.Config{Backups: func() []gossip.Backup { return nil }}))
 	var made []metric
 	for _, c := range reg.all {
 		list, help := described(t, c)
