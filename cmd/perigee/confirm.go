@@ -17,12 +17,6 @@ import (
 // yesEnvVar is like --yes for all commands. Unlike the flag, it is harmless to releases that do not know it.
 const yesEnvVar = "PERIGEE_YES"
 
-// addYesFlag adds the flag that confirmOutage reads.
-func addYesFlag(c *cobra.Command) *cobra.Command {
-	c.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
-	return c
-}
-
 // confirmOutage warns about a change that stops a function from serving or deletes data, and names the connected cluster.
 // On a terminal, it also asks whether to continue. The command must be in destructiveCommands.
 func confirmOutage(cmd *cobra.Command, warning string) error {

@@ -73,8 +73,8 @@ func commandName(c *cobra.Command) string { return strings.TrimPrefix(c.CommandP
 
 // addYesFlags gives --yes to the destructive commands at or below c.
 func addYesFlags(c *cobra.Command) {
-	if destructiveCommands[commandName(c)] != "" && c.Flags().Lookup("yes") == nil {
-		addYesFlag(c)
+	if destructiveCommands[commandName(c)] != "" {
+		c.Flags().BoolP("yes", "y", false, "do not ask for confirmation")
 	}
 	for _, sub := range c.Commands() {
 		addYesFlags(sub)

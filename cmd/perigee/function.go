@@ -142,7 +142,7 @@ func formatReplicaState(w perigee.Warmth) string {
 }
 
 func newRmCommand(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return &cobra.Command{
 		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
 		Long: "Rm stops a function and deletes its code and secrets. Its stored data is kept for 30 days, and a deploy\n" +
 			"under the same name finds it again. On a terminal, rm asks for confirmation.",
@@ -166,7 +166,7 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], display.List(ack.Stored))
 		},
-	})
+	}
 }
 
 // describeImages returns a line for each architecture of a container, which may be nil.

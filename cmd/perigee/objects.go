@@ -202,7 +202,7 @@ func formatAlarm(o objectapi.Object) string {
 }
 
 func newObjectsDrop(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return &cobra.Command{
 		Use: "drop FUNCTION NAMESPACE", Short: "Delete all objects of a class that has been deleted", Args: exactArgs("FUNCTION", "NAMESPACE"),
 		Long: "Objects are kept for 30 days after a migration has deleted their class or their function was removed.\n" +
 			"Drop deletes them now. This cannot be undone. On a terminal, drop asks for confirmation.",
@@ -221,5 +221,5 @@ func newObjectsDrop(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, struct{}{}, "deleted %s\n", what)
 		},
-	})
+	}
 }

@@ -190,7 +190,7 @@ func newObjectsExport(t *clusterTarget) *cobra.Command {
 }
 
 func newObjectsRm(t *clusterTarget) *cobra.Command {
-	return addYesFlag(t.objectCommand(&cobra.Command{
+	return t.objectCommand(&cobra.Command{
 		Use: "rm FUNCTION CLASS OBJECT", Short: "Delete an object's storage and alarm", Args: exactArgs("FUNCTION", "CLASS", "OBJECT"),
 		Long: "Rm also ends the object's instance and closes its WebSockets. The next call starts it with empty storage.\n" +
 			"This cannot be undone. On a terminal, rm asks for confirmation.",
@@ -208,5 +208,5 @@ func newObjectsRm(t *clusterTarget) *cobra.Command {
 			return err
 		}
 		return t.printResult(o.cmd, map[string]string{"id": d.ID}, "deleted %s\n", what)
-	}))
+	})
 }

@@ -65,7 +65,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 	f.StringVar(&r.item, "item", "", "with --store, restore only the blob or the value with this `KEY`")
 	f.StringVar(&r.undoPath, "undo-file", "", "save the replaced values or blobs in this new `FILE` (default: beside the contexts)")
 	f.BoolVar(&r.noUndo, "no-undo", false, "with --store, do not keep the replaced data; a database also loses its history")
-	return addYesFlag(c)
+	return c
 }
 
 func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {

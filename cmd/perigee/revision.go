@@ -73,7 +73,6 @@ func addDeployOptionFlags(c *cobra.Command, opt *admin.DeployOptions) {
 	f := c.Flags()
 	f.StringVar((*string)(&opt.If), "if-revision", "", "proceed only if this `REVISION` is live; \"none\" requires that the function does not exist")
 	addPlacementFlag(c, opt)
-	addYesFlag(c)
 	f.StringVar(&opt.Rollout, "rollout", rolloutStaged, "rollout `MODE`: staged (a canary node, its region, then all) or all (every node, even where it failed)")
 }
 

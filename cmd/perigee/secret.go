@@ -188,7 +188,7 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 }
 
 func newSecretRm(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return &cobra.Command{
 		Use: "rm FUNCTION NAME", Short: "Delete a secret", Args: exactArgs("FUNCTION", "NAME"),
 		Long: "Rm deletes a secret's value. Running instances keep it until they are reloaded. Nodes and backups\n" +
 			"may still have the encrypted value, so also rotate the underlying credential.",
@@ -223,7 +223,7 @@ func newSecretRm(t *clusterTarget) *cobra.Command {
 			}
 			return fmt.Errorf("%s has no secret %q: `perigee secret ls %s` lists its secrets", args[0], args[1], args[0])
 		},
-	})
+	}
 }
 
 // secretRemovalWarning names a revision that gets requests and needs the secret, or else the loss of its value.

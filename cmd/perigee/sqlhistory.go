@@ -48,10 +48,10 @@ func newSQLHistory(t *clusterTarget) *cobra.Command {
 
 const undoHelp = "The earlier version is kept for at least seven days. If a disk has no room for it, nothing is changed,\nunless you add --no-undo."
 
-// addUndoFlags adds the flags that confirmChange reads.
+// addUndoFlags adds the flag that confirmChange reads.
 func addUndoFlags(c *cobra.Command) *cobra.Command {
 	c.Flags().Bool("no-undo", false, "save disk space: do not keep the earlier version, and delete the database's history")
-	return addYesFlag(c)
+	return c
 }
 
 // confirmChange applies --no-undo to a database, and calls confirmOutage.

@@ -79,7 +79,7 @@ func parsePastTime(text string, now time.Time) (time.Time, error) {
 }
 
 func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return &cobra.Command{
 		Use: "erase-history FUNCTION DATABASE", Short: "Delete the earlier versions of a database", Args: exactArgs("FUNCTION", "DATABASE"),
 		Long: "The history that `perigee sql restore` uses still has the rows that were deleted or changed. This command\n" +
 			"deletes it and its undo points from all replicas for good. Deleted rows can also remain inside the\n" +
@@ -99,11 +99,11 @@ func newSQLEraseHistory(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, struct{}{}, "erased the history of %s\n", db)
 		},
-	})
+	}
 }
 
 func newSQLRm(t *clusterTarget) *cobra.Command {
-	return addYesFlag(&cobra.Command{
+	return &cobra.Command{
 		Use: "rm FUNCTION DATABASE", Short: "Delete a database that is no longer in the manifest", Args: exactArgs("FUNCTION", "DATABASE"),
 		Long: "A database is kept for 30 days after it has left the manifest or its function was removed. Rm deletes it now,\n" +
 			"with its history. This cannot be undone. On a terminal, rm asks for confirmation.",
@@ -121,5 +121,5 @@ func newSQLRm(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, struct{}{}, "deleted %s\n", db)
 		},
-	})
+	}
 }
