@@ -19,7 +19,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 		Use: "reinstate FUNCTION NODE/COPY", Short: "Put set-aside state back into service", Args: asideArgs,
 		Long: "Reinstate replaces a function's state with a copy that was set aside, and makes that copy's node the primary.\n" +
 			"Nothing is merged. The state that it replaces is set aside in turn, so you can export it or go back to it.\n" +
-			"The settings and triggers of the live revision apply to the copy. To undo a restore of code and data, add --revision.\n\n" +
+			"The settings and triggers of the live revision apply to the copy. To undo a restore of code and data,\nadd --revision.\n\n" +
 			"A Durable Object that another cell has taken over since stays as it is there. The copy of a single cell is\n" +
 			"therefore kept, so that you can export and import its objects.\n\n" + asideCopyHelp,
 		Example: "  perigee state reinstate shop fra-1/df3k2x9a1b7c",
