@@ -205,6 +205,10 @@ bench-neighbours: bin/perigee bin/realtime/node_modules/workerd ## functions bes
 bench-paths: bin/perigee ## forwarding with slow clients, packet loss and failures, beside the direct path (Linux, root); ONLY=row,row selects rows
 	$(call benchmark,paths) $(if $(ONLY),-only $(ONLY))
 
+.PHONY: bench-journeys
+bench-journeys: bin/perigee ## whole visits to a cluster, beside one node (Linux, root; needs pip); ONLY=part,part selects parts
+	$(call benchmark,journeys) $(if $(ONLY),-only $(ONLY)) $(BENCH)
+
 .PHONY: bench-mesh
 bench-mesh: bin/perigee ## peer links over TCP compared with UDP (Linux, root)
 	PERIGEE_FIGURES=1 PERIGEE_LONG=1 go test -trimpath -count=1 -run '^TestMeasuresForwardingCostOverTCPAndUDP$$' -v ./internal/cluster/peerlink | $(FIGURES)

@@ -1,0 +1,120 @@
+//go:build linux
+
+package main
+
+import (
+	"cmp"
+	"context"
+	"sync"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/internal/test/stats"
+)
+
+// learningVisits precede the measured visits from each region, and include the very first. A quiet site gets only that one.
+const learningVisits = 4
+
+// measurement holds the results of a scenario, which are valid once wait has succeeded.
+type measurement struct {
+	wait           func() error
+	first, typical []timings        // for each of the scenario's users
+	replicas       []perigee.NodeID // at the end, with the primary first
+}
+
+// timings has the milliseconds of each step of a visit.
+type timings []float64
+
+func (t timings) total() (sum float64) {
+	for _, ms := range t {
+		sum += ms
+	}
+	return sum
+}
+
+// startMeasurement visits a world from all regions in the background, and then closes it. Each visit waits for a turn.
+func startMeasurement(ctx context.Context, w *world, o options, turns <-chan time.Time) *measurement {
+	m := &measurement{first: make([]timings, len(w.users)), typical: make([]timings, len(w.users))}
+	m.wait = sync.OnceValue(func() error {
+		defer w.close()
+		users, usersCtx := errgroup.WithContext(ctx)
+		for i, region := range w.users {
+			users.Go(func() (err error) {
+				// The regions begin in a fixed order, because the first visitor of a site waits longest.
+				time.Sleep(time.Duration(i) * time.Second)
+				m.first[i], m.typical[i], err = measureUser(usersCtx, w, region, o, turns)
+				return err
+			})
+		}
+		if err := users.Wait(); err != nil {
+			return err
+		}
+		r, err := w.replication(ctx)
+		if r != nil {
+			for _, replica := range r.Replicas {
+				m.replicas = append(m.replicas, replica.Node)
+			}
+		}
+		return err
+	})
+	go m.wait()
+	return m
+}
+
+// measureUser returns the very first visit from a region, and the median of each step of the measured visits. With several
+// gateways, it averages their medians.
+func measureUser(ctx context.Context, w *world, region perigee.Region, o options, turns <-chan time.Time) (first, typical timings, err error) {
+	gateways := []*cluster.Member{w.nodeIn("fra")}
+	learning, measured, pause := learningVisits, cmp.Or(o.visits, 5), time.Duration(0)
+	if len(w.joining) > 0 {
+		gateways[0] = w.nodeIn(region)
+	}
+	if w.anyGateway {
+		gateways = w.cluster.Members()
+		measured = cmp.Or(o.visits, 2) * len(gateways)
+	}
+	if w.quiet {
+		learning, measured, pause = 1, cmp.Or(o.visits, 3), o.pause
+	}
+	byGateway := make([][]timings, len(gateways))
+	var due time.Time
+	for i := range learning + measured {
+		for _, ready := range []<-chan time.Time{time.After(time.Until(due)), turns} {
+			select {
+			case <-ready:
+			case <-ctx.Done():
+				return nil, nil, ctx.Err()
+			}
+		}
+		due = time.Now().Add(pause)
+		g := i % len(gateways)
+		times, err := visit(ctx, w.machines[region], gateways[g].Node, w.site.steps)
+		switch {
+		case err != nil:
+			return nil, nil, err
+		case i == 0:
+			first = times
+		case i >= learning:
+			byGateway[g] = append(byGateway[g], times)
+		}
+	}
+	return first, averageMedians(byGateway), nil
+}
+
+func averageMedians(groups [][]timings) timings {
+	average := make(timings, len(groups[0][0]))
+	for _, visits := range groups {
+		for step := range average {
+			var times []float64
+			for _, v := range visits {
+				times = append(times, v[step])
+			}
+			median := (stats.NearestRank(times, 0.5) + stats.Median(times)) / 2
+			average[step] += median / float64(len(groups))
+		}
+	}
+	return average
+}

@@ -1,0 +1,200 @@
+//go:build linux
+
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/netip"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/lab"
+	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+	"github.com/perigee-edge/perigee/state"
+)
+
+const (
+	setupTimeout = 10 * time.Minute     // an engine may have to be compiled
+	regionalRTT  = 2 * time.Millisecond // between two machines in one region
+	// voterSettling is how long the replicas must stay the same, because a nearer node replaces a voter only some
+	// seconds after it has joined.
+	voterSettling = 15 * time.Second
+)
+
+// world is a running scenario: a cluster, the machines of its users, and a payment API in Washington.
+type world struct {
+	*scenario
+	dir string
+
+	lab      *lab.Lab
+	cluster  *cluster.Cluster
+	machines map[perigee.Region]*lab.Node // of the users
+	api      *http.Server
+}
+
+// start deploys the site on one node, and then grows the cluster. The caller must call close, even after an error.
+func (w *world) start(ctx context.Context, binary string) error {
+	cache, err := os.UserCacheDir()
+	if err != nil {
+		return err
+	}
+	// Builds use the caller's caches and package settings. PERIGEE_HOME still keeps the contexts apart.
+	w.lab, err = lab.New(lab.Config{Binary: binary, Dir: w.dir, Env: []string{"HOME=" + os.Getenv("HOME")}})
+	if err != nil {
+		return err
+	}
+	w.machines = map[perigee.Region]*lab.Node{}
+	for _, region := range w.users {
+		if w.machines[region], err = w.lab.Node("user-"+string(region), region); err != nil {
+			return err
+		}
+	}
+	if err := w.startAPI(); err != nil {
+		return err
+	}
+	code := filepath.Join(cache, "perigee", "code")
+	if err := w.addNode(ctx, "fra", code); err != nil {
+		return err
+	}
+	if err := w.site.deploy(ctx, w); err != nil {
+		return err
+	}
+	if len(w.joining) == 0 {
+		return nil
+	}
+	return w.grow(ctx, code)
+}
+
+// grow adds nodes to a site that already has users, so the chat rooms of their regions begin in Frankfurt.
+func (w *world) grow(ctx context.Context, code string) error {
+	var users errgroup.Group
+	for _, machine := range w.machines {
+		users.Go(func() error {
+			_, err := visit(ctx, machine, w.nodeIn("fra").Node, w.site.steps)
+			return err
+		})
+	}
+	if err := users.Wait(); err != nil {
+		return err
+	}
+	for _, region := range w.joining {
+		if err := w.addNode(ctx, region, code); err != nil {
+			return err
+		}
+	}
+	if err := cluster.WaitInSync(ctx, setupTimeout, w.cluster.Members()...); err != nil {
+		return err
+	}
+	return w.awaitReplicas(ctx)
+}
+
+func (w *world) startAPI() error {
+	machine, err := w.lab.Node("api", "wdc")
+	if err != nil {
+		return err
+	}
+	address := netip.AddrPortFrom(machine.Addr(), 8000).String()
+	listener, err := machine.Listen(address)
+	if err != nil {
+		return err
+	}
+	w.api = &http.Server{Addr: address, Handler: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "ok") })}
+	go w.api.Serve(listener)
+	return nil
+}
+
+// addNode starts a node with the defaults of a machine with 2 GiB. All nodes keep their compiled engines in code.
+func (w *world) addNode(ctx context.Context, region perigee.Region, code string) (err error) {
+	id := perigee.NodeID(region + "-1")
+	data := filepath.Join(w.dir, string(id), "data")
+	if err := errors.Join(os.MkdirAll(code, 0o700), os.MkdirAll(data, 0o700), os.Symlink(code, filepath.Join(data, "code"))); err != nil {
+		return err
+	}
+	config := filepath.Join(w.dir, string(id), "node.toml")
+	settings := fmt.Appendf(nil, "data_dir = \"data\"\nmemory = \"1GiB\"\noutbound_allow = [%q]\n", w.api.Addr)
+	if w.cluster == nil {
+		if w.cluster, err = cluster.Create(ctx, w.lab, id, region); err != nil {
+			return err
+		}
+		first := w.cluster.Members()[0]
+		err = errors.Join(first.Stop(ctx), os.WriteFile(config, settings, 0o600), first.Restart(ctx))
+	} else if err = os.WriteFile(config, settings, 0o600); err == nil {
+		_, err = w.cluster.Join(ctx, id, region, lab.NodeConfig{}, "--https", ":443")
+	}
+	if err != nil {
+		return err
+	}
+	node := w.nodeIn(region).Node
+	for _, other := range w.lab.Nodes() {
+		if other != node && other.Region == region {
+			w.lab.Link(node, other, lab.LinkConfig{RTT: regionalRTT})
+		}
+	}
+	return nil
+}
+
+func (w *world) nodeIn(region perigee.Region) *cluster.Member {
+	members := w.cluster.Members()
+	return members[slices.IndexFunc(members, func(m *cluster.Member) bool { return m.Region == region })]
+}
+
+// deploy copies a project from testdata, adds or replaces files, and deploys it.
+func (w *world) deploy(ctx context.Context, project string, files map[string][]byte) error {
+	dir := filepath.Join(w.dir, project)
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join(testdata, project))); err != nil {
+		return err
+	}
+	for name, content := range files {
+		path := filepath.Join(dir, name)
+		if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o755), os.WriteFile(path, content, 0o644)); err != nil {
+			return err
+		}
+	}
+	// This runs outside the lab's network, where pip can download packages.
+	output, err := w.nodeIn("fra").Command(ctx, "deploy", dir, "--rollout", "all", "--timeout", setupTimeout.String()).CombinedOutput()
+	if err != nil {
+		return fmt.Errorf("deploy %s: %w: %s", project, err, output)
+	}
+	return nil
+}
+
+func (w *world) awaitReplicas(ctx context.Context) error {
+	changed := time.Now()
+	return cluster.Until(ctx, setupTimeout, "wait for three voters", func() error {
+		time.Sleep(200 * time.Millisecond)
+		r, err := w.replication(ctx)
+		if err != nil {
+			return err
+		}
+		if r == nil || r.Guarantee != state.GuaranteeMajority || r.Changing {
+			changed = time.Now()
+		} else if len(w.joining) == 2 || time.Since(changed) > voterSettling { // three nodes leave no choice
+			return nil
+		}
+		return fmt.Errorf("the replication is %+v", r)
+	})
+}
+
+func (w *world) replication(ctx context.Context) (*state.Replication, error) {
+	return w.nodeIn("fra").Client.StateReplication(ctx, function)
+}
+
+// close stops everything that start has started. It may be called again.
+func (w *world) close() {
+	if w.api != nil {
+		w.api.Close()
+	}
+	if w.lab != nil {
+		w.lab.Close()
+	}
+	w.api, w.lab = nil, nil
+}
