@@ -19,6 +19,7 @@ func (n *Node) initBilling(mux *http.ServeMux) {
 	if err != nil {
 		n.log.Warn("usage for the current hour is lost, or may be lost if this process is killed soon", "err", err)
 	}
+	kept.MayExpire = n.gossip.ClusterTime().Trusted
 	n.hourlyUsage = &billing.Hours{Self: n.ID(), Kept: kept, Members: n.gossip.Members, To: n.meshLink.Control, Log: n.log}
 	n.hourlyUsage.Control(mux, n.trackPendingWrite)
 	n.budgets = &billing.Budgets{Self: n.ID(), Kept: kept, Members: n.gossip.Members, View: n.View, To: n.meshLink.Control, Log: n.log}

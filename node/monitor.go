@@ -65,6 +65,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		ContainerFailures:   n.replicator.ContainerFailures(),
 		SandboxError:        n.replicator.SandboxError(),
 	}
+	facts.ClockVerdict, facts.ClockVerdictAge = n.gossip.ClusterTime().Verdict()
 	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
 	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()
 	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)

@@ -17,6 +17,7 @@ func (n *Node) initTraffic(mux *http.ServeMux) {
 	n.traffic = traffic.New(traffic.Config{
 		Self: n.Claims(), Recorder: recorder, Dir: n.cfg.Dir.Path("traffic"), View: n.View, Members: n.gossip.Members,
 		Control: n.meshLink.Control, KeyOf: access.CallerKey, Access: n.access.ForTraffic, Upgrading: n.upgrade.overlapsPredecessor, Logger: n.log,
+		Clock: n.gossip.ClusterTime(),
 	})
 	n.traffic.Handle(mux)
 }

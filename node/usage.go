@@ -17,7 +17,7 @@ const (
 // openUsage opens this node's usage counters.
 func (n *Node) openUsage() (err error) {
 	var found usage.Opened
-	if n.usage, found, err = usage.Open(n.cfg.Dir.Path("usage"), usage.Config{Shared: n.cfg.Predecessor != nil}); err != nil {
+	if n.usage, found, err = usage.Open(n.cfg.Dir.Path("usage"), usage.Config{Shared: n.cfg.Predecessor != nil, KeepStale: true}); err != nil {
 		return err
 	}
 	if found.Quarantined != "" {
@@ -57,7 +57,7 @@ func (n *Node) persistUsage(ctx context.Context) error {
 				alone = true
 				n.usage.Alone()
 			}
-			if alone && now.Sub(folded) >= usageAggregationInterval {
+			if alone && now.Sub(folded) >= usageAggregationInterval && n.gossip.ClusterTime().Trusted() {
 				folded = now
 				n.logUsageAggregation(n.usage.Fold(now))
 			}

@@ -187,7 +187,7 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 		return op, err
 	}
 	if o.TTL != nil && string(o.TTL) != "null" {
-		if op.Type, err = withTTL(o.Type, strings.Trim(string(o.TTL), `"`)); err != nil {
+		if op.Type, err = withTTL(o.Type, strings.Trim(string(o.TTL), `"`), s.cfg.Clock.Now()); err != nil {
 			return op, err
 		}
 	}

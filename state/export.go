@@ -46,7 +46,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		if err != nil {
 			return err
 		}
-		return export(natsKeyspace{stream: b}, w, map[string]bool{})
+		return export(natsKeyspace{stream: b, clock: s.cfg.Clock}, w, map[string]bool{})
 	}
 	st, err := s.groups.OpenExisting()
 	if err != nil {
@@ -59,7 +59,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 			ctx, cancel := context.WithTimeout(context.Background(), exportBarrierWait)
 			_ = g.Barrier(ctx) // ignore errors, because an export must also work on a follower and without a majority
 			cancel()
-			if found, err := exportFrom(g, label, w); err != nil || found {
+			if found, err := exportFrom(s.cfg.Clock, g, label, w); err != nil || found {
 				return err
 			}
 		}
@@ -67,7 +67,7 @@ func (s *Service) Export(function, id string, w io.Writer) error {
 		for _, stored := range unused {
 			if stored.Name == function && !stored.Damaged && (aside == "" || aside == group.AsideID(stored)) && err == nil && !found {
 				db := store.Open(stored.Dir)
-				found, err = exportFrom(db, label, w)
+				found, err = exportFrom(s.cfg.Clock, db, label, w)
 				db.Close()
 			}
 		}
@@ -91,7 +91,7 @@ func export(k keyspace, w io.Writer, written map[string]bool) error {
 			return err
 		}
 		for _, e := range list {
-			if !e.HasValue(k.limits(), time.Now()) || written[e.Key] {
+			if !e.HasValue(k.limits(), k.now()) || written[e.Key] {
 				continue
 			}
 			if written != nil {

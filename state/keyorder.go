@@ -78,7 +78,7 @@ func (k natsKeyspace) scanKeys(prefix, from string, limit int) (list []*store.En
 		if err != nil {
 			return nil, "", err
 		}
-		if e.HasValue(k.limits(), time.Now()) { // otherwise it has expired since it was indexed
+		if e.HasValue(k.limits(), k.now()) { // otherwise it has expired since it was indexed
 			e.Value, list = nil, append(list, e)
 		}
 	}
@@ -119,7 +119,7 @@ func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) erro
 			return err
 		}
 		for _, e := range page {
-			changes[e.Key], x.nextLogPosition = e.HasValue(k.limits(), time.Now()), max(x.nextLogPosition, e.Position+1)
+			changes[e.Key], x.nextLogPosition = e.HasValue(k.limits(), k.now()), max(x.nextLogPosition, e.Position+1)
 		}
 		if x.appliedEntries += len(page); next == 0 {
 			return nil

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -15,6 +16,8 @@ type keyspace interface {
 	limits() store.Limits
 	get(key string) (*store.Entry, error) // nil if there is no entry
 	getVersion(key, etag string) (*store.Entry, error)
+	// now returns the time by which values expire.
+	now() time.Time
 	history(key string) ([]*store.Entry, error)
 	// scan returns the latest entries in a range, in write order. It may also return values and tombstones outside the
 	// range.
@@ -27,7 +30,10 @@ type keyspace interface {
 type localKeyspace struct {
 	tx     *store.Tx
 	bucket *store.Bucket // nil if nothing has been written yet
+	clock  *clustertime.Clock
 }
+
+func (k localKeyspace) now() time.Time { return k.clock.Now() }
 
 func (k localKeyspace) label() string {
 	if k.bucket == nil {
@@ -84,7 +90,7 @@ func (k localKeyspace) scan(r store.Range) (list []*store.Entry, next uint64, er
 
 func (k localKeyspace) scanKeys(prefix, from string, limit int) (list []*store.Entry, next string, err error) {
 	if k.bucket != nil {
-		list, next = k.tx.ScanKeys(k.bucket, prefix, from, limit, time.Now())
+		list, next = k.tx.ScanKeys(k.bucket, prefix, from, limit, k.now())
 	}
 	return list, next, nil
 }
@@ -99,7 +105,10 @@ type natsKeyspace struct {
 		List(prefix string, from uint64, limit int) ([]*engine.Entry, uint64, error)
 	}
 	listings *keyListingCache
+	clock    *clustertime.Clock
 }
+
+func (k natsKeyspace) now() time.Time { return k.clock.Now() }
 
 func (k natsKeyspace) label() string { return k.stream.ID() }
 

@@ -31,7 +31,7 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, err error) {
 	function, bucket, r := c.Function, c.Name, c.Request
 	err = db.View(func(tx *store.Tx) error {
-		keys := localKeyspace{tx, tx.Bucket(bucket)}
+		keys := localKeyspace{tx, tx.Bucket(bucket), s.cfg.Clock}
 		if keys.bucket == nil { // a bucket does not exist in the database until its first write
 			if _, err := s.limitsForNewBucket(r.Context(), function, bucket); err != nil {
 				return err

@@ -43,7 +43,7 @@ func (o *Offline) Stores() (list []Kept, err error) {
 
 // Export writes one of the Stores, as Service.Export does.
 func (o *Offline) Export(k Kept, w io.Writer) error {
-	_, err := exportFrom(o.DB(), k.ID, w)
+	_, err := exportFrom(nil, o.DB(), k.ID, w)
 	return err
 }
 

@@ -45,9 +45,9 @@ func (s *Service) do(function, bucket string, r *http.Request) (*http.Response, 
 		if r.Header = r.Header.Clone(); r.Header == nil {
 			r.Header = http.Header{}
 		}
-		id := store.NewRequestID(time.Now())
+		id := store.NewRequestID(s.cfg.Clock.Now())
 		r.Header.Set(group.HeaderRequestID, hex.EncodeToString(id[:]))
-		if err := moveTTLToMediaType(r); err != nil {
+		if err := moveTTLToMediaType(r, s.cfg.Clock.Now()); err != nil {
 			return nil, err
 		}
 	}
@@ -108,7 +108,7 @@ func bodyOf(r *http.Request) []byte {
 }
 
 // moveTTLToMediaType replaces the ttl parameter by an expiry time in the media type, which a retry does not extend.
-func moveTTLToMediaType(r *http.Request) error {
+func moveTTLToMediaType(r *http.Request, now time.Time) error {
 	if r.URL.RawQuery == "" {
 		return nil
 	}
@@ -116,7 +116,7 @@ func moveTTLToMediaType(r *http.Request) error {
 	if !q.Has("ttl") {
 		return nil
 	}
-	mediaType, err := withTTL(r.Header.Get("Content-Type"), q.Get("ttl"))
+	mediaType, err := withTTL(r.Header.Get("Content-Type"), q.Get("ttl"), now)
 	if err != nil {
 		return err
 	}
@@ -131,7 +131,7 @@ func moveTTLToMediaType(r *http.Request) error {
 const maxTTL = 50 * 365 * 24 * time.Hour
 
 // withTTL adds an expiry time to a media type. ttl is a duration or a number of seconds.
-func withTTL(mediaType, ttl string) (string, error) {
+func withTTL(mediaType, ttl string, now time.Time) (string, error) {
 	text := ttl
 	if _, err := strconv.ParseUint(ttl, 10, 64); err == nil {
 		text += "s"
@@ -143,7 +143,7 @@ func withTTL(mediaType, ttl string) (string, error) {
 	if mentionsExpiry(mediaType) {
 		return "", badRequest("the value has both a ttl and an expiry in its Content-Type: use one of them")
 	}
-	expires := time.Now().Add(time.Duration(d) + time.Second - 1).Unix()
+	expires := now.Add(time.Duration(d) + time.Second - 1).Unix()
 	return fmt.Sprintf("%s%s%d", cmp.Or(mediaType, defaultMediaType), store.ExpiresParameter, expires), nil
 }
 

@@ -17,7 +17,7 @@ type bucketReader struct {
 	listings *keyListingCache
 }
 
-func (b bucketReader) hasValue(e *store.Entry) bool { return e.HasValue(b.limits(), time.Now()) }
+func (b bucketReader) hasValue(e *store.Entry) bool { return e.HasValue(b.limits(), b.now()) }
 
 func (b bucketReader) serve(r *http.Request) (*http.Response, error) {
 	key, err := keyOf(r.URL)

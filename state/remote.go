@@ -74,9 +74,9 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 	}
 	b, err := s.openRemote(function, name, declared)
 	if err == nil && isRead(r) {
-		resp, err = bucketReader{natsKeyspace{b, &s.listings}, &s.listings}.serve(r)
+		resp, err = bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}.serve(r)
 	} else if err == nil {
-		resp, err = serveRemoteWrite(b, r)
+		resp, err = s.serveRemoteWrite(b, r)
 	}
 	if _, expected := errors.AsType[*group.StatusError](err); err == nil || expected {
 		return resp, err
@@ -110,13 +110,13 @@ func (s *Service) KeptInNATS(m *perigee.Manifest) (list []Kept, err error) {
 	return list, err
 }
 
-func serveRemoteWrite(b *engine.RemoteBucket, r *http.Request) (*http.Response, error) {
+func (s *Service) serveRemoteWrite(b *engine.RemoteBucket, r *http.Request) (*http.Response, error) {
 	op, err := parseWrite(r)
 	if err != nil {
 		return nil, err
 	}
 	op.Bucket = b.Info().Name
-	result, failure, err := writeRemote(r.Context(), b, &op)
+	result, failure, err := s.writeRemote(r.Context(), b, &op)
 	if errors.Is(err, engine.ErrFull) {
 		result, failure = store.OpResult{Number: b.Info().Limits.Size}, store.BucketFull
 	} else if err != nil {
@@ -130,8 +130,8 @@ const maxWriteConflictBackoff = 50 * time.Millisecond
 
 // writeRemote applies a write to a bucket in external NATS. A write that depends on the current value uses optimistic
 // concurrency.
-func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
-	keys := natsKeyspace{stream: b}
+func (s *Service) writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (store.OpResult, store.Failure, error) {
+	keys := natsKeyspace{stream: b, clock: s.cfg.Clock}
 	for delay := time.Millisecond; ; delay = backoff.Next(delay, time.Millisecond, maxWriteConflictBackoff) {
 		var current *store.Entry
 		var expected *uint64 // position of the key's latest entry
@@ -143,7 +143,7 @@ func writeRemote(ctx context.Context, b *engine.RemoteBucket, op *store.Op) (sto
 			if expected = new(uint64); latest != nil {
 				*expected = latest.Position
 			}
-			if latest.HasValue(keys.limits(), time.Now()) {
+			if latest.HasValue(keys.limits(), keys.now()) {
 				current = latest
 			}
 		}

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -126,7 +127,7 @@ func freeBytes(g *replica.Group, name string) int64 {
 }
 
 // exportFrom writes the bucket, database, blob store or namespace with an ID, and reports whether the copy has it.
-func exportFrom(c group.Copy, id string, w io.Writer) (found bool, err error) {
+func exportFrom(clock *clustertime.Clock, c group.Copy, id string, w io.Writer) (found bool, err error) {
 	kind, name, _ := strings.Cut(id, ":")
 	err = c.View(func(tx *store.Tx) error {
 		switch kind {
@@ -146,7 +147,7 @@ func exportFrom(c group.Copy, id string, w io.Writer) (found bool, err error) {
 		for _, b := range tx.Buckets() {
 			if b.Label == id {
 				found = true
-				return export(localKeyspace{tx, b}, w, nil)
+				return export(localKeyspace{tx, b, clock}, w, nil)
 			}
 		}
 		return nil

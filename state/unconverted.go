@@ -29,7 +29,7 @@ func (s *Service) newLegacyReader(groups *group.Service) group.Legacy {
 		Dir: s.cfg.Dir, Self: s.cfg.Self, View: s.cfg.View, Control: s.cfg.Control, Full: s.cfg.Full, Stuck: s.cfg.Stuck, Logger: s.log,
 		Kind: s.kind, Converted: s.databaseBucketIDs,
 		Read: func(b *engine.Bucket, r *http.Request) (*http.Response, error) {
-			return bucketReader{natsKeyspace{b, &s.listings}, &s.listings}.serve(r)
+			return bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}.serve(r)
 		},
 	}, groups)
 	return s.unconverted
@@ -86,7 +86,7 @@ func (s *Service) exportUnconverted(function, id string, w io.Writer) (found boo
 	if err != nil || i < 0 {
 		return false, err
 	}
-	return true, export(natsKeyspace{stream: old[i]}, w, nil)
+	return true, export(natsKeyspace{stream: old[i], clock: s.cfg.Clock}, w, nil)
 }
 
 // dumpUnconverted reads a part from the old buckets, so that a slow or failing conversion does not prevent backups. The

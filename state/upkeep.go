@@ -30,7 +30,7 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 	if err != nil {
 		return next // the replica reports its own faults
 	}
-	if !summary.NextSweep.IsZero() {
+	if !summary.NextSweep.IsZero() && s.cfg.Clock.Trusted() {
 		next = summary.NextSweep.Add(expirySweepDelay)
 	}
 	if len(s.bucketChanges(v, function, summary.Buckets, now)) == 0 && (next.IsZero() || now.Before(next)) {
@@ -51,7 +51,7 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 			return err
 		}
 		ops := s.bucketChanges(s.cfg.View(), g.Name(), summary.Buckets, now)
-		if !summary.NextSweep.IsZero() && summary.NextSweep.Before(now) && summary.NextSweep.Before(time.Now()) {
+		if !summary.NextSweep.IsZero() && summary.NextSweep.Before(now) && summary.NextSweep.Before(time.Now()) && s.cfg.Clock.Trusted() {
 			ops = append(ops, store.Op{Kind: store.OpSweep})
 		}
 		if len(ops) == 0 {
@@ -74,10 +74,13 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 				limits.Size = size
 			}
 		}
+		if b.Limits.Age > 0 && !s.cfg.Clock.Trusted() { // a change of the TTL first deletes the values that are past the old one
+			limits.Age = b.Limits.Age
+		}
 		switch {
 		case declared && (limits != b.Limits || !b.Removed.IsZero()):
 			ops = append(ops, store.Op{Kind: store.OpConfigure, Bucket: b.Name, Limits: limits})
-		case declared:
+		case declared, !s.groups.MayExpire(v):
 		case b.Created.Before(v.Desired.EndedPreviews[function]):
 			ops = append(ops, store.Op{Kind: store.OpDrop, Bucket: b.Name})
 		case b.Removed.IsZero():

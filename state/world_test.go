@@ -22,6 +22,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/placement"
@@ -71,8 +72,11 @@ func (w *world) start(id perigee.NodeID) *Service {
 	if w.simulated {
 		socket = ""
 	}
+	clock := new(clustertime.Clock)
+	clock.Set(clustertime.Trusted, 0, time.Now())
 	s := New(Config{
-		Dir: filepath.Join(w.dir, string(id)), Socket: socket, Self: viewtest.Claims(id),
+		Clock: clock,
+		Dir:   filepath.Join(w.dir, string(id)), Socket: socket, Self: viewtest.Claims(id),
 		View: func() *perigee.View {
 			if own, ok := w.ownViews.Load(id); ok {
 				return own.(*perigee.View)

@@ -31,6 +31,9 @@ const Keep = 400 * 24 * time.Hour
 // History is as durable as the Table: a killed process loses nothing, and a power failure loses only unsynced counts.
 // It starts no goroutines.
 type History struct {
+	// MayExpire reports whether the clock can be trusted to delete old hours. It is optional. Set it before the first Save.
+	MayExpire func() bool
+
 	fs    vfs.FS
 	dir   string
 	node  perigee.NodeID
@@ -70,7 +73,7 @@ func OpenHistory(fsys vfs.FS, dir string, node perigee.NodeID, t *Table, now tim
 	switch {
 	case err != nil || h.currentHour.Hour.IsZero():
 		h.currentHour = currentHourState{TableCreatedAt: t.Began(), Hour: startOfHour(now), TotalsAtHourStart: rowTotals(t.Rows())}
-		failed := h.save(now)
+		failed := h.save()
 		h.dirty, err = failed != nil, errors.Join(err, failed)
 	case !h.currentHour.TableCreatedAt.Equal(t.Began()): // the table was recreated, so all of its counts are new
 		h.currentHour.TableCreatedAt, h.currentHour.TotalsAtHourStart = t.Began(), nil
@@ -130,11 +133,14 @@ func (h *History) saveHours(now time.Time, early bool) error {
 	if !h.dirty {
 		return nil
 	}
-	if err := h.save(now); err != nil {
+	if err := h.save(); err != nil {
 		return fmt.Errorf("save usage history: %w", err)
 	}
 	h.currentHour.ClosedHours, h.dirty = nil, false
-	return nil
+	if h.MayExpire != nil && !h.MayExpire() {
+		return nil
+	}
+	return h.deleteHoursBefore(now.Add(-Keep))
 }
 
 // finalizeEndedHours converts the table's end-of-hour snapshots into closed hours. The caller must hold h.mu.
@@ -148,7 +154,7 @@ func (h *History) finalizeEndedHours(now time.Time) {
 	}
 }
 
-func (h *History) save(now time.Time) error {
+func (h *History) save() error {
 	if err := h.table.Sync(); err != nil { // sync first, so that a power loss cannot leave the table's counters below the saved totals
 		return err
 	}
@@ -168,7 +174,7 @@ func (h *History) save(now time.Time) error {
 			return err
 		}
 	}
-	return h.deleteHoursBefore(now.Add(-Keep))
+	return nil
 }
 
 // usageSinceLastSnapshot returns the usage between the previous snapshot and r, split by hour.

@@ -286,3 +286,21 @@ func BenchmarkMonth(b *testing.B) {
 		}
 	}
 }
+
+func TestOldHoursStayWhileTheClockIsNotTrusted(t *testing.T) {
+	table, _ := open(t, t.TempDir()+"/usage", Config{Rows: 3, Now: day})
+	h, err := OpenHistory(simdisk.New(), "/hours", "fra-1", table, day)
+	if err != nil {
+		t.Fatal(err)
+	}
+	table.Add(keyA, &one, day)
+	for i, trusted := range []bool{false, true} {
+		h.MayExpire = func() bool { return trusted }
+		if err := h.Save(day.Add(2*Keep + time.Duration(i)*time.Hour)); err != nil {
+			t.Fatal(err)
+		}
+		if names, err := h.Names("fra-1", time.Time{}, day.Add(Keep)); err != nil || (len(names) == 0) != trusted {
+			t.Errorf("trusted %t: %v, %v", trusted, names, err)
+		}
+	}
+}

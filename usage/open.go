@@ -30,6 +30,9 @@ type Config struct {
 	Rows int       // maximum number of distinct keys; defaults to DefaultRows
 	Now  time.Time // current time, used to find stale rows; defaults to time.Now()
 
+	// KeepStale leaves stale rows to a later Fold, for a caller that cannot trust its clock yet.
+	KeepStale bool
+
 	// Shared means that the previous process has called Settle but still updates existing rows. Rows are not moved
 	// until Alone is called.
 	Shared bool
@@ -63,6 +66,9 @@ func Open(path string, cfg Config) (*Table, Opened, error) {
 		t = newInMemoryTable(cfg)
 	}
 	t.path, t.configuredSlots, t.ownsFileExclusively = path, cfg.Rows+1, !cfg.Shared
+	if cfg.KeepStale {
+		cfg.Now = time.Time{} // the table may still need a new size
+	}
 	report.Folded, report.Unfolded = t.Fold(cfg.Now)
 	return t, report, nil
 }

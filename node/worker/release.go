@@ -121,6 +121,9 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 	r.canaries.dropUnknownRevisions(func(id perigee.RevisionID) bool {
 		return known[id] || r.pendingDeploys[id].fn != nil || r.lookup(id) != nil
 	})
+	if len(view.Desired.EndedPreviews) > 0 && !r.gossip.ClusterTime().Trusted() { // this node may have the only copy of their code
+		return
+	}
 	if r.needsBundleGC || now.Sub(r.lastBundleGC) > fullBundleGCInterval {
 		r.deleteUnusedBundlesLocked(view, targets, now)
 	}

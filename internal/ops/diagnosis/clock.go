@@ -5,6 +5,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
+	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // clockWarnings returns warnings about clock skew and about records with timestamps in the future.
@@ -37,4 +39,21 @@ func clockWarnings(c gossip.Clocks, now time.Time) (out []string) {
 			c.Waiting, c.Until.UTC().Format(time.RFC3339)))
 	}
 	return out
+}
+
+// clockDoubtGrace covers the comparison of clocks after a start.
+const clockDoubtGrace = 10 * time.Second
+
+// expiryProblems explains why this node deletes nothing by age.
+func (s *Snapshot) expiryProblems() []admin.Problem {
+	if s.ClockVerdict == clustertime.Trusted || s.ClockVerdictAge < clockDoubtGrace {
+		return nil
+	}
+	cause := "no other node has confirmed its time: check its clock (NTP), and start the nodes that are down or remove them"
+	if s.ClockVerdict == clustertime.Outvoted {
+		cause = "most nodes have another time: correct its clock (NTP)"
+	}
+	return s.ownProblems(admin.ProblemClock, admin.SeverityWarning, "perigee node ls", []string{
+		fmt.Sprintf("%s deletes no expired data, even from a full bucket, and postpones changes of a bucket's ttl, because %s", s.Self.ID, cause),
+	})
 }

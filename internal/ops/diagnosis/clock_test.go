@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 func TestStatusWarnsWhenNodeClockDiffersFromPeers(t *testing.T) {
@@ -23,6 +24,20 @@ func TestStatusWarnsWhenNodeClockDiffersFromPeers(t *testing.T) {
 		got := clockWarnings(c.clocks, now)
 		if c.want == "" && got != nil || c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want)) {
 			t.Errorf("%+v: %q, want %q", c.clocks, got, c.want)
+		}
+	}
+}
+
+func TestStatusSaysWhyNothingExpires(t *testing.T) {
+	var s Snapshot
+	for verdict, want := range map[clustertime.Verdict]string{clustertime.Uncompared: "start the nodes", clustertime.Outvoted: "correct its clock"} {
+		s.ClockVerdict, s.ClockVerdictAge = verdict, time.Second
+		if got := s.expiryProblems(); len(got) > 0 {
+			t.Errorf("just after a start: %v", got)
+		}
+		s.ClockVerdictAge = time.Minute
+		if got := s.expiryProblems(); len(got) != 1 || !strings.Contains(got[0].Message, want) {
+			t.Errorf("verdict %d: %v", verdict, got)
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/object"
@@ -78,6 +79,8 @@ type Local struct {
 
 	// Connections to other nodes
 	Clocks            gossip.Clocks
+	ClockVerdict      clustertime.Verdict
+	ClockVerdictAge   time.Duration
 	IsolationWarnings []string
 	MeshPort          uint16
 	OverTCP           []string // the peers that UDP does not reach
@@ -138,7 +141,7 @@ func (s *Snapshot) FunctionProblems() []admin.Problem {
 // LocalProblems returns the problems that only this node can see, for the status of another node. It uses neither
 // Functions nor State.
 func (s *Snapshot) LocalProblems() []admin.Problem {
-	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.distantGatewayHints())
+	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.expiryProblems(), s.distantGatewayHints())
 	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
 			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),

@@ -26,6 +26,7 @@ func (s *Snapshot) warnings() []admin.Problem {
 		s.outageWarnings(),
 		s.State.warnings(s.Now),
 		s.ownProblems(admin.ProblemClock, clockSeverity, "perigee node ls", clockWarnings(clocks, s.Now)),
+		s.expiryProblems(),
 		s.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", s.IsolationWarnings),
 		clusterProblems(admin.ProblemCertificate, admin.SeverityWarning, "perigee cert ls", slices.Concat(s.CertificateWarnings, s.caExpiryWarnings())),
 		s.ownProblems(admin.ProblemTransport, admin.SeverityWarning, "perigee node ls", s.tcpFallbackWarning()),

@@ -119,7 +119,7 @@ func (g *groupContents) apply(changes []byte, until time.Time) error {
 			if err != nil {
 				return err
 			}
-			at := time.UnixMilli(c.Time).UTC()
+			at := c.ProposedAt().UTC()
 			if !until.IsZero() && at.After(until) {
 				break
 			}

@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
@@ -32,6 +33,9 @@ type Config struct {
 
 	// Upgrading reports whether the previous process is still serving requests.
 	Upgrading func() bool
+
+	// Clock says whether old statistics may be deleted. It is optional.
+	Clock *clustertime.Clock
 
 	Logger *slog.Logger
 }
@@ -93,7 +97,7 @@ func (s *Service) Run(ctx context.Context) error {
 		if minute != lastMinute {
 			lastMinute = minute
 			s.cache.clear()
-			if err := disk.removeBefore(r.history.expire(minute)); err != nil {
+			if err := disk.removeBefore(s.expire(minute)); err != nil {
 				s.cfg.Logger.Warn("failed to remove old traffic statistics", "err", err)
 			}
 		}
@@ -106,6 +110,14 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
+// expire returns the first minute that is kept.
+func (s *Service) expire(minute int64) (since int64) {
+	if !s.cfg.Clock.Trusted() {
+		return 0
+	}
+	return s.cfg.Recorder.history.expire(minute)
+}
+
 func (s *Service) load(disk *files) {
 	h := &s.cfg.Recorder.history
 	err := disk.load(func(blocks []block) {
@@ -113,7 +125,7 @@ func (s *Service) load(disk *files) {
 		defer h.mu.Unlock()
 		h.addLocked(blocks...)
 	})
-	h.expire(minuteOf(time.Now()))
+	s.expire(minuteOf(time.Now()))
 	if err != nil {
 		s.cfg.Logger.Warn("failed to load traffic statistics", "err", err)
 	}

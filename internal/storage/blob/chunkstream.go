@@ -161,7 +161,7 @@ func (s *Service) storeChunk(ctx context.Context, id storeID, req *request) bool
 	if err != nil {
 		return false
 	}
-	body, err := group.SuccessfulBody(s.cfg.Groups.ServeForwarded(s.newCall(id, newPost(ctx, req), req, encoded)))
+	body, err := group.SuccessfulBody(s.cfg.Groups.ServeForwarded(s.newCall(id, s.newPost(ctx, req), req, encoded)))
 	if err != nil {
 		return false
 	}

@@ -109,7 +109,7 @@ func (d *download) openStream() error {
 		return err
 	}
 	ctx, cancel := context.WithCancel(d.ctx)
-	parts, err := group.SuccessfulBody(d.cfg.Groups.Route(d.newCall(d.storeID, newPost(ctx, req), req, body)))
+	parts, err := group.SuccessfulBody(d.cfg.Groups.Route(d.newCall(d.storeID, d.newPost(ctx, req), req, body)))
 	if err != nil {
 		cancel()
 		return err

@@ -143,6 +143,7 @@ func TestStoreIsRetiredRestoredAndErased(t *testing.T) {
 	g, declared := guest{t, w, "fra"}, w.revised(func(*perigee.Manifest) {})
 	removed := w.revised(func(m *perigee.Manifest) { m.Blobs = nil })
 	g.want("PUT", "/a", strings.Repeat("customer-data", chunk/4), 200, "")
+	w.EndPreviewByWrongClock(w.function)
 	w.deploy(removed)
 	poll.Until(t, "the store to be retired", func() bool { return !w.counters().Removed.IsZero() })
 	g.want("GET", "/a", "", 400, "[blob.files]")

@@ -9,7 +9,6 @@ import (
 	"io"
 	"net/http"
 	"net/url"
-	"time"
 
 	"github.com/fxamacker/cbor/v2"
 
@@ -90,7 +89,7 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 	if err != nil {
 		return nil, err
 	}
-	r := newPost(ctx, req)
+	r := s.newPost(ctx, req)
 	for range 3 { // a failover or an upgrade can cut a reply off after it has begun
 		var resp *http.Response
 		if resp, err = s.cfg.Groups.Route(s.newCall(id, r, req, body)); err != nil {
@@ -111,13 +110,13 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 }
 
 // newPost returns the request for one call and its repetitions.
-func newPost(ctx context.Context, req *request) *http.Request {
-	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {cmp.Or(req.id, newRequestID())}}}
+func (s *Service) newPost(ctx context.Context, req *request) *http.Request {
+	r := &http.Request{Method: http.MethodPost, URL: &url.URL{Path: "/"}, Header: http.Header{group.HeaderRequestID: {cmp.Or(req.id, s.newRequestID())}}}
 	return r.WithContext(ctx)
 }
 
-func newRequestID() string {
-	id := store.NewRequestID(time.Now())
+func (s *Service) newRequestID() string {
+	id := store.NewRequestID(s.cfg.Groups.Clock().Now())
 	return hex.EncodeToString(id[:])
 }
 

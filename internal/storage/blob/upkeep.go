@@ -61,7 +61,7 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 			return nil
 		}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
-		_, err = s.cfg.Groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(time.Now()), Ops: ops[:1]}, false)
+		_, err = s.cfg.Groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops[:1]}, false)
 		if cancel(); err != nil {
 			return err
 		}
@@ -88,6 +88,7 @@ func (s *Service) storeChanges(v *perigee.View, function string, stores []*store
 		switch declared := isLive || isFallback; {
 		case declared && !b.Removed.IsZero():
 			step(b.Name, store.DeclareBlobStore)
+		case !declared && !s.cfg.Groups.MayExpire(v):
 		case !declared && b.Created.Before(v.Desired.EndedPreviews[function]), !declared && !b.Removed.IsZero() && now.Sub(b.Removed) > removedStoreRetention:
 			step(b.Name, store.DropBlobStore)
 		case !declared && b.Removed.IsZero():

@@ -114,7 +114,7 @@ func (e embedded) startChunk(ctx context.Context, req *request, flight *transfer
 	if stream != nil && stream.isOpen() {
 		flight.widen()
 		if done, err := e.admit(ctx, e.function, req.Op); err == nil { // submit reports an error
-			req.id = newRequestID()
+			req.id = e.newRequestID()
 			await := stream.send(req)
 			streamed = func() bool {
 				defer done()

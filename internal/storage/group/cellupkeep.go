@@ -53,7 +53,7 @@ func (s *Service) maintainCells(v *perigee.View, g *replica.Group, now time.Time
 // sweepCell frees the space of deleted objects and of old history. In cell 0, the upkeep of buckets does that.
 func (s *Service) sweepCell(g *replica.Group, now time.Time) (next time.Time) {
 	due := nextSweep(g)
-	if due.IsZero() {
+	if due.IsZero() || !s.cfg.Clock.Trusted() {
 		return next
 	}
 	next = due.Add(cellSweepDelay)
@@ -61,7 +61,7 @@ func (s *Service) sweepCell(g *replica.Group, now time.Time) (next time.Time) {
 		return next
 	}
 	s.jobs.start("sweep", g.Name(), func(ctx context.Context) {
-		for ; !due.IsZero() && due.Before(now) && due.Before(time.Now()); due = nextSweep(g) {
+		for ; !due.IsZero() && due.Before(now) && due.Before(time.Now()) && s.cfg.Clock.Trusted(); due = nextSweep(g) {
 			if err := Propose(ctx, g, store.Op{Kind: store.OpSweep}); err != nil {
 				return // the replica reports its own faults, and the next pass tries again
 			}
@@ -96,7 +96,7 @@ func (s *Service) deleteUnusedCells(ctx context.Context, g *replica.Group) error
 	}
 	return s.changeRegistry(ctx, g, func(current *perigee.CellRegistry) (*perigee.CellRegistry, error) {
 		v := s.cfg.View()
-		if current.Version != registry.Version || v.Desired.Functions[function] != nil {
+		if current.Version != registry.Version || v.Desired.Functions[function] != nil || !s.MayExpire(v) {
 			return nil, nil
 		}
 		generation := max(generationAboveCells(v, Main(function)), generationOf(g.Status().Group)+1)

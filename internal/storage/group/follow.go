@@ -153,7 +153,9 @@ func (s *Service) primaryInput(v *perigee.View, function string, status replica.
 		LastMove: time.UnixMilli(status.Settings.Moved.At), Series: status.Settings.Moved.Series, Sockets: s.sockets.count(function),
 	}
 	planner := memberPlanner{view: v, key: Main(function), self: s.cfg.Self, status: status, now: now, asyncReplication: s.replicatesAsync(v, Main(function), status)}
-	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool { return !c.canLead || c.unreachableOrDiskFull || c.avoided })
+	nodes := slices.DeleteFunc(planner.candidates(&replica.Target{}), func(c replicaCandidate) bool {
+		return !c.canLead || c.unreachableOrDiskFull || c.avoided || c.clockDiffers
+	})
 	slices.SortFunc(nodes, func(a, b replicaCandidate) int {
 		return cmp.Or(cmp.Compare(a.Region, b.Region), compareBool(!a.isMember, !b.isMember), planner.compareDistance(s.cfg.Self, a, b))
 	})

@@ -94,6 +94,8 @@ type Service struct {
 	sockets          openSockets
 	admission        admission
 
+	unappliedEntryBytes atomic.Int64 // of the commands in proposeWithoutEviction
+
 	storage              atomic.Pointer[Storage]   // nil until the directory is open
 	shuttingDown         atomic.Bool               // the node is shutting down and is transferring its leaderships (HandOn)
 	handingToNextProcess atomic.Bool               // an upgrade is handing the state directory to the next process (Release)
@@ -176,6 +178,3 @@ func (s *Service) Found(ctx context.Context, function string) error {
 
 // Self returns the claims of this node.
 func (s *Service) Self() perigee.NodeClaims { return s.cfg.Self }
-
-// Clock returns Config.Clock.
-func (s *Service) Clock() *clustertime.Clock { return s.cfg.Clock }

@@ -265,6 +265,8 @@ func (s *Service) checkDestination(v *perigee.View, key Key, to perigee.NodeID) 
 		return fmt.Errorf("%s runs an earlier release: upgrade it first", to)
 	case !isAvailable(v, p):
 		return fmt.Errorf("%s is down, stopping or out of disk space: see `perigee node ls`", to)
+	case clockDiffers(p) && s.cfg.Clock.Trusted():
+		return fmt.Errorf("the clock of %s differs from those of the other nodes: correct it (NTP)", to)
 	}
 	return nil
 }

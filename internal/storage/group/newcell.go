@@ -235,7 +235,7 @@ func (s *Service) changeRegistry(ctx context.Context, g *replica.Group, edit fun
 			return err
 		}
 		ops := append([]store.Op{store.SetCellsOp(next)}, also...)
-		result, err := s.Write(ctx, g, &store.Command{ID: store.NewRequestID(time.Now()), Ops: ops}, false)
+		result, err := s.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops}, false)
 		if err != nil {
 			return err
 		}

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -24,9 +25,12 @@ func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 		return replica.Target{WaitForLearner: !s.replicatesAsync(v, key, status)}
 	}
 	cell, _ := key.entry(v)
+	verdict, _ := s.cfg.Clock.Verdict()
+	_, moving := s.moves.Load(key)
 	return memberPlanner{
 		view: v, key: key, cell: cell, self: s.cfg.Self, status: status, now: time.Now(),
 		asyncReplication: s.replicatesAsync(v, key, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(key, status),
+		clockDisputed: verdict == clustertime.Disputed, moving: moving,
 	}.targetMembership()
 }
 
@@ -57,6 +61,8 @@ type memberPlanner struct {
 	asyncReplication bool
 	leaderIsStopping bool // the leader is about to stop
 	leaderStays      bool // see Service.leaderStays
+	clockDisputed    bool // nobody can tell whether the clock of the leader or that of another node is wrong
+	moving           bool // a move of the primary is under way
 }
 
 // replicaCandidate is a node that may hold a replica.
@@ -64,6 +70,7 @@ type replicaCandidate struct {
 	perigee.NodeClaims
 	isMember              bool
 	canLead               bool
+	clockDiffers          bool // it leads only as a last resort
 	avoided               bool // the code that runs at the primary could not make its calls from this node
 	unreachableOrDiskFull bool // a member that is unreachable or out of disk space; kept only if no other node can replace it
 }
@@ -134,6 +141,9 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		if _, ok := p.key.MayStore(p.view, peer.NodeClaims); ok {
 			list = append(list, replicaCandidate{NodeClaims: peer.NodeClaims, canLead: true})
 		}
+	}
+	for i := range list {
+		list[i].clockDiffers = clockDiffers(p.view.Observed.Nodes[list[i].ID])
 	}
 	p.markAvoided(list)
 	return list
@@ -224,6 +234,7 @@ func (p memberPlanner) compareDistance(from perigee.NodeClaims, a, b replicaCand
 func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
 	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.key.Function, p.self.ID, c.ID) }
+	chosen = p.withoutWrongClocks(chosen)
 	for _, suitable := range []func(replicaCandidate) bool{
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays && !c.avoided },
 		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },
@@ -240,6 +251,21 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 		}
 	}
 	return chosen[0].ID
+}
+
+// withoutWrongClocks clears canLead of the nodes whose clock may be wrong, unless no other node can lead. If the clocks have
+// no majority, the present leader stays until an operator moves it.
+func (p memberPlanner) withoutWrongClocks(chosen []replicaCandidate) []replicaCandidate {
+	rest := slices.Clone(chosen)
+	for i, c := range rest {
+		if p.clockDisputed && c.ID != p.self.ID && !p.moving || !p.clockDisputed && c.clockDiffers {
+			rest[i].canLead = false
+		}
+	}
+	if slices.ContainsFunc(rest, func(c replicaCandidate) bool { return c.canLead }) {
+		return rest
+	}
+	return chosen
 }
 
 // compareBool orders false before true.

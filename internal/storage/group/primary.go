@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net/http"
 	"slices"
-	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
@@ -50,6 +49,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	} else if err != nil {
 		return nil, err
 	}
+	s.awaitClock(r.Context())
 	v := s.cfg.View()
 	if !c.Kind.isIn(key) {
 		return nil, Errorf(http.StatusBadRequest, "the cell %s holds only Durable Objects", key)
@@ -132,6 +132,9 @@ func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command,
 			return store.Result{}, replica.ErrNotProposed
 		}
 	}
+	if !s.cfg.Clock.Trusted() {
+		return s.proposeWithoutEviction(ctx, g, c)
+	}
 	return g.Propose(ctx, c)
 }
 
@@ -153,7 +156,7 @@ func (s *Service) CheckSpace(status replica.Status) error {
 func Propose(ctx context.Context, g *replica.Group, ops ...store.Op) error {
 	ctx, cancel := context.WithTimeout(ctx, failoverWait)
 	defer cancel()
-	_, err := g.Propose(ctx, &store.Command{ID: store.NewRequestID(time.Now()), Ops: ops})
+	_, err := g.Propose(ctx, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops})
 	return err
 }
 

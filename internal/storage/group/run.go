@@ -120,18 +120,20 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 	}
 }
 
-// fingerprintNodes summarizes the properties of the nodes that affect the choice of members.
+// fingerprintNodes summarizes the properties of the nodes that affect the choice of members, or upkeep.
 func (r *reconciler) fingerprintNodes(v *perigee.View) (sum uint64) {
 	type properties struct {
 		id                   perigee.NodeID
 		state                perigee.NodeState
 		draining, full, twin bool
 		level                uint32
+		clockDiffers         bool
 	}
 	for id, p := range v.Observed.Nodes {
-		sum += maphash.Comparable(r.seed, properties{id, p.State, p.Draining, p.Full, p.Twin != "", p.Manifests})
+		sum += maphash.Comparable(r.seed, properties{id, p.State, p.Draining, p.Full, p.Twin != "", p.Manifests, clockDiffers(p)})
 	}
-	return sum
+	verdict, _ := r.cfg.Clock.Verdict()
+	return sum + uint64(verdict)
 }
 
 func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time, changed bool) {

@@ -85,7 +85,10 @@ func (s *Service) Open() (*Storage, error) {
 			},
 			Forking: s.prepareReplicaFork,
 			Resists: s.resistsInvitation,
-			Leaving: func() bool { return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() },
+			Clock:   s.cfg.Clock,
+			Leaving: func() bool {
+				return s.shuttingDown.Load() || s.handingToNextProcess.Load() || s.Upgrading() || s.clockIsUnsettled()
+			},
 		})
 	}
 	if err != nil {

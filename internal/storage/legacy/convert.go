@@ -92,7 +92,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 	}
 	_, allowed := group.MayStore(v, function, s.cfg.Self)
 	waiting := g == nil && h.Node == s.cfg.Self.ID || group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID
-	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || time.Since(h.Since) > copyRetention)
+	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || s.groups.Clock().Trusted() && time.Since(h.Since) > copyRetention)
 	for _, b := range buckets {
 		switch role := b.Info().Role; {
 		case slices.Contains(converted, b.ID()):

@@ -223,3 +223,15 @@ func TestEndedPreviewKeepsNoGoroutineAndCanReturn(t *testing.T) {
 	c.deploy(perigee.ObjectClass{})
 	c.fillCart(n).Close()
 }
+
+func TestWrongClockDropsNoNamespace(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t, foundEmpty, "fra")
+	n := c.nodes["fra"]
+	c.fillCart(n).Close()
+	c.EndPreviewByWrongClock("shop")
+	summary, err := n.state.Groups().CellReplica(c.View(), group.Main("shop")).Summary()
+	if err != nil || len(summary.Namespaces) != 1 {
+		t.Errorf("%+v, %v", summary, err)
+	}
+}

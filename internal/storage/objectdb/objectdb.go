@@ -252,7 +252,7 @@ func (t *term) propose(ctx context.Context, ops ...store.Op) error {
 	if t.isReadOnly() {
 		return replica.ErrDiskFull
 	}
-	c := &store.Command{ID: store.NewRequestID(time.Now()), Term: t.number, Ops: ops}
+	c := &store.Command{ID: store.NewRequestID(t.group.Now()), Term: t.number, Ops: ops}
 	result, err := t.service.cfg.Write(ctx, t.group, c, c.Grows())
 	if err == nil && result.Failure != store.Succeeded {
 		return fmt.Errorf("the command was refused with failure %d", result.Failure)

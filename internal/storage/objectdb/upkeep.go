@@ -89,10 +89,11 @@ func implements(m *perigee.Manifest, namespace string) (ok bool) {
 type declarations struct {
 	live, fallback *perigee.Manifest // nil if there is none
 	previewEnded   time.Time
+	keepAll        bool // see group.Service.MayExpire
 }
 
 func (s *Service) declarationsOf(v *perigee.View, function string) declarations {
-	d := declarations{previewEnded: v.Desired.EndedPreviews[function]}
+	d := declarations{previewEnded: v.Desired.EndedPreviews[function], keepAll: !s.groups.MayExpire(v)}
 	if fn := v.Desired.Functions[function]; fn != nil {
 		d.live, d.fallback = &fn.Live.Manifest, s.groups.Fallback(v, fn)
 	}
@@ -116,7 +117,7 @@ func (d declarations) changes(stored []*store.Namespace, now time.Time) (ops []s
 		switch retired := !n.Removed.IsZero(); {
 		case d.inUse(n.Name) && retired:
 			kind = store.OpDeclareNamespace
-		case d.inUse(n.Name):
+		case d.inUse(n.Name), d.keepAll:
 		case n.Created.Before(d.previewEnded), retired && now.Sub(n.Removed) > RemovedRetention:
 			kind = store.OpDropNamespace
 		case !retired && d.deleted(n.Name):

@@ -54,7 +54,7 @@ func (d *departures) step() (time.Duration, error) {
 		}
 	}
 	err = d.point()
-	if err == nil && time.Since(d.waiting[0].at) >= releaseDelay && !state.IsHeld(time.Now()) {
+	if err == nil && time.Since(d.waiting[0].at) >= releaseDelay && !state.IsHeld(d.cfg.Group.Now()) {
 		err = d.release()
 	}
 	if len(rows) == store.MaxOwnerBatch {
@@ -159,7 +159,7 @@ func (c *Cell) resolveArrivals(source uint16) (time.Duration, error) {
 		state = tx.Ownership()
 		for a := range tx.Arrivals(source) {
 			pause = reservationWait / 3
-			switch age := time.Since(a.Touched).Abs(); { // an earlier leader's clock may have been ahead
+			switch age := c.cfg.Group.Now().Sub(a.Touched).Abs(); { // an earlier leader's clock may have been ahead
 			case a.Copy <= state.Generation, a.Ticket == 0 && age > copyWait:
 				abandoned = append(abandoned, a)
 			case a.Ticket != 0 && age > reservationWait:

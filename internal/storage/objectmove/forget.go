@@ -17,10 +17,10 @@ func (c *Cell) forgetStep() (time.Duration, error) {
 		state = tx.Ownership()
 		for o, since := range tx.EmptyOwners() {
 			pause = c.cfg.ForgetAfter / 5
-			if time.Since(since) < c.cfg.ForgetAfter {
+			if c.cfg.Group.Now().Sub(since) < c.cfg.ForgetAfter {
 				break
 			}
-			if o.Birth == c.number && state.IsHeld(time.Now()) || c.cfg.Instances.InUse(o.Object) {
+			if o.Birth == c.number && state.IsHeld(c.cfg.Group.Now()) || c.cfg.Instances.InUse(o.Object) {
 				continue
 			}
 			byBirth[o.Birth] = append(byBirth[o.Birth], store.Owner{Object: o.Object, Birth: o.Birth})

@@ -266,7 +266,7 @@ func (c *Cell) propose(op store.Op) (uint64, error) {
 	if c.cfg.Term == 0 { // see replica.Group.ServingTerm
 		return 0, replica.ErrDiskFull
 	}
-	command := &store.Command{ID: store.NewRequestID(time.Now()), Term: c.cfg.Term, Ops: []store.Op{op}}
+	command := &store.Command{ID: store.NewRequestID(c.cfg.Group.Now()), Term: c.cfg.Term, Ops: []store.Op{op}}
 	result, err := c.cfg.Write(c.ctx, c.cfg.Group, command, command.Grows())
 	if err != nil {
 		return 0, err

@@ -174,7 +174,7 @@ var errInLog = errors.New("the command was not confirmed")
 func (d *database) send(op store.Op, needsSpace bool) error {
 	op.Bucket = d.name
 	for began := time.Now(); ; time.Sleep(refusalPause) {
-		c := &store.Command{ID: store.NewRequestID(time.Now()), Term: d.term, Ops: []store.Op{op}}
+		c := &store.Command{ID: store.NewRequestID(d.group.Now()), Term: d.term, Ops: []store.Op{op}}
 		switch result, err := d.set.cfg.Write(context.Background(), d.group, c, needsSpace); {
 		case errors.Is(err, replica.ErrNotProposed):
 			if !d.isCurrent() || time.Since(began) > refusalWait {

@@ -152,7 +152,7 @@ func (f *File) changeHistory(ctx context.Context, kind store.OpKind) error {
 	if _, serves := termOf(f.key.group); !serves {
 		return replica.ErrNotLeader
 	}
-	c := &store.Command{ID: store.NewRequestID(time.Now()), Ops: []store.Op{{Kind: kind, Bucket: f.key.name}}}
+	c := &store.Command{ID: store.NewRequestID(f.key.group.Now()), Ops: []store.Op{{Kind: kind, Bucket: f.key.name}}}
 	_, err := f.set.cfg.Write(ctx, f.key.group, c, false)
 	return err
 }

@@ -63,7 +63,7 @@ func (s *staging) add(op store.Op, needsSpace bool) error {
 	go func() {
 		defer close(p.done)
 		ctx := replica.WhenQueued(context.Background(), sync.OnceFunc(func() { close(queued) }))
-		c := &store.Command{ID: store.NewRequestID(time.Now()), Term: s.term, Ops: []store.Op{op}}
+		c := &store.Command{ID: store.NewRequestID(s.group.Now()), Term: s.term, Ops: []store.Op{op}}
 		began := time.Now()
 		result, err := s.set.cfg.Write(ctx, s.group, c, needsSpace)
 		p.applied, p.took = err == nil && result.Failure == store.Succeeded, time.Since(began)

@@ -165,6 +165,7 @@ func TestNodeOfAnEarlierReleaseDoesNotJoinAGroupWithDatabases(t *testing.T) {
 func TestDatabaseFollowsItsDeclaration(t *testing.T) {
 	w := newWorld(t, "a")
 	w.guestAt("a").expect("CREATE TABLE t (n)", "")
+	w.EndPreviewByWrongClock(function)
 	declare := func(sql map[string]perigee.Database, previewEnded time.Time, want string) {
 		t.Helper()
 		w.Change(func(d *perigee.Desired, _ *perigee.Observed) {

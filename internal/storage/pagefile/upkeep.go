@@ -32,7 +32,7 @@ func (s *Service) startUpkeep(v *perigee.View, g *replica.Group, now time.Time) 
 		if len(ops) == 0 {
 			return
 		}
-		_, err := s.cfg.Groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(time.Now()), Ops: ops}, false)
+		_, err := s.cfg.Groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops}, false)
 		if err != nil && job.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
 			s.log.Warn("cannot update SQL databases; retrying", "function", g.Name(), "err", err)
 		}
@@ -45,7 +45,7 @@ func (s *Service) changes(v *perigee.View, g *replica.Group, now time.Time) []st
 	if err != nil {
 		return nil // the replica reports its own faults
 	}
-	d := declarations{previewEnded: v.Desired.EndedPreviews[g.Name()]}
+	d := declarations{previewEnded: v.Desired.EndedPreviews[g.Name()], keepAll: !s.cfg.Groups.MayExpire(v)}
 	if fn := v.Desired.Functions[g.Name()]; fn != nil {
 		d.live, d.fallback = &fn.Live.Manifest, s.cfg.Groups.Fallback(v, fn)
 	}
@@ -56,6 +56,7 @@ func (s *Service) changes(v *perigee.View, g *replica.Group, now time.Time) []st
 type declarations struct {
 	live, fallback *perigee.Manifest // nil if there is none
 	previewEnded   time.Time
+	keepAll        bool // see group.Service.MayExpire
 }
 
 // owned returns a database that a manifest, which may be nil, declares as its own.
@@ -85,7 +86,7 @@ func (ds declarations) changes(stored []*store.Database, now time.Time) (ops []s
 			configure(db.Name, d)
 		case declared && ds.fallback == nil && historyLimits(d) != db.History: // a failed rollout could not undo lower limits
 			ops = append(ops, store.Op{Kind: store.OpLimitHistory, Bucket: db.Name, Limits: historyLimits(d)})
-		case declared:
+		case declared, ds.keepAll:
 		case db.Created.Before(ds.previewEnded), !db.Removed.IsZero() && now.Sub(db.Removed) > RemovedRetention:
 			ops = append(ops, store.Op{Kind: store.OpDropDatabase, Bucket: db.Name})
 		case db.Removed.IsZero():

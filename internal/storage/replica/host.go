@@ -32,6 +32,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // Config holds the dependencies of a Host.
@@ -58,6 +59,8 @@ type Config struct {
 	Forking func(name string, group uint64, wasAside bool, tx *store.Tx)
 	// Leaving reports that this node should not become a leader, because it is stopping or starting. Optional.
 	Leaving func() bool
+	// Clock dates the commands. Optional.
+	Clock *clustertime.Clock
 	// Full returns an error while the disk is short of space. Optional.
 	Full func() error
 

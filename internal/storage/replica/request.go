@@ -61,10 +61,13 @@ type readRound struct {
 	readers []chan<- reply
 }
 
+// Now returns the time that a command would get. The ID of a command must come from the same clock.
+func (g *Group) Now() time.Time { return g.host.cfg.Clock.Now() }
+
 // Propose returns once a command is committed and applied here. It sets the command's time. After an error, the command
 // may or may not be applied.
 func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, error) {
-	c.Time = time.Now().UnixMilli()
+	c.SetTime(g.Now(), g.host.cfg.Clock.Trusted())
 	id, term, data, answer := c.ID, c.Term, c.Encode(), make(chan reply, 1)
 	// An entry that cannot be sent or applied would stop the group for good.
 	if err := c.Validate(); err != nil {

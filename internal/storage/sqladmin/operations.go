@@ -75,7 +75,7 @@ func (s *Service) run(ctx context.Context, c Command) (io.ReadCloser, error) {
 		if c.Declared || summary.Databases[i].Removed.IsZero() {
 			return nil, group.Errorf(http.StatusConflict, "database %s is in use: deploy %s without it first, and wait for the rollout to finish", c.Database, c.Function)
 		}
-		drop := &store.Command{ID: store.NewRequestID(time.Now()), Ops: []store.Op{{Kind: store.OpDropDatabase, Bucket: c.Database}}}
+		drop := &store.Command{ID: store.NewRequestID(g.Now()), Ops: []store.Op{{Kind: store.OpDropDatabase, Bucket: c.Database}}}
 		_, err = s.cfg.Groups.Write(ctx, g, drop, false)
 	default:
 		return nil, group.Errorf(http.StatusBadRequest, "%s does not know the operation %.40q: upgrade that node", s.cfg.Self, c.Operation)

@@ -139,7 +139,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		return nil, replica.ErrNotLeader // a node that has just started may wrongly take itself for the primary
 	case c.Close:
 		return encodeHead(replyHead{}), nil
-	case c.receiptExpired(time.Now()):
+	case c.receiptExpired(s.cfg.Groups.Clock().Now()):
 		if ses != nil {
 			ses.close()
 		}

@@ -27,7 +27,7 @@ const (
 
 // sendWithReceipt is send for a write outside a transaction, or for a COMMIT.
 func (c *Conn) sendWithReceipt(ctx context.Context, head callHead, request *sqlapi.Request, body []byte) (r *reply, answered bool) {
-	head.Receipt = store.NewRequestID(time.Now())
+	head.Receipt = store.NewRequestID(c.service.cfg.Groups.Clock().Now())
 	if r, answered = c.send(ctx, head, request, body); r.Reason != sqlapi.UnknownOutcome || ctx.Err() != nil {
 		return r, answered
 	}

@@ -113,6 +113,26 @@ type OpResult struct {
 // decoder accepts any bytes in strings, because HTTP headers need not be UTF-8.
 var decoder, _ = cbor.DecOptions{UTF8: cbor.UTF8DecodeInvalid, ExtraReturnErrors: cbor.ExtraDecErrorUnknownField, MaxArrayElements: 1 << 24}.DecMode() // the options are valid
 
+// SetTime dates the command. If the clock is not trusted, a command that only frees space gets a time at which nothing has
+// expired yet. A large transaction cannot do without OpTidyDatabase, which would also delete old history and undo points.
+func (c *Command) SetTime(now time.Time, trusted bool) {
+	c.Time = now.UnixMilli()
+	if !trusted && len(c.Ops) == 1 && (c.Ops[0].Kind == OpTidyDatabase || c.Ops[0].Kind == OpSweep || c.Ops[0].Kind == OpBlobSweep) {
+		c.Time = beforeAnyExpiry
+	}
+}
+
+// beforeAnyExpiry is not 0, because a stored time of 0 means none.
+const beforeAnyExpiry = 1
+
+// ProposedAt returns the command's place in time, for backups.
+func (c *Command) ProposedAt() time.Time {
+	if c.Time == beforeAnyExpiry {
+		return c.ID.time()
+	}
+	return time.UnixMilli(c.Time)
+}
+
 // Encode returns the command's stored form.
 func (c *Command) Encode() []byte {
 	data, _ := cbor.Marshal(c) // all fields can be encoded

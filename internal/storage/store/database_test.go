@@ -18,6 +18,7 @@ type pagesWorld struct {
 	pages [][]byte
 
 	deletedData bool
+	wrongClock  bool
 }
 
 func newPagesWorld(t *testing.T) *pagesWorld {
@@ -26,7 +27,10 @@ func newPagesWorld(t *testing.T) *pagesWorld {
 
 func (w *pagesWorld) apply(op Op) (failure Failure) {
 	op.Bucket = "main"
-	c, err := DecodeCommand(newCommand(w.now, op).Encode())
+	c := newCommand(w.now, op)
+	c.SetTime(w.now, !w.wrongClock)
+	expectEqual(w.t, "time in a backup", c.ProposedAt().UnixMilli(), w.now.UnixMilli())
+	c, err := DecodeCommand(c.Encode())
 	must(w.t, err)
 	update(w.t, w.db, func(tx *Tx) { failure, w.deletedData = tx.Apply(1, c).Failure, w.deletedData || tx.DeletedData() })
 	return failure
@@ -211,4 +215,19 @@ func FuzzAnyValidDiffCanBeApplied(f *testing.F) {
 			must(t, w.db.Verify())
 		}
 	})
+}
+
+func TestUntrustedClockTidiesWithoutDeletingHistory(t *testing.T) {
+	w := newPagesWorld(t)
+	w.write(0, 6, 6, true)
+	w.write(0, 6, 2, true)
+	before := w.stored()
+	w.now, w.wrongClock = w.now.Add(2*HistoryAge), true
+	w.apply(Op{Kind: OpTidyDatabase})
+	w.apply(Op{Kind: OpSweep})
+	if after := w.stored(); !before.IsMerging() || after.IsMerging() || after.Oldest != before.Oldest {
+		t.Errorf("the database went from %+v to %+v", before, after)
+	}
+	w.wrongClock = false
+	w.expectRows(0, 6, 0)
 }

@@ -111,6 +111,53 @@ func (tx *Tx) reclaim(b *Bucket, now time.Time) int {
 	return 1
 }
 
+// EntryBytes returns the most that the command can add to the size of buckets.
+func (c *Command) EntryBytes() (n int64) {
+	for i := range c.Ops {
+		if e := c.Ops[i].largestEntry(); e != nil {
+			n += e.Cost()
+		}
+	}
+	return n
+}
+
+// largestEntry returns nil if the operation writes no entry.
+func (op *Op) largestEntry() *Entry {
+	if op.Kind > OpTombstone || op.Kind == OpCheck {
+		return nil
+	}
+	e := &Entry{Key: op.Key, Type: op.Type, Size: len(op.Value), Removed: op.Kind == OpDelete || op.Kind == OpTombstone}
+	if op.Kind == OpAdd {
+		e.Size = 64 // the longest sum, and the expiry that it may inherit
+	}
+	return e
+}
+
+// EvictingBucket names a bucket in which a command might make room by deleting expired entries, or returns "". pending is the
+// sum of EntryBytes over the commands that have yet to be applied, including this one.
+func (tx *Tx) EvictingBucket(c *Command, pending int64, now time.Time) string {
+	for i := range c.Ops {
+		op := &c.Ops[i]
+		e := op.largestEntry()
+		if e == nil {
+			continue
+		}
+		b := Bucket{Limits: op.Limits}
+		var history []*Entry
+		if stored := tx.Bucket(op.Bucket); stored != nil {
+			b, history = *stored, tx.History(stored, op.Key)
+		}
+		b.Bytes += pending - e.Cost()
+		if b.fits(e, history) {
+			continue
+		}
+		if due := tx.NextSweep(); !due.IsZero() && !due.After(now) {
+			return op.Bucket
+		}
+	}
+	return ""
+}
+
 // NextSweep returns the time from which OpSweep has entries to delete, or zero if nothing is going to expire.
 func (tx *Tx) NextSweep() (next time.Time) {
 	consider := func(after time.Duration, sql string, args ...any) {

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 	"github.com/perigee-edge/perigee/state"
@@ -30,7 +31,8 @@ type Cluster struct {
 	Dir      string // has a directory for each node
 	Upgrades bool   // a node may be started again while it runs; Dir must then be short enough for a Unix socket
 	Logger   *slog.Logger
-	DiskFull atomic.Bool // of all nodes; may change at any time
+	DiskFull atomic.Bool       // of all nodes; may change at any time
+	Clock    clustertime.Clock // of all nodes; trusted at first
 
 	// Configure may change the configuration of each node as it starts. It is optional.
 	Configure func(*state.Config)
@@ -66,6 +68,7 @@ func New(t testing.TB, m perigee.Manifest, nodes ...perigee.NodeID) *Cluster {
 		t:      t,
 	}
 	c.AddNodes(feature.Level, nodes...)
+	c.Clock.Set(clustertime.Trusted, 0, time.Now())
 	return c
 }
 
@@ -113,6 +116,7 @@ func (c *Cluster) config(id perigee.NodeID) state.Config {
 		Bulk:    connect,
 		Full:    c.CheckSpace,
 		Logger:  c.Logger,
+		Clock:   &c.Clock,
 		Peer: func(r *http.Request) (perigee.NodeClaims, bool) {
 			return c.View().Observed.Nodes[perigee.NodeID(r.Header.Get("From"))].NodeClaims, true
 		},
@@ -202,4 +206,16 @@ func (l link) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	r.URL.Scheme, r.URL.Host = "https", to.server.Listener.Addr().String()
 	return l.cluster.Send(to.server.Client().Transport, r)
+}
+
+// EndPreviewByWrongClock makes a function seem to be a preview that has ended, and then corrects the clocks.
+func (c *Cluster) EndPreviewByWrongClock(function string) {
+	functions := c.View().Desired.Functions
+	c.Clock.Set(clustertime.Disputed, 0, time.Now())
+	c.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+		d.Functions, d.EndedPreviews = nil, map[string]time.Time{function: time.Now().Add(time.Hour)}
+	})
+	time.Sleep(300 * time.Millisecond) // Upkeep that does nothing shows nothing. If it is late, the test passes too.
+	c.Change(func(d *perigee.Desired, _ *perigee.Observed) { d.Functions, d.EndedPreviews = functions, nil })
+	c.Clock.Set(clustertime.Trusted, 0, time.Now())
 }

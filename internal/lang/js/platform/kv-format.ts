@@ -19,6 +19,16 @@ export function validateKey(method: string, key: unknown): string {
   return name;
 }
 
+/** The longest TTL that the node accepts. */
+const maxTTLSeconds = 50 * 365 * 86400;
+
+/** Leaves a TTL to the node, which knows the cluster's time even if its own clock is wrong. */
+export function encodePutOptions(options: Perigee.KVPutOptions): { query: string; attributes: string } {
+  const ttl = Math.trunc(Number(options.expirationTtl));
+  if (!(ttl >= minTTLSeconds && ttl <= maxTTLSeconds)) return { query: '', attributes: encodeAttributes(options) };
+  return { query: `?ttl=${ttl}s`, attributes: encodeAttributes({ metadata: options.metadata }) };
+}
+
 export function encodeAttributes({ expiration, expirationTtl, metadata }: Perigee.KVPutOptions): string {
   const now = Math.floor(Date.now() / 1000);
   if (expirationTtl !== undefined) {

@@ -3,7 +3,7 @@
 import { runtimeFetch } from '../web/fetch.ts';
 import { AtomicBatch, bucketNames } from './atomic.ts';
 import { bind } from './config.ts';
-import { decodeAttributes, encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
+import { decodeAttributes, encodePutOptions, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
 
 // The limits of Workers KV.
 const maxListed = 1000;
@@ -44,7 +44,8 @@ class KvNamespace {
     const path = pathOf('PUT', key);
     if (value instanceof ReadableStream) value = await new Response(value).arrayBuffer();
     const [body, type] = encodeValue(value);
-    await this.#send(path, { method: 'PUT', body, headers: { 'content-type': type + encodeAttributes(options ?? {}) } });
+    const { query, attributes } = encodePutOptions(options ?? {});
+    await this.#send(path + query, { method: 'PUT', body, headers: { 'content-type': type + attributes } });
   }
 
   async add(key: string, amount = 1, options?: Perigee.KVAddOptions): Promise<number> {

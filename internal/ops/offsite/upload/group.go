@@ -198,7 +198,7 @@ func (u *groupUploader) appendSegment(ctx context.Context) error {
 				return err
 			}
 			// An earlier primary's clock may have been far ahead. That of this node has passed the service's check.
-			next.Time = time.UnixMilli(min(last.Time, time.Now().UnixMilli()))
+			next.Time = time.UnixMilli(min(last.ProposedAt().UnixMilli(), time.Now().UnixMilli()))
 		}
 		if u.head, err = u.stream.Append(ctx, u.d.sealer, u.head, next, offsite.EncodeCommands(commands)); err != nil {
 			return err
