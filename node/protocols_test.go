@@ -91,7 +91,7 @@ func TestStoreProxiesNeedTheirTokenAndSurviveALostConnection(t *testing.T) {
 	}}
 	defer link.Close()
 
-	proxy, stream := storeproxy.NewSQL(link, "main", "secret"), struct{ Baton string }{}
+	proxy, stream := storeproxy.NewSQL(link, "main", "applied", "secret"), struct{ Baton string }{}
 	defer proxy.Close()
 	run := func(token, sql, want string) {
 		t.Helper()
@@ -104,6 +104,7 @@ func TestStoreProxiesNeedTheirTokenAndSurviveALostConnection(t *testing.T) {
 		}
 	}
 	run("wrong", "DROP TABLE t", "UNAUTHORIZED")
+	run("secret", "DROP TABLE applied", "tablesFilter")
 	run("secret", "BEGIN; DELETE FROM t", `"ok"`)
 	(<-hangUps)()
 	run("secret", "INSERT INTO t VALUES ('lost')", `"error"`)

@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/cli/storeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -47,12 +48,28 @@ func newSQLProxy(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			probe.Close()
-			handler := storeproxy.NewSQL(link, args[1], token)
+			table, err := migrationsTable(cmd.Context(), client, args[0], args[1])
+			if err != nil {
+				return err
+			}
+			handler := storeproxy.NewSQL(link, args[1], table, token)
 			defer handler.Close()
 			return t.serveProxy(cmd, args, handler, func(url string) []string { return protocolenv.SQL(url, token) })
 		},
 	}
 	return withPortFlag(c)
+}
+
+// migrationsTable returns "" for the default, and for the database of a removed function.
+func migrationsTable(ctx context.Context, c *admin.Client, function, database string) (string, error) {
+	fn, _, err := c.Function(ctx, function)
+	if errors.Is(err, admin.ErrNotFound) {
+		return "", nil
+	} else if err != nil {
+		return "", err
+	}
+	declared := fn.Live.Manifest.SQL
+	return declared[storename.Declared(declared, database)].MigrationsTable, nil
 }
 
 func newBlobProxy(t *clusterTarget) *cobra.Command {

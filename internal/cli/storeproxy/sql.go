@@ -19,10 +19,10 @@ type SQL struct {
 	database, token string
 }
 
-// NewSQL returns the handler for the clients that have a bearer token.
-func NewSQL(link *Link, database, token string) *SQL {
+// NewSQL returns the handler for the clients that have a bearer token. migrationsTable may be "" for the default.
+func NewSQL(link *Link, database, migrationsTable, token string) *SQL {
 	open := func(name string) hrana.Conn {
-		return &remoteConn{link: link, conn: sqltool.Conn{Database: sqltool.Database{Function: link.Function, Name: name}}}
+		return &remoteConn{link: link, migrationsTable: migrationsTable, conn: sqltool.Conn{Database: sqltool.Database{Function: link.Function, Name: name}}}
 	}
 	return &SQL{streams: &hrana.Server{Open: open, MaxStreams: maxStreams}, database: database, token: token}
 }
@@ -49,11 +49,15 @@ func (s *SQL) Close() { s.streams.Close() }
 
 // remoteConn implements hrana.Conn.
 type remoteConn struct {
-	link *Link
-	conn sqltool.Conn
+	link            *Link
+	conn            sqltool.Conn
+	migrationsTable string
 }
 
 func (c *remoteConn) Run(ctx context.Context, request *sqlapi.Request) *sqlapi.Response {
+	if e := request.CheckKeepsMigrations(c.migrationsTable); e != nil {
+		return &sqlapi.Response{Error: e, Transaction: request.Transaction}
+	}
 	if err := c.connect(ctx); err != nil {
 		return &sqlapi.Response{Error: sqlapi.Errorf(sqlapi.CodeIOErr, sqlapi.Unavailable, "%v", err)}
 	}

@@ -35,6 +35,51 @@ type MigrationReport struct {
 	Before  string   `json:"before,omitempty"` // the bookmark from before them; "" if the database was empty
 }
 
+// CheckKeepsMigrations refuses a request that drops or renames the table of migrations, which may be "" for the default. It is
+// for libSQL clients, because a schema tool removes every table that its own schema lacks.
+func (r *Request) CheckKeepsMigrations(table string) *Error {
+	table = cmp.Or(table, DefaultMigrationsTable)
+	for i, s := range r.Statements {
+		for script := s.SQL; script != ""; script = script[StatementEnd(script):] {
+			if strings.EqualFold(removedTable(script), table) {
+				e := Errorf(CodeMisuse, Invalid, "%s records the applied migrations, and without it the next deploy would repeat them: exclude it from "+
+					"your schema tool, in Drizzle Kit with tablesFilter: ['!%[1]s'], or drop it with `perigee sql exec`", table)
+				e.Statement = i
+				return e
+			}
+		}
+	}
+	return nil
+}
+
+// removedTable returns the table that the first statement of a script drops or renames, or "".
+func removedTable(script string) string {
+	verb, start := FirstToken(script)
+	if verb != "DROP" && verb != "ALTER" {
+		return ""
+	}
+	var words []string
+	for token := range tokens(script[start:StatementEnd(script)]) {
+		words = append(words, Unquote(token))
+	}
+	skip := func(prefix ...string) bool {
+		found := len(words) > len(prefix) && slices.EqualFunc(words[:len(prefix)], prefix, strings.EqualFold)
+		if found {
+			words = words[len(prefix):]
+		}
+		return found
+	}
+	if !skip(verb, "TABLE") {
+		return ""
+	}
+	skip("IF", "EXISTS")
+	skip("main", ".")
+	if name := words[0]; verb == "DROP" || skip(name, "RENAME", "TO") {
+		return name
+	}
+	return ""
+}
+
 // Patterns for ReadMigrations.
 const (
 	FlatMigrations   = "*.sql"

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/hrana"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
@@ -46,6 +47,9 @@ func (c *streamConn) Run(ctx context.Context, request *sqlapi.Request) *sqlapi.R
 	if e != nil {
 		return &sqlapi.Response{Error: e}
 	}
+	if e := request.CheckKeepsMigrations(t.migrationsTable(owner)); e != nil {
+		return &sqlapi.Response{Error: e, Transaction: request.Transaction}
+	}
 	if c.conn == nil {
 		c.conn = t.newConn(ctx, owner, &guestRun{scope: &c.scope})
 	}
@@ -79,4 +83,14 @@ func (c *streamConn) Close() {
 		c.conn.Close()
 		c.conn = nil
 	}
+}
+
+// migrationsTable returns the table that a database's owner declares, or "" for the default.
+func (t *Transport) migrationsTable(owner target) string {
+	m := t.manifest
+	if fn := t.service.cfg.View().Desired.Functions[owner.Function]; fn != nil && owner.Function != m.Name {
+		m = &fn.Live.Manifest
+	}
+	declared, _ := storename.Find(m.SQL, owner.Database)
+	return declared.MigrationsTable
 }

@@ -150,3 +150,17 @@ func TestHranaObeysTheOwnersConsentAndChargesTheCaller(t *testing.T) {
 		t.Errorf("the caller has %d fuel left", caller.FuelLeft())
 	}
 }
+
+func TestLibSQLClientCannotRemoveTheRecordOfMigrations(t *testing.T) {
+	c := newWorld(t, "fra").libsql(&shop, "fra")
+	c.expect(execute("CREATE TABLE d1_migrations (name)"), succeeded)
+	for _, sql := range []string{"DROP TABLE `d1_migrations`;", "/**/ drop table if exists main.[D1_migrations]", "ALTER TABLE d1_migrations RENAME TO users"} {
+		c.expect(execute(sql), "tablesFilter")
+		c.expect(chain("INSERT INTO t VALUES (1)", sql), "tablesFilter")
+		c.expect(`{"type": "sequence", "sql": "SELECT 1;; `+sql+`"}`, "tablesFilter")
+	}
+	c.expect(execute("SELECT * FROM t"), `"rows":[]`)
+	for _, sql := range []string{"SELECT 'DROP TABLE d1_migrations'", "ALTER TABLE d1_migrations ADD note", "DROP TABLE t"} {
+		c.expect(execute(sql), succeeded)
+	}
+}
