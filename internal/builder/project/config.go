@@ -27,6 +27,7 @@ type runtimeConfig struct {
 
 	Namespaces          map[string]string `json:"namespaces,omitempty"`
 	DeleteAllKeepsAlarm bool              `json:"deleteAllKeepsAlarm,omitempty"`
+	SessionTransactions bool              `json:"sessionTransactions,omitempty"`
 }
 
 type binding struct {
@@ -195,6 +196,7 @@ func (p *Project) describeTriggers() {
 func (p *Project) finalRuntimeConfig() runtimeConfig {
 	m, config := p.Manifest, p.jsRuntimeConfig
 	config.Name = m.Name
+	config.SessionTransactions = len(m.SQL) > 0 && defaults.SessionTransactions.AppliesTo(m)
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}

@@ -46,6 +46,7 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 	always := checks{eventSession.rollbackKeepsOtherWrites, eventSession.abandonedTransactionEnds}
 	attributed := append(checks{eventSession.readsStayOutside, eventSession.transactionsTakeTurns, eventSession.outboundLimitGrows}, always...)
 	script := append(checks{eventSession.messagesStayApart, eventSession.backgroundWorkKeepsItsTransaction, eventSession.leftOverWorkStaysApart}, attributed...)
+	sessions := append(checks{eventSession.sharedHandleRefusesTransactions, eventSession.transactionFollowsItsSession}, script...)
 	script = append(script, eventSession.timeoutJoinsOnlyItsTransaction)
 	for _, c := range []struct {
 		name, dir, isolation string
@@ -54,6 +55,8 @@ func TestEventsOfAnInstanceShareNoTransaction(t *testing.T) {
 		{"single", "js", "single", map[string]checks{"/": script}},
 		{"objects", "js", "request", map[string]checks{"/object": script, "/rpc": attributed, "/": {eventSession.messagesStayApart}}},
 		{"shared", "js", "shared", map[string]checks{"/": append(checks{eventSession.leftOverWorkStaysApart}, always...)}},
+		{"single-sessions", "js", "single", map[string]checks{"/": sessions}},
+		{"objects-sessions", "js", "request", map[string]checks{"/object": sessions, "/": append(checks{eventSession.loneRequestMayUseTheBinding}, always...)}},
 		// These send what the programs of release 0.4 do.
 		{"single-untracked", "js", "single", map[string]checks{"/": append(checks{eventSession.ambiguousBeginFails}, always...)}},
 		{"objects-untracked", "js", "request", map[string]checks{"/object": always, "/rpc": append(checks{eventSession.ambiguousBeginFails}, always...)}},
@@ -96,7 +99,11 @@ func eventPrograms(t *testing.T, name, isolation, origin string) (dir string) {
 	if strings.HasPrefix(name, "objects") {
 		objects = `objects.Room.bindings = ["ROOMS"]`
 	}
-	values := strings.NewReplacer("$NAME", name, "$ISOLATION", isolation, "$ORIGIN", origin, "$GUEST", filepath.ToSlash(guest), "$MENTIONED", mentioned, "$OBJECTS", objects)
+	release := "0.5"
+	if strings.HasSuffix(name, "sessions") {
+		release = "0.6"
+	}
+	values := strings.NewReplacer("$RELEASE", release, "$NAME", name, "$ISOLATION", isolation, "$ORIGIN", origin, "$GUEST", filepath.ToSlash(guest), "$MENTIONED", mentioned, "$OBJECTS", objects)
 	for _, f := range archive.Files {
 		tree[f.Name] = values.Replace(string(f.Data))
 	}
@@ -268,4 +275,28 @@ func (s eventSession) transactionEndsWithLastTask() {
 		s.write("DELETE FROM t WHERE 0")
 	}
 	s.do(listRows, "[paid]")
+}
+
+func (s eventSession) sharedHandleRefusesTransactions() {
+	s.do("keep", "ok")
+	for _, steps := range []string{"binding|BEGIN", "binding|/**/ SAVEPOINT a", "binding|BEGIN; INSERT INTO t VALUES ('open')", "kept|BEGIN"} {
+		s.do(steps, "env.DB.withSession()")
+	}
+	s.do("binding|BEGIN; INSERT INTO t VALUES ('failed'); SELECT missing; COMMIT", "no such column")
+	s.do("binding|BEGIN; "+paid+"; COMMIT", "ok")
+	s.do(listRows, "[paid]")
+}
+
+// The save has the async context of the transaction's request, and the second request has its handle.
+func (s eventSession) transactionFollowsItsSession() {
+	first := s.start("keep|BEGIN|save|" + paid + "|wait|ROLLBACK|resume")
+	proceed := s.awaitWait()
+	s.do("kept|INSERT INTO t VALUES ('declined')|"+listRows, "[declined]")
+	proceed()
+	s.finishWrite(first, paid)
+	s.do(listRows, "[paid]")
+}
+
+func (s eventSession) loneRequestMayUseTheBinding() {
+	s.do("binding|BEGIN|"+paid+"|ROLLBACK|"+listRows, "[]")
 }

@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
@@ -136,6 +137,7 @@ func (p *Project) bundlerOptions() source.Options {
 	m := p.Manifest
 	o := source.Options{Warm: m.WarmPaths(), Shared: m.Isolation == "shared", Single: m.Isolation == "single", Include: m.Include, Platform: p.bundlerPlatformOptions()}
 	o.NoStartupHooks, o.Classes = p.startupHooksDisabled(), slices.Sorted(maps.Keys(p.jsRuntimeConfig.Namespaces))
+	o.EventTransactions = !defaults.SessionTransactions.AppliesTo(m)
 	// The bundler replaces process.env.NODE_ENV with a constant, which has to agree with the variable.
 	if mode, ok := m.Env["NODE_ENV"]; ok {
 		define := map[string]string{"process.env.NODE_ENV": fmt.Sprintf("%q", mode)}

@@ -57,7 +57,8 @@ type Options struct {
 	Command  bool     // run the file once as a one-off command, instead of serving requests with it
 	Platform Platform
 
-	NoStartupHooks bool // leave out all startup code that is specific to a library
+	NoStartupHooks    bool // leave out all startup code that is specific to a library
+	EventTransactions bool // the function predates defaults.SessionTransactions
 }
 
 // Bundle builds the program whose entry point is file in the project directory dir. Errors include source positions.
@@ -113,6 +114,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 	if !o.Single {
 		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
 	}
+	program.Notes = append(program.Notes, program.transactionWarnings(o)...)
 	program.Notes = append(program.Notes, p.hookMatches.warnings()...)
 	return program, program.adaptToEngine(p, name)
 }

@@ -39,6 +39,8 @@ var (
 
 	// Manifest.PlacesObjects applies PlacedObjects.
 	PlacedObjects = add("0.5", hasDefaultObjectPlacement, "Without `object_placement`, each Durable Object lives near its users, and a backup is consistent for each group of objects", "All objects live at the primary, and a backup has one moment of the whole function")
+
+	SessionTransactions = add("0.6", usesD1, "A transaction belongs to its `env.DB.withSession()`, and `BEGIN` on `env.DB` throws in a single instance, a WebSocket's instance or a Durable Object", "It belongs to the request, and its rollback also undoes the writes that this request has run for others")
 )
 
 // Change is a default that a release has changed.
@@ -100,6 +102,8 @@ func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
 
 func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
+
+func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }
 
 func hasDefaultObjectPlacement(m *perigee.Manifest) bool {
 	return m.HasObjects() && m.ObjectPlacement == "" && m.Replication != perigee.ReplicationAsync

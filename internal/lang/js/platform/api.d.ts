@@ -122,11 +122,11 @@ declare namespace Perigee {
     /** Runs the statements in one transaction. */
     batch<Row = Record<string, unknown>>(statements: D1PreparedStatement[]): Promise<D1Result<Row>[]>;
     exec(script: string): Promise<D1ExecResult>;
-    /** The reads of a session may go to a local replica. The argument is a bookmark, "first-primary" or "first-unconstrained". */
+    /** A session has its own transaction, and its reads may go to a local replica. The argument is a bookmark, "first-primary" or "first-unconstrained". */
     withSession(constraintOrBookmark?: string | null): D1DatabaseSession;
   }
 
-  interface D1DatabaseSession extends Pick<D1Database, 'prepare' | 'batch'> {
+  interface D1DatabaseSession extends Pick<D1Database, 'prepare' | 'batch' | 'exec'> {
     getBookmark(): string | null;
   }
 

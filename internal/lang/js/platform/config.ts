@@ -29,6 +29,8 @@ export interface Config {
   namespaces?: Record<string, string>;
   /** Set by an early compatibility date. */
   deleteAllKeepsAlarm?: boolean;
+  /** A D1 session has its own transaction, and concurrent events can have none on the binding. */
+  sessionTransactions?: boolean;
 }
 
 export interface Binding {

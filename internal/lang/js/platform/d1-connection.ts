@@ -1,8 +1,9 @@
-// Orders the calls to one database, and gives each event of an instance its own connection in the host (docs/reference/sql-api.md).
+// Orders the calls to one database, and gives each session and each event its own connection in the host (docs/reference/sql-api.md).
 import { engineClearTimeout, engineSetTimeout, instance } from '../runtime/engine.ts';
-import { currentEvent, type EventScope } from '../runtime/event-scope.ts';
+import { currentEvent, eventScopes, type EventScope } from '../runtime/event-scope.ts';
 import { transport } from '../runtime/transport.ts';
 import { ignore } from '../web/source.ts';
+import { config } from './config.ts';
 
 export type Parameter = null | number | string | number[] | { blob: string };
 
@@ -44,11 +45,14 @@ export interface Answer {
 
 const plainRead = /^\s*select\b[^;]*;?\s*$/i;
 const mayBegin = /\b(begin|savepoint)\b/i;
+const onlyBegins = /^\s*(begin|savepoint)\b[^;]*;?\s*$/i;
 const endsTransaction = /^\s*(commit|end|rollback)(\s+transaction)?\s*;?\s*$/i;
 const temporary = /\btemp(orary)?\b/i;
 
 /** The milliseconds for which a transaction may be idle after its event. Until then, it may be unannounced background work. */
 const abandonedAfter = 1000;
+
+let lastSession = 0;
 
 export class Connection {
   readonly #url: string;
@@ -57,25 +61,41 @@ export class Connection {
    * the host for the write lock. More could take all the outbound places, and leave none to the lock's holder.
    */
   readonly #queue = new Queue();
-  readonly #events = new WeakMap<EventScope, EventConnection>();
-  /** The event that has the write lock. */
-  #holder: EventConnection | undefined;
+  readonly #events = new WeakMap<EventScope, NamedConnection>();
+  /** The connection that has the write lock. */
+  #holder: NamedConnection | undefined;
 
   constructor(database: string) {
     this.#url = `http://${database}.sql.internal/run`;
   }
 
+  /** Returns the connection of a new session. One that top-level code opens is shared like the binding, and gets none. */
+  openSession(): NamedConnection | undefined {
+    return config.sessionTransactions && instance.event ? new NamedConnection(this.#url, `d1-session-${++lastSession}`, currentEvent()) : undefined;
+  }
+
   /** body is called when it is the call's turn. */
-  send(statements: Statement[], body: () => object, done: (answer: Answer) => void): Promise<Answer> {
+  send(session: NamedConnection | undefined, statements: Statement[], body: () => object, done: (answer: Answer) => void): Promise<Answer> {
     if (!instance.event) {
       if (instance.warming) instance.missed = 'a database';
       throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
     }
     const isRead = statements.every((s) => plainRead.test(s.sql));
     const event = currentEvent();
-    const own = event && this.#connectionOf(event);
+    // Other events can be handed a session's transaction. Otherwise they share the session as they share the binding.
+    const inSession = session !== undefined && (session.event === event || (eventScopes.concurrent && session.inTransaction));
+    const own = inSession ? session : event && this.#connectionOf(event);
+    // The async context says who started a promise, not who waits for it, so it cannot tell whose writes a rollback undoes.
+    const isShared = config.sessionTransactions && eventScopes.concurrent && !inSession;
+    if (isShared && statements.length === 1 && onlyBegins.test(statements[0].sql)) throw sharedTransactionError();
+    const call = async (request: object): Promise<Answer> => JSON.parse(await transport.callService(this.#url, JSON.stringify(own ? own.describe(request) : request)));
     const post = async (): Promise<Answer> => {
-      const answer: Answer = JSON.parse(await transport.callService(this.#url, JSON.stringify(own ? own.describe(body()) : body())));
+      const answer = await call(body());
+      if (isShared && answer.transaction) { // a script has left it open, and no other call has had its turn since
+        await call({ statements: [{ sql: 'ROLLBACK' }] });
+        if (!answer.error) throw sharedTransactionError();
+        answer.transaction = false;
+      }
       own?.update(statements, answer);
       if (answer.transaction && !answer.snapshot) this.#holder = own;
       else if (this.#holder === own || (!own?.queue && answer.results[0]?.changed)) this.#holder = undefined;
@@ -86,21 +106,21 @@ export class Connection {
 
     // A read does not wait for the writes of other events that a transaction holds up.
     const overtakes = isRead && own.calls === 0 && this.#holder?.hasLock() === true;
-    if (!isRead && statements.some((s) => mayBegin.test(s.sql))) own.expectTransaction();
+    if (!isRead && !isShared && statements.some((s) => mayBegin.test(s.sql))) own.expectTransaction();
     if (!own.queue) return own.count(this.#queue.add(isRead, post, overtakes));
     // The first write of a snapshot may have to wait for the lock, like one outside a transaction.
     const mayWait = (): boolean => own.inSnapshot && !isRead && !statements.every((s) => endsTransaction.test(s.sql));
     return own.count(own.queue.add(isRead, () => (own.inTransaction && !mayWait() ? post() : this.#queue.add(isRead, post, overtakes))));
   }
 
-  #connectionOf(event: EventScope): EventConnection {
-    if (!this.#events.has(event)) this.#events.set(event, new EventConnection(this.#url, event));
+  #connectionOf(event: EventScope): NamedConnection {
+    if (!this.#events.has(event)) this.#events.set(event, new NamedConnection(this.#url, `d1-${event.id}`, event));
     return this.#events.get(event)!;
   }
 }
 
-/** The state of one event's connection. The host may forget an idle one, so each call repeats that state. */
-class EventConnection {
+/** The state of the connection of an event or a session. The host may forget an idle one, so each call repeats that state. */
+export class NamedConnection {
   /** Exists from the first call that may begin a transaction, because its answer decides where the later calls wait. */
   queue: Queue | undefined;
   /** Stays set if the host ends the transaction, so that its remaining statements fail instead of committing alone. */
@@ -115,8 +135,8 @@ class EventConnection {
   private pragmas: Record<string, number> | undefined;
   private timer: ReturnType<typeof engineSetTimeout> | undefined;
 
-  constructor(private readonly url: string, private readonly event: EventScope) {
-    event.onEnd.push(() => {
+  constructor(private readonly url: string, private readonly name: string, readonly event: EventScope | undefined) {
+    event?.onEnd.push(() => {
       this.leftOver = true;
       this.closeWhenIdle();
     });
@@ -124,7 +144,7 @@ class EventConnection {
 
   expectTransaction(): void {
     this.queue ??= new Queue();
-    if (instance.resident) this.event.noteTransaction(this);
+    if (instance.resident && !config.sessionTransactions) this.event?.noteTransaction(this);
   }
 
   hasLock(): boolean {
@@ -132,7 +152,7 @@ class EventConnection {
   }
 
   describe(body: object): object {
-    return Object.assign(body, { connection: `d1-${this.event.id}`, transaction: this.inTransaction, pragmas: this.pragmas });
+    return Object.assign(body, { connection: this.name, transaction: this.inTransaction, pragmas: this.pragmas });
   }
 
   update(statements: Statement[], answer: Answer): void {
@@ -154,7 +174,7 @@ class EventConnection {
       return await call;
     } finally {
       this.calls--;
-      if (this.calls === 0 && !this.inTransaction) this.event.transactions?.delete(this);
+      if (this.calls === 0 && !this.inTransaction) this.event?.transactions?.delete(this);
       this.closeWhenIdle();
     }
   }
@@ -170,7 +190,7 @@ class EventConnection {
   private close(): void {
     this.timer = undefined;
     this.leftOver = false;
-    if (this.event.holds > 0) return;
+    if (this.event?.holds) return;
     if (this.inTransaction) console.warn('a database transaction was still open after its request had ended, so it was rolled back: commit it first, or pass its work to ctx.waitUntil');
     this.closed = true;
     this.hasTemporary = false;
@@ -209,6 +229,11 @@ async function runAfter<T>(earlier: Promise<unknown>[], run: () => Promise<T>): 
   await Promise.allSettled(earlier);
   if (request !== instance.requests) throw d1Error('D1_ERROR', 'the request that made this query has ended; await it, or pass it to ctx.waitUntil');
   return run();
+}
+
+function sharedTransactionError(): Error {
+  return d1Error('D1_ERROR', 'a transaction cannot stay open on a handle that concurrent requests share, because its rollback could undo their writes: '
+    + 'call env.DB.withSession() in this request and run the transaction on its result, or use batch()');
 }
 
 export function d1Error(kind: string, message: string): Error {

@@ -2,7 +2,7 @@
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';
-import { Connection, d1Error, type Answer, type Failure, type Parameter, type Result, type Statement } from './d1-connection.ts';
+import { Connection, d1Error, type Answer, type Failure, type NamedConnection, type Parameter, type Result, type Statement } from './d1-connection.ts';
 
 type Row = Record<string, unknown>;
 
@@ -14,10 +14,12 @@ class D1DatabaseSession {
   readonly #connection: Connection;
   /** A bookmark or a constraint. It is undefined outside a session, where every query goes to the primary. */
   #position: string | undefined;
+  readonly #own: NamedConnection | undefined;
 
   constructor(connection: Connection, position?: string) {
     this.#connection = connection;
     this.#position = position;
+    this.#own = position === undefined ? undefined : connection.openSession();
   }
 
   prepare(sql: string): D1PreparedStatement {
@@ -27,6 +29,25 @@ class D1DatabaseSession {
   async batch(statements: D1PreparedStatement[]): Promise<Perigee.D1Result[]> {
     const answer = await this._query(statements.map((s) => ({ sql: s.statement, params: s.params })), true);
     return answer.results.map((result) => toD1Result(result, answer));
+  }
+
+  /** D1 takes each line for a statement. This accepts statements of several lines too. */
+  async exec(script: string): Promise<Perigee.D1ExecResult> {
+    const lines = script.trim().split('\n');
+    const asWhole = (): Promise<Answer> => this._send([{ sql: script }], false);
+    // Such a script is not atomic, so it must not be tried twice.
+    const controlsTransaction = /^\s*(begin|commit|end|rollback|savepoint|release)\b|;\s*(commit|release)\b/im.test(script);
+    let answer = await (controlsTransaction ? asWhole() : this._send(lines.map((sql) => ({ sql })), false));
+    if (!controlsTransaction && lines.length > 1 && /incomplete input|syntax error|unrecognized token/.test(answer.error?.message ?? '')) {
+      const whole = await asWhole();
+      if (!whole.error) answer = whole;
+    }
+    if (answer.error) {
+      if (controlsTransaction) throw d1Error('D1_EXEC_ERROR', describe(answer.error));
+      const failed = lines.filter((line) => !blank.test(line))[answer.error.statement];
+      throw d1Error('D1_EXEC_ERROR', `Error in line ${lines.indexOf(failed) + 1}: ${failed}: ${describe(answer.error)}`);
+    }
+    return { count: answer.results.length, duration: answer.results.reduce((sum, result) => sum + result.duration_ms, 0) };
   }
 
   getBookmark(): string | null {
@@ -46,7 +67,7 @@ class D1DatabaseSession {
       const replica = this.#position !== undefined && this.#position !== firstPrimary;
       return { statements, d1: true, atomic: true, objects, replica, bookmark: this.getBookmark() ?? undefined };
     };
-    return this.#connection.send(statements, body, ({ bookmark, primary }) => {
+    return this.#connection.send(this.#own, statements, body, ({ bookmark, primary }) => {
       // The primary's bookmark also replaces one that it did not issue, such as D1's own in an old cookie.
       const known = this.getBookmark();
       if (bookmark && this.#position !== undefined && (known === null || known < bookmark || (primary && known.length !== bookmark.length))) this.#position = bookmark;
@@ -71,23 +92,8 @@ class D1Database {
     return this.#primary.batch(statements);
   }
 
-  /** D1 takes each line for a statement. This accepts statements of several lines too. */
-  async exec(script: string): Promise<Perigee.D1ExecResult> {
-    const lines = script.trim().split('\n');
-    const asWhole = (): Promise<Answer> => this.#primary._send([{ sql: script }], false);
-    // Such a script is not atomic, so it must not be tried twice.
-    const controlsTransaction = /^\s*(begin|commit|end|rollback|savepoint|release)\b|;\s*(commit|release)\b/im.test(script);
-    let answer = await (controlsTransaction ? asWhole() : this.#primary._send(lines.map((sql) => ({ sql })), false));
-    if (!controlsTransaction && lines.length > 1 && /incomplete input|syntax error|unrecognized token/.test(answer.error?.message ?? '')) {
-      const whole = await asWhole();
-      if (!whole.error) answer = whole;
-    }
-    if (answer.error) {
-      if (controlsTransaction) throw d1Error('D1_EXEC_ERROR', describe(answer.error));
-      const failed = lines.filter((line) => !blank.test(line))[answer.error.statement];
-      throw d1Error('D1_EXEC_ERROR', `Error in line ${lines.indexOf(failed) + 1}: ${failed}: ${describe(answer.error)}`);
-    }
-    return { count: answer.results.length, duration: answer.results.reduce((sum, result) => sum + result.duration_ms, 0) };
+  exec(script: string): Promise<Perigee.D1ExecResult> {
+    return this.#primary.exec(script);
   }
 
   withSession(constraintOrBookmark?: string | null): D1DatabaseSession {

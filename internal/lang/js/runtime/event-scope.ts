@@ -28,6 +28,8 @@ export const eventScopes: {
   startup?: EventScope;
   /** Set once the instance is known to serve more than one event. */
   several?: boolean;
+  /** Set if they can overlap. */
+  concurrent?: boolean;
 } = {};
 
 const eventOf = (frame: Frame): EventScope | undefined => frame?.get(EventScope) as EventScope | undefined;

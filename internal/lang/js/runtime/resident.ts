@@ -27,6 +27,7 @@ residency.serve = (event) => {
   event.waitUntil(stopped.promise);
   instance.resident = { onDisconnect: (ctx, callback) => requestOf(ctx)?.onDisconnect(callback) };
   eventScopes.several = true;
+  eventScopes.concurrent = true;
   asyncContext.frame = withNewEvent(asyncContext.frame); // for the constructor of an object
   listenToRest(residency.serveObject?.() ?? ((kind, data, handle) => {
     if (kind === Kind.Request) new ResidentRequest(handle).serve(data as Bytes);
