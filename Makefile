@@ -100,6 +100,11 @@ test-releases: ## run random sequences of deploys, rollbacks, splits and restart
 	PERIGEE_LONG=1 SEED=$(SEED) PERIGEE_SHARED_CODE=1 go test -trimpath -vet=off $(wazeroflag) ./cmd/perigee -v -count 1 -timeout 2h -parallel 3 -run '^TestRandomReleaseSequences' \
 		-sequences $(or $(SEQUENCES),1000) -rounds $(or $(ROUNDS),4)
 
+.PHONY: test-leases
+test-leases: ## read under leases during 1,000 seeded runs with drifting clocks, and as many with frozen ones (SEEDS)
+	go test -trimpath -vet=off ./internal/storage/replica -v -count 1 -timeout 2h -run '^(TestLeasedReadsAreCurrent|TestWritesAndStrictReadsSurvive)' \
+		-seeds $(or $(SEEDS),1000)
+
 .PHONY: test-moves
 test-moves: ## move Durable Objects during 1,000 seeded runs with kills and restores (SEEDS), and forget 100,000 deleted ones
 	go test -trimpath -vet=off ./internal/storage/objectdb -v -count 1 -timeout 1h -run '^(TestObjectsSurviveMoves|TestDeletedObjectsLeaveNoRows)' \

@@ -32,8 +32,10 @@ type cluster struct {
 	t   *testing.T
 	dir string
 	network
-	up    atomic.Bool // the result of Config.Up
-	short atomic.Bool // Config.Full returns an error
+	up     atomic.Bool // the result of Config.Up
+	short  atomic.Bool // Config.Full returns an error
+	twins  atomic.Bool // the result of Config.HasTwin
+	clocks sync.Map    // by name: its *machineClock
 
 	mu      sync.Mutex // guards the fields below
 	hosts   map[perigee.NodeID]*Host
@@ -115,9 +117,12 @@ func (c *cluster) start(names string) {
 		}
 		h, err := Open(Config{
 			Dir: filepath.Join(c.dir, string(node)), Self: node, Call: c.caller(node), Changed: func(string) {},
-			Logger: slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", node),
-			Plan:   func(_ string, s Status) Target { return c.plan(node, s) },
-			Up:     func(perigee.NodeID) bool { return c.up.Load() },
+			Logger:  slog.New(slog.NewTextHandler(c, &slog.HandlerOptions{Level: slog.LevelDebug})).With("node", node),
+			Plan:    func(_ string, s Status) Target { return c.plan(node, s) },
+			Up:      func(perigee.NodeID) bool { return c.up.Load() },
+			Leases:  func(string) bool { return true },
+			HasTwin: c.twins.Load,
+			clocks:  c.clockOf(string(node)).read,
 			Full: func() error {
 				if c.short.Load() {
 					return errors.New("little space is left")

@@ -32,7 +32,7 @@ type envelopeKind uint64
 
 // The kinds of envelope. A receiver ignores kinds that it does not know.
 const (
-	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo; for payload, marksFor
+	kindPing    envelopeKind = 1 // between Hosts: from is the incarnation; for term and applied, see echo; for payload, marksFor and leasePing
 	kindRaft    envelopeKind = 2 // payload is a Raft message
 	kindSleep   envelopeKind = 3 // the leader stops its heartbeats; payload is a uvarint, the index that all members have
 	kindHello   envelopeKind = 4 // the sender has no leader or doubts that it has one
@@ -40,6 +40,11 @@ const (
 	kindLost    envelopeKind = 6 // the sender's node does not have the replica named in from
 	// kindOutdated says that the sender has given way to another copy. payload is that copy's history.
 	kindOutdated envelopeKind = 7
+
+	// The payload of these is a leaseMessage.
+	kindLeaseRequest envelopeKind = 8
+	kindLeaseGrant   envelopeKind = 9
+	kindLeaseRelease envelopeKind = 10
 )
 
 // The flags of an envelope.

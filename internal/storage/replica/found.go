@@ -70,6 +70,7 @@ func (h *Host) create(name string, staged *store.DB, state persistentState) erro
 	}
 	if old := h.Group(name); old != nil {
 		old.SetAside()
+		old.outlastPromise()
 	}
 	if state.Applied > 0 {
 		h.noteReplaced(name)
@@ -103,6 +104,7 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		if g.end(keepFiles); g.disposition != keepFiles {
 			return ErrClosed
 		}
+		g.outlastPromise()
 		db, state := store.Open(g.db.Load().Dir()), h.foundingState(group)
 		err := g.fault
 		if !errors.Is(err, store.ErrDamaged) {

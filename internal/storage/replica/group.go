@@ -86,6 +86,7 @@ type Group struct {
 	orphaned      bool     // see Status.Orphaned
 	winner        *history // the copy to which this one has given way
 	aheadUpTo     uint64   // the last write that the file of ahead.go stands for; 0 if there is no such file
+	promise       promise
 	requests
 	leadership
 }
@@ -313,6 +314,7 @@ func (g *Group) tick() error {
 		}
 		return g.restart()
 	}
+	g.sendHeldVotes()
 	if s := g.node.BasicStatus().RaftState; s == raft.StatePreCandidate || s == raft.StateCandidate {
 		g.node.Tick() // an election takes only two round trips, so a failed one is repeated after half the timeout
 	}
@@ -336,6 +338,7 @@ func (g *Group) finish() {
 	g.soleVoter.Store(false)
 	g.node = nil
 	g.stepDown()
+	g.withdrawPromise()
 	g.discardIncoming()
 	db := g.db.Load()
 	db.Close()

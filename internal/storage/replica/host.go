@@ -4,7 +4,7 @@
 // A Host holds one node's replicas. Each replica has one goroutine, which owns its Raft state and is the only writer of
 // its database. The Host owns those goroutines and the ones that talk to peers, and Close ends them all. All groups share
 // two message streams per peer. A group without work stops its timers and its goroutine, and relies on the Hosts' pings
-// to notice a failed leader.
+// to notice a failed leader and to renew its lease (lease.go).
 //
 // A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
 // therefore rejoins as a new member, and cannot vote twice in one term. A node that starts from an old copy of its files
@@ -63,8 +63,15 @@ type Config struct {
 	Clock *clustertime.Clock
 	// Full returns an error while the disk is short of space. Optional.
 	Full func() error
+	// Leases reports whether the leader of a database keeps a lease for reads. It is called like Plan, and for each leased read.
+	// Optional.
+	Leases func(name string) bool
+	// HasTwin reports that another machine runs a copy of Dir, so that this Host cannot promise how its replicas vote. Optional.
+	HasTwin func() bool
 
 	Logger *slog.Logger // default slog.Default()
+
+	clocks func() clockReading // replaces the system's clocks for leases, in tests
 }
 
 // CallKind is the type of a call between Hosts.
@@ -89,6 +96,9 @@ type Host struct {
 	// incarnation changes when this node restarts, or stops a replica without telling the other members.
 	incarnation atomic.Uint64
 
+	leaseClock  *leaseClock
+	leasesEnded atomic.Bool // see EndLeases
+
 	witness witness // its lock is taken before mu
 	repairs repairs
 
@@ -112,6 +122,7 @@ func Open(c Config) (*Host, error) {
 	h.lifecycle = make(chan struct{}, 1)
 	h.ctx, h.stop = context.WithCancel(context.Background())
 	h.incarnation.Store(rand.Uint64())
+	h.leaseClock = newLeaseClock(c.clocks)
 	h.loadMarks()
 	h.loadRepairs()
 	if err := h.load(); err != nil {

@@ -41,6 +41,9 @@ type leadership struct {
 	// missing entries would be too strict for a busy group, and too lax for a quiet one.
 	recentCommit, nextRecentCommit uint64
 
+	leaseRequests map[uint64]*leaseRequest // by voter
+	leaseNumber   uint64                   // of the latest request
+
 	proposedAt time.Time
 	busy       bool // the last proposal came within busyInterval of the one before
 }
@@ -56,6 +59,7 @@ func (g *Group) noteReport(id uint64, r report) {
 	previous := g.reports[id]
 	g.reports[id] = r
 	if previous.applied < g.configuredAt && r.applied >= g.configuredAt {
+		g.requestLease()
 		g.publish()
 	}
 }
@@ -66,9 +70,10 @@ func (g *Group) isLeader() bool { return g.leaderTerm != 0 }
 func (g *Group) lead(term uint64, reconfigured bool) {
 	if !g.isLeader() {
 		g.holds.admit() // not when it steps down, because its status says that it leads until the next publish
+		g.promise.noteLeader(g.host.cfg.Self, term)
 		g.leadership = leadership{
 			leaderTerm: term, configuredAt: g.state.Applied, recentCommit: g.state.Applied, nextRecentCommit: g.state.Applied,
-			lost: map[uint64]bool{}, reports: map[uint64]report{},
+			lost: map[uint64]bool{}, reports: map[uint64]report{}, leaseRequests: map[uint64]*leaseRequest{},
 			invitations: map[perigee.NodeID]time.Time{}, transfers: map[uint64]time.Time{},
 		}
 		for id, node := range g.state.Config.Nodes { // no message reports the loss of this node's earlier replica
@@ -77,6 +82,7 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 	}
 	if reconfigured {
 		g.changing, g.configuredAt = false, g.state.Applied
+		g.dropLease()
 	}
 	g.soleVoter.Store(g.state.Config.isSoleVoter(g.id) && !g.changing)
 	g.replan()
@@ -84,6 +90,7 @@ func (g *Group) lead(term uint64, reconfigured bool) {
 
 func (g *Group) stepDown() {
 	if g.isLeader() {
+		g.dropLease()
 		g.greetMembers() // a sleeping member would otherwise go on trusting this replica
 	}
 	g.leadership = leadership{}
@@ -133,6 +140,7 @@ func (g *Group) replan() {
 		g.wake()
 	}
 	g.reconfigure()
+	g.requestLease()
 	g.publish()
 }
 

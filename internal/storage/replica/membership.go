@@ -204,6 +204,7 @@ func (g *Group) transferTo(id uint64) bool {
 	g.transfers[id] = time.Now().Add(transferRetryDelay)
 	g.wake()
 	g.host.peer(g.state.Config.Nodes[id]).ping(0) // if this node is leaving, the new leader must not hand the group back
+	g.dropLease()
 	g.node.TransferLeader(id)
 	return true
 }

@@ -31,7 +31,7 @@ func (g *Group) sendRaft(m *pb.Message) {
 		g.sendSnapshot(m, node, withheld || g.isForbidden(m.GetTo()))
 		return
 	}
-	if payload, err := proto.Marshal(m); err == nil && !withheld && !g.withholds(m) {
+	if payload, err := proto.Marshal(m); err == nil && !withheld && !g.withholds(m) && !g.holdsVote(m) {
 		if isElection(m) { // the receiver must first learn whether its disk is an old copy
 			g.host.peer(node).ping(0)
 		}
@@ -115,6 +115,8 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 			g.routes[e.from] = from
 		}
 		g.receiveRaft(from, e)
+	case kindLeaseRequest, kindLeaseGrant, kindLeaseRelease:
+		g.receiveLease(e)
 	case kindSleep:
 		g.followIntoSleep(e)
 	case kindHello:
@@ -163,6 +165,7 @@ func (g *Group) receiveRaft(from perigee.NodeID, e envelope) {
 	}
 	if s.Lead == e.from {
 		g.leaderHeardAt = g.ticks
+		g.promise.noteLeader(from, s.GetTerm())
 		g.endAbstentionIfCurrent()
 	}
 	switch {

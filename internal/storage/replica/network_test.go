@@ -35,6 +35,7 @@ type network struct {
 type link struct {
 	stalled   bool // nothing arrives until the link is healed
 	broken    bool // calls fail
+	onlyPings bool // other messages are lost, as if they were stuck in the receiver's queue
 	delay     time.Duration
 	bulkDelay time.Duration // added for the stream of entries
 }
@@ -163,6 +164,9 @@ func (n *network) carry(ctx context.Context, from, to perigee.NodeID, body io.Re
 		for in := bufio.NewReader(body); ctx.Err() == nil; {
 			e, err := readEnvelope(in)
 			count(n, &n.sent, e.kind)
+			if err == nil && e.kind != kindPing && n.link(from, to).onlyPings {
+				continue
+			}
 			sent, m := time.Now(), &pb.Message{}
 			if e.kind == kindRaft && proto.Unmarshal(e.payload, m) == nil && m.GetType() == pb.MsgApp {
 				sent = sent.Add(n.link(from, to).bulkDelay)

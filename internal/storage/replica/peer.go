@@ -22,6 +22,7 @@ type peer struct {
 	host          *Host
 	node          perigee.NodeID
 	control, bulk outbox
+	lease         *leaseLink
 	// failures counts the control streams that broke. Pings add it to the incarnation, so that the peer's groups do not
 	// sleep through a lost message.
 	failures atomic.Uint64
@@ -42,7 +43,7 @@ func (h *Host) peer(node perigee.NodeID) *peer {
 	defer h.mu.Unlock()
 	p := h.peers[node]
 	if p == nil {
-		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now(), echo: newEcho()}
+		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now(), echo: newEcho(), lease: newLeaseLink(h.leaseClock)}
 		p.control.peer, p.bulk.peer = p, p
 		h.peers[node] = p
 	}
@@ -96,6 +97,7 @@ func (h *Host) receiveMessages(from perigee.NodeID, body io.Reader) error {
 
 // noteMessage wakes the groups that a peer belongs to if it was silent or has restarted.
 func (p *peer) noteMessage(e envelope) {
+	hasNewEpoch := e.kind == kindPing && p.lease.notePing(e.payload)
 	p.mu.Lock()
 	changed, restarted := p.silent, e.kind == kindPing && p.incarnation != e.from
 	p.heard, p.silent = time.Now(), false
@@ -107,11 +109,22 @@ func (p *peer) noteMessage(e envelope) {
 		}
 	}
 	p.mu.Unlock()
-	if restarted { // its replicas wait for the mark in this ping
+	if restarted || hasNewEpoch { // its replicas wait for the mark and the epoch in this ping
 		p.ping(flagAnswer)
 	}
 	if changed {
 		p.notifyGroups(false)
+	} else if hasNewEpoch {
+		p.requestLeases()
+	}
+}
+
+// requestLeases replaces the grants that have ended with the peer's epoch, without waking any group.
+func (p *peer) requestLeases() {
+	for _, g := range p.host.Groups() {
+		if s := g.Status(); s.IsLeader && s.Member(p.node) != nil {
+			g.enqueue(g.requestLease)
+		}
 	}
 }
 
@@ -164,6 +177,7 @@ func (p *peer) ping(flags uint64) {
 	}
 	e := envelope{kind: kindPing, from: p.host.incarnation.Load() + p.failures.Load(), flags: flags, payload: p.host.witness.marksFor(p.node)}
 	p.mu.Lock()
+	e.payload = p.lease.appendPing(e.payload)
 	p.echo.stamp(&e)
 	p.mu.Unlock()
 	p.send(e)

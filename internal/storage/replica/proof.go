@@ -7,6 +7,8 @@ import (
 	"slices"
 
 	"go.etcd.io/raft/v3"
+
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
 // A read must see every write that its request could know of. That holds if the leader was still in office at some moment
@@ -17,7 +19,7 @@ import (
 //   - A Vote: another voter was still in the leader's term after the input. The leader is in that term even later, so no
 //     successor can have been elected by then if the two are a majority.
 //
-// None of them depends on a clock. The request's side is in proofcache.go.
+// None of them depends on a clock. The request's side is in proofcache.go. A lease (lease.go) lets a read go ahead of its proof.
 
 // Leadership identifies one term of a group's leader. The zero value stands for an unknown one.
 type Leadership struct {
@@ -32,10 +34,15 @@ type Vote struct {
 	Voters uint64     `json:"voters"` // a hash of the membership that the voter knew
 }
 
-// Proof is what a request offers in place of a Barrier. Both fields are optional.
+// Proof is what a request offers in place of a Barrier. All fields are optional.
 type Proof struct {
 	Confirmed Leadership `json:"confirmed,omitzero"`
 	Vote      Vote       `json:"vote,omitzero"`
+
+	// Leases allows a read under the leader's lease, and receives the pending proof. It must be nil in a write transaction,
+	// whose result has to hold even if it changes nothing. Like Leased, it never leaves the process.
+	Leases *scope.Leases `json:"-"`
+	Leased Leadership    `json:"-"` // like Confirmed, for a lease; it counts only together with Leases
 }
 
 // Confirmation tells a request who has answered one of its calls.
@@ -43,6 +50,7 @@ type Confirmation struct {
 	Leader Leadership `json:"leader,omitzero"`  // zero unless one leader has served the whole call
 	Proved bool       `json:"proved,omitempty"` // the call has established a new proof
 	Waited bool       `json:"waited,omitempty"` // it has waited for a round trip to another replica
+	Leased bool       `json:"leased,omitempty"` // the proof is only a lease
 }
 
 // Leadership returns the term in which this replica leads, or zero.
@@ -114,6 +122,11 @@ func (g *Group) Accept(ctx context.Context, p Proof) (Confirmation, bool) {
 		return Confirmation{Leader: leader}, true
 	case p.Vote.For == leader && g.countVote(ctx, p.Vote) == nil:
 		return Confirmation{Leader: leader, Proved: true}, true
+	case p.Leases == nil || g.LeadsAlone():
+	case p.Leased == leader:
+		return Confirmation{Leader: leader, Leased: true}, true
+	case g.readUnderLease(ctx, leader, p.Leases):
+		return Confirmation{Leader: leader, Proved: true, Leased: true}, true
 	}
 	return Confirmation{}, false
 }
@@ -129,10 +142,15 @@ func (g *Group) countVote(ctx context.Context, v Vote) error {
 			answer <- reply{err: ErrNotLeader}
 			return
 		}
-		g.readRounds = append(g.readRounds, readRound{index: g.node.BasicStatus().GetCommit(), readers: []chan<- reply{answer}})
+		g.answerOnceApplied(answer)
 	})
 	_, err := g.await(ctx, answer)
 	return err
+}
+
+// answerOnceApplied answers a reader once View has everything that is committed now.
+func (g *Group) answerOnceApplied(answer chan<- reply) {
+	g.readRounds = append(g.readRounds, readRound{index: g.node.BasicStatus().GetCommit(), readers: []chan<- reply{answer}})
 }
 
 // Committed returns the Confirmation of a call whose write was proposed and committed during the call. leader is the

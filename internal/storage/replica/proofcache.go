@@ -61,6 +61,9 @@ func (p *ProofCache) End(u ProofUse, c Confirmation) {
 	p.answers++
 	if current && c.Proved && c.Leader != (Leadership{}) && (u.inputs >= p.basis.inputs || p.proof == Proof{}) {
 		p.proof, p.basis = Proof{Confirmed: c.Leader}, u
+		if c.Leased {
+			p.proof = Proof{Leased: c.Leader}
+		}
 	}
 }
 

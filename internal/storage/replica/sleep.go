@@ -12,8 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
-// Sleep only stops the timers, so it cannot affect safety: a sleeping leader still confirms its leadership before it
-// answers. A member that misses the sleep message times out and wakes the others.
+// Sleep only stops the timers, so it cannot affect safety: a sleeping leader still checks its leadership or its lease before
+// it answers. A member that misses the sleep message times out and wakes the others.
 
 const sleepAfterTicks = 30
 

@@ -23,12 +23,15 @@ type Scope struct {
 	Gated bool
 	// OneCall is set if the Scope ends with the call that carries it, as for a container.
 	OneCall bool
+	// Leases is set before the guest runs, if all of its writes are preceded by AwaitLeases. Otherwise it reads under no lease.
+	Leases *Leases
 
-	gate        atomic.Pointer[Gate]
-	inputs      atomic.Uint64
-	limit, used atomic.Int64 // the guest's fuel, as of its last Settle
-	owedFuel    atomic.Int64
-	computed    atomic.Int64 // nanoseconds
+	gate         atomic.Pointer[Gate]
+	awaitedLease atomic.Bool
+	inputs       atomic.Uint64
+	limit, used  atomic.Int64 // the guest's fuel, as of its last Settle
+	owedFuel     atomic.Int64
+	computed     atomic.Int64 // nanoseconds
 
 	mu        sync.Mutex // guards the fields below
 	resources map[any]Resource
