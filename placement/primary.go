@@ -146,6 +146,9 @@ func (s primarySite) waitFrom(region perigee.Region, load stateLoad) float64 {
 	if region == "" || region == s.region || !slices.Contains(s.Voters[:], region) {
 		reads += load.readsUnlessVoter
 	}
+	if region != s.region && !slices.Contains(s.Voters[:], region) {
+		reads += load.readsUnlessMember
+	}
 	return load.trips*estimateRTT(s.regions, region, s.region).Seconds() + reads*s.ReadRTT.Seconds() + load.writes*s.WriteRTT.Seconds()
 }
 

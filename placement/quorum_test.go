@@ -34,6 +34,9 @@ func TestPrimaryCountsOnlyTheReadsThatWaitForAReplica(t *testing.T) {
 		{StateOperation{Region: "syd", MayVote: true}, 0},
 		{StateOperation{Region: "fra", MayVote: true}, 1},
 		{StateOperation{Region: "tok", MayVote: true}, 1},
+		{StateOperation{Region: "fra", MayLease: true}, 0},
+		{StateOperation{Region: "syd", MayLease: true}, 0},
+		{StateOperation{Region: "tok", MayLease: true}, 1},
 	} {
 		var traffic StateTraffic
 		traffic.Add(time.Now(), c.op)

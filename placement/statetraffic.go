@@ -51,10 +51,12 @@ type StateOperation struct {
 	Region perigee.Region // see StateCaller
 	Trip   bool           // it costs a round trip between Region and the primary
 	Write  bool
-	// Proved marks a read that an earlier operation of its request has spared the wait for a replica.
+	// Proved marks a read that waits for no replica wherever the primary is, thanks to a lease or an earlier operation.
 	Proved bool
 	// MayVote marks a read that waits for no replica if Region has a voter besides the primary.
 	MayVote bool
+	// MayLease marks a read that waits for no replica if Region has the primary or another voter.
+	MayLease bool
 }
 
 // StateTraffic counts the recent operations of one primary in bounded memory. The zero value is empty.
@@ -71,10 +73,16 @@ type stateSlot struct {
 type stateWindow map[perigee.Region]stateLoad
 
 // stateLoad counts round trips to the primary, and the operations that wait for a replica.
-type stateLoad struct{ trips, reads, readsUnlessVoter, writes float64 }
+type stateLoad struct{ trips, reads, readsUnlessVoter, readsUnlessMember, writes float64 }
 
 func (l stateLoad) plus(other stateLoad) stateLoad {
-	return stateLoad{l.trips + other.trips, l.reads + other.reads, l.readsUnlessVoter + other.readsUnlessVoter, l.writes + other.writes}
+	return stateLoad{
+		trips:             l.trips + other.trips,
+		reads:             l.reads + other.reads,
+		readsUnlessVoter:  l.readsUnlessVoter + other.readsUnlessVoter,
+		readsUnlessMember: l.readsUnlessMember + other.readsUnlessMember,
+		writes:            l.writes + other.writes,
+	}
 }
 
 // Add counts an operation.
@@ -87,6 +95,8 @@ func (t *StateTraffic) Add(now time.Time, op StateOperation) {
 	case op.Write:
 		load.writes = 1
 	case op.Proved:
+	case op.MayLease:
+		load.readsUnlessMember = 1
 	case op.MayVote:
 		load.readsUnlessVoter = 1
 	default:
