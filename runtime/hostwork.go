@@ -54,3 +54,14 @@ func (q *invocation) beforeOutput() {
 	q.exchange.Await(func() { err = q.awaitOutput() })
 	q.exchange.Must(err)
 }
+
+// beforeWrite is beforeOutput for an output that may change data elsewhere.
+func (q *invocation) beforeWrite() {
+	q.beforeOutput()
+	if !q.scope.Leases.Unproved() {
+		return
+	}
+	var err error
+	q.exchange.Await(func() { err = q.scope.AwaitLeases(q.ctx) })
+	q.exchange.Must(err)
+}

@@ -27,13 +27,19 @@ func (b inputBody) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// asInput reports the response of the next handler as an input.
+// asInput reports the response of the next handler as an input. A request that may write there waits for leased reads.
 func (q *invocation) asInput(next http.Handler) http.Handler {
 	if q.rev.outboundTransport == nil {
 		return next
 	}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		defer q.scope.NoteInput()
+		if r.Method != http.MethodGet && r.Method != http.MethodHead {
+			if err := q.scope.AwaitLeases(r.Context()); err != nil {
+				http.Error(w, err.Error(), http.StatusServiceUnavailable)
+				return
+			}
+		}
 		next.ServeHTTP(w, r)
 	})
 }

@@ -127,6 +127,9 @@ func (c countingBody) Read(p []byte) (int, error) {
 func (q *invocation) bindContext(ctx context.Context) context.Context {
 	if q.rev.outboundTransport != nil {
 		q.scope.Gated = q.rev.command == nil && !q.preparingImage
+		if q.scope.Gated && q.scope.Leases == nil {
+			q.scope.Leases = q.instance.Leases()
+		}
 		ctx = scope.With(ctx, &q.scope)
 		q.scope.Settle(int64(min(q.rev.fuelLimit, 1<<62)), 0)
 	}
@@ -312,7 +315,7 @@ func (q *invocation) connect(address string) *socket.Socket {
 func (q *invocation) requestSockets() *socket.Set {
 	if q.sockets == nil {
 		q.sockets = socket.NewSet(q.dial, q.instance.Take)
-		q.sockets.BeforeWrite, q.sockets.AfterInput = q.beforeOutput, q.scope.NoteInput
+		q.sockets.BeforeWrite, q.sockets.AfterInput = q.beforeWrite, q.scope.NoteInput
 	}
 	return q.sockets
 }

@@ -29,7 +29,12 @@ func (q *invocation) openMailbox() *mailbox.Mailbox {
 			Budget: residentBudget{q.runtime, q.rev}, Outbound: q.rev.outboundTransport, Objects: q.rev.spec.Objects,
 			RequestID: q.exchange.Request.Header.Get(abi.RequestID),
 		})
-		q.mailbox.Attach(mailbox.Guest{Wake: sockets.Wake(), Notify: sockets.NotifyGuest, BeginEvent: func(string) { q.scope.NoteInput() }})
+		q.mailbox.Attach(mailbox.Guest{
+			Wake:        sockets.Wake(),
+			Notify:      sockets.NotifyGuest,
+			BeginEvent:  func(string) { q.scope.NoteInput() },
+			BeforeWrite: q.beforeWrite,
+		})
 	}
 	return q.mailbox
 }

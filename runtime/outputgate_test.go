@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -65,5 +66,51 @@ func TestOutputIsWithheldAfterALostRead(t *testing.T) {
 		if !errors.Is(err, errLostRead) || used.Sent || received.Load() > 0 {
 			t.Errorf("%s: %v, usage %+v, and %d bytes on the socket", path, err, used, received.Load())
 		}
+	}
+}
+
+func TestLeasedReadHoldsBackWritesOfASharedInstanceButNoResponse(t *testing.T) {
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	spec := javaScriptSpec(t, `import { connect } from 'cloudflare:sockets';
+	let requests = 0;
+	export default async (request) => {
+		const path = new URL(request.url).pathname;
+		const socket = path === '/fail' && connect('db.example:1');
+		await socket?.opened;
+		await fetch('http://cart.state.internal' + path);
+		if (socket) await socket.writable.getWriter().write(new Uint8Array(1));
+		return new Response(String(++requests));
+	}`, source.Options{})
+	spec.Isolation = "shared"
+	proofs := make(chan func(error), 1)
+	spec.Outbound = roundTripperFunc(func(req *http.Request) (*http.Response, error) {
+		switch req.URL.Path {
+		case "/read":
+			proofs <- scope.From(req.Context()).Leases.Add("primary")
+		case "/fail":
+			(<-proofs)(errLostRead)
+		}
+		return &http.Response{StatusCode: http.StatusNoContent, Header: http.Header{}, Body: http.NoBody}, nil
+	})
+	spec.Dial = func(context.Context, string) (net.Conn, error) {
+		guest, peer := net.Pipe()
+		go func() { _, _ = io.Copy(io.Discard, peer) }()
+		return tcpPipe{guest}, nil
+	}
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+	expect := func(path, want string) {
+		t.Helper()
+		if w, _, err := invoke(t, r, "js", get(path)); err != nil || w.Body.String() != want {
+			t.Fatalf("%s: %q, %v; want %q", path, w.Body, err, want)
+		}
+	}
+	expect("/read", "1")
+	expect("/other", "2")
+	(<-proofs)(errLostRead)
+	expect("/read", "1") // in a new instance
+	if _, _, err := invoke(t, r, "js", get("/fail")); err == nil || !strings.Contains(err.Error(), "outdated data") {
+		t.Errorf("a write after the previous request's proof has failed: %v", err)
 	}
 }

@@ -74,7 +74,7 @@ func (f *residentFixture) startRoom(name string, m *mailbox.Mailbox) *testRoom {
 		end(f.runtime.RunObject(f.Context(), "rooms", &mailbox.Object{
 			Mailbox: m,
 			Lease:   mailbox.Lease{Context: lease, Record: func(mailbox.Usage) error { return nil }, Release: func() {}},
-			Gate:    mailbox.NewGate(func(bool) mailbox.Ticket { return nil }, unlimitedBudget{}),
+			Gate:    mailbox.NewGate(func(mailbox.Check) mailbox.Ticket { return nil }, unlimitedBudget{}),
 			Class:   "Room",
 			ID:      strings.Repeat("0", 64),
 			Name:    name,

@@ -89,11 +89,12 @@ func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host strin
 func (s *resident) guest() mailbox.Guest {
 	sockets := s.q.requestSockets()
 	return mailbox.Guest{
-		Wake:       sockets.Wake(),
-		Notify:     sockets.NotifyGuest,
-		BeginEvent: s.beginEvent,
-		Exception:  s.q.exchange.Log.TakeException,
-		Calling:    s.q.outbound.Active,
+		Wake:        sockets.Wake(),
+		Notify:      sockets.NotifyGuest,
+		BeginEvent:  s.beginEvent,
+		Exception:   s.q.exchange.Log.TakeException,
+		Calling:     s.q.outbound.Active,
+		BeforeWrite: s.q.beforeWrite,
 	}
 }
 
@@ -215,6 +216,7 @@ func (s *resident) beginEvent(requestID string) {
 	}
 	s.q.cpuLimit.reset(s.q.times())
 	s.q.scope.NoteInput()
+	s.q.exchange.Must(s.q.scope.Leases.Err()) // the instance could never write again
 	s.q.outbound.Limits.Open = s.mailbox.OutboundPlaces()
 	s.runtime.residents.touch(s)
 	s.publishUsage()

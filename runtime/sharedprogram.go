@@ -28,7 +28,7 @@ func (q *invocation) resumeProgram(ctx context.Context) context.Context {
 		q.instance.Attach(s)
 	}
 	s.pool.Serve(ctx)
-	s.sockets.BeforeWrite, s.sockets.AfterInput = q.beforeOutput, q.scope.NoteInput
+	s.sockets.BeforeWrite, s.sockets.AfterInput = q.beforeWrite, q.scope.NoteInput
 	q.shared, q.component = s, s.call
 	return s.call.Resume(ctx, q.exchange, config, s.sockets.NextRequest())
 }

@@ -208,8 +208,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	ctx, cancel := context.WithCancelCause(storage.Context())
 	defer cancel(nil)
 	defer context.AfterFunc(t.leading, func() { cancel(context.Cause(t.leading)) })()
-	gate := mailbox.NewGate(func(confirm bool) mailbox.Ticket {
-		ticket := ticketOf(storage, confirm)
+	gate := mailbox.NewGate(func(check mailbox.Check) mailbox.Ticket {
+		ticket := ticketOf(storage, check)
 		o.outputWaits.Store(ticket != nil)
 		return ticket
 	}, s.budgetOf(t.key.Function))
@@ -252,9 +252,12 @@ func outputWait(life context.Context, err error) (context.Context, context.Cance
 }
 
 // ticketOf returns nil if an output may leave at once.
-func ticketOf(storage *objectdb.Storage, confirm bool) mailbox.Ticket {
+func ticketOf(storage *objectdb.Storage, check mailbox.Check) mailbox.Ticket {
 	take := storage.WriteTicket
-	if confirm {
+	switch check {
+	case mailbox.CheckLease:
+		take = storage.AcceptTicket
+	case mailbox.CheckProof:
 		take = storage.Ticket
 	}
 	if t := take(); !t.Ready() {

@@ -1,18 +1,44 @@
 package worker
 
 import (
-	"context"
 	"io"
 	"net/http"
+	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
-// gateRequest waits until a guest's request may leave, and returns one whose streamed body waits too.
-func gateRequest(r *http.Request) (*http.Request, error) {
+// isUnfencedWrite reports whether a guest's request may change data outside its function's replicated storage. That storage
+// protects its own writes from leased reads, without a wait.
+func isUnfencedWrite(m *perigee.Manifest, r *http.Request) bool {
+	if r.Method == http.MethodGet || r.Method == http.MethodHead {
+		return false
+	}
+	name, service, _ := strings.Cut(strings.ToLower(r.URL.Host), ".")
+	switch {
+	case r.URL.Scheme != "http":
+		return true
+	case service == "state.internal":
+		return m.State[name].Store != ""
+	case service == "blob.internal":
+		return m.Blobs[name].Store != "" || m.Blobs[name].Function != ""
+	}
+	return service != "queue.internal"
+}
+
+// gateRequest waits until a guest's request may leave, and returns one whose streamed body waits too. If writes is set, both
+// also wait for the proofs of leased reads.
+func gateRequest(r *http.Request, writes bool) (*http.Request, error) {
 	ctx := r.Context()
 	s := scope.From(ctx)
-	if err := s.AwaitOutput(ctx); err != nil {
+	await := func() error {
+		if err := s.AwaitOutput(ctx); err != nil || !writes {
+			return err
+		}
+		return s.AwaitLeases(ctx)
+	}
+	if err := await(); err != nil {
 		if r.Body != nil {
 			r.Body.Close()
 		}
@@ -20,20 +46,19 @@ func gateRequest(r *http.Request) (*http.Request, error) {
 	}
 	if s != nil && r.Body != nil && r.Body != http.NoBody && r.GetBody == nil {
 		r = r.WithContext(ctx)
-		r.Body = gatedBody{r.Body, s, ctx}
+		r.Body = gatedBody{r.Body, await}
 	}
 	return r, nil
 }
 
 type gatedBody struct {
 	io.ReadCloser
-	scope *scope.Scope
-	ctx   context.Context
+	await func() error
 }
 
 func (b gatedBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err := b.scope.AwaitOutput(b.ctx); err != nil {
+	if err := b.await(); err != nil {
 		return 0, err
 	}
 	return n, err

@@ -87,7 +87,7 @@ func (s *serviceRouter) RoundTrip(r *http.Request) (*http.Response, error) {
 func (s *serviceRouter) send(r *http.Request) (*http.Response, error) {
 	if r.URL != nil && !strings.HasSuffix(r.URL.Host, sqldb.HostSuffix) {
 		var err error
-		if r, err = gateRequest(r); err != nil {
+		if r, err = gateRequest(r, isUnfencedWrite(s.manifest, r)); err != nil {
 			return nil, err
 		}
 	}

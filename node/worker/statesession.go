@@ -52,6 +52,9 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	ctx = group.WithSession(ctx, fn.Name, caller, isTrigger || perigee.CallerFrom(ctx) == fn.Name)
 	session := group.SessionOf(ctx, fn.Name)
 	session.RequireSince(h.firstRequestTime())
+	if mayLease(ctx, m, isTrigger) {
+		session.AllowLeases()
+	}
 	if r.Header.Get("Upgrade") != "" { // a WebSocket keeps its Session for life
 		return ctx
 	}
@@ -62,6 +65,12 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		session.MarkSafe()
 	}
 	return ctx
+}
+
+// mayLease reports whether a request may read under its primary's lease. The response to a trigger acknowledges a message, and a
+// calling function may store the response. A single instance serves both.
+func mayLease(ctx context.Context, m *perigee.Manifest, isTrigger bool) bool {
+	return defaults.ReadsUnderLease(m) && !isTrigger && perigee.DepthFrom(ctx) == 0 && !isSingle(m)
 }
 
 // runsBesideData reports whether a request has left its entry region because its route follows its data.

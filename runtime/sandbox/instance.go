@@ -9,6 +9,7 @@ import (
 	"github.com/tetratelabs/wazero/api"
 	"github.com/tetratelabs/wazero/experimental"
 
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
@@ -44,6 +45,7 @@ type Instance struct {
 
 	attached  interface{ Close() } // see Attach
 	keptBytes int64                // bytes reserved by Keep
+	leases    *scope.Leases        // nil unless the instance is shared
 
 	turn timeslice.Turn
 
@@ -281,4 +283,15 @@ func (i *Instance) destroy() {
 	i.memory.release()
 	i.releaseMappings()
 	i.module.memoryAccount.leave(i, i.memory.reservedBytes)
+}
+
+// Leases returns the record of leased reads for a new request. A shared instance keeps it, as its memory keeps their results.
+func (i *Instance) Leases() *scope.Leases {
+	if !i.Shared() {
+		return &scope.Leases{}
+	}
+	if i.leases == nil {
+		i.leases = &scope.Leases{}
+	}
+	return i.leases
 }

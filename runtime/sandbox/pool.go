@@ -28,14 +28,16 @@ type instancePool struct {
 func (p *instancePool) get() *Instance {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	n := len(p.instances)
-	if n == 0 {
-		return nil
+	for n := len(p.instances); n > 0; n-- {
+		s := p.instances[n-1]
+		p.instances[n-1] = nil
+		p.instances = p.instances[:n-1]
+		if s.leases.Err() == nil {
+			return s
+		}
+		s.destroy() // it may have outdated data in its memory, and could never write again
 	}
-	s := p.instances[n-1]
-	p.instances[n-1] = nil
-	p.instances = p.instances[:n-1]
-	return s
+	return nil
 }
 
 // put adds a reusable instance to the pool.

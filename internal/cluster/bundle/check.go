@@ -148,7 +148,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	c.checkStaticPage("not_found", m.NotFound, m)
 	c.checkOneOf("receipt", m.Receipt, "full", "region", "off")
 	c.checkOneOf("replication", m.Replication, perigee.ReplicationSync, perigee.ReplicationAsync)
-	c.checkOneOf("reads", m.Reads, "primary", "local")
+	c.checkOneOf("reads", m.Reads, "primary", "local", "strict")
 	c.checkReadsCookie(m)
 	c.checkObjectPlacement(m)
 	c.checkOneOf("steer", m.Steer, "off", steeringModePrefer, "force")

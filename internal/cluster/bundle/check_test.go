@@ -108,7 +108,7 @@ func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 		}, "", ""},
 		{"cookie", func(m *M) { m.Reads, m.ReadsCookie = "local", true }, "", ""},
 		{"cookie without local reads", func(m *M) { m.ReadsCookie, m.Outbound, m.Next = true, nil, "" }, "reads_cookie", "no local reads"},
-		{"reads unknown", func(m *M) { m.Reads = "nearest" }, "reads", `"primary" or "local"`},
+		{"reads unknown", func(m *M) { m.Reads = "nearest" }, "reads", `"local" or "strict"`},
 		{"local reads in NATS", func(m *M) { m.State = map[string]perigee.Bucket{"cart": {Store: "nats", Reads: "local"}} }, "state.cart.reads", "no copies on the nodes"},
 		{"replication", func(m *M) { m.Replication = "async" }, "", ""},
 		{"replication unknown", func(m *M) { m.Replication = "quorum" }, "replication", `"sync" or "async"`},

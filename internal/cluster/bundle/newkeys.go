@@ -88,6 +88,7 @@ var manifestKeyLevels = []struct {
 	{8, `object_placement = "users"`, func(m *perigee.Manifest) bool { return m.ObjectPlacement == perigee.ObjectsNearUsers }},
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
+	{9, `reads = "strict"`, func(m *perigee.Manifest) bool { return m.Reads == "strict" }},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

@@ -41,6 +41,8 @@ var (
 	PlacedObjects = add("0.5", hasDefaultObjectPlacement, "Without `object_placement`, each Durable Object lives near its users, and a backup is consistent for each group of objects", "All objects live at the primary, and a backup has one moment of the whole function")
 
 	SessionTransactions = add("0.6", usesD1, "A transaction belongs to its `env.DB.withSession()`, and `BEGIN` on `env.DB` throws in a single instance, a WebSocket's instance or a Durable Object", "It belongs to the request, and its rollback also undoes the writes that this request has run for others")
+
+	LeasedReads = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
 )
 
 // Change is a default that a release has changed.

@@ -148,6 +148,9 @@ func (s *stream) sendFrame(f Frame) socket.SendResult { return s.sendSharedFrame
 // sendSharedFrame is sendFrame for data that may be shared with the previous output, which has paid for it in the gate.
 func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	m, ch := s.mailbox, s.channel
+	if f.Kind != FrameClose {
+		m.beforeWrite()
+	}
 	m.mu.Lock()
 	ch.handshake = false
 	if ch.abandoned {
@@ -159,7 +162,10 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 		return socket.Closed
 	}
 	// Later parts of a body and the messages of sockets need no new proof of leadership.
-	confirm := !ch.socket && (ch.opening != FrameFetch || !ch.answered)
+	check := NoCheck
+	if !ch.socket && (ch.opening != FrameFetch || !ch.answered) {
+		check = CheckProof
+	}
 	result, tellGuest := socket.Sent, ch.socket
 	switch {
 	case f.Kind == FrameClose:
@@ -168,6 +174,7 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	case ch.unread > maxUnread:
 		f, result, tellGuest = CloseFrame(socket.CloseTooSlow, "messages are read too slowly"), socket.Closed, true
 	case f.Kind == FrameUpgrade:
+		check = min(check, CheckLease)
 		ch.socket, ch.parking = true, true
 	case f.Kind == FrameMessage:
 		if ch.socket && ch.incoming {
@@ -183,7 +190,7 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	if shared {
 		cost -= len(f.Data)
 	}
-	m.output(confirm, cost, func() {
+	m.output(check, cost, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		if ch.peer.Deliver(f); f.Kind == FrameClose && tellGuest {

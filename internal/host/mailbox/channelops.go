@@ -73,6 +73,9 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 	if len(stub.Name) > maxNameBytes { // as on Cloudflare, the object then does not learn its name
 		stub.Name = ""
 	}
+	if !isHandshake(first) {
+		m.beforeWrite()
+	}
 	open, err := m.config.Objects.Find(c.Context(), stub)
 	if err != nil {
 		return nil, err
@@ -89,7 +92,7 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 	m.firstCall = cmp.Or(m.firstCall, s.handle)
 	first.Code = m.firstCall
 	m.mu.Unlock()
-	m.output(true, first.cost(), func() {
+	m.output(CheckProof, first.cost(), func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		s.channel.peer = open(first, s.requestID, s)

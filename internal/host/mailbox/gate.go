@@ -19,12 +19,21 @@ type Ticket interface {
 	Err() error
 }
 
+// Check says how an output makes sure that this node still leads.
+type Check int
+
+// The values of Check.
+const (
+	NoCheck    Check = iota
+	CheckLease       // the primary's lease is enough
+	CheckProof
+)
+
 // Gate is the output gate of one instance of a Durable Object. It holds each output until the writes before it are durable,
 // and keeps the order of all outputs on channels and sockets. A goroutine exists while it holds any.
 type Gate struct {
-	// ticket is called on the guest's goroutine. With confirm, the ticket also proves that this node still leads. It returns
-	// nil if there is nothing to wait for.
-	ticket    func(confirm bool) Ticket
+	// ticket is called on the guest's goroutine. It returns nil if there is nothing to wait for.
+	ticket    func(Check) Ticket
 	budget    socket.Budget
 	releasing sync.WaitGroup
 	abandoned chan struct{}
@@ -43,13 +52,13 @@ type heldOutput struct {
 }
 
 // NewGate returns an open gate. See Gate.ticket.
-func NewGate(ticket func(confirm bool) Ticket, budget socket.Budget) *Gate {
+func NewGate(ticket func(Check) Ticket, budget socket.Budget) *Gate {
 	return &Gate{ticket: ticket, budget: budget, abandoned: make(chan struct{})}
 }
 
 // pass calls release now or later, or never if the writes are lost. It returns false if there is no memory to hold the output.
-func (g *Gate) pass(confirm bool, cost int, release func()) bool {
-	out := heldOutput{g.ticket(confirm), int64(cost), release}
+func (g *Gate) pass(check Check, cost int, release func()) bool {
+	out := heldOutput{g.ticket(check), int64(cost), release}
 	g.mu.Lock()
 	if out.ticket == nil && !g.running && !g.failed {
 		g.mu.Unlock()
@@ -114,7 +123,11 @@ func (g *Gate) Drain(ctx context.Context) bool {
 // BeforeOutbound must be called on the guest's goroutine before it gives data to Transport or Dialer. The later parts of a
 // request body need no confirmation.
 func (g *Gate) BeforeOutbound(confirm bool) {
-	t := g.ticket(confirm)
+	check := NoCheck
+	if confirm {
+		check = CheckProof
+	}
+	t := g.ticket(check)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if confirm {
@@ -258,10 +271,10 @@ func (c *gatedConn) CloseWrite() error {
 }
 
 // output calls release once the output gate allows it. Only the guest's goroutine calls it, without the mutex.
-func (m *Mailbox) output(confirm bool, cost int, release func()) {
+func (m *Mailbox) output(check Check, cost int, release func()) {
 	if g := m.guest.Object; g == nil {
 		release()
-	} else if !g.Gate.pass(confirm, cost, release) {
+	} else if !g.Gate.pass(check, cost, release) {
 		m.guest.End(&Reset{Code: socket.CloseOverloaded, Reason: "the node has no memory for the output that waits for its writes"})
 	}
 }

@@ -23,7 +23,7 @@ func (m *Mailbox) joinOp(c *hostcall.Call) (any, error) {
 	if !valid {
 		return nil, errors.New("only WebSockets that have not been used can be joined")
 	}
-	m.output(false, 0, func() { m.join(client, object) })
+	m.output(NoCheck, 0, func() { m.join(client, object) })
 	return nil, nil
 }
 

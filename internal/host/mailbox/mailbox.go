@@ -83,9 +83,10 @@ type Guest struct {
 	Notify func()          // called from any goroutine when an event is posted
 
 	// The remaining functions are called from the guest's goroutine, and may be nil.
-	BeginEvent func(requestID string) // the guest has taken an event
-	Exception  func() string          // returns the exception that the guest has just logged
-	Calling    func() bool            // reports whether the guest has outbound requests
+	BeginEvent  func(requestID string) // the guest has taken an event
+	Exception   func() string          // returns the exception that the guest has just logged
+	Calling     func() bool            // reports whether the guest has outbound requests
+	BeforeWrite func()                 // precedes a message to an object or a server; it may block or abort the guest
 
 	// These are set for the instance of a Durable Object. Outbound and Objects replace those of the Config.
 	Object   *Object

@@ -51,7 +51,7 @@ func newTestObject() *testObject {
 }
 
 func (o *testObject) wake() {
-	o.gate = NewGate(func(bool) Ticket { return o.pending }, &o.budget)
+	o.gate = NewGate(func(Check) Ticket { return o.pending }, &o.budget)
 	o.Attach(Guest{Object: &Object{Gate: o.gate}})
 }
 

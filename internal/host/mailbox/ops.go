@@ -212,8 +212,11 @@ func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
 		return s.sendSharedFrame(Frame{Kind: FrameMessage, Data: m.Data, Text: m.Text}, shared), nil
 	}
 	if s.mailbox.object != nil {
-		s.mailbox.output(false, len(m.Data), func() { s.send(m) })
+		s.mailbox.output(NoCheck, len(m.Data), func() { s.send(m) })
 		return socket.Sent, nil
+	}
+	if s.request == nil { // the guest has opened the socket, so this is no response
+		s.mailbox.beforeWrite()
 	}
 	return s.send(m), nil
 }
@@ -237,7 +240,7 @@ func (s *stream) closeOp(c *hostcall.Call) (socket.SendResult, error) {
 		return socket.Closed, nil
 	}
 	if s.conn != nil {
-		s.mailbox.output(false, 0, func() { s.conn.Close(code, reason) })
+		s.mailbox.output(NoCheck, 0, func() { s.conn.Close(code, reason) })
 		return socket.Closed, nil
 	}
 	s.mailbox.mu.Lock()

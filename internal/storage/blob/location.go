@@ -136,6 +136,11 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 		if err != nil {
 			return err
 		}
+		if p.Location != "" && written != nil {
+			if err := scope.From(ctx).AwaitLeases(ctx); err != nil {
+				return unavailable("blob store %s: %v", l.name, err)
+			}
+		}
 		err = attempt(s)
 		if sc := scope.From(ctx); sc != nil && p.Location != "" { // another service has answered
 			sc.NoteInput()

@@ -135,6 +135,7 @@ func (s *Service) newCall(id storeID, r *http.Request, req *request, body []byte
 	return &group.Call{
 		Kind: s.kind, Function: id.function, Name: id.name, Request: r,
 		Repeatable: true, ReadOnly: req.Op == nil, LocalRead: req.isLocal(r.Context()),
+		Strict:          req.Read == readPlace || req.Read == readSigningKey,
 		RepeatIfRefused: req.Op == nil, // keeps errors from suggesting max-stale, which blob stores do not have
 	}
 }

@@ -53,6 +53,7 @@ func (s *Service) count(c *Call) {
 	}
 	m, op := s.meterOf(c.Function), *c.operation
 	op.Write, op.Proved, op.MayVote = !c.ReadOnly || c.willCommit, !c.confirmation.Proved, c.offer.MayVote
+	op.Proved, op.MayLease = op.Proved || c.offer.Follows, c.offer.MayLease
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.traffic.Add(time.Now(), op)

@@ -21,6 +21,9 @@ var errNewElection = errors.New("an election took place before the node responde
 // forward sends a request to another node. It stops waiting after an election, even one that the same node has won:
 // that node may have restarted without the request.
 func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*http.Response, error) {
+	if err := c.awaitLeases(); err != nil {
+		return nil, err
+	}
 	v, key, r := s.cfg.View(), c.Key(), c.Request
 	timeout, primary, election := forwardTimeout, s.primaryOf(v, key), s.latestElection(v, key)
 	if p := v.Observed.Nodes[node]; hasAlternative || p == nil || p.State != perigee.NodeAlive {

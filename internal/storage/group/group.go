@@ -12,7 +12,7 @@
 //
 // The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
 // read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.
-// One proof of leadership serves a request's reads at the primary (proof.go).
+// One proof of leadership serves a request's reads at the primary (proof.go), and a lease spares it the wait (lease.go).
 // Writes beyond the capacity of a group wait or are refused before they are sent (admission.go).
 //
 // Nodes talk HTTP to each other (peers.go), and so do the two processes of an upgrade, over a Unix socket (upgrade.go).

@@ -99,6 +99,7 @@ type Call struct {
 	Stream func() io.ReadCloser
 
 	ReadOnly   bool          // the call changes nothing
+	Strict     bool          // the read is never leased, because other requests rely on its result
 	AllowStale bool          // any replica may answer
 	MaxAge     time.Duration // with AllowStale: how long ago that replica must have been up to date
 	// LocalRead lets this node's copy answer if it is within MaxStaleness and has the writes of the request's Session. It also

@@ -28,6 +28,7 @@ func (s *Service) HandOn(ctx context.Context) {
 	if st == nil {
 		return
 	}
+	defer st.Replicas.EndLeases(ctx)
 	st.Replicas.Replan()
 	for _, g := range st.Replicas.Groups() {
 		for !s.mayStop(g) {

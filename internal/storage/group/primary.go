@@ -1,6 +1,7 @@
 package group
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -119,6 +120,11 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 // Write commits a client's command on the primary, provided that all members may store it and can apply it.
 // If needsSpace is set, it refuses the command while the group is short of disk space.
 func (s *Service) Write(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error) {
+	term, err := FenceWrite(ctx, g)
+	if err != nil {
+		return store.Result{}, err
+	}
+	c.Term = cmp.Or(c.Term, term)
 	if needsSpace && g.Status().IsLeader {
 		if err := s.CheckSpace(g.Status()); err != nil {
 			return store.Result{}, err

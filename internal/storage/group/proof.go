@@ -30,6 +30,9 @@ type offer struct {
 	Proof replica.Proof `json:"proof,omitzero"`
 	// MayVote says that the call would have a vote if the caller's region had a voter. Only planning uses it.
 	MayVote bool `json:"may_vote,omitempty"`
+	// MayLease says that the call would be leased on the primary, and Follows that its function can run there. Only planning uses them.
+	MayLease bool `json:"may_lease,omitempty"`
+	Follows  bool `json:"follows,omitempty"`
 }
 
 // ShareProofs lets one proof serve all of the request's reads until its next input. vote is the result of Service.Vote
@@ -40,6 +43,13 @@ func (s *Session) ShareProofs(vote string) {
 
 // QuorumRounds returns how often the request has waited for the primary's replicas. Concurrent waits count once.
 func (s *Session) QuorumRounds() int {
+	if s != nil && s.guest.Load().AwaitedLease() {
+		return s.roundsOfCalls() + 1
+	}
+	return s.roundsOfCalls()
+}
+
+func (s *Session) roundsOfCalls() int {
 	if s == nil {
 		return 0
 	}
@@ -62,7 +72,7 @@ func (s *Service) vote(ctx context.Context, function string) replica.Vote {
 	if g == nil || g.Reads() || !feature.Supports(v.Observed.Nodes[g.Status().Leader], feature.Votes) {
 		return replica.Vote{}
 	}
-	if self := v.Observed.Nodes[s.cfg.Self.ID]; self != nil && self.Twin != "" { // the copy may have voted for a successor
+	if s.hasTwin() { // the copy may have voted for a successor
 		return replica.Vote{}
 	}
 	ctx, cancel := context.WithTimeout(ctx, voteWait)
@@ -112,16 +122,19 @@ type ProofUse struct {
 }
 
 // BeginProof starts a call of the guest that runs with ctx. If the call needs a proof and the guest has none, this node
-// adds its own vote.
+// adds its own vote. The caller must clear Proof.Leases for a write transaction.
 func (s *Service) BeginProof(ctx context.Context, function string, needed bool) ProofUse {
 	u := ProofUse{proofs: proofsOf(ctx), session: SessionOf(ctx, function)}
-	u.rounds = u.session.QuorumRounds()
+	u.rounds = u.session.roundsOfCalls()
 	if u.proofs != nil {
 		u.use = u.proofs.Begin(function, scope.From(ctx).Inputs())
 		u.Proof = u.use.Proof
 	}
 	if needed && u.Proof == (replica.Proof{}) && u.session != nil && u.session.sharesProofs {
 		u.Proof.Vote = s.vote(ctx, function)
+	}
+	if needed {
+		u.Proof.Leases = u.session.leasesOf(ctx)
 	}
 	return u
 }
@@ -144,6 +157,9 @@ func (s *Service) routeWithProof(c *Call, session *Session) (*http.Response, err
 	if sc := scope.From(ctx); shares && sc != nil {
 		c.offer.MayVote = session.caller.EachOperation || sc.Inputs() == 0
 	}
+	if session.leasesOf(ctx) != nil && !c.Strict {
+		c.offer.MayLease, c.offer.Follows = true, !session.caller.EachOperation
+	}
 	if c.Kind.CarriesProofs {
 		resp, err := s.routeToPrimary(c)
 		takeConfirmation(resp)
@@ -152,6 +168,10 @@ func (s *Service) routeWithProof(c *Call, session *Session) (*http.Response, err
 	use := s.BeginProof(ctx, c.Function, c.ReadOnly)
 	if shares {
 		c.offer.Proof = use.Proof
+	}
+	c.offer.Proof.Leases = use.Proof.Leases
+	if c.Strict {
+		c.offer.Proof.Leases = nil
 	}
 	resp, err := s.routeToPrimary(c)
 	confirmation := c.confirmation

@@ -5,11 +5,13 @@ import (
 	"fmt"
 	"net/http"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -29,6 +31,9 @@ type Session struct {
 	sharesProofs bool // see ShareProofs
 	gatewayVote  replica.Vote
 	depth        int // of the request among nested calls
+
+	allowsLeases bool                        // see AllowLeases
+	guest        atomic.Pointer[scope.Scope] // set once it may have read under a lease
 
 	mu   sync.Mutex        // guards the fields below
 	seen bookmark.Position // the latest that a primary has reported

@@ -83,6 +83,8 @@ func (s *Service) Open() (*Storage, error) {
 				p := s.cfg.View().Observed.Nodes[node]
 				return p != nil && p.State == perigee.NodeAlive
 			},
+			Leases:  s.usesLeases,
+			HasTwin: s.hasTwin,
 			Forking: s.prepareReplicaFork,
 			Resists: s.resistsInvitation,
 			Clock:   s.cfg.Clock,

@@ -38,6 +38,7 @@ func (s *Service) Release() {
 		ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
 		defer cancel()
 		var all sync.WaitGroup
+		all.Go(func() { st.Replicas.EndLeases(ctx) })
 		for _, g := range st.Replicas.Groups() {
 			all.Go(func() {
 				g.Resign(ctx)
@@ -125,6 +126,9 @@ func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	h, toPredecessor := c.Key().LatestHome(s.cfg.View()), !s.dirReleased.Load()
 	if h == nil || toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h)) {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
+	}
+	if err := c.awaitLeases(); err != nil {
+		return nil, err
 	}
 	c.started = true
 	resp, err := s.otherProcess().RoundTrip(forwardedRequest(r.Context(), fmt.Sprintf("%s/%d/%s/%s", c.Kind.ProcessPath, h.Number, c.Key(), c.Name), c))

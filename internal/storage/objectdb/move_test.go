@@ -201,7 +201,7 @@ func TestAnswerAfterABarrierChecksTheEpoch(t *testing.T) {
 		defer o.Close()
 		w.propose(0, store.Op{Kind: store.OpSeal, Owners: &store.OwnerOp{Peer: 1, Objects: []store.Owner{{Object: room.database(), Ticket: 1}}}})
 		ticket := newTicket()
-		o.complete(ticket, o.file.Pending(), true, nil)
+		o.complete(ticket, o.file.Pending(), proved, nil)
 		w.expectError(ticket.Err(), "has moved")
 	})
 }

@@ -69,41 +69,59 @@ type gate struct {
 	durable *Ticket        // completes with pending; nil until it is needed
 	barrier *Ticket        // the latest of this turn
 
-	open       *Ticket // completes with the open transaction; nil if that has no writes
-	needsProof bool    // a holder of open must also know that this node leads
+	open  *Ticket   // completes with the open transaction; nil if that has no writes
+	needs assurance // the most that a holder of open requires
 }
+
+// assurance is how sure an output must be that this node still leads.
+type assurance int
+
+const (
+	unchecked assurance = iota
+	leased
+	proved
+)
 
 // Ticket returns the ticket for a response or an outbound call. It completes when all earlier writes are durable, and this
 // node has proved that it still leads. The commit of those writes is such a proof. Without writes, a barrier provides it.
-func (st *Storage) Ticket() *Ticket { return st.ticket(true) }
+func (st *Storage) Ticket() *Ticket { return st.ticket(proved) }
+
+// AcceptTicket is Ticket for accepting a WebSocket, where the primary's lease replaces the barrier.
+func (st *Storage) AcceptTicket() *Ticket { return st.ticket(leased) }
 
 // WriteTicket returns a ticket that waits only for the earlier writes. That is enough for a WebSocket message, because a
 // deposed primary soon closes its sockets.
-func (st *Storage) WriteTicket() *Ticket { return st.ticket(false) }
+func (st *Storage) WriteTicket() *Ticket { return st.ticket(unchecked) }
 
-func (st *Storage) ticket(needsProof bool) *Ticket {
+func (st *Storage) ticket(needs assurance) *Ticket {
 	g := &st.gate
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if needsProof {
-		needsProof = !st.term.group.LeadsAlone()
+	if needs != unchecked {
+		if st.term.group.LeadsAlone() {
+			needs = unchecked
+		}
 		_ = st.term.check() // ends the storage's context too
 	}
 	switch err := context.Cause(st.ctx); {
 	case err != nil:
 		return newTicket().finish(err)
 	case g.open != nil:
-		g.needsProof = g.needsProof || needsProof
+		g.needs = max(g.needs, needs)
 		return g.open
-	case needsProof:
+	case needs == leased:
+		ticket := newTicket()
+		go st.complete(ticket, g.pending, leased, nil)
+		return ticket
+	case needs == proved:
 		if g.barrier.isDone() {
 			g.barrier = newTicket()
-			go st.complete(g.barrier, g.pending, true, nil)
+			go st.complete(g.barrier, g.pending, proved, nil)
 		}
 		return g.barrier
 	case g.durable == nil && g.pending != (pagedb.Pending{}):
 		g.durable = newTicket()
-		go st.complete(g.durable, g.pending, false, nil)
+		go st.complete(g.durable, g.pending, unchecked, nil)
 	case g.durable.Ready():
 		return nil
 	}
@@ -111,11 +129,14 @@ func (st *Storage) ticket(needsProof bool) *Ticket {
 }
 
 // complete finishes a ticket once some commits are durable. alarm is the one that they set, or nil.
-func (st *Storage) complete(ticket *Ticket, commits pagedb.Pending, barrier bool, alarm *store.Alarm) {
+func (st *Storage) complete(ticket *Ticket, commits pagedb.Pending, needs assurance, alarm *store.Alarm) {
 	t := st.term
 	var err error
-	if barrier {
-		if err = t.group.Barrier(t.ctx); err == nil {
+	if needs != unchecked {
+		if needs == proved || !t.group.CheckLease(t.ctx) {
+			err = t.group.Barrier(t.ctx)
+		}
+		if err == nil {
 			err = t.check() // the barrier may have succeeded in a later term
 		}
 		if err == nil {
@@ -142,8 +163,11 @@ func (st *Storage) committed(modified bool, alarm *store.Alarm) {
 		return
 	}
 	g.pending, g.durable, g.barrier = st.file.Pending(), g.open, nil
-	go st.complete(g.open, g.pending, g.needsProof && !modified, alarm)
-	g.open, g.needsProof = nil, false
+	if modified { // the commit is a proof
+		g.needs = unchecked
+	}
+	go st.complete(g.open, g.pending, g.needs, alarm)
+	g.open, g.needs = nil, unchecked
 }
 
 // depend makes later tickets wait for the commits that a transaction reads.

@@ -201,6 +201,9 @@ func (f *File) Reserve() error {
 		f.session.atPrimary = true
 		err := f.link.reserve()
 		f.locked, f.wantsLock, f.leaseEnds = err == nil, errors.Is(err, pagedb.ErrBusy), time.Time{}
+		if f.locked && f.link.confirmation().Leased { // a writer needs a proof even if it changes nothing
+			f.unsettled = true
+		}
 		return err
 	})
 }
@@ -251,6 +254,9 @@ func (f *File) Truncate(pages uint32) error {
 // Commit returns once the written pages are durable. It releases the write lock before it waits.
 func (f *File) Commit() error {
 	return f.change(func() error {
+		if err := f.fence(); err != nil {
+			return err
+		}
 		err := f.withProof(false, func(replica.Proof) error { return f.link.commit(f.session.ctx) })
 		if f.wrote {
 			at := bookmark.Unknown
@@ -268,6 +274,20 @@ func (f *File) Commit() error {
 		f.session.changes++
 		return err
 	})
+}
+
+// fence keeps a commit from depending on a lease. A transaction can commit only in the term in which it began, so it needs no
+// further restriction. An error fails the request.
+func (f *File) fence() error {
+	var local *replica.Group
+	if p, ok := f.link.(*primaryFile); ok {
+		local = p.file.Group()
+	}
+	if _, err := replica.FenceWrite(f.session.ctx, local); err != nil {
+		f.session.err = fmt.Errorf("%w: %v", pagedb.ErrAborted, err)
+		return f.session.err
+	}
+	return nil
 }
 
 // End finishes the transaction, if there is one. An error means that the guest has read writes that were lost, so the

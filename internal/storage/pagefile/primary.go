@@ -31,6 +31,9 @@ type primaryFile struct {
 func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 	p.file.End()
 	g := p.file.Group()
+	if b.Write {
+		b.Proof.Leases = nil
+	}
 	accepted, ok := g.Accept(ctx, b.Proof)
 	p.confirmed, p.wrote = replica.Confirmation{Leader: g.Leadership()}, false
 	if err := p.file.Begin(ctx, b.Write); err != nil {
@@ -52,7 +55,6 @@ func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 }
 
 func (p *primaryFile) state() (pages uint32, history uint64) { return p.file.Pages(), p.file.History() }
-func (p *primaryFile) reserve() error                        { return p.file.Reserve() }
 func (p *primaryFile) read(number uint32, page []byte) error { return p.file.ReadPage(number, page) }
 func (p *primaryFile) confirmation() replica.Confirmation    { return p.confirmed }
 func (p *primaryFile) truncate(pages uint32) error           { return p.file.Truncate(pages) }
@@ -69,6 +71,11 @@ func (p *primaryFile) equivalent() position {
 		return position{}
 	}
 	return position{d.CopyHistory, d.Version}
+}
+
+func (p *primaryFile) reserve() error {
+	p.unconfirmed = p.unconfirmed || p.confirmed.Leased
+	return p.file.Reserve()
 }
 
 func (p *primaryFile) write(number uint32, page []byte) error {

@@ -37,6 +37,7 @@ type session struct {
 	expiry *time.Timer // set while the session is held
 
 	confirmed bool   // the reads of the file's latest transaction are confirmed
+	leased    bool   // only a lease has confirmed them
 	unwatch   func() // see Service.watch; may be nil
 	unhold    func() // see replica.Group.Hold; set during a snapshot
 }
@@ -129,6 +130,10 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	case c.Verify != nil:
 		return s.verify(ctx, g, key, c)
 	}
+	term, err := c.fence(ctx, g)
+	if err != nil {
+		return nil, err
+	}
 	ses := s.takeHeld(key, c.Token)
 	if ses != nil && (c.Close || !c.Resume || ses.file.Group() != g || ses.file.TimedOut()) {
 		ses.close()
@@ -161,14 +166,17 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		ses.noteCall()
 	}
 	ses.file.SetReceipt(c.Receipt)
+	options := fileOptions(c)
+	options.Term = term
+	ses.file.SetOptions(options)
 	wasOpen, leading := ses.InTransaction(), g.Leadership()
 	out := runWithTimeout(ctx, ses.Session, c)
 	head := replyHead{NeedsWrite: out.NeedsWrite, RolledBack: wasOpen && out.Discarded && !out.Committed}
 	head.Confirmation.Leader = leading
-	err := ses.confirm(ctx, c, out, &head)
+	err = ses.confirm(ctx, c, out, &head)
 	if err != nil || head.Confirmation.Leader != leading || g.Leadership() != leading {
 		head.Confirmation.Leader = replica.Leadership{}
-	} else if head.Confirmation.Proved {
+	} else if head.Confirmation.Proved && !head.Confirmation.Leased {
 		head.Confirmed = leading
 	}
 	c.confirmation = head.Confirmation
@@ -213,11 +221,28 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	return s.encodeReply(head, out, bookmark, true), nil
 }
 
+// fence returns the only term in which a call may commit, or 0 for any.
+func (c *call) fence(ctx context.Context, g *replica.Group) (term uint64, err error) {
+	if !c.MayCommit {
+		return 0, nil
+	}
+	return group.FenceWrite(ctx, g)
+}
+
+// proofFor returns the proof of a call that has run. A lease serves only plain reads, and snapshots that end with their guest.
+func (s *session) proofFor(c *call) replica.Proof {
+	proof, inSnapshot := c.Proof, c.Gated && s.InTransaction() && !s.Locked()
+	if c.Write && !inSnapshot {
+		proof.Leases = nil
+	}
+	return proof
+}
+
 // confirm waits until the outcome of a call may leave, or tells a caller with an output gate to ask later.
 // head.Confirmation has the leadership from before the call.
 func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, head *replyHead) (err error) {
-	if out.Began || out.Committed {
-		s.confirmed = false
+	if out.Began || out.Committed || s.leased && (s.Locked() || c.request.Traits().Writes) {
+		s.confirmed, s.leased = false, false
 	}
 	head.Restarted = out.Began
 	switch {
@@ -232,7 +257,7 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 	g := s.file.Group()
 	proved := s.confirmed && g.Reads()
 	if !proved && !out.Committed { // a commit is a newer proof
-		if accepted, ok := g.Accept(ctx, c.Proof); ok && accepted.Leader == head.Confirmation.Leader {
+		if accepted, ok := g.Accept(ctx, s.proofFor(c)); ok && accepted.Leader == head.Confirmation.Leader {
 			head.Confirmation, proved = accepted, true
 		}
 	}
@@ -249,10 +274,11 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 		err = s.file.Wait(ctx)
 	} else {
 		var confirmation replica.Confirmation
-		confirmation, err = s.file.Prove(ctx, c.Proof)
+		confirmation, err = s.file.Prove(ctx, s.proofFor(c))
 		head.Confirmation = cmp.Or(confirmation, head.Confirmation)
 	}
 	s.confirmed, head.Settled = err == nil, err == nil
+	s.leased = s.leased || head.Confirmation.Leased
 	return err
 }
 
