@@ -191,15 +191,47 @@ func TestLeaseLapsesWithoutRecentEchoes(t *testing.T) {
 	})
 }
 
+func driftingLink(rate float64) *leaseLink {
+	return newLeaseLink(newLeaseClock((&machineClock{rates: drifting(rate), readAt: time.Now()}).read))
+}
+
+func pingOf(l *leaseLink) []byte { return l.appendPing(make([]byte, 2*markBytes)) }
+
+func TestOnlyAnAcknowledgedEpochEndsAPromiseEarly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		leader, voter := driftingLink(1), driftingLink(1)
+		voter.notePing(pingOf(leader))
+		late := pingOf(voter)
+		leader.notePing(late)
+		epoch, generation := leader.peerState()
+		voter.end(epoch)
+		voter.notePing(pingOf(leader))
+		voter.notePing(make([]byte, 2*markBytes)) // from before the leader's upgrade
+		if !voter.isBound() {
+			t.Error("the promise has ended without the leader's knowledge")
+		}
+		leader.notePing(pingOf(voter))
+		voter.notePing(pingOf(leader))
+		leader.notePing(late)
+		if voter.isBound() || leader.isRenewed(generation) {
+			t.Errorf("after the acknowledgment and a late ping, bound: %t, renewed: %t", voter.isBound(), leader.isRenewed(generation))
+		}
+	})
+}
+
+func TestEarlierReleaseNeitherGrantsNorHoldsLeases(t *testing.T) {
+	l := driftingLink(1)
+	l.notePing(make([]byte, 2*markBytes))
+	if epoch, generation := l.peerState(); epoch != 0 || l.isRenewed(generation) || l.isBound() {
+		t.Errorf("epoch %d, renewed: %t, bound: %t", epoch, l.isRenewed(generation), l.isBound())
+	}
+}
+
 func TestLeaseToleratesFivePercentOfDriftOnEachSide(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		newLink := func(rate float64) *leaseLink {
-			return newLeaseLink(newLeaseClock((&machineClock{rates: drifting(rate), readAt: time.Now()}).read))
-		}
-		ping := func(l *leaseLink) []byte { return l.appendPing(make([]byte, 2*markBytes)) }
-		leader, voter := newLink(0.95), newLink(1.05)
-		voter.notePing(ping(leader))
-		leader.notePing(ping(voter))
+		leader, voter := driftingLink(0.95), driftingLink(1.05)
+		voter.notePing(pingOf(leader))
+		leader.notePing(pingOf(voter))
 		epoch, generation := leader.peerState()
 		voter.end(epoch)
 		if !leader.isRenewed(generation) {
