@@ -161,9 +161,10 @@ func TestLeaseSparesOnlyReadsTheirRoundTrip(t *testing.T) {
 		strings.Join(leasedReads, ", input, "):                0,
 		"sql BEGIN DEFERRED, sql SELECT * FROM t, sql COMMIT": 0,
 
-		"bucket GET, sql BEGIN IMMEDIATE, sql SELECT * FROM t, sql ROLLBACK":        1,
-		"sql BEGIN DEFERRED, sql SELECT * FROM t, sql " + noChange + ", sql COMMIT": 1,
-		"file BEGIN; SELECT * FROM t; " + noChange + "; COMMIT":                     1,
+		"bucket GET, sql BEGIN IMMEDIATE, sql SELECT * FROM t, sql ROLLBACK":          1,
+		"sql BEGIN DEFERRED, sql SELECT * FROM t, sql " + noChange + ", sql COMMIT":   1,
+		"sql BEGIN DEFERRED, sql SELECT * FROM t, sql " + noChange + ", sql ROLLBACK": 1,
+		"file BEGIN; SELECT * FROM t; " + noChange + "; COMMIT":                       1,
 	}
 	for i, read := range leasedReads {
 		rounds[read], rounds[read+", post"], rounds[read+", "+fencedWrites[i]] = 0, 1, 1
@@ -177,14 +178,15 @@ func TestLeaseSparesOnlyReadsTheirRoundTrip(t *testing.T) {
 				w.t.Errorf("%s counts %d rounds for placement, want %d", steps, got, want)
 			}
 		}
-		session := w.files.NewSession(w.guest().ctx, &w.manifest, pagedb.Options{})
-		defer session.Close()
-		file, err := session.Open("main")
-		w.must(err)
-		w.expectRounds("a file that begins as a writer", 1, func() error {
-			_, err := file.Begin(true)
-			return errors.Join(err, file.End())
-		})
+		for _, asWriter := range []bool{true, false} {
+			session := w.files.NewSession(w.guest().ctx, &w.manifest, pagedb.Options{})
+			file, err := session.Open("main")
+			w.must(err)
+			w.expectRounds(fmt.Sprint("a lock without a commit, from the start: ", asWriter), 1, func() error {
+				_, err := file.Begin(asWriter)
+				return errors.Join(err, file.Reserve(), session.Close())
+			})
+		}
 		callee := w.guest()
 		callee.ctx = perigee.WithCall(callee.ctx, 1, "shop")
 		w.expectRounds("a callee", 1, func() error { return callee.run("bucket GET") })
