@@ -42,7 +42,10 @@ var (
 
 	SessionTransactions = add("0.6", usesD1, "A transaction belongs to its `env.DB.withSession()`, and `BEGIN` on `env.DB` throws in a single instance, a WebSocket's instance or a Durable Object", "It belongs to the request, and its rollback also undoes the writes that this request has run for others")
 
-	LeasedReads = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
+	LeasedReads             = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
+	ObjectsStartInDirectory = add("0.6", (*perigee.Manifest).PlacesObjects, "A new Durable Object starts near its first caller only if a second node is nearby, and otherwise follows its users later", "It starts there even if each commit then crosses an ocean")
+	MeasuredObjectRoutes    = add("0.6", hasOnlyObjectsOrQueues, "Routes also follow their data in a function whose only data is Durable Objects or queues", "They run near their clients")
+	LocalD1Reads            = add("0.6", readsD1Locally, "`reads = \"local\"` also applies to D1 queries outside a session, in `GET` and `HEAD` requests", "They read at the primary")
 )
 
 // Change is a default that a release has changed.
@@ -109,6 +112,19 @@ func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m
 
 func hasDefaultObjectPlacement(m *perigee.Manifest) bool {
 	return m.HasObjects() && m.ObjectPlacement == "" && m.Replication != perigee.ReplicationAsync
+}
+
+func hasOnlyObjectsOrQueues(m *perigee.Manifest) bool {
+	return m.KeepsState() && m.Isolation != "single" && !hasStorage(m) && len(m.Outbound) == 0
+}
+
+func readsD1Locally(m *perigee.Manifest) bool {
+	for _, d := range m.SQL {
+		if d.Reads == "" && m.Reads == "local" {
+			return isJavaScript(m)
+		}
+	}
+	return false
 }
 
 func hasMigrations(m *perigee.Manifest) bool {

@@ -35,6 +35,8 @@ const (
 	Databases Feature = 7
 	// Blobs applies the Raft commands of blob stores, and serves their requests.
 	Blobs Feature = 7
+	// WholeBlobs accepts a small blob of several chunks in one call, and stores it with one Raft command.
+	WholeBlobs Feature = 9
 	// Objects applies the Raft commands of Durable Objects, and runs them.
 	Objects Feature = 7
 	// Cells reads the records of further groups of a function, and places Durable Objects in them.
