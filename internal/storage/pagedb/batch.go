@@ -30,6 +30,12 @@ type batch struct {
 
 	receipts []store.RequestID
 
+	// database.mu guards these.
+	sealed    bool          // it takes no more commits
+	queuedAt  time.Time     // when its only command got a place in the log; zero until then
+	scheduled bool          // proposeEarly has been or will be called
+	early     *earlyAttempt // nil unless proposeEarly has sealed it
+
 	done chan struct{}
 	err  error // ErrUnknown or ErrAborted; valid once done is closed
 }
@@ -50,8 +56,10 @@ func (d *database) join(l *layer, version uint64, pages uint32, hold func(), rec
 	if !d.isCurrent() {
 		return nil, 0, aborted(replica.ErrNotLeader)
 	}
-	if len(d.batches) < 2 {
-		if d.batches = append(d.batches, &batch{base: version, done: make(chan struct{})}); len(d.batches) == 1 {
+	if n := len(d.batches); n == 0 || d.batches[n-1].sealed {
+		d.batches = append(d.batches, &batch{base: version, sealed: n == 0, done: make(chan struct{})})
+		d.scheduleEarlyLocked()
+		if n == 0 {
 			d.users.Add(1)
 			defer func() { go d.flush(b) }()
 		}
@@ -82,11 +90,18 @@ func (d *database) congestion() *batch {
 	return d.batches[len(d.batches)-1]
 }
 
-// flush proposes batches until there are none.
+// flush completes the batches in order, until there are none.
 func (d *database) flush(b *batch) {
 	defer d.users.Add(-1)
 	for b != nil {
-		b.err = d.propose(b)
+		if b.early.mayBeApplied() {
+			b.err = commitError(b.early.err)
+		} else {
+			b.err = d.propose(b)
+		}
+		if b.err != nil {
+			d.drainEarly()
+		}
 		d.mu.Lock()
 		finished := d.batches[:1]
 		if b.err != nil {
@@ -95,11 +110,15 @@ func (d *database) flush(b *batch) {
 		}
 		if d.batches, b = slices.Clone(d.batches[len(finished):]), nil; len(d.batches) > 0 {
 			b = d.batches[0]
+			b.sealed = true
+			d.scheduleEarlyLocked()
 		}
 		d.mu.Unlock()
 		for i, f := range finished {
 			if cause := finished[0].err; i > 0 && store.IsObject(d.name) && errors.Is(cause, ErrAborted) {
 				f.err = cause // the object is reset with the error that it sees first
+			} else if i > 0 && errors.Is(cause, ErrUnknown) && f.early.mayBeApplied() {
+				f.err = cause
 			} else if i > 0 {
 				f.err = aborted(replica.ErrNotLeader)
 			}
@@ -123,17 +142,7 @@ func (d *database) propose(b *batch) error {
 			return aborted(err)
 		}
 		d.set.overwrites.add(d.group, len(diff))
-		op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff, Epoch: b.layers[0].epoch}}
-		if op.Pages.Reset = p.reset && staged == 0; p.reset || b.layers.alarm() != nil {
-			op.Key = b.layers[len(b.layers)-1].name
-		}
-		op.Pages.NoHistory = slices.ContainsFunc(b.layers, func(l *layer) bool { return l.noHistory })
-		large := len(p.remaining) > 0
-		if large {
-			op.Kind = store.OpStagePages
-		} else {
-			op.Pages.Receipts, op.Pages.Alarm = b.receipts, b.layers.alarm()
-		}
+		op, large := p.operation(diff, staged), len(p.remaining) > 0
 		for err == nil && staged == 0 && (stored.IsStaging() || large && stored.IsMerging()) {
 			if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {
 				err = d.group.View(func(tx *store.Tx) error { stored = databaseIn(tx, d.name); return nil })
@@ -148,15 +157,17 @@ func (d *database) propose(b *batch) error {
 		if err != nil {
 			return aborted(err)
 		}
-		if !large {
-			return d.publish(op)
+		if !large && staged > 0 {
+			return commitError(d.send(op, false))
+		} else if !large {
+			return commitError(d.sendWith(d.notingQueued(b), op, false))
 		}
 	}
 }
 
-// publish sends the last operation of a batch.
-func (d *database) publish(op store.Op) error {
-	switch err := d.send(op, false); {
+// commitError turns the error of a batch's last operation into that of the batch.
+func commitError(err error) error {
+	switch {
 	case errors.Is(err, errInLog) && errors.Is(err, replica.ErrDiskFull):
 		return unknownOutcome{replica.ErrDiskFull}
 	case errors.Is(err, errInLog):
@@ -172,25 +183,35 @@ var errInLog = errors.New("the command was not confirmed")
 
 // send commits one operation in the database's term.
 func (d *database) send(op store.Op, needsSpace bool) error {
-	op.Bucket = d.name
+	return d.sendWith(context.Background(), op, needsSpace)
+}
+
+// sendWith is send with a context, which must never end.
+func (d *database) sendWith(ctx context.Context, op store.Op, needsSpace bool) error {
 	for began := time.Now(); ; time.Sleep(refusalPause) {
-		c := &store.Command{ID: store.NewRequestID(d.group.Now()), Term: d.term, Ops: []store.Op{op}}
-		switch result, err := d.set.cfg.Write(context.Background(), d.group, c, needsSpace); {
-		case errors.Is(err, replica.ErrNotProposed):
-			if !d.isCurrent() || time.Since(began) > refusalWait {
-				return err
-			}
-		case errors.Is(err, replica.ErrNotLeader):
-			return fmt.Errorf("%w: %w", errInLog, err)
-		case result.Failure == store.NotOwner:
-			return ErrMoved
-		case result.Failure == store.TooManyObjects:
-			return fmt.Errorf("%w: a function can store %d objects: delete some with deleteAll", ErrFull, store.MaxObjects)
-		case err == nil && result.Failure != store.Succeeded: // the database was dropped, or staged parts have expired
-			return replica.ErrNotLeader
-		default:
+		err := d.sendOnce(ctx, op, needsSpace)
+		if !errors.Is(err, replica.ErrNotProposed) || !d.isCurrent() || time.Since(began) > refusalWait {
 			return err
 		}
+	}
+}
+
+func (d *database) sendOnce(ctx context.Context, op store.Op, needsSpace bool) error {
+	op.Bucket = d.name
+	c := &store.Command{ID: store.NewRequestID(d.group.Now()), Term: d.term, Ops: []store.Op{op}}
+	switch result, err := d.set.cfg.Write(ctx, d.group, c, needsSpace); {
+	case errors.Is(err, replica.ErrNotProposed):
+		return err
+	case errors.Is(err, replica.ErrNotLeader):
+		return fmt.Errorf("%w: %w", errInLog, err)
+	case result.Failure == store.NotOwner:
+		return ErrMoved
+	case result.Failure == store.TooManyObjects:
+		return fmt.Errorf("%w: a function can store %d objects: delete some with deleteAll", ErrFull, store.MaxObjects)
+	case err == nil && result.Failure != store.Succeeded: // the database was dropped, or staged parts have expired
+		return replica.ErrNotLeader
+	default:
+		return err
 	}
 }
 
@@ -198,6 +219,7 @@ func (d *database) send(op store.Op, needsSpace bool) error {
 type parts struct {
 	*database
 	batch     *batch
+	earlier   layers // of the batches before it, which may not be stored yet
 	started   bool
 	reset     bool     // see store.PageChange.Reset
 	remaining []uint32 // the pages that have not been compared yet
@@ -217,20 +239,47 @@ func (p *parts) next() (diff store.Diff, stored *store.Database, err error) {
 		if !p.started {
 			p.started, p.remaining = true, p.batch.layers.touched(stored.Pages)
 		}
-		var before, after [PageSize]byte
-		for changed := 0; changed < store.MaxDiffPages && len(p.remaining) > 0; p.remaining = p.remaining[1:] {
-			number, size := p.remaining[0], len(diff)
-			if _, err := p.batch.layers.read(number, after[:]); err != nil {
-				return err
-			}
-			tx.ReadPage(stored, number, before[:])
-			if diff = diff.Append(number, before[:], after[:]); len(diff) > size {
-				changed++
-			}
-		}
-		return nil
+		diff, err = p.compare(tx, stored)
+		return err
 	})
 	return diff, stored, err
+}
+
+// compare returns the diff of as many remaining pages as fit into one operation.
+func (p *parts) compare(tx *store.Tx, stored *store.Database) (diff store.Diff, _ error) {
+	var before, after [PageSize]byte
+	for changed := 0; changed < store.MaxDiffPages && len(p.remaining) > 0; p.remaining = p.remaining[1:] {
+		number, size := p.remaining[0], len(diff)
+		if _, err := p.batch.layers.read(number, after[:]); err != nil {
+			return nil, err
+		}
+		if found, err := p.earlier.read(number, before[:]); err != nil {
+			return nil, err
+		} else if !found {
+			tx.ReadPage(stored, number, before[:])
+		}
+		if diff = diff.Append(number, before[:], after[:]); len(diff) > size {
+			changed++
+		}
+	}
+	return diff, nil
+}
+
+// operation returns the operation for the latest diff, which follows some staged parts.
+func (p *parts) operation(diff store.Diff, staged int) store.Op {
+	b := p.batch
+	op := store.Op{Kind: store.OpCommitPages, Pages: &store.PageChange{Base: b.base, Staged: staged, Pages: b.pages, Diff: diff, Epoch: b.layers[0].epoch}}
+	op.Pages.Reset = p.reset && staged == 0
+	if p.reset || b.layers.alarm() != nil {
+		op.Key = b.layers[len(b.layers)-1].name
+	}
+	op.Pages.NoHistory = slices.ContainsFunc(b.layers, func(l *layer) bool { return l.noHistory })
+	if len(p.remaining) > 0 {
+		op.Kind = store.OpStagePages
+	} else {
+		op.Pages.Receipts, op.Pages.Alarm = b.receipts, b.layers.alarm()
+	}
+	return op
 }
 
 // databaseIn returns a database, which is empty if it does not exist.

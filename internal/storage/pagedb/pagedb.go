@@ -1,14 +1,15 @@
 // Package pagedb presents a replicated SQL database as a file of pages. It contains no SQL: the node's SQLite and the
 // SQLite inside a guest use the same File.
 //
-// Each database has one write lock, at the primary. A commit joins a batch in memory and releases the lock, and one batch
-// at a time is proposed to the group. The next writer builds on the unconfirmed pages, so no answer may leave before
+// Each database has one write lock, at the primary. A commit joins a batch in memory and releases the lock, and the batches
+// are proposed to the group in order, a few at a time (early.go).
+// The next writer builds on the unconfirmed pages, so no answer may leave before
 // File.Wait has returned, or File.ConfirmReading for the transaction's Reading. Readers see only committed pages, and never
 // block the writer.
 //
 // A batch belongs to one Raft term and is never forwarded. It has no timeout, so it cannot be applied after its failure
 // was reported, except by the next leader. Each database with unconfirmed batches has one goroutine, which ends with them
-// or with the leadership, and one for each part of a large batch that is in flight and for each waiting writer.
+// or with the leadership, and one for each further command in flight and for each waiting writer.
 //
 // File.Confirm also proves that the node still leads, which a writer's own commit does at no extra cost. A batch contains
 // the old bytes of each page XOR the new ones. Only the primary runs SQL, so random() and SQLite versions cannot make
@@ -107,7 +108,8 @@ type database struct {
 	broken  atomic.Bool
 
 	mu      sync.Mutex // guards the fields below
-	batches []*batch   // the one that is being proposed, and at most one that still takes commits
+	batches []*batch   // those that are being proposed, and at most one that still takes commits
+	failing bool       // see drainEarly
 	commits uint64     // counts the transactions that have joined a batch
 
 	lockTimeouts    int // with less than contentionWindow between them

@@ -203,23 +203,13 @@ func (f *File) takeSnapshot() (err error) {
 	if top != nil {
 		f.bookmark.Version = top.base + 1
 	} else if f.pages = f.stored.Pages; f.db != nil {
-		top = f.db.unacknowledged(f.bookmark.Version)
+		top, _ = f.db.batchOf(f.bookmark.Version) // a stored version may still be waiting for a standby
 	}
 	if f.db != nil && !f.db.isCurrent() { // the view may have the writes of another leader
 		return replica.ErrNotLeader
 	}
 	f.seen, f.lockedPages = cmp.Or(top, f.seen), f.pages
 	return f.view.Err()
-}
-
-// unacknowledged returns the batch that has made a stored version, if that is still waiting for a standby.
-func (d *database) unacknowledged(version uint64) *batch {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.batches) > 0 && d.batches[0].base < version {
-		return d.batches[0]
-	}
-	return nil
 }
 
 func (f *File) dropSnapshot() {

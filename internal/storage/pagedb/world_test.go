@@ -28,6 +28,7 @@ type world struct {
 	full      atomic.Bool
 	room      atomic.Int64 // 0 = no limit
 	roundTrip atomic.Int64 // the time.Duration by which each confirmation is delayed
+	lostReply atomic.Bool  // commands are applied, but fail as if the term had ended
 	outdated  []string
 	intercept atomic.Pointer[func(*store.Command) error] // runs before each proposal, which an error replaces
 }
@@ -64,6 +65,9 @@ func newWorld(t *testing.T, dir string) *world {
 			}
 			result, err := g.Propose(ctx, c)
 			time.Sleep(time.Duration(w.roundTrip.Load()))
+			if w.lostReply.Load() {
+				return store.Result{}, replica.ErrNotLeader
+			}
 			return result, err
 		},
 		WithoutUndo: func() []string { return w.outdated },
