@@ -15,7 +15,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/need"
 	"github.com/perigee-edge/perigee/internal/test/poll"
 )
@@ -81,7 +83,7 @@ func TestDownloadResumesAStreamThatIsCutOff(t *testing.T) {
 func TestStalledClientsHoldUpNobody(t *testing.T) {
 	t.Parallel()
 	w := newWorld(t, perigee.BlobStore{}, nil, "fra")
-	g, data := guest{t, w, "fra"}, noise(1, 2*chunk+1)
+	g, data := guest{t, w, "fra"}, noise(1, 5*chunk+1)
 	var stalled, uploads sync.WaitGroup
 	resume := make(chan struct{})
 	for range 10 { // more than a function's chunks in flight
@@ -171,4 +173,43 @@ func TestStoreIsRetiredRestoredAndErased(t *testing.T) {
 		time.Sleep(200 * time.Millisecond) // reading the files is expensive
 		return erased
 	})
+}
+
+func TestSmallBlobTakesOneCallOnceAllNodesAcceptThat(t *testing.T) {
+	t.Parallel()
+	w := newWorld(t, perigee.BlobStore{}, nil, "fra", "ams", "par")
+	w.AwaitMajority(w.function)
+	g := guest{t, w, "ams"}
+	g.want("PUT", "/a", noise(1, 2*chunk), 412, "", "If-Match", `"none"`)
+	var ids sync.Map // a repeated call keeps its ID
+	w.loseResponse.Store(new(func(r *http.Request) bool {
+		if strings.HasPrefix(r.URL.Path, "/blobs/") && r.ContentLength >= chunk {
+			ids.Store(r.Header.Get(group.HeaderRequestID), true)
+		}
+		return false
+	}))
+	expectCalls := func(size, want int) {
+		t.Helper()
+		data := noise(byte(size), size)
+		for _, body := range []io.Reader{strings.NewReader(data), unsized(data)} {
+			ids.Clear()
+			resp, calls := g.send("PUT", "/a", body), 0
+			for range ids.Range {
+				calls++
+			}
+			if text, _ := io.ReadAll(resp.Body); calls != want || !strings.Contains(string(text), md5Of(data)) {
+				t.Errorf("%d bytes took %d calls with a full chunk, want %d: %s", size, calls, want, text)
+			}
+			g.want("GET", "/a", "", 200, data)
+		}
+	}
+	expectCalls(2*chunk+1, 1)
+	expectCalls(4*chunk, 1)
+	expectCalls(4*chunk+1, 4)
+	g.want("PUT", "/a", noise(1, 2*chunk), 412, "", "If-None-Match", "*")
+	if c := w.counters(); c.Objects != 1 || c.Pending != 0 {
+		t.Errorf("after a refused upload: %+v", c)
+	}
+	w.ChangePeer("fra", func(p *perigee.Peer) { p.Manifests = uint32(feature.WholeBlobs) - 1 })
+	expectCalls(2*chunk+1, 2)
 }

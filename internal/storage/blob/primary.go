@@ -84,15 +84,16 @@ func respondStream(r *http.Request, body io.ReadCloser) *http.Response {
 }
 
 func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, req *request) (_ store.Result, err error) {
-	command := &store.Command{Ops: []store.Op{*req.Op}}
-	command.Ops[0].Bucket = c.Name
+	op := *req.Op
+	op.Bucket = c.Name
+	command := &store.Command{Ops: splitIntoChunks(op)}
 	id, err := hex.DecodeString(c.Request.Header.Get(group.HeaderRequestID))
 	if err != nil || copy(command.ID[:], id) != len(command.ID) || !req.Op.Kind.IsBlobOp() && !req.Op.Kind.IsSigningKeyOp() {
 		return store.Result{}, group.Errorf(http.StatusBadRequest, "invalid blob request")
 	}
 	if req.isBulky() {
 		var release func(error)
-		if release, err = s.proposing.acquire(ctx, c.Function); err != nil {
+		if release, err = s.proposing.acquire(ctx, c.Function, req.chunks()); err != nil {
 			return store.Result{}, err
 		}
 		defer func() { release(err) }()

@@ -22,7 +22,7 @@ import (
 type request struct {
 	id string // the ID of an earlier attempt at the write, if there was one
 
-	Op *store.Op `cbor:"1,keyasint,omitempty"`
+	Op *store.Op `cbor:"1,keyasint,omitempty"` // with feature.WholeBlobs, an OpBlobPut may have up to maxWholeBytes
 
 	Read       readKind   `cbor:"2,keyasint,omitempty"`
 	Key        string     `cbor:"3,keyasint,omitempty"` // for readList, the prefix
@@ -80,7 +80,7 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 	}
 	if req.isBulky() {
 		var release func(error)
-		if release, err = s.sending.acquire(ctx, id.function); err != nil {
+		if release, err = s.sending.acquire(ctx, id.function, req.chunks()); err != nil {
 			return nil, err
 		}
 		defer func() { release(err) }()
@@ -126,6 +126,11 @@ func (s *Service) admit(ctx context.Context, function string, op *store.Op) (don
 
 // isBulky reports whether a write must wait for its turn, so that it does not hold up the group's small writes.
 func (req *request) isBulky() bool { return req.Op != nil && len(req.Op.Value) > group.LargeWriteBytes }
+
+// chunks returns the number of chunks in a write.
+func (req *request) chunks() int {
+	return (len(req.Op.Value) + store.BlobChunkBytes - 1) / store.BlobChunkBytes
+}
 
 type requestKey struct{}
 

@@ -1,6 +1,7 @@
 package blob
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"crypto/md5"
@@ -12,6 +13,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 )
 
@@ -21,6 +23,9 @@ const chunksInFlight = 4
 
 // maxUnstreamedBytes is the size up to which concurrent calls are faster than a chunkStream, which must first open a lane.
 const maxUnstreamedBytes = 2 * chunksInFlight * store.BlobChunkBytes
+
+// maxWholeBytes is the size up to which an upload is one command. In chunks, it would wait for up to three commits.
+const maxWholeBytes = chunksInFlight * store.BlobChunkBytes
 
 var errMovedDuringUpload = unavailable("nothing was written, because the store was moved during the upload: upload it again")
 
@@ -48,11 +53,52 @@ func (e embedded) PutPart(ctx context.Context, key, id string, number int, body 
 	return part, err
 }
 
-// upload sends a body in chunks. The last one publishes it, after finish has completed its arguments. A body of less than
-// one chunk therefore takes one command.
+// upload stores a body. finish completes the arguments of the operation that publishes it.
+func (e embedded) upload(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) error {
+	const extraBytes = maxWholeBytes - store.BlobChunkBytes
+	mayGain := size < 0 || size >= store.BlobChunkBytes && size <= maxWholeBytes
+	if !mayGain || len(feature.Lacking(e.cfg.View(), feature.WholeBlobs)) > 0 || !e.budget.TryAcquire(extraBytes) {
+		return e.uploadChunks(ctx, key, body, size, args, finish)
+	}
+	defer e.budget.Release(extraBytes)
+	data, end, err := readUpTo(body, maxWholeBytes+1, size, nil)
+	if err != nil {
+		return err
+	}
+	if end {
+		sum := md5.Sum(data)
+		args.Size, args.ETag = int64(len(data)), hex.EncodeToString(sum[:])
+		finish(&args)
+		err = e.write(ctx, store.Op{Kind: store.OpBlobPut, Key: key, Value: data, Blob: &args})
+	} else {
+		err = e.uploadChunks(ctx, key, io.MultiReader(bytes.NewReader(data), body), size, args, finish)
+	}
+	if moved, ok := errors.AsType[*movedError](err); ok {
+		moved.consumed = data
+	}
+	return err
+}
+
+// splitIntoChunks returns the operations of the command for a write, which may have a whole blob.
+func splitIntoChunks(op store.Op) (ops []store.Op) {
+	if op.Kind != store.OpBlobPut || op.Blob == nil || len(op.Value) > maxWholeBytes { // the store refuses the invalid ones
+		return []store.Op{op}
+	}
+	for len(op.Value) > store.BlobChunkBytes {
+		first := op
+		first.Kind, first.Value, first.Blob = store.OpBlobChunk, op.Value[:store.BlobChunkBytes], new(*op.Blob)
+		first.Blob.Metadata = nil
+		ops = append(ops, first)
+		op.Value, op.Blob = op.Value[store.BlobChunkBytes:], new(*op.Blob)
+		op.Blob.Offset += store.BlobChunkBytes
+	}
+	return append(ops, op)
+}
+
+// uploadChunks sends each chunk as a command. The last one publishes the body.
 //
 // The first chunk is sent alone. It fails if the size or the conditions rule the upload out, before the rest is read.
-func (e embedded) upload(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
+func (e embedded) uploadChunks(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) (err error) {
 	chunks, chunksCtx := errgroup.WithContext(ctx)
 	flight := e.newTransfer()
 	var stream *chunkStream // chunks.Wait closes it

@@ -126,12 +126,17 @@ type limiter struct {
 type slotQueue struct {
 	window   window
 	inFlight int
-	waiting  []chan struct{} // empty while the window has room
+	waiting  []waiter // empty while the window has room
 	usedAt   time.Time
 }
 
-// acquire waits for a slot. The caller passes the outcome of its chunk to release.
-func (l *limiter) acquire(ctx context.Context, function string) (release func(error), err error) {
+type waiter struct {
+	chunks   int
+	admitted chan struct{}
+}
+
+// acquire waits for a free slot, and takes one for each chunk. The caller passes the outcome of its write to release.
+func (l *limiter) acquire(ctx context.Context, function string, chunks int) (release func(error), err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if l.queues == nil {
@@ -140,16 +145,16 @@ func (l *limiter) acquire(ctx context.Context, function string) (release func(er
 	if l.queues[function] == nil {
 		l.queues[function] = &slotQueue{window: newWindow(l.least)}
 	}
-	q, admitted := l.queues[function], make(chan struct{})
-	q.waiting = append(q.waiting, admitted)
+	q, w := l.queues[function], waiter{chunks, make(chan struct{})}
+	q.waiting = append(q.waiting, w)
 	q.admit()
 	l.mu.Unlock()
 	select {
-	case <-admitted:
+	case <-w.admitted:
 	case <-ctx.Done():
 	}
 	l.mu.Lock()
-	if i := slices.Index(q.waiting, admitted); i >= 0 {
+	if i := slices.Index(q.waiting, w); i >= 0 {
 		q.waiting = slices.Delete(q.waiting, i, i+1)
 		return nil, context.Cause(ctx)
 	}
@@ -157,9 +162,11 @@ func (l *limiter) acquire(ctx context.Context, function string) (release func(er
 	return func(err error) {
 		l.mu.Lock()
 		defer l.mu.Unlock()
-		q.inFlight, q.usedAt = q.inFlight-1, time.Now()
+		q.inFlight, q.usedAt = q.inFlight-chunks, time.Now()
 		if err == nil { // a refusal says nothing about the link
-			q.window.observe(q.usedAt.Sub(began), busy)
+			for range chunks {
+				q.window.observe(q.usedAt.Sub(began), busy)
+			}
 		}
 		q.admit()
 	}, nil
@@ -167,8 +174,8 @@ func (l *limiter) acquire(ctx context.Context, function string) (release func(er
 
 func (q *slotQueue) admit() {
 	for len(q.waiting) > 0 && q.window.hasRoom(q.inFlight) {
-		close(q.waiting[0])
-		q.waiting, q.inFlight = q.waiting[1:], q.inFlight+1
+		close(q.waiting[0].admitted)
+		q.waiting, q.inFlight = q.waiting[1:], q.inFlight+q.waiting[0].chunks
 	}
 }
 

@@ -34,7 +34,7 @@ func TestWindowsFillALinkWithoutALongQueue(t *testing.T) {
 				all.Go(func() {
 					defer flight.finish()
 					began := time.Now()
-					release, _ := slots.acquire(t.Context(), "shop")
+					release, _ := slots.acquire(t.Context(), "shop", 1)
 					mu.Lock()
 					inFlight++
 					freeAt = time.Now().Add(max(0, time.Until(freeAt)) + c.perChunk)
@@ -83,10 +83,10 @@ func TestTransfersShareTheBudgetAndNeverWaitForIt(t *testing.T) {
 
 func TestCanceledWaiterTakesNoSlot(t *testing.T) {
 	slots := limiter{least: 1}
-	release, _ := slots.acquire(t.Context(), "shop")
+	release, _ := slots.acquire(t.Context(), "shop", 1)
 	canceled, cancel := context.WithCancel(t.Context())
 	cancel()
-	if _, err := slots.acquire(canceled, "shop"); err == nil {
+	if _, err := slots.acquire(canceled, "shop", 1); err == nil {
 		t.Fatal("a second slot was given out")
 	}
 	release(nil)
