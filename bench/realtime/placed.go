@@ -26,7 +26,7 @@ func printMillis(name string, d time.Duration) { printFigure(name+"_ms", d.Secon
 // measureLocal has three nodes in Sydney, so a commit stays there.
 func (b *bench) measureLocal(ctx context.Context, dir string) error {
 	return b.withWorld(ctx, dir, twoContinents, func(w *world) error {
-		if err := b.timeStoredMessages(ctx, w, "local"); err != nil {
+		if err := b.timeStoredMessages(ctx, w, "local", w.awaitLocalRooms); err != nil {
 			return err
 		}
 		return b.timeFirstCalls(ctx, w)
@@ -37,13 +37,13 @@ func (b *bench) measureLocal(ctx context.Context, dir string) error {
 func (b *bench) measureLone(ctx context.Context, dir string) error {
 	return b.withWorld(ctx, dir, []perigee.NodeID{"fra-1", "ams-1", "par-1", "tok-1", "syd-1"}, func(w *world) error {
 		printMillis("lone_voter_round_trip", w.nearestRoundTrip("syd-1"))
-		return b.timeStoredMessages(ctx, w, "lone")
+		return b.timeStoredMessages(ctx, w, "lone", w.awaitFollowingRoom)
 	})
 }
 
 // timeStoredMessages sends messages in turn to nine rooms from Frankfurt and one from Sydney. It alternates between a function
-// that places its objects and one that keeps them at its primary.
-func (b *bench) timeStoredMessages(ctx context.Context, w *world, name string) error {
+// that places its objects and one that keeps them at its primary. prepare sees to it that the room will be in Sydney.
+func (b *bench) timeStoredMessages(ctx context.Context, w *world, name string, prepare func(context.Context, perigee.NodeID) error) error {
 	type users struct {
 		function string
 		gateway  perigee.NodeID
@@ -61,7 +61,7 @@ func (b *bench) timeStoredMessages(ctx context.Context, w *world, name string) e
 	if err != nil {
 		return err
 	}
-	if err := w.awaitLocalRooms(ctx, sydney.gateway); err != nil {
+	if err := prepare(ctx, sydney.gateway); err != nil {
 		return err
 	}
 	for _, u := range all {

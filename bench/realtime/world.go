@@ -116,6 +116,21 @@ func (w *world) awaitLocalRooms(ctx context.Context, id perigee.NodeID) error {
 	})
 }
 
+// awaitFollowingRoom calls the first room of a gateway's clients until it has moved to their region.
+func (w *world) awaitFollowingRoom(ctx context.Context, id perigee.NodeID) error {
+	const limit = 10 * time.Minute
+	s, room := w.gateway(id, perigee.ObjectsNearUsers), string(id)+"-0"
+	for began := time.Now(); time.Since(began) < limit; time.Sleep(time.Second) {
+		if _, err := s.awaitCall(ctx, room, "write"); err != nil {
+			return err
+		}
+		if at, err := w.locate(ctx, room); err == nil && at.Region == w.nodes[id].Region {
+			return nil
+		}
+	}
+	return fmt.Errorf("a room has not followed the clients of %s after %v", id, limit)
+}
+
 // nearestRoundTrip returns the round trip from a node to the nearest other one, which a commit needs at least.
 func (w *world) nearestRoundTrip(id perigee.NodeID) time.Duration {
 	nearest := time.Hour

@@ -176,16 +176,17 @@ func (r *router) createCell(site cellSite, request *cellRequest) {
 }
 
 // cellForUniqueID returns the birth cell for an ID that is being created: the cell in which its object should start, or 0 if that
-// does not exist. The first call then creates it for later IDs.
+// does not exist. The first call then creates it for later IDs, if it would have a nearby voter.
 func (r *router) cellForUniqueID(v *perigee.View, head *callHead) uint16 {
 	directory, ok := r.birthCell(v, head.id)
 	if !ok || !group.HasCells(v, r.function) {
 		return 0
 	}
-	site, _, ok := r.chooseSite(head)
+	choice, ok := r.service.locality.ChooseBirthplace(r.ref(head.object()), head.origin)
 	if !ok {
 		return 0
 	}
+	site := cellSite{anchor: choice.Anchor, jurisdiction: objectid.ID(head.id).Jurisdiction()}
 	if cell, ok := r.cellAt(v, site, directory); ok && cell != directory {
 		return cell
 	}

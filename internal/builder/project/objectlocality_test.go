@@ -24,7 +24,7 @@ func TestObjectsAndTheirCodeGoWhereTheyAreUsed(t *testing.T) {
 	need.Long(t)
 	cluster, err := devcluster.Start(t.Context(), devcluster.Config{
 		Dir: t.TempDir(), CodeDir: enginetest.CodeDir(t), Admit: []string{os.Args[0], "admit"}, NoLatency: true,
-		Regions: []perigee.Region{"wdc", "fra", "tok", "syd"}, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
+		Regions: []perigee.Region{"wdc", "fra", "osa", "tok"}, Logger: slog.New(slog.NewTextHandler(t.Output(), &slog.HandlerOptions{Level: slog.LevelWarn})),
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -40,24 +40,24 @@ func TestObjectsAndTheirCodeGoWhereTheyAreUsed(t *testing.T) {
 	}
 	s := localitySession{objectSession{&session{t: t, cluster: cluster, dir: tree.write(t)}}}
 	s.deploy("rooms", "")
-	wdc, fra, syd := cluster.Member("wdc-1"), cluster.Member("fra-1"), cluster.Member("syd-1")
+	wdc, fra, tok := cluster.Member("wdc-1"), cluster.Member("fra-1"), cluster.Member("tok-1")
 	s.check(wdc.Client().MoveState(t.Context(), s.function, wdc.ID()))
 	s.check(wdc.Client().MoveStateAutomatically(t.Context(), s.function))
 	poll.Until(t, "no node reports a chosen primary", func() bool {
-		return !slices.ContainsFunc(syd.View().Observed.ByID(), func(p *perigee.Peer) bool { return p.Objects[s.function]&perigee.ObjectsPinned != 0 })
+		return !slices.ContainsFunc(tok.View().Observed.ByID(), func(p *perigee.Peer) bool { return p.Objects[s.function]&perigee.ObjectsPinned != 0 })
 	})
 
-	// Both classes start beside the database. Only the one that does not use it leaves.
-	s.contains("report", s.get(syd, "/Report/daily/count"), "1")
-	s.contains("room", s.get(syd, "/Room/lobby/count"), "1")
-	s.connectTo(syd, "/Room/lobby/socket")
-	s.awaitObjectOn(syd, "Room")
+	// Both classes start beside the database. Only the one that does not use it leaves, since Tokyo has a voter nearby.
+	s.contains("report", s.get(tok, "/Report/daily/count"), "1")
+	s.contains("room", s.get(tok, "/Room/lobby/count"), "1")
+	s.connectTo(tok, "/Room/lobby/socket")
+	s.awaitObjectOn(tok, "Room")
 	poll.Until(t, "the primary claims the reports", func() bool {
-		return syd.View().Observed.Nodes[wdc.ID()].Objects["rooms/Report"]&perigee.ObjectsBound != 0
+		return tok.View().Observed.Nodes[wdc.ID()].Objects["rooms/Report"]&perigee.ObjectsBound != 0
 	})
 	s.awaitObjectOn(wdc, "Report")
 
-	s.checkOutputStaysInJurisdiction(fra, syd)
+	s.checkOutputStaysInJurisdiction(fra, tok)
 
 	redeploy := func(old, replacement string) {
 		const manifest = "rooms/perigee.toml"
@@ -69,10 +69,10 @@ func TestObjectsAndTheirCodeGoWhereTheyAreUsed(t *testing.T) {
 	redeploy("[objects.Room]", "[objects.Channel]\nnamespace = 'Room'")
 	s.expect([]string{"POLL", "/Room/lobby/read"}, "200 channel 1")
 	redeploy(`bindings = ["Room"]`, "deleted = true")
-	poll.Until(t, "the cell in Sydney has retired the class", func() bool {
-		all, _ := syd.Client().State(t.Context(), s.function)
+	poll.Until(t, "the cell in Tokyo has retired the class", func() bool {
+		all, _ := tok.Client().State(t.Context(), s.function)
 		return slices.ContainsFunc(all.Objects, func(k state.Kept) bool {
-			return k.Bucket == "Room" && k.Cell > 0 && k.Node == syd.ID() && !k.Until.IsZero()
+			return k.Bucket == "Room" && k.Cell > 0 && k.Node == tok.ID() && !k.Until.IsZero()
 		})
 	})
 	s.rollBack("<nil>")

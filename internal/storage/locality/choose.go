@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -19,6 +20,8 @@ type Choice struct {
 	Anchor perigee.NodeID
 	Reason string
 	Fixed  bool // it has a hint, and does not follow its users
+
+	slowClaim bool // see startsInDirectory
 }
 
 // hints has a central point for each value of locationHint.
@@ -47,6 +50,18 @@ func CheckHint(hint string) error {
 // Choose returns the anchor for a new object, or false if it should start in its birth cell. from is the region of its first
 // caller, or "" for a caller that runs at the primary. Choose works on any node, and does no I/O.
 func (s *Service) Choose(ref objectdb.Ref, from perigee.Region, hint string) (Choice, bool) {
+	if c, ok := s.choose(ref, from, hint); !c.slowClaim {
+		return c, ok
+	}
+	return Choice{}, false
+}
+
+// ChooseBirthplace is Choose for an ID that is being created. It can name the anchor's cell, so its object needs no claim.
+func (s *Service) ChooseBirthplace(ref objectdb.Ref, from perigee.Region) (Choice, bool) {
+	return s.choose(ref, from, "")
+}
+
+func (s *Service) choose(ref objectdb.Ref, from perigee.Region, hint string) (Choice, bool) {
 	if fn := s.cfg.View().Desired.Functions[ref.Function]; fn == nil || !fn.Live.Manifest.PlacesObjects() {
 		return Choice{}, false
 	}
@@ -64,7 +79,7 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 	}
 	if point, hinted := hints[hint]; hinted {
 		s := l.fastest(func(to perigee.Region) time.Duration { return l.rttFromPoint(point, to) })
-		return Choice{s.anchorFor(ref.ID), "its locationHint is " + hint, true}, s, true
+		return Choice{Anchor: s.anchorFor(ref.ID), Reason: "its locationHint is " + hint, Fixed: true}, s, true
 	}
 	reason := "its first call came from " + string(cmp.Or(from, l.primary))
 	if l.pinned || l.startsAtPrimary(ref.Namespace) {
@@ -75,7 +90,24 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 		from, reason = "", "this is the nearest place to the primary in its jurisdiction"
 	}
 	s := l.fastestFrom(from)
-	return Choice{Anchor: s.anchorFor(ref.ID), Reason: reason}, s, true
+	return Choice{Anchor: s.anchorFor(ref.ID), Reason: reason, slowClaim: l.startsInDirectory(s)}, s, true
+}
+
+// startsInDirectory reports whether claiming a new object at a site would take too long, because each of its commits waits for
+// a distant voter. The site still gets the object if the directory's region has no room, or is the site itself.
+func (l *layout) startsInDirectory(s site) bool {
+	if s.commit <= defaults.NearbyVoter || !defaults.ObjectsStartInDirectory.AppliesTo(l.manifest) {
+		return false
+	}
+	region := l.primary
+	if l.jurisdiction != objectid.Anywhere {
+		cell, exists := group.Directory(l.view, l.function, l.jurisdiction)
+		if !exists {
+			return false
+		}
+		region = RegionOf(l.view, group.Key{Function: l.function, Cell: cell})
+	}
+	return s.region != region && slices.ContainsFunc(l.sites, func(d site) bool { return d.region == region && !d.crowded })
 }
 
 // startsAtPrimary reports whether the objects of a class make so many calls of their own that they are faster at the

@@ -15,6 +15,7 @@ func (w *world) chooser() *Service { return New(Config{Self: viewtest.Claims("fr
 
 func TestNewObjectStartsWhereItsCallerWaitsLeast(t *testing.T) {
 	pinned := map[string]perigee.ObjectFlags{"chat": perigee.ObjectsPinned}
+	current := func(m *perigee.Manifest) { m.Compatibility = "0.6" }
 	withSQL := func(m *perigee.Manifest) { m.SQL = map[string]perigee.Database{"db": {}} }
 	for name, c := range map[string]struct {
 		manifest     func(*perigee.Manifest)
@@ -26,6 +27,10 @@ func TestNewObjectStartsWhereItsCallerWaitsLeast(t *testing.T) {
 	}{
 		"local nodes":          {from: "syd", want: "syd"},
 		"lone node":            {from: "wdc", want: "wdc"},
+		"distant voter":        {manifest: current, from: "tok"},
+		"nearby voter":         {manifest: current, from: "syd", want: "syd"},
+		"hint to a lone node":  {manifest: current, hint: "apac-ne", want: "tok"},
+		"first in the EU":      {manifest: current, from: "tok", jurisdiction: objectid.EU, want: "fra"},
 		"no local node":        {from: "osa", want: "tok"},
 		"trigger":              {want: "fra"},
 		"hint":                 {from: "fra", hint: "oc", want: "syd"},
@@ -97,6 +102,17 @@ func TestObjectsStayAtThePrimaryWhileNoCellCanBeCreated(t *testing.T) {
 	for _, w := range []*world{mixed, newWorld("fra-1", "syd-1")} {
 		if counts := shares(w, "syd", 20); counts["fra-1"] != 20 {
 			t.Error(counts)
+		}
+	}
+}
+
+func TestLoneNodeGetsNewObjectsWhileTheDirectoryHasNoRoom(t *testing.T) {
+	for flags, want := range map[perigee.ObjectFlags]perigee.NodeID{0: "", perigee.ObjectsCrowded: "syd-1", perigee.ObjectsOverloaded: "syd-1"} {
+		w := newWorld("fra-1", "wdc-1", "syd-1")
+		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		w.ChangePeer("fra-1", func(p *perigee.Peer) { p.Objects = map[string]perigee.ObjectFlags{"chat": flags} })
+		if counts := shares(w, "syd", 1); counts[want] != 1 {
+			t.Errorf("flags %d: %v, want %q", flags, counts, want)
 		}
 	}
 }

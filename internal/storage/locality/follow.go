@@ -120,6 +120,8 @@ func (m *Meter) settleLocked(l *layout, now time.Time) (move, bool) {
 	switch {
 	case !ok:
 		m.settled = now.Sub(m.bornAt) > windowLength // until then, its class may be measured
+	case c.slowClaim: // it has started in the right place, and moves only if it stays in use
+		m.settled = true
 	case c.Fixed, to.region != l.here.region && l.improves(to, &total):
 		return move{meter: m, Choice: c}, m.users == 0 || len(m.sockets) > 0 || now.Sub(m.bornAt) > awakePatience
 	case to.region == l.here.region && c.Anchor != m.service.cfg.Self.ID: // sharing the load is not worth an interruption

@@ -7,6 +7,7 @@ import (
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -248,4 +249,23 @@ func TestMetersOfUnusedObjectsAreBounded(t *testing.T) {
 	if len(s.meters) != 0 {
 		t.Errorf("%d meters are left", len(s.meters))
 	}
+}
+
+func TestNewObjectGoesToALoneNodeOnlyIfItStaysInUse(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		w := newWorld("fra-1", "wdc-1", "syd-1")
+		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		for _, s := range w.nodes {
+			go s.Run(t.Context())
+		}
+		ref := w.store("lobby", "fra-1", plain)
+		m := w.meter(ref)
+		m.MarkNew()
+		m.CountCall("syd", "")
+		m.Release()
+		time.Sleep(time.Minute)
+		w.expect(t, ref, "fra", 0)
+		repeat(5*time.Minute, time.Second, func(int) { w.call(ref, "syd", 0) })
+		w.expect(t, ref, "syd", 1)
+	})
 }
