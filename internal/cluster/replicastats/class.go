@@ -11,11 +11,12 @@ import (
 // there at once, on probation (probation.go). Trials (trial.go) then keep comparing it with the nearest region, and with
 // others that could be faster. While its requests hang or fail, most fall back to the nearest region (fallback.go).
 //
-// The zero value is ready. For each request, call Choose, Follow or Guard, and then Record.
+// The zero value is ready. For each request, call Choose, TryIfSlow, Follow or Guard, and then Record.
 type Class struct {
 	regions                    []*region
 	current, nearest, proposed *region
 	report                     report
+	onlyTry                    perigee.Region // no other region is explored; "" = any
 
 	probation *probation
 	trial     *trial
@@ -107,6 +108,33 @@ const (
 // Choose picks an option for a request of a route with several round trips. The options are ranked, best first, and
 // there is at least one. chance is a random number in [0, 1).
 func (c *Class) Choose(options []Option, r Request, now time.Time, chance float64) Choice {
+	c.onlyTry = ""
+	return c.choose(options, r, now, chance)
+}
+
+// TryIfSlow is like Guard, but gives one region trials while the requests take longer than the way there.
+func (c *Class) TryIfSlow(there perigee.Region, options []Option, r Request, now time.Time, chance float64) Choice {
+	i := slices.IndexFunc(options, func(o Option) bool { return o.Region == there })
+	if i < 0 || c.nearest == nil || c.nearest.name == there {
+		return c.Guard(options, now)
+	}
+	hasMoved := c.current != nil && c.current.name == there
+	if !hasMoved && !leavesRoomToGain(options[i], c.nearest.results.all()) {
+		return c.Guard(options, now)
+	}
+	if c.current == nil { // unlike a move, this keeps the results and the schedule of the trials
+		c.current, c.proposed, c.spacing = c.nearest, c.nearest, max(c.spacing, minSpacing)
+	}
+	c.onlyTry = there
+	return c.choose(options, r, now, chance)
+}
+
+// leavesRoomToGain reports whether the way to an option is clearly shorter than the requests take now.
+func leavesRoomToGain(o Option, current summary) bool {
+	return millis(o.Way)+minGainToExplore < current.mean()*(1-gainToLeave)
+}
+
+func (c *Class) choose(options []Option, r Request, now time.Time, chance float64) Choice {
 	c.findNearest(options, true)
 	c.followProposal(options, now)
 	choice := c.assign(options, r, now, chance)
@@ -284,13 +312,13 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		}
 		r := c.region(o.Region)
 		waited := c.results - r.triedAt + 1
-		mayGain := millis(o.Way)+minGainToExplore < current.mean()*(1-gainToLeave) || current.share(NotFound) >= excessToLeave
+		mayGain := leavesRoomToGain(o, current) || current.share(NotFound) >= excessToLeave
 		switch {
 		case r != c.nearest && now.Before(c.heldUntil):
 			continue
 		case r == c.nearest, r == c.proposed:
 			waited *= 2
-		case o.Cold || !mayExplore || !mayGain || c.results < r.notBefore:
+		case o.Cold || !mayExplore || !mayGain || c.results < r.notBefore, c.onlyTry != "" && o.Region != c.onlyTry:
 			continue
 		}
 		if waited > longest {

@@ -14,6 +14,7 @@ type classWorld struct {
 	rand    *rand.Rand
 	now     time.Time
 	options []Option
+	primary perigee.Region // if it is set, the route has at most one round trip
 	client  func() uint64
 	respond func(region perigee.Region, client uint64) (time.Duration, Status)
 }
@@ -41,7 +42,12 @@ func (w *classWorld) run(requests int) tally {
 	for range requests {
 		w.now = w.now.Add(100 * ms)
 		client := w.client()
-		choice := w.Choose(w.options, Request{Client: client, Safe: true}, w.now, w.rand.Float64())
+		var choice Choice
+		if r := (Request{Client: client, Safe: true}); w.primary != "" {
+			choice = w.TryIfSlow(w.primary, w.options, r, w.now, w.rand.Float64())
+		} else {
+			choice = w.Choose(w.options, r, w.now, w.rand.Float64())
+		}
 		region := w.options[choice.Index].Region
 		took, status := w.respond(region, client)
 		w.Record(choice, Response{Node: perigee.NodeID(region), Region: region, Status: status, Time: took}, w.now)
@@ -186,5 +192,32 @@ func TestBurstSendsOneRequestToAnUntriedRegion(t *testing.T) {
 	}
 	if probes != 1 {
 		t.Errorf("%d probes, want 1", probes)
+	}
+}
+
+func TestSlowRouteWithOneRoundTripIsTriedOnlyAtItsPrimary(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newClassWorld(seed, false)
+		w.primary, w.options = "fra", append(w.options, Option{Region: "tok", Way: 100 * ms, Ready: true})
+		w.set(260*ms, 260*ms, Answered)
+		expectShare(t, "while it is quick", w.run(200), "syd", 1)
+		w.set(1000*ms, 440*ms, Answered)
+		if n := w.run(100).ran["tok"]; n > 0 {
+			t.Errorf("%d requests ran in a third region", n)
+		}
+		expectShare(t, "while it is slow", w.run(500), "fra", 0.98)
+		w.set(10*ms, 440*ms, Answered)
+		w.run(1000)
+		expectShare(t, "when it is quick again", w.run(200), "syd", 1)
+	})
+}
+
+func TestColdConnectionsDoNotProlongAProbation(t *testing.T) {
+	w := newClassWorld(1, true)
+	w.set(2500*ms, 1500*ms, Answered)
+	w.run(1)
+	w.set(2500*ms, 260*ms, Answered)
+	if early, later := w.run(7).ran["syd"], w.run(30).ran["syd"]; early != 1 || later != 1 {
+		t.Errorf("%d and %d probes, want one each", early, later)
 	}
 }

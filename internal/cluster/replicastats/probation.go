@@ -25,6 +25,8 @@ type probation struct {
 	sent, probes int     // requests to the current region and to the nearest one
 	sentAt       time.Time
 	own, other   summary // of the current region and the nearest one
+	warm         summary // own without its first result, which may have waited for new connections
+	fastestOther float64
 }
 
 // updateProbation starts a probation if the current region has not beaten the nearest one, and ends one that is stuck.
@@ -47,7 +49,7 @@ func (p *probation) assign(choice Choice, nearest int, now time.Time) Choice {
 	switch {
 	case p.sent >= probationRequests:
 		choice = Choice{Index: nearest, Decided: true}
-	case p.own.n >= resultsToCompare && p.probes <= int(p.other.n) && p.sent >= resultsToCompare+p.probes:
+	case p.own.n >= resultsToCompare && p.probes <= int(p.other.n) && p.sent >= p.sentBeforeProbe():
 		choice.Index, choice.Probe = nearest, true
 		p.probes++
 	default:
@@ -55,6 +57,15 @@ func (p *probation) assign(choice Choice, nearest int, now time.Time) Choice {
 	}
 	choice.probation = p
 	return choice
+}
+
+// sentBeforeProbe returns how many requests the current region gets before the next probe. There is no hurry after a probe that
+// was as slow as predicted.
+func (p *probation) sentBeforeProbe() int {
+	if p.probes == 1 && p.probesShowPredictedGain(0) {
+		return 2*resultsToCompare + p.probes
+	}
+	return resultsToCompare + p.probes
 }
 
 // refund takes back a request whose result says nothing about its region.
@@ -70,13 +81,19 @@ func (p *probation) refund(choice Choice) {
 func (c *Class) recordProbation(r *region, s sample, now time.Time) {
 	p := c.probation
 	if r == c.current {
+		if p.own.n > 0 {
+			p.warm.add(s)
+		}
 		p.own.add(s)
 	} else {
+		if p.other.n == 0 || float64(s.millis) < p.fastestOther {
+			p.fastestOther = float64(s.millis)
+		}
 		p.other.add(s)
 	}
 	switch {
 	case p.own.n < resultsToCompare || p.other.n == 0:
-	case p.matchesPrediction() || p.isClearlyBetter():
+	case p.matchesPrediction() || p.other.n == 2 && p.probesShowPredictedGain(errorsToConfirm) || p.isClearlyBetter():
 		c.endProbation(true, now)
 	case p.isClearlyWorse() || p.own.n >= probationRequests && p.other.n >= 2*resultsToCompare:
 		c.endProbation(false, now)
@@ -87,6 +104,13 @@ func (p *probation) matchesPrediction() bool {
 	gain := p.other.mean() - p.own.mean()
 	return p.other.n == 1 && p.own.excess(p.other) == 0 && gain > errorsToConfirm*p.own.deviation() &&
 		gain > p.gain/predictionTolerance && gain < p.gain*predictionTolerance
+}
+
+// probesShowPredictedGain reports whether every probe has lost by about the predicted time or more, and by some standard
+// deviations of the current region's results.
+func (p *probation) probesShowPredictedGain(deviations float64) bool {
+	gain := p.fastestOther - p.warm.mean()
+	return p.own.excess(p.other) == 0 && p.fastestOther > p.own.mean() && gain > max(p.gain/predictionTolerance, deviations*p.warm.deviation())
 }
 
 func (p *probation) isClearlyBetter() bool {
