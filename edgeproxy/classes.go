@@ -129,6 +129,8 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 		m.region = regionChoice{Choice: class.Follow(options, now)}
 	case v.routeCost.Sequential():
 		m.region.Choice = class.Choose(options, m.plan.Request(), now, rand.Float64())
+	case v.routeCost.TrialRegion() != "":
+		m.region.Choice = class.TryIfSlow(v.routeCost.TrialRegion(), options, m.plan.Request(), now, rand.Float64())
 	default:
 		m.region.Choice = class.Guard(options, now)
 	}

@@ -36,7 +36,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		candidates := v.candidateStorage[:0]
 		if demand.Tried == nil && !demand.CallFree {
 			room := v.candidateStorage[:]
-			if n := min(len(v.view.Observed.Nodes), placement.MaxCandidates); n > len(room) && (v.routeCost.Sequential() || v.routeCost.StaysAt() != "") {
+			if n := min(len(v.view.Observed.Nodes), placement.MaxCandidates); n > len(room) && (v.routeCost.Sequential() || v.routeCost.StaysAt() != "" || v.routeCost.TrialRegion() != "") {
 				room = make([]placement.Candidate, n) // chooseRegion may pick any of them
 			}
 			candidates = room[:v.pickCachedCandidates(now, random, room)]

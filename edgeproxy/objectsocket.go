@@ -5,12 +5,13 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/placement"
 )
 
 // keepSocketInRegion puts a node of this region first among the candidates for the handshake of a function that places its
 // Durable Objects. A socket passes through the node of its handshake for life, which outweighs a cold start or a download.
-// It reports whether the first candidate is final.
+// The exception is a socket that has to go to the primary anyway. It reports whether the first candidate is final.
 func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, demand placement.Demand, now time.Time) ([]placement.Candidate, bool) {
 	if v.upgrade == nil || v.attempts > 0 || demand.Steer.Mode != placement.SteerNone || !v.fn.Live.Manifest.PlacesObjects() {
 		return candidates, false
@@ -19,7 +20,7 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 	if len(policy.Prefer) > 0 || policy.Near != "" && policy.Near != perigee.NearClient {
 		return candidates, false
 	}
-	if candidates[0].Region == v.proxy.cfg.Region {
+	if candidates[0].Region == v.proxy.cfg.Region || v.socketEndsAt(candidates[0].Node) {
 		return candidates, true
 	}
 	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(v.proxy.cfg.Region)}
@@ -42,4 +43,32 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 		return slices.Insert(others, 0, c), true
 	}
 	return candidates, false
+}
+
+// socketEndsAt reports whether a node is the primary, and will have the object of the handshake. That requires that all
+// objects are there, and that a new one would start there. An object that leaves later closes its sockets.
+func (v *requestState) socketEndsAt(id perigee.NodeID) bool {
+	homes, primary := v.view.Desired.Homes[v.fn.Name], v.view.Observed.Nodes[id]
+	if len(homes) == 0 || homes[0].Node != id || len(homes[0].Cells.All()) > 0 || primary == nil {
+		return false
+	}
+	if !v.routeCost.FollowsOwnObjects() || !defaults.ObjectsStartInDirectory.AppliesTo(&v.fn.Live.Manifest) {
+		return false
+	}
+	way := placement.Away(v.view, v.proxy.cfg.Region, primary)
+	for _, n := range v.view.Observed.Nodes {
+		if placement.Away(v.view, v.proxy.cfg.Region, n)+defaults.NearbyVoter < way && hasNearbyNode(v.view, n) {
+			return false
+		}
+	}
+	return true
+}
+
+func hasNearbyNode(view *perigee.View, n *perigee.Peer) bool {
+	for _, other := range view.Observed.Nodes {
+		if other.ID != n.ID && placement.Away(view, n.Region, other) <= defaults.NearbyVoter {
+			return true
+		}
+	}
+	return false
 }

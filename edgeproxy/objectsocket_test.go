@@ -4,6 +4,7 @@ import (
 	"testing"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func TestFirstSocketToPlacedObjectsStaysInItsRegion(t *testing.T) {
@@ -32,5 +33,31 @@ func TestFirstSocketToPlacedObjectsStaysInItsRegion(t *testing.T) {
 				t.Errorf("the handshake has the receipt %+v, %v; want the node %s", receipt, err, c.want)
 			}
 		})
+	}
+}
+
+func TestHandshakeGoesToThePrimaryOnlyIfItsObjectMustBeThere(t *testing.T) {
+	for name, c := range map[string]struct {
+		third, compatibility, destination string
+		cells                             *perigee.CellRegistry
+		want                              bool
+	}{
+		"lone nodes":          {"wdc-1", "0.6", placement.OwnObjects, nil, true},
+		"pair at the primary": {"fra-2", "0.6", placement.OwnObjects, nil, true},
+		"pair at the gateway": {"syd-2", "0.6", placement.OwnObjects, nil, false},
+		"earlier defaults":    {"wdc-1", "0.5", placement.OwnObjects, nil, false},
+		"no object":           {"wdc-1", "0.6", placement.OwnState, nil, false},
+		"further cell":        {"wdc-1", "0.6", placement.OwnObjects, &perigee.CellRegistry{Cells: []perigee.Cell{{Number: 1}}}, false},
+	} {
+		w := newWorld("syd-1", "fra-1", c.third)
+		w.change(func(m *perigee.Manifest) { m.Compatibility = c.compatibility })
+		w.setPrimary("fra-1")
+		view := w.view.Load()
+		view.Desired.Homes["hello"][0].Cells = c.cells
+		fn := view.Desired.Functions["hello"]
+		p := placement.Profile{Routes: []placement.RouteProfile{{Name: "GET /", Trips: []placement.RoundTrips{{To: []string{c.destination}, Count: 2}}}}}
+		v := &requestState{proxy: &Proxy{cfg: Config{Region: "syd"}}, view: view, fn: fn, routeCost: &p.Costs(fn, view)[0]}
+		equal(t, name, v.socketEndsAt("fra-1"), c.want)
+		equal(t, name+": the route holds its objects", v.routeCost.FollowsMoreThanObjects(), c.destination == placement.OwnState)
 	}
 }

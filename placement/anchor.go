@@ -21,7 +21,7 @@ func (p *Profile) Anchors(fn *perigee.Function, v *perigee.View) (anchors []map[
 		return !n.Routable() || v.Desired.Revoked[n.ID] || rules.excludingRuleFor(fn, n) != notExcluded
 	})
 	for i, r := range p.Routes {
-		r.Trips = slices.DeleteFunc(slices.Clone(r.Trips), func(t RoundTrips) bool { return slices.Contains(t.To, OwnState) || t.isQuorum() })
+		r.Trips = slices.DeleteFunc(slices.Clone(r.Trips), func(t RoundTrips) bool { return t.isToPrimary() || t.isOnlyToObjects() || t.isQuorum() })
 		if len(r.Trips) == len(p.Routes[i].Trips) {
 			continue
 		}

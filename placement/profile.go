@@ -62,7 +62,7 @@ func (r *RouteProfile) label() string {
 
 // RoundTrips counts a route's sequential round trips to one destination, or to several that it calls concurrently.
 type RoundTrips struct {
-	To    []string `json:"to"`    // "host:NAME:PORT", "fn:NAME", OwnState, or QuorumPrefix and a node
+	To    []string `json:"to"`    // "host:NAME:PORT", "fn:NAME", or one of the destinations below
 	Count float64  `json:"count"` // mean per request
 }
 
@@ -70,9 +70,32 @@ func (t RoundTrips) isQuorum() bool {
 	return len(t.To) == 1 && strings.HasPrefix(t.To[0], QuorumPrefix)
 }
 
+func (t RoundTrips) isToPrimary() bool {
+	return slices.Contains(t.To, OwnState) || slices.Contains(t.To, OwnObjects)
+}
+
+func (t RoundTrips) isOnlyToObjects() bool {
+	return !slices.ContainsFunc(t.To, func(to string) bool { return !strings.HasPrefix(to, ObjectsPrefix) })
+}
+
+// regionOfDestination returns the region that a destination names, if it names one.
+func regionOfDestination(to string) (perigee.Region, bool) {
+	name, ok := strings.CutPrefix(to, ObjectsPrefix)
+	if !ok {
+		name, ok = strings.CutPrefix(to, QueuePrefix)
+	}
+	return perigee.Region(name), ok && to != OwnObjects
+}
+
 const (
-	// OwnState is the destination of a function's requests to its own buckets, which is their primary.
+	// OwnState is the destination of a function's requests to its own stores and queues, which is their primary.
 	OwnState = "state"
+	// ObjectsPrefix and a region are the destination of calls to the Durable Objects there.
+	ObjectsPrefix = "objects:"
+	// OwnObjects is the destination of calls to the Durable Objects at the function's own primary.
+	OwnObjects = ObjectsPrefix + "primary"
+	// QueuePrefix and a region are the destination of messages to another function, whose primary is there.
+	QueuePrefix = "queue:"
 	// QuorumPrefix and a node's name are the destination of the rounds in which the primary waits for that replica. They take
 	// equally long wherever the route runs, so they add to its time but never make it move.
 	QuorumPrefix = "replica:"
@@ -190,7 +213,7 @@ func (p *Profile) Anonymous() *Profile {
 	}
 	out := &Profile{Routes: []RouteProfile{}, Distances: map[string]map[perigee.NodeID]time.Duration{}, Primary: p.Primary}
 	out.CallFreeShare = p.CallFreeShare
-	names := map[string]string{OwnState: OwnState}
+	names := map[string]string{OwnState: OwnState, OwnObjects: OwnState}
 	for i, r := range p.Routes {
 		hidden := RouteProfile{Name: "route " + strconv.Itoa(i+1), Rates: r.Rates}
 		for _, t := range r.Trips {
@@ -200,10 +223,15 @@ func (p *Profile) Anonymous() *Profile {
 			}
 			to := make([]string, len(t.To))
 			for k, name := range t.To {
-				if names[name] == "" {
+				if _, ok := regionOfDestination(name); ok {
+					names[name] = name
+				} else if names[name] == "" {
 					names[name] = "destination " + strconv.Itoa(len(names))
 				}
 				to[k] = names[name]
+				if name == OwnObjects {
+					name = OwnState
+				}
 				out.Distances[to[k]] = p.Distances[name]
 			}
 			hidden.Trips = append(hidden.Trips, RoundTrips{To: to, Count: t.Count})

@@ -26,8 +26,33 @@ type RouteCost struct {
 	times map[perigee.NodeID]time.Duration // nil unless the route follows its data
 	worst time.Duration
 
-	sequential bool
-	primary    perigee.NodeID // see StaysAt
+	sequential   bool
+	primary      perigee.NodeID // see StaysAt
+	trialRegion  perigee.Region
+	toOwnObjects float64 // round trips per request
+	toOtherData  float64 // the same, to anything but Durable Objects
+}
+
+// minUsualTrips is the mean number of round trips from which a destination is typical of a route.
+const minUsualTrips = 0.5
+
+// TrialRegion returns the region of the function's primary, if the route may wait for it in ways that the counts miss.
+// Otherwise it returns "".
+func (c *RouteCost) TrialRegion() perigee.Region {
+	if c == nil {
+		return ""
+	}
+	return c.trialRegion
+}
+
+// FollowsOwnObjects reports whether the route follows its data, which includes Durable Objects at the primary.
+func (c *RouteCost) FollowsOwnObjects() bool {
+	return c.FollowsData() && c.toOwnObjects >= minUsualTrips
+}
+
+// FollowsMoreThanObjects reports whether the route follows its data, and has other data than Durable Objects.
+func (c *RouteCost) FollowsMoreThanObjects() bool {
+	return c.FollowsData() && c.toOtherData >= minUsualTrips
 }
 
 // StaysAt returns the function's primary if the route has write transactions, and otherwise "". On any other node, they would
@@ -116,6 +141,13 @@ func (m *distanceModel) distance(to string, n *perigee.Peer) (least, most time.D
 		}
 		return 0, 0
 	}
+	if region, ok := regionOfDestination(to); ok {
+		d := m.rtts.between(n.Region, region)
+		return d, d
+	}
+	if to == OwnObjects {
+		to = OwnState
+	}
 	d, measured := m.Distances[to][n.ID]
 	switch {
 	case to == OwnState && (m.primary == nil || m.primary.ID == n.ID):
@@ -157,6 +189,23 @@ func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 	c := RouteCost{Route: r.Name, Label: r.label()}
 	if r.WriteLocks >= minWriteLocksToStay && m.primary != nil {
 		c.primary = m.primary.ID
+	}
+	toPrimary := 0.0
+	for _, t := range r.Trips {
+		if t.isToPrimary() {
+			toPrimary += t.Count
+		}
+		if slices.Contains(t.To, OwnObjects) {
+			c.toOwnObjects += t.Count
+		}
+		if !t.isOnlyToObjects() && !t.isQuorum() {
+			c.toOtherData += t.Count
+		}
+	}
+	// A page with local reads is slow until its node has a read replica, which the node would never get if the page left.
+	isPage := strings.HasPrefix(r.Name, "GET ") || strings.HasPrefix(r.Name, "HEAD ")
+	if m.primary != nil && (!isPage || toPrimary >= minUsualTrips) {
+		c.trialRegion = m.primary.Region
 	}
 	if !r.Sequential() {
 		return c

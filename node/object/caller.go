@@ -7,9 +7,11 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // caller lets the guests of one revision call objects.
@@ -70,8 +72,29 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: stub.Name, hint: stub.Hint, origin: s.locality.Origin(ctx, c.manifest.Name, t.Function)}
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
+	head.trip = trip{roundtrip.From(ctx).BeginObjectCall(), t.Function == c.manifest.Name && stub.Hint == ""}
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID
 		return r.open(&head, first, from)
 	}, nil
+}
+
+// trip counts a call among the round trips of its caller's route. The zero value counts nothing.
+type trip struct {
+	call roundtrip.ObjectCall
+	// withPrimary says that the object moves with the caller's primary, if it is in cell 0.
+	withPrimary bool
+}
+
+// end takes the first frame from the object, which is in the given cell.
+func (t trip) end(v *perigee.View, cell group.Key, f mailbox.Frame) {
+	if t.call == (roundtrip.ObjectCall{}) {
+		return
+	}
+	isSocket := f.Kind == mailbox.FrameUpgrade
+	if t.withPrimary && cell.Cell == 0 {
+		t.call.End(placement.OwnObjects, isSocket)
+	} else if region := locality.RegionOf(v, cell); region != "" {
+		t.call.End(placement.ObjectsPrefix+string(region), isSocket)
+	}
 }

@@ -39,6 +39,8 @@ type callHead struct {
 	offer *objectdb.Placement // the cell should claim the object if it is new; may be nil
 	// claimant is the cell that claims the object while the call tries the birth cell; see claim.go. It may be nil.
 	claimant *uint16
+
+	trip trip // stays on the caller's node
 }
 
 func (h *callHead) object() objectKey { return objectKey{h.namespace, h.id} }

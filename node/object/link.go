@@ -179,6 +179,9 @@ func (l *link) receiveLocked(conn *connection, f frame) mailbox.Peer {
 func (c *outgoingCall) answeredLocked(f mailbox.Frame) mailbox.Peer {
 	abandoned := c.isAbandonedLocked()
 	c.socket = c.socket || f.Kind == mailbox.FrameUpgrade
+	if c.route != nil {
+		c.head.trip.end(c.router.service.cfg.View(), c.link.key, f)
+	}
 	if abandoned || f.Ends() {
 		c.leaveLinkLocked()
 	}

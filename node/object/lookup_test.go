@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"slices"
 	"strings"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
@@ -235,4 +237,27 @@ func TestLocationCacheKeepsOnlyRecentObjects(t *testing.T) {
 	if _, kept := c.get(idle); kept || len(c.recent)+len(c.older) > 2*locationsPerGeneration {
 		t.Errorf("the cache has %d and %d entries", len(c.recent), len(c.older))
 	}
+}
+
+func TestCallCountsAsARoundTripToTheCellThatAnswers(t *testing.T) {
+	inWorld(t, twoContinents, withOcean, func(w *world) {
+		w.createCells("syd-1")
+		near, far := room("near", objectid.Anywhere), room("far", objectid.Anywhere)
+		w.expect("fra-1", near, "a", "fra")
+		w.check(w.move(near, "syd-1"))
+		w.expect("fra-1", far, "b", "fra")
+		w.check(w.move(far, "syd-1"))
+		w.check(w.move(far, "fra-1"))
+		trace := roundtrip.NewTrace(nil)
+		for _, stub := range []mailbox.Stub{far, near, far} {
+			open, err := w.node("syd-2").For(&w.manifest).Find(roundtrip.With(w.requestAt("syd-2"), trace), stub)
+			w.check(err)
+			c := &testCall{done: make(chan struct{})}
+			open(mailbox.Frame{Kind: mailbox.FrameCall, Text: true}, "", c)
+			w.check(w.await(c).err)
+		}
+		if steps, _ := trace.Finish(); !maps.Equal(steps, map[string]int{"objects:primary": 2, "objects:syd": 1}) {
+			w.t.Error(steps)
+		}
+	})
 }

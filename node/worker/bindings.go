@@ -58,7 +58,7 @@ func (bs *bindings) connectGuest(ctx context.Context, rev *perigee.Revision, b *
 	if b.Source != nil {
 		spec.Program.Files, spec.Databases = engine.WithGeneratedFiles(b.Source, spec.Env), bs.databaseFiles(rev)
 		if bs.objectsFor != nil {
-			spec.Objects = bs.objectsOf(rev)
+			spec.Objects = withObjectWrites(&rev.Manifest, bs.objectsOf(rev))
 		}
 		if spec.Dial != nil {
 			spec.Resolve = t.outbound.Resolve

@@ -94,7 +94,12 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	defer m.finishAfterPanic()
 	asked := stripRoutePrefix(&h.rev.Manifest, l.replicator.gossip.View().Desired.Domain, r)
 	isUpgrade := r.Header.Get("Upgrade") != ""
-	resident := l.bindResident(ctx, fn, h, m.key, isUpgrade)
+	residentCtx := ctx
+	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r)
+	if fn.Live.Manifest.HasObjects() { // see socketEndsAtPrimary
+		residentCtx = ctx
+	}
+	resident := l.bindResident(residentCtx, fn, h, m.key, isUpgrade)
 	if resident != nil || isUpgrade {
 		ctx = mailbox.WithBinding(ctx, resident)
 		defer abortUnservedSocket(resident)
@@ -109,7 +114,6 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	if other != nil {
 		m.replaceNotFound = other.find
 	}
-	ctx, trace := l.replicator.traceRoundTrips(ctx, fn, rev, r)
 	began := time.Now()
 	if h.rev.Manifest.Source != "" && h.transports.staticFiles.hasFile(asked) {
 		m.result.PublicFile = l.exemptsFiles(fn, rev) && h.transports.staticFiles.hasFileForEveryClient(asked)

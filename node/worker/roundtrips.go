@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/affinity"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -38,6 +39,9 @@ func (r *Replicator) recordRoundTrips(ctx context.Context, fn *perigee.Function,
 		return
 	}
 	steps, handshakes := trace.Finish()
+	if req.Header.Get("Upgrade") != "" && fn.Live.Manifest.HasObjects() && !socketEndsAtPrimary(trace, steps) {
+		steps = nil
+	}
 	if steps != nil && trace.WriteLocked() {
 		steps[routestats.WriteLock] = 1
 	}
@@ -63,6 +67,19 @@ func (r *Replicator) recordRoundTrips(ctx context.Context, fn *perigee.Function,
 	}, handshakes)
 }
 
+// socketEndsAtPrimary reports whether a handshake has used only the primary, where an object has accepted its socket. No other
+// handshake may move its route, because all messages would then take the same detour.
+func socketEndsAtPrimary(trace *roundtrip.Trace, steps map[string]int) bool {
+	for set := range steps {
+		for to := range strings.FieldsSeq(set) {
+			if to != placement.OwnState && to != placement.OwnObjects {
+				return false
+			}
+		}
+	}
+	return trace.HasObjectSocket()
+}
+
 // countSQL returns the function that counts a SQL call of self. The database of another function counts as a call to that
 // function.
 func countSQL(self string) func(ctx context.Context, owner string) (done func()) {
@@ -85,54 +102,54 @@ func noteWriteLock(self string) func(ctx context.Context, owner string) {
 	}
 }
 
-// countedBuckets counts the bucket requests that need the primary.
-type countedBuckets struct {
-	manifest *perigee.Manifest
-	buckets  http.RoundTripper
-}
+// The functions below implement guestService.destination.
 
-// RoundTrip implements http.RoundTripper.
-func (c countedBuckets) RoundTrip(r *http.Request) (*http.Response, error) {
-	if trace := roundtrip.From(r.Context()); trace != nil && c.needsPrimary(r) {
-		defer trace.Begin(placement.OwnState).End(1)
-	}
-	return c.buckets.RoundTrip(r)
-}
-
-func (c countedBuckets) needsPrimary(r *http.Request) bool {
-	bucket, declared := c.manifest.State[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".state.internal")]
+func bucketDestination(_ *bindings, m *perigee.Manifest, r *http.Request) string {
+	bucket, declared := m.State[strings.TrimSuffix(strings.ToLower(r.URL.Host), ".state.internal")]
 	switch {
 	case !declared, bucket.Store == perigee.StoreNATS, r.Method == http.MethodOptions, r.URL.RawQuery == "bookmark":
-		return false
+		return ""
 	case r.Method != "" && r.Method != http.MethodGet && r.Method != http.MethodHead:
-		return true
+		return placement.OwnState
 	}
 	// A read that may be local never counts, even while this node waits for its read replica. Otherwise the route would
 	// move to the primary, and the node would never get one.
 	noCache := strings.Contains(strings.ToLower(strings.Join(r.Header.Values("Cache-Control"), ",")), "no-cache")
-	return cmp.Or(bucket.Reads, c.manifest.Reads) != "local" || noCache
+	if cmp.Or(bucket.Reads, m.Reads) == "local" && !noCache {
+		return ""
+	}
+	return placement.OwnState
 }
 
-// countedBlobs counts the blob requests that need the primary. The store of another function counts as a call to that function.
-type countedBlobs struct {
-	manifest *perigee.Manifest
-	blobs    http.RoundTripper
-}
-
-// RoundTrip implements http.RoundTripper.
-func (c countedBlobs) RoundTrip(r *http.Request) (*http.Response, error) {
+// blobDestination counts the store of another function as a call to that function.
+func blobDestination(_ *bindings, m *perigee.Manifest, r *http.Request) string {
 	name, isBinding := strings.CutSuffix(strings.ToLower(r.URL.Host), blob.HostSuffix)
 	if !isBinding {
 		name, _ = s3api.Target(r.URL)
 	}
-	store, declared := c.manifest.Blobs[name]
-	switch trace := roundtrip.From(r.Context()); {
-	case trace == nil || !declared:
+	switch store, declared := m.Blobs[name]; {
+	case !declared:
 	case r.Method == http.MethodPost && r.URL.Query().Has("sign"): // the node keeps the key
 	case store.Function != "":
-		defer trace.Begin(roundtrip.Function(store.Function)).End(1)
-	case store.Store == "" && !(isBinding && blob.MayReadLocally(c.manifest, store, r)):
-		defer trace.Begin(placement.OwnState).End(1)
+		return roundtrip.Function(store.Function)
+	case store.Store == "" && !(isBinding && blob.MayReadLocally(m, store, r)):
+		return placement.OwnState
 	}
-	return c.blobs.RoundTrip(r)
+	return ""
 }
+
+// queueDestination names another function's queue by the region of its primary, because a message does not wait for that
+// function's code.
+func queueDestination(bs *bindings, m *perigee.Manifest, r *http.Request) string {
+	_, owner, _ := strings.Cut(strings.TrimSuffix(strings.ToLower(r.URL.Host), ".queue.internal"), ".")
+	if owner == "" || owner == m.Name {
+		return placement.OwnState
+	}
+	if region := locality.RegionOf(bs.view(), group.Main(owner)); region != "" {
+		return placement.QueuePrefix + string(region)
+	}
+	return ""
+}
+
+// notCounted is for a service whose requests stay on the node, or that counts them itself.
+func notCounted(*bindings, *perigee.Manifest, *http.Request) string { return "" }

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
@@ -16,42 +17,44 @@ import (
 // language are clients of these services. Other functions, at NAME.internal, are reached through package egress.
 type guestService struct {
 	host string // a host name, or a suffix that starts with a dot
+	// destination returns where a request makes a round trip to, as in placement.RoundTrips, or "" if it makes none.
+	destination func(*bindings, *perigee.Manifest, *http.Request) string
 	// open returns the service for a revision, or nil if the revision does not have it.
 	open func(*bindings, *perigee.Revision, *guestTransports) http.RoundTripper
 }
 
 // guestServices lists all services. docs/internals/bindings.md explains how to add one.
 var guestServices = []guestService{
-	{".state.internal", func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
-		return countedBuckets{&rev.Manifest, bs.state.TransportFor(&rev.Manifest, t.outbound)}
+	{".state.internal", bucketDestination, func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+		return bs.state.TransportFor(&rev.Manifest, t.outbound)
 	}},
-	{sqldb.HostSuffix, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+	{sqldb.HostSuffix, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		t := bs.sql.Transport(&rev.Manifest)
-		t.Trace, t.Locked = countSQL(rev.Manifest.Name), noteWriteLock(rev.Manifest.Name)
+		t.Trace, t.Locked = countSQL(rev.Manifest.Name), noteWriteLock(rev.Manifest.Name) // the destination depends on the statements
 		return t
 	}},
-	{".blob.internal", func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+	{".blob.internal", blobDestination, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		if bs.blobs == nil {
 			return nil
 		}
-		return countedBlobs{&rev.Manifest, bs.blobs.Transport(&rev.Manifest)}
+		return bs.blobs.Transport(&rev.Manifest)
 	}},
-	{s3api.HostSuffix, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+	{s3api.HostSuffix, blobDestination, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		if bs.blobs == nil || len(rev.Manifest.Blobs) == 0 {
 			return nil
 		}
-		return countedBlobs{&rev.Manifest, s3api.ForGuest(bs.blobs, &rev.Manifest)}
+		return s3api.ForGuest(bs.blobs, &rev.Manifest)
 	}},
-	{".queue.internal", func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+	{".queue.internal", queueDestination, func(bs *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		return bs.queueTransport(rev, t.outbound)
 	}},
-	{"local.cache.internal", func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+	{"local.cache.internal", notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
 		if rev.Manifest.Source == "" {
 			return nil
 		}
 		return inProcess{bs.guestCache.Handler(rev.Manifest.Name + "/" + string(rev.ID))}
 	}},
-	{"files.assets.internal", func(_ *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
+	{"files.assets.internal", notCounted, func(_ *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		if rev.Manifest.Source == "" || t.staticFiles == nil {
 			return nil
 		}
@@ -61,6 +64,7 @@ var guestServices = []guestService{
 
 // serviceRouter passes each request of a guest to a service, or else to the outbound transport.
 type serviceRouter struct {
+	bindings *bindings
 	manifest *perigee.Manifest
 	revision perigee.RevisionID  // see group.WithRevision
 	services []http.RoundTripper // in the order of guestServices
@@ -68,7 +72,7 @@ type serviceRouter struct {
 }
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
-	router := &serviceRouter{manifest: &rev.Manifest, revision: group.OriginalID(rev), outbound: t.outbound}
+	router := &serviceRouter{bindings: bs, manifest: &rev.Manifest, revision: group.OriginalID(rev), outbound: t.outbound}
 	for _, s := range guestServices {
 		router.services = append(router.services, s.open(bs, rev, t))
 	}
@@ -93,10 +97,20 @@ func (s *serviceRouter) send(r *http.Request) (*http.Response, error) {
 	}
 	for i, service := range s.services {
 		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {
+			defer s.beginTrip(guestServices[i], r).End(1)
 			return service.RoundTrip(r.WithContext(group.WithRevision(r.Context(), s.revision)))
 		}
 	}
 	return s.outbound.RoundTrip(r)
+}
+
+func (s *serviceRouter) beginTrip(service guestService, r *http.Request) roundtrip.Call {
+	if trace := roundtrip.From(r.Context()); trace != nil {
+		if to := service.destination(s.bindings, s.manifest, r); to != "" {
+			return trace.Begin(to)
+		}
+	}
+	return roundtrip.Call{}
 }
 
 func (s guestService) serves(host string) bool {

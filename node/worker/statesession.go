@@ -29,8 +29,11 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		ctx = bookmark.With(ctx, &bookmark.Set{})
 	}
 	safe := r.Method == http.MethodGet || r.Method == http.MethodHead
-	if !safe && (isSingle(m) || m.HasObjects()) { // such an instance writes outside the request's context
+	if !safe && isSingle(m) { // such an instance writes outside the request's context
 		group.NoteWrite(ctx, fn.Name, bookmark.Unknown)
+	}
+	if !safe && len(m.Objects) > 0 {
+		ctx = expectObjectWrites(ctx)
 	}
 	if !safe && m.Container != nil {
 		noteContainerWrites(ctx, m)
@@ -73,13 +76,14 @@ func mayLease(ctx context.Context, m *perigee.Manifest, isTrigger bool) bool {
 	return defaults.ReadsUnderLease(m) && !isTrigger && perigee.DepthFrom(ctx) == 0 && !isSingle(m)
 }
 
-// runsBesideData reports whether a request has left its entry region because its route follows its data.
+// runsBesideData reports whether a request has left its entry region because its route follows its data. Objects
+// do not count as such data, or they and the route would keep each other away from their users.
 func (l *Local) runsBesideData(fn *perigee.Function, r *http.Request, entry perigee.Region) bool {
 	routes := l.replicator.routes
 	if routes == nil || entry == "" || entry == l.replicator.self().Region || r.Header.Get("Upgrade") != "" {
 		return false
 	}
-	return routes.RouteCost(fn, r.Method, r.URL.Path, routestats.ClassOf(r, entry)).FollowsData()
+	return routes.RouteCost(fn, r.Method, r.URL.Path, routestats.ClassOf(r, entry)).FollowsMoreThanObjects()
 }
 
 // firstRequestTime returns when the revision got its first request on this node. Its migrations and its release command have

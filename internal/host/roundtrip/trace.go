@@ -34,6 +34,7 @@ type Trace struct {
 	connects     map[string]time.Duration
 	finished     bool
 	locked       bool
+	objectSocket bool
 	onCallee     func(name string)
 }
 
@@ -132,6 +133,46 @@ func (c Call) End(roundTrips int) {
 		}
 		t.steps[step] |= c.destination
 	}
+}
+
+// ObjectCall is a call to a Durable Object, whose place only the answer reveals.
+type ObjectCall struct {
+	trace *Trace
+	step  int
+}
+
+// BeginObjectCall starts such a call. Only a request's own Trace counts it.
+func (t *Trace) BeginObjectCall() ObjectCall {
+	if t == nil || t.shared != nil || t.counter != nil {
+		return ObjectCall{}
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return ObjectCall{t, len(t.steps)}
+}
+
+// End completes the call. socket says that the object has accepted a WebSocket.
+func (o ObjectCall) End(destination string, socket bool) {
+	t := o.trace
+	if t == nil {
+		return
+	}
+	c := t.Begin(destination)
+	c.step = o.step
+	c.End(1)
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.objectSocket = t.objectSocket || socket
+}
+
+// HasObjectSocket reports whether an ObjectCall has become a WebSocket.
+func (t *Trace) HasObjectSocket() bool {
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.objectSocket
 }
 
 // Connected records how long a TCP handshake with a destination took, which is one round trip and nothing else.

@@ -116,9 +116,10 @@ func (c *collector) rebuild(v *perigee.View, fn *perigee.Function, callee func(s
 	for _, to := range used {
 		name, isFunction := strings.CutPrefix(to, "fn:")
 		switch other := v.Desired.Functions[name]; {
-		case to == placement.OwnState:
-			p.Distances[to] = maps.Clone(c.toPrimary)
+		case to == placement.OwnState, to == placement.OwnObjects:
+			p.Distances[placement.OwnState] = maps.Clone(c.toPrimary)
 		case strings.HasPrefix(to, placement.QuorumPrefix): // the replica's distance to the primary applies
+		case strings.HasPrefix(to, placement.ObjectsPrefix), strings.HasPrefix(to, placement.QueuePrefix): // they name a region
 		case !isFunction:
 			p.Distances[to] = c.distancesTo(to, v, fn)
 		case other != nil && name != fn.Name:

@@ -25,6 +25,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/routestats"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -63,8 +65,12 @@ type Config struct {
 // Service is one node's part in the measurements. It is safe for concurrent use.
 type Service struct {
 	cfg       Config
-	functions sync.Map // *function by name
-	file      profileFile
+	functions sync.Map      // *function by name
+	added     chan struct{} // has a value after functions has got an entry
+
+	// Only Run uses these.
+	file    profileFile
+	members int // the nodes that could be collectors at the last tick
 
 	mu         sync.Mutex // guards collectors
 	collectors map[string]*collector
@@ -83,7 +89,8 @@ type function struct {
 	handshakes map[string]time.Duration
 	revision   perigee.RevisionID
 	exchanging bool
-	handOver   bool // the collector has changed, so the next report includes the profile
+	sentTo     perigee.NodeID // the collector of the last exchange
+	handOver   bool           // the collector has changed, so the next report includes the profile
 
 	eagerUntil, usedAt, sentAt time.Time
 }
@@ -103,12 +110,16 @@ type routeTable struct {
 }
 
 // New returns a Service. It starts nothing.
-func New(cfg Config) *Service { return &Service{cfg: cfg, collectors: map[string]*collector{}} }
+func New(cfg Config) *Service {
+	return &Service{cfg: cfg, added: make(chan struct{}, 1), collectors: map[string]*collector{}}
+}
 
 // Measures reports whether the round trips of a function are measured: it can make calls, and has no near setting.
 func Measures(fn *perigee.Function) bool {
 	m := &fn.Live.Manifest
-	return (len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs) > 0 || strings.Contains(m.Next, ":")) && fn.Policy().Near == ""
+	makesCalls := len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs) > 0 || strings.Contains(m.Next, ":") ||
+		m.KeepsState() && m.Isolation != "single" && defaults.MeasuredObjectRoutes.AppliesTo(m)
+	return makesCalls && fn.Policy().Near == ""
 }
 
 func (s *Service) function(name string) *function {
@@ -117,6 +128,10 @@ func (s *Service) function(name string) *function {
 		f := &function{name: name, usedAt: time.Now()}
 		f.current.Store(&routeTable{})
 		found, _ = s.functions.LoadOrStore(name, f)
+		select {
+		case s.added <- struct{}{}:
+		default:
+		}
 	}
 	return found.(*function)
 }
@@ -195,21 +210,13 @@ func (s *Service) Run(ctx context.Context) error {
 		case <-ctx.Done():
 			s.save(s.cfg.View(), time.Now())
 			return nil
+		case <-s.added: // a visitor's second request should already find its route
+			s.startExchanges(ctx, &running, s.cfg.View(), s.newFunctions(time.Now()))
+			continue
 		case <-tick.C:
 		}
 		v, now := s.cfg.View(), time.Now()
-		for id, functions := range byCollector(v, s.dueFunctions(v, now)) {
-			running.Go(func() {
-				if err := s.exchange(ctx, id, functions); err != nil {
-					s.cfg.Logger.Debug("failed to exchange route profiles", "peer", id, "err", err)
-				}
-				for _, f := range functions {
-					f.mu.Lock()
-					f.exchanging = false
-					f.mu.Unlock()
-				}
-			})
-		}
+		s.startExchanges(ctx, &running, v, s.dueFunctions(v, now))
 		for _, c := range s.activeCollectors(v, now) {
 			if probes := c.dueProbes(v, now); len(probes) > 0 {
 				running.Go(func() { s.runProbes(ctx, c, probes) })
@@ -221,8 +228,51 @@ func (s *Service) Run(ctx context.Context) error {
 	}
 }
 
+// startExchanges takes functions that the caller has claimed.
+func (s *Service) startExchanges(ctx context.Context, running *sync.WaitGroup, v *perigee.View, claimed []*function) {
+	for id, functions := range byCollector(v, claimed) {
+		running.Go(func() {
+			if err := s.exchange(ctx, id, functions); err != nil {
+				s.cfg.Logger.Debug("failed to exchange route profiles", "peer", id, "err", err)
+			}
+			for _, f := range functions {
+				f.mu.Lock()
+				f.exchanging, f.sentTo = false, id
+				f.mu.Unlock()
+			}
+		})
+	}
+}
+
+// newFunctions claims the functions whose profile this node has never had or asked for.
+func (s *Service) newFunctions(now time.Time) (claimed []*function) {
+	for _, value := range s.functions.Range {
+		f := value.(*function)
+		f.mu.Lock()
+		if f.sentAt.IsZero() && f.current.Load().profile == nil {
+			f.exchanging, f.sentAt = true, now
+			claimed = append(claimed, f)
+		}
+		f.mu.Unlock()
+	}
+	return claimed
+}
+
+// membersChanged reports whether the number of possible collectors has changed since the last call.
+func (s *Service) membersChanged(v *perigee.View) bool {
+	before := s.members
+	s.members = 0
+	for _, n := range v.Observed.Nodes {
+		if n.Routable() && feature.Supports(n, feature.RouteProfiles) {
+			s.members++
+		}
+	}
+	return s.members != before
+}
+
 // dueFunctions maintains the state of each function, and claims those for which an exchange is due.
 func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function) {
+	membersChanged := s.membersChanged(v)
 	s.functions.Range(func(_, value any) bool {
 		f := value.(*function)
 		f.mu.Lock()
@@ -244,7 +294,11 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 		if !inResidency(v, fn, s.cfg.Self) { // what has not been reported yet has names too
 			f.batch, f.handshakes = routestats.Batch{}, nil
 		}
-		if dormant {
+		if membersChanged && t.hasTrips && f.sentTo != "" { // a new collector needs the profile before the next visitor does
+			id := collectorOf(v, f.name)
+			f.handOver = f.handOver || id != "" && id != f.sentTo
+		}
+		if dormant && !f.handOver {
 			return true
 		}
 		if f.revision != fn.Live.ID {

@@ -373,3 +373,23 @@ func BenchmarkRequest(b *testing.B) {
 		})
 	}
 }
+
+func TestNewNodeKnowsTheRoutesOfAQuietFunctionAfterOneRequest(t *testing.T) {
+	for _, joining := range []perigee.NodeID{wdc, syd, fra} { // one of them becomes the collector
+		simulate(t, perigee.Policy{}, func(w *world) {
+			w.changeNode(joining, func(n *perigee.Peer) { n.State = perigee.NodeDead })
+			for range 5 {
+				w.services[collectorOf(w.currentView(), "shop")].Record("shop", request(http.MethodPost, "/cart", "fra", map[string]int{placement.OwnState: 3}), nil)
+			}
+			time.Sleep(2*dormantAfter + tickInterval/2)
+			w.changeNode(joining, func(n *perigee.Peer) { n.State = perigee.NodeAlive })
+			time.Sleep(tickInterval)
+			s, fn := w.services[joining], w.currentView().Desired.Functions["shop"]
+			s.RouteCost(fn, http.MethodGet, "/", inSydney)
+			synctest.Wait()
+			if !s.RouteCost(fn, http.MethodPost, "/cart", inSydney).Sequential() {
+				w.t.Errorf("%s does not know the route", joining)
+			}
+		})
+	}
+}
