@@ -46,7 +46,7 @@ func TestGuestsReadSQLLocallyUnlessTheirCookieIsNewer(t *testing.T) {
 	s.dir = tree.write(t)
 
 	var primary, reader *devcluster.Member
-	for _, dir := range []string{"go", "python", "front"} {
+	for _, dir := range []string{"go", "python", "front", "javascript"} {
 		s.deploy(dir, "")
 		if dir != "front" { // it calls the previous function
 			var others []*devcluster.Member
@@ -54,6 +54,23 @@ func TestGuestsReadSQLLocallyUnlessTheirCookieIsNewer(t *testing.T) {
 			reader = others[0]
 		}
 		poll.NoError(t, 3*time.Minute, "a local read in "+dir, func() error { return s.checkLocalRead(primary, reader) })
+	}
+
+	poll.NoError(t, time.Minute, "a first-primary session", func() error {
+		atPrimary, _, err := s.count(reader, http.MethodGet, "/primary", nil, time.Minute)
+		if err == nil && atPrimary != 1 {
+			t.Error("a copy has answered a first-primary session")
+		}
+		return err
+	})
+	for path, want := range map[string]int{"/nothing": 0, "/object": 1} {
+		poll.NoError(t, time.Minute, "a POST to "+path, func() error {
+			_, cookies, err := s.count(reader, http.MethodPost, path, nil, time.Minute)
+			if err == nil && len(cookies) != want {
+				return fmt.Errorf("it has set the cookies %v, want %d", cookies, want)
+			}
+			return err
+		})
 	}
 
 	// A GET starts on the copy, and may still write.

@@ -103,6 +103,9 @@ func TestCheckManifestNamesKeyOfEachInvalidValue(t *testing.T) {
 		{"SQL reads unknown", func(m *M) { m.SQL = map[string]perigee.Database{"main": {Reads: "near"}} }, "sql.main.reads", `"primary" or "local"`},
 		{"local reads of a shared database", func(m *M) { m.SQL = map[string]perigee.Database{"main": {Reads: "local", Function: "owner"}} }, "sql.main.reads", "only the owner"},
 		{"local reads in S3", func(m *M) { m.Blobs = map[string]perigee.BlobStore{"files": {Reads: "local", Store: "s3:a"}} }, "blob.files.reads", "on the nodes"},
+		{"local SQL reads in JavaScript", func(m *M) {
+			m.Wasm, m.Source, m.SQL = "app.js", "app.js", map[string]perigee.Database{"main": {Reads: "local"}}
+		}, "", ""},
 		{"local SQL reads in Python", func(m *M) {
 			m.Wasm, m.Source, m.SQL = "app.py", "app.py", map[string]perigee.Database{"main": {Reads: "local", File: "app.db"}}
 		}, "", ""},

@@ -42,12 +42,8 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 			c.addProblem(key, "%v", err)
 		}
 		c.checkOneOf(key+".reads", d.Reads, "primary", "local")
-		switch {
-		case d.Reads != "local":
-		case d.Function != "":
+		if d.Reads == "local" && d.Function != "" {
 			c.addProblem(key+".reads", "only the owner of a database can read it locally: remove this key")
-		case m.Source != "" && !strings.HasSuffix(m.Source, ".py"):
-			c.addProblem(key+".reads", "JavaScript reads SQL locally only in sessions: remove this key, and use withSession")
 		}
 		file := d.File
 		if file != "" {

@@ -89,6 +89,10 @@ var manifestKeyLevels = []struct {
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
 	{9, `reads = "strict"`, func(m *perigee.Manifest) bool { return m.Reads == "strict" }},
+	{9, "sql.NAME.reads = \"local\" in JavaScript", func(m *perigee.Manifest) bool {
+		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }
+		return m.Source != "" && !strings.HasSuffix(m.Source, ".py") && slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), isLocal)
+	}},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

@@ -93,7 +93,7 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if len(body) > maxRequestBytes {
 		return failure(errRequestTooLarge())
 	}
-	var request sqlapi.Request
+	var request guestRequest
 	if err == nil {
 		err = decodeRequest(body, &request)
 	}
@@ -112,8 +112,8 @@ func (t *Transport) serve(r *http.Request) *reply {
 		return conn.reset()
 	}
 	traits := request.Traits()
-	request.Replica = t.mayReadLocally(ctx, name, &request, traits)
-	return t.runObserved(ctx, conn.Conn, &request, traits, body, began)
+	request.Request.Replica = t.mayReadLocally(ctx, name, &request, traits)
+	return t.runObserved(ctx, conn.Conn, &request.Request, traits, body, began)
 }
 
 func databaseName(r *http.Request) string {
@@ -148,7 +148,7 @@ func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi
 	return answer
 }
 
-func decodeRequest(body []byte, request *sqlapi.Request) error {
+func decodeRequest(body []byte, request *guestRequest) error {
 	d := json.NewDecoder(bytes.NewReader(body))
 	d.DisallowUnknownFields()
 	if err := d.Decode(request); err != nil {

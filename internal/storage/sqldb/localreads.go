@@ -8,15 +8,23 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
+// guestRequest tells a request that demands the primary from one that leaves the choice to the manifest.
+type guestRequest struct {
+	sqlapi.Request
+	Replica *bool `json:"replica"`
+}
+
 // mayReadLocally reports whether this node's copy may answer a guest's request to the database [sql.NAME].
-func (t *Transport) mayReadLocally(ctx context.Context, name string, request *sqlapi.Request, traits sqlapi.Traits) bool {
+func (t *Transport) mayReadLocally(ctx context.Context, name string, request *guestRequest, traits sqlapi.Traits) bool {
 	declared := t.manifest.SQL[name]
 	switch {
 	case declared.Reads == "primary":
 		return false
-	case request.Replica:
-		return true
-	case t.manifest.Source != "", declared.Function != "": // JavaScript asks with a session, and copies are only for owners
+	case request.Replica != nil && (*request.Replica || t.manifest.Source != "" || defaults.LocalD1Reads.AppliesTo(t.manifest)):
+		return *request.Replica
+	case t.manifest.Source != "" && declared.Reads == "" && !defaults.LocalD1Reads.AppliesTo(t.manifest):
+		return false
+	case declared.Function != "": // copies are only for owners
 		return false
 	case !group.SessionOf(ctx, t.manifest.Name).IsSafe():
 		return false

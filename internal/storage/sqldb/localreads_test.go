@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/test/poll"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func TestManifestSelectsLocalReadsThatSeeTheRequestsWrites(t *testing.T) {
@@ -56,5 +57,33 @@ func TestManifestSelectsLocalReadsThatSeeTheRequestsWrites(t *testing.T) {
 	r.expect("BEGIN", "[]")
 	if !r.expect(count, "[[10]]").Primary {
 		t.Error("a transaction has read locally")
+	}
+}
+
+func TestPlainD1QueryIsLocalOnlyInSafeRequestsOfNewFunctions(t *testing.T) {
+	for _, c := range []struct {
+		compatibility, reads, sql, fields string
+		safe, want                        bool
+	}{
+		{"0.6", "local", "SELECT 1", "", true, true},
+		{"0.5", "local", "SELECT 1", "", true, false},
+		{"0.6", "", "SELECT 1", "", true, false},
+		{"0.6", "local", "SELECT 1", "", false, false},
+		{"0.6", "local", "DELETE FROM t", "", true, false},
+		{"0.6", "local", "SELECT 1", `"transaction": true,`, true, false},
+		{"0.6", "local", "SELECT 1", `"replica": false,`, true, false}, // withSession('first-primary')
+		{"0.5", "", "SELECT 1", `"replica": true,`, false, true},
+	} {
+		m := shop
+		m.Source, m.Compatibility, m.Reads = "index.js", c.compatibility, c.reads
+		ctx := group.WithSession(t.Context(), m.Name, placement.StateCaller{}, false)
+		if c.safe {
+			group.SessionOf(ctx, m.Name).MarkSafe()
+		}
+		var r guestRequest
+		err := decodeRequest(fmt.Appendf(nil, `{%s "statements": [{"sql": %q}]}`, c.fields, c.sql), &r)
+		if got := (&Transport{manifest: &m}).mayReadLocally(ctx, "main", &r, r.Traits()); err != nil || got != c.want {
+			t.Errorf("%+v: local is %t, %v", c, got, err)
+		}
 	}
 }

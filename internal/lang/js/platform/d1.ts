@@ -12,7 +12,7 @@ const blank = /^(\s|--.*(\n|$))*$/;
 
 class D1DatabaseSession {
   readonly #connection: Connection;
-  /** A bookmark or a constraint. It is undefined outside a session, where every query goes to the primary. */
+  /** A bookmark or a constraint. It is undefined outside a session, where the manifest decides which copy answers. */
   #position: string | undefined;
   readonly #own: NamedConnection | undefined;
 
@@ -64,7 +64,7 @@ class D1DatabaseSession {
     const statements = all.filter((s) => !blank.test(s.sql));
     if (statements.length === 0) throw d1Error('D1_ERROR', 'No SQL statements detected.');
     const body = (): object => {
-      const replica = this.#position !== undefined && this.#position !== firstPrimary;
+      const replica = this.#position === undefined ? undefined : this.#position !== firstPrimary;
       return { statements, d1: true, atomic: true, objects, replica, bookmark: this.getBookmark() ?? undefined };
     };
     return this.#connection.send(this.#own, statements, body, ({ bookmark, primary }) => {
