@@ -85,7 +85,7 @@ var groups = map[string][]string{
 	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
-	"internal/storage/locality": {"internal/sys/backoff", "internal/storage", "internal/host/roundtrip", "placement"},
+	"internal/storage/locality": {"internal/sys/backoff", "internal/cluster/defaults", "internal/storage", "internal/host/roundtrip", "placement"},
 
 	// A restore rebuilds the data of functions outside any node.
 	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
