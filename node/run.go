@@ -85,6 +85,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start("restore", n.runRestore),
 		start("history", n.runHistory),
 		start("route profiles", n.routeProfiles.Run),
+		start("priming", func(ctx context.Context) error { return primeLinks(ctx, n.ID(), n.View, n.meshLink, n.log) }),
 		start("address", n.watchAddress),
 		start("gateway checks", n.checkGateways),
 		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),

@@ -95,6 +95,8 @@ const (
 
 	// Lanes moves large bodies to connections of their own, which allows small windows on the shared ones.
 	Lanes Feature = 7
+	// Priming answers the padding that takes a new connection through slow start.
+	Priming Feature = 9
 	// EarlyBodies lets a gateway send a small body before the worker accepts. It requires that the worker names the requests
 	// that it has not started when it closes a connection.
 	EarlyBodies Feature = 7

@@ -97,6 +97,7 @@
 //	0x08 lane      connection(string) number(varint) stream(varint)
 //	0x09 moved     number(varint) stream(varint)    the last frame here; the rest follows on that stream of that lane
 //	0x0a finished  (empty)                  replaces FIN on a lane; the receiver then stops the original stream
+//	0x0b prime     (empty)                  then data frames with padding, both ways; see prime.go
 //	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
 //	0x81 confirm   (empty)                  permits the worker to start
 //	0x82 backlog   (empty)                  the sender could use a new lane

@@ -24,6 +24,7 @@ const (
 	frameLane      frameType = 0x08 // attaches a lane to its shared connection
 	frameMoved     frameType = 0x09 // this direction continues on a lane
 	frameFinished  frameType = 0x0a // replaces FIN on a lane
+	framePrime     frameType = 0x0b // padding follows in both directions
 
 	firstSkippableFrameType frameType = 0x80
 
@@ -124,7 +125,7 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			return t, size, nil
 		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
-		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished:
+		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished, framePrime:
 		default:
 			if t < firstSkippableFrameType {
 				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))

@@ -8,6 +8,7 @@ import (
 	"math/bits"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -31,6 +32,7 @@ const (
 type laneSet struct {
 	link   *Link
 	parent *conn
+	primed atomic.Bool // one idle lane stays open as long as parent; see prime.go
 
 	mu sync.Mutex // guards the rest
 
@@ -187,7 +189,8 @@ func (ls *laneSet) closeIdle(now time.Time) {
 		if len(ls.idle)-i > warmLanes {
 			limit = min(limit, spareLaneTimeout)
 		}
-		if lane.unwanted || !lane.alive() || now.Sub(lane.idleSince) >= limit {
+		stays := ls.primed.Load() && i == len(ls.idle)-1
+		if lane.unwanted || !lane.alive() || !stays && now.Sub(lane.idleSince) >= limit {
 			expired = append(expired, lane)
 		} else {
 			kept = append(kept, lane)
