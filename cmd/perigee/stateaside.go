@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -32,6 +33,7 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			node, id, _ := strings.Cut(args[1], "/")
+			warnOfShorterTTLs(cmd, p, args[0], id, perigee.RevisionID(revision))
 			if err := confirmOutage(cmd, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0])); err != nil {
 				return err
 			}
@@ -52,6 +54,27 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().StringVar(&revision, "revision", "", "make this `REVISION` live in the same step, so that no other one runs on the data")
 	return c
+}
+
+// warnOfShorterTTLs names the buckets of a set-aside copy whose values expire sooner with a revision, or else the live one.
+func warnOfShorterTTLs(cmd *cobra.Command, p *admin.Person, function, copyID string, revision perigee.RevisionID) {
+	fn, _, errFunction := p.Function(cmd.Context(), function)
+	s, err := p.State(cmd.Context(), function)
+	if err != nil || errFunction != nil { // the node keeps such a copy in any case
+		return
+	}
+	rev := fn.Live
+	for _, kept := range fn.Kept {
+		if kept.ID == revision {
+			rev = kept
+		}
+	}
+	for _, k := range s.Buckets {
+		if k.Copy == copyID && k.Keys > 0 && group.ShortensTTL(&rev.Manifest, k.Bucket, k.Limits.Age) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: revision %s gives the bucket %s a shorter ttl than it has in the copy, so its older values expire immediately: "+
+				"to keep them, reinstate the copy with the --revision that `perigee status` names, or after you deploy a longer ttl\n", rev.ID, k.Bucket)
+		}
+	}
 }
 
 func newStateDiscard(t *clusterTarget) *cobra.Command {

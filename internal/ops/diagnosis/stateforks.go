@@ -1,10 +1,10 @@
 package diagnosis
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -59,10 +59,10 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 			if copies := s.copies(c.Function); len(copies) > 0 {
 				inService = s.ReplicaOn(copies[0], c.Function)
 			}
-			text, critical := c.Describe(id, inService.Origin)
-			if flag := revisionFlag(inService); flag != "" && c.Rule == "" && inService.Origin.Restored && c.Note.Group == inService.Origin.Group {
-				text = strings.TrimSuffix(text, "`") + flag + "`" // it ends with the command that reinstates the copy
+			if inService.Origin.Restored && c.Note.Group == inService.Origin.Group {
+				c.Revision = cmp.Or(inService.Restore.Replaced, c.Revision)
 			}
+			text, critical := c.Describe(id, inService.Origin)
 			p := stateProblem(admin.ProblemStateSetAside, admin.SeverityWarning, []string{c.Function}, text)
 			if p.Since = c.Since; critical {
 				p.Severity = admin.SeverityCritical

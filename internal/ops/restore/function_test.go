@@ -227,3 +227,30 @@ func (w *world) roomCommand(name, command, to string) {
 		return body.Close()
 	})
 }
+
+func TestCopyOutlivesAShorterTTLAndStatusNamesItsRevision(t *testing.T) {
+	w := newWorld(t, devcluster.Config{})
+	w.deploy("ttl = '1h'")
+	w.bucket("PUT", "k", "old")
+	s, second := w.backup(), w.deploy("")
+	w.bucket("PUT", "k", "new")
+	restored, err := w.RestoreFunction(w.ctx, s, "shop", false)
+	w.must(err)
+	w.must(w.operator.ReinstateState(w.ctx, "shop", restored.State.Node, restored.State.Copy))
+	var advice string
+	poll.NoError(t, time.Minute, "the kept copy", func() error {
+		h, err := w.operator.Health(w.ctx)
+		if text := fmt.Sprint(h.Problems); strings.Contains(text, "only an older copy") {
+			return errors.New(text)
+		}
+		for _, p := range h.Problems {
+			if strings.Contains(p.Message, restored.State.Copy+" --revision") {
+				advice = p.Message
+				return nil
+			}
+		}
+		return fmt.Errorf("%v, %v", h.Problems, err)
+	})
+	w.must(w.undo(advice))
+	w.expect(second, "new")
+}

@@ -21,6 +21,8 @@ type AsideCopy struct {
 	Since    time.Time    `json:"since"`
 	Note     replica.Note `json:"note,omitzero"`
 	Rule     string       `json:"rule,omitempty"` // the placement rule that no longer allows it on its node
+	// Revision is set if the live revision would expire values of the copy early, and this one would not.
+	Revision perigee.RevisionID `json:"revision,omitempty"`
 }
 
 // AsideID returns the AsideCopy.ID of a database.
@@ -47,6 +49,7 @@ func (s *Service) asideCopies(v *perigee.View, st *Storage, function string) (li
 		if rule, allowed := KeyNamed(stored.Name).MayStore(v, s.cfg.Self); !allowed {
 			c.Rule = rule
 		}
+		c.Revision = preservingRevision(v.Desired.Functions[stored.Name], stored)
 		list = append(list, c)
 	}
 	return list
@@ -59,7 +62,7 @@ func (c AsideCopy) Describe(node perigee.NodeID, origin replica.Origin) (text st
 	switch critical = c.Note.HasOwnWrites(origin); {
 	case critical:
 		text += " with acknowledged writes that may be nowhere else"
-	case c.Note.Group == 0:
+	case c.Note.Group == 0, c.Note.Group != origin.Group && !c.Note.Forked: // a group without writes can have inherited the only copy
 		text += ", whose writes may be nowhere else"
 	case origin.Restored && c.Note.Group == origin.Group:
 		text += ", which a restore has replaced"
@@ -70,7 +73,11 @@ func (c AsideCopy) Describe(node perigee.NodeID, origin replica.Origin) (text st
 	if c.Rule != "" {
 		return fmt.Sprintf("%s, and its placement no longer allows it there (%s): save what you need with `perigee state export --id`, then delete it with `perigee state discard %s`", text, c.Rule, target), critical
 	}
-	return fmt.Sprintf("%s: save what you need with `perigee state export --id` and delete it with `perigee state discard %s`, or put it back into service with `perigee state reinstate %[2]s`", text, target), critical
+	flag := ""
+	if c.Revision != "" {
+		flag = " --revision " + string(c.Revision)
+	}
+	return fmt.Sprintf("%s: save what you need with `perigee state export --id` and delete it with `perigee state discard %s`, or put it back into service with `perigee state reinstate %[2]s%[3]s`", text, target, flag), critical
 }
 
 func (s *Service) findAside(ctx context.Context, key Key, id string) (*Storage, replica.Stored, error) {
@@ -126,7 +133,8 @@ func (s *Service) Reinstate(ctx context.Context, key Key, id string) error {
 }
 
 func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored replica.Stored) error {
-	if s.cfg.View().Desired.Functions[key.Function] == nil {
+	fn := s.cfg.View().Desired.Functions[key.Function]
+	if fn == nil {
 		return errors.New("the function was removed: deploy it again first")
 	}
 	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok {
@@ -144,8 +152,9 @@ func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored re
 	if err != nil {
 		return err
 	}
-	generation := s.nextGeneration(st, key)
-	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, key.meetsLiveCells(s.cfg.View(), stored.Note().Era), s.newRestore(ctx, key))
+	generation, restore := s.nextGeneration(st, key), s.newRestore(ctx, key)
+	keep := key.meetsLiveCells(s.cfg.View(), stored.Note().Era) || expiresUnder(revisionAfter(fn, restore), stored)
+	_, err = st.Replicas.Reinstate(stored, newGroupID(generation), generation, keep, restore)
 	return err
 }
 
