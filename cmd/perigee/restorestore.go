@@ -71,14 +71,22 @@ func (r *restoreCommand) restoreItems(cmd *cobra.Command, c restoreTarget, sourc
 			return fmt.Errorf("create the undo file: %w: choose another with --undo-file, or none with --no-undo", err)
 		}
 	}
-	result, err := c.RestoreItems(cmd.Context(), source, o)
-	c.show.ClearPending()
 	name, hint := o.Name, ""
 	if o.Kind == state.KindBlob {
 		name = blobPrefix + name
 	}
+	undo, confirm := fmt.Sprintf("perigee state import %s %s < '%s'", r.function, name, strings.ReplaceAll(o.UndoPath, "'", `'\''`)), c.Confirm
+	c.Confirm = func(effect string) error {
+		err := confirm(effect)
+		if err == nil && o.UndoPath != "" && !exists(o.UndoPath) { // a command that is killed cannot say it afterwards
+			fmt.Fprintln(cmd.ErrOrStderr(), "if the restore is interrupted, this takes back its changes:", undo)
+		}
+		return err
+	}
+	result, err := c.RestoreItems(cmd.Context(), source, o)
+	c.show.ClearPending()
 	if result.UndoFile != "" {
-		hint = fmt.Sprintf("\nto undo it: perigee state import %s %s < '%s'", r.function, name, strings.ReplaceAll(result.UndoFile, "'", `'\''`))
+		hint = "\nto undo it: " + undo
 	}
 	if err != nil {
 		return fmt.Errorf("%w%s", err, hint)

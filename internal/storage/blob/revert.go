@@ -2,6 +2,7 @@ package blob
 
 import (
 	"archive/tar"
+	"bytes"
 	"cmp"
 	"encoding/json"
 	"errors"
@@ -145,7 +146,7 @@ func (r *Reverter) Change(key string, request *http.Request) error {
 		if err != nil {
 			return err
 		}
-		if err := r.save(key); err != nil {
+		if err := r.save(key, end); err != nil {
 			return errors.Join(fmt.Errorf("save the present object: %w", err), r.Undo.Truncate(end))
 		}
 		if r.saved == nil {
@@ -161,7 +162,7 @@ func (r *Reverter) Change(key string, request *http.Request) error {
 }
 
 // save appends an entry to Undo. The archive gets no end marker, so it is complete after each entry.
-func (r *Reverter) save(key string) error {
+func (r *Reverter) save(key string, end int64) error {
 	o, body, err := r.get(http.MethodGet, key)
 	if err != nil {
 		return err
@@ -173,10 +174,26 @@ func (r *Reverter) save(key string) error {
 		metadata, _ := json.Marshal(o.Metadata) // only strings and numbers
 		h = entryHeader(&store.Blob{Key: key, Size: o.Size, Uploaded: o.Uploaded, Metadata: metadata})
 	}
-	out := tar.NewWriter(r.Undo)
+	return appendEntry(r.Undo, end, h, body)
+}
+
+// appendEntry writes the header last. If the process is killed before that, the zeros in its place end the archive, whereas an
+// import would refuse all of an archive that ends within an entry.
+func appendEntry(f *os.File, end int64, h *tar.Header, content io.Reader) error {
+	var header bytes.Buffer
+	to := &struct{ io.Writer }{&header}
+	out := tar.NewWriter(to)
 	if err := out.WriteHeader(h); err != nil {
 		return err
 	}
-	_, err = io.Copy(out, body)
-	return cmp.Or(err, out.Flush(), r.Undo.Sync())
+	if _, err := f.Seek(end+int64(header.Len()), io.SeekStart); err != nil {
+		return err
+	}
+	to.Writer = f
+	_, err := io.Copy(out, content)
+	if err := cmp.Or(err, out.Flush(), f.Sync()); err != nil {
+		return err
+	}
+	_, err = f.WriteAt(header.Bytes(), end)
+	return cmp.Or(err, f.Sync())
 }
