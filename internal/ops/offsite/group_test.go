@@ -53,3 +53,21 @@ func TestGroupLagsIfItsPrimaryIsSilentButNotIfItIsIdle(t *testing.T) {
 		}
 	})
 }
+
+func TestClockThatWasAheadDoesNotHideLaterWrites(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.segment(f.count(1))
+		for range 5 {
+			f.head = must(f.group.Append(t.Context(), f.sealer, f.head, Segment{Time: time.Now().Add(48 * time.Hour)}, nil))
+		}
+		f.segment(f.count(1))
+		f.segment(f.count(2))
+		f.adopt(f.copy(), true)
+		f.segment(f.count(1))
+		time.Sleep(72 * time.Hour)
+		f.segment(f.count(1))
+		for n, at := range f.times {
+			f.want(at.Add(time.Minute), n)
+		}
+	})
+}

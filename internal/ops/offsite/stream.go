@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
 // Stream is a numbered sequence of segments. Each names the full copy that it builds on. A segment is written only if its
@@ -38,6 +39,10 @@ type Segment struct {
 	Records  perigee.Digest   `json:"records,omitzero"`  // identifies the records of a node after this segment
 	Changed  record.HLC       `json:"changed,omitempty"` // the time of the newest of those records that a user wrote
 
+	// Dated is the writer's own time for the segment, if an earlier one from a clock that was ahead has forced Time past it.
+	Dated time.Time `json:"dated,omitzero"`
+
+	stored time.Time      // when the service received it; only intactUpTo sets it
 	ID     perigee.Digest `json:"-"`
 	Author perigee.NodeID `json:"-"` // "" in the results of Append and Adopt
 }
@@ -155,6 +160,7 @@ func (st Stream) intactUpTo(ctx context.Context, limit uint64) (s *Segment, newe
 		newest = max(newest, maxSegment-inverse)
 		o, err := st.fetchSegment(ctx, maxSegment-inverse, maxHeaderBytes)
 		if err == nil {
+			o.Segment.stored = entries[0].Modified
 			return o.Segment, newest, nil
 		} else if asDamage(err) == nil {
 			return nil, newest, err
@@ -180,18 +186,42 @@ func (st Stream) search(ctx context.Context, at time.Time) (found *Segment, newe
 	if head == nil || at.IsZero() || !head.Time.After(at) {
 		return head, newest, err
 	}
+	found, err = st.bisect(ctx, head, func(s *Segment) bool { return s.mayPrecede(at) })
+	if found != nil && found.Time.After(at) && found.Dated.IsZero() { // no writer confirms it, so the service's clock may be the wrong one
+		found, err = st.bisect(ctx, head, func(s *Segment) bool { return !s.Time.After(at) })
+	}
+	return found, newest, err
+}
+
+// mayPrecede reports whether a segment is not later than a time, allowing for a Time from a clock that was ahead. Otherwise one
+// such segment would hide all writes after the correction of that clock.
+func (s *Segment) mayPrecede(at time.Time) bool {
+	switch {
+	case !s.Time.After(at):
+		return true
+	case !s.Dated.IsZero():
+		return !s.Dated.After(at) && s.stored.Sub(at) <= clustertime.Tolerance
+	}
+	return s.Time.Sub(s.stored) > clustertime.Tolerance && !s.stored.After(at)
+}
+
+// bisect returns the last intact segment that is early enough, or nil.
+func (st Stream) bisect(ctx context.Context, head *Segment, isEarly func(*Segment) bool) (found *Segment, err error) {
+	if isEarly(head) {
+		return head, nil
+	}
 	for low, high := uint64(1), head.Number-1; low <= high; {
 		middle := (low + high) / 2
 		switch s, _, err := st.intactUpTo(ctx, middle); {
 		case err != nil:
-			return nil, 0, err
-		case s != nil && s.Time.After(at):
+			return nil, err
+		case s != nil && !isEarly(s):
 			high = s.Number - 1
 		default:
 			found, low = s, middle+1
 		}
 	}
-	return found, newest, nil
+	return found, nil
 }
 
 // Append adds a segment with changes after head. The caller sets the Time of next, and its Position or Records. After an error,
@@ -217,6 +247,12 @@ func (st Stream) Adopt(ctx context.Context, sealer *Sealer, head *Segment, next 
 
 func (st Stream) put(ctx context.Context, sealer *Sealer, head *Segment, next Segment, content []byte) (*Segment, error) {
 	next.Number, next.Previous = head.Number+1, head.ID
+	if time.Until(head.Time) > clustertime.Tolerance {
+		next.Dated = time.Now().UTC()
+		if len(content) > 0 && !next.Time.IsZero() {
+			next.Dated = next.Time.UTC()
+		}
+	}
 	next.Time = time.UnixMilli(max(next.Time.UnixMilli(), head.Time.UnixMilli()+1)).UTC()
 	h := header{Key: st.segmentKey(next.Number), Segment: &next}
 	data, err := sealer.seal(&h, content)
