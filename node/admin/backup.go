@@ -41,6 +41,8 @@ type BackupFork struct {
 	History  int            `json:"history,omitempty"` // the history that Node began, because it lacked writes of history 1
 	Node     perigee.NodeID `json:"node,omitempty"`
 	Function string         `json:"function,omitempty"` // a function or a cell; "" for the records of Node
+	// Missing has, for a fork of records, the functions that have data at the destination but are not deployed.
+	Missing []string `json:"missing,omitempty"`
 
 	Fingerprint string `json:"fingerprint,omitempty"` // identifies another epoch of the cluster
 	Epoch       uint32 `json:"epoch,omitempty"`

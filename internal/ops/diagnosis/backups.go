@@ -85,8 +85,12 @@ func forkProblems(d admin.BackupDestination) (out []admin.Problem) {
 		}
 		functions = slices.Compact(slices.Sorted(slices.Values(functions)))
 		text, severity, flag := DescribeFork(f), admin.SeverityCritical, "--history NUMBER"
-		if len(functions) > 1 {
+		if len(functions) > 1 || len(functions) == 1 && f.Function == "" {
 			text += " (this affects " + Abbreviate(functions) + ")"
+		}
+		// Records that are missing, such as a revocation, do not come back with the data of a function.
+		if j := slices.IndexFunc(d.Forks, func(g admin.BackupFork) bool { return same(g) && g.Function == "" }); j > i {
+			text += "; " + DescribeFork(d.Forks[j])
 		}
 		if f.Fingerprint != "" { // it may be a drill
 			severity, flag = admin.SeverityWarning, "--fingerprint "+f.Fingerprint
@@ -103,7 +107,11 @@ func DescribeFork(f admin.BackupFork) string {
 	if f.Fingerprint != "" {
 		return fmt.Sprintf("epoch %d (%s) ran from %s until at least %s, and has writes that this cluster lacks", f.Epoch, f.Fingerprint, began, end)
 	}
-	return fmt.Sprintf("history 1 has changes to %s until %s that %s lacked when it began history %d at %s", cmp.Or(f.Function, "the cluster's records"), end, f.Node, f.History, began)
+	text := fmt.Sprintf("history 1 has changes to %s until %s that %s lacked when it began history %d at %s", cmp.Or(f.Function, "the cluster's records"), end, f.Node, f.History, began)
+	if len(f.Missing) > 0 {
+		text += ", and data of functions that this cluster does not have: " + strings.Join(f.Missing, ", ")
+	}
+	return text
 }
 
 func isBackupBehind(p admin.BackupProgress) bool {

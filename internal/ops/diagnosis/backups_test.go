@@ -44,3 +44,13 @@ func TestEachHistoryAndRivalEpochIsOneProblem(t *testing.T) {
 		t.Errorf("got %+v", got)
 	}
 }
+
+func TestForkNamesTheFunctionsThatAnOldDiskLacks(t *testing.T) {
+	data, records := admin.BackupFork{History: 2, Function: "shop"}, admin.BackupFork{History: 2, Missing: []string{"invoices"}}
+	for _, forks := range [][]admin.BackupFork{{data, records}, {records, data}} {
+		got := forkProblems(admin.BackupDestination{Forks: forks})
+		if len(got) != 1 || !strings.Contains(got[0].Message, "shop") || !strings.Contains(got[0].Message, "does not have: invoices") {
+			t.Errorf("got %+v", got)
+		}
+	}
+}

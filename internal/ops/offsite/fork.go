@@ -140,6 +140,7 @@ func (f Fork) Delete(ctx context.Context) error {
 // readForks finds the forks that matter for the Reader's time and history.
 func (r *Reader) readForks(ctx context.Context) error {
 	all, err := r.site.Forks(ctx)
+	r.resolved = slices.DeleteFunc(slices.Clone(all), func(f Fork) bool { return f.Ended.IsZero() || !r.at.IsZero() && r.at.Before(f.Ended) })
 	r.forks = slices.DeleteFunc(all, func(f Fork) bool {
 		named := f.Stream.history == r.history && (r.at.IsZero() || !r.at.Before(f.Began))
 		return !named && !f.covers(r.at)
@@ -161,6 +162,16 @@ func (r *Reader) follow(st Stream) Stream {
 func (r *Reader) checkHistory(ctx context.Context) error {
 	exists := slices.ContainsFunc(r.forks, func(f Fork) bool { return f.Stream.history == r.history })
 	switch {
+	case r.history == FirstHistory && len(r.forks) == 0 && len(r.resolved) > 0:
+		last := slices.MaxFunc(r.resolved, func(a, b Fork) int { return a.Began.Compare(b.Began) })
+		at := last.Began
+		for _, f := range r.resolved {
+			if f.OtherEnd.After(at) { // the clock of an old image may be behind
+				at = f.OtherEnd
+			}
+		}
+		return fmt.Errorf("the fork was resolved at %s, and history 1 has had the chosen data since: for the writes that it had before, use --history 1 --at %s; for the chosen data, leave out --history",
+			formatTime(last.Ended), formatTime(at))
 	case exists || r.history == FirstHistory || r.history == AllHistories || r.history == 0 && len(r.forks) == 0:
 		return nil
 	case len(r.forks) == 0:

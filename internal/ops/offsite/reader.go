@@ -40,8 +40,9 @@ type Reader struct {
 	at    time.Time
 	files map[perigee.Digest][]string
 
-	history int
-	forks   Forks // those that exist as of the time, and those of the history
+	history  int
+	forks    Forks // those that exist as of the time, and those of the history
+	resolved Forks // those that have ended by that time
 }
 
 // candidate is a directory at the destination, with the result of reading its records.

@@ -23,6 +23,7 @@ type histories struct {
 	mu     sync.Mutex // guards the fields below
 	forks  offsite.Forks
 	listed time.Time // when the request for forks began
+	groups []string  // the groups of the first history, while a fork awaits a choice
 	rivals []offsite.Epoch
 }
 
@@ -57,10 +58,14 @@ func (h *histories) findRivals(ctx context.Context) error {
 func (h *histories) list(ctx context.Context) (offsite.Forks, error) {
 	began := time.Now()
 	forks, err := h.d.site.Forks(ctx)
+	var groups []string
+	if err == nil && slices.ContainsFunc(forks, h.awaitsChoice) {
+		groups, err = h.d.site.Groups(ctx)
+	}
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if err == nil && !began.Before(h.listed) {
-		h.forks, h.listed = forks, began
+		h.forks, h.groups, h.listed = forks, groups, began
 	}
 	return forks, err
 }
@@ -126,12 +131,15 @@ func (h *histories) endUnused(ctx context.Context) error {
 
 // report returns everything that awaits a choice.
 func (h *histories) report() (list []admin.BackupFork) {
+	deployed := h.d.cfg.View().Desired.Functions
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, f := range h.forks {
 		out := admin.BackupFork{History: f.Stream.History(), Node: f.Node, Began: f.Began, OtherEnd: f.OtherEnd}
 		if name, isGroup := f.Group(); isGroup {
 			out.Function = name
+		} else { // a function that is newer than the old disk has no writer that could fork
+			out.Missing = slices.DeleteFunc(slices.Clone(h.groups), func(name string) bool { return deployed[name] != nil || group.KeyNamed(name).Cell != 0 })
 		}
 		if h.awaitsChoice(f) {
 			list = append(list, out)

@@ -2,8 +2,10 @@ package upload_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"strings"
 	"testing"
@@ -89,6 +91,14 @@ func TestOldDiskBacksUpToSeparateHistoryUntilTheChoice(t *testing.T) {
 	time.Sleep(time.Millisecond) // the precision of a segment's time
 	w.resolve(2)
 	checkBothRemain(during)
+	_, err = w.restore(time.Time{})
+	advice := regexp.MustCompile(`--history 1 --at (\S+);`).FindStringSubmatch(fmt.Sprint(err))
+	if advice == nil {
+		t.Fatalf("history 1 without a time, after the choice: %v", err)
+	}
+	advised, err := time.Parse(time.RFC3339Nano, advice[1])
+	w.must(err)
+	checkBothRemain(advised)
 
 	w.stop("fra")
 	boot()
