@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -50,6 +51,12 @@ func (t *clusterTarget) forRestore(cmd *cobra.Command, p *admin.Person) restoreT
 
 func (r *restoreCommand) restoreFunction(cmd *cobra.Command, c restoreTarget, source *restore.Source) error {
 	noteExternalStores(cmd, source.Backup, r.function)
+	if live := source.Machine.Cluster.Functions[r.function]; live != nil && !r.dataOnly && !source.Backup.HasState(r.function) {
+		saved := source.Serving(source.Backup.Desired().Functions[r.function]) // as in a rollback, it runs on the present data
+		for _, warning := range storechange.Warnings(cmd.Context(), c.Admin, &live.Live.Manifest, &saved.Manifest, time.Now()) {
+			c.Warn("the backup has no data of %s, and the present %s", r.function, warning)
+		}
+	}
 	f, err := c.RestoreFunction(cmd.Context(), source, r.function, r.dataOnly)
 	c.show.ClearPending()
 	if f == nil {
