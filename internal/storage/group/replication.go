@@ -22,7 +22,7 @@ type Replication struct {
 	Primary   perigee.NodeID `json:"primary"`  // "" in a list of all state if there is no working primary
 	Replicas  []Replica      `json:"replicas"` // the primary comes first
 	// WriteLatency is the round trip that a write waits for between nodes, in addition to a disk sync. With
-	// GuaranteeMajority, a read that does not allow a stale result waits for it too.
+	// GuaranteeMajority, so does a current read that has neither a lease nor another proof.
 	WriteLatency perigee.Duration `json:"write_latency"`
 	Changing     bool             `json:"changing,omitempty"` // replicas are being added, removed or exchanged
 	Warning      string           `json:"warning,omitempty"`  // why the protection is weaker than it should be
@@ -68,6 +68,12 @@ func (r Replication) String() string {
 	case GuaranteeMajority:
 		return fmt.Sprintf("%s; a write waits for a majority (about %v), and failover is automatic", nodes, latency)
 	case GuaranteeStandby:
+		if !slices.ContainsFunc(r.Replicas, func(c Replica) bool { return c.Current && c.Node != r.Primary }) {
+			return nodes + "; no copy is current, so a write may be only on the primary's disk, and failover is manual and can lose it"
+		}
+		if len(others) > 1 {
+			return fmt.Sprintf("%s; a write waits for a second node (about %v), and failover is manual while the replicas change", nodes, latency)
+		}
 		return fmt.Sprintf("%s; a write waits for both nodes (about %v), and failover is manual until a third node is allowed", nodes, latency)
 	case GuaranteeAsync:
 		return nodes + "; a write waits only for the primary's disk, and failover is manual and can lose the last writes"
