@@ -117,7 +117,7 @@ func indexOrAssign[K comparable](numbers map[K]int, key K) int {
 	return n
 }
 
-// Plan chooses the replicas of fn. docs/deploy/placement.md has the full rules. In summary:
+// Plan chooses the replicas of fn. docs/internals/routing.md has the full rules. In summary:
 //
 //  1. Nodes are ineligible if a hard rule excludes them or they are revoked, draining, departed or
 //     dead. Suspect nodes stay eligible, so a few missed probes do not move replicas.

@@ -80,7 +80,7 @@ const maxTriesWithoutBundle = 2
 
 // Route returns the nodes that may serve a request, best first, or the reason there are none. fact, which may be nil,
 // supplies the entry node's measurements. chance is a random number in [0, 1); the result is otherwise deterministic.
-// docs/deploy/placement.md has the full rules. In summary:
+// docs/internals/routing.md has the full rules. In summary:
 //
 //  1. Nodes are skipped if a hard rule excludes them, or if they are revoked, draining, departed, dead,
 //     already tried, or outside a location that the client forced. So are nodes whose calls another function
