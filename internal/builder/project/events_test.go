@@ -291,7 +291,7 @@ func (s eventSession) sharedHandleRefusesTransactions() {
 func (s eventSession) transactionFollowsItsSession() {
 	first := s.start("keep|BEGIN|save|" + paid + "|wait|ROLLBACK|resume")
 	proceed := s.awaitWait()
-	s.do("kept|INSERT INTO t VALUES ('declined')|"+listRows, "[declined]")
+	s.do("kept|INSERT INTO t VALUES ('declined')", "another request has a transaction open")
 	proceed()
 	s.finishWrite(first, paid)
 	s.do(listRows, "[paid]")

@@ -82,8 +82,12 @@ export class Connection {
     }
     const isRead = statements.every((s) => plainRead.test(s.sql));
     const event = currentEvent();
-    // Other events can be handed a session's transaction. Otherwise they share the session as they share the binding.
-    const inSession = session !== undefined && (session.event === event || (eventScopes.concurrent && session.inTransaction));
+    // Other events share a session as they share the binding. During its transaction, nothing says whether they mean to join.
+    const inSession = session !== undefined && session.event === event;
+    if (!inSession && eventScopes.concurrent && session?.inTransaction) {
+      throw d1Error('D1_ERROR', "another request has a transaction open on this session, and its rollback could undo this request's work: "
+        + 'call env.DB.withSession() in each request instead of keeping a session');
+    }
     const own = inSession ? session : event && this.#connectionOf(event);
     // The async context says who started a promise, not who waits for it, so it cannot tell whose writes a rollback undoes.
     const isShared = config.sessionTransactions && eventScopes.concurrent && !inSession;
