@@ -43,10 +43,11 @@ func (c *container) create() (pipes []int, err error) {
 	if err := configureNetwork(); err != nil {
 		return nil, err
 	}
-	if err := mountBundle(c.server.layers.dir, c.spec, c.server.IDs); err != nil {
+	hostname := "function-" + c.id // job queues tell their workers apart by host name and process ID
+	if err := mountBundle(c.server.layers.dir, hostname, c.spec, c.server.IDs); err != nil {
 		return nil, err
 	}
-	if err := c.server.writeOCIConfig(c.spec); err != nil {
+	if err := c.server.writeOCIConfig(hostname, c.spec); err != nil {
 		return nil, err
 	}
 	if c.server.cgroups != nil {

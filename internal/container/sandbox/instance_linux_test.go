@@ -69,6 +69,21 @@ func TestProgramGetsItsEnvironmentAndStreams(t *testing.T) {
 	}
 }
 
+func TestEachInstanceHasItsOwnHostName(t *testing.T) {
+	c, _ := newClient(t)
+	name := func() string {
+		out := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "env HOSTNAME", "cat /proc/sys/kernel/hostname", "cat /etc/hostname", "cat /etc/hosts").Run()
+		name, _, _ := strings.Cut(out, "\n")
+		if strings.Count(out, name) != 4 {
+			t.Errorf("the variable, the kernel and the files disagree:\n%s", out)
+		}
+		return name
+	}
+	if first, second := name(), name(); first == second {
+		t.Errorf("two instances are named %q", first)
+	}
+}
+
 func TestSignalsReachTheProgram(t *testing.T) {
 	c, _ := newClient(t)
 	handling := sandboxtest.NewProbe(t, c, sandbox.Spec{}, "spawn sleep", "trap").Ready()

@@ -40,7 +40,8 @@ func seccompProfile() (*specs.LinuxSeccomp, error) {
 }
 
 // writeOCIConfig writes the runtime's configuration into the calling thread's bundle.
-func (s *server) writeOCIConfig(spec Spec) error {
+func (s *server) writeOCIConfig(hostname string, spec Spec) error {
+	spec.Env = append([]string{"HOSTNAME=" + hostname}, spec.Env...)
 	process, err := ociProcess(spec, s.IDs)
 	if err != nil {
 		return err
@@ -139,7 +140,7 @@ func (s *server) ociMounts(spec Spec) []specs.Mount {
 		mount("tmpfs", "tmpfs", "/dev/shm", fmt.Sprint("nosuid,nodev,mode=1777,size=", spec.Memory)),
 		mount("bind", s.Init, initPath, "bind,ro,nosuid,nodev"),
 	}
-	for name := range etcFiles {
+	for name := range etcFiles("") {
 		mounts = append(mounts, mount("bind", bundleDir+"/"+name, "/etc/"+name, "bind,nosuid,nodev"))
 	}
 	if s.Runtime.hasOwnKernel() {

@@ -23,17 +23,18 @@ const (
 	emptyDir  = bundleDir + "/empty"
 )
 
-const hostname = "function"
-
-// etcFiles replace the image's files. Localhost has no IPv6 address, so that a server that listens on it can be reached.
-var etcFiles = map[string]string{
-	"hostname":    hostname + "\n",
-	"hosts":       "127.0.0.1 localhost " + hostname + "\n",
-	"resolv.conf": "nameserver 127.0.0.1\n",
+// etcFiles returns the files that replace the image's. Localhost has no IPv6 address, so that a server that listens on it can
+// be reached. Programs may still use "function", which was every instance's name in release 0.5.
+func etcFiles(hostname string) map[string]string {
+	return map[string]string{
+		"hostname":    hostname + "\n",
+		"hosts":       "127.0.0.1 localhost function\n127.0.0.1 " + hostname + "\n",
+		"resolv.conf": "nameserver 127.0.0.1\n",
+	}
 }
 
 // mountBundle assembles the container's root file system in the calling thread's mount namespace.
-func mountBundle(layersDir string, spec Spec, ids idMapping) error {
+func mountBundle(layersDir, hostname string, spec Spec, ids idMapping) error {
 	// A runtime that could write here would move the container into a cgroup of its own choice.
 	err := unix.MountSetattr(unix.AT_FDCWD, cgroupMount, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 	if err != nil {
@@ -61,7 +62,7 @@ func mountBundle(layersDir string, spec Spec, ids idMapping) error {
 	if err := unix.Mount("overlay", rootDir, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options); err != nil {
 		return fmt.Errorf("mount the image: %w: run `modprobe overlay`, and keep %s on a local file system such as ext4 or XFS", err, layersDir)
 	}
-	for name, content := range etcFiles {
+	for name, content := range etcFiles(hostname) {
 		path := bundleDir + "/" + name
 		if err := cmp.Or(os.WriteFile(path, []byte(content), 0o644), os.Chown(path, owner, owner)); err != nil {
 			return err
