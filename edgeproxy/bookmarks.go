@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // Local reads must see the writes that a request depends on, which the bookmark.Set in its context lists. This file carries
@@ -67,7 +68,7 @@ func (v *requestState) followsWrite() bool {
 		return related.Positions(bookmark.Received, bookmark.Written) != nil
 	}
 	_, change := related.Required(bookmark.KeyOf(v.fn.Name)) // the cookie or the writes of a caller
-	return change != 0 && v.fn.Live.Manifest.Reads == "local"
+	return change != 0 && defaults.HasLocalReads(&v.fn.Live.Manifest)
 }
 
 // cacheFillContext returns the context for a cache fill that the request starts. Its writes count as those of the request.

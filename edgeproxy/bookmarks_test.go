@@ -147,7 +147,15 @@ func TestCacheFillThatWritesSetsTheCookie(t *testing.T) {
 }
 
 func TestCallersBookmarkBypassesTheCacheOfTheCallee(t *testing.T) {
-	gateway := newWritingGateway(t, "syd", func(m *perigee.Manifest) { m.Reads, m.Cache.Enabled = "local", true })
+	expectCacheBypassAfterWrite(t, func(m *perigee.Manifest) { m.Reads, m.Cache.Enabled = "local", true })
+	expectCacheBypassAfterWrite(t, func(m *perigee.Manifest) {
+		m.Reads, m.Cache.Enabled, m.State = "", true, map[string]perigee.Bucket{"carts": {Reads: "local"}}
+	})
+}
+
+func expectCacheBypassAfterWrite(t *testing.T, configure func(*perigee.Manifest)) {
+	t.Helper()
+	gateway := newWritingGateway(t, "syd", configure)
 	related := &bookmark.Set{}
 	ctx := bookmark.With(perigee.WithCall(t.Context(), 1, "front"), related)
 	for _, want := range []string{"0-0 []", "1-7 []"} {

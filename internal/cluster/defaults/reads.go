@@ -8,6 +8,21 @@ func ReadsLocally(m *perigee.Manifest, declared string) bool {
 	return declared == "local" || declared == "" && m.Reads == "local" && WideLocalReads.AppliesTo(m)
 }
 
+// HasLocalReads reports whether a function or any of its stores asks for local reads.
+func HasLocalReads(m *perigee.Manifest) bool {
+	local := m.Reads == "local"
+	for _, b := range m.State {
+		local = local || b.Reads == "local"
+	}
+	for _, b := range m.Blobs {
+		local = local || b.Reads == "local"
+	}
+	for _, d := range m.SQL {
+		local = local || d.Reads == "local"
+	}
+	return local
+}
+
 // ReadsUnderLease reports whether a function's primary may read without a round trip to another replica.
 func ReadsUnderLease(m *perigee.Manifest) bool { return mayLease(m) && LeasedReads.AppliesTo(m) }
 
