@@ -37,7 +37,7 @@ type world struct {
 
 	lab      *lab.Lab
 	cluster  *cluster.Cluster
-	machines map[perigee.Region]*lab.Node // of the users
+	machines map[perigee.Region]*lab.Node // the users' machines
 	api      *http.Server
 }
 

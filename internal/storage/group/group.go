@@ -94,7 +94,7 @@ type Service struct {
 	sockets          openSockets
 	admission        admission
 
-	unappliedEntryBytes atomic.Int64 // of the commands in proposeWithoutEviction
+	unappliedEntryBytes atomic.Int64 // the size of the commands in proposeWithoutEviction
 
 	storage              atomic.Pointer[Storage]   // nil until the directory is open
 	shuttingDown         atomic.Bool               // the node is shutting down and is transferring its leaderships (HandOn)

@@ -219,7 +219,7 @@ func (d *database) sendOnce(ctx context.Context, op store.Op, needsSpace bool) e
 type parts struct {
 	*database
 	batch     *batch
-	earlier   layers // of the batches before it, which may not be stored yet
+	earlier   layers // the pages of the batches before it, which may not be stored yet
 	started   bool
 	reset     bool     // see store.PageChange.Reset
 	remaining []uint32 // the pages that have not been compared yet

@@ -42,7 +42,7 @@ type leadership struct {
 	recentCommit, nextRecentCommit uint64
 
 	leaseRequests map[uint64]*leaseRequest // by voter
-	leaseNumber   uint64                   // of the latest request
+	leaseNumber   uint64                   // the number of the latest request
 
 	proposedAt time.Time
 	busy       bool // the last proposal came within busyInterval of the one before
