@@ -11,6 +11,7 @@ import (
 	"net/netip"
 	"os"
 	"path/filepath"
+	"runtime"
 	"slices"
 	"time"
 
@@ -159,6 +160,9 @@ func (w *world) deploy(ctx context.Context, project string, files map[string][]b
 			return err
 		}
 	}
+	// The command is killed if its thread ends, as a thread does after another goroutine has entered a namespace on it.
+	runtime.LockOSThread()
+	defer runtime.UnlockOSThread()
 	// This runs outside the lab's network, where pip can download packages.
 	output, err := w.nodeIn("fra").Command(ctx, "deploy", dir, "--rollout", "all", "--timeout", setupTimeout.String()).CombinedOutput()
 	if err != nil {
