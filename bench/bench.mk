@@ -62,6 +62,9 @@ bench-state: bin/perigee ## durability, failover and speed of state (Linux, root
 
 $(addprefix state-part-,$(STATE_PROGRAM) cost): state-part-%:
 	$(call benchmark,state) $*
+state-part-idle-cost:
+	go build -C bench -trimpath -o ../bin/benchmarks/state ./state
+	unshare -n sh -c 'ip link set lo up && bin/benchmarks/state idle-cost'
 state-part-linearizable:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakLinearizability,./internal/storage/replica)
 state-part-requests:
