@@ -37,7 +37,8 @@ func (s *SQL) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 
 func (s *SQL) answer(r *http.Request) (status int, body []byte) {
 	scheme, token, _ := strings.Cut(r.Header.Get("Authorization"), " ")
-	if !strings.EqualFold(scheme, "Bearer") || subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) != 1 {
+	hasToken := strings.EqualFold(scheme, "Bearer") && subtle.ConstantTimeCompare([]byte(token), []byte(s.token)) == 1
+	if !hasToken && !hrana.IsVersionProbe(r) {
 		refusal := hrana.Error{Status: http.StatusUnauthorized, Code: "UNAUTHORIZED", Message: "the auth token is missing or wrong: each run of the proxy has a new one"}
 		return refusal.Response()
 	}

@@ -199,7 +199,7 @@ func (e embedded) CompleteUpload(ctx context.Context, key, id string, parts []Pa
 	if err != nil || len(out.Blobs) == 0 {
 		return nil, cmp.Or[error](err, ErrNoSuchUpload)
 	}
-	whole, stored, sums := out.Blobs[0], out.Blobs[1:], md5.New()
+	whole, stored := out.Blobs[0], out.Blobs[1:]
 	args := &store.BlobOp{Multipart: id, Uploaded: time.Now().UnixMilli()}
 	whole.Size = 0
 	for i, part := range parts {
@@ -210,16 +210,24 @@ func (e embedded) CompleteUpload(ctx context.Context, key, id string, parts []Pa
 		if i < len(parts)-1 && stored[at].Size < minPartBytes {
 			return nil, ErrPartTooSmall
 		}
-		sum, _ := hex.DecodeString(part.ETag) // PutPart has encoded it
-		sums.Write(sum)
 		args.Parts, whole.Size = append(args.Parts, stored[at].Token), whole.Size+stored[at].Size
 	}
-	args.ETag = fmt.Sprintf("%x-%d", sums.Sum(nil), len(parts))
+	args.ETag = MultipartETag(parts)
 	if err := e.write(ctx, store.Op{Kind: store.OpBlobComplete, Key: key, Blob: args}); err != nil {
 		return nil, err
 	}
 	whole.ETag, whole.Uploaded = args.ETag, args.Uploaded
 	return objectOf(whole)
+}
+
+// MultipartETag returns the entity tag of an object that consists of the parts.
+func MultipartETag(parts []Part) string {
+	sums := md5.New()
+	for _, part := range parts {
+		sum, _ := hex.DecodeString(part.ETag) // a tag that PutPart did not make matches no object
+		sums.Write(sum)
+	}
+	return fmt.Sprintf("%x-%d", sums.Sum(nil), len(parts))
 }
 
 func (e embedded) AbortUpload(ctx context.Context, key, id string) error {

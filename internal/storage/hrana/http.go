@@ -19,9 +19,12 @@ const (
 
 // Serve answers a request to a database. The body of the response is JSON, or lines of JSON for a cursor.
 func (s *Server) Serve(r *http.Request, database string) (status int, body []byte) {
+	if IsVersionProbe(r) {
+		return http.StatusOK, []byte("{}\n")
+	}
 	var answer func(context.Context, *stream, *message) (lines []any, _ *Error)
-	switch cmp.Or(r.Method, http.MethodGet) + " " + strings.TrimSuffix(r.URL.Path, "/") {
-	case "GET /v1", "GET /v2", "GET /v3", "GET /health":
+	switch routeOf(r) {
+	case "GET /health":
 		return http.StatusOK, []byte("{}\n")
 	case "POST /v2/pipeline", "POST /v3/pipeline":
 		answer = answerPipeline
@@ -54,6 +57,17 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 		head.Baton = baton
 	}
 	return http.StatusOK, encode(lines...)
+}
+
+// IsVersionProbe reports whether a request only asks for a version that the server speaks. Clients send no token with it,
+// and fall back to version 2 if it is refused.
+func IsVersionProbe(r *http.Request) bool {
+	route := routeOf(r)
+	return route == "GET /v1" || route == "GET /v2" || route == "GET /v3"
+}
+
+func routeOf(r *http.Request) string {
+	return cmp.Or(r.Method, http.MethodGet) + " " + strings.TrimSuffix(r.URL.Path, "/")
 }
 
 func readMessage(r *http.Request) (*message, *Error) {

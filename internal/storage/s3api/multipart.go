@@ -157,13 +157,30 @@ func (c *call) completeUpload() (*http.Response, error) {
 		parts = append(parts, blob.Part{Number: p.PartNumber, ETag: strings.Trim(p.ETag, `"`)})
 	}
 	o, err := c.store.CompleteUpload(c.Context(), c.key, c.uploadID(), parts)
+	if errors.Is(err, blob.ErrNoSuchUpload) {
+		o, err = c.completedEarlier(parts)
+	}
 	if err != nil {
 		return nil, err
 	}
 	return c.respondXML("CompleteMultipartUploadResult", struct{ Location, Bucket, Key, ETag string }{c.URL.EscapedPath(), c.bucket, c.key, quote(o.ETag)})
 }
 
+// completedEarlier returns the object if this upload has already made it from the same parts. An SDK repeats a completion
+// whose response was lost.
+func (c *call) completedEarlier(parts []blob.Part) (*blob.Object, error) {
+	o, err := c.store.Head(c.Context(), c.key)
+	if errors.Is(err, blob.ErrNotFound) || err == nil && (o.Version != c.uploadID() || o.ETag != blob.MultipartETag(parts)) {
+		return nil, blob.ErrNoSuchUpload
+	}
+	return o, err
+}
+
 func (c *call) abortUpload() (*http.Response, error) {
+	// A store ignores an upload that has ended, as R2's binding does, but S3 reports it.
+	if _, err := c.store.Parts(c.Context(), c.key, c.uploadID()); errors.Is(err, blob.ErrNoSuchUpload) {
+		return nil, err
+	}
 	if err := c.store.AbortUpload(c.Context(), c.key, c.uploadID()); err != nil {
 		return nil, err
 	}

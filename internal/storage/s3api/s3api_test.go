@@ -147,6 +147,23 @@ func TestMultipartUploadCopiesARange(t *testing.T) {
 	c.want("GET", upload, "", 404, "NoSuchUpload")
 }
 
+func TestCompletedUploadCanBeCompletedAgainButNotAborted(t *testing.T) {
+	c := newClient(t)
+	upload := "/a?uploadId=" + element(c.want("POST", "/a?uploads", "", 200, ""), "UploadId")
+	aborted := "/a?uploadId=" + element(c.want("POST", "/a?uploads", "", 200, ""), "UploadId")
+	c.want("DELETE", aborted, "", 204, "")
+	c.want("PUT", upload+"&partNumber=1", "tea", 200, "")
+	etag := element(c.want("GET", upload, "", 200, ""), "ETag")
+	parts := "<C><Part><PartNumber>1</PartNumber><ETag>" + etag + "</ETag></Part></C>"
+	first := c.want("POST", upload, parts, 200, "")
+	c.want("POST", upload, parts, 200, element(first, "ETag"))
+	c.want("POST", upload, strings.Replace(parts, etag, "00", 1), 404, "NoSuchUpload")
+	c.want("POST", aborted, parts, 404, "NoSuchUpload")
+	c.want("DELETE", upload, "", 404, "NoSuchUpload")
+	c.want("DELETE", "/a", "", 204, "")
+	c.want("POST", upload, parts, 404, "NoSuchUpload")
+}
+
 func TestMistakenEndpointIsRefused(t *testing.T) {
 	resp := newClient(t).server.Serve(httptest.NewRequest("PUT", "http://photos.s3.internal/files/a", nil))
 	defer resp.Body.Close()
