@@ -30,3 +30,10 @@ func ReadsUnderLease(m *perigee.Manifest) bool { return mayLease(m) && LeasedRea
 func mayLease(m *perigee.Manifest) bool {
 	return m.Reads != "strict" && m.Container == nil && (hasStorage(m) || m.HasObjects())
 }
+
+// StartsRoutesAtPrimary reports whether requests may run at a function's primary before their route is learned.
+func StartsRoutesAtPrimary(m *perigee.Manifest) bool {
+	return readsOnlyAtPrimary(m) && NewRoutesAtPrimary.AppliesTo(m)
+}
+
+func readsOnlyAtPrimary(m *perigee.Manifest) bool { return hasStorage(m) && !HasLocalReads(m) }

@@ -105,6 +105,7 @@ type routeTable struct {
 	routes    *routestats.Matcher
 	costs     []placement.RouteCost // nil unless a route makes a round trip
 	other     placement.RouteCost   // for the requests that match no route
+	newRoutes *placement.RouteCost  // for those of them that probably use data; may be nil
 
 	anchors []map[perigee.Region]perigee.Region // see placement.Profile.Anchors
 }
@@ -172,6 +173,9 @@ func (s *Service) RouteCost(fn *perigee.Function, method, path string, class pla
 	}
 	if i, ok := t.routes.Match(method, path, class); ok {
 		return &t.costs[i]
+	}
+	if t.newRoutes != nil && probablyUsesData(method, path, class) {
+		return t.newRoutes
 	}
 	return &t.other
 }
@@ -329,6 +333,7 @@ func (s *Service) install(f *function, p *placement.Profile, collector uint64, v
 	t := &routeTable{profile: visibleTo(v, fn, s.cfg.Self, p), collector: collector, desired: v.Desired, nodes: len(v.Observed.Nodes)}
 	if inResidency(v, fn, s.cfg.Self) {
 		t.routes, t.costs, t.anchors = routestats.NewMatcher(p.Routes), p.Costs(fn, v), p.Anchors(fn, v)
+		t.newRoutes = costOfNewRoutes(p, fn, v)
 		t.hasTrips = slices.ContainsFunc(p.Routes, func(r placement.RouteProfile) bool { return len(r.Trips) > 0 })
 	}
 	f.current.Store(t)

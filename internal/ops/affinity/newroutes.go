@@ -1,0 +1,44 @@
+package affinity
+
+import (
+	"net/http"
+	"path"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// A route is learned from its first three requests, which on a quiet site are those of three visitors. Far from the primary,
+// each would wait for a round trip per query. At the primary, none waits longer than on a single server.
+
+// costOfNewRoutes returns the cost that is assumed until a route is learned. It is nil unless a known route of the function
+// makes several round trips to the primary.
+func costOfNewRoutes(p *placement.Profile, fn *perigee.Function, v *perigee.View) *placement.RouteCost {
+	if !defaults.StartsRoutesAtPrimary(&fn.Live.Manifest) || !slices.ContainsFunc(p.Routes, followsPrimary) {
+		return nil
+	}
+	assumed := *p
+	assumed.Routes = []placement.RouteProfile{{Name: "new routes", Trips: []placement.RoundTrips{{To: []string{placement.OwnState}, Count: 2}}}}
+	if costs := assumed.Costs(fn, v); costs != nil && costs[0].FollowsData() {
+		return &costs[0]
+	}
+	return nil
+}
+
+func followsPrimary(r placement.RouteProfile) bool {
+	r.Trips = slices.DeleteFunc(slices.Clone(r.Trips), func(t placement.RoundTrips) bool { return !slices.Contains(t.To, placement.OwnState) })
+	return r.Sequential()
+}
+
+// probablyUsesData reports whether a request is a write, or a page of a signed-in user. Browsers send cookies for files too.
+func probablyUsesData(method, urlPath string, class placement.RouteClass) bool {
+	switch method {
+	case http.MethodPost, http.MethodPut, http.MethodPatch, http.MethodDelete:
+		return true
+	case http.MethodGet:
+		return class.Credentials && path.Ext(urlPath) == ""
+	}
+	return false
+}
