@@ -17,7 +17,7 @@ type S3Service struct {
 	Bucket        string `toml:"bucket"`         // it must exist
 	Prefix        string `toml:"prefix"`         // prefix of all keys; "" = none
 	Region        string `toml:"region"`         // Perigee's region in which the service keeps its data
-	SigningRegion string `toml:"signing_region"` // the service's own name for its region; "" = us-east-1
+	SigningRegion string `toml:"signing_region"` // the service's own name for its region; "" = from the endpoint, or us-east-1
 	Credentials   string `toml:"credentials"`    // path of a file in the format of ~/.aws/credentials; relative = beside the settings file
 }
 

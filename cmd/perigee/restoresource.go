@@ -46,7 +46,7 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&b.at, "at", "", "use the backup as of this `TIME`, such as 2026-01-31T09:00:00Z, or an age such as 90m (default: the newest)")
 	f.StringVar(&b.s3.Endpoint, "endpoint", "", "`URL` of the S3 service")
 	f.StringVar(&b.s3.Credentials, "credentials", "", "`FILE` with the S3 keys, in the format of ~/.aws/credentials")
-	f.StringVar(&b.s3.SigningRegion, "signing-region", "", "the S3 service's own `NAME` for its region (default us-east-1)")
+	f.StringVar(&b.s3.SigningRegion, "signing-region", "", "the S3 service's own `NAME` for its region (default: detected)")
 	f.StringVar(&b.fingerprint, "fingerprint", "", "select the cluster with this `FINGERPRINT` from perigee backup status")
 	f.Uint16Var(&b.history, "history", 0, "if the backup has forked, use the history with this `NUMBER`")
 	f.StringVar(&b.otherKey, "other-key", "", "`FILE` with an earlier or later operator key, for times at which --key was not valid")

@@ -152,7 +152,7 @@ func (s *Service) locations(ctx context.Context, function string) ([]byte, error
 func (s *Service) warnings() (warnings []string) {
 	v, now := s.cfg.View(), time.Now()
 	for _, location := range slices.Sorted(maps.Keys(s.services)) {
-		if _, failure := s.services[location].health(now); failure != nil {
+		if _, failure := s.services[location].health(now); failure != nil && !s.isOnlyForBackups(location) {
 			warnings = append(warnings, fmt.Sprintf("the S3 service %s fails on %s: %v; check the service and s3_services in node.toml", s.services[location].name, s.cfg.Self.ID, failure))
 		}
 	}

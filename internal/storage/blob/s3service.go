@@ -29,7 +29,7 @@ type S3Config struct {
 	Bucket        string         // it must exist
 	Prefix        string         // prefix of all keys; optional
 	Region        perigee.Region // where the service keeps its data, for the hard placement rules
-	SigningRegion string         // the service's own name for its region; default us-east-1
+	SigningRegion string         // the service's own name for its region; default: from the endpoint, or us-east-1
 	Credentials   string         // path of a file in the format of ~/.aws/credentials; its default profile is used
 }
 
@@ -46,7 +46,8 @@ type s3Service struct {
 	spools    *spoolSpace
 	originals *lru.Cache[listedVersion, original]
 
-	verified atomic.Bool // the service has passed check
+	verified   atomic.Bool // the service has passed check
+	backupOnly atomic.Bool // it has failed the last check, but works for backups
 
 	mu        sync.Mutex // guards the fields below
 	failure   error      // of the last request or check
@@ -65,7 +66,7 @@ func newS3Service(name string, c S3Config, spools *spoolSpace) *s3Service {
 		return s
 	}
 	options := minio.Options{
-		Creds: credentials.NewFileAWSCredentials(c.Credentials, "default"), Secure: u.Scheme == "https", Region: cmp.Or(c.SigningRegion, "us-east-1"),
+		Creds: credentials.NewFileAWSCredentials(c.Credentials, "default"), Secure: u.Scheme == "https", Region: signingRegion(c, u),
 		Transport: impatientTransport{&http.Transport{
 			DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 5 * time.Second,
 			MaxIdleConnsPerHost: 32, IdleConnTimeout: 15 * time.Second, DisableCompression: true,
@@ -121,7 +122,7 @@ func (s *s3Service) result(ctx context.Context, err error) error {
 // check finds out whether the service accepts this node's writes and honours their conditions. Some services ignore them,
 // and would let every client win a race for a key.
 func (s *s3Service) check(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 20*time.Second)
+	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	err := s.invalid
 	if err == nil {
@@ -132,6 +133,7 @@ func (s *s3Service) check(ctx context.Context) error {
 	} else if err != nil && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		err = errS3Unresponsive
 	}
+	s.backupOnly.Store(err != nil && s.suitsBackups(ctx))
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.failure, s.inDoubt, s.checkedAt = err, false, time.Now(); err != nil {

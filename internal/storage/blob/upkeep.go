@@ -139,7 +139,7 @@ func (s *Service) tick(now time.Time) {
 		}
 	}
 	for location, service := range s.services {
-		if due, _ := service.health(now); due {
+		if due, _ := service.health(now); due && !s.isOnlyForBackups(location) {
 			s.cfg.Groups.StartJob("check "+location, "", func(ctx context.Context) { _ = service.check(ctx) }) // warnings reports the result
 		}
 	}
