@@ -16,8 +16,9 @@ type Backup struct {
 	Service   string
 	Region    perigee.Region
 	Retention time.Duration
-	Since     time.Time // the time of the record that enabled or disabled it
-	Off       bool      // the destination is disabled, and Retention is its last period
+	Interval  time.Duration // the time between two uploads of a function's changes
+	Since     time.Time     // the time of the record that enabled or disabled it
+	Off       bool          // the destination is disabled, and Retention is its last period
 	// Former is set if the record predates a restore. It then has no effect, because the original cluster may still run.
 	Former bool
 
@@ -40,6 +41,7 @@ func reduceBackups(list []*recordEntry, auth *authState) (all []Backup) {
 				Service:   b.Service,
 				Region:    b.Region,
 				Retention: time.Duration(cmp.Or(b.Retention, b.LastRetention)) * time.Second,
+				Interval:  min(max(time.Duration(b.Interval)*time.Second, record.MinBackupInterval), record.MaxBackupInterval),
 				Since:     e.rec.HLC.Time().UTC(),
 				Off:       b.Retention == 0,
 				Former:    e.rec.Epoch < auth.epoch,

@@ -24,14 +24,15 @@ const defaultBackupRetention = 7 * 24 * time.Hour
 
 func newBackupEnable(t *clusterTarget) *cobra.Command {
 	var retention string
+	var interval time.Duration
 	c := &cobra.Command{
 		Use: "enable SERVICE", Short: "Back up the cluster continuously to an S3 service", Args: exactArgs("SERVICE"),
 		Long: "SERVICE is a name in s3_services of node.toml. The nodes upload a full copy of the cluster's records, code\n" +
-			"and state, and then the changes of each second. Everything is signed, and encrypted to the operator keys.\n" +
+			"and state, and then the changes of each interval. Everything is signed, and encrypted to the operator keys.\n" +
 			"A function is included only if its hard rules allow the region of the service, so you can enable several.\n\n" +
 			"Running the command again starts new full copies, and can change the retention period. A shorter period\n" +
 			"asks for confirmation on a terminal, and deletes nothing for a day.",
-		Example: "  perigee backup enable vault\n  perigee backup enable vault --retention 30d",
+		Example: "  perigee backup enable vault\n  perigee backup enable vault --retention 30d --interval 10s",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			service := strings.TrimPrefix(args[0], "s3:")
 			if err := perigee.CheckLabel(service); err != nil {
@@ -43,6 +44,9 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 				if period, err = parseRetention(retention); err != nil {
 					return err
 				}
+			}
+			if cmd.Flags().Changed("interval") && (interval < record.MinBackupInterval || interval > record.MaxBackupInterval || interval%time.Second != 0) {
+				return usageErrorf("--interval %v: want whole seconds from 1s to 1m", interval)
 			}
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
@@ -58,7 +62,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			if _, err := p.EnableBackup(cmd.Context(), service, time.Duration(period)); err != nil {
+			if _, err := p.ConfigureBackup(cmd.Context(), service, admin.BackupOptions{Retention: time.Duration(period), Interval: interval}); err != nil {
 				return err
 			}
 			if s, err = p.BackupStatus(cmd.Context()); err != nil {
@@ -72,6 +76,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the previous one, or 7d)")
+	c.Flags().DurationVar(&interval, "interval", 0, "upload changes once in this `DURATION`, up to 1m; a longer one costs less and can lose more (default: the previous one, or 1s)")
 	return c
 }
 
@@ -125,9 +130,10 @@ func newBackupDisable(t *clusterTarget) *cobra.Command {
 func newBackupStatus(t *clusterTarget) *cobra.Command {
 	var wait time.Duration
 	c := &cobra.Command{
-		Use: "status", Short: "Show the age of the continuous backup, and what it omits", Args: exactArgs(),
+		Use: "status", Short: "Show what the continuous backup can restore, and what it omits", Args: exactArgs(),
 		Long: "A backup is behind by the age of the oldest change that it lacks. With --wait, the command succeeds once\n" +
-			"all destinations have every change that was made before it started.",
+			"all destinations have every change that was made before it started. The nodes list the bucket to confirm\n" +
+			"that, and first replace any object that is missing, changed or archived.",
 		Example: "  perigee backup status\n  perigee backup status --wait 10m",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -156,13 +162,14 @@ func newBackupStatus(t *clusterTarget) *cobra.Command {
 
 // awaitBackup reports whether all destinations have received the changes from before the call within a time.
 func awaitBackup(ctx context.Context, p *admin.Person, limit time.Duration) (s admin.BackupStatus, saved bool, err error) {
-	const unnoticed = 2 * time.Second // a node may take this long to start counting the age of a change
+	if limit <= 0 {
+		s, err = p.BackupStatus(ctx)
+		return s, false, err
+	}
 	for began := time.Now(); ; backoff.Sleep(ctx, 250*time.Millisecond) {
 		waited := time.Since(began)
-		s, err = p.BackupStatus(ctx)
-		saved = !slices.ContainsFunc(s.Destinations, func(d admin.BackupDestination) bool {
-			return !d.Complete || time.Duration(d.Lag) > max(0, waited-unnoticed)
-		})
+		s, err = p.CheckedBackupStatus(ctx, waited)
+		saved = !slices.ContainsFunc(s.Destinations, func(d admin.BackupDestination) bool { return !d.IsSaved(waited) })
 		if err != nil || saved || waited >= limit {
 			return s, saved, err
 		}
@@ -173,6 +180,12 @@ func backupTable(s admin.BackupStatus) *display.Table {
 	out := display.NewTable("fingerprint", s.Fingerprint)
 	for _, d := range s.Destinations {
 		out.AddRow("destination", describeDestination(d))
+		if d.Interval > 0 { // releases before 0.6 report neither
+			out.AddRow("  requests", describeBackupRequests(d))
+		}
+		for _, id := range d.Unconfigured {
+			out.AddRow("  node "+string(id), "lacks this service in its node.toml, and cannot upload if it becomes a primary")
+		}
 		if from := s.PruneFrom[d.Service]; time.Until(from) > 0 {
 			out.AddRow("  retention", "nothing expires before "+from.UTC().Format(time.RFC3339))
 		}
@@ -195,8 +208,20 @@ func backupTable(s admin.BackupStatus) *display.Table {
 }
 
 func describeDestination(d admin.BackupDestination) string {
-	d.Error = "" // it is shown with the part that has it
+	d.Error, d.RestorableFrom = "", time.Time{} // they are shown with each part
 	return fmt.Sprintf("%s in %s, keeps %s, %s", d.Service, d.Region, formatRetention(d.Retention), describeBackupProgress(d.BackupProgress))
+}
+
+func describeBackupRequests(d admin.BackupDestination) string {
+	rate := "not measured yet"
+	if n := d.RequestsPerMonth; n != nil && *n >= 1e5 {
+		rate = fmt.Sprintf("about %.2f million a month", float64(*n)/1e6)
+	} else if n != nil && *n > 0 {
+		rate = fmt.Sprintf("about %d a month", *n)
+	} else if n != nil { // the first hourly audit is still to come
+		rate = "none since the start"
+	}
+	return fmt.Sprintf("%s, with an interval of %v", rate, d.Interval)
 }
 
 func describeBackupPart(f admin.BackupFunction) string {
@@ -212,6 +237,11 @@ func describeBackupProgress(p admin.BackupProgress) string {
 		text = "incomplete"
 	} else if p.Lag > 0 {
 		text = fmt.Sprintf("%v behind", max(time.Second, time.Duration(p.Lag).Round(time.Second)))
+	}
+	if p.Complete && p.Checking {
+		text += ", not checked yet"
+	} else if !p.RestorableFrom.IsZero() {
+		text += ", restorable from " + p.RestorableFrom.UTC().Format(time.RFC3339Nano)
 	}
 	if p.Error != "" {
 		text += ": " + p.Error

@@ -27,7 +27,8 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			"value, blob and object, and runs SQLite's integrity check on each database. It needs no cluster, runs no\n" +
 			"function, trigger or alarm, and writes nothing to S3. A function with hard rules is unpacked only if they\n" +
 			"allow --region.\n\n" +
-			"The exit status is 1 if anything is damaged, missing, outdated or not allowed on this machine.",
+			"The exit status is 1 if anything is damaged, missing, outdated or not allowed on this machine. A continuous\n" +
+			"backup that is switched off, or has had no upload for two hours, is outdated unless you name a time with --at.",
 		Example: "  perigee backup verify s3:vault --region fra\n  perigee backup verify eu.backup --function shop",
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var key ed25519.PrivateKey
@@ -54,7 +55,9 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			warnIfOutdated(cmd, source, function)
+			if source.CheckCurrent() == nil { // otherwise it is an error
+				warnIfOutdated(cmd, source, function)
+			}
 			noteExternalStores(cmd, source.Backup, function)
 			return reportVerdicts(t, cmd, source, verdicts, function != "")
 		},
@@ -67,6 +70,10 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 // reportVerdicts returns an error that lists the problems. If the functions were named, an excluded one is a problem too.
 func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source, verdicts []*restore.Verdict, named bool) error {
 	var errs []error
+	ended := source.CheckCurrent()
+	if ended != nil {
+		errs = append(errs, ended)
+	}
 	out := display.NewTable("FUNCTION", "STORES", "SIZE", "DATA AS OF", "RESULT")
 	out.EmptyMessage = "the records are intact, and the cluster has no functions"
 	for _, v := range verdicts {
@@ -82,6 +89,9 @@ func reportVerdicts(t *clusterTarget, cmd *cobra.Command, source *restore.Source
 		}
 		for _, problem := range v.Problems {
 			result, errs = "not verified", append(errs, errors.New(problem))
+		}
+		if ended != nil && result == "ok" {
+			result, v.Outdated = "outdated", true
 		}
 		if v.Outdated && len(v.Problems) == 1 {
 			result = "outdated"

@@ -1,8 +1,11 @@
 package admin
 
 import (
+	"cmp"
 	"context"
+	"fmt"
 	"net/url"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -18,9 +21,11 @@ type BackupStatus struct {
 	Suspended    []string            `json:"suspended,omitempty"` // the services that were destinations until the cluster was restored
 	// Retentions has the latest period of each service that is or was a destination.
 	Retentions map[string]perigee.Duration `json:"retentions,omitempty"`
+	// Intervals has the latest interval of the same services. It is nil if the node runs a release before 0.6.
+	Intervals map[string]perigee.Duration `json:"intervals,omitzero"`
 	// PruneFrom has, for the same services, the time before which nothing expires.
 	PruneFrom map[string]time.Time `json:"prune_from,omitempty"`
-	// OlderNodes lists the members whose release ignores PruneFrom and keeps no separate histories.
+	// OlderNodes lists the members whose release ignores PruneFrom and Intervals, and keeps no separate histories.
 	OlderNodes []string `json:"older_nodes,omitempty"`
 }
 
@@ -34,6 +39,12 @@ type BackupDestination struct {
 	Records   BackupProgress   `json:"records"`
 	Functions []BackupFunction `json:"functions,omitempty"`
 	Forks     []BackupFork     `json:"forks,omitempty"`
+
+	Interval perigee.Duration `json:"interval,omitempty"` // the time between two uploads of a function's changes
+	// RequestsPerMonth extrapolates the S3 requests of up to a day. It is nil for two minutes after a node has started.
+	RequestsPerMonth *int64 `json:"requests_per_month,omitempty"`
+	// Unconfigured lists the nodes that lack the service, and could become the primary of a function that needs it.
+	Unconfigured []perigee.NodeID `json:"unconfigured,omitempty"`
 }
 
 // BackupFork says that a destination has two histories, of which one lacks writes of the other. Either History or Fingerprint is set.
@@ -74,6 +85,23 @@ type BackupProgress struct {
 	Complete bool             `json:"complete"` // the destination is known to have a full copy
 	Lag      perigee.Duration `json:"lag"`      // the age of the oldest change that the destination lacks, or 0
 	Error    string           `json:"error,omitempty"`
+
+	// RestorableFrom is the time since which the last listing of the bucket found neither a gap nor damage.
+	RestorableFrom time.Time `json:"restorable_from,omitzero"`
+	// Checking is set in a result of CheckedBackupStatus until the bucket is known to be intact.
+	Checking bool `json:"checking,omitempty"`
+}
+
+// IsSaved reports whether a restore would have all changes from before a wait, given a result of CheckedBackupStatus.
+func (p BackupProgress) IsSaved(waited time.Duration) bool {
+	const unnoticed = 2 * time.Second // a node may take this long to start counting the age of a change
+	return p.Complete && !p.Checking && time.Duration(p.Lag) <= max(0, waited-unnoticed)
+}
+
+// BackupOptions are the settings of a destination.
+type BackupOptions struct {
+	Retention time.Duration
+	Interval  time.Duration // whole seconds, up to a minute; 0 keeps the previous one
 }
 
 // BackupService is an S3 service that has passed the check for continuous backup.
@@ -87,10 +115,24 @@ func (c *Client) BackupStatus(ctx context.Context) (s BackupStatus, err error) {
 	return s, c.getRecent(ctx, "/v1/backup/status", &s)
 }
 
+// CheckedBackupStatus is BackupStatus for a caller that polls until the backup IsSaved, and has done so for some time. The nodes
+// upload their changes without regard to the interval, and list the bucket once.
+func (c *Client) CheckedBackupStatus(ctx context.Context, waited time.Duration) (s BackupStatus, err error) {
+	return s, c.getRecent(ctx, fmt.Sprintf("/v1/backup/status?waited=%dms", waited.Milliseconds()), &s)
+}
+
 // EnableBackup checks an S3 service of the node, and starts to back up the cluster to it with new full copies. After a change
 // to a shorter retention period, nothing expires for a day.
 func (p *Person) EnableBackup(ctx context.Context, service string, retention time.Duration) (Ack, error) {
-	return p.enableBackup(ctx, service, retention, 0)
+	return p.ConfigureBackup(ctx, service, BackupOptions{Retention: retention})
+}
+
+// ConfigureBackup is EnableBackup with all settings.
+func (p *Person) ConfigureBackup(ctx context.Context, service string, o BackupOptions) (Ack, error) {
+	if o.Interval < 0 || o.Interval > record.MaxBackupInterval || o.Interval%time.Second != 0 {
+		return Ack{}, fmt.Errorf("invalid interval %v: use whole seconds from 1s to 1m", o.Interval)
+	}
+	return p.enableBackup(ctx, service, o, 0)
 }
 
 // ResolveBackup chooses the data of this cluster over the Forks of a destination, and starts new full copies.
@@ -99,10 +141,10 @@ func (p *Person) ResolveBackup(ctx context.Context, d BackupDestination) (Ack, e
 	for _, f := range d.Forks {
 		highest = max(highest, f.History)
 	}
-	return p.enableBackup(ctx, d.Service, time.Duration(d.Retention), highest)
+	return p.enableBackup(ctx, d.Service, BackupOptions{Retention: time.Duration(d.Retention)}, highest)
 }
 
-func (p *Person) enableBackup(ctx context.Context, service string, retention time.Duration, resolves int) (Ack, error) {
+func (p *Person) enableBackup(ctx context.Context, service string, o BackupOptions, resolves int) (Ack, error) {
 	var checked BackupService
 	if err := p.post(ctx, "/v1/backup/check/"+url.PathEscape(service), nil, &checked); err != nil {
 		return Ack{}, err
@@ -111,14 +153,18 @@ func (p *Person) enableBackup(ctx context.Context, service string, retention tim
 	if err != nil {
 		return Ack{}, err
 	}
+	if o.Interval > record.MinBackupInterval && (len(s.OlderNodes) > 0 || s.Intervals == nil) {
+		return Ack{}, fmt.Errorf("an interval needs release 0.6 on %s: upgrade all nodes first", cmp.Or(strings.Join(s.OlderNodes, ", "), "every node"))
+	}
 	b := &record.Backup{
 		Service:   service,
 		Region:    checked.Region,
-		Retention: max(1, int64(retention.Seconds())), // 0 would switch the backup off instead of being refused
+		Retention: max(1, int64(o.Retention.Seconds())), // 0 would switch the backup off instead of being refused
+		Interval:  int64(cmp.Or(o.Interval, time.Duration(s.Intervals[service])) / time.Second),
 		Resolves:  resolves,
 		Genesis:   checked.Genesis,
 	}
-	if retention >= time.Duration(s.Retentions[service]) { // a delay that is running continues, and no new one begins
+	if o.Retention >= time.Duration(s.Retentions[service]) { // a delay that is running continues, and no new one begins
 		b.PruneFrom = max(1, s.PruneFrom[service].Unix())
 	}
 	return p.signAndSubmit(ctx, nil, b)
@@ -130,5 +176,14 @@ func (p *Person) DisableBackup(ctx context.Context, service string, retention ti
 	if err != nil {
 		return Ack{}, err
 	}
-	return p.signAndSubmit(ctx, nil, &record.Backup{Service: service, LastRetention: int64(retention / time.Second), Genesis: s.Genesis})
+	backups, err := p.BackupStatus(ctx)
+	if err != nil {
+		return Ack{}, err
+	}
+	return p.signAndSubmit(ctx, nil, &record.Backup{
+		Service:       service,
+		LastRetention: int64(retention / time.Second),
+		Interval:      int64(time.Duration(backups.Intervals[service]) / time.Second),
+		Genesis:       s.Genesis,
+	})
 }

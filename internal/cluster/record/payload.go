@@ -308,6 +308,8 @@ type Backup struct {
 	Service   string         `json:"service"`             // a name in the nodes' s3_services
 	Region    perigee.Region `json:"region,omitempty"`    // the region in which the service keeps its data
 	Retention int64          `json:"retention,omitempty"` // the period in seconds; 0 switches the backup off
+	// Interval is the time between two uploads of a function's changes, in seconds. 0 stands for MinBackupInterval.
+	Interval int64 `json:"interval,omitempty"`
 	// LastRetention is the period before the backup was switched off. Resuming with a shorter one would delete backups.
 	LastRetention int64 `json:"last_retention,omitempty"`
 	// PruneFrom is the Unix time before which nothing expires. 0 stands for BackupGrace after the time of the record, which
@@ -321,6 +323,12 @@ type Backup struct {
 
 // BackupGrace is the delay before a shorter retention period deletes anything.
 const BackupGrace = 24 * time.Hour
+
+// Limits of Backup.Interval. Changes wait in a log of bounded size, and a longer interval would save only cents.
+const (
+	MinBackupInterval = time.Second
+	MaxBackupInterval = time.Minute
+)
 
 // Limits of Backup.Retention.
 const (

@@ -18,7 +18,11 @@ type ContinuousBackup struct {
 }
 
 func (api *ContinuousBackup) serveStatus(r *http.Request) (any, error) {
-	return api.Monitor.BackupStatus(r.Context()), nil
+	since, err := monitor.WaitingSince(r)
+	if err != nil {
+		return nil, err
+	}
+	return api.Monitor.BackupStatusSince(r.Context(), since), nil
 }
 
 func (api *ContinuousBackup) serveCheck(r *http.Request) (any, error) {

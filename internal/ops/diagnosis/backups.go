@@ -50,13 +50,17 @@ func BackupProblems(s admin.BackupStatus) (out []admin.Problem) {
 
 func destinationProblems(d admin.BackupDestination) (out []admin.Problem) {
 	out = forkProblems(d)
-	if isBackupBehind(d.Records) {
+	if isBackupBehind(d.Records, 0) {
 		out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, nil, "the backup of the cluster's records to %s %s", d.Service, describeLag(d.Records)))
+	}
+	for _, id := range d.Unconfigured {
+		out = append(out, backupProblem(admin.ProblemBackupUncovered, admin.SeverityWarning, nil,
+			"the backup to %s stops if %s becomes a primary, because that node lacks the service: add it to s3_services in its node.toml, and restart the node", d.Service, id))
 	}
 	var stranded []string
 	for _, f := range d.Parts() {
 		function := group.KeyNamed(f.Function).Function
-		if isBackupBehind(f.BackupProgress) {
+		if isBackupBehind(f.BackupProgress, time.Duration(d.Interval)) {
 			out = append(out, backupProblem(admin.ProblemBackupBehind, admin.SeverityWarning, []string{function}, "the backup of %s to %s %s", f.Function, d.Service, describeLag(f.BackupProgress)))
 		}
 		if f.Stranded && !slices.Contains(stranded, function) {
@@ -114,8 +118,8 @@ func DescribeFork(f admin.BackupFork) string {
 	return text
 }
 
-func isBackupBehind(p admin.BackupProgress) bool {
-	return time.Duration(p.Lag) > maxBackupLag || p.Error != "" && time.Duration(p.Lag) > maxFailingBackupLag
+func isBackupBehind(p admin.BackupProgress, interval time.Duration) bool {
+	return time.Duration(p.Lag) > interval+maxBackupLag || p.Error != "" && time.Duration(p.Lag) > maxFailingBackupLag
 }
 
 func describeLag(p admin.BackupProgress) string {

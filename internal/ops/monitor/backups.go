@@ -3,8 +3,10 @@ package monitor
 import (
 	"context"
 	"encoding/json"
+	"fmt"
 	"net/http"
 	"sync"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -15,8 +17,13 @@ import (
 
 // BackupStatus asks all running nodes for the progress of continuous backup, unless it is off.
 func (mon *Monitor) BackupStatus(ctx context.Context) admin.BackupStatus {
+	return mon.BackupStatusSince(ctx, time.Time{})
+}
+
+// BackupStatusSince is BackupStatus with the reports of upload.Service.ReportSince.
+func (mon *Monitor) BackupStatusSince(ctx context.Context, since time.Time) admin.BackupStatus {
 	var mu sync.Mutex // guards reports
-	own := mon.Backups.Report()
+	own := mon.Backups.ReportSince(since)
 	reports := map[perigee.NodeID]upload.Report{mon.self().ID: own}
 	// The status names the functions whose nodes have not answered.
 	_ = control.AskAll(ctx, mon.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
@@ -25,7 +32,11 @@ func (mon *Monitor) BackupStatus(ctx context.Context) admin.BackupStatus {
 		}
 		ctx, cancel := LimitIfSuspect(ctx, p)
 		defer cancel()
-		b, err := control.Fetch(ctx, mon.Control(p.ID), "/backup-progress")
+		path := "/backup-progress"
+		if !since.IsZero() {
+			path += fmt.Sprintf("?waited=%dms", time.Since(since).Milliseconds())
+		}
+		b, err := control.Fetch(ctx, mon.Control(p.ID), path)
 		if err != nil {
 			return err
 		}
@@ -42,6 +53,24 @@ func (mon *Monitor) BackupStatus(ctx context.Context) admin.BackupStatus {
 }
 
 // ServeBackupProgress handles GET /backup-progress from another node.
-func (mon *Monitor) ServeBackupProgress(w http.ResponseWriter, _ *http.Request) {
-	control.WriteJSON(w, http.StatusOK, mon.Backups.Report())
+func (mon *Monitor) ServeBackupProgress(w http.ResponseWriter, r *http.Request) {
+	since, err := WaitingSince(r)
+	if err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	control.WriteJSON(w, http.StatusOK, mon.Backups.ReportSince(since))
+}
+
+// WaitingSince returns when the sender of a request began to wait for the backup, or zero. It sends an age, because clocks differ.
+func WaitingSince(r *http.Request) (time.Time, error) {
+	text := r.URL.Query().Get("waited")
+	if text == "" {
+		return time.Time{}, nil
+	}
+	waited, err := time.ParseDuration(text)
+	if err != nil || waited < 0 {
+		return time.Time{}, fmt.Errorf("invalid parameter waited=%.40q: use a duration such as 1500ms", text)
+	}
+	return time.Now().Add(-waited), nil
 }

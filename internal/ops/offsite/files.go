@@ -21,17 +21,19 @@ func fileName(d perigee.Digest, edition string) string {
 	return hex.EncodeToString(d[:]) + "-" + edition
 }
 
-// PutFile uploads the parts of a file that the destination lacks. Several nodes may do so at once. open must return the same
+// PutFile uploads the parts of a file that are missing or damaged. Several nodes may do so at once. open must return the same
 // contents each time.
 func (s *Site) PutFile(ctx context.Context, sealer *Sealer, d perigee.Digest, open func() (io.ReadCloser, int64, error)) error {
 	name := filesDir + fileName(d, sealer.Edition)
 	if err := s.bucket.Delete(ctx, s.markKey(name)); err != nil {
 		return err
 	}
-	if complete, err := s.HasFile(ctx, d, sealer.Edition); complete || err != nil {
+	dir := s.dir + name + "/"
+	stored, err := s.auditDir(ctx, dir)
+	if asDamage(err) == nil {
 		return err
 	}
-	// A part cannot be replaced, so a damaged local file must be noticed before the first upload.
+	// A node cannot read what it has uploaded, so a damaged local file must be noticed first.
 	hash := digest.New()
 	size, err := copyFile(hash, open)
 	if err != nil {
@@ -40,17 +42,16 @@ func (s *Site) PutFile(ctx context.Context, sealer *Sealer, d perigee.Digest, op
 	if digest.FromHash(hash) != d {
 		return fmt.Errorf("the local copy of %s is damaged", d)
 	}
-	dir := s.dir + name + "/"
+	put := func(number int64, content []byte) error {
+		return s.repairPart(ctx, sealer, stored, &header{Key: partKey(dir, number), Size: size}, content)
+	}
 	var first []byte
 	w := &partWriter{put: func(number int64, content []byte) error {
 		if number == 0 {
 			first = bytes.Clone(content)
 			return nil
 		}
-		if exists, err := s.has(ctx, partKey(dir, number)); exists || err != nil {
-			return err
-		}
-		return s.putPart(ctx, sealer, &header{Key: partKey(dir, number), Size: size}, content)
+		return put(number, content)
 	}}
 	if _, err := copyFile(w, open); err != nil {
 		return err
@@ -58,7 +59,29 @@ func (s *Site) PutFile(ctx context.Context, sealer *Sealer, d perigee.Digest, op
 	if err := w.flush(); err != nil {
 		return err
 	}
-	return s.putPart(ctx, sealer, &header{Key: partKey(dir, 0), Size: size}, first)
+	if err := put(0, first); err != nil {
+		return err
+	}
+	_, err = s.auditDir(ctx, dir)
+	return err
+}
+
+// repairPart uploads a part of a file, unless it is intact.
+func (s *Site) repairPart(ctx context.Context, sealer *Sealer, stored Listing, h *header, content []byte) error {
+	switch _, err := s.auditPart(ctx, stored, h.Key); {
+	case asDamage(err) == nil:
+		return err
+	case errors.Is(err, errMissing):
+		if exists, err := s.has(ctx, h.Key); exists || err != nil { // another node may have uploaded it since the listing
+			return err
+		}
+	default:
+		if err := s.bucket.Delete(ctx, h.Key); err != nil {
+			return err
+		}
+	}
+	s.parts.Delete(h.Key)
+	return s.putPart(ctx, sealer, h, content)
 }
 
 func copyFile(to io.Writer, open func() (io.ReadCloser, int64, error)) (int64, error) {

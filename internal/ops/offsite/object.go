@@ -44,7 +44,10 @@ type header struct {
 	Body    perigee.Digest `json:"body"`
 	Segment *Segment       `json:"segment,omitempty"`
 	Fork    *Fork          `json:"fork,omitempty"`
-	Size    int64          `json:"size,omitempty"` // the size of the whole file, in the parts of a file
+	Size    int64          `json:"size,omitempty"`   // the size of the whole file, in the parts of a file
+	Length  int            `json:"length,omitempty"` // the size of the body; releases before 0.6 omit it
+
+	tally tally // of the whole object; seal sets it
 }
 
 // Signer is the identity of a node.
@@ -97,6 +100,7 @@ func (s *Sealer) seal(h *header, content []byte) ([]byte, error) {
 		return nil, err
 	}
 	h.Chain, h.Body = s.signer.Chain(), digest.Sum(out.Bytes()[maxHeaderBytes:])
+	h.Length = out.Len() - maxHeaderBytes
 	text, err := json.Marshal(h)
 	if err != nil {
 		return nil, err
@@ -108,14 +112,16 @@ func (s *Sealer) seal(h *header, content []byte) ([]byte, error) {
 	}
 	object := out.Bytes()[maxHeaderBytes-len(start):]
 	copy(object, start)
+	h.tally = tallyOf(h.Key, object)
 	return object, nil
 }
 
 // object is a downloaded object whose header is verified.
 type object struct {
 	header
-	body    []byte
-	partial bool // the download may have stopped before the end of the body
+	raw     []byte
+	body    []byte // the end of raw
+	partial bool   // the download may have stopped before the end of the body
 }
 
 var errMissing = errors.New("it is missing")
@@ -125,6 +131,8 @@ func (s *Site) fetch(ctx context.Context, key string, limit int) (*object, error
 	raw, err := s.bucket.Get(ctx, key, limit)
 	if errors.Is(err, blob.ErrNotFound) {
 		return nil, &DamageError{Object: key, Err: errMissing}
+	} else if errors.Is(err, blob.ErrArchived) {
+		return nil, &DamageError{Object: key, Err: err}
 	} else if err != nil {
 		return nil, err
 	}
@@ -152,10 +160,10 @@ func (s *Site) parse(key string, raw []byte) (*object, error) {
 		return nil, fmt.Errorf("it is not signed by a node of this cluster: %w", err)
 	case !ed25519.Verify(by.key, raw[:end], raw[end:end+ed25519.SignatureSize]):
 		return nil, errors.New("its signature is invalid")
-	case o.Key != key:
+	case o.Key != withoutClaim(key):
 		return nil, fmt.Errorf("it was written as %s", o.Key)
 	}
-	o.body = raw[end+ed25519.SignatureSize:]
+	o.Key, o.raw, o.body = key, raw, raw[end+ed25519.SignatureSize:]
 	if o.Segment != nil {
 		o.Segment.ID, o.Segment.Author = o.Body, by.node
 	}
@@ -182,10 +190,18 @@ func (s *Site) authorOf(chain [][]byte) (author, error) {
 	return a, nil
 }
 
+// verify checks the body, which needs no key.
+func (o *object) verify() error {
+	if digest.Sum(o.body) != o.Body {
+		return &DamageError{Object: o.Key, Err: errors.New("it is damaged: its contents do not match its signature")}
+	}
+	return nil
+}
+
 // open verifies and decrypts the body.
 func (o *object) open(key age.Identity) ([]byte, error) {
-	if digest.Sum(o.body) != o.Body {
-		return nil, &DamageError{Object: o.Key, Err: errors.New("it is damaged: its contents do not match its signature")}
+	if err := o.verify(); err != nil {
+		return nil, err
 	}
 	content, err := decrypt(o.body, key)
 	if _, wrong := errors.AsType[*age.NoIdentityMatchError](err); wrong {

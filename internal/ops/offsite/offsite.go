@@ -17,9 +17,10 @@
 //	clock/NODE                  a mark that exists while a node reads the time of the service
 //
 // A stream (stream.go) consists of copies/ID/PART, which are full copies, and of log/NUMBER, which are segments of changes.
+// At a service without conditional writes, it also has the marks claims/CLAIM, and its segments are log/NUMBER_by_CLAIM (claim.go).
 //
-// Objects are never overwritten. Except for genesis and the marks, each is signed by a node and encrypted to the operators'
-// keys (object.go). A node can verify the headers, but cannot read the contents.
+// No object is overwritten with other contents. Except for genesis and the marks, each is signed by a node and encrypted to the
+// operators' keys (object.go). A node can verify the objects and compare a listing with them (audit.go), but cannot read the contents.
 package offsite
 
 import (
@@ -55,7 +56,9 @@ type Bucket interface {
 	Create(ctx context.Context, key string, data []byte) error
 	Get(ctx context.Context, key string, limit int) ([]byte, error)
 	List(ctx context.Context, dir, after string, limit int) ([]blob.BucketEntry, error)
+	Walk(ctx context.Context, dir string) ([]blob.BucketEntry, error)
 	Delete(ctx context.Context, keys ...string) error
+	Conditional() bool
 }
 
 var (
@@ -102,6 +105,8 @@ type Site struct {
 	authors sync.Map // by certificate chain: the verified author
 	forks   sync.Map // by blob.BucketEntry: the Fork that it describes
 	ends    sync.Map // by epochState: the last write of another epoch that has long been silent
+	tails   sync.Map // by directory of a stream: the name of the segment that this Site may continue without a new claim
+	parts   sync.Map // by key: the checkedPart of a file
 }
 
 // NewSite returns the directory that belongs to a genesis record. It makes no request.
@@ -124,7 +129,7 @@ func (s *Site) Init(ctx context.Context) error {
 	raw, err := s.bucket.Get(ctx, s.dir+genesisKey, record.MaxSize)
 	if err == nil && record.ID(raw) == s.epoch.ID {
 		return nil
-	} else if err == nil {
+	} else if err == nil || errors.Is(err, blob.ErrArchived) {
 		err = s.bucket.Delete(ctx, s.dir+genesisKey)
 	}
 	if err != nil && !errors.Is(err, blob.ErrNotFound) {
@@ -133,8 +138,21 @@ func (s *Site) Init(ctx context.Context) error {
 	return s.ensure(ctx, s.dir+genesisKey, s.epoch.Raw)
 }
 
-// ensure writes an object whose key determines its contents.
+// ensure writes an object whose key determines its contents. Without conditional writes, two concurrent calls may both write
+// it. That only makes it younger, which delays deletions.
 func (s *Site) ensure(ctx context.Context, key string, data []byte) error {
+	if !s.bucket.Conditional() {
+		if _, err := s.bucket.Get(ctx, key, 1); errors.Is(err, blob.ErrArchived) {
+			return nil
+		} else if !errors.Is(err, blob.ErrNotFound) {
+			return err
+		}
+	}
+	return s.createOwn(ctx, key, data)
+}
+
+// createOwn writes an object that can only exist with the same contents.
+func (s *Site) createOwn(ctx context.Context, key string, data []byte) error {
 	err := s.bucket.Create(ctx, key, data)
 	if errors.Is(err, blob.ErrPrecondition) {
 		return nil

@@ -139,6 +139,8 @@ func openSite(ctx context.Context, b Bucket, dir string) (*Site, error) {
 			return nil, err
 		}
 		return nil, &DamageError{Object: dir + genesisKey, Err: errMissing}
+	} else if errors.Is(err, blob.ErrArchived) {
+		return nil, &DamageError{Object: dir + genesisKey, Err: err}
 	} else if err != nil {
 		return nil, err
 	}

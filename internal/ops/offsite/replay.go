@@ -97,15 +97,19 @@ func (r *Reader) replaySegments(ctx context.Context, sp *span, base Copy, c cont
 	if sp.more {
 		end++
 	}
-	segments := newReadAhead(ctx, int64(end-base.From+1), segmentsAhead, func(ctx context.Context, i int64) (*object, error) {
-		return sp.fetchSegment(ctx, base.From+uint64(i), segmentAheadBytes)
+	entries, err := sp.listRange(ctx, base.From, end)
+	if err != nil {
+		return err
+	}
+	segments := newReadAhead(ctx, int64(len(entries)), segmentsAhead, func(ctx context.Context, i int64) (*object, error) {
+		return sp.fetchSegment(ctx, entries[i], segmentAheadBytes)
 	})
 	defer segments.Close()
 	var previous *Segment
 	for number := base.From; number <= end; number++ {
 		o, err := segments.next()
 		if err == nil && o.partial {
-			o, err = sp.fetchSegment(ctx, number, maxObjectBytes)
+			o, err = sp.fetchSegment(ctx, entries[number-base.From], maxObjectBytes)
 		}
 		if err == nil {
 			err = r.applySegment(o, previous, number > sp.last.Number, c)

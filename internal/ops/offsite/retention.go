@@ -83,7 +83,7 @@ func (st Stream) nextCutoff(ctx context.Context, head *Segment, copies []string,
 
 // deleteBefore deletes the segments and copies that precede a copy.
 func (st Stream) deleteBefore(ctx context.Context, kept Copy, copies []string) error {
-	if err := st.site.deleteAfter(ctx, st.dir+logDir, segmentName(kept.From)); err != nil {
+	if err := st.site.deleteAfter(ctx, st.dir+logDir, pastSegment(kept.From)); err != nil {
 		return err
 	}
 	for _, id := range copies {
@@ -206,7 +206,7 @@ func (st Stream) delete(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	dirs := []string{st.dir + logDir}
+	dirs := []string{st.dir + logDir, st.dir + claimsDir}
 	for _, id := range copies {
 		dirs = append(dirs, st.copyDir(id))
 	}

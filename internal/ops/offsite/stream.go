@@ -6,19 +6,17 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
-	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
-// Stream is a numbered sequence of segments. Each names the full copy that it builds on. A segment is written only if its
-// number is free, so two writers cannot both continue a stream, and neither can replace what the other wrote.
+// Stream is a numbered sequence of segments. Each names the full copy that it builds on. Two writers cannot both
+// continue a segment, and neither can replace what the other has saved (claim.go).
 type Stream struct {
 	site    *Site
 	dir     string
@@ -42,7 +40,14 @@ type Segment struct {
 	// Dated is the writer's own time for the segment, if an earlier one from a clock that was ahead has forced Time past it.
 	Dated time.Time `json:"dated,omitzero"`
 
-	stored time.Time      // when the service received it; only intactUpTo sets it
+	Before tally `json:"before,omitzero"` // the segments before this one
+
+	// Contested is set by Head if a delayed upload may still replace the segment. Appending to it prevents that.
+	Contested bool `json:"-"`
+
+	own    tally          // this segment, if it was written or wholly read
+	claim  string         // the end of its name; "" if it was written conditionally
+	stored time.Time      // when the service received it; zero in the results of Append and Adopt
 	ID     perigee.Digest `json:"-"`
 	Author perigee.NodeID `json:"-"` // "" in the results of Append and Adopt
 }
@@ -58,6 +63,10 @@ type Copy struct {
 	Adopted uint64    `json:"adopted"`         // the first segment that names the copy; it has no changes
 	// Continues is set if the previous copy and its segments lead to the same contents.
 	Continues bool `json:"continues,omitempty"`
+
+	// Releases before 0.6 omit these fields, also when they continue a stream.
+	Parts  tally `json:"parts,omitzero"`
+	Before tally `json:"before,omitzero"` // the segments before From
 }
 
 const (
@@ -104,7 +113,7 @@ func (s *Segment) HasCopy() bool { return s.Copy.ID != "" }
 // CopyDue returns when the stream needs a new full copy, or false if it needs none without further changes. New copies bound
 // the time of a restore, and let deleted data expire.
 func (s *Segment) CopyDue(edition string, retention time.Duration) (time.Time, bool) {
-	if s.Copy.Edition != edition || s.Cost > max(s.Copy.Bytes, minCopyCost) {
+	if s.Copy.Edition != edition || !s.HasTally() || s.Cost > max(s.Copy.Bytes, minCopyCost) {
 		return time.Time{}, true
 	}
 	return s.Copy.Time.Add(retention), s.Cost > 0
@@ -112,20 +121,28 @@ func (s *Segment) CopyDue(edition string, retention time.Duration) (time.Time, b
 
 // Head returns the newest segment. The result has no copy if the stream is empty or visibly damaged.
 func (st Stream) Head(ctx context.Context) (*Segment, error) {
-	head, newest, err := st.intactUpTo(ctx, maxSegment)
+	newest, err := st.lastUpTo(ctx, maxSegment)
 	if err != nil {
 		return nil, err
+	} else if newest.number == 0 {
+		return new(Segment), nil
 	}
-	if head == nil {
+	head, err := st.verifySegment(ctx, newest)
+	if err == nil {
+		_, err = st.site.fetch(ctx, partKey(st.copyDir(head.Copy.ID), 0), maxHeaderBytes)
+	}
+	if err == nil {
+		head.Contested, err = st.isContested(ctx, head)
+	}
+	if asDamage(err) == nil {
+		return head, err
+	}
+	if head, _, err = st.intactUpTo(ctx, newest.number); err != nil {
+		return nil, err
+	} else if head == nil {
 		head = new(Segment)
 	}
-	if head.Number == newest && head.HasCopy() {
-		_, err = st.site.fetch(ctx, partKey(st.copyDir(head.Copy.ID), 0), maxHeaderBytes)
-		if asDamage(err) == nil {
-			return head, err
-		}
-	}
-	head.Number, head.Copy = newest, Copy{}
+	head.Number, head.claim, head.Copy = newest.number, newest.claim, Copy{}
 	return head, nil
 }
 
@@ -136,47 +153,6 @@ func (st Stream) end(ctx context.Context) (time.Time, error) {
 		return time.Time{}, err
 	}
 	return head.Time, nil
-}
-
-// intactUpTo returns the last segment up to a number whose header is intact, or nil, and the last number that exists.
-func (st Stream) intactUpTo(ctx context.Context, limit uint64) (s *Segment, newest uint64, err error) {
-	after := ""
-	if limit < maxSegment {
-		after = segmentName(limit + 1)
-	}
-	for {
-		entries, err := st.site.bucket.List(ctx, st.dir+logDir, after, 1)
-		if err != nil || len(entries) == 0 {
-			return nil, newest, err
-		}
-		if entries[0].Name <= after {
-			return nil, newest, fmt.Errorf("the S3 service does not list %s in order", st.dir+logDir)
-		}
-		after = entries[0].Name
-		inverse, err := strconv.ParseUint(after, 10, 64)
-		if err != nil || inverse >= maxSegment || segmentName(maxSegment-inverse) != after {
-			continue // another tool has put it here
-		}
-		newest = max(newest, maxSegment-inverse)
-		o, err := st.fetchSegment(ctx, maxSegment-inverse, maxHeaderBytes)
-		if err == nil {
-			o.Segment.stored = entries[0].Modified
-			return o.Segment, newest, nil
-		} else if asDamage(err) == nil {
-			return nil, newest, err
-		}
-	}
-}
-
-func (st Stream) fetchSegment(ctx context.Context, number uint64, limit int) (*object, error) {
-	o, err := st.site.fetch(ctx, st.segmentKey(number), limit)
-	if err != nil {
-		return nil, err
-	}
-	if s := o.Segment; s == nil || s.Number != number || s.Copy.From == 0 || s.Copy.From > s.Copy.Adopted || s.Copy.Adopted > number {
-		return nil, &DamageError{Object: o.Key, Err: errors.New("it is not a valid segment")}
-	}
-	return o, nil
 }
 
 // search returns the last intact segment that is not later than a time, or nil, and the last number that exists. The zero
@@ -239,14 +215,14 @@ func (st Stream) Append(ctx context.Context, sealer *Sealer, head *Segment, next
 func (st Stream) Adopt(ctx context.Context, sealer *Sealer, head *Segment, next Segment) (*Segment, error) {
 	next.Time, next.Copy.Adopted = next.Copy.Time, head.Number+1
 	if !next.Copy.Continues {
-		next.Copy.From = next.Copy.Adopted
+		next.Copy.From, next.Copy.Before = next.Copy.Adopted, head.through()
 	}
 	next.Cost = int64(next.Copy.Adopted-next.Copy.From) * segmentCost
 	return st.put(ctx, sealer, head, next, nil)
 }
 
 func (st Stream) put(ctx context.Context, sealer *Sealer, head *Segment, next Segment, content []byte) (*Segment, error) {
-	next.Number, next.Previous = head.Number+1, head.ID
+	next.Number, next.Previous, next.Before = head.Number+1, head.ID, head.through()
 	if time.Until(head.Time) > clustertime.Tolerance {
 		next.Dated = time.Now().UTC()
 		if len(content) > 0 && !next.Time.IsZero() {
@@ -257,14 +233,12 @@ func (st Stream) put(ctx context.Context, sealer *Sealer, head *Segment, next Se
 	h := header{Key: st.segmentKey(next.Number), Segment: &next}
 	data, err := sealer.seal(&h, content)
 	if err == nil {
-		err = st.site.bucket.Create(ctx, h.Key, data)
+		next.claim, err = st.createAfter(ctx, head, data)
 	}
-	if errors.Is(err, blob.ErrPrecondition) {
-		return nil, ErrConflict
-	} else if err != nil {
+	if err != nil {
 		return nil, err
 	}
-	next.ID = h.Body
+	next.ID, next.own = h.Body, h.tally
 	return &next, nil
 }
 
@@ -275,9 +249,13 @@ func (st Stream) WriteCopy(ctx context.Context, sealer *Sealer, head *Segment, w
 		Edition: sealer.Edition,
 		Time:    time.Now().UTC(),
 		From:    head.Number + 1,
+		Before:  head.through(),
 	}
 	w := &partWriter{put: func(number int64, content []byte) error {
-		return st.site.putPart(ctx, sealer, &header{Key: partKey(st.copyDir(c.ID), number)}, content)
+		h := &header{Key: partKey(st.copyDir(c.ID), number)}
+		err := st.site.putPart(ctx, sealer, h, content)
+		c.Parts = c.Parts.plus(h.tally)
+		return err
 	}}
 	err := write(w)
 	if err == nil {

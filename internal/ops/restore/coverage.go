@@ -20,14 +20,30 @@ import (
 // usualLag is how far a working backup may be behind.
 const usualLag = 5 * time.Second
 
-// Warnings says why a continuous backup may lack recent changes of one function, or of any if function is "".
-func (s *Source) Warnings(function string) (list []string) {
+// CheckCurrent returns an error if a continuous backup has ended, unless a time was chosen.
+func (s *Source) CheckCurrent() error {
+	if why := s.describeEnd(); why != "" && s.at.IsZero() {
+		return fmt.Errorf("the backup is outdated: %s: check `perigee backup status`, or name a past time with --at", why)
+	}
+	return nil
+}
+
+// describeEnd returns "" unless a continuous backup has ended before the chosen time.
+func (s *Source) describeEnd() string {
 	switch {
 	case s.Offsite == nil:
 	case !s.Backup.Disabled.IsZero():
-		list = append(list, fmt.Sprintf("%s was switched off at %s, and lacks later changes", s.Path, formatTime(s.Backup.Disabled)))
+		return fmt.Sprintf("%s was switched off at %s, and lacks later changes", s.Path, formatTime(s.Backup.Disabled))
 	case cmp.Or(s.at, time.Now()).Sub(s.CreatedAt) > 2*offsite.Heartbeat:
-		list = append(list, fmt.Sprintf("the nodes stopped writing to %s within an hour after %s", s.Path, formatTime(s.CreatedAt)))
+		return fmt.Sprintf("the nodes stopped writing to %s within an hour after %s", s.Path, formatTime(s.CreatedAt))
+	}
+	return ""
+}
+
+// Warnings says why a continuous backup may lack recent changes of one function, or of any if function is "".
+func (s *Source) Warnings(function string) (list []string) {
+	if why := s.describeEnd(); why != "" {
+		list = append(list, why)
 	}
 	for _, name := range s.Backup.Stranded {
 		if function == "" || function == group.KeyNamed(name).Function {
@@ -98,8 +114,11 @@ func (s *Source) checkGroupCoverage(ctx context.Context, function string, status
 	at, cause := cmp.Or(s.at, time.Now()), "the cluster no longer uploads it there"
 	p, uploading := progressOf(status, &s.Offsite.Cluster, function)
 	if uploading {
-		lag := time.Duration(p.Lag)
-		if p.Error == "" && lag <= time.Since(at)+usualLag {
+		lag, allowed := time.Duration(p.Lag), time.Since(at)+usualLag
+		if s.at.IsZero() { // the newest backup of a busy function is always this old
+			allowed += time.Duration(status.Intervals[s.Offsite.Cluster.Service])
+		}
+		if p.Error == "" && lag <= allowed {
 			return nil
 		}
 		cause = cmp.Or(p.Error, fmt.Sprintf("its upload is %v behind", lag.Round(time.Second)))

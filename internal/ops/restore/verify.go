@@ -25,7 +25,7 @@ type Verdict struct {
 	Bytes    int64     `json:"bytes"` // the size of the stores
 	// Excluded is set if the function's hard rules or the cell's jurisdiction keep it out of this backup.
 	Excluded bool     `json:"excluded,omitempty"`
-	Outdated bool     `json:"outdated,omitempty"` // one of the Problems is that its uploads were failing
+	Outdated bool     `json:"outdated,omitempty"` // its uploads were failing, or the whole backup has ended
 	Problems []string `json:"problems,omitempty"`
 }
 

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -27,6 +28,7 @@ const (
 	maxSegmentUploads = 16
 	maxCopyUploads    = 4
 	maxFileUploads    = 2
+	maxAudits         = 8
 )
 
 // destination is this node's work for one S3 service, with fixed settings and recipients.
@@ -46,14 +48,20 @@ type destination struct {
 	files            fileUploader
 	histories        histories
 	clock            serviceClock
+	requests         requestRate
+
+	audits    *semaphore.Weighted
+	siteWake  chan struct{} // starts auditSite
+	siteState progress      // has its result
 
 	ctx    context.Context
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 
-	mu       sync.Mutex // guards the fields below
-	groups   map[string]*groupUploader
-	stranded []string // the functions that have state here although their rules now forbid it
+	mu         sync.Mutex // guards the fields below
+	groups     map[string]*groupUploader
+	stranded   []string  // the functions that have state here although their rules now forbid it
+	auditSince time.Time // see requestAudit
 }
 
 func (s *Service) startDestination(ctx context.Context, settings gossip.Backup, operators []ed25519.PublicKey) *destination {
@@ -65,10 +73,14 @@ func (s *Service) startDestination(ctx context.Context, settings gossip.Backup, 
 		ready:     make(chan struct{}),
 		segments:  semaphore.NewWeighted(maxSegmentUploads),
 		copies:    semaphore.NewWeighted(maxCopyUploads),
+		audits:    semaphore.NewWeighted(maxAudits),
+		siteWake:  make(chan struct{}, 1),
 		groups:    map[string]*groupUploader{},
 	}
 	d.ctx, d.cancel = context.WithCancel(ctx)
 	d.records.d, d.files.d, d.histories.d = d, d, d
+	d.records.audit = d.newAuditor()
+	d.requests.start = time.Now().Add(rateWarmup)
 	d.records.changed(time.Now())
 	d.work.Go(func() { d.files.run(d.ctx) })
 	d.work.Go(func() {
@@ -76,6 +88,8 @@ func (s *Service) startDestination(ctx context.Context, settings gossip.Backup, 
 			close(d.ready)
 			d.work.Go(func() { d.maintain(d.ctx) })
 			d.work.Go(func() { d.histories.run(d.ctx) })
+			d.work.Go(func() { d.runAudits(d.ctx) })
+			d.work.Go(func() { d.records.audit.run(d.ctx) })
 			d.records.run(d.ctx)
 		}
 	})
@@ -99,9 +113,14 @@ func (d *destination) connect(ctx context.Context) error {
 	if d.sealer, err = offsite.NewSealer(d.cfg.Signer, d.operators, d.settings.Since); err != nil {
 		return err
 	}
-	if d.site, err = offsite.NewSite(d.metrics.measure(name, bucket), d.cfg.Genesis); err != nil {
+	if d.site, err = offsite.NewSite(d.metrics.measure(name, countedBucket{bucket, &d.requests}), d.cfg.Genesis); err != nil {
 		return err
 	}
+	return d.initSite(ctx)
+}
+
+// initSite writes the objects by which a reader finds this epoch, unless they are intact.
+func (d *destination) initSite(ctx context.Context) error {
 	if err := d.site.Init(ctx); err != nil || d.settings.Resolves == 0 {
 		return err
 	}
@@ -116,7 +135,10 @@ func (s *Service) Check(ctx context.Context, name string) (perigee.Region, error
 			return "", fmt.Errorf("the S3 service %s has the same bucket and prefix as %s, which is enabled: give it another prefix", name, b.Service)
 		}
 	}
-	_, err := s.openChecked(ctx, name)
+	bucket, err := s.openChecked(ctx, name)
+	if old := feature.Lacking(s.cfg.View(), feature.BackupHistories); err == nil && !bucket.Conditional() && len(old) > 0 {
+		err = fmt.Errorf("the S3 service %s has no conditional writes, which the release on %s needs: upgrade all nodes first", name, strings.Join(old, ", "))
+	}
 	return s.cfg.S3[name].Region, err
 }
 

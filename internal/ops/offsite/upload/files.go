@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"io"
 	"iter"
-	"slices"
+	"maps"
 	"sync"
 	"time"
 
@@ -101,9 +101,11 @@ func (u *fileUploader) start(ctx context.Context, slots *semaphore.Weighted, rev
 			return err
 		}
 		defer slots.Release(1)
+		began := time.Now()
 		if err := u.d.site.PutFile(ctx, u.d.sealer, d, func() (io.ReadCloser, int64, error) { return u.d.cfg.Files.OpenFile(ctx, rev, d) }); err != nil {
 			return fmt.Errorf("code of %s: %w", rev.Manifest.Name, err)
 		}
+		f.setChecked(began)
 		f.setComplete(true)
 		f.savedUntil(time.Time{})
 		return nil
@@ -126,19 +128,37 @@ func (u *fileUploader) current() map[perigee.Digest]*fileUpload {
 	return u.files
 }
 
-// recheck makes the next scan upload the files that have disappeared from the destination.
-func (u *fileUploader) recheck(stored map[perigee.Digest][]string) {
-	for d, f := range u.current() {
-		if !slices.Contains(stored[d], u.d.sealer.Edition) {
+// audit checks the uploaded files that have had no check since a time. The next scan repairs the damaged ones.
+func (u *fileUploader) audit(ctx context.Context, since time.Time) error {
+	due, began := maps.Clone(u.current()), time.Now()
+	maps.DeleteFunc(due, func(_ perigee.Digest, f *fileUpload) bool { return !f.report().Complete || f.isChecked(since) })
+	if len(due) == 0 {
+		return nil
+	}
+	stored, err := u.d.site.ListFiles(ctx)
+	if err != nil {
+		return err
+	}
+	for d, f := range due {
+		switch err := u.d.site.AuditFile(ctx, stored, d, u.d.sealer.Edition); {
+		case err == nil:
+			f.setChecked(began)
+		case isDamage(err):
+			u.d.log.Warn("the continuous backup is damaged; uploading a file again", "err", err)
 			f.setComplete(false)
+		default:
+			return err
 		}
 	}
+	return nil
 }
 
-func (u *fileUploader) report() map[perigee.Digest]admin.BackupProgress {
+func (u *fileUploader) report(since time.Time) map[perigee.Digest]admin.BackupProgress {
 	out := map[perigee.Digest]admin.BackupProgress{}
 	for d, f := range u.current() {
+		checked := f.isChecked(since)
 		p := f.report()
+		p.Checking = !checked
 		p.Error = cmp.Or(p.Error, u.d.connection.report().Error)
 		out[d] = p
 	}

@@ -18,7 +18,7 @@ func (s *Service) BackedUp(key group.Key) uint64 {
 			continue
 		}
 		u := s.uploaderOf(b.Service, key)
-		if u == nil || u.replica != s.cfg.Groups.CellReplica(v, key) {
+		if u == nil || u.replica != s.cfg.Groups.CellReplica(v, key) || u.audit.awaitsRepair() {
 			return 0
 		}
 		index = min(index, u.saved.Load())

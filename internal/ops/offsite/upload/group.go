@@ -34,7 +34,8 @@ type groupUploader struct {
 	hold    *replica.LogHold
 	ctx     context.Context
 	cancel  context.CancelFunc
-	recheck chan struct{} // asks for another look at the stream
+	audit   *auditor
+	hurry   chan struct{} // ends the wait for the destination's interval
 	saved   atomic.Uint64 // the last index that the stream has
 	state   progress
 	copying progress // has the error of the last full copy
@@ -52,10 +53,11 @@ type groupUploader struct {
 }
 
 func (d *destination) startGroup(g *replica.Group) *groupUploader {
-	u := &groupUploader{d: d, replica: g, hold: g.HoldLog(), recheck: make(chan struct{}, 1)}
+	u := &groupUploader{d: d, replica: g, hold: g.HoldLog(), audit: d.newAuditor(), hurry: make(chan struct{}, 1)}
 	u.ctx, u.cancel = context.WithCancel(d.ctx)
 	u.state.changed(time.Now())
 	d.work.Go(func() { u.run(u.ctx) })
+	d.work.Go(func() { u.audit.run(u.ctx) })
 	return u
 }
 
@@ -75,10 +77,30 @@ func (u *groupUploader) run(ctx context.Context) {
 		if !u.d.retry(ctx, &u.state, u.attempt) {
 			return
 		}
+		if u.broken == nil { // otherwise the stream may be intact, but lacks changes of unknown age
+			u.audit.observe(place{u.stream, u.head})
+		}
 		if !u.backlog {
 			u.await(ctx)
-			backoff.Sleep(ctx, u.d.cfg.Interval-time.Since(began))
+			u.pause(ctx, began)
 		}
+	}
+}
+
+// pause collects changes for the destination's interval. Full copies and repairs wait only for the shortest one.
+func (u *groupUploader) pause(ctx context.Context, began time.Time) {
+	backoff.Sleep(ctx, u.d.cfg.Interval-time.Since(began))
+	if u.head == nil || u.broken != nil || u.uploaded != nil {
+		return
+	}
+	select {
+	case <-time.After(u.d.settings.Interval - time.Since(began)):
+	case <-u.hurry:
+	case result := <-u.uploading:
+		u.finishCopy(result)
+	case <-u.audit.repair:
+		u.head = nil
+	case <-ctx.Done():
 	}
 }
 
@@ -91,7 +113,7 @@ func (u *groupUploader) spareDisk() {
 	}
 }
 
-// await returns when there is work. An idle group causes no request.
+// await returns when there is work. An idle group uploads nothing.
 func (u *groupUploader) await(ctx context.Context) {
 	var advanced <-chan struct{}
 	if u.broken == nil {
@@ -110,7 +132,7 @@ func (u *groupUploader) await(ctx context.Context) {
 		u.state.changed(time.Now())
 	case result := <-u.uploading:
 		u.finishCopy(result)
-	case <-u.recheck:
+	case <-u.audit.repair:
 		u.head = nil
 	case <-due:
 	case <-ctx.Done():
@@ -147,6 +169,11 @@ func (u *groupUploader) attempt(ctx context.Context) error {
 }
 
 func (u *groupUploader) step(ctx context.Context) error {
+	select {
+	case <-u.audit.repair: // a busy group never waits in await
+		u.head = nil
+	default:
+	}
 	if u.head == nil || time.Since(u.headReadAt) > headLifetime {
 		if err := u.locate(ctx); err != nil {
 			return err
@@ -190,7 +217,7 @@ func (u *groupUploader) appendSegment(ctx context.Context) error {
 	if err := cmp.Or(err, u.d.checkRules(u.replica.Name())); err != nil {
 		return err
 	}
-	if to.Index > u.head.Position.Index { // even without commands, because the log is about to lose these entries
+	if to.Index > u.head.Position.Index || u.head.Contested { // even without commands, because the log is about to lose these entries
 		next := offsite.Segment{Position: to}
 		if len(commands) > 0 {
 			last, err := store.DecodeCommand(commands[len(commands)-1].Data)

@@ -16,6 +16,7 @@ import (
 type fullCopy struct {
 	uploading chan copyResult // nil unless an upload is running
 	uploaded  *copyResult     // a copy that no segment names yet
+	copyAfter uint64          // the last segment when the upload began
 	failures  int             // the copies in a row that failed
 	notBefore time.Time
 }
@@ -32,10 +33,11 @@ func (u *groupUploader) nextCopy() (at time.Time, needed bool) {
 		return at, false
 	}
 	at, needed = u.head.CopyDue(u.d.sealer.Edition, u.d.settings.Retention)
-	if u.broken != nil || at.Before(u.notBefore) {
+	urgent := u.broken != nil || u.audit.isDamaged(u.head)
+	if urgent || at.Before(u.notBefore) {
 		at = u.notBefore
 	}
-	return at, needed || u.broken != nil
+	return at, needed || urgent
 }
 
 func (u *groupUploader) startCopy(ctx context.Context) {
@@ -44,7 +46,7 @@ func (u *groupUploader) startCopy(ctx context.Context) {
 		u.hold.Move(applied)
 	}
 	to, done := place{u.stream, u.head}, make(chan copyResult, 1)
-	u.uploading = done
+	u.uploading, u.copyAfter = done, u.head.Number
 	u.d.work.Go(func() { done <- u.uploadCopy(ctx, to) })
 }
 

@@ -37,6 +37,9 @@ func (u *groupUploader) locate(ctx context.Context) error {
 		u.pruner.stop()
 		u.pruner, u.fullCopy = u.d.startPruner(ctx, p.stream), fullCopy{}
 	}
+	if p.head.Number < u.copyAfter { // segments were deleted, and the copy would skip those that take their numbers
+		u.fullCopy = fullCopy{}
+	}
 	u.stream, u.head = p.stream, p.head
 	return nil
 }

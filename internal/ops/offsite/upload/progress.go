@@ -13,6 +13,7 @@ type progress struct {
 	mu       sync.Mutex // guards the fields below
 	complete bool       // the destination has a full copy for the present keys
 	unsaved  time.Time  // the time of the oldest change that the destination may lack; zero = none
+	checked  time.Time  // the start of the last audit that found no damage
 	err      error
 }
 
@@ -44,15 +45,46 @@ func (p *progress) setError(err error) {
 	p.err = err
 }
 
+func (p *progress) setChecked(at time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.checked = at
+}
+
+func (p *progress) isChecked(since time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return !p.checked.Before(since)
+}
+
+// amend adds the progress of an audit to that of the uploads.
+func (p *progress) amend(uploads admin.BackupProgress, since time.Time) admin.BackupProgress {
+	audit := p.report()
+	audit.Complete, audit.Checking = true, !p.isChecked(since)
+	return worst(uploads, audit)
+}
+
 func (p *progress) report() (r admin.BackupProgress) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	r.Complete = p.complete
 	if !p.unsaved.IsZero() {
-		r.Lag = perigee.Duration(max(time.Millisecond, time.Since(p.unsaved).Round(time.Millisecond)))
+		r.Lag = ageOf(p.unsaved)
 	}
 	if p.err != nil {
 		r.Error = p.err.Error()
 	}
 	return r
+}
+
+// ageOf is never 0, which stands for no lag.
+func ageOf(t time.Time) perigee.Duration {
+	return perigee.Duration(max(time.Millisecond, time.Since(t).Round(time.Millisecond)))
+}
+
+func later(a, b time.Time) time.Time {
+	if b.After(a) {
+		return b
+	}
+	return a
 }

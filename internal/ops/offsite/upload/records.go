@@ -30,6 +30,7 @@ const finishTimeout = 5 * time.Second
 type recordUploader struct {
 	progress
 	d     *destination
+	audit *auditor
 	saved atomic.Pointer[inventory] // the contents of the stream after head
 
 	// Only run uses the remaining fields.
@@ -58,7 +59,7 @@ func (u *recordUploader) run(ctx context.Context) {
 			if !backoff.Sleep(ctx, cfg.Interval) {
 				return
 			}
-			due = u.isBehind() || u.hasNewFacts() || time.Since(u.head.Time) > offsite.Heartbeat
+			due = u.isBehind() || u.hasNewFacts() || u.audit.isDamaged(u.head) || time.Since(u.head.Time) > offsite.Heartbeat
 		}
 		u.changed(time.Now())
 	}
@@ -78,13 +79,13 @@ func (u *recordUploader) finish(ctx context.Context) {
 
 func (u *recordUploader) isBehind() bool {
 	saved := u.saved.Load()
-	return saved == nil || saved.desired != u.d.cfg.View().Desired.Digest
+	return saved == nil || saved.desired != u.d.cfg.View().Desired.Digest || !slices.Equal(saved.fallbacks, u.d.cfg.Fallbacks())
 }
 
 func (u *recordUploader) hasNewFacts() bool {
 	saved := u.saved.Load()
 	sameGroups := maps.EqualFunc(saved.behind, u.d.groupsBehind(), func(_, _ offsite.Lag) bool { return true })
-	return !sameGroups || !slices.Equal(saved.fallbacks, u.d.cfg.Fallbacks()) || !maps.Equal(saved.addresses, u.d.cfg.Addresses())
+	return !sameGroups || !maps.Equal(saved.addresses, u.d.cfg.Addresses())
 }
 
 func (u *recordUploader) attempt(ctx context.Context) error {
@@ -100,19 +101,21 @@ func (u *recordUploader) attempt(ctx context.Context) error {
 		u.headReadAt = time.Time{}
 		return fmt.Errorf("records: %w", err)
 	}
+	u.audit.observe(place{u.stream, u.head})
 	u.setComplete(true)
 	u.savedUntil(time.Time{})
 	return nil
 }
 
 func (u *recordUploader) step(ctx context.Context) error {
-	if time.Since(u.headReadAt) > headLifetime || u.stream.History() != offsite.FirstHistory {
+	damaged := u.head != nil && u.audit.isDamaged(u.head)
+	if damaged || time.Since(u.headReadAt) > headLifetime || u.stream.History() != offsite.FirstHistory {
 		if err := u.locate(ctx); err != nil {
 			return err
 		}
 	}
 	at, due := u.head.CopyDue(u.d.sealer.Edition, u.d.settings.Retention)
-	if u.saved.Load() == nil || due && time.Now().After(at) {
+	if u.saved.Load() == nil || damaged || due && time.Now().After(at) {
 		return u.writeCopy(ctx)
 	}
 	items, now, next := u.compare(u.saved.Load())

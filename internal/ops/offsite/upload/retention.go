@@ -125,7 +125,7 @@ func (d *destination) cutoff(ctx context.Context) (time.Time, error) {
 	return now.Add(-d.settings.Retention), nil
 }
 
-// maintain audits and sweeps the destination periodically, and when the rules of another function exclude it.
+// maintain sweeps the destination periodically, and when the rules of another function exclude it.
 func (d *destination) maintain(ctx context.Context) {
 	var last time.Time
 	var desired *perigee.Desired
@@ -136,7 +136,7 @@ func (d *destination) maintain(ctx context.Context) {
 			desired, excluded = v.Desired, d.excludedFunctions(v)
 		}
 		if time.Since(last) > sweepIntervals*d.cfg.Interval || !slices.Equal(before, excluded) {
-			d.retry(ctx, new(progress), d.audit)
+			d.retry(ctx, new(progress), d.findStranded)
 			d.retry(ctx, new(progress), d.sweep)
 			last = time.Now()
 		}
@@ -154,24 +154,11 @@ func (d *destination) excludedFunctions(v *perigee.View) (names []string) {
 	return names
 }
 
-// audit finds the directories that someone else has deleted, and those that the hard rules no longer allow.
-func (d *destination) audit(ctx context.Context) error {
-	if err := d.site.Init(ctx); err != nil {
-		return err
-	}
-	files, err := d.site.Files(ctx)
-	if err != nil {
-		return err
-	}
-	d.files.recheck(files)
+// findStranded finds the directories that the hard rules no longer allow.
+func (d *destination) findStranded(ctx context.Context) error {
 	groups, err := d.site.Groups(ctx)
 	if err != nil {
 		return err
-	}
-	for name, u := range d.groupUploaders() {
-		if !slices.Contains(groups, name) {
-			signal(u.recheck)
-		}
 	}
 	stranded := slices.DeleteFunc(d.excludedFunctions(d.cfg.View()), func(name string) bool { return !slices.Contains(groups, name) })
 	d.mu.Lock()

@@ -1,6 +1,7 @@
 // Package upload is one node's part of continuous backup. For each enabled destination, the node uploads the records that it
 // knows (records.go), the code that it stores (files.go) and the state of the groups that it leads (group.go). Package
-// offsite defines the format. A node that lacks writes of a stream continues in a separate history (forks.go).
+// offsite defines the format. A node that lacks writes of a stream continues in a separate history (forks.go). It lists what
+// it has saved, and uploads a new copy of anything that is damaged (audit.go).
 //
 // Nothing waits for an upload, and nothing is spooled: changes are read from the Raft log, which a group keeps up to a
 // limit. After a longer outage, the group is copied again. Run owns all goroutines.
@@ -49,7 +50,7 @@ type Config struct {
 	ClockTrusted func() bool // reports whether the majority of nodes agrees with this node's clock
 
 	OpenBucket func(name string, c blob.S3Config) (Bucket, error) // default blob.OpenBucket
-	Interval   time.Duration                                      // the time between two segments of a stream; default 1 s
+	Interval   time.Duration                                      // the shortest time between two segments of a stream; default 1 s
 }
 
 // Bucket is a destination. See blob.Bucket.
@@ -155,7 +156,19 @@ func (s *Service) Flush(ctx context.Context) {
 				if p := u.report(); p.Lag == 0 || p.Error != "" {
 					break
 				}
+				s.hurry()
 				backoff.Sleep(ctx, s.cfg.Interval/50)
+			}
+		}
+	}
+}
+
+// hurry uploads the changes that are waiting for the interval of their destination.
+func (s *Service) hurry() {
+	for _, d := range s.running() {
+		for _, u := range d.groupUploaders() {
+			if u.isBehind() {
+				signal(u.hurry)
 			}
 		}
 	}

@@ -28,19 +28,35 @@ type DestinationReport struct {
 	Stranded []string                                `json:"stranded,omitempty"`
 	External []string                                `json:"external,omitempty"` // the blob stores in S3, as FUNCTION/STORE
 	Forks    []admin.BackupFork                      `json:"forks,omitempty"`
+
+	RequestsPerMonth *int64 `json:"requests_per_month,omitempty"`
+	Unconfigured     bool   `json:"unconfigured,omitempty"` // the node lacks the service, but could become a primary that needs it
 }
 
 // Report returns the progress of this node.
-func (s *Service) Report() Report {
+func (s *Service) Report() Report { return s.ReportSince(time.Time{}) }
+
+// ReportSince is like Report for a caller that has waited for the backup since a time. It starts the pending uploads and an audit.
+// Each part is Checking until an audit that began after that time has found it intact.
+func (s *Service) ReportSince(since time.Time) Report {
 	out, v := Report{}, s.cfg.View()
+	if !since.IsZero() {
+		s.hurry()
+		for _, d := range s.running() {
+			d.requestAudit(since)
+		}
+	}
 	for _, d := range s.running() {
-		r := DestinationReport{Enabled: d.settings.Since, Desired: v.Desired.Digest, Files: d.files.report(), Groups: map[string]admin.BackupProgress{}}
+		r := DestinationReport{Enabled: d.settings.Since, Desired: v.Desired.Digest, Files: d.files.report(since), Groups: map[string]admin.BackupProgress{}}
 		if _, ok := s.cfg.S3[d.settings.Service]; ok {
-			r.Records = new(d.records.report())
+			r.Records = new(d.records.audit.amend(d.siteState.amend(d.records.report(), since), since))
+			r.RequestsPerMonth = d.requests.perMonth()
+		} else {
+			r.Unconfigured = d.hasReplicas(v)
 		}
 		for name, u := range d.groupUploaders() {
 			if s.cfg.Groups.CellReplica(v, group.KeyNamed(name)) == u.replica {
-				r.Groups[name] = u.report()
+				r.Groups[name] = u.audit.amend(u.report(), since)
 				r.External = append(r.External, u.externalStores(v.Desired.Functions[name])...)
 			}
 		}
@@ -53,12 +69,24 @@ func (s *Service) Report() Report {
 	return out
 }
 
+// hasReplicas reports whether this node stores any state that the destination may receive.
+func (d *destination) hasReplicas(v *perigee.View) bool {
+	for function := range v.Desired.Functions {
+		for _, name := range groupsOf(v, function) {
+			if _, ok := allows(v, name, d.settings); ok && d.cfg.Groups.CellReplica(v, group.KeyNamed(name)) != nil {
+				return true
+			}
+		}
+	}
+	return false
+}
+
 // groupsBehind returns the groups of this node whose uploads fail or cannot keep up, by the same limits as `perigee status`.
 func (d *destination) groupsBehind() map[string]offsite.Lag {
 	behind := map[string]offsite.Lag{}
 	for name, u := range d.groupUploaders() {
 		p := u.report()
-		if lag := time.Duration(p.Lag); lag > 60*d.cfg.Interval || p.Error != "" && lag > 10*d.cfg.Interval {
+		if lag := time.Duration(p.Lag); lag > d.settings.Interval+60*d.cfg.Interval || p.Error != "" && lag > 10*d.cfg.Interval {
 			behind[name] = offsite.Lag{Since: time.Now().Add(-lag).UTC(), Cause: cmp.Or(p.Error, "its upload had not finished")}
 		}
 	}
@@ -87,9 +115,11 @@ func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 	v, enabled := s.cfg.View(), s.enabled()
 	out := admin.BackupStatus{Fingerprint: offsite.Fingerprint(record.ID(s.cfg.Genesis)), Destinations: []admin.BackupDestination{}}
 	out.Retentions, out.PruneFrom = map[string]perigee.Duration{}, map[string]time.Time{}
+	out.Intervals = map[string]perigee.Duration{}
 	out.OlderNodes = feature.Lacking(v, feature.BackupHistories)
 	for _, b := range s.cfg.Backups() {
 		out.Retentions[b.Service], out.PruneFrom[b.Service] = perigee.Duration(b.Retention), b.PruneFrom
+		out.Intervals[b.Service] = perigee.Duration(b.Interval)
 		if b.Former && !b.Off {
 			out.Suspended = append(out.Suspended, b.Service)
 		}
@@ -131,6 +161,7 @@ func uncoveredGroups(v *perigee.View, function string, enabled []gossip.Backup) 
 
 func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.NodeID]DestinationReport) admin.BackupDestination {
 	out := admin.BackupDestination{Service: b.Service, Region: b.Region, Retention: perigee.Duration(b.Retention), Enabled: b.Since}
+	out.Interval = perigee.Duration(b.Interval)
 	var records []admin.BackupProgress
 	files, stranded := map[perigee.Digest][]admin.BackupProgress{}, map[string]bool{}
 	for _, id := range slices.Sorted(maps.Keys(reports)) {
@@ -142,6 +173,9 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 			}
 			records = append(records, p)
 		}
+		if r.Unconfigured {
+			out.Unconfigured = append(out.Unconfigured, id)
+		}
 		for d, p := range r.Files {
 			files[d] = append(files[d], p)
 		}
@@ -151,13 +185,20 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 		}
 	}
 	out.Records = best(records, unreported(b, b.Since, "no running node has the S3 service "+b.Service+" in its node.toml"))
-	out.BackupProgress = out.Records
+	out.Records.Checking = out.Records.Checking || slices.ContainsFunc(records, isAboutToPass)
+	out.BackupProgress, out.RequestsPerMonth = out.Records, totalRequests(reports)
 	for _, fn := range v.Desired.ByName() {
 		f := admin.BackupFunction{Function: fn.Name}
 		if rule, ok := allows(v, fn.Name, b); ok {
 			f.BackupProgress = stateProgress(v, b, fn.Name, reports)
 			for _, d := range filesOf(fn.Live) {
 				f.BackupProgress = worst(f.BackupProgress, best(files[d], unreported(b, fn.Live.Created, "no running node uploads its code")))
+			}
+			for _, d := range keptFiles(fn) {
+				f.Checking = f.Checking || slices.ContainsFunc(files[d], isAboutToPass)
+			}
+			if !f.RestorableFrom.IsZero() {
+				f.RestorableFrom = later(f.RestorableFrom, out.Records.RestorableFrom)
 			}
 			for _, name := range groupsOf(v, fn.Name)[1:] {
 				cell := admin.BackupFunction{Function: name, Stranded: stranded[name]}
@@ -175,6 +216,24 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 		out.Functions = append(out.Functions, f)
 	}
 	return out
+}
+
+// isAboutToPass reports whether an audit or a repair is worth waiting for, although a restore can do without that part.
+func isAboutToPass(p admin.BackupProgress) bool {
+	return p.Checking && time.Duration(p.Lag) < 10*time.Second
+}
+
+// totalRequests returns nil unless all nodes that have the service know their rate.
+func totalRequests(reports map[perigee.NodeID]DestinationReport) *int64 {
+	var sum int64
+	for _, r := range reports {
+		if r.RequestsPerMonth != nil {
+			sum += *r.RequestsPerMonth
+		} else if r.Records != nil {
+			return nil
+		}
+	}
+	return &sum
 }
 
 // mergeForks adds the forks that one node knows to a list. Nodes look at different times, so the latest end counts.
@@ -221,7 +280,13 @@ func best(list []admin.BackupProgress, otherwise admin.BackupProgress) admin.Bac
 	if len(list) == 0 {
 		return otherwise
 	}
-	return slices.MinFunc(list, func(a, b admin.BackupProgress) int { return cmp.Compare(a.Lag, b.Lag) })
+	out := slices.MinFunc(list, func(a, b admin.BackupProgress) int { return cmp.Compare(a.Lag, b.Lag) })
+	for _, p := range list {
+		if !p.RestorableFrom.IsZero() && p.RestorableFrom.Before(out.RestorableFrom) {
+			out.RestorableFrom = p.RestorableFrom
+		}
+	}
+	return out
 }
 
 // worst returns the progress of two things together.
@@ -229,5 +294,9 @@ func worst(a, b admin.BackupProgress) admin.BackupProgress {
 	if b.Lag > a.Lag {
 		a, b = b, a
 	}
-	return admin.BackupProgress{Complete: a.Complete && b.Complete, Lag: a.Lag, Error: cmp.Or(a.Error, b.Error)}
+	out := admin.BackupProgress{Complete: a.Complete && b.Complete, Lag: a.Lag, Error: cmp.Or(a.Error, b.Error), Checking: a.Checking || b.Checking}
+	if out.Complete {
+		out.RestorableFrom = later(a.RestorableFrom, b.RestorableFrom)
+	}
+	return out
 }

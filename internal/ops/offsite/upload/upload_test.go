@@ -73,7 +73,18 @@ func TestOutageOnFullDiskLeavesNamedGap(t *testing.T) {
 
 // The two worlds are the sides of a partition, on which each node is the sole voter of a group.
 func TestDeposedPrimaryLeavesBackupOfItsSuccessorAlone(t *testing.T) {
-	old, b := newSavedWorld(t, time.Hour, "fra")
+	t.Parallel()
+	t.Run("conditional", func(t *testing.T) { testDeposedPrimary(t, false) })
+	t.Run("unconditional", func(t *testing.T) { testDeposedPrimary(t, true) })
+}
+
+func testDeposedPrimary(t *testing.T, unconditional bool) {
+	b := offsitetest.NewBucket()
+	b.Unconditional = unconditional
+	old := newWorld(t, b, offsitetest.NewCluster(t), "fra")
+	old.put("first", nil)
+	old.enable(time.Hour)
+	old.awaitSaved()
 	promoted := newWorld(t, b, old.keys, "ams")
 	promoted.replaceGroup("ams")
 	promoted.put("promoted", nil)
