@@ -82,9 +82,9 @@ state-part-move:
 state-part-guest:
 	$(call state_test,TestMeasuresBucketLatencyOnPrimary,./internal/cli/devcluster)
 
-SQL_BACKUP  := backup-loss backup-rate backup-idle backup-size backup-leaks
+SQL_BACKUP  := backup-loss backup-rate backup-idle backup-size backup-leaks backup-requests backup-garage
 SQL_PROGRAM := kills power upgrades latency throughput query runaway blobs $(SQL_BACKUP)
-SQL_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(SQL_PROGRAM) simulated size django forbidden)
+SQL_PARTS    = $(or $(subst $(comma), ,$(ONLY)),$(SQL_PROGRAM) backup-damage simulated size django forbidden)
 
 .PHONY: bench-sql
 bench-sql: bin/perigee ## durability and speed of SQL databases and blobs (Linux, root, npm); ONLY=part,part selects parts
@@ -92,8 +92,13 @@ bench-sql: bin/perigee ## durability and speed of SQL databases and blobs (Linux
 
 $(addprefix sql-part-,$(SQL_PROGRAM)): sql-part-%:
 	$(call benchmark,state) sql-$*
-sql-part-backup: $(addprefix sql-part-,$(SQL_BACKUP))
+sql-part-backup: $(addprefix sql-part-,$(SQL_BACKUP) backup-damage)
 $(addprefix sql-part-,$(SQL_BACKUP)): bin/seaweedfs/bin/weed
+sql-part-backup-garage: bin/garage/bin/garage
+bin/garage/bin/garage:
+	micromamba create -y -q -p $(CURDIR)/bin/garage -c conda-forge garage=2.2 >&2
+sql-part-backup-damage:
+	$(call state_test,TestMeasuresHowOftenStatusMissesDamage,./internal/ops/offsite/upload)
 sql-part-query: bin/sql/node_modules/miniflare
 bin/sql/node_modules/miniflare:
 	mkdir -p bin/sql && echo '{}' >bin/sql/package.json

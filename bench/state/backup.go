@@ -70,6 +70,32 @@ func (b *bench) measureBackupIdle(ctx context.Context, dir string, s3 *s3test.Se
 	})
 }
 
+// measureBackupRequests counts the requests for a busy function with two intervals.
+func (b *bench) measureBackupRequests(ctx context.Context, dir string, s3 *s3test.Server) error {
+	return b.withBackup(ctx, dir, s3, 1, sqlManifest, func(c *backupCluster) error {
+		if err := c.switchBackup(ctx, true); err != nil {
+			return err
+		}
+		stop := c.startWriters(ctx)
+		defer stop()
+		var counts []float64
+		for _, interval := range []string{"1s", "10s"} {
+			if err := errors.Join(c.command(ctx, "backup", "enable", "vault", "--interval", interval), c.awaitBackup(ctx), sleep(ctx, 15*time.Second)); err != nil {
+				return err
+			}
+			before := c.proxy.Requests.Load()
+			if err := sleep(ctx, time.Duration(b.scaled(310))*time.Second); err != nil { // a writer rereads its stream every five minutes
+				return err
+			}
+			n := c.proxy.Requests.Load() - before
+			printCount("backup_requests_"+interval, int(n))
+			counts = append(counts, float64(n))
+		}
+		printFigure("backup_requests_ratio", counts[1]/counts[0])
+		return nil
+	})
+}
+
 // measureBackupSize restores a database of random rows when it is empty, and at 100 MB and 1 GB. It then changes rows all over it.
 func (b *bench) measureBackupSize(ctx context.Context, dir string, s3 *s3test.Server) error {
 	const rowBytes, batchRows = 1000, 2000

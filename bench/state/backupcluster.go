@@ -21,14 +21,24 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/survive"
 )
 
+type s3Part func(ctx context.Context, dir string, s3 *s3test.Server) error
+
 // withS3 gives a part a SeaweedFS server.
-func withS3(part func(context.Context, string, *s3test.Server) error) func(context.Context, string) error {
+func withS3(part s3Part) func(context.Context, string) error {
+	return withServer(s3test.Run, "bin/seaweedfs/bin/weed", part)
+}
+
+func withGarage(part s3Part) func(context.Context, string) error {
+	return withServer(s3test.RunGarage, "bin/garage/bin/garage", part)
+}
+
+func withServer(run func(context.Context, string, string) (*s3test.Server, error), program string, part s3Part) func(context.Context, string) error {
 	return func(ctx context.Context, dir string) error {
-		weed, err := filepath.Abs("bin/seaweedfs/bin/weed")
+		path, err := filepath.Abs(program)
 		if err := errors.Join(err, os.Mkdir(filepath.Join(dir, "s3"), 0o700)); err != nil {
 			return err
 		}
-		s3, err := s3test.Run(ctx, weed, filepath.Join(dir, "s3"))
+		s3, err := run(ctx, path, filepath.Join(dir, "s3"))
 		if err != nil {
 			return err
 		}
@@ -110,7 +120,11 @@ func (c *backupCluster) switchBackup(ctx context.Context, on bool) error {
 	if !on {
 		return c.command(ctx, "backup", "disable", "vault")
 	}
-	return errors.Join(c.command(ctx, "backup", "enable", "vault"), c.awaitBackup(ctx))
+	// A new S3 server can refuse writes for a while, even after it has accepted one.
+	if err := await(ctx, func() error { return c.command(ctx, "backup", "enable", "vault") }); err != nil {
+		return err
+	}
+	return c.awaitBackup(ctx)
 }
 
 func (c *backupCluster) awaitBackup(ctx context.Context) error {

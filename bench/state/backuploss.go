@@ -8,10 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"sync"
+	"sync/atomic"
+	"syscall"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -30,8 +34,15 @@ type loggedWrite struct {
 	restored     bool
 }
 
+// backupLoss returns a part whose results begin with a name.
+func (b *bench) backupLoss(name string) s3Part {
+	return func(ctx context.Context, dir string, s3 *s3test.Server) error {
+		return b.measureBackupLoss(ctx, name, dir, s3)
+	}
+}
+
 // measureBackupLoss destroys clusters under load, each after two failovers, and restores them.
-func (b *bench) measureBackupLoss(ctx context.Context, dir string, s3 *s3test.Server) error {
+func (b *bench) measureBackupLoss(ctx context.Context, name, dir string, s3 *s3test.Server) error {
 	var mu sync.Mutex // guards the totals
 	var oldest time.Duration
 	var gaps, lost, acked int
@@ -68,10 +79,10 @@ func (b *bench) measureBackupLoss(ctx context.Context, dir string, s3 *s3test.Se
 	if err := runs.Wait(); err != nil {
 		return err
 	}
-	printFigure("backup_lost_max_s", oldest.Seconds())
-	printCount("backup_gaps", gaps)
-	printCount("backup_lost", lost)
-	printCount("backup_acknowledged", acked)
+	printFigure(name+"_lost_max_s", oldest.Seconds())
+	printCount(name+"_gaps", gaps)
+	printCount(name+"_lost", lost)
+	printCount(name+"_acknowledged", acked)
 	if gaps > 0 {
 		return errors.New("a restore lacks a write that precedes a restored one")
 	}
@@ -84,10 +95,10 @@ func (c *backupCluster) destroyUnderLoad(ctx context.Context, random *rand.Rand)
 	}
 	stop := c.startWriters(ctx)
 	pause := func() error { return sleep(ctx, time.Duration(random.Int64N(int64(4*time.Second)))) }
-	for range 2 {
-		err = errors.Join(err, pause(), c.failOver(ctx))
+	err = errors.Join(pause(), c.failOver(ctx), pause())
+	if err == nil {
+		err = errors.Join(c.depose(ctx), pause())
 	}
-	err = errors.Join(err, pause())
 	destroyed = time.Now()
 	var kills sync.WaitGroup
 	for i := range c.cfg.Nodes {
@@ -109,6 +120,33 @@ func (c *backupCluster) failOver(ctx context.Context) error {
 	c.KillNode(primary)
 	other := newClient(c.DataDir((primary + 1) % c.cfg.Nodes))
 	return errors.Join(await(ctx, func() error { return other.put(ctx, function, "probe") }), c.StartNode(ctx, primary))
+}
+
+// depose suspends the primary during the upload of a segment. That upload arrives after the first two of its successor, and the
+// node then continues.
+func (c *backupCluster) depose(ctx context.Context) error {
+	primary, err := c.WaitReplicated(ctx, function)
+	if err != nil {
+		return err
+	}
+	var uploads atomic.Int64
+	release := make(chan struct{})
+	defer close(release)
+	c.proxy.Inject(func(r *http.Request, _ []byte) s3test.Fault {
+		if r.Method == http.MethodPut && strings.Contains(r.URL.Path, "/groups/"+function+"/log/") && uploads.Add(1) == 1 {
+			<-release
+		}
+		return s3test.Pass
+	})
+	awaitUploads := func(want int64) error {
+		return await(ctx, func() error {
+			if n := uploads.Load(); n < want {
+				return fmt.Errorf("%d segments were uploaded around the suspension of the primary, want %d", n, want)
+			}
+			return nil
+		})
+	}
+	return errors.Join(awaitUploads(1), syscall.Kill(c.PID(primary), syscall.SIGSTOP), awaitUploads(3), syscall.Kill(c.PID(primary), syscall.SIGCONT))
 }
 
 // startWriters sends inserts and puts to every node.

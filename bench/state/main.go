@@ -51,8 +51,9 @@ func run(ctx context.Context) (err error) {
 		"flips": b.measureFlips, "cost": b.measureCost, "idle-cost": b.measureIdleCost,
 		"sql-kills": b.measureSQLKills, "sql-power": b.measureSQLPowerCuts, "sql-upgrades": b.measureSQLUpgrades, "sql-latency": b.measureCommitLatency,
 		"sql-throughput": b.measureInserts, "sql-query": b.measureQueries, "sql-runaway": b.measureRunaways, "sql-blobs": b.measureBlobs,
-		"sql-backup-loss": withS3(b.measureBackupLoss), "sql-backup-rate": withS3(b.measureBackupRate), "sql-backup-idle": withS3(b.measureBackupIdle),
+		"sql-backup-loss": withS3(b.backupLoss("backup")), "sql-backup-rate": withS3(b.measureBackupRate), "sql-backup-idle": withS3(b.measureBackupIdle),
 		"sql-backup-size": withS3(b.measureBackupSize), "sql-backup-leaks": withS3(b.measureBackupLeaks),
+		"sql-backup-garage": withGarage(b.backupLoss("backup_garage")), "sql-backup-requests": withS3(b.measureBackupRequests),
 	}
 	if len(os.Args) != 2 || parts[os.Args[1]] == nil {
 		return fmt.Errorf("usage: state %s", strings.Join(slices.Sorted(maps.Keys(parts)), "|"))

@@ -1,4 +1,4 @@
-// Package s3test runs a real S3 server, SeaweedFS, on loopback, and a proxy that counts its requests and injects faults.
+// Package s3test runs a real S3 server, SeaweedFS or Garage, on loopback, and a proxy that counts its requests and injects faults.
 package s3test
 
 import (
@@ -23,7 +23,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/need"
 )
 
-// Server is a running SeaweedFS with one bucket.
+// Server is a running S3 server with one bucket.
 type Server struct {
 	blob.S3Config
 	Client *minio.Client
