@@ -87,7 +87,7 @@ func (w *cellWorld) before(path string, f func()) {
 }
 
 func (w *cellWorld) addCell(anchor perigee.NodeID, j objectid.Jurisdiction) {
-	_, err := w.states[anchor].Groups().EnsureCell(w.t.Context(), "chat", anchor, j)
+	_, err := w.states[anchor].Groups().Cells().EnsureCell(w.t.Context(), "chat", anchor, j)
 	w.must(err)
 }
 

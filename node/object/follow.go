@@ -21,6 +21,7 @@ func (f follower) newLocality() *locality.Service {
 		Self:    f.cfg.Self,
 		View:    f.cfg.View,
 		Groups:  f.cfg.Groups,
+		Cells:   f.cfg.Groups.Cells(),
 		Objects: f,
 		Flags:   f.flags,
 		Publish: f.cfg.Publish,

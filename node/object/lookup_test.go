@@ -32,7 +32,7 @@ func withOcean(w *world) {
 
 func (w *world) createCells(anchors ...perigee.NodeID) {
 	for _, id := range anchors {
-		_, err := w.node(id).cfg.Groups.EnsureCell(w.t.Context(), "chat", id, objectid.Anywhere)
+		_, err := w.node(id).cfg.Groups.Cells().EnsureCell(w.t.Context(), "chat", id, objectid.Anywhere)
 		w.check(err)
 	}
 }

@@ -163,9 +163,9 @@ func (r *router) createCell(site cellSite, request *cellRequest) {
 	defer cancel()
 	var err error
 	if site.number != 0 {
-		err = s.cfg.Groups.EnsureBirthCell(ctx, r.key(site.number))
+		err = s.cfg.Groups.Cells().EnsureBirthCell(ctx, r.key(site.number))
 	} else {
-		_, err = s.cfg.Groups.EnsureCell(ctx, r.function, site.anchor, site.jurisdiction)
+		_, err = s.cfg.Groups.Cells().EnsureCell(ctx, r.function, site.anchor, site.jurisdiction)
 	}
 	if err != nil && site.number == 0 && s.ctx.Err() == nil { // calls may go on without the cell, and then report nothing
 		s.cfg.Logger.Warn("cannot create a cell for Durable Objects", "function", r.function, "anchor", site.anchor, "err", err)

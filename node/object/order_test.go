@@ -177,7 +177,7 @@ type cellDump struct {
 func (r *orderRun) backUp() (dumps []cellDump) {
 	ctx, n := r.t.Context(), r.node(r.ids[0])
 	for _, id := range r.ids {
-		_, err := n.cfg.Groups.EnsureCell(ctx, "chat", id, objectid.Anywhere)
+		_, err := n.cfg.Groups.Cells().EnsureCell(ctx, "chat", id, objectid.Anywhere)
 		r.check(err)
 	}
 	cells := group.Cells(r.View(), "chat")

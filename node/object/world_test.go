@@ -150,7 +150,7 @@ func (w *world) move(stub mailbox.Stub, anchor perigee.NodeID) error {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 	defer cancel()
 	ref, cfg := refOf(stub), w.node(anchor).cfg
-	to, err := cfg.Groups.EnsureCell(ctx, ref.Function, anchor, objectid.ID(ref.ID).Jurisdiction())
+	to, err := cfg.Groups.Cells().EnsureCell(ctx, ref.Function, anchor, objectid.ID(ref.ID).Jurisdiction())
 	if err != nil {
 		return err
 	}

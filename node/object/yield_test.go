@@ -14,7 +14,7 @@ import (
 func TestAutomaticMoveLosesNoCallOrTimer(t *testing.T) {
 	t.Parallel()
 	inWorld(t, twoContinents[:3], withOcean, func(w *world) {
-		to, err := w.node("fra-2").cfg.Groups.EnsureCell(w.t.Context(), "chat", "fra-2", objectid.Anywhere)
+		to, err := w.node("fra-2").cfg.Groups.Cells().EnsureCell(w.t.Context(), "chat", "fra-2", objectid.Anywhere)
 		w.check(err)
 		for _, c := range []struct {
 			word, node string

@@ -84,7 +84,7 @@ func (api *Objects) ensureCellAt(o objectRequest, place string, current group.Ke
 			anchor = c.Anchor
 		}
 	}
-	return api.Activity.groups.EnsureCell(o.Context(), o.function, anchor, j)
+	return api.Activity.groups.Cells().EnsureCell(o.Context(), o.function, anchor, j)
 }
 
 // moveRequest asks the leader of an object's cell to move it.

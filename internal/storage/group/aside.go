@@ -108,7 +108,7 @@ func (s *Service) Discard(ctx context.Context, key Key, id string) error {
 	if key.Cell != 0 || era == 0 {
 		return nil
 	}
-	return s.discardCells(ctx, key.Function, era)
+	return s.cells.discardCells(ctx, key.Function, era)
 }
 
 // Reinstate puts a set-aside copy on this node back into service, with this node as the primary. The replicas of the
@@ -129,7 +129,7 @@ func (s *Service) Reinstate(ctx context.Context, key Key, id string) error {
 	if key.Cell != 0 || era == 0 {
 		return nil
 	}
-	return s.reinstateCells(context.WithoutCancel(ctx), key.Function, era)
+	return s.cells.reinstateCells(context.WithoutCancel(ctx), key.Function, era)
 }
 
 func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored replica.Stored) error {
@@ -171,7 +171,7 @@ func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Res
 func (s *Service) serveReinstate(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	group, _ := strconv.ParseUint(r.URL.Query().Get("group"), 10, 64) // only reinstateCell sends it
 	ctx := WithRevision(r.Context(), perigee.RevisionID(r.URL.Query().Get("revision")))
-	return respondWithOutcome(r, s.reinstateAfter(ctx, KeyIn(r), r.PathValue("id"), group))
+	return respondWithOutcome(r, s.cells.reinstateAfter(ctx, KeyIn(r), r.PathValue("id"), group))
 }
 
 // isRedundant reports whether a set-aside copy has only been replaced by the same data under a new group ID.

@@ -11,7 +11,7 @@ import (
 
 // EnsureBirthCell is like EnsureCell for a cell with a given number, which an ID from another function or cluster names. Its
 // anchor is the function's primary, or the nearest node in its jurisdiction. It needs no minimum of nodes.
-func (s *Service) EnsureBirthCell(ctx context.Context, key Key) error {
+func (s *CellService) EnsureBirthCell(ctx context.Context, key Key) error {
 	if key.isReady(s.cfg.View()) {
 		return nil
 	}
@@ -24,7 +24,7 @@ func (s *Service) EnsureBirthCell(ctx context.Context, key Key) error {
 	return nil
 }
 
-func (s *Service) serveBirthCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *CellService) serveBirthCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	key, err := ParseKey(r.PathValue("function"))
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "%v", err)
@@ -32,9 +32,9 @@ func (s *Service) serveBirthCell(r *http.Request, _ perigee.NodeClaims) (*http.R
 	return Respond(r, http.StatusOK, http.Header{}, []byte(key.String())), s.ensureBirthCellAsPrimary(r.Context(), key)
 }
 
-func (s *Service) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
+func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
 	for !key.isReady(s.cfg.View()) {
-		g, err := s.leadingReplica(key.Function)
+		g, err := s.groups.leadingReplica(key.Function)
 		if err != nil {
 			return err
 		}
@@ -43,7 +43,7 @@ func (s *Service) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
 				return nil, nil
 			}
 			cell, err := s.birthCell(key)
-			if err == nil && s.replicatesAsync(s.cfg.View(), Main(key.Function), g.Status()) {
+			if err == nil && s.groups.replicatesAsync(s.cfg.View(), Main(key.Function), g.Status()) {
 				err = asyncCellsError(key.Function)
 			}
 			if err != nil {
@@ -52,11 +52,11 @@ func (s *Service) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
 			return withPending(registry, cell), nil
 		})
 		if err != nil {
-			return s.StorageError(key.Function, g, err)
+			return s.groups.StorageError(key.Function, g, err)
 		}
 		if cell, _ := g.Status().Settings.Cells.Find(key.Cell); cell.Pending {
 			r := cellRequest{key.Function, cell.Anchor, key.Jurisdiction()}
-			if failure, ok := s.cellErrors.Load(r); ok {
+			if failure, ok := s.failures.Load(r); ok {
 				return Errorf(http.StatusServiceUnavailable, "%v", failure)
 			}
 			s.startCell(g, r)
@@ -70,7 +70,7 @@ func (s *Service) ensureBirthCellAsPrimary(ctx context.Context, key Key) error {
 
 // birthCell returns the first entry of a cell. Anyone can make up an ID, so only the numbers that EnsureCell gives out are
 // accepted. Such cells share their anchor, and so take little from perigee.MaxCells.
-func (s *Service) birthCell(key Key) (cell perigee.Cell, err error) {
+func (s *CellService) birthCell(key Key) (cell perigee.Cell, err error) {
 	v := s.cfg.View()
 	if n := key.Cell % perigee.CellsPerJurisdiction; n == 0 || n > perigee.MaxCells || key.Cell > maxCellNumber {
 		return cell, fmt.Errorf("%d is not a valid number for a cell", key.Cell)

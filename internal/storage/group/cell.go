@@ -57,7 +57,7 @@ func HasCells(v *perigee.View, function string) bool {
 }
 
 // Directory returns the cell that records where a function's named objects with a jurisdiction are. If there is none yet,
-// Service.EnsureCell creates it.
+// CellService.EnsureCell creates it.
 func Directory(v *perigee.View, function string, j objectid.Jurisdiction) (cell uint16, ok bool) {
 	cell, ok = registryOf(v, function).Directory(byte(j))
 	return cell, ok && checkDirectory(v, function, j) == nil || residesIn(v, function, j)

@@ -3,7 +3,6 @@ package group
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -26,7 +25,7 @@ type locatedCopy struct {
 
 // copiesOfEra asks all nodes for a function's copies of an era, and returns the most recent first. complete is set if all
 // nodes have answered.
-func (s *Service) copiesOfEra(ctx context.Context, function string, era int64) (copies []locatedCopy, complete bool) {
+func (s *CellService) copiesOfEra(ctx context.Context, function string, era int64) (copies []locatedCopy, complete bool) {
 	ctx, cancel := context.WithTimeout(ctx, failoverWait)
 	defer cancel()
 	v := s.cfg.View()
@@ -34,7 +33,7 @@ func (s *Service) copiesOfEra(ctx context.Context, function string, era int64) (
 	reports, errs := make([]Report, len(nodes)), make([]error, len(nodes))
 	var asking sync.WaitGroup
 	for i, p := range nodes {
-		asking.Go(func() { reports[i], errs[i] = s.reportOf(ctx, p.ID, function) })
+		asking.Go(func() { reports[i], errs[i] = s.groups.reportOf(ctx, p.ID, function) })
 	}
 	asking.Wait()
 	for i, r := range reports {
@@ -50,20 +49,9 @@ func (s *Service) copiesOfEra(ctx context.Context, function string, era int64) (
 	return copies, cmp.Or(errs...) == nil
 }
 
-func (s *Service) reportOf(ctx context.Context, node perigee.NodeID, function string) (r Report, err error) {
-	if node == s.cfg.Self.ID {
-		return s.Report(function), nil
-	}
-	body, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/report?function="+function, nil)
-	if err == nil {
-		err = json.Unmarshal(body, &r)
-	}
-	return r, err
-}
-
 // reinstateCells brings back the cells that await their data since this node has reinstated cell 0 from a copy of an era.
-func (s *Service) reinstateCells(ctx context.Context, function string, era int64) error {
-	g := s.ReplicaOf(s.cfg.View(), function)
+func (s *CellService) reinstateCells(ctx context.Context, function string, era int64) error {
+	g := s.groups.ReplicaOf(s.cfg.View(), function)
 	if g == nil || g.Status().Settings.Era() == era {
 		return nil
 	}
@@ -84,7 +72,7 @@ func (s *Service) reinstateCells(ctx context.Context, function string, era int64
 }
 
 // reinstateCell uses the most recent copy of a cell, once that copy's node knows the entry with the ID group.
-func (s *Service) reinstateCell(ctx context.Context, key Key, group uint64, copies []locatedCopy) error {
+func (s *CellService) reinstateCell(ctx context.Context, key Key, group uint64, copies []locatedCopy) error {
 	i := slices.IndexFunc(copies, func(c locatedCopy) bool { return c.Function == key.String() })
 	switch {
 	case i < 0:
@@ -96,15 +84,15 @@ func (s *Service) reinstateCell(ctx context.Context, key Key, group uint64, copi
 	return err
 }
 
-func (s *Service) reinstateAfter(ctx context.Context, key Key, id string, group uint64) error {
+func (s *CellService) reinstateAfter(ctx context.Context, key Key, id string, group uint64) error {
 	if s.awaitEntry(ctx, key, group).Group < group {
 		return fmt.Errorf("%s has not received the records of %s", s.cfg.Self.ID, key.Function)
 	}
-	return s.Reinstate(ctx, key, id)
+	return s.groups.Reinstate(ctx, key, id)
 }
 
 // awaitEntry returns a cell's entry once it has at least the ID group, or gossip has had enough time.
-func (s *Service) awaitEntry(ctx context.Context, key Key, group uint64) perigee.Cell {
+func (s *CellService) awaitEntry(ctx context.Context, key Key, group uint64) perigee.Cell {
 	ctx, cancel := context.WithTimeout(ctx, foundCellTimeout)
 	defer cancel()
 	for {
@@ -117,7 +105,7 @@ func (s *Service) awaitEntry(ctx context.Context, key Key, group uint64) perigee
 
 // discardCells deletes the copies of further cells from a past era, if no copy of cell 0 is left to reinstate them with. It
 // keeps them while a cell awaits its data, because an unfinished Reinstate needs them.
-func (s *Service) discardCells(ctx context.Context, function string, era int64) error {
+func (s *CellService) discardCells(ctx context.Context, function string, era int64) error {
 	v := s.cfg.View()
 	if r := registryOf(v, function); r == nil || r.Since == era || slices.ContainsFunc(Cells(v, function), func(c Cell) bool { return c.Leader == "" }) {
 		return nil
@@ -129,7 +117,7 @@ func (s *Service) discardCells(ctx context.Context, function string, era int64) 
 	errs := make([]error, len(copies))
 	for i, c := range copies {
 		if c.node == s.cfg.Self.ID {
-			errs[i] = s.Discard(ctx, KeyNamed(c.Function), c.ID)
+			errs[i] = s.groups.Discard(ctx, KeyNamed(c.Function), c.ID)
 		} else {
 			_, errs[i] = RequestFromPeer(ctx, s.cfg.Control(c.node), http.MethodPost, "/state/discard/"+c.Function+"/"+c.ID, nil)
 		}

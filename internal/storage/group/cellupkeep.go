@@ -25,13 +25,13 @@ func endsWithPreview(v *perigee.View, function string, r *perigee.CellRegistry) 
 }
 
 // maintainCells is the Kind.Upkeep of cells. If ending is set, the group's objects are about to be deleted.
-func (s *Service) maintainCells(v *perigee.View, g *replica.Group, now time.Time) (next time.Time, ending bool) {
+func (s *CellService) maintainCells(v *perigee.View, g *replica.Group, now time.Time) (next time.Time, ending bool) {
 	key, registry := KeyOf(g), g.Status().Settings.Cells
 	if key.Cell != 0 {
 		return s.sweepCell(g, now), endsWithPreview(v, key.Function, registryOf(v, key.Function))
 	}
 	if len(registry.All()) > 0 && v.Desired.Functions[key.Function] == nil {
-		s.jobs.start("delete cells", key.Function, func(ctx context.Context) {
+		s.groups.jobs.start("delete cells", key.Function, func(ctx context.Context) {
 			if err := s.deleteUnusedCells(ctx, g); err != nil && ctx.Err() == nil && !errors.Is(err, replica.ErrNotLeader) {
 				s.log.Warn("cannot delete the cells of a removed function; retrying", "function", key.Function, "err", err)
 			}
@@ -51,7 +51,7 @@ func (s *Service) maintainCells(v *perigee.View, g *replica.Group, now time.Time
 }
 
 // sweepCell frees the space of deleted objects and of old history. In cell 0, the upkeep of buckets does that.
-func (s *Service) sweepCell(g *replica.Group, now time.Time) (next time.Time) {
+func (s *CellService) sweepCell(g *replica.Group, now time.Time) (next time.Time) {
 	due := nextSweep(g)
 	if due.IsZero() || !s.cfg.Clock.Trusted() {
 		return next
@@ -60,7 +60,7 @@ func (s *Service) sweepCell(g *replica.Group, now time.Time) (next time.Time) {
 	if now.Before(next) {
 		return next
 	}
-	s.jobs.start("sweep", g.Name(), func(ctx context.Context) {
+	s.groups.jobs.start("sweep", g.Name(), func(ctx context.Context) {
 		for ; !due.IsZero() && due.Before(now) && due.Before(time.Now()) && s.cfg.Clock.Trusted(); due = nextSweep(g) {
 			if err := Propose(ctx, g, store.Op{Kind: store.OpSweep}); err != nil {
 				return // the replica reports its own faults, and the next pass tries again
@@ -79,7 +79,7 @@ func nextSweep(g *replica.Group) time.Time {
 }
 
 // deleteUnusedCells empties the registry of a removed function, unless it has objects to keep. g is cell 0.
-func (s *Service) deleteUnusedCells(ctx context.Context, g *replica.Group) error {
+func (s *CellService) deleteUnusedCells(ctx context.Context, g *replica.Group) error {
 	ctx, cancel := context.WithTimeout(ctx, foundCellTimeout)
 	defer cancel()
 	function, registry := g.Name(), g.Status().Settings.Cells
@@ -96,7 +96,7 @@ func (s *Service) deleteUnusedCells(ctx context.Context, g *replica.Group) error
 	}
 	return s.changeRegistry(ctx, g, func(current *perigee.CellRegistry) (*perigee.CellRegistry, error) {
 		v := s.cfg.View()
-		if current.Version != registry.Version || v.Desired.Functions[function] != nil || !s.MayExpire(v) {
+		if current.Version != registry.Version || v.Desired.Functions[function] != nil || !s.groups.MayExpire(v) {
 			return nil, nil
 		}
 		generation := max(generationAboveCells(v, Main(function)), generationOf(g.Status().Group)+1)
@@ -105,10 +105,10 @@ func (s *Service) deleteUnusedCells(ctx context.Context, g *replica.Group) error
 }
 
 // areEmpty reports whether the primaries of some cells confirm that they have no objects.
-func (s *Service) areEmpty(ctx context.Context, function string, cells []perigee.Cell) bool {
+func (s *CellService) areEmpty(ctx context.Context, function string, cells []perigee.Cell) bool {
 	for _, c := range cells {
 		key := Key{function, c.Number}
-		_, err := s.FetchCell(ctx, key, "/state/unused-cell/"+key.String(), nil, func() ([]byte, error) { return nil, s.checkUnused(ctx, key) })
+		_, err := s.groups.FetchCell(ctx, key, "/state/unused-cell/"+key.String(), nil, func() ([]byte, error) { return nil, s.checkUnused(ctx, key) })
 		if err != nil {
 			return false
 		}
@@ -116,13 +116,13 @@ func (s *Service) areEmpty(ctx context.Context, function string, cells []perigee
 	return true
 }
 
-func (s *Service) serveUnusedCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *CellService) serveUnusedCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	return Respond(r, http.StatusNoContent, http.Header{}, nil), s.checkUnused(r.Context(), KeyIn(r))
 }
 
 // checkUnused returns nil if this node leads a cell that has no objects, and knows that its function is removed.
-func (s *Service) checkUnused(ctx context.Context, key Key) error {
-	g := s.CellReplica(s.cfg.View(), key)
+func (s *CellService) checkUnused(ctx context.Context, key Key) error {
+	g := s.groups.CellReplica(s.cfg.View(), key)
 	if g == nil {
 		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 	}

@@ -71,7 +71,7 @@ func TestCellsFollowANarrowedResidency(t *testing.T) {
 		w.count("fra-1", key, 2)
 		w.awaitAside(key, 0)
 
-		w.must(w.node("fra-1").EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: 1001}))
+		w.must(w.node("fra-1").Cells().EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: 1001}))
 		if directory, ok := group.Directory(w.View(), chat, objectid.EU); directory != 0 || !ok {
 			t.Errorf("the directory of a resident function is cell %d", directory)
 		}
@@ -139,7 +139,7 @@ func TestRemovedFunctionKeepsCellsThatHaveObjects(t *testing.T) {
 func TestObjectsOfAFormerResidencyGetNoSecondDirectory(t *testing.T) {
 	inWorld(t, nodes{"fra-1"}, func(t *testing.T, w *world) {
 		w.storeObject("fra-1", cell0, objectid.EU)
-		_, err := w.node("fra-1").EnsureCell(t.Context(), chat, "fra-1", objectid.EU)
+		_, err := w.node("fra-1").Cells().EnsureCell(t.Context(), chat, "fra-1", objectid.EU)
 		w.refuses(err, "set placement.residency")
 		if cell, ok := group.Directory(w.View(), chat, objectid.EU); ok {
 			t.Fatalf("the directory is cell %d", cell)

@@ -7,8 +7,8 @@
 // which is only a routing hint: a node that is not the primary answers 421 and names the primary in Perigee-Primary.
 //
 // That group is cell 0. Durable Objects can also live in further cells, each a group of its own around an anchor node
-// (cell.go). Cell 0 keeps their registry, and so decides when they begin (newcell.go), are replaced (cellfork.go) and end
-// (cellupkeep.go). A Key names any of these groups.
+// (cell.go). Cell 0 keeps their registry, in which the CellService records when they begin (newcell.go) and end
+// (cellupkeep.go). A restore replaces them all (cellfork.go). A Key names any of these groups.
 //
 // The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
 // read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.
@@ -80,11 +80,11 @@ type Service struct {
 	log              *slog.Logger
 	kinds            []*Kind
 	legacy           Legacy
+	cells            *CellService
 	jobs             backgroundJobs
 	changedFunctions changedFunctionSet
 	claimErrors      sync.Map // by Key: the error of the last Claim, if it failed
 	claiming         sync.Map // by Key: the *sync.Mutex that is held during a Claim
-	cellErrors       sync.Map // by cellRequest: the error of the last attempt, while the cell is being created
 	founding         sync.Map // the functions for which Found is running
 	readers          sync.Map // by function: its *reader, while there are local reads
 	meters           sync.Map // by function: its *trafficMeter, while this node is the primary
@@ -111,6 +111,7 @@ func New(c Config) *Service {
 	s := &Service{cfg: c, log: cmp.Or(c.Logger, slog.Default())}
 	s.jobs.ctx, s.jobs.cancel = context.WithCancel(context.Background())
 	s.changedFunctions.signal = make(chan struct{}, 1)
+	s.cells = &CellService{groups: s, cfg: &s.cfg, log: s.log}
 	s.legacy = c.Legacy(s)
 	return s
 }

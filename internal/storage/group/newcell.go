@@ -49,7 +49,7 @@ func (r cellRequest) matches(c perigee.Cell) bool {
 
 // EnsureCell returns the cell for a jurisdiction's objects at an anchor, and creates it if necessary. A new cell has all its
 // members and is in this node's View. It works on any node. A creation that has begun continues after an error.
-func (s *Service) EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (Key, error) {
+func (s *CellService) EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (Key, error) {
 	if key, ok := CellAt(s.cfg.View(), function, anchor, j); ok && key.LatestHome(s.cfg.View()) != nil {
 		return key, checkDirectory(s.cfg.View(), function, j)
 	}
@@ -68,10 +68,10 @@ func (s *Service) EnsureCell(ctx context.Context, function string, anchor perige
 }
 
 // requestCell asks the primary of cell 0 for a cell, and waits until that is in this node's View.
-func (s *Service) requestCell(ctx context.Context, function, path string, local func(context.Context) (Key, error)) (Key, error) {
+func (s *CellService) requestCell(ctx context.Context, function, path string, local func(context.Context) (Key, error)) (Key, error) {
 	ctx, cancel := context.WithTimeout(ctx, foundCellTimeout+failoverWait)
 	defer cancel()
-	name, err := s.Fetch(ctx, function, path, nil, func() ([]byte, error) {
+	name, err := s.groups.Fetch(ctx, function, path, nil, func() ([]byte, error) {
 		key, err := local(ctx)
 		return []byte(key.String()), err
 	})
@@ -87,7 +87,7 @@ func (s *Service) requestCell(ctx context.Context, function, path string, local 
 	}
 }
 
-func (s *Service) serveNewCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *CellService) serveNewCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	j, err := objectid.ParseJurisdiction(r.URL.Query().Get("jurisdiction"))
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "%v", err)
@@ -97,22 +97,22 @@ func (s *Service) serveNewCell(r *http.Request, _ perigee.NodeClaims) (*http.Res
 }
 
 // ensureCellAsPrimary starts the creation of a cell, and waits until it is published or an attempt has failed.
-func (s *Service) ensureCellAsPrimary(ctx context.Context, r cellRequest) (Key, error) {
+func (s *CellService) ensureCellAsPrimary(ctx context.Context, r cellRequest) (Key, error) {
 	for {
 		v := s.cfg.View()
-		g, err := s.leadingReplica(r.function)
+		g, err := s.groups.leadingReplica(r.function)
 		if err != nil {
 			return Key{}, err
 		}
 		if key, ok := CellAt(v, r.function, r.anchor, r.jurisdiction); ok {
 			return key, nil
 		}
-		if failure, ok := s.cellErrors.Load(r); ok {
+		if failure, ok := s.failures.Load(r); ok {
 			return Key{}, Errorf(http.StatusServiceUnavailable, "%v", failure)
 		}
 		if status := g.Status(); !slices.ContainsFunc(status.Settings.Cells.All(), r.matches) {
 			err = CheckNewCell(v, r.function, r.anchor, r.jurisdiction)
-			if err == nil && s.replicatesAsync(v, Main(r.function), status) {
+			if err == nil && s.groups.replicatesAsync(v, Main(r.function), status) {
 				err = asyncCellsError(r.function)
 			}
 			if err != nil {
@@ -127,12 +127,12 @@ func (s *Service) ensureCellAsPrimary(ctx context.Context, r cellRequest) (Key, 
 }
 
 // startCell creates a cell in the background, for as long as this node leads g, which is cell 0.
-func (s *Service) startCell(g *replica.Group, r cellRequest) {
-	s.jobs.start("create cell", fmt.Sprint(r), func(ctx context.Context) {
-		defer s.cellErrors.Delete(r)
+func (s *CellService) startCell(g *replica.Group, r cellRequest) {
+	s.groups.jobs.start("create cell", fmt.Sprint(r), func(ctx context.Context) {
+		defer s.failures.Delete(r)
 		isDue := func() bool {
 			v := s.cfg.View()
-			return ctx.Err() == nil && g.Status().IsLeader && s.ReplicaOf(v, r.function) == g && v.Desired.Functions[r.function] != nil
+			return ctx.Err() == nil && g.Status().IsLeader && s.groups.ReplicaOf(v, r.function) == g && v.Desired.Functions[r.function] != nil
 		}
 		for delay := minCellRetryDelay; isDue(); delay = min(2*delay, maxCellRetryDelay) {
 			err := s.createCell(ctx, g, r)
@@ -140,7 +140,7 @@ func (s *Service) startCell(g *replica.Group, r cellRequest) {
 				return
 			}
 			if !errors.Is(err, replica.ErrNotLeader) { // the leadership or the members are changing
-				s.cellErrors.Store(r, err)
+				s.failures.Store(r, err)
 				s.log.Warn("cannot create a cell; retrying", "function", r.function, "peer", r.anchor, "err", err)
 			}
 			backoff.Sleep(ctx, delay)
@@ -149,7 +149,7 @@ func (s *Service) startCell(g *replica.Group, r cellRequest) {
 }
 
 // createCell makes one attempt at the three steps.
-func (s *Service) createCell(ctx context.Context, g *replica.Group, r cellRequest) error {
+func (s *CellService) createCell(ctx context.Context, g *replica.Group, r cellRequest) error {
 	ctx, cancel := context.WithTimeout(ctx, foundCellTimeout)
 	defer cancel()
 	var cell perigee.Cell
@@ -228,14 +228,14 @@ func founderOf(v *perigee.View, function string, cell perigee.Cell) (perigee.Nod
 }
 
 // changeRegistry commits and publishes the result of edit, unless that is nil. It calls edit again if another change came first.
-func (s *Service) changeRegistry(ctx context.Context, g *replica.Group, edit func(*perigee.CellRegistry) (*perigee.CellRegistry, error), also ...store.Op) error {
+func (s *CellService) changeRegistry(ctx context.Context, g *replica.Group, edit func(*perigee.CellRegistry) (*perigee.CellRegistry, error), also ...store.Op) error {
 	for {
 		next, err := edit(g.Status().Settings.Cells)
 		if next == nil || err != nil {
 			return err
 		}
 		ops := append([]store.Op{store.SetCellsOp(next)}, also...)
-		result, err := s.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops}, false)
+		result, err := s.groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops}, false)
 		if err != nil {
 			return err
 		}
@@ -248,7 +248,7 @@ func (s *Service) changeRegistry(ctx context.Context, g *replica.Group, edit fun
 			}
 		}
 		if result.Failure == store.Succeeded {
-			return s.announcePrimary(ctx, g)
+			return s.groups.announcePrimary(ctx, g)
 		}
 	}
 }
@@ -260,7 +260,7 @@ func versionOf(r *perigee.CellRegistry) uint64 {
 	return r.Version
 }
 
-func (s *Service) serveFoundCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
+func (s *CellService) serveFoundCell(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	group, err := strconv.ParseUint(r.URL.Query().Get("group"), 10, 64)
 	if err != nil {
 		return nil, Errorf(http.StatusBadRequest, "invalid group ID: %v", err)
@@ -271,8 +271,8 @@ func (s *Service) serveFoundCell(r *http.Request, _ perigee.NodeClaims) (*http.R
 }
 
 // foundCell is step 2. It refuses a request that arrives after its attempt has ended.
-func (s *Service) foundCell(ctx context.Context, key Key, group uint64) error {
-	st, err := s.AwaitStorage(ctx)
+func (s *CellService) foundCell(ctx context.Context, key Key, group uint64) error {
+	st, err := s.groups.AwaitStorage(ctx)
 	if err != nil {
 		return err
 	}
@@ -289,7 +289,7 @@ func (s *Service) foundCell(ctx context.Context, key Key, group uint64) error {
 	defer st.Replicas.Discard(db)
 	err = db.Update(false, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{Number: generationOf(group), Chooser: store.ChosenAutomatically})
-		s.prepareFork(key, group, false, tx)
+		s.groups.prepareFork(key, group, false, tx)
 		return s.cfg.Full()
 	})
 	if err != nil {
@@ -298,22 +298,22 @@ func (s *Service) foundCell(ctx context.Context, key Key, group uint64) error {
 	if err := st.Replicas.FoundAfter(key.replacedOrigin(s.cfg.View(), true), key.String(), group, db); err != nil {
 		return err
 	}
-	if err := s.announceOnceLeader(ctx, key); err != nil {
+	if err := s.groups.announceOnceLeader(ctx, key); err != nil {
 		return err
 	}
 	return s.awaitMembers(ctx, key, group)
 }
 
 // awaitMembers waits until a group that this node has founded is as safe as it is going to be.
-func (s *Service) awaitMembers(ctx context.Context, key Key, group uint64) error {
+func (s *CellService) awaitMembers(ctx context.Context, key Key, group uint64) error {
 	for {
-		g := s.CellReplica(s.cfg.View(), key)
+		g := s.groups.CellReplica(s.cfg.View(), key)
 		if g == nil || g.Status().Group != group {
 			return fmt.Errorf("%s no longer has the cell", s.cfg.Self.ID)
 		}
 		status := g.Status()
 		if status.Settled && len(status.Target.Voters) > 0 || status.Leader != "" && status.Leader != s.cfg.Self.ID {
-			return s.announcePrimary(ctx, g) // with its standby
+			return s.groups.announcePrimary(ctx, g) // with its standby
 		}
 		if !backoff.Sleep(ctx, leaderPollInterval) {
 			return fmt.Errorf("not all of %v have joined it: check the network between them", status.Target.Voters)
@@ -322,8 +322,8 @@ func (s *Service) awaitMembers(ctx context.Context, key Key, group uint64) error
 }
 
 // cellWarnings reports the cells that this node fails to create.
-func (s *Service) cellWarnings(function string) (warnings []string) {
-	for entry, err := range s.cellErrors.Range {
+func (s *CellService) cellWarnings(function string) (warnings []string) {
+	for entry, err := range s.failures.Range {
 		if r := entry.(cellRequest); Main(r.function).isSelectedBy(function) {
 			warnings = append(warnings, fmt.Sprintf("%s cannot create a cell for the Durable Objects of %s on %s, and keeps trying: %v", s.cfg.Self.ID, r.function, r.anchor, err))
 		}

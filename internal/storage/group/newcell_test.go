@@ -24,7 +24,7 @@ func TestCellsFormAroundTheirAnchorsWithinTheRules(t *testing.T) {
 		keys := make([]group.Key, len(ids))
 		var all sync.WaitGroup
 		for i, id := range ids {
-			all.Go(func() { keys[i], _ = w.node(id).EnsureCell(t.Context(), chat, "syd-2", objectid.Anywhere) })
+			all.Go(func() { keys[i], _ = w.node(id).Cells().EnsureCell(t.Context(), chat, "syd-2", objectid.Anywhere) })
 		}
 		all.Wait()
 		sydney, eu := w.ensure("syd-2", objectid.Anywhere), w.ensure("ams-1", objectid.EU)
@@ -70,7 +70,7 @@ func TestCreationOfACellSurvivesACrashAtEachStep(t *testing.T) {
 			inWorld(t, nodes{"fra-1", "fra-2", "fra-3", "fra-4"}, func(t *testing.T, w *world) {
 				key := group.Key{Function: chat, Cell: 1001}
 				reached, resume := w.stopAt(tt.step)
-				go w.node("fra-2").EnsureCell(t.Context(), chat, "fra-4", objectid.EU)
+				go w.node("fra-2").Cells().EnsureCell(t.Context(), chat, "fra-4", objectid.EU)
 				<-reached
 				if group.HasCells(w.View(), chat) || w.node("fra-4").LeadsCell(key) {
 					t.Fatal("an unfinished cell is in use")
@@ -120,7 +120,7 @@ func TestFailingCreationIsReportedAndTakesNoCalls(t *testing.T) {
 	inWorld(t, nodes{"lon-1", "fra-1"}, func(t *testing.T, w *world) {
 		key := group.Key{Function: chat, Cell: 1001}
 		_, resume := w.stopAt("announce")
-		_, err := w.node("fra-1").EnsureCell(t.Context(), chat, "fra-1", objectid.EU)
+		_, err := w.node("fra-1").Cells().EnsureCell(t.Context(), chat, "fra-1", objectid.EU)
 		w.refuses(err, "the power is off")
 		w.refuses(fmt.Errorf("%v", w.node("lon-1").Warnings()), "cannot create a cell")
 		_, err = w.node("fra-1").increment(key, store.NewRequestID(time.Now()))
@@ -142,7 +142,7 @@ func TestMinorityCannotCreateACell(t *testing.T) {
 		ctx, cancel := context.WithCancel(t.Context())
 		rival := make(chan error)
 		go func() {
-			_, err := w.node("waw-1").EnsureCell(ctx, chat, "waw-1", objectid.EU)
+			_, err := w.node("waw-1").Cells().EnsureCell(ctx, chat, "waw-1", objectid.EU)
 			rival <- err
 		}()
 		w.ChangePeer("waw-1", func(p *perigee.Peer) { p.State = perigee.NodeDead })
@@ -166,7 +166,7 @@ func TestMinorityCannotCreateACell(t *testing.T) {
 func TestCellsNeedAllNodesAndDurableCommits(t *testing.T) {
 	inWorld(t, nodes{"lon-1", "fra-1"}, func(t *testing.T, w *world) {
 		create := func(j objectid.Jurisdiction) error {
-			_, err := w.node("fra-1").EnsureCell(t.Context(), chat, "fra-1", j)
+			_, err := w.node("fra-1").Cells().EnsureCell(t.Context(), chat, "fra-1", j)
 			return err
 		}
 		w.refuses(create(objectid.Anywhere), "needs three nodes")
@@ -177,7 +177,7 @@ func TestCellsNeedAllNodesAndDurableCommits(t *testing.T) {
 			o.Nodes["old-1"] = &perigee.Peer{State: perigee.NodeDead, Row: perigee.Row{Manifests: uint32(feature.Cells) - 1}}
 		})
 		w.refuses(create(objectid.EU), "upgrade old-1")
-		w.refuses(w.node("fra-1").EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: 1}), "upgrade old-1")
+		w.refuses(w.node("fra-1").Cells().EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: 1}), "upgrade old-1")
 		if w.ensure("lon-1", objectid.Anywhere) != cell0 || len(feature.FunctionsWithCells(w.View())) > 0 {
 			t.Error("the function has records that an earlier release rejects")
 		}
@@ -187,7 +187,7 @@ func TestCellsNeedAllNodesAndDurableCommits(t *testing.T) {
 func TestBirthCellsOfImportedIDsExistOnASingleNode(t *testing.T) {
 	inWorld(t, nodes{"fra-1"}, func(t *testing.T, w *world) {
 		create := func(n uint16) error {
-			return w.node("fra-1").EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: n})
+			return w.node("fra-1").Cells().EnsureBirthCell(t.Context(), group.Key{Function: chat, Cell: n})
 		}
 		var all sync.WaitGroup
 		for _, n := range []uint16{7, 7, 2, 1003} {

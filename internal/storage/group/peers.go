@@ -43,10 +43,6 @@ func (s *Service) IsCall(r *http.Request) bool {
 func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (perigee.NodeClaims, bool)) {
 	routes := map[string]PeerHandler{
 		"POST /state/found/{function}":            s.FromAllowedNode(s.serveCreateState),
-		"POST /state/new-cell/{function}":         s.serveNewCell,
-		"POST /state/birth-cell/{function}":       s.serveBirthCell,
-		"POST /state/found-cell/{function}":       s.serveFoundCell,
-		"POST /state/unused-cell/{function}":      s.serveUnusedCell,
 		"POST /state/fence/{function}/{revision}": s.serveFence,
 		"POST /state/move/{function}":             s.serveMove,
 		"POST /state/prefer/{function}":           s.servePrefer,
@@ -61,6 +57,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 		"GET /state/replication/{function}":       s.serveReplication,
 		"POST /state/raft/{kind}/{function...}":   s.serveReplica,
 	}
+	maps.Copy(routes, s.cells.routes())
 	for _, k := range s.kinds {
 		maps.Copy(routes, k.Routes)
 		routes[k.PeerPath+"/{function}/{name}"] = func(r *http.Request, peer perigee.NodeClaims) (*http.Response, error) {

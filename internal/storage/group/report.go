@@ -1,6 +1,8 @@
 package group
 
 import (
+	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -80,7 +82,7 @@ func (s *Service) Report(function string) Report {
 	if warning := s.legacy.Warning(""); warning != "" {
 		r.Warnings = []string{warning}
 	}
-	r.Warnings, r.SetAside = slices.Concat(r.Warnings, s.claimWarnings(v, function), s.cellWarnings(function)), s.asideCopies(v, st, function)
+	r.Warnings, r.SetAside = slices.Concat(r.Warnings, s.claimWarnings(v, function), s.cells.cellWarnings(function)), s.asideCopies(v, st, function)
 	for _, k := range s.kinds {
 		if k.Warnings != nil && function == "" {
 			r.Warnings = append(r.Warnings, k.Warnings()...)
@@ -169,6 +171,17 @@ func (s *Service) describeReplica(v *perigee.View, key Key, opened bool) (r Loca
 		}
 	}
 	return r
+}
+
+func (s *Service) reportOf(ctx context.Context, node perigee.NodeID, function string) (r Report, err error) {
+	if node == s.cfg.Self.ID {
+		return s.Report(function), nil
+	}
+	body, err := RequestFromPeer(ctx, s.cfg.Control(node), http.MethodGet, "/state/report?function="+function, nil)
+	if err == nil {
+		err = json.Unmarshal(body, &r)
+	}
+	return r, err
 }
 
 func (s *Service) serveReport(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

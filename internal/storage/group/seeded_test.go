@@ -89,7 +89,7 @@ type observations struct {
 func (o *observations) useCell(w *world, from *node, anchor perigee.NodeID, j objectid.Jurisdiction) {
 	ctx, cancel := context.WithTimeout(w.t.Context(), 10*time.Second)
 	defer cancel()
-	key, err := from.EnsureCell(ctx, chat, anchor, j)
+	key, err := from.Cells().EnsureCell(ctx, chat, anchor, j)
 	if err == nil && key != cell0 { // a forced promotion may lose the writes of cell 0
 		_ = o.write(w, from, key) // its node may have crashed
 	}

@@ -36,7 +36,7 @@ func (r *reconciler) startUpkeep(v *perigee.View, g *replica.Group, now time.Tim
 		return next
 	}
 	var ending bool
-	next.nextCheckAt, ending = r.maintainCells(v, g, now)
+	next.nextCheckAt, ending = r.cells.maintainCells(v, g, now)
 	for _, k := range r.kinds {
 		if k.Upkeep == nil || ending || !k.isIn(KeyOf(g)) || !KeyOf(g).isReady(v) {
 			continue

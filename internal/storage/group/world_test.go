@@ -207,7 +207,7 @@ func (w *world) count(from perigee.NodeID, key group.Key, want int) {
 func (w *world) ensure(anchor perigee.NodeID, j objectid.Jurisdiction) (key group.Key) {
 	w.t.Helper()
 	w.await("a cell", func() (err error) {
-		key, err = w.node(anchor).EnsureCell(w.t.Context(), chat, anchor, j)
+		key, err = w.node(anchor).Cells().EnsureCell(w.t.Context(), chat, anchor, j)
 		return err
 	})
 	return key

@@ -35,6 +35,7 @@ type Config struct {
 	View func() *perigee.View
 
 	Groups  Groups
+	Cells   Cells
 	Objects Objects
 	// Flags returns ObjectsCrowded and ObjectsPinned, if they apply to a function on this node.
 	Flags   func(*perigee.View, *perigee.Function) perigee.ObjectFlags
@@ -44,8 +45,12 @@ type Config struct {
 
 // Groups is implemented by group.Service.
 type Groups interface {
-	EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (group.Key, error)
 	Fallback(*perigee.View, *perigee.Function) *perigee.Manifest
+}
+
+// Cells is implemented by group.CellService.
+type Cells interface {
+	EnsureCell(ctx context.Context, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (group.Key, error)
 }
 
 // Objects gives access to the objects of the cells that this node leads.

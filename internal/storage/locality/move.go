@@ -97,7 +97,7 @@ func (s *Service) prepare(ctx context.Context, ref objectdb.Ref, anchor perigee.
 	const pollInterval = 100 * time.Millisecond
 	ctx, cancel := context.WithTimeout(ctx, prepareTimeout)
 	defer cancel()
-	cell, err := s.cfg.Groups.EnsureCell(ctx, ref.Function, anchor, objectid.ID(ref.ID).Jurisdiction())
+	cell, err := s.cfg.Cells.EnsureCell(ctx, ref.Function, anchor, objectid.ID(ref.ID).Jurisdiction())
 	for err == nil && !isReady(s.cfg.View(), cell, anchor) {
 		if !backoff.Sleep(ctx, pollInterval) {
 			err = fmt.Errorf("%s does not lead its cell yet, or has not loaded the function", anchor)

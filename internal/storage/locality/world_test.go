@@ -20,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/viewtest"
 )
 
-// world is a cluster whose nodes run only their Service. It implements Groups and Objects with a table of owners.
+// world is a cluster whose nodes run only their Service. It implements Groups, Cells and Objects with a table of owners.
 type world struct {
 	*viewtest.Shared
 	nodes map[perigee.NodeID]*Service
@@ -53,7 +53,7 @@ func newWorld(ids ...perigee.NodeID) *world {
 	for _, id := range ids {
 		w.ChangePeer(id, func(p *perigee.Peer) { p.Revisions = map[perigee.RevisionID]perigee.Warmth{"": perigee.Warm} })
 		w.nodes[id] = New(Config{
-			Self: viewtest.Claims(id), View: w.View, Groups: w, Objects: w, Logger: slog.New(slog.DiscardHandler),
+			Self: viewtest.Claims(id), View: w.View, Groups: w, Cells: w, Objects: w, Logger: slog.New(slog.DiscardHandler),
 			Flags: func(*perigee.View, *perigee.Function) perigee.ObjectFlags {
 				w.mu.Lock()
 				defer w.mu.Unlock()

@@ -58,12 +58,12 @@ func (s *Service) ensureBirthCell(ctx context.Context, ref Ref) (uint16, error) 
 		return 0, err
 	}
 	if _, exists := group.Directory(s.view(), ref.Function, j); !exists {
-		if _, err := s.groups.EnsureCell(ctx, ref.Function, s.groups.Self().ID, j); err != nil {
+		if _, err := s.groups.Cells().EnsureCell(ctx, ref.Function, s.groups.Self().ID, j); err != nil {
 			return 0, fmt.Errorf("import an object with the jurisdiction %q: %w", j, err)
 		}
 	}
 	if cell != 0 {
-		return cell, s.groups.EnsureBirthCell(ctx, group.Key{Function: ref.Function, Cell: cell})
+		return cell, s.groups.Cells().EnsureBirthCell(ctx, group.Key{Function: ref.Function, Cell: cell})
 	}
 	return s.Birth(ref)
 }

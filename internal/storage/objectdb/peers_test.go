@@ -34,7 +34,7 @@ func TestObjectMovesBetweenReplicatedCellsAndSurvivesAForcedPromotion(t *testing
 	poll.Until(t, "a cell exists", func() bool {
 		for _, anchor := range []perigee.NodeID{"b", "c"} { // one of them may have become the primary
 			if key.Cell == 0 {
-				key, _ = c.nodes["a"].state.Groups().EnsureCell(ctx, "shop", anchor, objectid.Anywhere)
+				key, _ = c.nodes["a"].state.Groups().Cells().EnsureCell(ctx, "shop", anchor, objectid.Anywhere)
 			}
 		}
 		return key.Cell != 0
