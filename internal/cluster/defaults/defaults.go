@@ -47,6 +47,8 @@ var (
 	NewRoutesAtPrimary      = add("0.6", readsOnlyAtPrimary, "Until its route is learned, a write or a signed-in user's page runs at the primary if another route follows the data there", "It runs near its client")
 	MeasuredObjectRoutes    = add("0.6", hasOnlyObjectsOrQueues, "Routes also follow their data in a function whose only data is Durable Objects or queues", "They run near their clients")
 	LocalD1Reads            = add("0.6", readsD1Locally, "`reads = \"local\"` also applies to D1 queries outside a session, in `GET` and `HEAD` requests", "They read at the primary")
+
+	PrimaryReturns = add("0.6", (*perigee.Manifest).KeepsState, "After a fault, the primary stays as near to its preferred region as it can and returns there, even if that closes WebSockets", "It stays on the elected node until the preferred one is back and no WebSocket is open")
 )
 
 // Change is a default that a release has changed.

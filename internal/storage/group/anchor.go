@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/placement"
@@ -109,30 +110,60 @@ func CommitLatency(v *perigee.View, function string, anchor perigee.NodeID, j ob
 	return planner.layoutAround(placement.PrimaryNode{ID: anchor, Region: p.Region}).WriteRTT
 }
 
-// nearAnchor returns the candidate that should lead a further cell: its anchor, or else a node in the anchor's region. An
+// anchorOf returns the node that should lead a group, and its region. For cell 0 that is the preferred primary, unless the
+// function has earlier defaults.
+func anchorOf(v *perigee.View, key Key, settings store.Settings) (_ perigee.NodeID, _ perigee.Region, ok bool) {
+	if key.Cell != 0 {
+		entry, ok := key.entry(v)
+		return entry.Anchor, entry.Region, ok
+	}
+	fn, p := v.Desired.Functions[key.Function], v.Observed.Nodes[perigee.NodeID(settings.Primary)]
+	if fn == nil || p == nil || !defaults.PrimaryReturns.AppliesTo(&fn.Live.Manifest) {
+		return "", "", false
+	}
+	return p.ID, p.Region, true
+}
+
+// nearAnchor returns the candidate that should lead a group: its anchor, or else a node in the anchor's region. An
 // operator's choice stands while that node is a candidate.
 func (p memberPlanner) nearAnchor(candidates []replicaCandidate) (replicaCandidate, bool) {
 	isChosen := func(c replicaCandidate) bool { return string(c.ID) == p.status.Settings.Primary }
-	if p.cell.Number == 0 || p.status.Settings.Chooser == store.ChosenByOperator && slices.ContainsFunc(candidates, isChosen) {
+	if p.anchor == "" || p.status.Settings.Chooser == store.ChosenByOperator && slices.ContainsFunc(candidates, isChosen) {
 		return replicaCandidate{}, false
 	}
 	near := slices.DeleteFunc(slices.Clone(candidates), func(c replicaCandidate) bool {
-		return c.unreachableOrDiskFull || c.avoided || c.ID != p.cell.Anchor && c.Region != p.cell.Region
+		return c.unreachableOrDiskFull || c.avoided || c.ID != p.anchor && c.Region != p.anchorRegion
 	})
 	if len(near) == 0 {
 		return replicaCandidate{}, false
 	}
 	return slices.MinFunc(near, func(a, b replicaCandidate) int {
 		return cmp.Or(
-			compareBool(a.ID != p.cell.Anchor, b.ID != p.cell.Anchor),
+			compareBool(a.ID != p.anchor, b.ID != p.anchor),
 			compareBool(a.ID != p.self.ID, b.ID != p.self.ID),
 			compareBool(!a.isMember, !b.isMember),
 			p.compareDistance(p.self, a, b))
 	}), true
 }
 
-// isCloserToAnchor reports whether a candidate would keep a further cell in the region of its preferred leader, where this node
+// isCloserToAnchor reports whether a candidate would keep a group in the region of its preferred leader, where this node
 // does not.
 func (p memberPlanner) isCloserToAnchor(c, preferred replicaCandidate) bool {
-	return p.cell.Number != 0 && c.Region == preferred.Region && p.self.Region != preferred.Region
+	return p.anchor != "" && c.Region == preferred.Region && p.self.Region != preferred.Region
+}
+
+// nearerStandIn returns the candidate that is nearest to the anchor of cell 0, if it is clearly nearer than this node, and
+// otherwise "". An election ignores distances, so it may have chosen the farthest voter.
+func (p memberPlanner) nearerStandIn(chosen []replicaCandidate, isReady func(replicaCandidate) bool) (nearest perigee.NodeID) {
+	const minGain = 20 * time.Millisecond // less is not worth another handover
+	if p.key.Cell != 0 || p.anchor == "" || chosen[0].canLead && chosen[0].Region == p.anchorRegion {
+		return ""
+	}
+	shortest := estimateRTT(p.view, p.anchorRegion, p.self.Region) - minGain
+	for _, c := range chosen {
+		if rtt := estimateRTT(p.view, p.anchorRegion, c.Region); rtt < shortest && isReady(c) && !c.avoided {
+			nearest, shortest = c.ID, rtt
+		}
+	}
+	return nearest
 }

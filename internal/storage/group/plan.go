@@ -24,11 +24,11 @@ func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 	if h := key.LatestHome(v); h == nil || IDOf(h) > status.Group { // the group may not last, so it takes no new members
 		return replica.Target{WaitForLearner: !s.replicatesAsync(v, key, status)}
 	}
-	cell, _ := key.entry(v)
+	anchor, region, _ := anchorOf(v, key, status.Settings)
 	verdict, _ := s.cfg.Clock.Verdict()
 	_, moving := s.moves.Load(key)
 	return memberPlanner{
-		view: v, key: key, cell: cell, self: s.cfg.Self, status: status, now: time.Now(),
+		view: v, key: key, anchor: anchor, anchorRegion: region, self: s.cfg.Self, status: status, now: time.Now(),
 		asyncReplication: s.replicatesAsync(v, key, status), leaderIsStopping: s.shuttingDown.Load(), leaderStays: s.leaderStays(key, status),
 		clockDisputed: verdict == clustertime.Disputed, moving: moving,
 	}.targetMembership()
@@ -54,7 +54,8 @@ func (s *Service) replicatesAsync(v *perigee.View, key Key, status replica.Statu
 type memberPlanner struct {
 	view             *perigee.View
 	key              Key
-	cell             perigee.Cell       // the entry of a further cell; zero for cell 0
+	anchor           perigee.NodeID // see anchorOf; "" if there is none
+	anchorRegion     perigee.Region
 	self             perigee.NodeClaims // this node, which leads the group
 	status           replica.Status
 	now              time.Time
@@ -235,8 +236,10 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 	isSelf := func(c replicaCandidate) bool { return c.ID == p.self.ID }
 	isReady := func(c replicaCandidate) bool { return c.canLead && !lacksCode(p.view, p.key.Function, p.self.ID, c.ID) }
 	chosen = p.withoutWrongClocks(chosen)
+	standIn := p.nearerStandIn(chosen, isReady)
 	for _, suitable := range []func(replicaCandidate) bool{
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && p.leaderStays && !c.avoided },
+		func(c replicaCandidate) bool { return c.ID == standIn },
 		func(c replicaCandidate) bool { return isReady(c) && c.ID == chosen[0].ID },
 		func(c replicaCandidate) bool { return isReady(c) && !c.avoided && p.isCloserToAnchor(c, chosen[0]) },
 		func(c replicaCandidate) bool { return c.canLead && isSelf(c) && !c.avoided },

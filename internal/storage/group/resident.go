@@ -128,9 +128,9 @@ func (t *openSockets) count(function string) int {
 
 // leaderStays reports whether this node should go on leading although another one is preferred. After a failover, going
 // back would close the sockets a second time. An operator's choice and a move are worth that. So is the way back to the
-// region of a cell, whose objects are there for their users.
+// anchor's region, because the users are there.
 func (s *Service) leaderStays(key Key, status replica.Status) bool {
-	if cell, ok := key.entry(s.cfg.View()); ok && cell.Region != s.cfg.Self.Region {
+	if _, region, ok := anchorOf(s.cfg.View(), key, status.Settings); ok && region != s.cfg.Self.Region {
 		return false
 	}
 	if to, moving := s.moves.Load(key); moving && string(*to.(*perigee.NodeID)) == status.Settings.Primary {

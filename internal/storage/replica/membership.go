@@ -15,8 +15,8 @@ import (
 
 // Target is the membership that a group should reach. Without Voters, the membership stays as it is.
 type Target struct {
-	Leader   perigee.NodeID // one of Voters
-	Voters   []perigee.NodeID
+	Leader   perigee.NodeID   // one of Voters
+	Voters   []perigee.NodeID // in the order in which they should take over
 	Learners []perigee.NodeID
 
 	// Forbidden lists nodes that must not receive new data. Writes wait until they are removed.
@@ -176,10 +176,14 @@ func (g *Group) proposeChange(c *pb.ConfChangeV2) {
 	g.changing = g.node.ProposeConfChange(c) == nil // after an error, the next tick tries again
 }
 
-// transferToAny hands the leadership to one of the given voters, preferably the target's leader. It reports whether
+// transferToAny hands the leadership to one of the given voters, in the target's order of preference. It reports whether
 // there was a suitable one.
 func (g *Group) transferToAny(voters []uint64) bool {
-	candidates := append([]uint64{g.memberOn(g.target.Leader)}, voters...)
+	candidates := []uint64{g.memberOn(g.target.Leader)}
+	for _, node := range g.target.Voters {
+		candidates = append(candidates, g.memberOn(node))
+	}
+	candidates = append(candidates, voters...)
 	for _, evenIfLeaving := range []bool{false, true} {
 		for _, id := range candidates {
 			if slices.Contains(voters, id) && (evenIfLeaving || !g.isLeaving(id)) && g.transferTo(id) {

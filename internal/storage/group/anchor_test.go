@@ -1,0 +1,46 @@
+package group_test
+
+import (
+	"testing"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+)
+
+func TestPrimaryStaysNearItsRegionAndReturnsDespiteSockets(t *testing.T) {
+	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
+		for _, id := range (nodes{"syd-1", "wdc-1"}) {
+			w.node(id).TrackSocket(chat, "fra", func() (_, _ int64) { return 0, 0 })
+		}
+		drain := func(id perigee.NodeID, on bool) { w.ChangePeer(id, func(p *perigee.Peer) { p.Draining = on }) }
+		drain("wdc-1", true)
+		drain("fra-1", true)
+		w.awaitLeader(cell0, "syd-1")
+		drain("wdc-1", false)
+		drain("fra-1", false)
+		time.Sleep(20 * time.Second)
+		if !w.node("syd-1").Leads(chat) {
+			t.Fatal("a function with earlier defaults has lost its sockets")
+		}
+
+		w.kill("fra-1")
+		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		w.awaitLeader(cell0, "wdc-1")
+		w.start("fra-1")
+		w.awaitLeader(cell0, "fra-1")
+	})
+}
+
+func TestResigningPrimaryChoosesTheNearestVoter(t *testing.T) {
+	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
+		for _, id := range (nodes{"fra-1", "syd-1"}) {
+			w.must(w.node(id).Move(t.Context(), cell0, id))
+			time.Sleep(time.Minute) // a node is not offered the leadership twice in a row
+			w.node(id).Release()
+			w.kill(id)
+			w.awaitLeader(cell0, "wdc-1")
+			w.start(id)
+			w.awaitLeader(cell0, id)
+		}
+	})
+}
