@@ -144,6 +144,8 @@ const (
 	ProblemStateFixed        ProblemKind = "state_fixed"         // a primary from an earlier release does not follow its traffic
 	ProblemReadReplica       ProblemKind = "read_replica"        // a read replica is not current, so reads on its node go to the primary
 
+	ProblemObjectsInOneRegion ProblemKind = "objects_in_one_region" // the loss of a region would cut off Durable Objects
+
 	ProblemBackupBehind    ProblemKind = "backup_behind"    // continuous backup is incomplete, or lacks older changes
 	ProblemBackupUncovered ProblemKind = "backup_uncovered" // continuous backup omits data, or has been off since a restore
 	ProblemBackupForked    ProblemKind = "backup_forked"    // a destination has several histories, and awaits a choice

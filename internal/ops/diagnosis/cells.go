@@ -5,7 +5,9 @@ import (
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -77,6 +79,36 @@ func (s *StateSurvey) jurisdictionHints() (out []admin.Problem) {
 				"the Durable Objects of %s with the jurisdiction %q have only %d of the %d nodes that automatic failover needs: join nodes in %s",
 				key.Function, cell.Jurisdiction, within, voters, cell.Jurisdiction.Group())))
 		}
+	}
+	return out
+}
+
+// RegionLossHints names the Durable Objects that the loss of one region would cut off. A cell takes the nearest nodes, so it has
+// its majority in any region with two. The hint therefore applies before the first object exists.
+func RegionLossHints(v *perigee.View, functions ...*perigee.Function) (out []admin.Problem) {
+	for _, fn := range functions {
+		m := &fn.Live.Manifest
+		if !m.PlacesObjects() || m.Environment.IsPreview() || fn.Policy().Survive == perigee.SurviveRegion {
+			continue
+		}
+		nodes := map[string]int{}
+		for id, p := range v.Observed.Nodes {
+			if _, ok := group.MayStore(v, fn.Name, p.NodeClaims); ok && !v.Desired.Revoked[id] {
+				nodes[string(p.Region)]++
+			}
+		}
+		regions := slices.DeleteFunc(slices.Sorted(maps.Keys(nodes)), func(r string) bool { return nodes[r] < 2 })
+		classes := slices.DeleteFunc(slices.Sorted(maps.Keys(m.Objects)), func(c string) bool { return m.Objects[c].Deleted || m.Objects[c].Function != "" })
+		if len(nodes) < 2 || len(regions) == 0 || len(classes) == 0 {
+			continue
+		}
+		remedy := fmt.Sprintf("run `perigee placement set %s --survive region`", fn.Name)
+		if len(nodes) < 3 {
+			remedy = "add an allowed node in a third region and " + remedy
+		}
+		out = append(out, stateProblem(admin.ProblemObjectsInOneRegion, admin.SeverityInfo, []string{fn.Name}, fmt.Sprintf(
+			"losing the region %s would cut all callers off from the Durable Objects of %s that live there (%s; `perigee objects ls %[2]s %[4]s` shows their nodes): to prevent that, %[5]s, which makes each call wait for another region",
+			strings.Join(regions, " or "), fn.Name, Abbreviate(classes), classes[0], remedy)))
 	}
 	return out
 }

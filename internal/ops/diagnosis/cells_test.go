@@ -42,7 +42,7 @@ func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 		dead []perigee.NodeID
 		want string
 	}{
-		{plain, []perigee.NodeID{"x", "y"}, "`perigee state promote shop@1`, which can lose the last writes; meanwhile, calls to the Durable Objects in this cell fail"},
+		{plain, []perigee.NodeID{"x", "y"}, "`perigee state promote shop`, which can lose the last writes; meanwhile, calls to the Durable Objects in this cell fail"},
 		{plain, []perigee.NodeID{"a", "b"}, "to new names fail, while objects in other cells keep working"},
 		{directory, []perigee.NodeID{"x", "y"}, `the directory of the jurisdiction "eu"`},
 		{directory, []perigee.NodeID{"x", "y", "z"}, "no allowed node in eu27 is up"},
@@ -75,4 +75,46 @@ func TestJurisdictionWithFewNodesIsReported(t *testing.T) {
 	if len(got) != 1 || !strings.Contains(got[0].Message, "only 1 of the 3 nodes") {
 		t.Errorf("got %+v", got)
 	}
+}
+
+func TestAdviceForManyCellsNamesTheirFunctionUnlessItDeletes(t *testing.T) {
+	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
+	d := s.View.Desired
+	for number := uint16(2); number <= 4; number++ {
+		key := group.Key{Function: "shop", Cell: number}
+		d.Homes["shop"][0].Cells = d.Homes["shop"][0].Cells.With(perigee.Cell{Number: number})
+		d.CellHomes[perigee.CellKey(key)] = d.CellHomes[perigee.CellKey{Function: "shop", Cell: 1}]
+		for _, id := range []perigee.NodeID{"x", "y", "z"} {
+			s.Reports[id].Cells[key.String()] = s.Reports[id].Cells["shop@1"]
+		}
+	}
+	s.kill("x", "y")
+	if got := messages(s.warnings(time.Now())); len(got) != 1 || !strings.Contains(got[0], "`perigee state promote shop`") {
+		t.Errorf("without a majority: %q", got)
+	}
+	s.kill("z")
+	d.Revoked = map[perigee.NodeID]bool{"x": true, "y": true, "z": true}
+	if got := messages(s.warnings(time.Now())); len(got) != 4 || !strings.Contains(got[3], "`perigee state reset shop@4`") {
+		t.Errorf("without a copy: %q", got)
+	}
+}
+
+func TestRegionLossHintNamesTheObjectsAndARemedyThatEndsIt(t *testing.T) {
+	v := withCell(perigee.Cell{Number: 1}, "x", "y").View
+	fn := v.Desired.Functions["shop"]
+	expect := func(want string) {
+		t.Helper()
+		if got := strings.Join(messages(RegionLossHints(v, fn)), ""); !strings.Contains(got, want) || want == "" && got != "" {
+			t.Errorf("got %q, want %q", got, want)
+		}
+	}
+	expect("")
+	fn.Live.Manifest.Objects, fn.Live.Manifest.ObjectPlacement = map[string]perigee.ObjectClass{"Cart": {}}, perigee.ObjectsNearUsers
+	expect("region fra or wdc would cut all callers off from the Durable Objects of shop that live there (Cart;")
+	expect("a third region")
+	v.Observed.Nodes["y"].Region = "ams"
+	expect("region wdc would")
+	expect("to prevent that, run `perigee placement set shop --survive region`")
+	fn.Placement = &perigee.Policy{Survive: perigee.SurviveRegion}
+	expect("")
 }

@@ -128,6 +128,7 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		s.detourProblems(),
 		s.State.placementHints(),
 		s.State.jurisdictionHints(),
+		RegionLossHints(s.View, s.View.Desired.ByName()...),
 		s.State.DistantReplicaHints(s.View.Desired.ByName()...),
 		s.distantGatewayHints(),
 	), messages(warnings)

@@ -34,8 +34,9 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 	}
 	const subject, argument = "\x00", "\x01" // placeholders for the function's name
 	type finding struct {
-		text   string // with placeholders
-		outage bool
+		text    string // with placeholders
+		outage  bool
+		cellsOf string // keeps the outages of each function's cells apart, so that the advice can name it
 	}
 	functions := map[finding][]string{}
 	for _, key := range s.Groups("") {
@@ -49,9 +50,16 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 		}
 		generalize := strings.NewReplacer("state of "+name, "state of "+subject,
 			"state promote "+name, "state promote "+argument, "state reset "+name, "state reset "+argument, "state ls "+name, "state ls "+argument)
+		if key.Cell != 0 { // these commands cover a function's cells, and all others must keep the name of the cell
+			generalize = strings.NewReplacer("state of "+name, "state of "+subject,
+				"state promote "+name+"`", "state promote "+argument+"`", "state ls "+name, "state ls "+argument)
+		}
 		for _, w := range append(h.Warnings, h.Trouble) {
 			if w != "" {
-				f := finding{generalize.Replace(w), w == h.Trouble && !strings.Contains(w, electionPhrase) && !strings.Contains(w, uncertainPhrase)}
+				f := finding{text: generalize.Replace(w), outage: w == h.Trouble && !strings.Contains(w, electionPhrase) && !strings.Contains(w, uncertainPhrase)}
+				if f.outage && key.Cell != 0 {
+					f.cellsOf = key.Function
+				}
 				if f.outage {
 					f.text += s.objectOutage(key)
 				}
@@ -65,11 +73,15 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 			kind, severity = admin.ProblemStateUnavailable, admin.SeverityCritical
 		}
 		if len(names) > maxRepeatedWarnings && strings.Contains(f.text, subject) || !strings.ContainsAny(f.text, subject+argument) {
-			out = append(out, stateProblem(kind, severity, names, strings.NewReplacer(subject, Abbreviate(names), argument, "FUNCTION").Replace(f.text)))
+			function := "FUNCTION"
+			if all := functionsOf(names); len(all) == 1 {
+				function = all[0]
+			}
+			out = append(out, stateProblem(kind, severity, names, strings.NewReplacer(subject, Abbreviate(names), argument, function).Replace(f.text)))
 			continue
 		}
 		for _, name := range names {
-			text := strings.NewReplacer(subject, name, argument, name).Replace(f.text)
+			text := strings.NewReplacer(subject, name, argument, group.KeyNamed(name).Function).Replace(f.text)
 			if f.outage && strings.Contains(f.text, "state promote") {
 				text += s.survivorAge(name, now)
 			}
@@ -136,15 +148,18 @@ func (s *StateSurvey) survivorAge(function string, now time.Time) string {
 
 // stateProblem returns a problem with the state of any number of functions or cells, which are sorted.
 func stateProblem(kind admin.ProblemKind, severity admin.Severity, groups []string, message string) admin.Problem {
-	var functions []string
-	for _, name := range groups {
-		functions = append(functions, group.KeyNamed(name).Function)
-	}
-	functions = slices.Compact(functions)
+	functions := functionsOf(groups)
 	if len(functions) == 1 {
 		return functionProblem(kind, severity, functions[0], "perigee state ls", message)
 	}
 	return admin.Problem{Kind: kind, Severity: severity, Functions: functions, Message: message, Command: "perigee state ls"}
+}
+
+func functionsOf(sortedGroups []string) (functions []string) {
+	for _, name := range sortedGroups {
+		functions = append(functions, group.KeyNamed(name).Function)
+	}
+	return slices.Compact(functions)
 }
 
 // Abbreviate lists the first few names and counts the rest.

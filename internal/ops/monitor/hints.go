@@ -5,13 +5,14 @@ import (
 	"slices"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // hintsTimeout is short, because every deploy waits for the hints and can do without them.
 const hintsTimeout = time.Second
 
-// Hints returns the entries of the cluster's status that say how its shape slows a function down.
+// Hints returns the entries of the cluster's status that say how its shape slows a function down, or puts its objects at risk.
 func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem {
 	hints := []admin.Problem{}
 	fn := mon.Gossip.View().Desired.Functions[function]
@@ -24,6 +25,7 @@ func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem 
 	go func() { fromPeers <- mon.peerProblems(ctx) }()
 	if fn.Live.Manifest.KeepsState() {
 		hints = append(hints, mon.States.Survey(ctx, function).DistantReplicaHints(fn)...)
+		hints = append(hints, diagnosis.RegionLossHints(mon.Gossip.View(), fn)...)
 	}
 	problems := slices.Concat(mon.localProblems(), <-fromPeers)
 	// All gateways have the same remedy, so one is enough.
