@@ -19,7 +19,7 @@ type Cell struct {
 	Anchor    NodeID `json:"anchor"`              // the node that leads the cell whenever it can
 	Region    Region `json:"region,omitempty"`    // the anchor's region, which outlasts the node
 	Group     uint64 `json:"group"`               // the lowest ID that the cell's Raft group may have
-	Pending   bool   `json:"pending,omitempty"`   // the cell is being created, and takes no objects yet
+	Pending   bool   `json:"pending,omitempty"`   // the cell is being created, or with Directory has retired; it takes no objects
 	Directory bool   `json:"directory,omitempty"` // the cell records where the named objects of its jurisdiction are
 }
 

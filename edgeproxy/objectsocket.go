@@ -49,7 +49,7 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 // objects are there, and that a new one would start there. An object that leaves later closes its sockets.
 func (v *requestState) socketEndsAt(id perigee.NodeID) bool {
 	homes, primary := v.view.Desired.Homes[v.fn.Name], v.view.Observed.Nodes[id]
-	if len(homes) == 0 || homes[0].Node != id || len(homes[0].Cells.All()) > 0 || primary == nil {
+	if len(homes) == 0 || homes[0].Node != id || len(homes[0].Cells.Ready()) > 0 || primary == nil {
 		return false
 	}
 	if !v.routeCost.FollowsOwnObjects() || !defaults.ObjectsStartInDirectory.AppliesTo(&v.fn.Live.Manifest) {

@@ -291,3 +291,46 @@ func TestDumpAndExportNameTheCellsThatTheyCannotRead(t *testing.T) {
 		}
 	})
 }
+
+// retireCell waits until cell 1, which must be empty, has retired.
+func (w *cellWorld) retireCell() {
+	w.Change(func(d *perigee.Desired, _ *perigee.Observed) {
+		m := d.Functions["chat"].Live.Manifest
+		m.ObjectPlacement = "primary"
+		d.Functions["chat"] = &perigee.Function{Name: "chat", Live: &perigee.Revision{Manifest: m}}
+	})
+	poll.Until(w.t, "the cell has retired", func() bool { return !group.HasCells(w.View(), "chat") })
+}
+
+func TestDumpsFromBeforeAndDuringARetirementCanBeRestored(t *testing.T) {
+	withCells(t, func(w *cellWorld) {
+		w.put("room", "first-value")
+		w.move("room", 1)
+		earlier, _, err := w.dump("wdc", false)
+		w.must(err)
+		w.move("room", 0)
+		w.put("room", "second-value")
+		w.before("/objectmove/chat@1/commit", w.retireCell)
+		later, out, err := w.dump("wdc", false)
+		if err != nil || len(later) != 1 || len(out.Omitted) > 0 {
+			w.t.Fatalf("%d dumps, %+v, %v", len(later), out, err)
+		}
+		restore := func(dumps []*cellDump, want string) {
+			for _, d := range dumps {
+				w.must(w.replace(d))
+			}
+			time.Sleep(30 * time.Second)
+			w.wantExport("wdc", nil, map[string]string{"room": want})
+		}
+		restore(earlier, "first-value")
+		restore(later, "second-value")
+	})
+}
+
+func TestExportOutlastsARetirement(t *testing.T) {
+	withCells(t, func(w *cellWorld) {
+		w.put("room", "value")
+		w.before("/objectmove/chat@1/commit", w.retireCell)
+		w.wantExport("wdc", nil, map[string]string{"room": "value"})
+	})
+}

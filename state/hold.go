@@ -24,7 +24,7 @@ const (
 	// holdLifetime bounds how long a reader that has crashed delays the deletion of such copies.
 	holdLifetime = 3 * time.Minute
 	holdRenewal  = 20 * time.Second
-	// cellListAttempts limits how often a read starts again because the function has gained a cell.
+	// cellListAttempts limits how often a read starts again because the function has gained or lost a cell.
 	cellListAttempts = 5
 )
 
@@ -61,7 +61,12 @@ func (s *Service) whileHeld(ctx context.Context, function string, admit func(gro
 	}
 	for range cellListAttempts {
 		h := &cellHold{cells: cells, failed: map[group.Key]error{}, holder: s.holder, id: rand.Text(), held: map[group.Key]bool{}}
-		err = h.run(ctx, admit, read)
+		err = h.run(ctx, admit, func(h *cellHold) error {
+			if err := h.checkRetired(s.cfg.View()); err != nil {
+				return err
+			}
+			return read(h)
+		})
 		if !h.stale {
 			break
 		}
@@ -143,6 +148,16 @@ func (h *cellHold) check(r *perigee.CellRegistry) error {
 	}
 	h.cells, h.stale = committed, true
 	return fmt.Errorf("read the state of %s: %w", h.cells[0], errCellsChanged)
+}
+
+// checkRetired is like check for the cells that have retired before they could be held.
+func (h *cellHold) checkRetired(v *perigee.View) error {
+	for key := range h.failed {
+		if key.IsDormant(v) {
+			return h.check(group.LatestHome(v, key.Function).Cells)
+		}
+	}
+	return nil
 }
 
 // release ends the hold in some cells once all snapshots have begun. After an error, the snapshots may lack objects.

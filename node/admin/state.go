@@ -66,6 +66,8 @@ type StateHome struct {
 	Replication *state.Replication `json:"replication,omitempty"`
 	// ReadReplicas serve local reads. They are not among Replication.Replicas, and add nothing to the guarantee.
 	ReadReplicas []state.ReadReplica `json:"read_replicas,omitempty"`
+	// RetiredCells are the numbers of the function's cells that were deleted because they were empty.
+	RetiredCells []uint16 `json:"retired_cells,omitempty"`
 }
 
 // Promotion is the result of a request to promote a copy. Nodes of earlier releases leave it empty.

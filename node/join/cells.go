@@ -103,7 +103,7 @@ func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir 
 func (b *Backup) completeRegistry(tx *store.Tx, function string) {
 	settings := tx.Settings()
 	for _, c := range b.publishedRegistry(function).Ready() {
-		if stored, known := settings.Cells.Find(c.Number); !known || stored.Pending {
+		if stored, known := settings.Cells.Find(c.Number); !known || stored.Pending && stored.Group <= c.Group { // a cell that has retired since has a higher one
 			settings.Cells, settings.Uses = settings.Cells.With(c), settings.Uses|store.Cells
 			tx.SetSettings(settings)
 		}

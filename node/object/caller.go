@@ -62,7 +62,8 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 		return nil, err
 	}
 	if _, exists := r.birthCell(v, objectdb.ID(t.ID)); !exists {
-		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil {
+		_, existed := group.DormantDirectory(v, t.Function, t.ID.Jurisdiction())
+		if err := objectaccess.CheckNewJurisdiction(v, c.manifest, t); err != nil && !existed {
 			return nil, err
 		}
 	}

@@ -122,6 +122,9 @@ func (s *Service) receiveLink(function, _ string, r *http.Request) (*http.Respon
 // serveLink opens a session or its bulk stream, or answers a search. It implements group.Kind.Serve.
 func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) (*http.Response, error) {
 	r := c.Request
+	if err := s.cfg.Store.CheckOpen(g); err != nil {
+		return nil, err
+	}
 	t, err := s.termOf(c.Key(), g)
 	if err != nil {
 		return nil, err

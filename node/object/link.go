@@ -104,7 +104,9 @@ func (l *link) dial() {
 	conn, err := l.connect()
 	r.mu.Lock()
 	l.conn, l.dialing, l.activeAt = conn, false, time.Now()
-	if err != nil {
+	if err != nil && l.key.IsDormant(r.service.cfg.View()) {
+		l.rerouteLocked()
+	} else if err != nil {
 		l.stalled, l.failedAt = true, time.Now()
 		for rt, since := range l.waiting {
 			if !since.After(began) {
@@ -116,6 +118,16 @@ func (l *link) dial() {
 	r.mu.Unlock()
 	if err == nil {
 		conn.start()
+	}
+}
+
+// rerouteLocked starts a new lookup for the routes that have waited for a cell which has retired.
+func (l *link) rerouteLocked() {
+	l.clearStallLocked()
+	for _, rt := range slices.Collect(maps.Keys(l.waiting)) {
+		rt.stopSearchLocked()
+		rt.leaveLinkLocked()
+		rt.advanceLocked()
 	}
 }
 

@@ -102,6 +102,9 @@ func (r *router) cellAt(v *perigee.View, site cellSite, birth uint16) (uint16, b
 func (r *router) requestDirectoryLocked(v *perigee.View, head *callHead) error {
 	site, _, ok := r.chooseSite(head)
 	j := site.jurisdiction
+	if !r.placesObjects(v) {
+		site.number, ok = group.DormantDirectory(v, r.function, j)
+	}
 	if !ok {
 		return group.Errorf(http.StatusForbidden, "the jurisdiction %q needs a running node in the regions %s that the placement of %s allows: add or start one", j, j.Group(), r.function)
 	}
@@ -112,13 +115,13 @@ func (r *router) requestDirectoryLocked(v *perigee.View, head *callHead) error {
 	return errCellPending
 }
 
-// requestBirthCellLocked is like requestDirectoryLocked for a unique ID whose cell the View lacks. Either the View is behind, or
-// the program has kept the ID from another environment.
+// requestBirthCellLocked is like requestDirectoryLocked for a unique ID whose cell the View lacks. The View is behind, the cell has
+// retired, or the program has kept the ID from another environment.
 func (r *router) requestBirthCellLocked(v *perigee.View, id objectid.ID) error {
 	if r.key(id.Cell()).Jurisdiction() != id.Jurisdiction() {
 		return group.Errorf(http.StatusBadRequest, "its ID names a cell outside its jurisdiction")
 	}
-	if !r.placesObjects(v) {
+	if !r.placesObjects(v) && !r.key(id.Cell()).IsDormant(v) {
 		return pendingError{fmt.Errorf("its ID names the cell %d, which %s does not have: set object_placement = %q", id.Cell(), r.function, perigee.ObjectsNearUsers)}
 	}
 	request := r.requestCellLocked(v, cellSite{number: id.Cell()}, newDirectoryRetry)

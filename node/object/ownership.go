@@ -79,6 +79,19 @@ func (s *Service) isInUse(g *replica.Group, ref objectdb.Ref) bool {
 	return t != nil && t.find(ref) != nil
 }
 
+// isAnyInUse reports whether isInUse holds for any object of a cell.
+func (s *Service) isAnyInUse(g *replica.Group) bool {
+	s.mu.Lock()
+	t := s.terms[group.KeyOf(g)]
+	s.mu.Unlock()
+	if t == nil {
+		return false
+	}
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return len(t.objects) > 0
+}
+
 // A redirect is a FrameRefused with one of these codes. The code 0 means that the term is ending.
 const (
 	codeElsewhere = 1

@@ -109,6 +109,7 @@ func New(c Config) *Service {
 	}
 	c.Groups.Register(s.kind)
 	c.Store.HandleInUse(s.isInUse)
+	c.Store.HandleAnyInUse(s.isAnyInUse)
 	c.Store.HandleAlarms(s.runAlarm)
 	c.Store.ObserveDroppedAlarms(s.recordDroppedAlarm)
 	return s

@@ -41,6 +41,8 @@ const (
 	Objects Feature = 7
 	// Cells reads the records of further groups of a function, and places Durable Objects in them.
 	Cells Feature = 8
+	// RetiredCells applies the Raft command that closes an empty cell, and leaves a retired cell alone until it is needed.
+	RetiredCells Feature = 9
 	// UndoPoints applies the Raft commands that keep undo points and set the limits of a database's history.
 	UndoPoints Feature = 8
 	// ReplacedState replaces a function's state with a backup, and copies it to a preview within its hard rules.

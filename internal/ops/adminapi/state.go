@@ -102,6 +102,7 @@ func addGroup(out *admin.State, survey *diagnosis.StateSurvey, key group.Key) {
 		h.Warnings = append(h.Warnings, p.Message)
 	}
 	if key.Cell == 0 {
+		h.RetiredCells = group.RetiredCells(survey.View, name)
 		out.Homes[name] = h
 		return
 	}

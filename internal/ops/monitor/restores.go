@@ -78,6 +78,7 @@ func (r *Restores) pendingCells(survey *diagnosis.StateSurvey, function string) 
 		// If the cell has been in service, its function was replaced since, and only the operator knows the matching backup.
 		need.Lost = len(v.Desired.CellHomes[perigee.CellKey(c.Key)]) > 0
 		need.Node = cmp.Or(need.Node, r.nodeForCell(v, c))
+		need.Cells = group.RetiredCells(v, function) // their objects have moved to the others
 		for _, other := range cells {
 			need.Cells = append(need.Cells, other.Key.Cell)
 		}

@@ -155,6 +155,7 @@ func (r *resumption) warnOfUnknownCells(ctx context.Context) {
 			}
 			cells = slices.DeleteFunc(cells, func(name string) bool {
 				_, listed := present.Cells[name]
+				listed = listed || slices.Contains(present.Homes[fn.Name].RetiredCells, group.KeyNamed(name).Cell)
 				return listed || slices.Contains(r.Pending, name) || r.delivered[deliveredItem{function: name}] // the records may lag
 			})
 			if len(cells) > 0 && present.Homes[fn.Name].Node != "" {

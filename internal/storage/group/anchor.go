@@ -80,7 +80,7 @@ func isFull(r *perigee.CellRegistry) bool {
 		return false
 	}
 	places := map[cellRequest]bool{}
-	for _, c := range r.All() {
+	for _, c := range activeCells(r) {
 		places[cellRequest{anchor: c.Anchor, jurisdiction: objectid.Jurisdiction(c.Jurisdiction())}] = true
 	}
 	return len(places) >= perigee.MaxCells

@@ -140,6 +140,11 @@ func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored re
 	if rule, ok := key.MayStore(s.cfg.View(), s.cfg.Self); !ok {
 		return fmt.Errorf("node %s may not store this state (%s): use `perigee state export --id` and `perigee state import`", s.cfg.Self.ID, rule)
 	}
+	if key.IsDormant(s.cfg.View()) { // a promotion may have left it empty
+		if err := s.cells.EnsureBirthCell(ctx, key); err != nil {
+			return err
+		}
+	}
 	if !key.isReady(s.cfg.View()) {
 		return fmt.Errorf("%s no longer has this cell: reinstate the state of %[1]s from the same time first", key.Function)
 	}
@@ -161,7 +166,7 @@ func (s *Service) reinstate(ctx context.Context, st *Storage, key Key, stored re
 // meetsLiveCells reports whether a copy from an era would be reinstated beside cells that have carried on without it. Its
 // version of any object that they serve is then deleted, so the original must stay for an export.
 func (key Key) meetsLiveCells(v *perigee.View, era int64) bool {
-	return HasCells(v, key.Function) && (era == sinceOf(registryOf(v, key.Function)) || key.Cell != 0 && !key.AwaitsRestore(v))
+	return hasHadCells(v, key.Function) && (era == sinceOf(registryOf(v, key.Function)) || key.Cell != 0 && !key.AwaitsRestore(v))
 }
 
 func (s *Service) serveDiscard(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {

@@ -9,7 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-// EnsureBirthCell is like EnsureCell for a cell with a given number, which an ID from another function or cluster names. Its
+// EnsureBirthCell is like EnsureCell for a cell with a given number, which has retired or is from another cluster. Its
 // anchor is the function's primary, or the nearest node in its jurisdiction. It needs no minimum of nodes.
 func (s *CellService) EnsureBirthCell(ctx context.Context, key Key) error {
 	if key.isReady(s.cfg.View()) {
@@ -39,11 +39,13 @@ func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) err
 			return err
 		}
 		err = s.changeRegistry(ctx, g, func(registry *perigee.CellRegistry) (*perigee.CellRegistry, error) {
-			if _, listed := registry.Find(key.Cell); listed {
+			entry, listed := registry.Find(key.Cell)
+			if listed && !isRetired(entry) {
 				return nil, nil
 			}
 			cell, err := s.birthCell(key)
-			if err == nil && s.groups.replicatesAsync(s.cfg.View(), Main(key.Function), g.Status()) {
+			cell.Group = entry.Group
+			if err == nil && !listed && s.groups.replicatesAsync(s.cfg.View(), Main(key.Function), g.Status()) { // an ID that was issued must work
 				err = asyncCellsError(key.Function)
 			}
 			if err != nil {
@@ -54,7 +56,7 @@ func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) err
 		if err != nil {
 			return s.groups.StorageError(key.Function, g, err)
 		}
-		if cell, _ := g.Status().Settings.Cells.Find(key.Cell); cell.Pending {
+		if cell, _ := g.Status().Settings.Cells.Find(key.Cell); cell.Pending && !isRetired(cell) {
 			r := cellRequest{key.Function, cell.Anchor, key.Jurisdiction()}
 			if failure, ok := s.failures.Load(r); ok {
 				return Errorf(http.StatusServiceUnavailable, "%v", failure)
@@ -69,7 +71,7 @@ func (s *CellService) ensureBirthCellAsPrimary(ctx context.Context, key Key) err
 }
 
 // birthCell returns the first entry of a cell. Anyone can make up an ID, so only the numbers that EnsureCell gives out are
-// accepted. Such cells share their anchor, and so take little from perigee.MaxCells.
+// accepted. Such cells share their anchor, so they take little from perigee.MaxCells, and soon retire if they stay empty.
 func (s *CellService) birthCell(key Key) (cell perigee.Cell, err error) {
 	v := s.cfg.View()
 	if n := key.Cell % perigee.CellsPerJurisdiction; n == 0 || n > perigee.MaxCells || key.Cell > maxCellNumber {

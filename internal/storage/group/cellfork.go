@@ -46,7 +46,7 @@ func rewoundRegistry(stored, published *perigee.CellRegistry, group uint64) *per
 	for i := range next.Cells {
 		c := &next.Cells[i]
 		c.Group = group
-		if _, known := stored.Find(c.Number); !known {
+		if _, known := stored.Find(c.Number); !known && !isRetired(*c) {
 			c.Pending, c.Directory = true, false
 		}
 	}
@@ -93,7 +93,7 @@ func (key Key) isFenced(v *perigee.View, group uint64) bool {
 		return false
 	}
 	if entry, ok := key.entry(v); ok {
-		return group < entry.Group
+		return group < entry.Group || isRetired(entry) && group < IDOf(h)
 	}
 	return group < IDOf(h)
 }

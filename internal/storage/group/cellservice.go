@@ -5,7 +5,7 @@ import (
 	"sync"
 )
 
-// CellService decides which further cells exist: it creates, reinstates and deletes them. The Service runs each of them like
+// CellService decides which further cells exist: it creates, reinstates, retires and deletes them. The Service runs each of them like
 // any other group. Its methods are safe for concurrent use.
 type CellService struct {
 	groups   *Service
@@ -22,6 +22,7 @@ func (s *CellService) routes() map[string]PeerHandler {
 		"POST /state/new-cell/{function}":    s.serveNewCell,
 		"POST /state/birth-cell/{function}":  s.serveBirthCell,
 		"POST /state/found-cell/{function}":  s.serveFoundCell,
+		"POST /state/retire-cell/{function}": s.serveRetireCell,
 		"POST /state/unused-cell/{function}": s.serveUnusedCell,
 	}
 }

@@ -41,7 +41,7 @@ func (s *CellService) maintainCells(v *perigee.View, g *replica.Group, now time.
 		}
 		return next, false
 	}
-	for _, c := range registry.All() {
+	for _, c := range activeCells(registry) {
 		if c.Pending {
 			s.startCell(g, cellRequest{key.Function, c.Anchor, objectid.Jurisdiction(c.Jurisdiction())})
 			next = now // the job of an earlier leadership may be about to end

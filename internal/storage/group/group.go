@@ -8,7 +8,7 @@
 //
 // That group is cell 0. Durable Objects can also live in further cells, each a group of its own around an anchor node
 // (cell.go). Cell 0 keeps their registry, in which the CellService records when they begin (newcell.go) and end
-// (cellupkeep.go). A restore replaces them all (cellfork.go). A Key names any of these groups.
+// (retiredcell.go, cellupkeep.go). A restore replaces them all (cellfork.go). A Key names any of these groups.
 //
 // The primary moves towards its traffic (follow.go). Other nodes can serve reads with a bounded staleness (reader.go) from
 // read replicas, which are not members of the group (feed.go). A Session lets a request see its own writes there.

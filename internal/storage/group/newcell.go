@@ -26,7 +26,7 @@ import (
 //
 // A cell takes calls only after step 3, so the minority of a partition cannot create a rival. After a crash or a failure, any
 // primary starts again at step 1 with a higher ID. That supersedes the earlier attempt, which has no data. No ID is founded
-// twice, and a ready cell is never founded again.
+// twice, and a ready cell is founded again only after it has retired.
 
 const (
 	// foundCellTimeout bounds one attempt at all three steps.
@@ -44,7 +44,7 @@ type cellRequest struct {
 }
 
 func (r cellRequest) matches(c perigee.Cell) bool {
-	return c.Anchor == r.anchor && c.Jurisdiction() == byte(r.jurisdiction)
+	return c.Anchor == r.anchor && c.Jurisdiction() == byte(r.jurisdiction) && !isRetired(c)
 }
 
 // EnsureCell returns the cell for a jurisdiction's objects at an anchor, and creates it if necessary. A new cell has all its
@@ -202,11 +202,13 @@ func (r cellRequest) nextAttempt(v *perigee.View, registry *perigee.CellRegistry
 	if p := v.Observed.Nodes[r.anchor]; p != nil {
 		cell.Region = p.Region
 	}
-	for _, c := range registry.All() {
+	for _, c := range activeCells(registry) {
 		if c.Number == cell.Number {
 			cell.Number++
 		}
 	}
+	retired, _ := registry.Find(cell.Number)
+	cell.Group = retired.Group
 	if i := slices.IndexFunc(registry.All(), func(c perigee.Cell) bool { return r.matches(c) && c.Pending }); i >= 0 {
 		cell = registry.Cells[i]
 	} else if i := slices.IndexFunc(registry.All(), r.matches); i >= 0 {
@@ -290,6 +292,9 @@ func (s *CellService) foundCell(ctx context.Context, key Key, group uint64) erro
 	err = db.Update(false, func(tx *store.Tx) error {
 		tx.SetSettings(store.Settings{Number: generationOf(group), Chooser: store.ChosenAutomatically})
 		s.groups.prepareFork(key, group, false, tx)
+		if len(key.allClaims(s.cfg.View())) > 0 { // other cells may still refuse the tickets of a predecessor
+			tx.StartClock(uint64(time.Now().UnixMicro()))
+		}
 		return s.cfg.Full()
 	})
 	if err != nil {

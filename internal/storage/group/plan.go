@@ -38,7 +38,7 @@ func (s *Service) planMembers(key Key, status replica.Status) replica.Target {
 // buckets, a revision's choice applies once its rollout has succeeded. Objects move between cells by commits that must last,
 // so a function with further cells always waits for its replicas.
 func (s *Service) replicatesAsync(v *perigee.View, key Key, status replica.Status) bool {
-	if key.Cell != 0 || len(status.Settings.Cells.All()) > 0 {
+	if key.Cell != 0 || len(activeCells(status.Settings.Cells)) > 0 {
 		return false
 	}
 	if fn := v.Desired.Functions[key.Function]; fn != nil {

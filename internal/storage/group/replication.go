@@ -194,6 +194,9 @@ func replicationWarning(v *perigee.View, key Key, status replica.Status, target 
 	if fn == nil {
 		return ""
 	}
+	if fn.Live.Manifest.Replication == perigee.ReplicationAsync && len(status.Settings.Cells.Ready()) > 0 {
+		return fmt.Sprintf("the state of %s replicates synchronously while the IDs of some Durable Objects need further cells: delete those objects, or remove replication = %q", key, perigee.ReplicationAsync)
+	}
 	if size := len(status.Members); size == 1 || size == 2 && target.WaitForLearner {
 		for _, p := range v.Observed.ByID() {
 			if _, ok := key.MayStore(v, p.NodeClaims); ok && RunsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {

@@ -140,7 +140,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 	key, status := KeyOf(g), g.Status()
 	h := key.LatestHome(v)
 	switch {
-	case key.isDeleted(v, status.Group):
+	case key.isDeleted(v, status.Group), key.hasRetired(v, status.Group):
 		delete(r.upkeep, key)
 		r.jobs.start("delete", key.String(), func(context.Context) { g.Delete() })
 	case r.isSuperseded(v, key, status):

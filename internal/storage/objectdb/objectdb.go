@@ -93,7 +93,7 @@ type Config struct {
 }
 
 // Service is one node's part in the storage of all objects. Its methods are safe for concurrent use, except for Register,
-// HandleAlarms, HandleInUse and ObserveDroppedAlarms.
+// HandleAlarms, HandleInUse, HandleAnyInUse and ObserveDroppedAlarms.
 type Service struct {
 	cfg      Config
 	pool     *sqlrun.Pool
@@ -103,6 +103,7 @@ type Service struct {
 	runAlarm     func(context.Context, Alarm) error
 	alarmDropped func(Alarm, error)             // may be nil
 	inUse        func(*replica.Group, Ref) bool // may be nil
+	anyInUse     func(*replica.Group) bool      // may be nil
 
 	// These are set by Register.
 	groups *group.Service

@@ -88,6 +88,7 @@ func (t *term) newCell() *objectmove.Cell {
 		Peers:       t.service.peersOf(t.key),
 		Rules:       rules{t},
 		Instances:   instances{t},
+		Lifecycle:   t.newLifecycle(),
 		ForgetAfter: cfg.ForgetAfter,
 		Logger:      cfg.Logger,
 		BackedUp: func() uint64 {

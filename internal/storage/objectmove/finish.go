@@ -189,6 +189,9 @@ func (c *Cell) resolveArrivals(source uint16) (time.Duration, error) {
 
 // cancel has the source refuse some tickets. It adopts the objects for which that came too late, and discards the others.
 func (c *Cell) cancel(source uint16, op store.OwnerOp) error {
+	if _, err := c.revive(source); err != nil { // it may have retired before it heard of the reservation
+		return err
+	}
 	resp, err := c.commitIn(c.ctx, source, store.OpRefuse, op)
 	if err != nil {
 		return err

@@ -36,6 +36,7 @@ type Request struct {
 	Object    string          `cbor:"3,keyasint,omitempty"`
 	Namespace string          `cbor:"4,keyasint,omitempty"`
 	After     *store.ObjectID `cbor:"5,keyasint,omitempty"`
+	Partners  bool            `cbor:"6,keyasint,omitempty"` // Describe also returns Response.Partners
 }
 
 // Response answers a Request.
@@ -57,6 +58,7 @@ type Response struct {
 	Namespaces []string `cbor:"8,keyasint,omitempty"`
 	BackedUp   uint64   `cbor:"9,keyasint,omitempty"`  // see Config.BackedUp
 	Lagging    bool     `cbor:"10,keyasint,omitempty"` // a replica of the cell is down or behind
+	Partners   []uint16 `cbor:"11,keyasint,omitempty"` // the cells that its unfinished moves involve
 }
 
 // Err returns why a command changed nothing, or nil.
@@ -101,7 +103,7 @@ func (c *Cell) Serve(ctx context.Context, r *Request) (*Response, error) {
 	case Locate:
 		err = c.serveLocate(ctx, r.Object, resp)
 	case Describe:
-		err = c.describe(resp)
+		err = c.describe(r, resp)
 	case List:
 		err = c.list(r, resp)
 	case Reconcile:
@@ -117,6 +119,9 @@ func (c *Cell) Serve(ctx context.Context, r *Request) (*Response, error) {
 	}
 	_, resp.Index = c.cfg.Group.Progress()
 	resp.State, err = c.state()
+	if resp.State.Closed {
+		return nil, errClosed
+	}
 	return resp, err
 }
 
@@ -165,7 +170,7 @@ func (c *Cell) serveLocate(ctx context.Context, object string, resp *Response) e
 	return err
 }
 
-func (c *Cell) describe(resp *Response) error {
+func (c *Cell) describe(r *Request, resp *Response) error {
 	summary, err := c.cfg.Group.Summary()
 	if err != nil {
 		return err
@@ -175,7 +180,17 @@ func (c *Cell) describe(resp *Response) error {
 	}
 	resp.BackedUp = c.cfg.BackedUp()
 	resp.Lagging = slices.ContainsFunc(c.cfg.Group.Status().Members, func(m replica.Member) bool { return !m.Current })
-	return nil
+	if !r.Partners {
+		return nil
+	}
+	return c.cfg.Group.View(func(tx *store.Tx) error {
+		routes, _ := tx.SealedRoutes()
+		resp.Partners = tx.ArrivalSources()
+		for _, route := range routes {
+			resp.Partners = append(resp.Partners, route.Peer, route.Birth)
+		}
+		return nil
+	})
 }
 
 func (c *Cell) list(r *Request, resp *Response) error {

@@ -140,6 +140,8 @@ func (m *move) seal(ctx context.Context) ([]store.Owner, error) {
 	}
 	rows, err := m.rowsOf(objects)
 	if err == nil && (rows[0].State != store.Sealed || rows[0].Peer != m.to) {
+		state, _ := m.state() // the move has failed anyway
+		m.checkTicket(state, m.to, reservation.Number)
 		err = errChanged
 	}
 	return rows, err

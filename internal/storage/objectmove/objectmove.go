@@ -19,6 +19,8 @@
 // All of this assumes that cells keep their commits. A cell that was promoted or restored serves nothing until the cells have
 // been reconciled, which starts a new generation. Messages of other generations are refused.
 //
+// A cell that has nothing left retires (retire.go).
+//
 // A Cell owns the goroutines of Run, which end with the term.
 package objectmove
 
@@ -73,6 +75,7 @@ type Config struct {
 	Peers     Peers
 	Rules     Rules
 	Instances Instances
+	Lifecycle Lifecycle // by default, no cell retires
 
 	// BackedUp returns the highest log index that continuous backup has saved, or math.MaxUint64 if that is off.
 	BackedUp func() uint64
@@ -91,10 +94,16 @@ type Cell struct {
 	examined atomic.Uint64 // the log index at which Run last looked for work
 	// seen is the state at that index, so that Problems need not read the database.
 	seen atomic.Pointer[store.Ownership]
+	// vacant is store.Tx.IsVacant at that index, if the cell can retire.
+	vacant atomic.Bool
 	// backlogged is set while the cell has maxSealedObjects.
 	backlogged atomic.Bool
 	// doubt is set when the cells seem to need a reconciliation.
-	doubt      atomic.Bool
+	doubt atomic.Bool
+	// used is set whenever the cell serves an object or takes part in a move, and cleared by retirement.
+	used atomic.Bool
+	// closing fences all objects.
+	closing    atomic.Bool
 	jobs       jobs
 	placements placements
 
@@ -163,8 +172,10 @@ func (c *Cell) Owns(object string) (Ownership, error) {
 	var o Ownership
 	err := c.cfg.Group.View(func(tx *store.Tx) error {
 		row, d := tx.Owner(object), tx.Database(object)
-		switch {
-		case tx.Ownership().Forked:
+		switch state := tx.Ownership(); {
+		case state.Closed:
+			return errClosed
+		case state.Forked:
 			return errReconciling
 		case row.HasLeft():
 			return &ElsewhereError{Cell: row.Location, Known: true}
@@ -175,6 +186,7 @@ func (c *Cell) Owns(object string) (Ownership, error) {
 		case birth != c.number:
 			return &ElsewhereError{Cell: birth}
 		}
+		c.used.Store(true)
 		o = Ownership{Epoch: row.Epoch, Placement: row.Placement}
 		if d != nil {
 			o.Stored, o.Size = true, d.Size()
@@ -208,7 +220,7 @@ func (c *Cell) AwaitOwns(ctx context.Context, object string) (Ownership, error) 
 func (c *Cell) isFenced(object string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	return c.fences[object] > 0
+	return c.fences[object] > 0 || c.closing.Load()
 }
 
 // fence keeps new instances of objects from starting until lift is called with them.
@@ -266,6 +278,9 @@ func (c *Cell) propose(op store.Op) (uint64, error) {
 	if c.cfg.Term == 0 { // see replica.Group.ServingTerm
 		return 0, replica.ErrDiskFull
 	}
+	if op.Kind == store.OpFreeze {
+		op.Key = store.UnlessClosed
+	}
 	command := &store.Command{ID: store.NewRequestID(c.cfg.Group.Now()), Term: c.cfg.Term, Ops: []store.Op{op}}
 	result, err := c.cfg.Write(c.ctx, c.cfg.Group, command, command.Grows())
 	if err != nil {
@@ -273,6 +288,9 @@ func (c *Cell) propose(op store.Op) (uint64, error) {
 	}
 	if result.Failure != store.Succeeded {
 		return 0, refusal(result.Failure)
+	}
+	if op.Kind < store.OpHold {
+		c.used.Store(true)
 	}
 	c.wake()
 	switch op.Kind {

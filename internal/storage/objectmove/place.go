@@ -130,7 +130,8 @@ func (c *Cell) serveClaim(op store.OwnerOp) ([]store.Owner, error) {
 	claimed := op.Objects
 	op.Objects, op.Header = nil, nil
 	err := c.cfg.Group.View(func(tx *store.Tx) error {
-		if state := tx.Ownership(); !state.AllowsMoves() || state.Generation != op.Generation {
+		state := tx.Ownership()
+		if !state.AllowsMoves() || state.Generation != op.Generation {
 			return errOtherGeneration
 		}
 		for _, o := range claimed {
@@ -138,6 +139,7 @@ func (c *Cell) serveClaim(op store.OwnerOp) ([]store.Owner, error) {
 			birth, err := c.cfg.Rules.Birth(o.Object) // the sender may not know of a directory yet
 			if err == nil && birth == c.number && !row.HasLeft() && !row.Placement.Fixed && tx.Database(o.Object) == nil {
 				op.Objects = append(op.Objects, o)
+				c.checkTicket(state, op.Peer, o.Ticket)
 			}
 		}
 		return nil

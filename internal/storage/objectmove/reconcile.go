@@ -23,7 +23,9 @@ const (
 	clockMargin = 1 << 20
 )
 
-func needsReconciliation(s store.Ownership) bool { return !s.AllowsMoves() || s.Dropped }
+var errNewCell = errors.New("a cell was created meanwhile")
+
+func needsReconciliation(s store.Ownership) bool { return (!s.AllowsMoves() || s.Dropped) && !s.Closed }
 
 // suspect has Run check whether the cells need a reconciliation.
 func (c *Cell) suspect() {
@@ -86,7 +88,7 @@ func (c *Cell) reconcile(members []uint16) error {
 	}
 	// The time keeps a restore of all cells from repeating a generation.
 	r := &reconciliation{Cell: c, members: members, before: cells, generation: uint64(time.Now().UnixMicro()), states: map[uint16]store.Ownership{}}
-	needed := false
+	needed := hasStaleRefusals(cells)
 	for _, resp := range cells {
 		needed = needed || needsReconciliation(resp.State) || resp.State.Generation != cells[c.number].State.Generation
 		r.generation = max(r.generation, resp.State.Generation+clockMargin, resp.State.Clock+clockMargin)
@@ -134,7 +136,7 @@ func (r *reconciliation) freeze() (namespaces []string, err error) {
 		return nil, err
 	}
 	if !slices.Equal(members, r.members) { // the new cell may have adopted objects
-		return nil, errors.New("a cell was created meanwhile")
+		return nil, errNewCell
 	}
 	cells, err := r.askAll(members, &Request{Verb: Describe})
 	if err != nil {
@@ -186,6 +188,9 @@ func (r *reconciliation) compare(namespace string) error {
 func (r *reconciliation) correct(objects map[string]map[uint16]store.Owner) error {
 	byCell := map[uint16][]store.Owner{}
 	for object, rows := range objects {
+		if err := r.requireBirthCell(rows); err != nil {
+			return err
+		}
 		if isSetBack(rows, r.states, r.before) {
 			r.lost++
 			r.examples = append(r.examples, strings.TrimPrefix(object, "~"))[:min(r.lost, maxExamples)]

@@ -238,6 +238,9 @@ type Ownership struct {
 
 	// Forked means that the cell may have lost commits since it was last reconciled, so its rows cannot be trusted.
 	Forked bool `json:"forked,omitempty"`
+	// Closed means that the cell is vacant for good, and about to be deleted. Forked is set too, because that stops moves, and
+	// keeps earlier releases from serving objects.
+	Closed bool `json:"closed,omitempty"`
 
 	// SetBack counts the objects that continue empty or from an earlier copy since the reconciliation at SetBackAt, in Unix
 	// milliseconds. Only the cell that led it has these fields.
@@ -260,8 +263,20 @@ func (tx *Tx) forkOwnership() {
 	if tx.uses(Cells | Owners) {
 		o := tx.Ownership()
 		o.Forked, o.Frozen, o.Holds, o.SetBack = true, false, nil, 0
+		o.Closed = false
 		tx.SetMeta(ownershipName, o)
 	}
+}
+
+// StartClock sets Ownership.Clock. Use it only before the database is replicated.
+func (tx *Tx) StartClock(clock uint64) { tx.SetMeta(ownershipName, Ownership{Clock: clock}) }
+
+// IsVacant reports whether a further cell has no object, no copy of one, and no record of one that is elsewhere.
+func (tx *Tx) IsVacant() bool {
+	has := func(e Extension, rows string) bool {
+		return tx.uses(e) && tx.queryInt("SELECT EXISTS (SELECT 1 FROM "+rows+")") != 0
+	}
+	return !has(Databases, "databases WHERE name IS NOT NULL") && !has(Owners, "owners") && !has(Owners, "arrivals") && tx.Err() == nil
 }
 
 // AllowsMoves reports whether the cell takes part in moves now.

@@ -206,7 +206,7 @@ func TestCopyInRoundsEqualsTheObject(t *testing.T) {
 
 // An operation that is valid but cannot be applied would stop its group.
 func FuzzOwnerOpsApply(f *testing.F) {
-	for kind := OpBeginCopy; kind <= OpThaw; kind++ {
+	for kind := OpBeginCopy; kind <= OpClose; kind++ {
 		data, _ := cbor.Marshal(OwnerOp{
 			Peer:    2,
 			Copy:    1,
@@ -227,4 +227,41 @@ func FuzzOwnerOpsApply(f *testing.F) {
 		c.apply(op)
 		c.apply(op)
 	})
+}
+
+func TestOnlyAVacantCellCloses(t *testing.T) {
+	for name, prepare := range map[string]func(*ownerCell){
+		"an object":        func(c *ownerCell) { c.apply(resetOp(1, 1)) },
+		"an empty object":  func(c *ownerCell) { c.adoptEmpty(1) },
+		"a reservation":    func(c *ownerCell) { c.step(OpReserve, OwnerOp{Peer: 2}, Owner{}) },
+		"a hold":           func(c *ownerCell) { c.apply(Op{Kind: OpHold, Key: "backup", Delta: 1000, Owners: &OwnerOp{}}) },
+		"a reconciliation": func(c *ownerCell) { c.step(OpFreeze, OwnerOp{Generation: 5}, Owner{}) },
+	} {
+		c := newOwnerCell(t, 1)
+		prepare(c)
+		if c.apply(Op{Kind: OpClose, Owners: &OwnerOp{}}).Failure == Succeeded {
+			t.Errorf("a cell with %s has closed", name)
+		}
+	}
+}
+
+func TestClosedCellTakesNothingUntilAForkOrAnEarlierReleaseOpensIt(t *testing.T) {
+	for _, open := range []func(*ownerCell){
+		func(c *ownerCell) { update(t, c.DB, func(tx *Tx) { tx.Fork(20, c.now) }) },
+		func(c *ownerCell) { c.step(OpFreeze, OwnerOp{Generation: 5}, Owner{}) },
+	} {
+		c := newOwnerCell(t, 1)
+		c.step(OpClose, OwnerOp{}, Owner{})
+		for _, op := range []Op{
+			resetOp(1, 1),
+			{Kind: OpReserve, Owners: &OwnerOp{Peer: 2, Objects: []Owner{{Object: movedObject}}}},
+			{Kind: OpFreeze, Key: UnlessClosed, Owners: &OwnerOp{Generation: 5}},
+		} {
+			if c.apply(op).Failure == Succeeded {
+				t.Errorf("a closed cell has applied operation %d", op.Kind)
+			}
+		}
+		open(c)
+		expectEqual(t, "failure of a commit", c.apply(resetOp(1, 1)).Failure, Succeeded)
+	}
 }

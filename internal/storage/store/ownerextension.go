@@ -29,7 +29,13 @@ const (
 	OpFreeze  OpKind = 94 // start the reconciliation Generation
 	OpCorrect OpKind = 95 // bring rows into the states that the reconciliation has chosen
 	OpThaw    OpKind = 96 // end the reconciliation, which has set back SetBack objects
+
+	OpClose OpKind = 97 // take no objects any more, provided that the cell is vacant
 )
+
+// UnlessClosed as the Key of OpFreeze makes it fail in a closed cell. A leader of release 0.5 omits it, and so opens the cell
+// again on the replicas of all releases.
+const UnlessClosed = "unless closed"
 
 // The failures of these operations, and of commits.
 const (
@@ -55,7 +61,7 @@ type OwnerOp struct {
 type ownerExtension struct{}
 
 var ownerLayout = layout{
-	bit: Owners, firstOp: OpBeginCopy, lastOp: OpThaw, schema: ownerSchema,
+	bit: Owners, firstOp: OpBeginCopy, lastOp: OpClose, schema: ownerSchema,
 	tables: []table{{50, "owners", 15}, {51, "arrivals", 11}},
 }
 
@@ -111,6 +117,10 @@ func (ownerExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
 	var number uint64
 	var failure Failure
 	switch {
+	case op.Kind == OpClose:
+		failure = c.close()
+	case c.state.Closed && op.Key == UnlessClosed:
+		failure = OtherGeneration
 	case op.Kind >= OpJoin:
 		failure = c.reconcile(op.Kind)
 	case op.Kind >= OpHold:
@@ -126,6 +136,17 @@ func (ownerExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {
 		tx.SetMeta(ownershipName, c.state)
 	}
 	return OpResult{Number: int64(number)}, failure
+}
+
+func (c *ownerChange) close() Failure {
+	switch {
+	case c.state.IsHeld(c.now):
+		return Held
+	case c.self == 0 || !c.state.AllowsMoves() || !c.tx.IsVacant():
+		return ConditionFailed
+	}
+	c.state.Closed, c.state.Forked = true, true
+	return Succeeded
 }
 
 // hold applies OpHold and OpRenewHold. Whatever breaks a lapsed hold also deletes it, so wrong clocks cannot hide that.
@@ -151,6 +172,7 @@ func (c *ownerChange) reconcile(kind OpKind) Failure {
 		s.Generation, s.Clock = c.Generation, max(s.Clock, c.Generation)
 	case kind == OpFreeze && c.Generation > max(s.Generation, s.Clock):
 		s.Generation, s.Frozen, s.Dropped, s.Holds = c.Generation, true, false, nil
+		s.Closed = false
 	case kind == OpJoin || !s.IsFrozenFor(c.Generation):
 		return OtherGeneration
 	case kind == OpCorrect:

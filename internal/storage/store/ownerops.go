@@ -192,5 +192,8 @@ func (c *ownerChange) correct(key []byte, row, arg Owner) {
 // because an object can leave and return within one.
 func (tx *Tx) MayCommit(object string, epoch uint64) bool {
 	row := tx.Owner(object)
+	if row.State == Unlisted && tx.Settings().Cell != 0 && tx.Ownership().Closed {
+		return false
+	}
 	return !row.HasLeft() && row.Epoch == epoch
 }
