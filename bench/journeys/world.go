@@ -95,7 +95,12 @@ func (w *world) grow(ctx context.Context, code string) error {
 	if err := cluster.WaitInSync(ctx, setupTimeout, w.cluster.Members()...); err != nil {
 		return err
 	}
-	return w.awaitReplicas(ctx)
+	if err := w.awaitReplicas(ctx); err != nil || !w.quiet {
+		return err
+	}
+	// A quiet site has only one user here, whom the primary would follow.
+	_, err := w.nodeIn("fra").Exec(ctx, "state", "move", function, "fra-1")
+	return err
 }
 
 func (w *world) startAPI() error {
