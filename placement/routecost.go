@@ -67,6 +67,13 @@ func (c *RouteCost) StaysAt() perigee.NodeID {
 // Sequential reports whether the route makes several round trips, even if they seem equally long from every node.
 func (c *RouteCost) Sequential() bool { return c != nil && c.sequential }
 
+// WithoutTrials returns a copy for requests that differ too much for their results to be compared.
+func (c *RouteCost) WithoutTrials() *RouteCost {
+	out := *c
+	out.sequential, out.trialRegion = false, ""
+	return &out
+}
+
 // FollowsData reports whether the route's data affects where it runs.
 func (c *RouteCost) FollowsData() bool { return c != nil && c.times != nil }
 

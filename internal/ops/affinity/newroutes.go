@@ -4,6 +4,7 @@ import (
 	"net/http"
 	"path"
 	"slices"
+	"strings"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
@@ -22,7 +23,7 @@ func costOfNewRoutes(p *placement.Profile, fn *perigee.Function, v *perigee.View
 	assumed := *p
 	assumed.Routes = []placement.RouteProfile{{Name: "new routes", Trips: []placement.RoundTrips{{To: []string{placement.OwnState}, Count: 2}}}}
 	if costs := assumed.Costs(fn, v); costs != nil && costs[0].FollowsData() {
-		return &costs[0]
+		return costs[0].WithoutTrials()
 	}
 	return nil
 }
@@ -30,6 +31,14 @@ func costOfNewRoutes(p *placement.Profile, fn *perigee.Function, v *perigee.View
 func followsPrimary(r placement.RouteProfile) bool {
 	r.Trips = slices.DeleteFunc(slices.Clone(r.Trips), func(t placement.RoundTrips) bool { return !slices.Contains(t.To, placement.OwnState) })
 	return r.Sequential()
+}
+
+// maxRequestsOfNewRoutes is the number of requests from which a wildcard counts as a route of its own.
+const maxRequestsOfNewRoutes = 100
+
+// mixesNewRoutes reports whether a route is a young wildcard, in whose mean the files hide the pages with several queries.
+func mixesNewRoutes(r *placement.RouteProfile) bool {
+	return r.Requests < maxRequestsOfNewRoutes && r.Variance > 0 && !r.Sequential() && strings.Contains(r.Name, "*")
 }
 
 // probablyUsesData reports whether a request is a write, or a page of a signed-in user. Browsers send cookies for files too.

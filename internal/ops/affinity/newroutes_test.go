@@ -18,6 +18,8 @@ func TestNewRoutesStartAtThePrimaryIfAKnownOneFollowsIt(t *testing.T) {
 		{"0.6", "", placement.OwnState, "GET /home", false, false},
 		{"0.6", "", placement.OwnState, "GET /site.css", true, false},
 		{"0.6", "", placement.OwnState, "GET /about", true, false},
+		{"0.6", "", placement.OwnState, "GET /new/home", true, true},
+		{"0.6", "", placement.OwnState, "GET /old/home", true, false},
 		{"0.6", "", database, "POST /notes", false, false},
 		{"0.6", "local", placement.OwnState, "GET /home", true, false},
 		{"0.5", "", placement.OwnState, "POST /notes", false, false},
@@ -38,6 +40,8 @@ func TestNewRoutesStartAtThePrimaryIfAKnownOneFollowsIt(t *testing.T) {
 		s := New(Config{Self: syd})
 		s.install(s.function("shop"), &placement.Profile{Routes: []placement.RouteProfile{
 			{Name: "GET /about"},
+			{Name: "GET /new/*", Requests: 5, Variance: 2},
+			{Name: "GET /old/*", Requests: 500, Variance: 2},
 			{Name: "POST /login", Trips: []placement.RoundTrips{{To: []string{c.knownGoesTo}, Count: 3}}},
 		}}, 1, v)
 

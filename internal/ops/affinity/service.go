@@ -171,11 +171,12 @@ func (s *Service) RouteCost(fn *perigee.Function, method, path string, class pla
 	if t.costs == nil {
 		return nil
 	}
-	if i, ok := t.routes.Match(method, path, class); ok {
-		return &t.costs[i]
-	}
-	if t.newRoutes != nil && probablyUsesData(method, path, class) {
+	i, known := t.routes.Match(method, path, class)
+	if t.newRoutes != nil && (!known || mixesNewRoutes(&t.profile.Routes[i])) && probablyUsesData(method, path, class) {
 		return t.newRoutes
+	}
+	if known {
+		return &t.costs[i]
 	}
 	return &t.other
 }
