@@ -87,6 +87,20 @@ func TestRivalWritersNeverReplaceASavedSegment(t *testing.T) {
 	}
 }
 
+func TestLaterClaimContestsTheHeadUntilTheNextSegment(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f, ctx := newUnconditionalFixture(t), t.Context()
+		must(f.group.takeOver(ctx, f.head))
+		f.group = must(NewSite(f.bucket, f.Genesis)).Group("shop")
+		for _, want := range []bool{true, false} {
+			if got := must(f.group.Head(ctx)).Contested; got != want {
+				t.Errorf("Contested is %v", got)
+			}
+			f.segment(nil)
+		}
+	})
+}
+
 func TestStreamWithClaimsIsSearchedPrunedAndDeleted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f, ctx := newUnconditionalFixture(t), t.Context()
