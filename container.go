@@ -15,9 +15,12 @@ type Container struct {
 	Workdir       string   `toml:"workdir" json:"-"`                   // working directory; "" = /app with Add, otherwise the image's
 	Port          int      `toml:"port" json:"-"`                      // TCP port of the server; 0 = the only one that the image exposes, or DefaultContainerPort
 	Architectures []string `toml:"architectures" json:"-"`             // architectures to deploy; nil = those of the cluster's nodes that the image has
-	Protocol      string   `toml:"protocol" json:"protocol,omitempty"` // ProtocolHTTP, ProtocolH2C or ProtocolLambda; "" = ProtocolHTTP
+	Protocol      string   `toml:"protocol" json:"protocol,omitempty"` // one of the Protocol constants; "" = ProtocolHTTP
 	Startup       Duration `toml:"startup" json:"startup,omitempty"`   // time for an instance to become ready; 0 = DefaultContainerStartup
 	Idle          Duration `toml:"idle" json:"idle,omitempty"`         // time without requests until an instance stops; 0 = DefaultContainerIdle
+
+	Spread        bool     `toml:"spread" json:"spread,omitempty"`                // every replica runs an instance, instead of only one
+	RunEntrypoint []string `toml:"run_entrypoint" json:"run_entrypoint,omitzero"` // replaces the entry point for commands; empty = none, nil = the container's
 
 	Images []Image       `toml:"-" json:"images,omitempty"` // the build lists one for each architecture; their commands and variables are in the bundle
 	Events *LambdaEvents `toml:"-" json:"events,omitempty"` // the build sets this for ProtocolLambda
@@ -28,6 +31,7 @@ const (
 	ProtocolHTTP   = "http"
 	ProtocolH2C    = "h2c"
 	ProtocolLambda = "lambda"
+	ProtocolNone   = "none" // a background worker, which takes no requests
 )
 
 // Defaults for the omitted keys of a container function.
@@ -56,6 +60,11 @@ func (c *Container) ImageFor(arch string) *Image {
 		}
 	}
 	return nil
+}
+
+// IsBackgroundWorker reports whether the function is a container with ProtocolNone.
+func (m *Manifest) IsBackgroundWorker() bool {
+	return m.Container != nil && m.Container.Protocol == ProtocolNone
 }
 
 // Layers returns the layers of all architectures, without duplicates. A WebAssembly function has none.

@@ -38,6 +38,19 @@ func TestContainerRefusesKeysThatItWouldIgnore(t *testing.T) {
 	}
 }
 
+func TestBackgroundWorkerRefusesKeysThatNeedRequests(t *testing.T) {
+	const worker = containerManifest + "container.protocol = 'none'\n"
+	m, err := ParseManifest("f.toml", []byte(worker+"private = true"))
+	if err != nil || UnsupportedManifestKey(m, 8) == "" {
+		t.Fatalf("it is invalid, or an earlier release would accept it: %v", err)
+	}
+	for _, lines := range []string{"", "private = true\nhealth = '/up'", "private = true\ncontainer.idle = '1m'", "private = true\non = [{cron = '@daily'}]"} {
+		if _, err := ParseManifest("f.toml", []byte(worker+lines)); err == nil || !strings.Contains(err.Error(), "takes no requests") {
+			t.Errorf("%q: got %v", lines, err)
+		}
+	}
+}
+
 func TestEnvironmentChangesSingleContainerKeys(t *testing.T) {
 	top, doc, err := DecodeManifest("f.toml", []byte(containerManifest+"limits.cpu = 2\n[environments.staging]\ncontainer.port = 81\nlimits.cpu = 0.5"))
 	if err != nil {

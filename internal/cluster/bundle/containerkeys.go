@@ -86,6 +86,9 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	if err := command.CheckArgs(k.Entrypoint); err != nil {
 		c.addProblem("container.entrypoint", "%v", err)
 	}
+	if err := command.CheckArgs(k.RunEntrypoint); err != nil {
+		c.addProblem("container.run_entrypoint", "%v", err)
+	}
 	if err := command.CheckArgs(k.Command); err != nil {
 		c.addProblem("container.command", "%v", err)
 	}
@@ -98,7 +101,10 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	for i, arch := range k.Architectures {
 		c.checkOneOf(fmt.Sprintf("container.architectures[%d]", i), arch, Architectures()...)
 	}
-	c.checkOneOf("container.protocol", k.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda)
+	c.checkOneOf("container.protocol", k.Protocol, perigee.ProtocolHTTP, perigee.ProtocolH2C, perigee.ProtocolLambda, perigee.ProtocolNone)
+	if m.IsBackgroundWorker() {
+		c.checkBackgroundWorker(m)
+	}
 	c.checkContainerTime("container.startup", k.Startup, 5*time.Minute)
 	c.checkContainerTime("container.idle", k.Idle, 30*24*time.Hour)
 	c.refuseKeysBesideContainer(m)
@@ -155,6 +161,24 @@ func (c *manifestChecker) refuseKeysBesideContainer(m *perigee.Manifest) {
 	if isLambda && m.Container.Port != 0 {
 		c.addProblem("container.port", `a program with protocol = "lambda" asks for its events and needs no port: remove the key`)
 	}
+}
+
+// checkBackgroundWorker rejects the keys that need requests.
+func (c *manifestChecker) checkBackgroundWorker(m *perigee.Manifest) {
+	const cause = `a container with protocol = "none" takes no requests`
+	if !m.Private {
+		c.addProblem("container.protocol", "%s: add private = true at the top of the manifest", cause)
+	}
+	refuse := func(key string, used bool) {
+		if used {
+			c.addProblem(key, "%s: remove the key", cause)
+		}
+	}
+	refuse("health", m.Health != "")
+	refuse("on", len(m.On) > 0)
+	refuse("allowed_callers", len(m.AllowedCallers) > 0)
+	refuse("container.port", m.Container.Port != 0)
+	refuse("container.idle", m.Container.Idle != 0)
 }
 
 // checkImage checks the list of layers that the build has written.

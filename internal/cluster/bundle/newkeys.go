@@ -88,6 +88,9 @@ var manifestKeyLevels = []struct {
 	{8, `object_placement = "users"`, func(m *perigee.Manifest) bool { return m.ObjectPlacement == perigee.ObjectsNearUsers }},
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
+	{9, "container.spread", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Spread }},
+	{9, "container.run_entrypoint", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.RunEntrypoint != nil }},
+	{9, `container.protocol = "none"`, (*perigee.Manifest).IsBackgroundWorker},
 	{9, `reads = "strict"`, func(m *perigee.Manifest) bool { return m.Reads == "strict" }},
 	{9, "sql.NAME.reads = \"local\" in JavaScript", func(m *perigee.Manifest) bool {
 		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }

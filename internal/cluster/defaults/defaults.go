@@ -42,6 +42,11 @@ var (
 
 	SessionTransactions = add("0.6", usesD1, "A transaction belongs to its `env.DB.withSession()`, and `BEGIN` on `env.DB` throws in a single instance, a WebSocket's instance or a Durable Object", "It belongs to the request, and its rollback also undoes the writes that this request has run for others")
 
+	OneInstance          = add("0.6", mayHaveOneInstance, "An HTTP container has one serving instance and a stored standby, unless `container.spread` or its placement asks for more", "Every replica runs an instance, and a visitor may reach any of them")
+	ClientProbes         = add("0.6", answersProbes, "A container's probes have the route's host, `health` fails with 400 and 404, and without it a start waits while the route gives 502 to 504, and a new 5xx fails the deploy", "`health` is requested at `NAME.internal`, and without it any status passes")
+	CheckedSecrets       = add("0.6", hasContainerSecrets, "A container must start with a changed secret before that is stored, and a forced change or a removal stops the old instance", "The change is not checked, and the old instance serves until it stops")
+	ReleaseWithoutServer = add("0.6", hasContainerRelease, "A release command fails if the image's entry point keeps the server's port open", "The deploy waits for up to an hour")
+
 	LeasedReads             = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
 	ObjectsStartInDirectory = add("0.6", (*perigee.Manifest).PlacesObjects, "A new Durable Object starts near its first caller only if a second node is nearby, and otherwise follows its users later", "It starts there even if each commit then crosses an ocean")
 	NewRoutesAtPrimary      = add("0.6", readsOnlyAtPrimary, "Until its route is learned, a write or a signed-in user's page runs at the primary if another route follows the data there", "It runs near its client")

@@ -110,6 +110,10 @@ const (
 	DNSChallenges Feature = 7
 	// Commands runs one-off commands and release commands.
 	Commands Feature = 7
+	// CommandInput passes standard input and another entry point to a container's command.
+	CommandInput Feature = 9
+	// ContainerStarts starts a container ahead of a change of its secrets, its revision or its node, and reports the result.
+	ContainerStarts Feature = 9
 	// Relays forwards packets between members whose direct path is broken, and accepts such packets.
 	Relays Feature = 7
 	// GoodRevisions keeps the revisions that record.GoodRevision names, and prefers a fallback that has passed its canary.
