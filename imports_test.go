@@ -18,7 +18,7 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                     {"internal/cluster/callgraph", "internal/cluster/feature"},
+	"placement":                     {"internal/cluster/callgraph", "internal/cluster/defaults", "internal/cluster/feature"},
 	"budget":                        nil,
 	"queue":                         nil,
 	"schedule":                      nil,

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/idempotent"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -95,6 +96,9 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			case perigee.RefusedOverloaded:
 				v.lastOverload = hop
 				if stays { // on another node, the request would only keep the lock for longer
+					return err
+				}
+				if hop.Limit == LimitConcurrency && defaults.HasOneInstance(v.fn) { // a second instance would lack the sessions
 					return err
 				}
 			case perigee.RefusedNotAllowed:

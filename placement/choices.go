@@ -27,6 +27,12 @@ type Choices struct {
 func NewChoices(fn *perigee.Function, entry perigee.NodeID, caller perigee.Region, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time) *Choices {
 	c := &Choices{requestToRoute: Demand{Function: fn, Entry: entry, Caller: caller}}
 	c.parsedRequest = newRouteRequest(&c.requestToRoute, v, nil)
+	if c.parsedRequest.oneInstance {
+		if node, found := c.parsedRequest.instanceNode(); found {
+			c.nodes = append(c.nodes, node)
+		}
+		return c
+	}
 	type rated struct {
 		rankedNode
 		candidateNode

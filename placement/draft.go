@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // planDraft is a function's placement plan under construction.
@@ -16,6 +17,8 @@ type planDraft struct {
 	fn         *perigee.Function
 	nearTarget *nearTarget
 	callees    calleeRules
+
+	oneInstance bool // see oneinstance.go
 
 	requirements           []replicaRequirement // replicas that the policy requires, recounted if a node's disk is full
 	nodes                  []eligibleNode
@@ -71,7 +74,7 @@ func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraf
 		Planner: pl, fn: fn, evaluatedPolicy: pl.nodesForPolicy(fn.Policy(), at), nearTarget: pl.resolveNearTarget(fn), callees: calleeRulesOf(fn, pl.desired),
 		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount), replicasPerZone: resizeAndZero(&at.replicasPerZone, pl.zoneCount),
 	}
-	d.nodes = at.nodes[:0]
+	d.nodes, d.oneInstance = at.nodes[:0], defaults.HasOneInstance(fn)
 	hash := hashName(fn.Name)
 	for i := range d.evaluatedPolicy.eligible {
 		s := d.evaluatedPolicy.eligible[i]
@@ -286,7 +289,11 @@ func (d *planDraft) sortKey(s *eligibleNode) uint64 {
 	if s.avoided {
 		last = 1 << 63
 	}
-	return last | uint64(s.preferListIndex)<<48 | uint64(s.nearTargetLatencyBucket)<<40 | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
+	key := last | uint64(s.preferListIndex)<<48 | uint64(s.nearTargetLatencyBucket)<<40
+	if d.oneInstance {
+		return key | d.successionKey(s)
+	}
+	return key | uint64(d.replicasPerZone[s.zone])<<20 | uint64(d.replicasPerRegion[s.region])
 }
 
 // winsTieBreak orders nodes by rendezvous score, then by ID.
@@ -303,8 +310,11 @@ func (d *planDraft) toPlan() Plan {
 		Unsatisfied: d.unmetRequirements,
 		Relaxed:     d.waivedRequirements,
 	}
+	if d.oneInstance {
+		d.warmOneReplica()
+	}
 	for _, s := range d.replicas {
-		if len(d.policy.Warm) == 0 {
+		if len(d.policy.Warm) == 0 && !d.oneInstance {
 			s.warm = true // without a warm setting, every replica is kept warm
 		}
 		if s.warm {

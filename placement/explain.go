@@ -103,6 +103,9 @@ func (r *routeRequest) explainExcluded(p *perigee.Peer) Verdict {
 		out.Reason, out.Rule = ReasonNotAllowed, fmt.Sprintf("force = %q", r.Steer.Place)
 	default:
 		out.Reason = ReasonNoCopy
+		if r.oneInstance {
+			out.Reason = ReasonOneInstance
+		}
 	}
 	return out
 }
@@ -145,6 +148,9 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 		case e.Reason == ReasonNotAllowed && !reported[e.Rule]:
 			reported[e.Rule] = true
 			out = append(out, fmt.Sprintf("%s excludes %s in %s, which is %s nearer: change the rule to allow it", e.Rule, e.Node, e.Region, saves))
+		case e.Reason == ReasonOneInstance && e.Region != best.Region && !reported["instance"]:
+			reported["instance"] = true
+			out = append(out, fmt.Sprintf("%s in %s is %s nearer: move the instance there with prefer = [%q], or run several with container.spread = true", e.Node, e.Region, saves, e.Region))
 		case e.Reason == ReasonNoCopy && !reported["copy"]:
 			reported["copy"] = true
 			out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", e.Node, e.Region, saves, e.Region))

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // Offer is the latency that an additional replica in a region would save.
@@ -43,12 +44,14 @@ func (f *Fleet) Demand(v *perigee.View, fn *perigee.Function) (*Calls, []Offer) 
 
 // newScalingSimulation returns a scaling round without delays that starts from the currently advertised replicas.
 func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, calls *Calls, w *rttCache, at *draftBuffers) *scalingRound {
-	if calls == nil {
+	if calls == nil || defaults.HasOneInstance(fn) { // no demand gives it another replica
 		calls = &Calls{}
 	}
 	calls.divideByRoute(fn, v)
 	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, skipDelays: true}
-	d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
+	if !defaults.HasOneInstance(fn) {
+		d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
+	}
 	d.assumeDemand(v, d.now)
 	return d
 }

@@ -145,7 +145,9 @@ func (pl *Planner) draftPlanWithOnDemand(fn *perigee.Function, at *draftBuffers,
 	d := newPlanDraft(pl, fn, at)
 	groups := d.markAvoidedNodes()
 	d.placeRequiredReplicas()
-	d.placeOnDemandReplicas(optional)
+	if !d.oneInstance {
+		d.placeOnDemandReplicas(optional)
+	}
 	d.placeReplicasForCallees(groups)
 	d.placeMinimumReplicas()
 	return d

@@ -13,6 +13,7 @@ const (
 	ReasonClientPrefers Reason = "client-preferred"
 	ReasonClientForces  Reason = "client-forced"
 	ReasonOnlyAllowed   Reason = "only-allowed"
+	ReasonOneInstance   Reason = "one-instance"
 	ReasonColdNearest   Reason = "cold-nearest"
 	ReasonColdFetch     Reason = "cold-fetch"
 	ReasonColdSooner    Reason = "cold-sooner"
@@ -71,6 +72,8 @@ func (r Reason) Text() string {
 		return "the node is in the location that the client forced"
 	case ReasonOnlyAllowed:
 		return "the only node in service that the hard rules allow"
+	case ReasonOneInstance:
+		return "the container has one instance, which serves all clients"
 	case ReasonColdNearest:
 		return "no node is warm, so the nearest node with the bundle on disk does a cold start"
 	case ReasonColdFetch:

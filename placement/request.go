@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // routeRequest is a request to be routed, together with the function's parsed placement policy. Route builds one per
@@ -20,12 +21,13 @@ type routeRequest struct {
 
 	avoided map[perigee.NodeID]string // see avoidedForRequest
 
+	oneInstance  bool // see oneinstance.go
 	rttEstimates rttEstimateCache
 }
 
 func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeRequest {
 	p := d.Function.Policy()
-	r := routeRequest{Demand: d, view: v, nearTarget: currentNearTarget(d.Function, v)}
+	r := routeRequest{Demand: d, view: v, nearTarget: currentNearTarget(d.Function, v), oneInstance: defaults.HasOneInstance(d.Function)}
 	r.prefer, buf, _ = parseTerms(p.Prefer, buf)
 	r.rules = compileHardRules(p, v.Desired.Regions, buf)
 	if entry := v.Observed.Nodes[d.Entry]; entry != nil {
@@ -205,6 +207,8 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 	switch {
 	case r.Steer.Mode == SteerForce:
 		return ReasonClientForces
+	case r.oneInstance:
+		return ReasonOneInstance
 	case only:
 		return ReasonOnlyAllowed
 	case o.class&classEjected != 0:

@@ -150,6 +150,11 @@ func chooseCanary(live perigee.RevisionID, plan Plan, nodes map[perigee.NodeID]*
 	if len(trying) > 0 {
 		return trying[0].ID // the list is sorted by ID, so every node picks the same canary
 	}
+	if len(plan.Warm) == 1 { // a standby must not start beside the serving replica
+		for id := range plan.Warm {
+			return id
+		}
+	}
 	for _, id := range plan.Holders {
 		if p := nodes[id]; p != nil && p.Revisions[live] >= perigee.Held {
 			return id

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 const (
@@ -281,6 +282,9 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 		tier := preferListIndex(prefer, n.NodeClaims, v.Desired.Regions)
 		if !n.Routable() || v.Desired.Revoked[id] || avoided[id] != "" || rules.excludingRuleFor(fn, n) != notExcluded ||
 			fixed && n.Revisions[fn.Live.ID] == perigee.Absent || tier > bestTier {
+			continue
+		}
+		if defaults.HasOneInstance(fn) && n.Revisions[fn.Live.ID] != perigee.Warm {
 			continue
 		}
 		if tier < bestTier {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // coordinatorHandoverPeriod is how long a former coordinator keeps advertising its replicas, so that its successor can
@@ -154,7 +155,10 @@ func (s *Scaler) updateCoordinatedFunctions(v *perigee.View, pl *Planner) {
 		return
 	}
 	s.desired, s.routableNodes, s.coordinatedFunctions = v.Desired, members, map[string]bool{}
-	for name := range v.Desired.Functions {
+	for name, fn := range v.Desired.Functions {
+		if defaults.HasOneInstance(fn) {
+			continue
+		}
 		if m := pl.scalingCoordinator(hashName(name)); m != nil && m.ID == s.self {
 			s.coordinatedFunctions[name] = true
 		}

@@ -34,7 +34,7 @@ func (v Verdict) Text() string {
 		return fmt.Sprintf("allowed, but %s", v.State)
 	case ReasonDraining:
 		return "allowed, but draining"
-	case ReasonNoCopy, ReasonDiskFull:
+	case ReasonNoCopy, ReasonDiskFull, ReasonOneInstance:
 		return "allowed, but " + v.Reason.Text()
 	case ReasonRevoked:
 		return v.Reason.Text()

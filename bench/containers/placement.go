@@ -48,7 +48,7 @@ func measurePlacement(ctx context.Context, m *machine) error {
 	if err := deployTo(ctx, cluster, "data", `placement.pin = ["fra"]`); err != nil {
 		return err
 	}
-	if err := deployTo(ctx, cluster, "app", `placement.forbid = ["syd"]`, `outbound = ["fn:data"]`); err != nil {
+	if err := deployTo(ctx, cluster, "app", `container.spread = true`, `placement.forbid = ["syd"]`, `outbound = ["fn:data"]`); err != nil {
 		return err
 	}
 	if err := watchRoutes(ctx, cluster.Client(cluster.Member("wdc-1"))); err != nil {

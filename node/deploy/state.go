@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/control"
@@ -83,6 +84,12 @@ func (d *Deployer) uploadOrder(fn *perigee.Function, planned []perigee.NodeID) [
 	avoided := placement.AvoidedForCallees(fn, v, ids, "")
 	if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return avoided[id] == "" }); i > 0 {
 		ids = withFirst(ids, ids[i])
+	}
+	if defaults.HasOneInstance(fn) {
+		serves := placement.NewPlanner(v).Plan(fn).Warm
+		if i := slices.IndexFunc(ids, func(id perigee.NodeID) bool { return serves[id] }); i > 0 {
+			ids = withFirst(ids, ids[i])
+		}
 	}
 	if primary := primaryForCanary(v, fn); primary != "" {
 		ids = withFirst(ids, primary)

@@ -43,6 +43,9 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 	}
 	isTrigger := r.Header.Get(edgeproxy.HeaderTrigger) != ""
 	caller := placement.StateCallerOf(fn.Policy(), perigee.Region(r.Header.Get(edgeproxy.HeaderEntryRegion)), l.replicator.self().Region, isTrigger)
+	if defaults.HasOneInstance(fn) && !isTrigger { // the instance does not follow the primary
+		caller = placement.StateCaller{Region: l.replicator.self().Region, EachOperation: true}
+	}
 	if routes := l.replicator.routes; routes != nil && !isTrigger && !caller.EachOperation {
 		if anchor := routes.Anchor(fn, r.Method, r.URL.Path, routestats.ClassOf(r, caller.Region)); anchor != "" {
 			caller = placement.StateCaller{Region: anchor, EachOperation: true}
