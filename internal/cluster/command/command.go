@@ -43,6 +43,11 @@ type Request struct {
 	Args     []string           `json:"args,omitempty"`
 	Timeout  time.Duration      `json:"timeout,omitempty"`
 	Time     time.Time          `json:"time"` // when the command was signed, by the cluster's clock
+
+	// The fields below need feature.CommandInput and a container.
+	Entrypoint []string `json:"entrypoint,omitempty"` // replaces the entry point; one empty word removes it
+	Stdin      bool     `json:"stdin,omitempty"`      // further requests bring the command's standard input
+	Input      *Input   `json:"input,omitempty"`      // is part of the request so that it is signed: input to a shell is code
 }
 
 // CheckArgs validates the words of a command.
@@ -84,7 +89,7 @@ func (s *Signed) Open() (*Request, error) {
 	if err := json.Unmarshal(s.Request, &r); err != nil {
 		return nil, fmt.Errorf("decode the command: %w", err)
 	}
-	if err := errors.Join(perigee.CheckLabel(r.ID), perigee.CheckLabel(r.Function), perigee.CheckLabel(string(r.Node)), CheckArgs(r.Args)); err != nil {
+	if err := errors.Join(perigee.CheckLabel(r.ID), perigee.CheckLabel(r.Function), perigee.CheckLabel(string(r.Node)), CheckArgs(r.Args), CheckArgs(r.Entrypoint)); err != nil {
 		return nil, fmt.Errorf("invalid command: %w", err)
 	}
 	if len(r.Args) > 0 && (r.Timeout <= 0 || r.Timeout > MaxTimeout) {
@@ -144,6 +149,8 @@ type Status struct {
 	Lost     int64   `json:"lost,omitempty"`     // bytes before Output that the node no longer has
 	Withheld bool    `json:"withheld,omitempty"` // the output may not pass through the node that asked for it
 	Done     bool    `json:"done,omitempty"`     // the command has ended, and no output follows
+
+	InputParts int64 `json:"input_parts,omitempty"` // the number of parts that the node has, in the reply to an Input
 }
 
 // Chunk is a part of a command's output.

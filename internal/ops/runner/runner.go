@@ -49,6 +49,10 @@ type Job struct {
 	Commands  [][]string // they run in order until one fails
 	Timeout   time.Duration
 
+	Entrypoint []string // see command.Request
+	TakesInput bool     // Feed supplies the standard input
+	input      *input
+
 	Signed      time.Time     // when the request was signed
 	StartWindow time.Duration // how long after that it can start the job; less than 15 minutes
 
@@ -123,6 +127,9 @@ func (r *Runner) Start(job Job) error {
 	ctx, stop := context.WithCancelCause(context.Background())
 	j := &run{Job: job, stop: stop, admitted: make(chan struct{})}
 	j.Info.Started = time.Now().UTC()
+	if job.TakesInput {
+		j.input = newInput()
+	}
 	j.output.readAt = time.Now() // the caller is about to read
 	if known, err := r.register(j); known != nil || err != nil {
 		stop(nil)
@@ -182,6 +189,9 @@ func (r *Runner) register(j *run) (known *run, err error) {
 func (r *Runner) execute(ctx context.Context, j *run) {
 	defer r.running.Done()
 	defer j.stop(nil)
+	if j.input != nil {
+		defer close(j.input.ended)
+	}
 	ctx, cancel := context.WithTimeoutCause(ctx, j.Timeout, fmt.Errorf("it exceeded its time limit of %v", j.Timeout))
 	defer cancel()
 	var exit int
