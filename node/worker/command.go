@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/lang/engine"
 	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
@@ -49,6 +50,7 @@ func (l *Local) RunCommand(ctx context.Context, job *runner.Job, args []string, 
 	asCaller := *rev
 	asCaller.Author = job.Info.Key
 	spec := r.newSpec(rev, b)
+	spec.command = process.CommandOptions{Stdin: job.Stdin(), Entrypoint: job.Entrypoint, Release: job.Info.Release}
 	transports, err := r.bindings.connectGuest(ctx, &asCaller, b, spec)
 	defer transports.close()
 	if err != nil {

@@ -53,6 +53,7 @@ type containerExecutor struct {
 	sandbox *sandbox.Client
 	store   *bundle.Store
 	self    func() perigee.NodeClaims
+	view    func() *perigee.View
 	usage   *usage.Table
 	budgets *billing.Budgets
 }
@@ -72,6 +73,7 @@ func newContainerExecutor(cfg Config, changed func()) *containerExecutor {
 		sandbox: client,
 		store:   cfg.Store,
 		self:    cfg.Self,
+		view:    cfg.Gossip.View,
 		usage:   cfg.Usage,
 		budgets: cfg.Budgets,
 	}
@@ -112,7 +114,7 @@ func (e *containerExecutor) RunCommand(ctx context.Context, g *guestSpec, c runt
 		return 0, runtime.Usage{}, err
 	}
 	spec.CallContext = func(call, _ context.Context) context.Context { return sqldb.WithCommand(call) }
-	return e.Executor.RunCommand(ctx, spec, c)
+	return e.Executor.RunCommand(ctx, spec, c, g.command)
 }
 
 func (e *containerExecutor) newSpec(ctx context.Context, g *guestSpec) (spec process.Spec, err error) {
@@ -132,6 +134,7 @@ func (e *containerExecutor) newSpec(ctx context.Context, g *guestSpec) (spec pro
 	spec = process.Spec{
 		Revision:    g.rev,
 		Process:     g.processes[goruntime.GOARCH],
+		Probe:       readinessProbe(m, e.view().Desired.Domain),
 		Egress:      g.egress,
 		Outbound:    g.Outbound,
 		CallContext: containerCalls(m),

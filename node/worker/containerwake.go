@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/control"
@@ -28,7 +29,7 @@ const (
 func dormantContainers(view *perigee.View, table *usage.Table, now time.Time) map[perigee.RevisionID]bool {
 	dormant := map[perigee.RevisionID]bool{}
 	for _, fn := range view.Desired.Functions {
-		if fn.Live.Manifest.Container != nil && len(fn.Policy().Warm) == 0 {
+		if fn.Live.Manifest.Container != nil && !keepsRunning(fn) {
 			dormant[fn.Live.ID] = true
 		}
 	}
@@ -52,11 +53,36 @@ func (r *Replicator) takeDormant(id perigee.RevisionID) bool {
 	return r.dormant[id] && state == perigee.TrialNone
 }
 
-// pinContainers keeps the instances running that placement.warm asks for. serving has the revisions that this node serves.
+// keepsRunning reports whether the warm replicas of a container have an instance even while they are idle.
+func keepsRunning(fn *perigee.Function) bool {
+	for _, n := range fn.Policy().Warm {
+		if n > 0 {
+			return true
+		}
+	}
+	return fn.Live.Manifest.IsBackgroundWorker()
+}
+
+// hasStandby reports whether the stored replicas of a function must run it only in place of the warm ones.
+func hasStandby(fn *perigee.Function) bool {
+	return defaults.HasOneInstance(fn) || fn.Live.Manifest.IsBackgroundWorker()
+}
+
+// runsAsPlanned reports whether a container has warm replicas, and each of them has an instance.
+func runsAsPlanned(view *perigee.View, id perigee.RevisionID, plan placement.Plan) bool {
+	for node := range plan.Warm {
+		if p := view.Observed.Nodes[node]; p == nil || p.Revisions[id] != perigee.Warm || p.Stopped[id] > 0 {
+			return false
+		}
+	}
+	return len(plan.Warm) > 0
+}
+
+// pinContainers applies keepsRunning. serving has the revisions that this node serves.
 func (r *Replicator) pinContainers(serving map[*perigee.Function]placement.Plan) {
 	pinned := map[perigee.RevisionID]bool{}
 	for fn, plan := range serving {
-		if fn.Live.Manifest.Container == nil || len(fn.Policy().Warm) == 0 {
+		if fn.Live.Manifest.Container == nil || !keepsRunning(fn) {
 			continue
 		}
 		pinned[fn.Live.ID] = plan.Warm[r.self().ID]
@@ -105,6 +131,25 @@ func (r *Replicator) ServeWake(_ http.ResponseWriter, req *http.Request) {
 	if unloaded {
 		r.warmUp(h.rev)
 	}
+}
+
+// StartContainer loads a revision that is about to get this node's requests, and waits until it has an instance.
+func (r *Replicator) StartContainer(ctx context.Context, rev *perigee.Revision) error {
+	defer r.trackWaiter(rev.ID)()
+	if err := r.loadOnDemand(ctx, rev); err != nil {
+		return err
+	}
+	if err := r.containers.Start(ctx, rev.ID); err != nil {
+		return err
+	}
+	r.publishStatus()
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if h := r.lookup(rev.ID); h != nil {
+		h.lastRequestUnixNanos.Store(time.Now().UnixNano())
+		h.reservedUntil = time.Now().Add(onDemandRevisionRetention)
+	}
+	return nil
 }
 
 // StopContainers stops all instances, and returns when they have exited. None starts afterwards.

@@ -217,7 +217,7 @@ func (r *Replicator) recordAttempt(id perigee.RevisionID, err error) {
 	if errors.As(err, &refused) || errors.Is(err, runtime.ErrQuarantined) || errors.Is(err, errCanaryFailed) {
 		wait = rejectedModuleBackoff
 	}
-	r.backoffs[id] = retryBackoff{err: err, attempts: f.attempts + 1, retryAt: time.Now().Add(wait)}
+	r.backoffs[id] = retryBackoff{err: err, attempts: f.attempts + 1, retryAt: time.Now().Add(wait), secrets: f.secrets}
 }
 
 // LastError returns the error of the last attempt to download or load a revision, or nil.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -35,6 +36,7 @@ type guestSpec struct {
 	processes map[string]bundle.Process
 	egress    *egress.Transport
 	lazy      bool // see process.Spec
+	command   process.CommandOptions
 }
 
 // executorOf returns the executor that runs a revision.

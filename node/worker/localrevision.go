@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -21,6 +22,8 @@ type localRevision struct {
 	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
+	trial *process.Trial // gets the probes instead of the loaded revision; set only by TrySecrets
+
 	firstRequest atomic.Pointer[time.Time] // see firstRequestTime
 
 	responseCount atomic.Uint64 // responses since the revision was loaded
@@ -30,6 +33,7 @@ type localRevision struct {
 	totalRequestNanos atomic.Int64   // total request duration in nanoseconds
 
 	keepUntil     time.Time // guarded by mu: keep a revision downloaded on demand until this time
+	reservedUntil time.Time // guarded by mu: a standby keeps the instance that it has started for a handover until this time
 	unneededSince time.Time // guarded by mu: when the revision became unneeded; zero if it is needed
 	rollbackOnly  bool      // guarded by mu: kept only for rollbacks
 }

@@ -11,6 +11,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -28,13 +30,24 @@ type probeResult struct {
 	summary        string // describes the request and its result
 	failed         bool
 	usedHealthPath bool // the probe used the health path, which even a first revision must pass
+	neverStarted   bool // only the proxy in a container responds, which fails even a first revision
 	retryable      bool // a retry may succeed
 }
 
 // probe sends a test request to a revision during its canary run. The health path must respond with a status below 500.
 // Without a health path, the first route is requested before the revision goes live, and only a crash or an exception
-// fails it.
+// fails it. A container's exceptions show only as a status of 500 or more.
 func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
+	got := r.probeWithRetries(rev, h)
+	if r.lifetimeCtx.Err() == nil {
+		r.canaries.recordProbe(rev.ID, got)
+	}
+}
+
+func (r *Replicator) probeWithRetries(rev *perigee.Revision, h *localRevision) probeResult {
+	if rev.Manifest.IsBackgroundWorker() {
+		return probeResult{summary: "the process is running"}
+	}
 	ask := r.probeRoute
 	if rev.Manifest.Health != "" {
 		ask = r.probeHealth
@@ -46,9 +59,7 @@ func (r *Replicator) probe(rev *perigee.Revision, h *localRevision) {
 		}
 		backoff.Sleep(r.lifetimeCtx, probeRetryDelay)
 	}
-	if r.lifetimeCtx.Err() == nil {
-		r.canaries.recordProbe(rev.ID, got)
-	}
+	return got
 }
 
 // Answered waits for a revision's probe result. It returns an error if the canary run failed. probeSummary is empty if
@@ -70,9 +81,9 @@ func (r *Replicator) StartWarning(id perigee.RevisionID) string { return r.wasm.
 func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.lifetimeCtx, healthProbeTimeout)
 	defer cancel()
-	host, path := rev.Manifest.Name+".internal", rev.Manifest.Health
-	code, err := r.sendProbe(ctx, rev, h, host, path, func() {})
-	got := probeResult{summary: fmt.Sprintf("GET %s: %d", path, code), failed: err != nil || code >= 500, usedHealthPath: true}
+	path := rev.Manifest.Health
+	code, err := r.sendProbe(ctx, rev, h, path, readinessProbe(&rev.Manifest, r.gossip.View().Desired.Domain), func() {})
+	got := probeResult{summary: fmt.Sprintf("GET %s: %d", path, code), failed: err != nil || !process.IsHealthy(&rev.Manifest, code), usedHealthPath: true}
 	if err != nil {
 		got.summary = fmt.Sprintf("GET %s: %v", path, err)
 	}
@@ -83,25 +94,28 @@ func (r *Replicator) probeHealth(rev *perigee.Revision, h *localRevision) probeR
 func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeResult {
 	ctx, cancel := context.WithTimeout(r.lifetimeCtx, routeProbeTimeout)
 	defer cancel()
-	var route perigee.Route
-	if len(rev.Manifest.Routes) > 0 {
-		route = rev.Manifest.Routes[0]
-	}
-	if route.Host == "" {
-		route.Host = rev.Manifest.Name + "." + r.gossip.View().Desired.Domain
-	}
-	code, err := r.sendProbe(ctx, rev, h, route.Host, route.Path, func() { time.AfterFunc(streamingProbeDuration, cancel) })
-	at := "https://" + route.Host + cmp.Or(route.Path, "/")
+	route := probedRoute(&rev.Manifest, r.gossip.View().Desired.Domain)
+	code, err := r.requestRoute(ctx, rev, h, route, cancel)
+	at := "https://" + route.Host + route.Path
 	if code > 0 && ctx.Err() != nil {
 		err = nil // the probe itself canceled a long response
 	}
 	if err == nil {
-		return probeResult{summary: fmt.Sprintf("GET %s: %d", at, code)}
+		got := probeResult{summary: fmt.Sprintf("GET %s: %d", at, code)}
+		if code < http.StatusInternalServerError || !defaults.ProbesAsClient(&rev.Manifest) {
+			return got
+		}
+		if serving, _ := r.probeServingRevision(h, route); serving == code {
+			return probeResult{summary: got.summary + "; the serving revision gives the same status"}
+		}
+		got.failed, got.retryable = true, true
+		got.neverStarted = process.IsStarting(code) && defaults.IsServerOrWorker(&rev.Manifest) && !rev.Manifest.KeepsState() // a new function has no stores yet
+		return got
 	}
 	var thrown uncaughtException
 	if errors.As(err, &thrown) {
 		text := fmt.Sprintf("GET %s: %v", at, err)
-		if r.servingRevisionThrows(rev, route, thrown) {
+		if _, serving := r.probeServingRevision(h, route); errors.Is(serving, thrown) {
 			return probeResult{summary: text + "; the serving revision throws the same exception"}
 		}
 		return probeResult{summary: text, failed: true, retryable: true}
@@ -119,42 +133,93 @@ type uncaughtException string
 
 func (e uncaughtException) Error() string { return "uncaught exception: " + string(e) }
 
-// servingRevisionThrows reports whether the serving revision of a function throws the same exception on a route. If so, the
-// probe says nothing about the new revision: a webhook receiver, for example, may parse the body of every request.
-func (r *Replicator) servingRevisionThrows(rev *perigee.Revision, route perigee.Route, thrown uncaughtException) bool {
+// probeServingRevision requests a route from the revision that next is to replace, if any. If both fail in the same way, the
+// probe says nothing about the new one: a webhook receiver, for example, may parse the body of every request.
+func (r *Replicator) probeServingRevision(next *localRevision, route perigee.Route) (code int, err error) {
 	view := r.gossip.View()
-	fn := view.Desired.Functions[rev.Manifest.Name]
+	fn := view.Desired.Functions[next.rev.Manifest.Name]
 	if fn != nil {
 		fn = r.rollouts.On(view, fn, r.self().ID)
 	}
-	ctx, cancel := context.WithTimeout(r.lifetimeCtx, healthProbeTimeout)
+	if fn == nil || fn.Live.ID == next.rev.ID && next.trial == nil {
+		return 0, nil
+	}
+	timeout := healthProbeTimeout
+	if c := fn.Live.Manifest.Container; c != nil {
+		timeout += c.StartupTimeout()
+	}
+	ctx, cancel := context.WithTimeout(r.lifetimeCtx, timeout)
 	defer cancel()
-	if fn == nil || fn.Live.ID == rev.ID || r.loadOnDemand(ctx, fn.Live) != nil {
-		return false
-	}
+	err = r.loadOnDemand(ctx, fn.Live)
 	h := r.lookup(fn.Live.ID)
-	if h == nil {
-		return false
-	}
-	_, err := r.sendProbe(ctx, fn.Live, h, route.Host, route.Path, func() { time.AfterFunc(streamingProbeDuration, cancel) })
-	return errors.Is(err, thrown)
-}
-
-// sendProbe sends a request to a revision as a gateway would. It calls onResponseStart when the response starts and
-// returns the status, or 0 if there was no response.
-func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *localRevision, host, path string, onResponseStart func()) (code int, err error) {
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, (&url.URL{Scheme: "http", Host: host, Path: cmp.Or(path, "/")}).String(), nil)
-	if err != nil {
+	if err != nil || h == nil {
 		return 0, err
 	}
-	req.RequestURI, req.RemoteAddr = req.URL.RequestURI(), "127.0.0.1:0"
-	req.Header = http.Header{
-		"User-Agent": {"perigee/" + perigee.Version}, "X-Forwarded-Proto": {"https"}, "X-Forwarded-Host": {host},
-		"X-Forwarded-For": {"127.0.0.1"},
+	return r.requestRoute(ctx, fn.Live, h, route, cancel)
+}
+
+// requestRoute probes a route, and ends a long response with cancel.
+func (r *Replicator) requestRoute(ctx context.Context, rev *perigee.Revision, h *localRevision, route perigee.Route, cancel func()) (code int, err error) {
+	asked := stripRoutePrefix(&rev.Manifest, r.gossip.View().Desired.Domain, newProbe(route.Host, route.Path))
+	return r.sendProbe(ctx, rev, h, route.Path, asked, func() { time.AfterFunc(streamingProbeDuration, cancel) })
+}
+
+// probedRoute returns a function's first route, with its host and path filled in.
+func probedRoute(m *perigee.Manifest, domain string) (route perigee.Route) {
+	if len(m.Routes) > 0 {
+		route = m.Routes[0]
 	}
-	asked := stripRoutePrefix(&rev.Manifest, r.gossip.View().Desired.Domain, req)
+	if m.Private && defaults.ProbesAsClient(m) {
+		domain = "internal" // as in the calls of other functions
+	}
+	route.Host, route.Path = cmp.Or(route.Host, m.Name+"."+domain), cmp.Or(route.Path, "/")
+	return route
+}
+
+// readinessProbe returns the request for the health path, or else for the first route, as the function sees it.
+func readinessProbe(m *perigee.Manifest, domain string) *http.Request {
+	route := probedRoute(m, domain)
+	switch {
+	case m.Health == "":
+		return stripRoutePrefix(m, domain, newProbe(route.Host, route.Path))
+	case defaults.ProbesAsClient(m):
+		return newProbe(route.Host, m.Health)
+	}
+	return newProbe(m.Name+".internal", m.Health)
+}
+
+// newProbe returns a request like those that a gateway passes on.
+func newProbe(host, path string) *http.Request {
+	u := &url.URL{Scheme: "http", Host: host, Path: path}
+	return &http.Request{
+		Method:     http.MethodGet,
+		URL:        u,
+		Proto:      "HTTP/1.1",
+		ProtoMajor: 1,
+		ProtoMinor: 1,
+		Host:       host,
+		RequestURI: u.RequestURI(),
+		RemoteAddr: "127.0.0.1:0",
+		Header: http.Header{
+			"User-Agent":        {"perigee/" + perigee.Version},
+			"X-Forwarded-Proto": {"https"},
+			"X-Forwarded-Host":  {host},
+			"X-Forwarded-For":   {"127.0.0.1"},
+		},
+	}
+}
+
+// sendProbe sends a request to a revision. path is that of the request before its prefix was stripped. It calls
+// onResponseStart when the response starts and returns the status, or 0 if there was no response.
+func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *localRevision, path string, asked *http.Request, onResponseStart func()) (code int, err error) {
+	asked = asked.WithContext(ctx)
 	w := &statusRecorder{header: http.Header{}, onHeader: onResponseStart}
-	used, err := r.executorOf(rev).Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(req.URL.Path, asked.URL.Path))
+	var used runtime.Usage
+	if h.trial != nil {
+		used, err = h.trial.Invoke(ctx, w, asked)
+	} else {
+		used, err = r.executorOf(rev).Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(path, asked.URL.Path))
+	}
 	if err == nil && used.Exception != "" {
 		return w.code, uncaughtException(used.Exception)
 	}

@@ -99,7 +99,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 		switch {
 		case a.keepBundle && a.replicaState == perigee.Held && h.replicaState == perigee.Warm:
 			h.unneededSince = time.Time{}
-			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly)
+			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly || a.relieved && now.After(h.reservedUntil))
 		case a.keepBundle || r.pendingDeploys[id].fn != nil || (h.keepUntil.After(now) || r.leases.isLeased(id)) && r.placementAllows(view, h):
 			h.unneededSince = time.Time{}
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
@@ -130,16 +130,21 @@ func (r *Replicator) collectGarbage(view *perigee.View, targets map[perigee.Revi
 }
 
 // unloadIfIdleLocked unloads a revision that was loaded on demand once further requests are unlikely. A revision kept
-// for rollbacks is unloaded after unloadGracePeriod. The caller holds mu.
+// for rollbacks, or by a relieved standby, is unloaded after unloadGracePeriod. The caller holds mu.
 func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision, now time.Time, rollbackOnly bool) {
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
 	busy := r.loadOf(id, h).InFlight > 0
 	if h.rev.Manifest.Container != nil { // an instance has its own idle time, and finishes its requests after Unload
-		busy = !rollbackOnly && r.containers.Running(id)
+		busy = !rollbackOnly && r.containers.Running(id) || r.loadWaiters[id] > 0
 	}
 	if busy || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
 		return
 	}
+	r.unloadLocked(id, h)
+}
+
+// unloadLocked leaves a revision only stored. The caller holds mu.
+func (r *Replicator) unloadLocked(id perigee.RevisionID, h *localRevision) {
 	held := &localRevision{rev: h.rev, replicaState: perigee.Held}
 	held.lastRequestUnixNanos.Store(h.lastRequestUnixNanos.Load())
 	r.revisions.set(id, held)

@@ -117,6 +117,7 @@ type retryBackoff struct {
 	err      error
 	attempts int
 	retryAt  time.Time
+	secrets  string // see followContainerSecrets
 }
 
 const (
@@ -267,6 +268,7 @@ type desiredRevisionState struct {
 	replicaState perigee.Warmth // Absent means that nothing needs to be downloaded or loaded
 	keepBundle   bool
 	rollbackOnly bool // kept only for rollbacks, so it need not stay loaded
+	relieved     bool // this node is a standby, and the planned instance is running
 }
 
 // reconcile runs one reconciliation round: it starts loading missing revisions, releases unneeded ones and advertises
@@ -301,6 +303,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 			continue
 		}
 		a := r.desiredStateOfLiveRevision(view, mine, plan)
+		a.relieved = hasStandby(fn) && runsAsPlanned(view, fn.Live.ID, plan)
 		targets[mine.Live.ID], serving[mine.Live.ID] = a, true
 		have := r.replicaState(mine.Live.ID)
 		if have < a.replicaState {
@@ -312,7 +315,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 			}
 		}
 		r.reloadIfSecretsChanged(view, mine.Live, now)
-		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && r.idleStats.expectsRequest(h, now) {
+		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
 		if have < a.replicaState || checkDisk && a.replicaState > perigee.Absent && !r.store.HasRevision(mine.Live) {
@@ -352,6 +355,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 
 // reloadIfSecretsChanged reloads a loaded revision whose secrets have new values.
 func (r *Replicator) reloadIfSecretsChanged(view *perigee.View, rev *perigee.Revision, now time.Time) {
+	r.followContainerSecrets(view, rev)
 	if h := r.lookup(rev.ID); h != nil && h.replicaState == perigee.Warm && h.secretVersions != secretVersions(view.Desired, &rev.Manifest) && len(view.Desired.Unset(&rev.Manifest)) == 0 {
 		r.replicateInBackground(rev, perigee.Warm, now)
 	}

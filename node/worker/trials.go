@@ -229,7 +229,7 @@ func (t *Trials) probePending(id perigee.RevisionID) bool {
 func (t *Trials) recordProbe(id perigee.RevisionID, got probeResult) {
 	t.mu.Lock()
 	tr := t.byRev[id]
-	fails := got.failed && tr != nil && (got.usedHealthPath || !tr.isFirstRevision)
+	fails := got.failed && tr != nil && (got.neverStarted || got.usedHealthPath || !tr.isFirstRevision)
 	t.mu.Unlock()
 	if fails {
 		t.fail(id, got.summary)

@@ -39,6 +39,7 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 func (p *Project) packCode(ctx context.Context, progress io.Writer, finish func(*source.Program) error) (*bundle.Archive, error) {
 	m := p.Manifest
 	if m.Container != nil {
+		p.warnOfProcfileWorkers()
 		return p.packContainer(ctx, progress)
 	}
 	if m.Source == "" {

@@ -42,3 +42,13 @@ func (p *Project) procfileWarnings() (warnings []string) {
 	}
 	return warnings
 }
+
+// warnOfProcfileWorkers names the processes of a Procfile that a container's server does not replace.
+func (p *Project) warnOfProcfileWorkers() {
+	text, _ := strict.ReadThirdPartyConfig(filepath.Join(p.Dir, "Procfile")) // the file is optional
+	for _, line := range procfileLinePattern.FindAllStringSubmatch(string(text), -1) {
+		if process := line[1]; process != "web" && process != "release" && !p.Manifest.IsBackgroundWorker() {
+			p.warn("Procfile: the process %s (`%s`) does not run in this function: deploy it as another one, with container.protocol = \"none\" (see docs/write/containers.md)", process, line[2])
+		}
+	}
+}

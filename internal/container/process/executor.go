@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/runtime"
@@ -50,6 +51,7 @@ type Spec struct {
 	Revision *perigee.Revision
 	Process  bundle.Process // its Env includes the function's variables and secrets
 	Layers   []sandbox.Layer
+	Probe    *http.Request // asks a server for its health path, or else for its route
 
 	Egress   *egress.Transport // authorizes DNS queries and TCP connections
 	Outbound http.RoundTripper // serves plain HTTP requests, including those to bindings
@@ -111,7 +113,7 @@ func (e *Executor) Load(ctx context.Context, spec Spec) error {
 }
 
 // Reload replaces the instances of a revision, for example to change its secrets. The old ones serve until a new one is
-// ready, and go on serving if it fails.
+// ready. If it fails, they go on serving, except under defaults.CheckedSecrets: such a change was checked or forced.
 func (e *Executor) Reload(ctx context.Context, spec Spec) (err error) {
 	id, p := spec.Revision.ID, e.newPool(spec)
 	if e.Running(id) {
@@ -119,7 +121,7 @@ func (e *Executor) Reload(ctx context.Context, spec Spec) (err error) {
 	}
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if err != nil {
+	if err != nil && !(FailedToStart(err) && defaults.ChecksSecrets(p.manifest)) {
 		p.closeLocked()
 		return err
 	}
@@ -149,6 +151,15 @@ func (e *Executor) Wake(id perigee.RevisionID) {
 		p.usedAt = time.Now()
 		p.wakeLocked()
 	}
+}
+
+// Start is like Wake, but waits until the instance is ready.
+func (e *Executor) Start(ctx context.Context, id perigee.RevisionID) error {
+	p := e.poolOf(id)
+	if p == nil {
+		return runtime.ErrNotLoaded
+	}
+	return p.awaitReady(ctx)
 }
 
 // Pin sets the revisions that keep one instance running while they are idle.

@@ -43,6 +43,7 @@ type instance struct {
 	pool       *pool
 	createdAt  time.Time
 	output     *output
+	stdin      io.Reader // only a command may have one
 	calls      calls
 	inService  context.Context // this context is canceled when the instance is retired
 	endService context.CancelFunc
@@ -100,6 +101,7 @@ func (in *instance) create(ctx context.Context, args, env []string, stdout, stde
 		User:   p.spec.Process.User,
 		Memory: int64(p.memory()),
 		CPU:    p.manifest.Limits.CPU,
+		Stdin:  in.stdin,
 		Stdout: stdout,
 		Stderr: stderr,
 	})
@@ -160,6 +162,9 @@ func (in *instance) start() error {
 
 // connect sets up the instance's protocol, and returns the function that waits until the process speaks it.
 func (in *instance) connect() (awaitReady func(context.Context) error, _ error) {
+	if in.pool.manifest.IsBackgroundWorker() {
+		return in.awaitWorker, nil
+	}
 	if in.pool.lambda == nil {
 		in.server = newServer(in)
 		return in.server.awaitReady, nil

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/container/lambdaapi"
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -31,6 +32,10 @@ func (e *Executor) Invoke(ctx context.Context, id perigee.RevisionID, w http.Res
 	if p == nil {
 		return runtime.Usage{}, runtime.ErrNotLoaded
 	}
+	return p.invoke(ctx, w, r)
+}
+
+func (p *pool) invoke(ctx context.Context, w http.ResponseWriter, r *http.Request) (runtime.Usage, error) {
 	inFlight := int(p.inFlight.Add(1))
 	defer p.inFlight.Add(-1)
 	if limit := p.requestLimit(); inFlight > limit {
@@ -40,6 +45,10 @@ func (e *Executor) Invoke(ctx context.Context, id perigee.RevisionID, w http.Res
 		a.Accept()
 	}
 	x := &exchange{ResponseWriter: w, pool: p, began: time.Now()}
+	if limit := time.Duration(p.manifest.Limits.Timeout); limit > 0 && r.Header.Get("Perigee-Trigger") != "" {
+		ctx, x.timeout = withTriggerTimeout(ctx, limit)
+		defer x.timeout.stop()
+	}
 	r = r.WithContext(ctx)
 	if r.Body != nil && r.Body != http.NoBody {
 		x.body.Reader = r.Body
@@ -48,9 +57,12 @@ func (e *Executor) Invoke(ctx context.Context, id perigee.RevisionID, w http.Res
 		defer interruptReadOnCancel(ctx, w)()
 	}
 	var err error
-	if p.lambda != nil {
+	switch {
+	case p.manifest.IsBackgroundWorker():
+		http.Error(x, `This function takes no requests, because it has container.protocol = "none".`, http.StatusNotFound)
+	case p.lambda != nil:
 		err = x.invokeLambda(r)
-	} else {
+	default:
 		err = x.proxy(r)
 	}
 	if err != nil && ctx.Err() != nil {
@@ -99,6 +111,7 @@ type exchange struct {
 	began    time.Time
 	body     requestBody
 	event    *lambdaapi.Event // this is nil for a server
+	timeout  *triggerTimeout  // this is nil for a client's request
 	cold     bool             // the request has waited for a start
 	metered  bool             // the request counts in the usage
 	sent     bool             // the final response header is written
@@ -121,6 +134,7 @@ func (x *exchange) acquire(ctx context.Context) (*instance, error) {
 		return nil, x.refusal(g.err)
 	}
 	x.cold = g.cold
+	x.timeout.restart()
 	if w, ok := x.ResponseWriter.(ColdStarter); ok && g.cold {
 		w.ColdStart(time.Since(began))
 	}
@@ -133,7 +147,8 @@ func (x *exchange) refusal(err error) error {
 	if errors.Is(err, runtime.ErrOverloaded) {
 		return err
 	}
-	if w, ok := x.ResponseWriter.(runtime.Lone); ok && !w.Alone() {
+	// The node of a single instance is always the only candidate, although it has a standby.
+	if w, ok := x.ResponseWriter.(runtime.Lone); ok && (!w.Alone() || errors.Is(err, sandbox.ErrUnavailable)) {
 		return fmt.Errorf("%w: %s", ErrDown, Reason(err))
 	}
 	return asGuestError(err)
@@ -168,6 +183,7 @@ func (x *exchange) usage() runtime.Usage {
 // WriteHeader implements http.ResponseWriter.
 func (x *exchange) WriteHeader(status int) {
 	x.meter()
+	x.timeout.restart()
 	x.sent = status != http.StatusEarlyHints
 	x.ResponseWriter.WriteHeader(status)
 }
@@ -177,6 +193,7 @@ func (x *exchange) Write(p []byte) (int, error) {
 	if !x.sent {
 		x.WriteHeader(http.StatusOK)
 	}
+	x.timeout.restart()
 	x.bytesOut += int64(len(p))
 	return x.ResponseWriter.Write(p)
 }

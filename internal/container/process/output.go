@@ -2,12 +2,14 @@ package process
 
 import (
 	"errors"
+	"fmt"
 	"io"
 	"log/slog"
 	"strings"
 	"sync"
 	"sync/atomic"
 
+	"github.com/perigee-edge/perigee/internal/container/sandbox"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
@@ -18,6 +20,7 @@ const maxTailBytes = 3 << 10
 // output passes an instance's output to the function's log, within the same rate limit as for WebAssembly.
 type output struct {
 	pool *pool
+	echo io.Writer // the standard error of a command, which also gets the reports; may be nil
 
 	mu   sync.Mutex // guards the fields below
 	log  *abi.Log
@@ -53,6 +56,9 @@ func (o *output) keepLocked(l abi.Line) {
 
 // report logs a message of the node about the instance.
 func (o *output) report(text string) {
+	if o.echo != nil {
+		fmt.Fprintln(o.echo, "perigee:", text)
+	}
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.log.Renew()
@@ -106,6 +112,12 @@ func (e *startError) Error() string {
 }
 
 func (e *startError) Unwrap() error { return e.cause }
+
+// FailedToStart reports whether err is the fault of a program that never became ready, and not that of the node.
+func FailedToStart(err error) bool {
+	_, failed := errors.AsType[*startError](err)
+	return failed && !errors.Is(err, sandbox.ErrUnavailable)
+}
 
 // StartOutput returns the cause and the last output of a start that has failed, or "" for any other error.
 func StartOutput(err error) string {

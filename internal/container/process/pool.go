@@ -319,6 +319,9 @@ func (p *pool) retireIfIdle(in *instance) time.Duration {
 
 // mayStopLocked reports whether nothing needs an instance at the moment.
 func (p *pool) mayStopLocked(in *instance) bool {
+	if p.manifest.IsBackgroundWorker() {
+		return false
+	}
 	return in.state == ready && in.requests+in.sockets == 0 && !(p.pinned && in == p.instances[0])
 }
 
@@ -326,6 +329,9 @@ func (p *pool) retire(in *instance, why stopReason) {
 	p.executor.mu.Lock()
 	defer p.executor.mu.Unlock()
 	p.spent = p.spent || why == stopBudget
+	if why == stopBudget && p.manifest.IsBackgroundWorker() {
+		p.executor.goroutines.Go(p.resumeWithBudget)
+	}
 	p.retireLocked(in, why)
 	p.dispatchLocked(nil)
 }

@@ -6,7 +6,6 @@ import (
 	"fmt"
 	"net"
 	"net/http"
-	"net/url"
 	"syscall"
 	"time"
 
@@ -99,7 +98,7 @@ func (s *server) closeIdleConnections() {
 	s.http1.CloseIdleConnections()
 }
 
-// awaitReady waits until the server accepts connections and passes its health check.
+// awaitReady waits until the server accepts connections and its app responds.
 func (s *server) awaitReady(ctx context.Context) error {
 	began := time.Now()
 	for !s.accepts(ctx) {
@@ -107,23 +106,7 @@ func (s *server) awaitReady(ctx context.Context) error {
 			return fmt.Errorf("nothing accepts connections on port %d: listen on $PORT, or set container.port", s.port)
 		}
 	}
-	path := s.instance.pool.manifest.Health
-	if path == "" {
-		return nil
-	}
-	failure := errors.New("no response")
-	for {
-		err := s.checkHealth(ctx, path)
-		if err == nil {
-			return nil
-		}
-		if ctx.Err() == nil {
-			failure = err
-		}
-		if !backoff.Sleep(ctx, 4*pollInterval(began)) {
-			return fmt.Errorf("GET %s: %w", path, failure)
-		}
-	}
+	return s.awaitApp(ctx, began)
 }
 
 // accepts reports whether the server takes connections. An open port does not show that: gunicorn and Puma open theirs
@@ -154,24 +137,4 @@ func awaitClose(ctx context.Context, conn net.Conn) error {
 	}
 	_, err := conn.Read(make([]byte, 1))
 	return err
-}
-
-// checkHealth applies the rule of a canary run's probe: any status below 500 passes.
-func (s *server) checkHealth(ctx context.Context, path string) error {
-	r := &http.Request{
-		Method: http.MethodGet,
-		URL:    &url.URL{Scheme: "http", Host: serverHost, Path: path},
-		Host:   s.instance.pool.manifest.Name + ".internal",
-		Header: http.Header{"User-Agent": {"perigee/" + perigee.Version}, "X-Forwarded-Proto": {"https"}},
-		Close:  true,
-	}
-	resp, err := s.transport.RoundTrip(r.WithContext(ctx))
-	if err != nil {
-		return err
-	}
-	resp.Body.Close()
-	if resp.StatusCode >= http.StatusInternalServerError {
-		return fmt.Errorf("status %d", resp.StatusCode)
-	}
-	return nil
 }

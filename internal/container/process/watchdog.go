@@ -83,8 +83,8 @@ func (s *server) watch() {
 
 // probe returns when the server reacts in any way. Gateways already avoid a replica that responds with errors.
 func (s *server) probe(ctx context.Context) {
-	if path := s.instance.pool.manifest.Health; path != "" {
-		_ = s.checkHealth(ctx, path)
+	if s.instance.pool.manifest.Health != "" {
+		_, _ = s.sendProbe(ctx)
 		return
 	}
 	if s.ignoresClose {

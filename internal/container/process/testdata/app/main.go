@@ -16,6 +16,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -32,6 +33,11 @@ func main() {
 		status, body := call(os.Args[1], os.Args[2], strings.NewReader(identity))
 		fmt.Println("command:", status, body)
 		os.Exit(status / 400)
+	case os.Getenv("WORKER") != "":
+		for n := 0; ; n++ {
+			fmt.Println("job", n)
+			time.Sleep(100 * time.Millisecond)
+		}
 	case api != "":
 		serveEvents("http://" + api + "/2018-06-01/runtime/invocation/")
 	default:
@@ -83,11 +89,25 @@ func serveHTTP() {
 	// Like gunicorn, the server loads its app after it has opened the port.
 	loading, _ := time.ParseDuration(os.Getenv("LOADING"))
 	time.Sleep(loading)
+	if os.Getenv("GREETING") == "fatal" {
+		log.Fatal("wrong password")
+	}
 	if message := os.Getenv("FAIL"); message != "" {
 		log.Fatal(message)
 	}
+	fmt.Println("loaded")
 	http.DefaultTransport.(*http.Transport).MaxIdleConnsPerHost = 100
+	var requests atomic.Int64
 	http.HandleFunc("/", func(w http.ResponseWriter, r *http.Request) {
+		early, _ := strconv.ParseInt(os.Getenv("EARLY_REQUESTS"), 10, 64)
+		switch host := os.Getenv("ONLY_HOST"); {
+		case requests.Add(1) <= early: // like a proxy whose app is not up yet
+			w.WriteHeader(http.StatusBadGateway)
+		case host != "" && r.Host != host:
+			w.WriteHeader(http.StatusBadRequest)
+		case os.Getenv("GREETING") == "broken":
+			w.WriteHeader(http.StatusInternalServerError)
+		}
 		if trigger := r.Header.Get("Perigee-Trigger"); trigger != "" {
 			fmt.Println("trigger:", trigger)
 		}

@@ -1,0 +1,89 @@
+package process
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+)
+
+// slowRouteTime is how long a start waits for the route to respond. A server that holds a request for longer will hold those of
+// its clients too, instead of failing them.
+const slowRouteTime = 5 * time.Second
+
+// IsHealthy reports whether a status passes a function's health check. With 400 and 404, the check has not reached its handler.
+func IsHealthy(m *perigee.Manifest, status int) bool {
+	missed := status == http.StatusBadRequest || status == http.StatusNotFound
+	return status < http.StatusInternalServerError && !(missed && defaults.ProbesAsClient(m))
+}
+
+// IsStarting reports whether a status is that of a proxy, such as nginx or Thruster, whose app is not up.
+func IsStarting(status int) bool {
+	return status >= http.StatusBadGateway && status <= http.StatusGatewayTimeout
+}
+
+// awaitApp waits until the app behind an open port is up.
+func (s *server) awaitApp(ctx context.Context, began time.Time) error {
+	p := s.instance.pool
+	check := s.checkHealth
+	if p.manifest.Health == "" {
+		if !defaults.ProbesAsClient(p.manifest) {
+			return nil
+		}
+		check = s.checkRoute
+	}
+	failure := errors.New("no response")
+	for again := true; again; again = backoff.Sleep(ctx, 4*pollInterval(began)) {
+		err := check(ctx)
+		if err == nil {
+			return nil
+		}
+		if ctx.Err() == nil {
+			failure = err
+		}
+	}
+	failure = fmt.Errorf("GET %s: %w, with the host %s", p.spec.Probe.URL.Path, failure, p.spec.Probe.Host)
+	if p.manifest.Health != "" || !errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return failure
+	}
+	// This may be the app's own response, as in a maintenance mode, and its other pages may work. A deploy's probe judges it.
+	s.instance.output.report(fmt.Sprintf("the start has waited for all of container.startup (%v): if the app was up sooner, set health to a path that shows it", failure))
+	return nil
+}
+
+func (s *server) checkHealth(ctx context.Context) error {
+	status, err := s.sendProbe(ctx)
+	if err == nil && !IsHealthy(s.instance.pool.manifest, status) {
+		return fmt.Errorf("status %d", status)
+	}
+	return err
+}
+
+func (s *server) checkRoute(ctx context.Context) error {
+	wait, cancel := context.WithTimeout(ctx, slowRouteTime)
+	defer cancel()
+	status, err := s.sendProbe(wait)
+	switch {
+	case IsStarting(status):
+		return fmt.Errorf("status %d", status)
+	case wait.Err() != nil:
+		return ctx.Err()
+	}
+	return err
+}
+
+func (s *server) sendProbe(ctx context.Context) (status int, _ error) {
+	r := s.instance.pool.spec.Probe.Clone(ctx)
+	r.URL.Host, r.RequestURI, r.Close = serverHost, "", true
+	resp, err := s.transport.RoundTrip(r)
+	if err != nil {
+		return 0, err
+	}
+	resp.Body.Close()
+	return resp.StatusCode, nil
+}
