@@ -145,6 +145,7 @@ var adminRoutes = []struct {
 	{route: "POST /v1/layers", body: staleDeploy, needs: deployKey, status: 409},
 	{route: "POST /v1/layers/{digest}", request: "POST /v1/layers/" + perigee.Digest{1}.String() + "?node=none", body: staleDeploy, needs: deployKey, status: 409},
 	{route: "POST /v1/records", body: recordBody(&record.Purge{PurgeMatch: perigee.PurgeMatch{Function: "shop"}}), needs: deployKey},
+	{route: "POST /v1/functions/{function}/secrets/try", request: "POST /v1/functions/shop/secrets/try", body: recordBody(&record.Secret{Function: "shop", Name: "TOKEN"}), needs: deployKey},
 	{route: "POST /v1/records", body: recordBody(&record.Secret{Function: "shop", Name: "TOKEN"}), needs: deployKey},
 	{route: "POST /v1/records", body: recordBody(&record.Region{Info: perigee.RegionInfo{Code: "moon"}}), needs: operatorKey},
 	{route: "POST /v1/placement", body: placementChange, needs: placementKey},

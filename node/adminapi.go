@@ -35,7 +35,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 			Member:  member,
 			Monitor: n.monitor,
 			Link:    n.meshLink,
-			Drain:   n.setDraining,
+			Drain:   n.beginDrain,
 			Upgrade: n.Upgrade,
 		},
 		Commands:    &adminapi.Commands{Member: member, Runner: n.commands, Changes: n.changes, Cluster: n.membership.Genesis.Cluster},

@@ -293,6 +293,7 @@ func (n *Node) initComponents() error {
 	mux.Handle("POST /placement", n.trackPendingWrite(control.MembersOnly(n.deployer.ServeNodePlacement)))
 	mux.HandleFunc("POST /secrets/{function}/{name}/{version}", n.secrets.Serve)
 	mux.Handle("POST /containers/wake/{revision}", control.MembersOnly(n.replicator.ServeWake))
+	mux.Handle("POST /containers/start", control.MembersOnly(n.deployer.ServeContainerStart))
 	mux.Handle("POST /reach", server.ReachHandler())
 	mux.Handle("POST /web/sign", n.webCertSigner.Handler())
 	mux.Handle("POST /web/ca", control.MembersOnly(n.webCertSigner.ServeRoot))

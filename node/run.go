@@ -145,10 +145,12 @@ func (n *Node) Run(ctx context.Context) error {
 // connected. It returns early if ctx is canceled.
 func (n *Node) drain(ctx context.Context) {
 	began := time.Now()
-	n.setDraining() // gateways route elsewhere, and /readyz fails
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
+	handover, endHandover := context.WithTimeout(ctx, n.cfg.DrainTimeout/2)
+	defer endHandover()
+	n.beginDrain(handover)
 	backoff.Sleep(ctx, drainPropagationDelay)
 	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)
@@ -194,6 +196,12 @@ func (n *Node) awaitReplicaHandoff(ctx context.Context) {
 	for n.replicator.NeededHere(n.View()) && ctx.Err() == nil {
 		<-changed // closed when ctx is canceled
 	}
+}
+
+// beginDrain makes gateways route elsewhere and /readyz fail, once the containers run on their next nodes or ctx is done.
+func (n *Node) beginDrain(ctx context.Context) {
+	n.deployer.HandOverContainers(ctx)
+	n.setDraining()
 }
 
 func (n *Node) setDraining() {

@@ -1,10 +1,12 @@
 package admin
 
 import (
+	"bytes"
 	"context"
 	"crypto/ed25519"
 	"errors"
 	"fmt"
+	"net/url"
 	"slices"
 	"time"
 
@@ -22,6 +24,22 @@ func (p *Person) SetSecret(ctx context.Context, function, name string, value []b
 
 // SetSecrets is like SetSecret for several secrets. It submits them together, so a node accepts all of them or none.
 func (p *Person) SetSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) (Ack, []perigee.NodeID, error) {
+	return p.sendSecrets(ctx, function, values, policy, p.Submit)
+}
+
+// TrySecrets returns an error unless a container starts and passes its probe with these values. It changes nothing.
+func (p *Person) TrySecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) error {
+	_, _, err := p.sendSecrets(ctx, function, values, policy, func(ctx context.Context, records ...[]byte) (Ack, error) {
+		var body bytes.Buffer
+		if err := WriteFrames(&body, records...); err != nil {
+			return Ack{}, err
+		}
+		return Ack{}, p.post(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/try", &body, nil)
+	})
+	return err
+}
+
+func (p *Person) sendSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy, send func(context.Context, ...[]byte) (Ack, error)) (Ack, []perigee.NodeID, error) {
 	regions, err := p.Regions(ctx)
 	if err != nil {
 		return Ack{}, nil, err
@@ -46,7 +64,7 @@ func (p *Person) SetSecrets(ctx context.Context, function string, values map[str
 		}
 		records = append(records, b)
 	}
-	ack, err := p.Submit(ctx, records...)
+	ack, err := send(ctx, records...)
 	ids := make([]perigee.NodeID, len(to))
 	for i := range to {
 		ids[i] = to[i].Node

@@ -124,6 +124,9 @@ type Scope struct {
 	Accounts []string `json:"accounts,omitempty"`
 	// Containers lets the key run native code, which reaches the kernel of a node.
 	Containers bool `json:"containers,omitempty"`
+	// ProtectsContainers makes Containers necessary also for changing a container's secrets and for removing it. Tokens of
+	// releases before 0.6 lack it.
+	ProtectsContainers bool `json:"-" cbor:"protects_containers,omitempty"`
 }
 
 // AllowsAccount reports whether the key may add functions to an account, and set and read its budgets. A scope that lists

@@ -30,6 +30,9 @@ func TestContainersServeThroughEveryGateway(t *testing.T) {
 	c.run("a revision that cannot start never goes live", testFailedStart)
 	c.run("each Lambda instance takes one request at a time", testLambda)
 	c.run("a running replica answers while a nearer one starts", testNearerStart)
+	c.run("probes are like the requests of clients", testProbes)
+	c.run("secrets are tried before they change", testTriedSecrets)
+	c.run("a rollback and a drain start the next instance first", testHandovers) // this leaves a node drained
 }
 
 func testOneInstance(t *testing.T, c cluster) {

@@ -1,6 +1,7 @@
 package process_test
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net/http"
@@ -12,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/test/clustertest"
 	"github.com/perigee-edge/perigee/internal/test/imagetest"
 	"github.com/perigee-edge/perigee/internal/test/poll"
@@ -52,6 +54,7 @@ func (c cluster) run(name string, test func(*testing.T, cluster)) {
 // tryDeploy deploys the image. Each setting is a line of the manifest.
 func (c cluster) tryDeploy(opt admin.DeployOptions, name string, settings ...string) (perigee.RevisionID, error) {
 	m, archive := imagetest.Pack(c.t, fmt.Sprintf("name = %q\ncontainer.image = %q\n%s\n", name, c.image, strings.Join(settings, "\n")))
+	defaults.Select(m, cmp.Or(m.Compatibility, defaults.Current))
 	body := archive.Open()
 	defer body.Close()
 	opt.Layer = archive.OpenLayer

@@ -22,6 +22,9 @@ func TestContainerIsAFunctionLikeAnyOther(t *testing.T) {
 	c.run("splits and rollbacks choose the revision", testRevisions)
 	c.run("a server that is not ready fails the deploy", testNotReady)
 	c.run("instance time spends a budget", testBudget)
+	c.run("a worker needs no port", testWorker)
+	c.run("a trigger's timeout begins after the start", testSlowTrigger)
+	c.run("a release command can do without the entry point", testReleaseEntrypoint)
 }
 
 func testScaleToZero(t *testing.T, c cluster) {

@@ -20,7 +20,7 @@ type Cluster struct {
 
 	Monitor *monitor.Monitor
 	Link    *peerlink.Link
-	Drain   func()
+	Drain   func(context.Context)
 	Upgrade func(ctx context.Context, program string) error
 }
 
@@ -81,8 +81,8 @@ func (api *Cluster) tokenStatuses() []admin.TokenStatus {
 	return out
 }
 
-func (api *Cluster) serveDrain(*http.Request) (any, error) {
-	api.Drain()
+func (api *Cluster) serveDrain(r *http.Request) (any, error) {
+	api.Drain(r.Context())
 	return struct{}{}, nil
 }
 

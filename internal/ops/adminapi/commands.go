@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -65,7 +66,7 @@ func (api *Commands) serveCommand(w http.ResponseWriter, r *http.Request) {
 		WriteError(w, http.StatusBadRequest, err)
 		return
 	}
-	if err := api.Access.CheckResidency(request.Function); err != nil && len(request.Args) > 0 {
+	if err := api.Access.CheckResidency(request.Function); err != nil && (len(request.Args) > 0 || request.Input != nil) {
 		WriteError(w, http.StatusForbidden, err)
 		return
 	}
@@ -99,6 +100,9 @@ func (api *Commands) answerCommandCall(ctx context.Context, call command.Call, r
 	if err := api.Access.ForKey(key)(r.Function); err != nil {
 		return s, err
 	}
+	if r.Input != nil {
+		return api.Runner.Feed(ctx, r.Function, r.ID, key, *r.Input)
+	}
 	if _, known := api.Runner.Lookup(r.Function, r.ID); !known && call.Start && !call.Stop && len(r.Args) > 0 {
 		if err := api.startCommand(r, key); err != nil {
 			return s, err
@@ -120,8 +124,13 @@ func (api *Commands) startCommand(r *command.Request, key perigee.KeyID) error {
 	if rev.Manifest.Container != nil && caller.Role != record.TokenOperator && !caller.Scope.Containers {
 		return fmt.Errorf("key %s may not run commands in containers: ask an operator for a token created with --containers", key)
 	}
+	if rev.Manifest.Container == nil && (r.Stdin || r.Entrypoint != nil) {
+		return errors.New("--interactive and --entrypoint apply only to containers: pass the data as an argument, or through a store")
+	}
+	program := slices.DeleteFunc(slices.Clone(r.Entrypoint), func(word string) bool { return word == "" })
 	return api.Runner.Start(runner.Job{
-		Info:     command.Info{ID: r.ID, Node: api.ID(), Function: fn.Name, Revision: rev.ID, Key: key, Summary: command.Summary(r.Args)},
+		Info:       command.Info{ID: r.ID, Node: api.ID(), Function: fn.Name, Revision: rev.ID, Key: key, Summary: command.Summary(slices.Concat(program, r.Args))},
+		Entrypoint: r.Entrypoint, TakesInput: r.Stdin,
 		Revision: rev, Residency: fn.Policy().Residency, Commands: [][]string{r.Args}, Timeout: r.Timeout, Signed: r.Time, StartWindow: command.StartWindow,
 	})
 }

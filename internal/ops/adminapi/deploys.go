@@ -65,7 +65,13 @@ func (api *Deploys) serveSubmitRecords(r *http.Request) (any, error) {
 	if err := api.Deployer.CheckSplitScope(frames...); err != nil {
 		return nil, err
 	}
+	if err := api.Deployer.CheckContainerScope(frames...); err != nil {
+		return nil, err
+	}
 	if err := api.Deployer.CheckPromotions(r.Context(), frames...); err != nil {
+		return nil, err
+	}
+	if err := api.Deployer.StartPromoted(r.Context(), frames...); err != nil {
 		return nil, err
 	}
 	ack, err := api.Gossip.Submit(context.WithoutCancel(r.Context()), frames...)
@@ -73,6 +79,15 @@ func (api *Deploys) serveSubmitRecords(r *http.Request) (any, error) {
 		return nil, err
 	}
 	return admin.Ack{Stored: ack.Stored}, nil
+}
+
+// serveTrySecrets handles POST /v1/functions/{function}/secrets/try. The body has signed records, which are not stored.
+func (api *Deploys) serveTrySecrets(r *http.Request) (any, error) {
+	frames, err := admin.ReadFrames(r.Body, MaxRecordsPerRequest)
+	if err != nil {
+		return nil, err
+	}
+	return struct{}{}, api.Deployer.TrySecrets(r.Context(), r.PathValue("function"), frames)
 }
 
 func (api *Deploys) serveDeploy(w http.ResponseWriter, r *http.Request) {

@@ -43,6 +43,7 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/explain/route", anyKey, jsonHandler(api.Routing.serveExplain)},
 		{"POST /v1/what-if", anyKey, jsonHandler(api.Routing.serveWhatIf)},
 		{"GET /v1/engines/{digest}", anyKey, jsonHandler(api.Deploys.serveHasEngine)},
+		{"POST /v1/functions/{function}/secrets/try", api.functionInScope, jsonHandler(api.Deploys.serveTrySecrets)},
 		{"POST /v1/functions/{function}/commands", api.functionInScope, stream(api.Commands.serveCommand)},
 		{admin.InvokePath, scopeCheckedByHandler, stream(api.Invocations.serveInvoke)},
 

@@ -1,0 +1,88 @@
+package deploy
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// TrySecrets returns an error unless a container works with the secrets in some signed records. It stores nothing.
+func (d *Deployer) TrySecrets(ctx context.Context, function string, records [][]byte) error {
+	if _, err := d.proposedSecrets(ctx, function, records); err != nil {
+		return err
+	}
+	v := d.gossip.View()
+	fn := v.Desired.Functions[function]
+	if fn == nil || len(records) == 0 || !defaults.ChecksSecrets(&fn.Live.Manifest) {
+		return nil
+	}
+	plan := placement.NewPlanner(v).Plan(fn)
+	nodes := slices.Clone(plan.Holders)
+	if i := slices.IndexFunc(nodes, func(id perigee.NodeID) bool { return plan.Warm[id] }); i > 0 {
+		nodes = withFirst(nodes, nodes[i])
+	}
+	errs := []error{errors.New("no replica could try the change")}
+	for _, node := range nodes {
+		got := d.startOn(ctx, node, startRequest{Function: function, Secrets: records})
+		if got.Error == "" {
+			return nil
+		}
+		err := fmt.Errorf("%s on %s: %s", function, node, got.Error)
+		if got.Fault {
+			return err
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// proposedSecrets verifies records as if they were to be stored, and returns the secrets that they set.
+func (d *Deployer) proposedSecrets(ctx context.Context, function string, records [][]byte) (secrets []perigee.Secret, _ error) {
+	if err := d.verifyRecords(ctx, records...); err != nil {
+		return nil, err
+	}
+	for _, raw := range records {
+		rec, s, err := decodeRecord[*record.Secret](raw)
+		if err != nil {
+			return nil, err
+		}
+		if s.Function != function {
+			return nil, fmt.Errorf("the secret %s was signed for the function %s", s.Name, s.Function)
+		}
+		secrets = append(secrets, perigee.Secret{Name: s.Name, Version: uint64(rec.HLC), Sealed: s.Sealed})
+	}
+	return secrets, d.CheckContainerScope(records...)
+}
+
+// CheckContainerScope rejects a batch of records in which a key without the permission for containers removes one, or changes
+// its secrets. A variable such as NODE_OPTIONS runs native code. Gossip cannot apply this rule, because its verdict on a
+// record must not depend on which revision is live when the record arrives.
+func (d *Deployer) CheckContainerScope(records ...[]byte) error {
+	desired := d.gossip.View().Desired
+	isContainer := func(fn *perigee.Function) bool { return fn != nil && fn.Live.Manifest.Container != nil }
+	for _, raw := range records {
+		rec, payload, err := decodeRecord[record.Payload](raw)
+		if err != nil {
+			continue // gossip gives the reason
+		}
+		var concerned bool
+		switch p := payload.(type) {
+		case *record.Secret:
+			concerned = slices.ContainsFunc(desired.SecretUsers(p.Function), isContainer)
+		case *record.Pointer:
+			concerned = p.Revision.IsZero() && isContainer(desired.Functions[p.Function])
+		}
+		author, _ := d.gossip.Person(rec.Key)
+		if concerned && author.Scope.ProtectsContainers && !author.Scope.Containers {
+			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may neither remove a container nor change its secrets: ask an operator for a token created with --containers", rec.Key)}
+		}
+	}
+	return nil
+}

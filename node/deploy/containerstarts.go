@@ -1,0 +1,183 @@
+package deploy
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"slices"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/runner"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/control"
+	"github.com/perigee-edge/perigee/node/worker"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// A container can take a minute to start, and may fail to. Like a deploy, a rollback, a drain and a change of secrets
+// therefore start the new instance before they take effect.
+
+// maxStartRequestBytes has room for 64 secrets in base64.
+const maxStartRequestBytes = 2 * 64 * record.MaxSize
+
+// startRequest asks a replica for an instance of a revision, or for a trial of the serving revision with other secrets.
+type startRequest struct {
+	Function string             `json:"function"`
+	Revision perigee.RevisionID `json:"revision,omitempty"`
+	Secrets  [][]byte           `json:"secrets,omitempty"` // signed records that are not stored yet
+}
+
+// startResult is empty if the instance has started.
+type startResult struct {
+	Error string `json:"error,omitempty"`
+	Fault bool   `json:"fault,omitempty"` // the program is the cause, so another node would fare no better
+}
+
+// StartPromoted starts the containers that a batch of records makes live again. A node that fails does not hold up a rollback.
+func (d *Deployer) StartPromoted(ctx context.Context, records ...[]byte) error {
+	v := d.gossip.View()
+	for _, raw := range records {
+		_, ptr, err := decodeRecord[*record.Pointer](raw)
+		if err != nil || ptr.Revision.IsZero() || ptr.Rollout == placement.RolloutAll {
+			continue
+		}
+		fn := v.Desired.Functions[ptr.Function]
+		rev, _, known := d.gossip.RevisionByID(ptr.Function, record.RevisionID(ptr.Revision))
+		if fn == nil || !known || rev.ID == fn.Live.ID || rev.Manifest.Container == nil || d.gossip.Verify(records...) != nil {
+			continue
+		}
+		next := &perigee.Function{Name: fn.Name, Live: rev, Placement: ptr.Placement}
+		got := d.startOnWarmReplicas(ctx, next, placement.NewPlanner(v).Plan(next))
+		switch {
+		case ctx.Err() != nil:
+			err = context.Cause(ctx)
+		case got.Fault && defaults.ClientProbes.AppliesTo(&rev.Manifest):
+			err = fmt.Errorf("revision %s does not start, so choose another or force it with --rollout all: %s", rev.ID, got.Error)
+		default:
+			err = d.checkNoConcurrentChange(next, raw)
+		}
+		if err != nil {
+			return fmt.Errorf("nothing was changed: %w", err)
+		}
+	}
+	return nil
+}
+
+// HandOverContainers starts the successors of the containers that run only on this node, which is about to drain. It returns
+// when they are ready or have failed.
+func (d *Deployer) HandOverContainers(ctx context.Context) {
+	v := d.gossip.View()
+	self := v.Observed.Nodes[d.self]
+	if self == nil || self.Draining || v.Desired.Revoked[d.self] {
+		return
+	}
+	others := maps.Clone(v.Observed.Nodes)
+	delete(others, d.self)
+	planner := placement.NewPlanner(&perigee.View{Desired: v.Desired, Observed: &perigee.Observed{Nodes: others}})
+	var starts sync.WaitGroup
+	defer starts.Wait()
+	for _, fn := range v.Desired.Functions {
+		runs := func(p *perigee.Peer) bool {
+			return p.Routable() && p.Revisions[fn.Live.ID] == perigee.Warm && p.Stopped[fn.Live.ID] == 0
+		}
+		if fn.Live.Manifest.Container == nil || !runs(self) || slices.ContainsFunc(slices.Collect(maps.Values(others)), runs) {
+			continue
+		}
+		starts.Go(func() {
+			if got := d.startOnWarmReplicas(ctx, fn, planner.Plan(fn)); got.Error != "" {
+				d.log.Warn("a container has not started on its next node before the drain", "function", fn.Name, "err", got.Error)
+			}
+		})
+	}
+}
+
+// startOnWarmReplicas returns when the first of them has an instance. Gateways send the requests there while the others start.
+func (d *Deployer) startOnWarmReplicas(ctx context.Context, fn *perigee.Function, plan placement.Plan) (got startResult) {
+	var calls sync.WaitGroup
+	defer calls.Wait()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	results := make(chan startResult, len(plan.Warm))
+	for node := range plan.Warm {
+		calls.Go(func() { results <- d.startOn(ctx, node, startRequest{Function: fn.Name, Revision: fn.Live.ID}) })
+	}
+	for range plan.Warm {
+		got = <-results
+		if got.Error == "" {
+			backoff.Sleep(ctx, worker.HeadStart)
+			break
+		}
+	}
+	return got
+}
+
+func (d *Deployer) startOn(ctx context.Context, node perigee.NodeID, r startRequest) (got startResult) {
+	ctx, cancel := context.WithTimeout(ctx, Timeout)
+	defer cancel()
+	if node == d.self {
+		return d.answerStart(ctx, r, d.selfClaims)
+	}
+	if !feature.Supports(d.gossip.View().Observed.Nodes[node], feature.ContainerStarts) {
+		return startResult{Error: "the node runs an earlier release"}
+	}
+	body, _ := json.Marshal(r) // it has only strings and bytes
+	answer, err := control.Post(ctx, d.controlTransport(node), "/containers/start", body)
+	if err == nil {
+		err = json.Unmarshal(answer, &got)
+	}
+	if err != nil {
+		return startResult{Error: err.Error()}
+	}
+	return got
+}
+
+// ServeContainerStart handles POST /containers/start on the control connection.
+func (d *Deployer) ServeContainerStart(w http.ResponseWriter, r *http.Request) {
+	var request startRequest
+	if err := json.NewDecoder(io.LimitReader(r.Body, maxStartRequestBytes)).Decode(&request); err != nil {
+		http.Error(w, err.Error(), http.StatusBadRequest)
+		return
+	}
+	peer, _ := control.PeerOf(r)
+	control.WriteJSON(w, http.StatusOK, d.answerStart(r.Context(), request, peer))
+}
+
+// answerStart withholds the program's output from a node outside the function's residency.
+func (d *Deployer) answerStart(ctx context.Context, r startRequest, asker perigee.NodeClaims) startResult {
+	err := d.startHere(ctx, r)
+	if err == nil {
+		return startResult{}
+	}
+	got := startResult{Error: err.Error(), Fault: worker.IsContainerFault(err)}
+	if got.Fault && !runner.MayRead(d.gossip.View().Desired, r.Function, asker)(nil) {
+		got.Error = "the reason is shown only inside the function's residency"
+	}
+	return got
+}
+
+func (d *Deployer) startHere(ctx context.Context, r startRequest) error {
+	desired := d.gossip.View().Desired
+	if err := runner.CheckPlacement(desired, r.Function, d.selfClaims); err != nil {
+		return err
+	}
+	if len(r.Secrets) > 0 {
+		secrets, err := d.proposedSecrets(ctx, r.Function, r.Secrets)
+		if err != nil {
+			return err
+		}
+		return d.replicator.TrySecrets(ctx, desired.Functions[r.Function], secrets)
+	}
+	rev, _, known := d.gossip.RevisionByID(r.Function, r.Revision)
+	if !known || rev.Manifest.Container == nil {
+		return errors.New("the node knows no such revision of a container")
+	}
+	return d.replicator.StartContainer(ctx, rev)
+}
