@@ -284,6 +284,7 @@ func reportDeploy(t *clusterTarget, cmd *cobra.Command, d admin.Deployed, s *adm
 			fmt.Fprintf(w, "  %s\n", u)
 		}
 		printPrivateAccess(w, &s.Live.Manifest)
+		printInstances(w, s)
 		printPrivateHint(cmd.ErrOrStderr(), &s.Live.Manifest)
 		if !s.Expires.IsZero() {
 			fmt.Fprintf(w, "the preview expires at %s unless you deploy it again\n", formatExpiry(s.Expires))

@@ -12,7 +12,7 @@ import (
 
 // printPrivateAccess says who can reach a private function. It prints nothing for a public one.
 func printPrivateAccess(w io.Writer, m *perigee.Manifest) {
-	if !m.Private {
+	if !m.Private || m.IsBackgroundWorker() {
 		return
 	}
 	var ways []string

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -34,10 +35,14 @@ type runCommand struct {
 	// Flags.
 	revision, node, attach, stop string
 	timeout                      time.Duration
+	entrypoint                   string
+	interactive                  bool
 
 	request command.Request
 	client  *admin.Person // nil after a failed call
 	signed  command.Signed
+
+	connected atomic.Pointer[admin.Person] // the latest client, for the goroutine that sends the input
 }
 
 func newRunCommand(t *clusterTarget) *cobra.Command {
@@ -49,7 +54,8 @@ func newRunCommand(t *clusterTarget) *cobra.Command {
 			"Put the flags of run before FUNCTION, because all later words belong to the command.\n\n" +
 			"For Python, COMMAND is a file, python -m MODULE, python -c CODE, or a package's script such as flask. For\n" +
 			"JavaScript, it is a file that was bundled as a command. For Go, it consists of the program's arguments.\n" +
-			"There is no shell, and standard input is empty.\n\n" +
+			"In a container, it follows the entry point. There is no shell and no terminal, and standard input is empty\n" +
+			"without --interactive.\n\n" +
 			"Ctrl-C stops the command. If the connection is lost, the command goes on and run reconnects. It is never\n" +
 			"started a second time.\n\n" +
 			"The exit status is the command's own. It is 125 if the command did not start, did not finish or is out of\n" +
@@ -57,6 +63,7 @@ func newRunCommand(t *clusterTarget) *cobra.Command {
 		Example: "  perigee run shop manage.py migrate\n" +
 			"  perigee run --env staging shop flask db upgrade\n" +
 			"  perigee run --timeout 4h api node scripts/backfill.js --all\n" +
+			"  perigee run -i shop bin/rails console\n" +
 			"  perigee run --attach k3j5w2m7q4ab@fra-1 api    # follow a command that is already running",
 		Args: func(cmd *cobra.Command, args []string) error {
 			return exactArgs("FUNCTION")(cmd, args[:min(len(args), 1)])
@@ -68,6 +75,8 @@ func newRunCommand(t *clusterTarget) *cobra.Command {
 	f.DurationVar(&r.timeout, "timeout", command.DefaultTimeout, "stop the command after this `DURATION`, at most 24h")
 	f.StringVar(&r.revision, "revision", "", "run the code of this `REVISION`, such as the candidate of a traffic split")
 	f.StringVar(&r.node, "node", "", "run on the `NODE` with this name")
+	f.BoolVarP(&r.interactive, "interactive", "i", false, "pass standard input to the command of a container")
+	f.StringVar(&r.entrypoint, "entrypoint", "", "replace the entry point of a container with this `PROGRAM`, or remove it with ''")
 	f.StringVar(&r.attach, "attach", "", "print the output and return the status of the command with this `ID`")
 	f.StringVar(&r.stop, "stop", "", "stop the command with this `ID`")
 	return c
@@ -77,9 +86,16 @@ func (r *runCommand) run(cmd *cobra.Command, args []string) error {
 	if err := r.parse(args); err != nil {
 		return err
 	}
-	if f, ok := cmd.InOrStdin().(*os.File); ok {
+	r.request.Stdin = r.interactive
+	if cmd.Flags().Changed("entrypoint") {
+		r.request.Entrypoint = []string{r.entrypoint}
+	}
+	if r.needsContainer() && len(r.request.Args) == 0 {
+		return usageErrorf("--interactive and --entrypoint apply only when a command starts")
+	}
+	if f, ok := cmd.InOrStdin().(*os.File); ok && !r.interactive {
 		if info, err := f.Stat(); err == nil && info.Mode().IsRegular() && info.Size() > 0 {
-			fmt.Fprintln(cmd.ErrOrStderr(), "warning: standard input is not passed to the command")
+			fmt.Fprintln(cmd.ErrOrStderr(), "warning: standard input is not passed to the command; a container takes it with --interactive")
 		}
 	}
 	info, err := r.execute(cmd)
@@ -100,6 +116,8 @@ func (r *runCommand) run(cmd *cobra.Command, args []string) error {
 	}
 	return statusNoResult
 }
+
+func (r *runCommand) needsContainer() bool { return r.request.Stdin || r.request.Entrypoint != nil }
 
 func (r *runCommand) parse(args []string) error {
 	words := args[1:]
@@ -150,7 +168,16 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 	}
 	handle := command.Info{ID: r.request.ID, Node: r.request.Node}.Handle()
 	at, incomplete := command.Cursor{Start: starts, Stop: r.stop != ""}, false
+	ctx, abort := context.WithCancelCause(ctx)
+	defer abort(nil)
 	receive := func(s command.Status) {
+		if at.Start && r.interactive {
+			go func() { // a read from a terminal cannot be interrupted, so nothing waits for this
+				if err := command.SendInput(ctx, cmd.InOrStdin(), r.sendInput); err != nil {
+					abort(err)
+				}
+			}()
+		}
 		if at.Start {
 			fmt.Fprintf(stderr, "running as %s, with revision %s\n", handle, s.Revision)
 		}
@@ -173,6 +200,9 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 	}
 	info, err = command.Follow(ctx, at, r.call, receive)
 	if err != nil && ctx.Err() != nil && starts {
+		if cmd.Context().Err() == nil {
+			fmt.Fprintf(stderr, "stopping the command, because its input is incomplete: %v\n", context.Cause(ctx))
+		}
 		stopping, cancel := context.WithTimeout(context.WithoutCancel(ctx), remote.StopTimeout)
 		defer cancel()
 		info, err = command.Follow(stopping, command.Cursor{From: at.From, Stop: true}, r.call, receive)
@@ -195,10 +225,22 @@ func (r *runCommand) call(ctx context.Context, at command.Cursor) (s command.Sta
 			return s, err
 		}
 	}
+	r.connected.Store(r.client)
 	if s, err = r.client.CallCommand(ctx, r.request.Function, command.Call{Signed: r.signed, Cursor: at}); err != nil && !errors.Is(ctx.Err(), context.Canceled) {
 		r.client = nil
 	}
 	return s, err
+}
+
+// sendInput makes one call with input. It leaves reconnecting to call.
+func (r *runCommand) sendInput(ctx context.Context, in command.Input) (command.Status, error) {
+	p := r.connected.Load()
+	request := command.Request{Cluster: p.Cluster, Node: r.request.Node, ID: r.request.ID, Function: r.request.Function, Input: &in}
+	signed, err := request.Sign(p.Key)
+	if err != nil {
+		return command.Status{}, command.Refusal(err.Error())
+	}
+	return p.CallCommand(ctx, request.Function, command.Call{Signed: signed})
 }
 
 // connect returns a connection to the command's node, which is inside the function's residency. If that node cannot be
@@ -241,6 +283,10 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.Person) error {
 		}
 		if !feature.Commands.InLevel(n.Manifests) {
 			problem = fmt.Sprintf("%s runs an earlier release, which has no commands: upgrade it", n.ID)
+			continue
+		}
+		if r.needsContainer() && !feature.CommandInput.InLevel(n.Manifests) {
+			problem = fmt.Sprintf("%s runs an earlier release, which ignores --interactive and --entrypoint: upgrade it", n.ID)
 			continue
 		}
 		score := 2 * int(n.Revisions[revision]) // a warm replica is where the function is meant to run

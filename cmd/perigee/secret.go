@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -36,7 +37,8 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			"newline. It encrypts the value on this machine for the nodes that the function's hard placement\n" +
 			"rules allow.\n\n" +
 			"The function receives the value as an environment variable if its manifest has secrets = [\"NAME\"].\n" +
-			"Running functions pick up a new value without a deploy.\n\n" +
+			"Running functions pick up a new value without a deploy. A container must first start with it and pass\n" +
+			"its probe, or else the old value remains. Change values that belong together with `perigee secret import`.\n\n" +
 			"Before the first deploy, the placement rules come from the manifest in the current directory or in\n" +
 			"--dir. For a copy that you will deploy with --name, --dir is required.",
 		Example: "  perigee secret set shop DB_URL < db-url.txt\n  pass show db | perigee secret set shop DB_URL --dir .",
@@ -57,6 +59,9 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if p, err = t.trySecrets(cmd, p, args[0], map[string][]byte{name: value}, policy); err != nil {
+				return err
+			}
 			ack, to, err := p.SetSecret(cmd.Context(), args[0], name, value, policy)
 			if err != nil {
 				return err
@@ -69,7 +74,38 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
+	addForceSecretsFlag(c)
 	return c
+}
+
+func addForceSecretsFlag(c *cobra.Command) {
+	c.Flags().Bool("force", false, "apply the change even if a container does not start with it")
+}
+
+// trySecrets checks new values for a container, unless the change is forced. It returns the connection to go on with.
+func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, function string, values map[string][]byte, policy *perigee.Policy) (*admin.Person, error) {
+	if force, _ := cmd.Flags().GetBool("force"); force || isForAllPreviews(cmd) {
+		return p, nil
+	}
+	ctx := cmd.Context()
+	fn, _, err := p.Function(ctx, function)
+	if errors.Is(err, admin.ErrNotFound) {
+		return p, nil
+	} else if err != nil {
+		return nil, err
+	}
+	m := &fn.Live.Manifest
+	if !defaults.ChecksSecrets(m) || !slices.ContainsFunc(m.Secrets, func(name string) bool { return values[name] != nil }) {
+		return p, nil
+	}
+	if p, err = t.viaResidency(ctx, p, function, nil); err != nil { // the container's output is subject to residency
+		return nil, err
+	}
+	fmt.Fprintf(cmd.ErrOrStderr(), "starting an instance of %s to check the change\n", function)
+	if err := p.TrySecrets(ctx, function, values, policy); err != nil {
+		return nil, fmt.Errorf("%w\nnothing was changed, and the old value remains: `perigee secret import` changes several secrets together, and --force skips the start", err)
+	}
+	return p, nil
 }
 
 // warnOfUnusedSecrets names the secrets that a deployed function does not receive. It would run without them silently.
@@ -190,8 +226,9 @@ func newSecretLs(t *clusterTarget) *cobra.Command {
 func newSecretRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "rm FUNCTION NAME", Short: "Delete a secret", Args: exactArgs("FUNCTION", "NAME"),
-		Long: "Rm deletes a secret's value. Running instances keep it until they are reloaded. Nodes and backups\n" +
-			"may still have the encrypted value, so also rotate the underlying credential.",
+		Long: "Rm deletes a secret's value. A container that needs it stops, unless its compatibility is before 0.6.\n" +
+			"Other running instances keep it until they are reloaded. Nodes and backups may still have the encrypted\n" +
+			"value, so also rotate the underlying credential.",
 		Example: "  perigee secret rm shop DB_URL",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
@@ -245,6 +282,9 @@ func secretRemovalWarning(cmd *cobra.Command, p *admin.Person, function, name st
 		}
 	}
 	for _, rev := range serving {
+		if defaults.ChecksSecrets(&rev.Manifest) && slices.Contains(rev.Manifest.Secrets, name) {
+			return fmt.Sprintf("revision %s of %s needs %s, and stops without it", rev.ID, function, name), nil
+		}
 		if slices.Contains(rev.Manifest.SecretNames(), name) {
 			return fmt.Sprintf("revision %s of %s needs %s, and cannot be loaded again without it", rev.ID, function, name), nil
 		}

@@ -46,6 +46,9 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if p, err = t.trySecrets(cmd, p, function, values, policy); err != nil {
+				return err
+			}
 			ack, to, err := p.SetSecrets(cmd.Context(), function, values, policy)
 			if err != nil {
 				return err
@@ -61,6 +64,7 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
+	addForceSecretsFlag(c)
 	return c
 }
 

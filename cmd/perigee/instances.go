@@ -1,0 +1,29 @@
+package main
+
+import (
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+// printInstances says whether a container runs once or several times, and what that means for the app.
+func printInstances(w io.Writer, s *admin.FunctionStatus) {
+	m := &s.Live.Manifest
+	if !defaults.IsServerOrWorker(m) {
+		return
+	}
+	const condition = "keep no sessions, uploads or locks in its memory or files"
+	setting := defaults.SpreadBy(m, s.Policy())
+	serving := slices.IndexFunc(s.Holders, func(h admin.Holder) bool { return h.Wanted == perigee.Warm })
+	switch {
+	case setting != "" && s.Policy().Max != 1:
+		fmt.Fprintf(w, "it can run as several instances because of %s, so the app must %s\n", setting, condition)
+	case setting == "" && serving >= 0:
+		fmt.Fprintf(w, "one instance runs, on %s (placement.prefer chooses the place); two overlap during a deploy or a network partition\n", s.Holders[serving].Node)
+		fmt.Fprintf(w, "for more, add `spread = true` under [container]; the app must then %s\n", condition)
+	}
+}
