@@ -85,6 +85,7 @@ func testHandovers(t *testing.T, c cluster) {
 }
 
 func testWorker(t *testing.T, c cluster) {
+	t.Parallel()
 	const worker = "private = true\ncontainer.protocol = 'none'"
 	c.deploy("jobs", worker, `container.startup = "2s"`, `env.WORKER = "1"`)
 	c.awaitLog("jobs", "job 25")
@@ -93,6 +94,7 @@ func testWorker(t *testing.T, c cluster) {
 }
 
 func testSlowTrigger(t *testing.T, c cluster) {
+	t.Parallel()
 	c.deploy("nightly", `env.LOADING = "4s"`, `limits.timeout = "3s"`, `container.idle = "1s"`, `on = [{ cron = "0 6 1 1 *", path = "/job" }]`)
 	c.awaitStopped("nightly", "fra-1")
 	r := httptest.NewRequest(http.MethodPost, "/job", nil)
@@ -106,6 +108,7 @@ func testSlowTrigger(t *testing.T, c cluster) {
 }
 
 func testReleaseEntrypoint(t *testing.T, c cluster) {
+	t.Parallel()
 	const server = "container.entrypoint = ['/program']\nrelease = '/program PUT http://carts.state.internal/anna'\nstate.carts = {}"
 	_, err := c.tryDeploy(admin.DeployOptions{}, "spring", server)
 	wantError(t, "a release command that starts the server", err, "run_entrypoint")
