@@ -210,11 +210,6 @@ func TestLayerUploadsResumeAndReachOnlyTheirOwners(t *testing.T) {
 		t.Error("the next attempt would have to upload the layers again")
 	}
 
-	_, _, err = plain.SetSecret(t.Context(), "shop", "NODE_OPTIONS", []byte("x"), &perigee.Policy{})
-	member.WantErr(t, "a secret from a key without the permission", err, "--containers")
-	_, err = plain.Remove(t.Context(), "shop")
-	member.WantErr(t, "a removal by that key", err, "--containers")
-
 	// Another team copies the list of layers, which every key can read.
 	team := c.loggedIn(admin.TokenSpec{Kind: record.TokenDeploy, Scope: record.Scope{Functions: []string{"other"}, Containers: true}})
 	other := c.packImage("other", "two", "max = 2")
@@ -225,6 +220,10 @@ func TestLayerUploadsResumeAndReachOnlyTheirOwners(t *testing.T) {
 
 	shopRevision, otherRevision := c.declare(shop), c.declare(other)
 	c.settle()
+	_, _, err = plain.SetSecret(t.Context(), "shop", "NODE_OPTIONS", []byte("x"), &perigee.Policy{})
+	member.WantErr(t, "a secret from a key without the permission", err, "--containers")
+	_, err = plain.Remove(t.Context(), "shop")
+	member.WantErr(t, "a removal by that key", err, "--containers")
 	for path, want := range map[string]string{
 		fmt.Sprintf("shop/%s/layers/%s/slices/0", shopRevision.ID, base.Digest):   "may not hold",
 		fmt.Sprintf("other/%s/layers/%s/slices/0", otherRevision.ID, base.Digest): bundle.ErrLayerProof.Error(),
