@@ -221,3 +221,32 @@ func TestColdConnectionsDoNotProlongAProbation(t *testing.T) {
 		t.Errorf("%d and %d probes, want one each", early, later)
 	}
 }
+
+func TestPreviewAgreesWithTheChoicesOfAClass(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w, inTrials := newClassWorld(seed, true), 0
+		for _, inFra := range []time.Duration{260 * ms, 9000 * ms, 260 * ms} {
+			w.set(1250*ms, inFra, Answered)
+			w.run(1)
+			for range 300 {
+				w.now = w.now.Add(100 * ms)
+				want, challenger, share := w.Preview(w.options, w.now)
+				chance, running := w.rand.Float64(), w.trial
+				if chance < share {
+					want.Index = challenger
+					inTrials++
+				}
+				got := w.Choose(w.options, Request{Client: w.client(), Safe: true}, w.now, chance)
+				if begins := w.trial != running || got.Probe && got.probation != nil; got.Index != want.Index && !begins {
+					t.Fatalf("chose %+v, previewed %+v", got, want)
+				}
+				region := w.options[got.Index].Region
+				took, status := w.respond(region, 0)
+				w.Record(got, Response{Region: region, Status: status, Time: took}, w.now)
+			}
+		}
+		if inTrials == 0 {
+			t.Error("no preview showed a trial")
+		}
+	})
+}

@@ -157,7 +157,7 @@ type Counts struct{ Failed, Requests int }
 func (c Counts) rate() float64 { return float64(c.Failed) / float64(max(1, c.Requests)) }
 
 func (c *comparison) includes(r Request) bool {
-	return c.scope.includes(r) && c.scope.routes.has(r.Route) && !c.leftOut.covers(r, c.startedAt)
+	return c.scope.includes(r) && c.scope.routes.has(r.Route) && !c.suspect.working.has(r.URL) && !c.leftOut.covers(r, c.startedAt)
 }
 
 func (c *comparison) avoids(r *replica) bool {
@@ -165,6 +165,14 @@ func (c *comparison) avoids(r *replica) bool {
 }
 
 func (c *comparison) isAbandoned(now time.Time) bool { return now.Sub(c.activeAt) > failureMaxAge }
+
+// suspectShare returns the probability with which the next request goes to the suspect.
+func (c *comparison) suspectShare() float64 {
+	if c.ownSuccesses > 0 {
+		return shareAfterSuccess
+	}
+	return shareAfterFailure
+}
 
 // joinComparison assigns a request to one side of the comparison, if there is one that includes it.
 func (t *Tracker) joinComparison(p *Plan, now time.Time, chance float64) {
@@ -175,10 +183,7 @@ func (t *Tracker) joinComparison(p *Plan, now time.Time, chance float64) {
 	if c == nil || !c.includes(p.request) {
 		return
 	}
-	share := shareAfterFailure
-	if c.ownSuccesses > 0 {
-		share = shareAfterSuccess
-	}
+	share := c.suspectShare()
 	p.comparison, p.toSuspect, c.activeAt = c, chance < share, now
 	if len(c.tickets) == maxTickets && now.Sub(c.tickets[0].sentAt) > failureMaxAge { // a stream that may never end
 		c.tickets = slices.Delete(c.tickets, 0, 1)

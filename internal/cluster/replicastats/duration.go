@@ -121,7 +121,7 @@ func (t *Tracker) durationFor(r *replica, p *Plan, now time.Time) (d, discount t
 	estimate := t.estimate(r, now)
 	d = estimate
 	switch {
-	case !p.measured || p.comparison != nil || t.typical.value == 0:
+	case !p.measured || p.preview || p.comparison != nil || t.typical.value == 0:
 	case r != nil && !r.nextSample.isDue(now, t.requests):
 	case r != nil && r.durations.fastProbes > 0 && !r.durations.isKnown(now):
 		d = min(d, t.typical.fastest/2+1)

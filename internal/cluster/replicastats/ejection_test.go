@@ -204,3 +204,43 @@ func TestReplicaThatFailsOnManyRoutesIsAvoidedForAll(t *testing.T) {
 		w.expectEjected(t, "a")
 	})
 }
+
+func TestURLsThatFailEverywhereMoveNoWorkingURL(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		for _, routes := range []uint64{1, 1000} { // the failures share the route of the pages, or overflow the set of routes
+			const pages = 5
+			w, moved, failing := newWorld(seed, 20*ms, 0, 250*ms), 0, 0.0
+			w.request = func() Request {
+				if w.rand.Float64() < failing {
+					return Request{URL: w.rand.Uint64(), Route: w.rand.Uint64N(routes), Safe: true}
+				}
+				return Request{URL: w.rand.Uint64N(pages), Safe: true}
+			}
+			for id, n := range w.nodes {
+				n.fails = func(r Request) bool {
+					if id != "a" && r.URL < pages {
+						moved++
+					}
+					return r.URL >= pages
+				}
+			}
+			w.run(10, 10)
+			failing = 0.3
+			w.run(10, 180)
+			if moved > 0 {
+				t.Errorf("with failures on %d routes, %d requests for working pages left the nearest replica", routes, moved)
+			}
+		}
+	})
+}
+
+func TestReplicaThatBreaksIsAvoidedForURLsThatUsedToWork(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newWorld(seed, 20*ms, 0, 91*ms)
+		w.request = func() Request { return Request{URL: w.rand.Uint64N(60), Safe: true} }
+		w.run(10, 60)
+		w.nodes["a"].fails = always
+		expectFailed(t, "in the first minute", w.run(10, 60), 0.05)
+		w.expectEjected(t, "a")
+	})
+}

@@ -32,15 +32,26 @@ func (c *Class) watch(choice Choice, options []Option, now time.Time) Choice {
 	if !choice.Moved {
 		return choice
 	}
-	due := len(c.watched) == 0 || now.Sub(c.watched[len(c.watched)-1].sentAt) >= watchInterval
-	if i := c.fallback(options, now); i >= 0 && (!due || c.awaitsWatched(now)) {
+	if i := c.fallbackOfNext(options, now); i >= 0 {
 		return Choice{Index: i}
 	}
-	if due {
+	if c.isWatchDue(now) {
 		choice.watched = &watchedRequest{sentAt: now}
 		c.watched = append(c.watched[max(0, len(c.watched)+1-maxWatched):], choice.watched)
 	}
 	return choice
+}
+
+// fallbackOfNext is like fallback, but returns -1 if the next request is to test the current region.
+func (c *Class) fallbackOfNext(options []Option, now time.Time) int {
+	if i := c.fallback(options, now); i >= 0 && (!c.isWatchDue(now) || c.awaitsWatched(now)) {
+		return i
+	}
+	return -1
+}
+
+func (c *Class) isWatchDue(now time.Time) bool {
+	return len(c.watched) == 0 || now.Sub(c.watched[len(c.watched)-1].sentAt) >= watchInterval
 }
 
 func (c *Class) awaitsWatched(now time.Time) bool {

@@ -44,6 +44,7 @@ type replica struct {
 	durations   durationWindow
 	nextSample  schedule // when to refresh durations if the node gets no traffic
 	failures    recentFailures
+	working     workingURLs
 	ejection    *ejection // nil unless the node is ejected
 	recoveredAt time.Time
 }
@@ -58,7 +59,8 @@ type Request struct {
 // replicas, and is never a probe.
 type Plan struct {
 	request  Request
-	measured bool // the plan came from Tracker.Plan
+	measured bool // the plan came from Tracker.Plan or Tracker.Preview
+	preview  bool
 
 	probe      *replica    // the ejected replica that the request should test
 	suitable   bool        // the request makes a good probe
@@ -197,6 +199,7 @@ func (t *Tracker) Record(p *Plan, res Result, now time.Time) Change {
 	if res.Outcome == Unknown {
 		return Unchanged
 	}
+	r.working.record(p.request.URL, res.Outcome == Failed)
 	if t.recordOverall(r, p.request, res.Outcome == Failed, now) {
 		return AllFailing
 	}

@@ -69,24 +69,32 @@ type entry struct {
 // join assigns a request to a side. It returns nil if the trial must wait for results first, so that a burst of requests
 // does not go to a region about which little is known.
 func (t *trial) join(client uint64, now time.Time, chance float64) *entry {
-	if len(t.entries) == maxTrialRequests || len(t.entries)-t.counted > 4*int(t.own.n) {
+	if !t.hasRoom() {
 		return nil
 	}
-	share := 0.5
-	switch others := len(t.entries) - t.diverted; {
-	case t.isRecheck || t.usualRun > 0:
-		share = 0.95
-	case t.diverted == 0, t.diverted < others:
-		share = 0.8
-	case t.diverted > others:
-		share = 0.2
-	}
-	e := &entry{client: client, sentAt: now, toChallenger: chance < share}
+	e := &entry{client: client, sentAt: now, toChallenger: chance < t.challengerShare()}
 	if e.toChallenger {
 		t.diverted++
 	}
 	t.entries = append(t.entries, e)
 	return e
+}
+
+func (t *trial) hasRoom() bool {
+	return len(t.entries) < maxTrialRequests && len(t.entries)-t.counted <= 4*int(t.own.n)
+}
+
+// challengerShare returns the probability with which the next request goes to the challenger.
+func (t *trial) challengerShare() float64 {
+	switch others := len(t.entries) - t.diverted; {
+	case t.isRecheck || t.usualRun > 0:
+		return 0.95
+	case t.diverted == 0, t.diverted < others:
+		return 0.8
+	case t.diverted > others:
+		return 0.2
+	}
+	return 0.5
 }
 
 // lastSentAt returns when the latest request joined, or now if none has.
