@@ -78,16 +78,10 @@ func isConditional(h http.Header) bool {
 // serveWithCache serves the request from the cache, and calls the function on a miss. It returns the same errors as
 // forward.
 func (v *requestState) serveWithCache(ctx context.Context) error {
-	v.proxy.ObeyPurges()
-	q := v.newCacheLookup()
-	if why := v.bypassReason(q); why != "" {
-		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "bypass", Detail: why})
+	q, plan, bypass := v.consultCache()
+	if bypass.Forward != "" {
+		return v.bypassCache(ctx, q, cacheBypass, bypass)
 	}
-	if r := v.clientRequest; r.Method != http.MethodGet && r.Method != http.MethodHead || v.body != nil || v.upgrade != nil {
-		return v.bypassCache(ctx, q, cacheBypass, cache.Status{Forward: "method"})
-	}
-	c, now := v.proxy.responseCache, time.Now()
-	plan := c.store.Plan(q.key, q.header, q.requestCacheControl, now)
 	switch plan.Use {
 	case cache.Serve:
 		return v.serveCached(plan.Entry, cacheHit, cache.Status{Hit: true})
@@ -114,6 +108,19 @@ func (v *requestState) serveWithCache(ctx context.Context) error {
 		f, _ = v.joinOrStartCacheFill(q, &plan, false)
 	}
 	return v.serveAsFillLeader(ctx, f, &plan)
+}
+
+// consultCache returns what the cache has for the request, or else in bypass why the request may not use it.
+func (v *requestState) consultCache() (q *cacheLookup, plan cache.Plan, bypass cache.Status) {
+	v.proxy.ObeyPurges()
+	q = v.newCacheLookup()
+	if why := v.bypassReason(q); why != "" {
+		return q, plan, cache.Status{Forward: "bypass", Detail: why}
+	}
+	if r := v.clientRequest; r.Method != http.MethodGet && r.Method != http.MethodHead || v.body != nil || v.upgrade != nil {
+		return q, plan, cache.Status{Forward: "method"}
+	}
+	return q, v.proxy.responseCache.store.Plan(q.key, q.header, q.requestCacheControl, time.Now()), bypass
 }
 
 // errOnlyIfCached is returned when a request with "Cache-Control: only-if-cached" misses the cache.

@@ -110,6 +110,12 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if e := m.explanation; e != nil {
+		choice, challenger, share := e.previewClass(s, key, options, stays)
+		e.challenger, e.challengerShare = candidates[list.candidate[challenger]], share
+		list.apply(v, choice, candidates)
+		return false
+	}
 	class := s.class(key, now)
 	if class == nil {
 		return true
@@ -194,14 +200,7 @@ func (l *optionList) apply(v *requestState, choice replicastats.Choice, candidat
 	default:
 		chosen.Reason = placement.ReasonNearestWarm
 	}
-	if i > 0 {
-		copy(candidates[1:i+1], candidates[:i])
-		for k := range candidates {
-			candidates[k].Reason, candidates[k].Score.Chance = placement.ReasonNext, 0
-		}
-		chosen.Score.Chance = 1
-	}
-	candidates[0] = chosen
+	moveToFront(candidates, i, chosen.Reason)
 }
 
 // recordRegion adds an attempt to the results of its class. The time runs to the end of the response, because a function

@@ -11,7 +11,8 @@
 //
 //  1. serve.go canonicalizes the host, looks up the function, strips reserved headers and reads steering options.
 //     With caching, cachelookup.go serves hits and cachefill.go collapses concurrent misses into one request.
-//  2. placement.Route returns the candidate nodes, best first, or a refusal that names the responsible rule.
+//  2. steps.go has the routing steps, which explain.go follows too. They end with the candidate nodes, best first, or
+//     with a refusal that names the responsible rule.
 //  3. forward.go tries the candidates in order. retry.go decides whether a failure may be retried.
 //  4. On the worker, hop.go repeats all checks against the worker's View and calls Local. A hop is never
 //     forwarded again.

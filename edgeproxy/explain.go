@@ -1,12 +1,17 @@
 package edgeproxy
 
 import (
+	"cmp"
+	"fmt"
 	"net/http"
+	"net/netip"
 	"net/url"
 	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/replicastats"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -25,130 +30,258 @@ func (p *Proxy) ExplainRequest(fn *perigee.Function, caller perigee.Region, asks
 	return p.ExplainHTTP(fn, caller, asks, &http.Request{Method: method, URL: &url.URL{Path: path}})
 }
 
-// ExplainHTTP is like Explain for a request with the method, host, path and credentials of r.
+// ExplainHTTP is like Explain for a request with the method, URL, headers and RemoteAddr of r. The last may be empty.
 func (p *Proxy) ExplainHTTP(fn *perigee.Function, caller perigee.Region, asks Wish, r *http.Request) (placement.RouteReport, error) {
-	steer, pr := resolveSteering(steeringOptions{asks.Prefer, asks.Force}, fn, p.cfg.Steer)
+	v, pr := p.requestToExplain(fn, caller, asks, r)
 	if pr != nil {
 		return placement.RouteReport{}, steeringError{pr}
 	}
-	now := time.Now()
+	e := &explanation{request: v, now: time.Now()}
+	e.follow(firstStep)
+	if v.onCandidate() {
+		e.notef("The split gives this client the revision %s.", v.fn.Live.ID)
+	}
+	e.Split = p.splitOf(v.view, fn)
+	e.Ejected = p.ejectedReplicas(v.view, fn, cmp.Or(v.measurement.live, v.measurement.stats), e.now)
+	return e.RouteReport, nil
+}
+
+// requestToExplain returns the state that r would have before its first routing step.
+func (p *Proxy) requestToExplain(fn *perigee.Function, caller perigee.Region, asks Wish, r *http.Request) (v *requestState, pr *errorResponse) {
 	view := p.cfg.View()
-	v := &requestState{proxy: p, fn: fn, view: view, rollout: p.rollout(view, fn), functionRouting: p.functionRouting.getOrCreate(fn, view.Desired.Functions)}
-	v.clientRequest, v.regionSteering = r, steer
+	v = &requestState{proxy: p, clientRequest: r, host: canonicalHost(r.Host)}
+	v.meta = requestMeta{
+		entryRegion:  p.cfg.Region,
+		clientRegion: cmp.Or(caller, p.cfg.Region),
+		scheme:       cmp.Or(r.URL.Scheme, "http"),
+		authorized:   fn.Live.Manifest.Private,
+	}
+	if r.TLS != nil {
+		v.meta.scheme = "https"
+	}
+	v.setLiveFunction(view, fn)
+	if client, err := netip.ParseAddrPort(r.RemoteAddr); err == nil {
+		v.meta.clientIP = client.Addr().Unmap().String()
+		v.meta.country, _ = p.locateClient(client.Addr(), p.cfg.Region, view.Desired.Regions)
+		v.applySplit(fn)
+	}
+	asked, query := extractSteering(r.Header, r.URL.RawQuery)
+	asked = steeringOptions{cmp.Or(asks.Prefer, asked.prefer), cmp.Or(asks.Force, asked.force)}
+	v.regionSteering, pr = resolveSteering(asked, v.fn, p.cfg.Steer)
+	header := forwardableHeaders(r.Header)
+	v.outRequest = r.WithContext(v.takeBookmarkCookies(r.Context(), header))
+	v.outRequest.Header, v.outRequest.URL = header, originFormURL(r.URL, query)
+	v.functionRouting = p.functionRouting.getOrCreate(v.fn, view.Desired.Functions)
 	v.findRouteCost(r)
-	v.useStats()
-	d := placement.Demand{Function: fn, Entry: p.cfg.Self, Caller: caller, Steer: steer, Rollout: v.rollout}
-	report := placement.ExplainRoute(d, view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now)
-	if v.needsPrimary() {
-		v.explainPrimary(&report)
-	} else if len(report.Candidates) > 0 {
-		report.Candidates[0].Reason = v.reasonWithData((*placement.Candidate)(&report.Candidates[0]))
-		v.explainRegion(&report, now)
-	}
-	report.Hedge, report.Split = v.planHedge(report.Candidates, now), p.splitOf(view, fn)
-	report.Ejected = p.ejectedReplicas(view, fn, v.measurement.stats, now)
-	return report, nil
+	return v, pr
 }
 
-// explainPrimary leaves only the candidate that tryPrimary would use.
-func (v *requestState) explainPrimary(report *placement.RouteReport) {
-	ranked := report.Candidates
-	report.Candidates, report.Changes = []placement.Ranked{}, []string{}
-	c, why := v.primaryCandidate()
-	if why != "" {
-		report.Refusal = &placement.Refusal{Status: http.StatusServiceUnavailable, Cause: placement.CauseAllowedDown, Detail: v.noPrimary(why).Error()}
-		return
-	}
-	if i := slices.IndexFunc(ranked, func(r placement.Ranked) bool { return r.Node == c.Node }); i >= 0 {
-		c.Score = ranked[i].Score
-	}
-	c.Score.Chance = 1
-	report.Candidates, report.Refusal = append(report.Candidates, placement.Ranked(c)), nil
-	report.Others = slices.DeleteFunc(report.Others, func(o placement.Verdict) bool { return o.Node == c.Node })
-	report.Changes = append(report.Changes, "a single instance runs at the function's primary: move that with `perigee state move`")
+// explanation reports the decisions of the routing steps (steps.go) for a request that is not sent.
+type explanation struct {
+	placement.RouteReport
+	request *requestState
+	now     time.Time
+
+	// chooseRegion sets these if a trial diverts a share of the requests.
+	challenger      placement.Candidate
+	challengerShare float64
 }
 
-// explainRegion reorders the candidates of a report as chooseRegion would.
-func (v *requestState) explainRegion(report *placement.RouteReport, now time.Time) {
-	candidates := make([]placement.Candidate, len(report.Candidates))
-	for i, c := range report.Candidates {
-		candidates[i] = placement.Candidate(c)
+func (e *explanation) notef(format string, args ...any) {
+	if note := fmt.Sprintf(format, args...); !slices.Contains(e.Notes, note) {
+		e.Notes = append(e.Notes, note)
 	}
-	if v.stayAtPrimary(candidates, now) {
-		for i, c := range candidates {
-			report.Candidates[i] = placement.Ranked(c)
+}
+
+// follow fills in the report, beginning with the given step.
+func (e *explanation) follow(from routingStep) {
+	v := e.request
+	switch d := v.decide(from); d.step {
+	case stepPublicFile:
+		e.follow(d.step + 1)
+		e.answerAtGateway()
+	case stepCache:
+		_, plan, bypass := v.consultCache()
+		e.follow(d.step + 1)
+		if bypass.Forward == "" && (plan.Use == cache.Serve || plan.Use == cache.Renew) {
+			e.answerAtGateway()
 		}
+	case stepSingleInstance:
+		e.rank()
+		e.keepOnlyPrimary()
+	case stepKnownReplay:
+		if !e.replay(d.replay) {
+			v.regionSteering, v.mayRelaxSteering = placement.Steer{}, false
+			e.follow(d.step + 1)
+		}
+	case stepSignedURL, stepRanking:
+		e.rank()
+	}
+}
+
+// answerAtGateway turns the report for a cache miss into that for a hit.
+func (e *explanation) answerAtGateway() {
+	if len(e.Candidates) > 0 && e.Candidates[0].Reason != ReasonCached {
+		e.notef("Without the cached response, the request runs on %s in %s.", e.Candidates[0].Node, e.Candidates[0].Region)
+	}
+	e.keepOnly(placement.Ranked{Node: e.Entry, Region: e.Region, Warm: true, Reason: ReasonCached})
+}
+
+func (e *explanation) keepOnly(c placement.Ranked) {
+	c.Score.Chance = 1
+	e.Candidates, e.Changes, e.Refusal, e.Hedge, e.Result = []placement.Ranked{c}, []string{}, nil, nil, nil
+	e.Others = slices.DeleteFunc(e.Others, func(o placement.Verdict) bool { return o.Node == c.Node })
+}
+
+func (e *explanation) keepOnlyPrimary() {
+	c, why := e.request.primaryCandidate()
+	if why != "" {
+		e.Candidates, e.Changes, e.Hedge = []placement.Ranked{}, []string{}, nil
+		e.Refusal = &placement.Refusal{Status: http.StatusServiceUnavailable, Cause: placement.CauseAllowedDown, Detail: e.request.noPrimary(why).Error()}
 		return
 	}
-	var list optionList
-	options, key := list.fill(v, candidates, now), v.classKey(report.Caller)
-	s := v.measurement.stats
+	if i := e.indexOf(c.Node); i >= 0 {
+		c.Score = e.Candidates[i].Score
+	}
+	e.keepOnly(placement.Ranked(c))
+	e.Changes = append(e.Changes, "a single instance runs at the function's primary: move that with `perigee state move`")
+}
+
+func (e *explanation) indexOf(id perigee.NodeID) int {
+	return slices.IndexFunc(e.Candidates, func(c placement.Ranked) bool { return c.Node == id })
+}
+
+// replay reports whether a node at the target of a remembered replay can take the request.
+func (e *explanation) replay(known rememberedReplay) bool {
+	if e.request.steerReplay(known.target, 0) != nil {
+		return false
+	}
+	e.rank()
+	for i := range e.Candidates {
+		e.Candidates[i].Reason = placement.ReasonReplay
+	}
+	e.Changes = []string{fmt.Sprintf("the function asked to replay such requests, which %s remembers for another %v: change its header %s",
+		e.Entry, known.expires.Sub(e.now).Round(time.Second), headerReplayCache)}
+	return e.Refusal == nil
+}
+
+// rank starts the report afresh. Where a real request draws a random number, it follows every outcome and adds up the shares.
+func (e *explanation) rank() {
+	v := e.request
+	v.useStats()
+	v.measurement.explanation = e
+	demand := v.placementInput()
+	sides, suspicion := e.previewPlans()
+	for i, side := range sides {
+		v.measurement.plan = side.Plan
+		ranked := v.rank(&demand, e.now, 0).Candidates
+		if i == 0 {
+			e.RouteReport = placement.ExplainRoute(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, e.now) }, e.now)
+			e.Candidates = e.Candidates[:0]
+		}
+		drawn := 0.0
+		for _, c := range ranked {
+			if chance := c.Score.Chance; chance > 0 {
+				e.addOutcome(v.rank(&demand, e.now, drawn+chance/2).Candidates, demand, side.Share*chance)
+				drawn += chance
+			}
+		}
+	}
+	e.noteSuspicion(suspicion)
+	e.noteExemptions()
+}
+
+func (e *explanation) previewPlans() ([]replicastats.Side, *replicastats.Suspicion) {
+	v, s := e.request, e.request.measurement.stats
+	if !v.isMeasured() {
+		return []replicastats.Side{{Share: 1}}, nil
+	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	class := s.classes[key]
-	if class == nil || !v.hasClass() {
+	return s.tracker.Preview(v.identify(s.seed), v.meta.clientIP != "", e.now)
+}
+
+// addOutcome adds a ranking that a share of the requests get. The first one determines the order of the report.
+func (e *explanation) addOutcome(ranked []placement.Candidate, demand placement.Demand, share float64) {
+	e.challengerShare = 0
+	candidates, _ := e.request.orderCandidates(ranked, demand, e.now)
+	if len(e.Candidates) == 0 {
+		for _, c := range candidates {
+			e.addShare(c, 0)
+		}
+		e.planHedge(candidates)
+	}
+	e.addShare(candidates[0], share*(1-e.challengerShare))
+	if e.challengerShare > 0 {
+		e.challenger.Reason = placement.ReasonProbe
+		e.addShare(e.challenger, share*e.challengerShare)
+		e.notef("A trial is comparing %s with %s, so the shares apply only to the next few requests.", e.challenger.Region, candidates[0].Region)
+	}
+}
+
+func (e *explanation) addShare(c placement.Candidate, share float64) {
+	i := e.indexOf(c.Node)
+	if i < 0 {
+		c.Score.Chance = share
+		e.Candidates = append(e.Candidates, placement.Ranked(c))
 		return
 	}
-	list.apply(v, class.Follow(options, now), candidates)
-	for i, c := range candidates {
-		report.Candidates[i] = placement.Ranked(c)
+	listed := &e.Candidates[i]
+	if share > listed.Score.Chance {
+		listed.Reason = c.Reason
+	}
+	listed.Score.Chance += share
+}
+
+// previewClass returns the results of replicastats.Class.Preview for the request's class. The caller holds s.mu.
+func (e *explanation) previewClass(s *revisionStats, key classKey, options []replicastats.Option, stays bool) (usual replicastats.Choice, challenger int, share float64) {
+	if s.classes[key] == nil && len(s.classes) >= maxClasses {
+		key.host = ""
+	}
+	class := s.classes[key]
+	if class == nil || stays {
+		return usual, 0, 0
 	}
 	if result, ok := class.result(key); ok {
-		report.Result = &result
 		result.Route = "" // the report may leave the residency
+		e.Result = &result
+	}
+	if e.request.onCandidate() {
+		return class.Follow(options, e.now), 0, 0
+	}
+	return class.Preview(options, e.now)
+}
+
+// planHedge reports when and where a request to the first candidate would be hedged.
+func (e *explanation) planHedge(list []placement.Candidate) {
+	hedgeDelay, known := e.request.functionRouting.hedgeDelay()
+	if to := e.request.hedgeCandidate(list[1:], e.now); to != nil && known && list[0].Node != e.Entry {
+		e.Hedge = &placement.Hedge{Node: to.Node, Region: to.Region, After: perigee.Duration(list[0].Score.Way + hedgeDelay)}
 	}
 }
 
-// RouteResults returns what this gateway has measured for the routes of a function's live revision, in no particular
-// order. The results name paths and hosts, so they must stay within the function's residency.
-func (p *Proxy) RouteResults(function string) (out []placement.RouteResult) {
-	r := (*p.functionRouting.table.Load())[function]
-	if r == nil || r.liveStats.Load() == nil {
-		return nil
+func (e *explanation) noteSuspicion(s *replicastats.Suspicion) {
+	if s == nil || len(e.Candidates) < 2 {
+		return
 	}
-	s := r.liveStats.Load()
-	inUse := map[perigee.Region]bool{} // results from other regions are out of date
-	for _, n := range p.cfg.View().Observed.Nodes {
-		inUse[n.Region] = inUse[n.Region] || n.Routable() && n.Revisions[s.revision] > perigee.Absent
+	e.notef("Such requests have failed on %s (%s). Some go to other replicas, to find out whether they fail there too.", s.Node, s.Cause)
+	if s.OneClient {
+		e.notef("This applies only to the client whose requests failed.")
 	}
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for key, class := range s.classes {
-		if result, ok := class.result(key); ok && inUse[result.Runs] {
-			out = append(out, result)
-		}
-	}
-	return out
 }
 
-func (c *requestClass) result(key classKey) (placement.RouteResult, bool) {
-	m := c.Measured()
-	return placement.RouteResult{
-		Route:       c.label,
-		Host:        key.host,
-		Credentials: key.credentials,
-		Runs:        m.Region,
-		Requests:    m.Requests,
-		Median:      m.Median,
-		Nearest:     m.Nearest,
-	}, m.Requests > 0 && key.route != ""
-}
-
-// planHedge returns when and where a request to the best candidate would be hedged, or nil if it would not be.
-func (v *requestState) planHedge(list []placement.Ranked, now time.Time) *placement.Hedge {
-	hedgeDelay, known := v.functionRouting.hedgeDelay()
-	if !known || len(list) < 2 || v.routeCost.StaysAt() != "" || list[0].Node == v.proxy.cfg.Self {
-		return nil
+// noteExemptions names the responses that the gateway may serve although the pin excludes it.
+func (e *explanation) noteExemptions() {
+	v := e.request
+	if v.mayServeHere("") || v.proxy.responseCache == nil {
+		return
 	}
-	others := make([]placement.Candidate, len(list)-1)
-	for i, c := range list[1:] {
-		others[i] = placement.Candidate(c)
+	if v.mayServeHere(perigee.ExemptFiles) {
+		e.notef("pin_exempt lets %s serve a public file once a client has requested it there.", e.Entry)
 	}
-	to := v.firstIdleCandidate(others, now)
-	if to == nil {
-		return nil
+	if v.mayServeHere(perigee.ExemptCache) && v.fn.Live.Manifest.Cache.Enabled {
+		e.notef("pin_exempt lets %s serve the responses that it has cached.", e.Entry)
 	}
-	return &placement.Hedge{Node: to.Node, Region: to.Region, After: perigee.Duration(list[0].Score.Way + hedgeDelay)}
 }
 
 type steeringError struct{ *errorResponse }

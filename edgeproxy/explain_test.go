@@ -3,6 +3,7 @@ package edgeproxy
 import (
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"slices"
 	"testing"
 	"testing/synctest"
@@ -100,4 +101,65 @@ func TestExplainPredictsNodeAndDelayOfHedgedRequest(t *testing.T) {
 			t.Errorf("%s by %s after %v, explained %+v", rc.Reason, rc.Node, took, *e.Hedge)
 		}
 	})
+}
+
+// sendAsExplained explains a request and then sends it. Unless it becomes a probe, the two must agree.
+func sendAsExplained(t *testing.T, p *Proxy, r *http.Request) (placement.RouteReport, Receipt) {
+	t.Helper()
+	e, err := p.ExplainHTTP(p.cfg.View().Desired.Functions["hello"], "", Wish{}, r)
+	if err != nil {
+		t.Fatal(err)
+	}
+	rec, _ := send(p, r)
+	rc := receiptOf(t, rec.Header())
+	agrees := func(c placement.Ranked) bool {
+		return c.Node == rc.Node && c.Score.Chance > 0 && string(c.Reason) == rc.Reason
+	}
+	if rc.Reason != string(placement.ReasonProbe) && !slices.ContainsFunc(e.Candidates, agrees) {
+		t.Fatalf("%s ran on %s (%s), explained %+v", r.URL, rc.Node, rc.Reason, e.Candidates)
+	}
+	return e, rc
+}
+
+func TestExplainFollowsAComparisonAndTheEjectionOfOneRoute(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		local := newLocal(func(w http.ResponseWriter, r *http.Request) {
+			if r.URL.Path != "/" {
+				w.WriteHeader(500)
+			}
+		})
+		w := newWorld("fra-1", "wdc-1")
+		p := newProxy(t, w, "fra-1", local, newHops().on("wdc-1", answers("wdc")), withoutLog)
+		for i := range 400 {
+			if i == 3 {
+				e, _ := p.ExplainRequest(w.view.Load().Desired.Functions["hello"], "", Wish{}, "GET", "/invoice/0")
+				equal(t, "likeliest node in the comparison", e.Candidates[0].Node, "wdc-1")
+				equal(t, "its share", e.Candidates[0].Score.Chance, 7.0/8)
+				equal(t, "notes", len(e.Notes), 2)
+			}
+			sendAsExplained(t, p, request("GET", fmt.Sprint("/invoice/", i), nil))
+			_, home := sendAsExplained(t, p, request("GET", "/", nil))
+			equal(t, "node of the home page", home.Node, "fra-1")
+			time.Sleep(100 * time.Millisecond)
+		}
+		equal(t, "ejected replicas", len(p.Ejected()), 1)
+	})
+}
+
+func TestExplainFollowsARememberedReplayWhileItsTargetExists(t *testing.T) {
+	w := newWorld("fra-1", "wdc-1")
+	local := newLocal(func(rw http.ResponseWriter, _ *http.Request) {
+		if len(w.view.Load().Observed.Nodes) == 2 {
+			rw.Header().Set(headerReplay, "region=wdc")
+			rw.Header().Set(headerReplayCache, "/*; max-age=3600")
+		}
+		rw.WriteHeader(204)
+	})
+	p := newProxy(t, w, "fra-1", local, newHops().on("wdc-1", answers("wdc")), withoutLog)
+	send(p, request("GET", "/", nil))
+	_, rc := sendAsExplained(t, p, request("GET", "/orders", nil))
+	equal(t, "node", rc.Node, "wdc-1")
+	w.changeNode("wdc-1", nil)
+	_, rc = sendAsExplained(t, p, request("GET", "/orders", nil))
+	equal(t, "node without the target", rc.Node, "fra-1")
 }

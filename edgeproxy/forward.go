@@ -43,12 +43,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 			candidates = room[:v.pickCachedCandidates(now, random, room)]
 		}
 		if len(candidates) == 0 {
-			d := placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, random)
-			if d.Refusal != nil && v.mayRelaxSteering {
-				v.regionSteering.Mode, v.mayRelaxSteering = placement.SteerPrefer, false
-				demand.Steer = v.regionSteering
-				continue
-			}
+			d := v.rank(&demand, now, random)
 			if d.Refusal != nil && excluded && lost == nil && v.awaitViewUpdate(ctx) {
 				demand, excluded = v.placementInput(), false
 				continue
@@ -65,12 +60,7 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		}
 		v.warmUpLocally(candidates)
 		v.wakeNearer(candidates)
-		candidates[0].Reason = v.reasonWithData(&candidates[0])
-		candidates, inRegion := v.keepSocketInRegion(candidates, demand, now)
-		stays := !inRegion && v.stayAtPrimary(candidates, now)
-		if v.chooseRegion(candidates, stays || inRegion, now) && !stays {
-			v.measurement.routed(candidates, now)
-		}
+		candidates, stays := v.orderCandidates(candidates, demand, now)
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
 		if err == nil && v.response.replaying.Load() {
 			err = errReplay

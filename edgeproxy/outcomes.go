@@ -61,6 +61,8 @@ type measurement struct {
 
 	live        *revisionStats       // for a split's candidate: the statistics of the live revision, if any
 	liveRequest replicastats.Request // the request as live identifies it
+
+	explanation *explanation // nil for a real request; otherwise the statistics must not change
 }
 
 // useStats lets the statistics guide the request's routing, without adding to them.
@@ -78,11 +80,10 @@ func (v *requestState) useStats() {
 	}
 }
 
-// beginMeasurement must precede the request's first attempt, and endMeasurement must follow it. Steered requests are not
-// measured, because a client could aim its bad requests at one replica.
+// beginMeasurement must precede the request's first attempt, and endMeasurement must follow it.
 func (v *requestState) beginMeasurement() {
 	v.useStats()
-	if v.regionSteering.Mode != placement.SteerNone || v.isSignedURL() {
+	if !v.isMeasured() {
 		return
 	}
 	s := v.measurement.stats
@@ -93,6 +94,11 @@ func (v *requestState) beginMeasurement() {
 		m.routePlan = m.route.Plan(request, now, chance)
 	}
 	s.mu.Unlock()
+}
+
+// isMeasured is false for steered requests, because a client could aim its bad requests at one replica.
+func (v *requestState) isMeasured() bool {
+	return v.regionSteering.Mode == placement.SteerNone && !v.isSignedURL()
 }
 
 func (v *requestState) identify(seed maphash.Seed) replicastats.Request {

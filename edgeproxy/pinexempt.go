@@ -66,24 +66,25 @@ func (v *requestState) lookUpPublicFile() (key cache.Key, plan cache.Plan, ok bo
 	return key, v.proxy.responseCache.store.Plan(key, nil, cache.ParseControl(nil), time.Now()), true
 }
 
-// servePublicFile responds as the worker would, if this gateway has the file. It reports whether it did.
-func (v *requestState) servePublicFile() bool {
+// keptPublicFile returns the file that answers the request, if this gateway has it.
+func (v *requestState) keptPublicFile() (*cache.Entry, bool) {
 	_, plan, ok := v.lookUpPublicFile()
-	if !ok || plan.Use != cache.Serve {
-		return false
-	}
+	return plan.Entry, ok && plan.Use == cache.Serve
+}
+
+// servePublicFile responds as the worker would.
+func (v *requestState) servePublicFile(file *cache.Entry) {
 	v.setCacheStatus(cacheHit, cache.Status{Hit: true})
 	v.markServedFromCache()
 	h, r := v.response.Header(), v.clientRequest
-	plan.Entry.WriteHead(h, time.Now())
+	file.WriteHead(h, time.Now())
 	delete(h, "Age") // the file is current, however long ago it was fetched
 	delete(h, "Date")
 	if since := r.Header.Get("If-Modified-Since"); since != "" && since != h.Get("Last-Modified") { // a rollback restores an earlier time
 		r = r.Clone(r.Context())
 		r.Header.Del("If-Modified-Since")
 	}
-	v.serveContent(r, bytes.NewReader(plan.Entry.Body))
-	return true
+	v.serveContent(r, bytes.NewReader(file.Body))
 }
 
 // notePublicFile handles a worker's response that is marked as a public file. That response may be partial or have no

@@ -70,6 +70,11 @@ func TestPinExemptLiftsOnlyThePinForTheListedResponses(t *testing.T) {
 			})
 			for path, want := range map[string]bool{"/site.css": c.file, "/page": c.page} {
 				s.get(path)
+				if c.policy.Residency == nil {
+					e, _ := sendAsExplained(t, s.gateway, request("GET", path, nil))
+					equal(t, name+": the explanation mentions the exemption", strings.Contains(strings.Join(e.Notes, ""), "pin_exempt"), c.file || c.page)
+					synctest.Wait()
+				}
 				rec, stayed := s.get(path)
 				equal(t, name+": "+path+" is served by the gateway", stayed && rec.Body.String() == "content", want)
 			}

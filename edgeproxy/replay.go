@@ -32,22 +32,23 @@ type replayError struct{ response errorResponse }
 
 func (e *replayError) Error() string { return e.response.message }
 
-// tryWithReplays is tryCandidates, repeated where the function asks for it.
-func (v *requestState) tryWithReplays(ctx context.Context) error {
-	if v.needsPrimary() {
+func (v *requestState) mayRememberReplays() bool {
+	return v.regionSteering == (placement.Steer{}) && v.rollout == nil && !v.isTrigger()
+}
+
+func (v *requestState) rememberedReplays() *replayCache {
+	return &v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions).replays
+}
+
+// tryWithReplays sends the request as decided, and again where the function asks for it.
+func (v *requestState) tryWithReplays(ctx context.Context, d *routingDecision) (err error) {
+	mayRemember := v.mayRememberReplays()
+	switch d.step {
+	case stepSingleInstance:
 		return v.tryPrimary(ctx)
-	}
-	remembered := &v.proxy.functionRouting.getOrCreate(v.fn, v.view.Desired.Functions).replays
-	mayRemember := v.regionSteering == (placement.Steer{}) && v.rollout == nil && !v.isTrigger()
-	var known rememberedReplay
-	var found bool
-	if mayRemember {
-		known, found = remembered.find(v, time.Now())
-	}
-	var err error
-	if found {
-		err = v.tryRememberedReplay(ctx, remembered, known)
-	} else {
+	case stepKnownReplay:
+		err = v.tryRememberedReplay(ctx, v.rememberedReplays(), d.replay)
+	default:
 		err = v.tryCandidates(ctx)
 	}
 	for replays := 0; err == errReplay; replays++ {
@@ -67,7 +68,7 @@ func (v *requestState) tryWithReplays(ctx context.Context) error {
 		err = v.tryCandidates(ctx)
 		if rule != nil && mayRemember && isFirstRun && err == nil && v.response.status < http.StatusInternalServerError {
 			now := time.Now()
-			remembered.remember(rememberedReplay{
+			v.rememberedReplays().remember(rememberedReplay{
 				key:     v.replayKeyFor(rule.pattern, rule.selector),
 				target:  strings.Clone(target),
 				from:    v.meta.replayedFrom,

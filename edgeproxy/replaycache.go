@@ -134,7 +134,7 @@ type replayCache struct {
 }
 
 // find returns the remembered replay that applies to a request.
-func (c *replayCache) find(v *requestState, now time.Time) (rememberedReplay, bool) {
+func (c *replayCache) find(v *requestState) (rememberedReplay, bool) {
 	c.mu.RLock()
 	defer c.mu.RUnlock()
 	if len(c.entries) == 0 {
@@ -142,7 +142,7 @@ func (c *replayCache) find(v *requestState, now time.Time) (rememberedReplay, bo
 	}
 	for _, pattern := range replayPatterns(v.clientRequest.URL.EscapedPath()) {
 		for _, s := range c.selectors {
-			if e, ok := c.entries[v.replayKeyFor(pattern, s)]; ok && now.Before(e.expires) {
+			if e, ok := c.entries[v.replayKeyFor(pattern, s)]; ok && time.Now().Before(e.expires) {
 				return e, true
 			}
 		}

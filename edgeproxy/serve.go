@@ -406,15 +406,16 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		}
 	}
 	for again := true; again; again = v.split != nil && v.fallBackToLive() {
-		switch {
-		case v.isSignedURL():
+		switch d := v.decide(firstStep); d.step {
+		case stepSignedURL:
 			v.err = v.tryCandidates(ctx)
-		case v.servePublicFile():
+		case stepPublicFile:
+			v.servePublicFile(d.file)
 			v.err = nil
-		case v.proxy.responseCache != nil && v.fn.Live.Manifest.Cache.Enabled:
+		case stepCache:
 			v.err = v.serveWithCache(ctx)
 		default:
-			v.err = v.forward(ctx)
+			v.err = v.forwardAs(ctx, &d)
 		}
 	}
 	if v.err == nil {

@@ -86,10 +86,16 @@ func (v *requestState) splitClient(key string) string {
 // onCandidate reports whether the request is assigned to the candidate of a traffic split.
 func (v *requestState) onCandidate() bool { return v.split != nil && v.fn.Live.ID == v.split.Candidate }
 
-// forward runs the function on a suitable node, and counts the outcome if the request takes part in a traffic split.
-// Probes of ejected replicas do not count, because only the live revision sends them.
+// forward routes a request that the cache cannot answer.
 func (v *requestState) forward(ctx context.Context) error {
-	err := v.tryWithReplays(ctx)
+	d := v.decide(stepCache + 1)
+	return v.forwardAs(ctx, &d)
+}
+
+// forwardAs runs the function on a suitable node, and counts the outcome if the request takes part in a traffic split.
+// Probes of ejected replicas do not count, because only the live revision sends them.
+func (v *requestState) forwardAs(ctx context.Context, d *routingDecision) error {
+	err := v.tryWithReplays(ctx, d)
 	if v.split == nil || v.choseRevision || v.probedEjected || v.isCandidateUnavailable(err) {
 		return err
 	}

@@ -18,15 +18,8 @@ func (v *requestState) stayAtPrimary(candidates []placement.Candidate, now time.
 	if i < 0 || v.nodeStats(primary, now).EjectedUntil.After(now) {
 		return false
 	}
-	chosen := candidates[i]
-	copy(candidates[1:i+1], candidates[:i])
-	for k := range candidates {
-		candidates[k].Reason, candidates[k].Score.Chance = placement.ReasonNext, 0
-	}
 	if i > 0 {
-		chosen.Reason = placement.ReasonNearData
+		moveToFront(candidates, i, placement.ReasonNearData)
 	}
-	chosen.Score.Chance = 1
-	candidates[0] = chosen
 	return true
 }

@@ -25,6 +25,7 @@ type RouteReport struct {
 
 	Ejected []EjectedReplica `json:"ejected,omitempty"` // the entry node fills it in
 	Result  *RouteResult     `json:"result,omitempty"`  // what the entry node has measured for such requests, if anything
+	Notes   []string         `json:"notes,omitempty"`   // sentences from the entry node about diversions and cached responses
 }
 
 // EjectedReplica is a replica that gets only probes from an entry node, because it failed more often than its peers.
