@@ -46,13 +46,25 @@ func scopeOf(r Request) scope {
 }
 
 func (s *scope) includes(r Request) bool {
-	return (s.anyClient || r.Client == s.example.Client) && (s.anyURL || r.URL == s.example.URL)
+	return (s.anyClient || r.Client == s.example.Client) && (s.anyURL || r.URL == s.example.URL) && s.routes.has(r.Route)
 }
 
 func (s *scope) widen(r Request) {
 	s.anyClient = s.anyClient || r.Client != s.example.Client
 	s.anyURL = s.anyURL || r.URL != s.example.URL
 	s.routes.add(r.Route)
+}
+
+// addOtherRoutes widens the scope to o if that has further routes.
+func (s *scope) addOtherRoutes(o scope) {
+	before := s.routes
+	for _, route := range o.routes.routes[:o.routes.size] {
+		s.routes.add(route)
+	}
+	if s.routes != before {
+		s.widen(o.example)
+		s.anyClient, s.anyURL = s.anyClient || o.anyClient, s.anyURL || o.anyURL
+	}
 }
 
 // routeSet holds the routes that have failed. When it overflows, it stands for all routes, because a broken replica would
@@ -157,7 +169,7 @@ type Counts struct{ Failed, Requests int }
 func (c Counts) rate() float64 { return float64(c.Failed) / float64(max(1, c.Requests)) }
 
 func (c *comparison) includes(r Request) bool {
-	return c.scope.includes(r) && c.scope.routes.has(r.Route) && !c.suspect.working.has(r.URL) && !c.leftOut.covers(r, c.startedAt)
+	return c.scope.includes(r) && !c.suspect.working.has(r.URL) && !c.leftOut.covers(r, c.startedAt)
 }
 
 func (c *comparison) avoids(r *replica) bool {
@@ -364,6 +376,9 @@ func (t *Tracker) endComparison(excused scope, rate float64, now time.Time) {
 	}
 	if t.comparison.peerFailures != nil && rate < 0.5 {
 		length = max(length, minExcuseOfRareOnes)
+	}
+	if now.Before(t.excuse.until) { // two failing routes would otherwise take turns in endless comparisons
+		excused.addOtherRoutes(t.excuse.scope)
 	}
 	t.comparison, t.excuse = nil, excuse{scope: excused, rate: rate, until: now.Add(length), length: length, burst: burst}
 	for _, r := range t.replicas {

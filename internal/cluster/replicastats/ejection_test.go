@@ -244,3 +244,17 @@ func TestReplicaThatBreaksIsAvoidedForURLsThatUsedToWork(t *testing.T) {
 		w.expectEjected(t, "a")
 	})
 }
+
+func TestRouteThatFailsEverywhereExcusesNoOtherRoute(t *testing.T) {
+	eachSeed(t, func(t *testing.T, seed uint64) {
+		w := newWorld(seed, 20*ms, 0, 91*ms)
+		w.request = func() Request { return Request{URL: w.rand.Uint64(), Route: w.rand.Uint64N(2), Safe: true} }
+		for _, n := range w.nodes {
+			n.fails = func(r Request) bool { return r.Route == 0 }
+		}
+		w.run(50, 2)
+		w.nodes["a"].fails = always
+		w.run(50, 7) // the excuse has not expired
+		w.expectEjected(t, "a")
+	})
+}
