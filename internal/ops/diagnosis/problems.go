@@ -57,9 +57,18 @@ func RegionProblems(v *perigee.View, members []gossip.Member) (out []admin.Probl
 		}
 		slices.Sort(names)
 		p.Message = fmt.Sprintf("region %s is down because none of its nodes is reachable (%s): start them, or check the region's network", region, strings.Join(names, ", "))
+		if allStopped(nodes, "") { // they have handed over their work, and any function that needs them has its own problem
+			p.Severity = admin.SeverityWarning
+			p.Message = fmt.Sprintf("region %s is down because all of its nodes were stopped (%s): start them", region, strings.Join(names, ", "))
+		}
 		out = append(out, p)
 	}
 	return out
+}
+
+// allStopped reports whether all members, with one optional exception, have shut down cleanly.
+func allStopped(members []gossip.Member, except perigee.NodeID) bool {
+	return !slices.ContainsFunc(members, func(m gossip.Member) bool { return m.State != perigee.NodeLeft && m.ID != except })
 }
 
 // stoppedNodeProblems reports the members that shut down cleanly and have not come back.

@@ -26,6 +26,12 @@ func TestRegionIsReportedDownWhenNoneOfItsNodesRuns(t *testing.T) {
 	if got := RegionProblems(v, members); len(got) != 1 || got[0].Subject.Region != "fra" || !slices.Equal(got[0].Functions, []string{"shop"}) {
 		t.Errorf("without a running node: %+v", got)
 	}
+	for state, want := range map[perigee.NodeState]string{perigee.NodeDead: "critical", perigee.NodeLeft: "warning"} {
+		v.Observed.Nodes["a"].State, v.Observed.Nodes["c"].State = perigee.NodeLeft, state
+		if got := RegionProblems(v, members); len(got) != 1 || string(got[0].Severity) != want {
+			t.Errorf("the last node is %s: %+v, want %s", state, got, want)
+		}
+	}
 }
 
 func TestStatusNotesWhenBucketsHaveFewerThanThreeEligibleNodes(t *testing.T) {

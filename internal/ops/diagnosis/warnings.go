@@ -112,7 +112,11 @@ func (s *Snapshot) memberWarnings() (out []admin.Problem) {
 		}
 	}
 	if len(s.Members) > 1 && up == 0 {
-		out = append(out, s.ownProblems(admin.ProblemNodeIsolated, admin.SeverityCritical, "perigee node ls", []string{
+		severity := admin.SeverityCritical
+		if allStopped(s.Members, s.Self.ID) {
+			severity = admin.SeverityWarning
+		}
+		out = append(out, s.ownProblems(admin.ProblemNodeIsolated, severity, "perigee node ls", []string{
 			"no other node responds at its last known address: start the other nodes; if their addresses changed, add peers = [\"IP:PORT\"] to node.toml and restart this node",
 		})...)
 	}
