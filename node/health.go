@@ -14,6 +14,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus/promhttp"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
@@ -31,7 +32,8 @@ const (
 // healthHandler serves the monitoring endpoints on the admin listener:
 //
 //	/livez    200 while the process is running
-//	/readyz   200 if the node should receive traffic, otherwise 503 and the reason; also mentions a full disk
+//	/readyz   200 if the node should receive traffic, otherwise 503 and the reason; also mentions a full disk and isolation
+//	/meshz    like /readyz, but also 503 while the node is cut off from most of its peers
 //	/metrics  Prometheus metrics, listed in docs/reference/metrics.md
 func (n *Node) healthHandler() http.Handler {
 	mux := http.NewServeMux()
@@ -45,11 +47,39 @@ func (n *Node) healthHandler() http.Handler {
 		if trouble := n.disk.Trouble(); trouble != "" { // a node with a full disk is still ready
 			fmt.Fprintln(w, "disk", trouble)
 		}
+		if err := checkMesh(n.ID(), n.gossip.Members()); err != nil { // this node may be the last survivor
+			fmt.Fprintln(w, err)
+		}
+	})
+	mux.HandleFunc("GET /meshz", func(w http.ResponseWriter, _ *http.Request) {
+		if err := errors.Join(n.checkReady(), checkMesh(n.ID(), n.gossip.Members())); err != nil {
+			http.Error(w, err.Error(), http.StatusServiceUnavailable)
+			return
+		}
+		fmt.Fprintln(w, "ok")
 	})
 	mux.Handle("GET /metrics", promhttp.HandlerFor(n.metricsRegistry, promhttp.HandlerOpts{
 		ErrorLog: slog.NewLogLogger(n.log.Handler(), slog.LevelWarn), Timeout: metricsScrapeTimeout, MaxRequestsInFlight: maxConcurrentScrapes,
 	}))
 	return mux
+}
+
+// checkMesh returns an error if a node reaches no peer, or is in a minority. Members that were stopped on purpose do not count.
+func checkMesh(self perigee.NodeID, members []gossip.Member) error {
+	peers, reached := 0, 0
+	for _, m := range members {
+		if m.ID == self || m.State == perigee.NodeLeft {
+			continue
+		}
+		peers++
+		if m.State == perigee.NodeAlive {
+			reached++
+		}
+	}
+	if peers > 0 && reached == 0 || 2*(reached+1) < peers+1 {
+		return fmt.Errorf("isolated: this node reaches %d of %d peers", reached, peers)
+	}
+	return nil
 }
 
 // readiness holds the readiness state that cannot be derived from the View.
