@@ -555,6 +555,17 @@ type failingListener struct{ net.Listener }
 
 func (l *failingListener) Accept() (net.Conn, error) { return nil, errors.New("out of files") }
 
+func TestDrainRefusesClientsButServesCallsOfRunningFunctions(t *testing.T) {
+	p := newProxy(t, newWorld("fra-1"), "fra-1", newLocal(greet), newHops())
+	if err := p.Drain(t.Context()); err != nil {
+		t.Fatal(err)
+	}
+	rec, _ := send(p, request("GET", "/", nil))
+	equal(t, "a client", rec.Code, http.StatusServiceUnavailable)
+	rec, _ = send(p, request("GET", "/", nil).WithContext(perigee.WithCall(t.Context(), 1, "shop")))
+	equal(t, "a call", rec.Code, http.StatusOK)
+}
+
 func TestDrainFinishesInFlightRequests(t *testing.T) {
 	ca := newCA(t)
 	running, release := make(chan struct{}, 10), make(chan struct{})

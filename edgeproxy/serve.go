@@ -151,14 +151,15 @@ func (v *requestState) handle(w http.ResponseWriter, client netip.Addr) {
 	p, r := v.proxy, v.clientRequest
 	v.host = canonicalHost(r.Host)
 	v.excludingResidencyRule = v.findExcludingResidencyRule(v.view)
-	if !p.clientRequestGate.enter() {
+	if p.clientRequestGate.enter() {
+		defer p.clientRequestGate.leave()
+	} else if perigee.DepthFrom(r.Context()) == 0 { // a call belongs to a request that the drain is waiting for
 		v.writeError(&errorResponse{
 			status: http.StatusServiceUnavailable, retryAfter: time.Second, causeLabel: "draining",
 			message: "This node is shutting down.", remedy: "Try again: other nodes can serve the request.",
 		})
 		return
 	}
-	defer p.clientRequestGate.leave()
 	if v.isTrigger() {
 		v.serveTrigger(w)
 		return

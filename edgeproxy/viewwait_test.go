@@ -26,7 +26,7 @@ func TestGatewayReroutesWithUpdatedPlacementAfterPeerRefusal(t *testing.T) {
 	}{
 		{"moved", perigee.RefusedNotAllowed, pin("fra"), "200 from fra ", "[lhr-1 fra-1]"},
 		{"moved to where nobody is", perigee.RefusedNotAllowed, pin("nrt"), `503 pin = ["nrt"]`, "[lhr-1]"},
-		{"moved, and this node may not see the request any more", perigee.RefusedNotAllowed, func(m *perigee.Manifest) { m.Placement = perigee.Policy{Residency: []string{"eu"}} }, `503 pin = ["lhr"]`, "[lhr-1]"},
+		{"moved, and this node may not see the request any more", perigee.RefusedNotAllowed, func(m *perigee.Manifest) { m.Placement = perigee.Policy{Residency: []string{"eu"}} }, `308 residency = ["eu"]`, "[lhr-1]"},
 		{"no news", perigee.RefusedNotAllowed, nil, `503 pin = ["lhr"]`, "[lhr-1]"},
 		{"not here", perigee.RefusedNotHere, pin("fra"), `503 pin = ["lhr"]`, "[lhr-1]"},
 	} {
