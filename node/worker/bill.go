@@ -97,7 +97,8 @@ type meteredWriter struct {
 	replaceNotFound func() bool // reports whether another response will replace one with status 404; may be nil
 	replaced        bool        // the original response is being discarded
 
-	unanswered *atomic.Int32 // the localRevision.unanswered that counts this request; nil once it does not
+	unanswered    *atomic.Int32 // the localRevision.unanswered that counts this request; nil once it does not
+	stopHangWatch func()        // see Trials.watchForHang; may be nil
 }
 
 // markAnswered stops counting the request as unanswered. It may be called more than once.
@@ -105,6 +106,9 @@ func (m *meteredWriter) markAnswered() {
 	if m.unanswered != nil {
 		m.unanswered.Add(-1)
 		m.unanswered = nil
+	}
+	if m.stopHangWatch != nil {
+		m.stopHangWatch()
 	}
 }
 

@@ -134,6 +134,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
+	if !l.replicator.isSplitCandidate(h.rev) {
+		m.stopHangWatch = l.replicator.canaries.watchForHang(ctx, h.rev, r)
+	}
 	defer m.markAnswered()
 	used, err := l.replicator.executorOf(h.rev).Invoke(ctx, rev, m, asked, h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path))
 	if errors.Is(err, runtime.ErrNotLoaded) { // its code was evicted from the cache, so the guest never started
@@ -199,6 +202,9 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 		}
 		if mine == nil || mine.Live.ID != rev {
 			return res, nil, l.notLoadedError(nil)
+		}
+		if !l.replicator.placementAllows(view, &localRevision{rev: mine.Live}) { // the rule arrived after the request
+			return res, nil, &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedNotAllowed}
 		}
 		signalAccepted(w)
 		if err := l.replicator.loadOnDemand(ctx, mine.Live); err != nil {

@@ -120,6 +120,9 @@ func (r *Replicator) probeRoute(rev *perigee.Revision, h *localRevision) probeRe
 		}
 		return probeResult{summary: text, failed: true, retryable: true}
 	}
+	if m := &rev.Manifest; errors.Is(ctx.Err(), context.DeadlineExceeded) && defaults.IsPatient(m) && defaults.HangsFailCanary.AppliesTo(m) {
+		return probeResult{summary: fmt.Sprintf("GET %s: no response within %v", at, routeProbeTimeout), failed: true}
+	}
 	var guest *runtime.GuestError
 	bad := errors.As(err, &guest) && ctx.Err() == nil // overload and probe timeouts are not the guest's fault
 	if bad {

@@ -67,6 +67,8 @@ type canaryRun struct {
 	isFirstRevision    bool // there is no earlier revision, so failed requests do not fail the trial
 	startedAt          time.Time
 	requests, failures int
+	hung               int // the failures that had no response after hangTime
+	abandoned          int // further requests, whose clients gave up waiting
 	probeResult        probeResult
 	probeDone          chan struct{} // closed when result is set; nil if there is no probe
 }
@@ -81,6 +83,9 @@ func (tr *canaryRun) isProbePending() bool {
 }
 
 func (tr *canaryRun) failureSummary() string {
+	if tr.hung > 0 {
+		return fmt.Sprintf("%d of its first %d requests had no response after %v (set limits.timeout if they need longer)", tr.hung, tr.requests, hangTime)
+	}
 	return fmt.Sprintf("%d of its first %d requests failed", tr.failures, tr.requests)
 }
 
@@ -156,7 +161,7 @@ func (t *Trials) begin(id perigee.RevisionID, isFirstRevision, probe, forced boo
 		return fmt.Errorf("%w: %s", errCanaryFailed, tr.Reason)
 	}
 	tr.State, tr.isFirstRevision, tr.probeDone, tr.startedAt, tr.requests, tr.failures = perigee.Trying, isFirstRevision, nil, time.Time{}, 0, 0
-	tr.serving = false
+	tr.serving, tr.hung, tr.abandoned = false, 0, 0
 	if probe {
 		tr.probeDone = make(chan struct{})
 	}
@@ -288,7 +293,7 @@ func (t *Trials) timeCanaryRuns(serving map[perigee.RevisionID]bool, now time.Ti
 // awaitsResponses reports whether a canary run whose time is up would fail if its unanswered requests did. Otherwise a
 // revision that hangs would pass before its first request times out. The caller holds mu.
 func (t *Trials) awaitsResponses(id perigee.RevisionID, tr *canaryRun, now time.Time) bool {
-	open := t.unanswered(id)
+	open := t.unanswered(id) + tr.abandoned
 	return open > 0 && 2*(tr.failures+open) >= tr.requests+open && !tr.isFirstRevision && now.Sub(tr.startedAt) < t.duration+maxResponseWait
 }
 
@@ -307,6 +312,10 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 			continue
 		}
 		if tr.requests < canaryRequestsToPass && t.awaitsResponses(id, tr, now) {
+			continue
+		}
+		if tr.abandoned >= maxCanaryFailures && tr.abandoned > tr.requests && !tr.isFirstRevision {
+			failed[id] = fmt.Sprintf("the clients of %d of its first %d requests gave up waiting for a response", tr.abandoned, tr.abandoned+tr.requests)
 			continue
 		}
 		tr.State, tr.Crashes = perigee.TrialNone, 0

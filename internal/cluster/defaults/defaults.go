@@ -40,6 +40,8 @@ var (
 	// Manifest.PlacesObjects applies PlacedObjects.
 	PlacedObjects = add("0.5", hasDefaultObjectPlacement, "Without `object_placement`, each Durable Object lives near its users, and a backup is consistent for each group of objects", "All objects live at the primary, and a backup has one moment of the whole function")
 
+	HangsFailCanary = add("0.6", anyFunction, "A canary fails if its requests get no response for 30 seconds without `limits.timeout`, or if most clients give up waiting", "Only an expired timeout counts")
+
 	SessionTransactions = add("0.6", usesD1, "A transaction belongs to its `env.DB.withSession()`, and `BEGIN` on `env.DB` throws in a single instance, a WebSocket's instance or a Durable Object", "It belongs to the request, and its rollback also undoes the writes that this request has run for others")
 
 	OneInstance          = add("0.6", mayHaveOneInstance, "An HTTP container has one serving instance and a stored standby, unless `container.spread` or its placement asks for more", "Every replica runs an instance, and a visitor may reach any of them")

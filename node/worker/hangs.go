@@ -1,0 +1,56 @@
+package worker
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+)
+
+// A request that hangs produces no error unless it has a timeout that expires before its client leaves. This file makes
+// such requests count in a canary run.
+
+const (
+	// hangTime is how long a request without a timeout may take to begin its response.
+	hangTime = time.Duration(perigee.DefaultTimeout)
+	// minAbandonedWait separates a client that gave up from one that has changed its mind.
+	minAbandonedWait = 900 * time.Millisecond
+	// maxWatchedBody exempts the requests that may be waiting for their own upload.
+	maxWatchedBody = 1 << 20
+)
+
+// watchForHang follows a request until stop is called. It returns nil unless the request counts in a canary run.
+func (t *Trials) watchForHang(ctx context.Context, rev *perigee.Revision, r *http.Request) (stop func()) {
+	if state, _ := t.state(rev.ID); state != perigee.Trying || !defaults.HangsFailCanary.AppliesTo(&rev.Manifest) {
+		return nil
+	}
+	if r.ContentLength < 0 || r.ContentLength > maxWatchedBody || perigee.TriggerFrom(ctx) != "" {
+		return nil
+	}
+	began := time.Now()
+	ignoreClient := context.AfterFunc(ctx, func() {
+		if time.Since(began) >= minAbandonedWait {
+			t.update(rev.ID, func(tr *canaryRun) { tr.abandoned++ })
+		}
+	})
+	timer := time.AfterFunc(hangTime, func() {
+		if defaults.IsPatient(&rev.Manifest) {
+			t.update(rev.ID, func(tr *canaryRun) { tr.hung++ })
+			t.recordRequest(rev.ID, true)
+		}
+	})
+	return func() {
+		ignoreClient()
+		timer.Stop()
+	}
+}
+
+func (t *Trials) update(id perigee.RevisionID, change func(*canaryRun)) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if tr := t.byRev[id]; tr != nil {
+		change(tr)
+	}
+}
