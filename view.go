@@ -15,6 +15,8 @@ import (
 type View struct {
 	Desired  *Desired
 	Observed *Observed
+
+	RuleChanges *RuleChanges // changes together with Desired; may be nil
 }
 
 // Desired is the cluster's desired state, computed from all signed records.

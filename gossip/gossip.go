@@ -278,7 +278,8 @@ func (g *Gossip) currentObserved() *perigee.Observed { return g.view.Load().Obse
 func (g *Gossip) publishDesired(f *reducedState) {
 	g.currentState.Store(f)
 	g.viewMu.Lock()
-	g.view.Store(&perigee.View{Desired: f.desired, Observed: g.currentObserved()})
+	old := g.view.Load()
+	g.view.Store(&perigee.View{Desired: f.desired, Observed: old.Observed, RuleChanges: old.RuleChanges.With(old.Desired, f.desired, time.Now())})
 	g.viewMu.Unlock()
 	g.localStatus.setRecordSetDigest(f.desired.Digest)
 	g.watchers.signal()
@@ -286,7 +287,9 @@ func (g *Gossip) publishDesired(f *reducedState) {
 
 func (g *Gossip) publishObserved(o *perigee.Observed) {
 	g.viewMu.Lock()
-	g.view.Store(&perigee.View{Desired: g.view.Load().Desired, Observed: o})
+	next := *g.view.Load()
+	next.Observed = o
+	g.view.Store(&next)
 	g.viewMu.Unlock()
 	g.watchers.signal()
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -19,6 +20,17 @@ func Allowed(p *perigee.Policy, n perigee.NodeClaims, regions *perigee.Regions) 
 	r := compileHardRules(p, regions, make([]perigee.Term, 0, 8))
 	ex := r.excludingRule(n)
 	return r.formatRule(ex), ex == notExcluded
+}
+
+// RecentlyAllowed reports whether rules that were replaced within perigee.RuleChangeGrace permitted a function on node n.
+// Such a node may finish the work that it has.
+func RecentlyAllowed(v *perigee.View, function string, n perigee.NodeClaims, now time.Time) bool {
+	for p := range v.RuleChanges.InGrace(function, now) {
+		if _, ok := Allowed(p, n, v.Desired.Regions); ok {
+			return true
+		}
+	}
+	return false
 }
 
 // AllowedFrom is like Allowed, but also applies the caller rules for a client in the given region. If that region is

@@ -18,7 +18,8 @@ import (
 // This file implements placement changes. A change is a signed record that selects the live revision again, with new
 // rules. It is verified and planned like a deploy. If no replica in the new plan has the bundle, it is copied to one
 // first. Otherwise the function would be unavailable until a node had compiled it. Once the record is written, nodes
-// that the new hard rules exclude stop serving the function immediately and delete its data.
+// that the new hard rules exclude take no new requests. They finish the running ones, hand over the state and delete
+// the data, within perigee.RuleChangeGrace.
 
 // changePlacement changes where a function runs. pointer is a signed record that names the live revision and the new
 // placement rules.

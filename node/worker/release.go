@@ -102,6 +102,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly || a.relieved && now.After(h.reservedUntil))
 		case a.keepBundle || r.pendingDeploys[id].fn != nil || (h.keepUntil.After(now) || r.leases.isLeased(id)) && r.placementAllows(view, h):
 			h.unneededSince = time.Time{}
+		case r.isFinishing(view, h, now):
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
 			h.unneededSince = now
 		case now.Sub(h.unneededSince) < r.unloadDelay && r.placementAllows(view, h):

@@ -69,11 +69,19 @@ func (key Key) MayStore(v *perigee.View, node perigee.NodeClaims) (rule string, 
 	if fn := v.Desired.Functions[key.Function]; fn != nil && fn.Live.Manifest.RunsAtPrimary() && key.jurisdictionRule(v, node) == "" { // any member may become the primary, which serves all clients
 		return placement.AllowedForAllCallers(fn.Policy(), node, v.Desired.Regions)
 	}
-	return key.MayHandle(v, node)
+	return key.rulesAllow(v, node)
 }
 
-// MayHandle is like MayStore, for a node that only uses the state. A node that serves some of the callers may do that.
+// MayHandle is like MayStore, for a node that only uses the state. A node that serves some of the callers may do that, and
+// so may one that is finishing its requests.
 func (key Key) MayHandle(v *perigee.View, node perigee.NodeClaims) (rule string, ok bool) {
+	if rule, ok = key.rulesAllow(v, node); !ok && key.isFinishing(v, node) {
+		return "", true
+	}
+	return rule, ok
+}
+
+func (key Key) rulesAllow(v *perigee.View, node perigee.NodeClaims) (rule string, ok bool) {
 	if rule := key.jurisdictionRule(v, node); rule != "" {
 		return rule, false
 	}
@@ -84,11 +92,11 @@ func (key Key) MayHandle(v *perigee.View, node perigee.NodeClaims) (rule string,
 	return placement.Allowed(fn.Policy(), node, v.Desired.Regions)
 }
 
-// mayStoreOn is like MayStore, but takes a node ID. A node that is missing from the View is allowed, because no rule
+// mayStoreOn is like mayKeep, but takes a node ID. A node that is missing from the View is allowed, because no rule
 // can be evaluated for it.
 func mayStoreOn(v *perigee.View, key Key, id perigee.NodeID) (rule string, ok bool) {
 	if p := v.Observed.Nodes[id]; p != nil {
-		return key.MayStore(v, p.NodeClaims)
+		return key.mayKeep(v, p.NodeClaims)
 	}
 	return "", true
 }

@@ -48,7 +48,7 @@ func (s *Service) isOnHold(v *perigee.View, key Key) bool {
 func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 	self, st := s.cfg.Self, s.storage.Load()
 	if g := s.CellReplica(v, key); g != nil && key.isReady(v) {
-		if _, allowed := key.MayStore(v, self); allowed && g.Reads() && s.primaryOf(v, key) == self.ID && !v.Desired.Revoked[self.ID] {
+		if _, allowed := key.mayKeep(v, self); allowed && g.Reads() && s.primaryOf(v, key) == self.ID && !v.Desired.Revoked[self.ID] {
 			return g.Status().Group, true
 		}
 	} else if h, err := key.Home(v); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {

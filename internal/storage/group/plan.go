@@ -131,6 +131,8 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 		}
 		if _, ok := mayStoreOn(p.view, p.key, m.Node); !ok || p.view.Desired.Revoked[m.Node] {
 			t.Forbidden = append(t.Forbidden, m.Node)
+		} else if _, stays := p.key.MayStore(p.view, c.NodeClaims); !stays && peer != nil {
+			continue // it works until it has been replaced; see mayKeep
 		} else if peer == nil || m.Node == p.self.ID || unsupportedExtension(peer, p.status.Settings.Uses) == "" {
 			list = append(list, c)
 		}

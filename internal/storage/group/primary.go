@@ -58,7 +58,7 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	if !key.isReady(v) {
 		return nil, RetryLater("%s does not know the cell %s yet", s.cfg.Self.ID, key)
 	}
-	if rule, ok := key.MayStore(v, s.cfg.Self); !ok {
+	if rule, ok := key.mayKeep(v, s.cfg.Self); !ok {
 		return nil, RetryLater("the state of %s is leaving %s, which its placement no longer allows (%s)", key, s.cfg.Self.ID, rule)
 	}
 	if p := v.Observed.Nodes[s.cfg.Self.ID]; p != nil && p.Twin != "" {
