@@ -66,6 +66,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/functions", needs: anyKey},
 	{route: "GET /v1/functions/{name}", needs: anyKey},
 	{route: "GET /v1/functions/{name}/secrets", needs: anyKey},
+	{route: "GET /v1/functions/{name}/leaving", needs: anyKey},
 	{route: "GET /v1/functions/{name}/compatibility", needs: anyKey},
 	{route: "GET /v1/engines/{digest}", needs: anyKey},
 	{route: "GET /v1/explain/route", request: "GET /v1/explain/route?url=shop.localhost", needs: anyKey},
@@ -160,6 +161,7 @@ var adminRoutes = []struct {
 	{route: "POST /v1/certs/import", needs: operatorKey, status: 409},
 	{route: "POST /v1/removal-lock", request: "POST /v1/removal-lock?node=x-1&token=t", needs: operatorKey},
 	{route: "DELETE /v1/removal-lock", request: "DELETE /v1/removal-lock?token=t", needs: operatorKey},
+	{route: "POST /v1/removal-drain", needs: operatorKey, status: 409},
 	{route: "POST /v1/upgrade", needs: adminSocket},
 	{route: "POST /v1/drain", needs: operatorKey}, // last, because the nodes stop serving
 }

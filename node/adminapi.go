@@ -45,7 +45,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		Invocations: &adminapi.Invocations{Member: member, Rollouts: n.rollouts, Serve: n.serveTarget},
 		Objects:     &adminapi.Objects{Member: member, Changes: n.changes, Store: n.objectStore, Activity: n.objectActivity},
 		Queues:      &adminapi.Queues{Member: member, Rollouts: n.rollouts, Queue: n.queue},
-		Removals:    &adminapi.Removals{Member: member},
+		Removals:    &adminapi.Removals{Member: member, Drain: n.drainForRemoval},
 		Restores: &adminapi.Restores{
 			Member:     member,
 			State:      n.state,

@@ -161,6 +161,9 @@ type Node struct {
 	pendingWrites   *control.Errands // in-flight write requests; an upgrade cancels them
 	handedOver      atomic.Bool      // the data directory has been handed over to a new process
 
+	drainRequests chan struct{} // capacity 1; read by Run
+	drained       atomic.Bool   // finishWork has returned
+
 	runCalled     atomic.Bool
 	closeOnce     sync.Once
 	unlockDataDir func() // releases the lock on the data directory
@@ -169,6 +172,7 @@ type Node struct {
 // New opens the data directory and the sockets and creates the components. It does not start them.
 func New(cfg Config) (_ *Node, err error) {
 	n := &Node{cfg: cfg, metricsRegistry: prometheus.NewRegistry(), connIDPrefix: handover.NewConnIDPrefix(), upgradeRequests: make(chan string), pendingWrites: control.NewErrands()}
+	n.drainRequests = make(chan struct{}, 1)
 	defer func() {
 		if err != nil {
 			n.Close()

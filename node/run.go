@@ -115,9 +115,13 @@ func (n *Node) Run(ctx context.Context) error {
 	n.log.Info("node running", "region", n.Claims().Region, "cluster", n.membership.Genesis.Cluster, "https", n.HTTPSAddr(), "mesh", n.cfg.Socket.LocalAddr().String())
 	parts := slices.Concat(outer, []runningComponent{admin}, inner, []runningComponent{link}, dns, n.notifyPredecessor(start), health)
 
+	upgrades := n.upgradeRequests
 	for running := true; running; {
 		select {
-		case program := <-n.upgradeRequests:
+		case <-n.drainRequests:
+			n.finishWork(context.Background())
+			upgrades = nil // the listeners are closed
+		case program := <-upgrades:
 			if over := n.runUpgrade(ctx, program, slices.Concat(inner, dns)); over {
 				running = false
 				n.drainAfterUpgrade(ctx, health)
@@ -140,11 +144,35 @@ func (n *Node) Run(ctx context.Context) error {
 	return nil
 }
 
-// drain shuts the node down without losing requests. First, peers stop sending new requests and take over data that
-// only this node has. Then in-flight requests finish. Finally the node announces its departure while the mesh is still
-// connected. It returns early if ctx is canceled.
+// drain shuts the node down without losing requests. It finishes its work, and announces its departure while the mesh is
+// still connected. It returns early if ctx is canceled.
 func (n *Node) drain(ctx context.Context) {
 	began := time.Now()
+	n.finishWork(ctx)
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
+	defer cancel()
+	if err := n.gossip.Leave(last); err != nil {
+		n.log.Debug("failed to announce that this node is leaving the cluster", "err", err)
+	}
+	n.log.Info("drained", "dur", time.Since(began))
+}
+
+// drainForRemoval makes Run call finishWork, and reports whether that has returned.
+func (n *Node) drainForRemoval() bool {
+	select {
+	case n.drainRequests <- struct{}{}:
+	default: // a request is pending
+	}
+	return n.drained.Load()
+}
+
+// finishWork takes the node out of service, before it stops or is removed. First, peers stop sending new requests and take
+// over data that only this node has. Then in-flight requests finish. Further calls do nothing.
+func (n *Node) finishWork(ctx context.Context) {
+	if n.drained.Load() {
+		return
+	}
+	defer n.drained.Store(true)
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()
@@ -159,17 +187,20 @@ func (n *Node) drain(ctx context.Context) {
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
+	n.awaitBackgroundWork(ctx)
 	n.commands.Drain(ctx)
 	n.replicator.StopContainers() // while their bindings still work
 	n.objects.Close()
 	n.backups.Flush(ctx)
 	n.replicateUsageOnExit(ctx)
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), n.leaveTimeout())
+}
+
+// awaitBackgroundWork waits for guests that run on after their response or their client, while their bindings still work.
+func (n *Node) awaitBackgroundWork(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, runtimeCloseTimeout)
 	defer cancel()
-	if err := n.gossip.Leave(last); err != nil {
-		n.log.Debug("failed to announce that this node is leaving the cluster", "err", err)
+	for n.totalLoad().InFlight > 0 && backoff.Sleep(ctx, 10*time.Millisecond) {
 	}
-	n.log.Info("drained", "dur", time.Since(began))
 }
 
 // leaveTimeout returns how long to wait for peers to receive the leave message.

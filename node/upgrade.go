@@ -356,6 +356,7 @@ func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent)
 	if err := n.proxy.Drain(ctx); err != nil {
 		n.log.Warn("drain timed out; in-flight requests were aborted", "err", err)
 	}
+	n.awaitBackgroundWork(ctx)
 	n.replicator.StopContainers()
 	n.objects.Close()
 	n.log.Info("drained", "dur", time.Since(began))

@@ -331,7 +331,7 @@ func checkServing(s *admin.FunctionStatus, id perigee.RevisionID, wait remote.Wa
 		return fmt.Errorf("the canary has no result after %v: the rollout continues in the background, and "+
 			"`perigee show %s` shows the progress; use a --timeout above the nodes' trial_time", wait.Timeout, s.Name)
 	}
-	return nil
+	return remote.CheckRules(s)
 }
 
 // parseWaitFlag reads the value of --wait.

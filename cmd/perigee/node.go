@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
+	"io"
 	"math"
 	mathrand "math/rand/v2"
 	"slices"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -117,16 +119,24 @@ func newNodeDrain(t *clusterTarget) *cobra.Command {
 	}
 }
 
+const (
+	// removalStepTimeout limits each of the checks, the drain and the revocation. The lock must outlast all three.
+	removalStepTimeout = admin.RemovalLockLifetime / 4
+	// removalPatience is how long the node that is being removed may fail to respond, or claim to hold the lock.
+	removalPatience = 10 * time.Second
+)
+
 func newNodeRm(t *clusterTarget) *cobra.Command {
-	var lose bool
+	var lose, now bool
 	c := &cobra.Command{
 		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactArgs("NODE"),
-		Long: "Rm disconnects the node from the cluster and moves its functions to other nodes. Its name cannot be\n" +
-			"reused. Afterwards, stop the node. `perigee node export` can still save its data.\n\n" +
+		Long: "Rm gives a running node up to 30 seconds to hand over its work and finish its requests, and then revokes\n" +
+			"it. For a stolen or compromised machine, --now skips that wait. The name cannot be reused.\n" +
+			"Afterwards, stop the node. `perigee node export` can still save its data.\n\n" +
 			"State with three replicas fails over automatically, and another allowed node receives a new replica. Rm\n" +
 			"refuses, and names the next step, if the node has the only copy of a function's state, is needed for a\n" +
 			"majority, or is a primary without automatic failover. Concurrent removals wait for each other.",
-		Example: "  perigee node rm fra-2",
+		Example: "  perigee node rm fra-2\n  perigee node rm fra-2 --now    # the machine was stolen",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
@@ -138,8 +148,8 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			lock, err := lockRemoval(cmd.Context(), p, id, token, display.NewProgress(cmd.ErrOrStderr()))
-			ctx, cancel := context.WithTimeout(cmd.Context(), admin.RemovalLockLifetime/2) // the lock must outlast the revocation
+			lock, err := lockRemoval(cmd.Context(), p, id, token, now, display.NewProgress(cmd.ErrOrStderr()))
+			ctx, cancel := context.WithTimeout(cmd.Context(), removalStepTimeout)
 			defer cancel()
 			var nodes []admin.NodeStatus
 			if err == nil {
@@ -151,16 +161,21 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			if err == nil && !lose {
 				err = checkStateSurvives(ctx, p, id, lock.Silent)
 			}
+			if err == nil && !now {
+				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr())
+			}
 			if err != nil {
 				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTimeout)
 				defer cancel()
 				p.UnlockRemoval(ctx, token)
 				return err
 			}
+			ctx, cancel = context.WithTimeout(cmd.Context(), removalStepTimeout)
+			defer cancel()
 			ack, err := p.Revoke(ctx, record.Revoke{Node: id})
 			if err != nil {
 				p.UnlockRemoval(ctx, token) // does nothing after a timeout, when the request may still take effect
-				return err
+				return fmt.Errorf("%w; repeat the command, or restart %s if `perigee node ls` shows it as draining", err, id)
 			}
 			if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return string(n.ID) == args[0] && n.HasRole(perigee.RoleSigner) }) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "the node was a signer, so its disk holds the cluster's CA keys: "+
@@ -172,7 +187,42 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 		},
 	}
 	c.Flags().BoolVar(&lose, "lose-state", false, "remove the node even if a function's state depends on it, which may lose data")
+	c.Flags().BoolVar(&now, "now", false, "revoke the node without draining it, which fails its running requests")
 	return c
+}
+
+// drainForRemoval lets a running node finish its work. It fails only if ctx is canceled, so the node cannot prevent its removal.
+func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, nodes []admin.NodeStatus, stderr io.Writer) error {
+	gone := nodes[slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == id })]
+	if gone.Version == "" || gone.State != perigee.NodeAlive && gone.State != perigee.NodeSuspect {
+		return nil
+	}
+	for _, n := range nodes {
+		if (n.Self || n.ID == id) && !feature.PlannedDrains.InLevel(n.Manifests) {
+			fmt.Fprintf(stderr, "warning: %s runs a release before 0.6, so %s is not drained and its running requests may fail\n", n.ID, id)
+			return nil
+		}
+	}
+	fmt.Fprintf(stderr, "draining %s for up to %v; if the machine was stolen, interrupt this and run `perigee node rm %[1]s --now`\n", id, removalStepTimeout)
+	limited, cancel := context.WithTimeout(ctx, removalStepTimeout)
+	defer cancel()
+	for answeredAt := time.Now(); ; time.Sleep(settlePoll) {
+		drained, err := p.DrainForRemoval(limited, id, gone.Incarnation)
+		switch {
+		case ctx.Err() != nil:
+			return fmt.Errorf("%s was not removed, but may have stopped serving: repeat the command, or restart that node to keep it", id)
+		case drained:
+			return nil
+		case limited.Err() != nil:
+			fmt.Fprintf(stderr, "warning: %s has not finished in time, so its remaining requests may fail\n", id)
+			return nil
+		case err == nil:
+			answeredAt = time.Now()
+		case time.Since(answeredAt) > removalPatience:
+			fmt.Fprintf(stderr, "warning: %s cannot be drained, and is removed anyway: %v\n", id, err)
+			return nil
+		}
+	}
 }
 
 // confirmStateLoss calls confirmOutage with the functions and cells whose state depends on a node.
@@ -194,14 +244,18 @@ func confirmStateLoss(cmd *cobra.Command, p *admin.Person, id perigee.NodeID) er
 
 // lockRemoval waits until no other node is being removed. Removals that are each safe can together cost a function's
 // state its majority.
-func lockRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, token string, show *display.Progress) (admin.RemovalLock, error) {
+func lockRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, token string, now bool, show *display.Progress) (admin.RemovalLock, error) {
 	defer show.ClearPending()
-	for deadline := time.Now().Add(admin.RemovalLockLifetime + settleTimeout); ; {
-		lock, err := p.LockRemoval(ctx, id, token)
+	for began := time.Now(); ; {
+		attempt := p.LockRemoval
+		if now || time.Since(began) > removalPatience {
+			attempt = p.LockRemovalUnasked
+		}
+		lock, err := attempt(ctx, id, token)
 		if err != nil || lock.Busy == "" {
 			return lock, err
 		}
-		if time.Now().After(deadline) {
+		if time.Since(began) > admin.RemovalLockLifetime+settleTimeout {
 			return lock, fmt.Errorf("the removal of %s is still in progress: try again when it has finished", lock.Busy)
 		}
 		show.ShowPending("waiting for the removal of %s", lock.Busy)

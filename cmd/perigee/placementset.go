@@ -47,8 +47,9 @@ func newPlacementSet(t *clusterTarget) *cobra.Command {
 			"value removes the rule. --file replaces all rules with a manifest's [placement] table or with the\n" +
 			"output of `perigee placement show`.\n\n" +
 			"The change is validated like a deploy. If no newly planned node has the bundle, one receives it\n" +
-			"first. Nodes that the hard rules exclude then stop immediately and delete the bundle and the keys to\n" +
-			"its secrets.\n\n" +
+			"first. Nodes that the hard rules exclude then take no new requests. They get 30 seconds to finish the\n" +
+			"running ones and hand over the state, and delete the bundle and the keys to its secrets. The command\n" +
+			"returns when the new rules hold on all running nodes.\n\n" +
 			"The new rules override the manifest, including in later deploys, until you use --manifest.",
 		Example: "  perigee placement set shop --residency eu\n" +
 			"  perigee placement set shop --pin fra,ams --warm fra=2 --dry-run\n" +
@@ -286,6 +287,9 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 		before = perigee.Digest{}
 	}
 	s, err := awaitPlacement(ctx, p, name, before, wait, display.NewProgress(cmd.ErrOrStderr()))
+	if err == nil && wait.Satisfied(s) {
+		err = remote.AwaitRules(ctx, p, s, wait.Timeout, display.NewProgress(cmd.ErrOrStderr()))
+	}
 	if err != nil {
 		return err
 	}
@@ -341,14 +345,14 @@ func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *ad
 			Function *admin.FunctionStatus `json:"function"`
 			Ready    bool                  `json:"ready"`
 			Leaving  []perigee.NodeID      `json:"leaving,omitempty"`
-		}{d, s, s.Ready() && len(left) == 0, left}); err != nil {
+		}{d, s, s.Ready() && len(left)+len(s.Leaving) == 0, left}); err != nil {
 			return err
 		}
 	} else {
 		w := cmd.OutOrStdout()
 		if !d.Changed {
 			fmt.Fprintf(w, "%s: this placement is already in effect\n", s.Name)
-			return nil
+			return remote.CheckRules(s)
 		}
 		if d.Brought != "" {
 			fmt.Fprintf(w, "the bundle was copied to %s first, since no node of the new plan had it\n", d.Brought)
@@ -366,5 +370,5 @@ func reportPlacement(t *clusterTarget, cmd *cobra.Command, d admin.Placed, s *ad
 		return errors.New(s.Name + ": " + display.List(left) + " still holds the function although it is no longer allowed " +
 			"to: see its log; no requests are routed there")
 	}
-	return nil
+	return remote.CheckRules(s)
 }

@@ -48,6 +48,7 @@
 //	GET  /v1/restore              []RestoreNeed (socket and operators)
 //	PUT  /v1/restore/{function}/{item}  "state", or a bundle's digest with ?size= (socket and operators)
 //	POST /v1/removal-lock         RemovalLock; DELETE releases it (socket and operators)
+//	POST /v1/removal-drain        a DrainOrder in, whether the node has drained out (socket and operators)
 //	POST /v1/drain                stop taking traffic (socket and operators)
 //	POST /v1/upgrade              upgrade in place to ?program= (socket only)
 //
@@ -120,6 +121,10 @@ type FunctionStatus struct {
 	URLs    []string         `json:"urls"`
 	// OutOfScope is set if the caller's key may not see the function's requests, logs and data.
 	OutOfScope bool `json:"out_of_scope,omitempty"`
+	// RulesChanged is set if the hard rules have changed recently. Client.Leaving then tells where they do not hold yet.
+	RulesChanged bool `json:"rules_changed,omitempty"`
+	// Leaving is the last result of Client.Leaving, if a command has waited for it. Nodes do not set it.
+	Leaving []perigee.NodeID `json:"leaving,omitempty"`
 	// LogRelay names a node inside the jurisdiction of some of the function's Durable Objects, if the queried node is in none.
 	LogRelay perigee.NodeID `json:"log_relay,omitempty"`
 	// Rollout is the progress of the live revision's rollout, or nil if it is complete.

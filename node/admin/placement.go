@@ -3,6 +3,7 @@ package admin
 import (
 	"context"
 	"fmt"
+	"net/url"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
@@ -45,6 +46,13 @@ func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.
 		return Placed{}, err
 	}
 	return p.Place(ctx, b)
+}
+
+// Leaving lists the running nodes that have not confirmed that a function's hard rules hold there. They have not received
+// the rules yet, or are finishing requests or handing over state. It omits nodes of releases before 0.6.
+func (c *Client) Leaving(ctx context.Context, name string) (ids []perigee.NodeID, err error) {
+	err = c.get(ctx, "/v1/functions/"+url.PathEscape(name)+"/leaving", &ids)
+	return ids, err
 }
 
 // withEarlierNear returns m with near = "client" if it has no near key and the live revision has that value. Earlier

@@ -1,7 +1,11 @@
 package admin
 
 import (
+	"bytes"
 	"context"
+	"crypto/ed25519"
+	"encoding/json"
+	"fmt"
 	"net/http"
 	"net/url"
 	"time"
@@ -23,7 +27,16 @@ type RemovalLock struct {
 // LockRemoval makes one attempt to take the lock for the removal of a node. token is any unique text. A node of an
 // earlier release has no lock, and the attempt succeeds.
 func (c *Client) LockRemoval(ctx context.Context, id perigee.NodeID, token string) (lock RemovalLock, err error) {
-	resp, err := c.do(ctx, http.MethodPost, "/v1/removal-lock?"+url.Values{"node": {string(id)}, "token": {token}}.Encode(), nil)
+	return c.lockRemoval(ctx, url.Values{"node": {string(id)}, "token": {token}})
+}
+
+// LockRemovalUnasked is like LockRemoval, but the node that is being removed cannot object or cause a delay.
+func (c *Client) LockRemovalUnasked(ctx context.Context, id perigee.NodeID, token string) (RemovalLock, error) {
+	return c.lockRemoval(ctx, url.Values{"node": {string(id)}, "token": {token}, "unasked": {"1"}})
+}
+
+func (c *Client) lockRemoval(ctx context.Context, query url.Values) (lock RemovalLock, err error) {
+	resp, err := c.do(ctx, http.MethodPost, "/v1/removal-lock?"+query.Encode(), nil)
 	if err != nil {
 		return lock, err
 	}
@@ -39,4 +52,29 @@ func (c *Client) UnlockRemoval(ctx context.Context, token string) {
 	if resp, err := c.do(ctx, http.MethodDelete, "/v1/removal-lock?token="+url.QueryEscape(token), nil); err == nil {
 		resp.Body.Close()
 	}
+}
+
+// DrainOrder tells a node to drain before its removal. It is void once that node has restarted.
+type DrainOrder struct {
+	Node      perigee.NodeID    `json:"node"`
+	Key       ed25519.PublicKey `json:"key"`
+	Signature []byte            `json:"signature"`
+}
+
+func drainMessage(cluster perigee.ClusterID, id perigee.NodeID, incarnation uint64) []byte {
+	return fmt.Appendf(nil, "perigee drain v1\x00%s\x00%s\x00%d", cluster, id, incarnation)
+}
+
+// IsFor reports whether Key has signed the order for a node's process. incarnation is that of perigee.Row.
+func (o DrainOrder) IsFor(cluster perigee.ClusterID, id perigee.NodeID, incarnation uint64) bool {
+	return len(o.Key) == ed25519.PublicKeySize && ed25519.Verify(o.Key, drainMessage(cluster, id, incarnation), o.Signature)
+}
+
+// DrainForRemoval makes another node hand over its work and finish its requests, and reports whether it is done. It may be
+// repeated. The node serves nothing more until it restarts.
+func (p *Person) DrainForRemoval(ctx context.Context, id perigee.NodeID, incarnation uint64) (drained bool, err error) {
+	signature := ed25519.Sign(p.Key, drainMessage(p.Cluster, id, incarnation))
+	b, _ := json.Marshal(DrainOrder{id, p.Key.Public().(ed25519.PublicKey), signature}) // only strings and bytes
+	err = p.post(ctx, "/v1/removal-drain", bytes.NewReader(b), &drained)
+	return drained, err
 }

@@ -94,11 +94,11 @@ func DeployAndWait(ctx context.Context, p *admin.Person, opt admin.DeployOptions
 }
 
 // AwaitRevision polls until a revision that was made live has passed its canary and the requested replicas are warm,
-// or until its rollout stops or the wait times out.
+// or until its rollout stops or the wait times out. It then waits for any new hard rules.
 func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee.RevisionID, wait WaitCondition, show *display.Progress) (*admin.FunctionStatus, error) {
 	defer show.ClearPending()
 	start := time.Now()
-	return PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(s *admin.FunctionStatus) bool {
+	s, err := PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(s *admin.FunctionStatus) bool {
 		if RolloutStopped(s, id) || s.Live.ID == id && (wait.Satisfied(s) && !CanaryPending(s) || time.Since(start) >= wait.Timeout) {
 			return true
 		}
@@ -109,6 +109,10 @@ func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee
 		}
 		return false
 	})
+	if err == nil && wait.Satisfied(s) {
+		err = AwaitRules(ctx, p, s, wait.Timeout, show)
+	}
+	return s, err
 }
 
 // CanaryPending reports whether canary runs in progress could still stop the rollout. Requests cannot fail a function's

@@ -1,11 +1,13 @@
 package remote
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -48,4 +50,29 @@ func (w WaitCondition) String() string {
 		return "on " + fmt.Sprint(w.MinReplicas)
 	}
 	return "everywhere"
+}
+
+// AwaitRules waits until a function's new hard rules hold on all running nodes, or the timeout has passed. It sets s.Leaving.
+func AwaitRules(ctx context.Context, p *admin.Person, s *admin.FunctionStatus, timeout time.Duration, show *display.Progress) (err error) {
+	if !s.RulesChanged || timeout <= 0 {
+		return nil
+	}
+	defer show.ClearPending()
+	for deadline := time.Now().Add(timeout); ; {
+		s.Leaving, err = p.Leaving(ctx, s.Name)
+		if err != nil || len(s.Leaving) == 0 || time.Now().After(deadline) {
+			return err
+		}
+		show.ShowPending("waiting for the new rules to hold on %s", display.List(s.Leaving))
+		time.Sleep(100 * time.Millisecond) // the next request notices a cancellation
+	}
+}
+
+// CheckRules returns an error if AwaitRules has timed out.
+func CheckRules(s *admin.FunctionStatus) error {
+	if len(s.Leaving) == 0 {
+		return nil
+	}
+	return fmt.Errorf("the new hard rules do not hold on %s yet: the change continues in the background; see `perigee status` and "+
+		"`perigee state ls %s`", display.List(s.Leaving), s.Name)
 }

@@ -104,6 +104,8 @@ const (
 	EarlyBodies Feature = 7
 	// RemovalLock makes removals of nodes run one at a time.
 	RemovalLock Feature = 7
+	// PlannedDrains drains before a removal, and reports whether a function's new hard rules hold on the node.
+	PlannedDrains Feature = 9
 	// GatewayChecks checks the public addresses of other gateways and reports the results in the node status.
 	GatewayChecks Feature = 7
 	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.

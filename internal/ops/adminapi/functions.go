@@ -123,6 +123,7 @@ func (api *Functions) functionStatus(v *perigee.View, fn *perigee.Function, plan
 	s := admin.FunctionStatus{
 		Function: fn, Heads: api.Gossip.Heads(fn.Name), Past: api.Gossip.Past(fn.Name), Holders: []admin.Holder{}, OutOfScope: !inScope,
 		Plan: withCellLeaders(v, fn.Name, plan), Rollout: api.Rollouts.Of(v, fn), SplitStatus: api.Rollouts.SplitOf(v, fn), LogRelay: logRelay(v, fn.Name),
+		RulesChanged: v.RuleChanges.Has(fn.Name),
 	}
 	if s.SplitStatus != nil && !inScope {
 		s.SplitStatus = s.SplitStatus.WithoutCounts()

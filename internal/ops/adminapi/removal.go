@@ -17,9 +17,11 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// Removals serves the lock that orders the removals of nodes.
+// Removals serves the lock that orders the removals of nodes, and the drain that precedes them.
 type Removals struct {
 	*Member
+
+	Drain func() (drained bool) // starts this node's drain unless that has begun, and does not wait
 
 	lock removalLock
 }
@@ -60,8 +62,9 @@ func (l *removalLock) release(token string) {
 	}
 }
 
-// handlePeers registers the control route through which other nodes use this node's lock.
+// handlePeers registers the control routes through which other nodes use this node's lock and drain it.
 func (api *Removals) handlePeers(mux *http.ServeMux) {
+	mux.Handle("POST /removal-drain", control.MembersOnly(api.serveNodeDrain))
 	mux.Handle("POST /removal-lock", control.MembersOnly(func(w http.ResponseWriter, r *http.Request) {
 		q := r.URL.Query()
 		control.WriteJSON(w, http.StatusOK, api.setRemovalLock(perigee.NodeID(q.Get("node")), q.Get("token")))
@@ -82,22 +85,22 @@ func (api *Removals) serveLockRemoval(r *http.Request) (any, error) {
 	if node == "" || token == "" {
 		return nil, errors.New("the parameters node and token are required")
 	}
-	lock := api.setRemovalLocks(r.Context(), node, token)
+	lock := api.setRemovalLocks(r.Context(), node, token, r.URL.Query().Has("unasked"))
 	if lock.Busy != "" {
-		api.setRemovalLocks(context.WithoutCancel(r.Context()), "", token)
+		api.setRemovalLocks(context.WithoutCancel(r.Context()), "", token, false)
 	}
 	return lock, nil
 }
 
 func (api *Removals) serveUnlockRemoval(r *http.Request) (any, error) {
 	if !api.lock.hasSucceeded(api.View()) { // otherwise each node keeps its lock until it knows that too
-		api.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"))
+		api.setRemovalLocks(r.Context(), "", r.URL.Query().Get("token"), false)
 	}
 	return struct{}{}, nil
 }
 
-// setRemovalLocks calls setRemovalLock on all nodes that have a lock.
-func (api *Removals) setRemovalLocks(ctx context.Context, node perigee.NodeID, token string) (lock admin.RemovalLock) {
+// setRemovalLocks calls setRemovalLock on all nodes that have a lock. unasked leaves out the node that is being removed.
+func (api *Removals) setRemovalLocks(ctx context.Context, node perigee.NodeID, token string, unasked bool) (lock admin.RemovalLock) {
 	if lock.Busy = api.setRemovalLock(node, token); lock.Busy != "" {
 		return lock
 	}
@@ -105,7 +108,7 @@ func (api *Removals) setRemovalLocks(ctx context.Context, node perigee.NodeID, t
 	var mu sync.Mutex // guards lock
 	// AskAll fails only for an unknown node name, and none is given.
 	_ = control.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == api.ID() || v.Desired.Revoked[p.ID] || p.Version != "" && !feature.Supports(p, feature.RemovalLock) {
+		if p.ID == api.ID() || unasked && p.ID == node || v.Desired.Revoked[p.ID] || p.Version != "" && !feature.Supports(p, feature.RemovalLock) {
 			return nil
 		}
 		ctx, cancel := monitor.LimitIfSuspect(ctx, p)

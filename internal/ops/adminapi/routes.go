@@ -29,12 +29,14 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/drain", api.operatorOnly("drain"), jsonHandler(api.Cluster.serveDrain)},
 		{"POST /v1/removal-lock", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveLockRemoval)},
 		{"DELETE /v1/removal-lock", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveUnlockRemoval)},
+		{"POST /v1/removal-drain", api.operatorOnly("remove a node"), jsonHandler(api.Removals.serveDrain)},
 		{"POST /v1/upgrade", socketOnly(errRemoteUpgrade), jsonHandler(api.Cluster.serveUpgrade)},
 
 		// Functions and their placement
 		{"GET /v1/functions", anyKey, jsonHandler(func(r *http.Request) (any, error) { return api.Functions.functionStatuses(r), nil })},
 		{"GET /v1/functions/{name}", anyKey, stream(api.Functions.serveFunction)},
 		{"GET /v1/functions/{name}/secrets", anyKey, jsonHandler(func(r *http.Request) (any, error) { return api.Functions.secretStatus(r.PathValue("name")), nil })},
+		{"GET /v1/functions/{name}/leaving", anyKey, jsonHandler(api.Deploys.serveLeaving)},
 		{"GET /v1/functions/{name}/compatibility", anyKey, jsonHandler(api.Deploys.serveCompatibility)},
 		{"GET /v1/functions/{function}/hints", api.functionInScope, jsonHandler(api.Cluster.serveHints)},
 		{"GET /v1/functions/{function}/routes", api.functionInScope, jsonHandler(api.Routing.serveRoutes)},
@@ -128,6 +130,7 @@ func (api *API) HandlePeers(mux *http.ServeMux) {
 	mux.Handle("GET /explain", control.MembersOnly(api.Routing.serveNodeExplain))
 	mux.Handle("GET /route-results", control.MembersOnly(api.Routing.serveNodeResults))
 	mux.Handle("GET /startup/{function}", control.MembersOnly(api.Startups.serveNodeStartup))
+	mux.Handle("GET /obeyed/{function}", control.MembersOnly(api.Deploys.serveNodeObeyed))
 	mux.Handle("GET /usage", control.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)
 	api.Queues.handlePeers(mux)
