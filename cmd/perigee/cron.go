@@ -39,7 +39,7 @@ func newCronLs(t *clusterTarget) *cobra.Command {
 			for _, s := range list {
 				var last []string
 				for _, run := range s.Runs {
-					last = append(last, run.Slot.Format("01-02 15:04")+" "+formatRunStatus(&run))
+					last = append(last, run.Slot.Format(minuteLayout)+" "+formatRunStatus(&run))
 				}
 				if s.Trouble != "" {
 					last = append(last, s.Trouble)

@@ -23,7 +23,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 			"kept for a year, also for removed functions, and are included in backups.\n\n" +
 			"An operator key sees all changes. A deploy key sees the changes to the functions in its scope.\n\n" +
 			"TIME is an age such as 90m or 7d, a date such as 2026-03-01, or a time such as \"2026-03-01 14:30\".\n" +
-			"Dates and times are local, unless they are in RFC 3339 format.",
+			"Dates and times are local, unless they have a zone.",
 		Example: "  perigee history shop\n" +
 			"  perigee history --since 7d --by ci\n" +
 			"  perigee history --since 2026-03-01 --until 2026-04-01 --limit 0 --json",
@@ -57,7 +57,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 			out := display.NewTable("TIME", "BY", "CHANGE")
 			out.EmptyMessage = "no changes match: check the names with `perigee ls` and `perigee key ls`, or widen the period"
 			for _, c := range h.Changes {
-				out.AddRow(c.Time.Local().Format(time.DateTime), c.Author(), c.Description())
+				out.AddRow(c.Time.Local().Format(secondLayout), c.Author(), c.Description())
 			}
 			if err = t.printTable(cmd, h, out); err == nil && h.More && !t.jsonOutput {
 				fmt.Fprintln(cmd.ErrOrStderr(), "there are older changes: show all with --limit 0")
@@ -90,6 +90,9 @@ func parseHistoryTime(s string, now time.Time) (time.Time, error) {
 		if t, err := time.ParseInLocation(layout, strings.Replace(s, " ", "T", 1), now.Location()); err == nil {
 			return t, nil
 		}
+	}
+	if readings := readTime(s, now.Location()); len(readings) == 1 {
+		return readings[0], nil
 	}
 	return time.Time{}, fmt.Errorf("invalid time %.40q: use an age such as 90m or 7d, a date such as 2026-03-01, or a time such as \"2026-03-01 14:30\"", s)
 }

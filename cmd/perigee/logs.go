@@ -82,7 +82,7 @@ func printLogEvent(out, notes io.Writer, e *admin.LogEvent, asJSON bool) (err er
 		if id == "" {
 			id = "-"
 		}
-		_, err = fmt.Fprintf(out, "%s %s %s %s %s\n", l.Time.Local().Format("2006-01-02T15:04:05.000"), l.Node+"/"+perigee.NodeID(l.Region), id, l.Level, l.Text)
+		_, err = fmt.Fprintf(out, "%s %s %s %s %s\n", l.Time.Local().Format(milliLayout), l.Node+"/"+perigee.NodeID(l.Region), id, l.Level, l.Text)
 	case e.Missed > 0 && e.Node != "":
 		_, err = fmt.Fprintf(notes, "%s: %d lines were dropped: this reader was too slow\n", e.Node, e.Missed)
 	case e.Missed > 0:

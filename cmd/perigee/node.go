@@ -42,7 +42,7 @@ func newNodeLs(t *clusterTarget) *cobra.Command {
 			for _, n := range nodes {
 				state, rtt := string(n.State), display.Millis(time.Duration(n.RTT))
 				if !n.Seen.IsZero() {
-					state += " since " + n.Seen.Local().Format(time.DateTime)
+					state += " since " + n.Seen.Local().Format(secondLayout)
 				}
 				if n.Twin != "" {
 					state += ", running on two machines"

@@ -17,7 +17,7 @@ func newSQLHistory(t *clusterTarget) *cobra.Command {
 		Use: "history FUNCTION DATABASE", Short: "Show how far back a database can be restored", Args: exactArgs("FUNCTION", "DATABASE"),
 		Long: "History prints the earliest time that can be restored now, and the limits that history and history_size set\n" +
 			"in the manifest. It then lists the undo points: the versions from before each import, restore, migration and\n" +
-			"release command. Those are kept for at least seven days, whatever the limits are.",
+			"release command. Those are kept for eight days, whatever the limits are.",
 		Example: "  perigee sql history shop main",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			db, err := t.database(cmd.Context(), args[0], args[1])
@@ -46,7 +46,7 @@ func newSQLHistory(t *clusterTarget) *cobra.Command {
 	}
 }
 
-const undoHelp = "The earlier version is kept for at least seven days. If a disk has no room for it, nothing is changed,\nunless you add --no-undo."
+const undoHelp = "The earlier version is kept for eight days. If a disk has no room for it, nothing is changed,\nunless you add --no-undo."
 
 // addUndoFlags adds the flag that confirmChange reads.
 func addUndoFlags(c *cobra.Command) *cobra.Command {

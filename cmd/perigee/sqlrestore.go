@@ -3,12 +3,9 @@ package main
 import (
 	"fmt"
 	"regexp"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
-
-	"github.com/perigee-edge/perigee"
 )
 
 func newSQLRestore(t *clusterTarget) *cobra.Command {
@@ -59,23 +56,6 @@ func parseRestorePoint(text string, now time.Time) (string, error) {
 		return "", usageErrorf("invalid point %q: expected a bookmark, %s", text, timeFormats)
 	}
 	return "", err
-}
-
-const timeFormats = "a time with its zone such as 2026-01-31T09:00:00Z, or an age such as 90m"
-
-// parsePastTime reads a time or an age. It returns a time in the future together with an error.
-func parsePastTime(text string, now time.Time) (time.Time, error) {
-	at, err := time.Parse(time.RFC3339, strings.ToUpper(text))
-	if age := new(perigee.Duration); err != nil && age.UnmarshalText([]byte(text)) == nil && *age > 0 {
-		at, err = now.Add(-time.Duration(*age)).Truncate(time.Millisecond), nil
-	}
-	switch {
-	case err != nil || at.IsZero():
-		return at, usageErrorf("invalid time %q: expected %s", text, timeFormats)
-	case at.After(now):
-		return at, usageErrorf("%s is in the future: check the time zone", text)
-	}
-	return at.UTC(), nil
 }
 
 func newSQLEraseHistory(t *clusterTarget) *cobra.Command {

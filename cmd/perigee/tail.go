@@ -131,7 +131,7 @@ func formatRequestLine(r *admin.Request) string {
 	if r.Revision != "" {
 		function += "@" + string(r.Revision)
 	}
-	return fmt.Sprintf("%s %s %s %s", r.Time.Local().Format("15:04:05.000"), r.ID, function, display.RequestOutcome(r))
+	return fmt.Sprintf("%s %s %s %s", r.Time.Local().Format(milliLayout), r.ID, function, display.RequestOutcome(r))
 }
 
 // requestReport is the output of `perigee tail --id`.
@@ -205,7 +205,7 @@ func (r *requestReport) write(w io.Writer) error {
 	place := func(id perigee.NodeID, region perigee.Region) string { return fmt.Sprintf("%s in %s", id, region) }
 	row("request", r.Method+" "+r.Host+r.Path)
 	row("id", r.ID)
-	row("time", r.Time.Local().Format("2006-01-02T15:04:05.000"))
+	row("time", r.Time.Local().Format(milliLayout))
 	row("status", strings.TrimSpace(fmt.Sprintf("%d %s", r.Status, http.StatusText(r.Status))))
 	row("duration", fmt.Sprintf("%.1fms", r.Millis))
 	row("function", r.Function)

@@ -179,7 +179,7 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 			out := display.NewTable("TOKEN", "KIND", "REGION", "SIGNER", "STATE")
 			out.EmptyMessage = "no tokens: `perigee token create` creates one"
 			for _, k := range tokens {
-				state := "valid until " + k.Expires.Local().Format(time.DateTime)
+				state := "valid until " + k.Expires.Local().Format(secondLayout)
 				switch {
 				case k.Revoked:
 					state = "revoked"

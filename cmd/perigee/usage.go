@@ -126,7 +126,7 @@ func printUsage(w io.Writer, u *admin.Usage) error {
 			since = n.Since
 		}
 	}
-	_, err := fmt.Fprintf(w, "counted by %s of %d since %s\n", display.Plural(answered, "node"), len(u.Nodes), since.Local().Format(time.DateTime))
+	_, err := fmt.Fprintf(w, "counted by %s of %d since %s\n", display.Plural(answered, "node"), len(u.Nodes), since.Local().Format(secondLayout))
 	return err
 }
 
