@@ -29,6 +29,13 @@ const (
 
 var errS3Unresponsive = errors.New("it does not answer in time")
 
+// ErrOutage matches the failures of an S3 service that may end by themselves.
+var ErrOutage = errors.New("the S3 service is unavailable")
+
+type outageError struct{ error }
+
+func (e outageError) Unwrap() []error { return []error{e.error, ErrOutage} }
+
 // isThrottled reports whether the service has turned a request down for now, without any effect.
 func isThrottled(err error) bool {
 	status := minio.ToErrorResponse(err).StatusCode
@@ -39,7 +46,7 @@ func isThrottled(err error) bool {
 func isTransient(err error) bool {
 	switch e := minio.ToErrorResponse(err); e.StatusCode {
 	case 0: // the connection failed
-		return !errors.Is(err, errS3Unresponsive)
+		return !errors.Is(err, errS3Unresponsive) && !errors.As(err, new(credentialsError))
 	case http.StatusRequestTimeout, http.StatusInternalServerError, http.StatusBadGateway, http.StatusGatewayTimeout, 499, 520:
 		return true
 	default:

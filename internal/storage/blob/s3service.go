@@ -15,7 +15,6 @@ import (
 
 	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/minio/minio-go/v7"
-	"github.com/minio/minio-go/v7/pkg/credentials"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -66,7 +65,7 @@ func newS3Service(name string, c S3Config, spools *spoolSpace) *s3Service {
 		return s
 	}
 	options := minio.Options{
-		Creds: credentials.NewFileAWSCredentials(c.Credentials, "default"), Secure: u.Scheme == "https", Region: signingRegion(c, u),
+		Creds: newCredentials(c.Credentials), Secure: u.Scheme == "https", Region: signingRegion(c, u),
 		Transport: impatientTransport{&http.Transport{
 			DialContext: (&net.Dialer{Timeout: 5 * time.Second}).DialContext, TLSHandshakeTimeout: 5 * time.Second,
 			MaxIdleConnsPerHost: 32, IdleConnTimeout: 15 * time.Second, DisableCompression: true,
@@ -108,6 +107,10 @@ func (s *s3Service) result(ctx context.Context, err error) error {
 	case e.Code == minio.EntityTooLarge, e.Code == "MetadataTooLarge", e.Code == "KeyTooLongError", e.Code == minio.XMinioInvalidObjectName,
 		e.Code == "ExistingObjectIsFile", e.Code == "ExistingObjectIsDirectory":
 		err = invalid("the S3 service %s refuses the request: %v", s.name, err)
+	case errors.As(err, new(credentialsError)):
+		failure, err = err, unavailable("%v", err)
+	case isTransient(err), errors.Is(err, errS3Unresponsive):
+		failure, err = err, outageError{unavailable("the S3 service %s failed: %v", s.name, err)}
 	default:
 		failure, err = err, unavailable("the S3 service %s failed: %v", s.name, err)
 	}
