@@ -9,6 +9,7 @@ import (
 	"net/url"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -32,6 +33,7 @@ type backupFlags struct {
 	at, fingerprint, otherKey string
 	history                   uint16
 	s3                        blob.S3Config
+	retry                     time.Duration
 
 	region, id string
 	labels     map[string]string
@@ -39,7 +41,7 @@ type backupFlags struct {
 
 var (
 	s3AddressFlags   = []string{"endpoint", "credentials", "signing-region"}
-	destinationFlags = append([]string{"fingerprint", "history", "other-key"}, s3AddressFlags...)
+	destinationFlags = append([]string{"fingerprint", "history", "other-key", "retry"}, s3AddressFlags...)
 )
 
 func (b *backupFlags) register(f *pflag.FlagSet) {
@@ -50,6 +52,7 @@ func (b *backupFlags) register(f *pflag.FlagSet) {
 	f.StringVar(&b.fingerprint, "fingerprint", "", "select the cluster with this `FINGERPRINT` from perigee backup status")
 	f.Uint16Var(&b.history, "history", 0, "if the backup has forked, use the history with this `NUMBER`")
 	f.StringVar(&b.otherKey, "other-key", "", "`FILE` with an earlier or later operator key, for times at which --key was not valid")
+	f.DurationVar(&b.retry, "retry", offsite.DefaultPatience, "if the S3 service fails during the download, keep trying for this `DURATION`")
 	f.Var((*regionFlag)(&b.region), "region", "`REGION` code of this machine")
 	f.StringVar(&b.id, "id", "", "node `ID` of this machine (default for a new node: the region and a number)")
 	addLabelFlag(f, &b.labels)
@@ -135,6 +138,7 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 	if d.Bucket, err = blob.OpenBucket(cfg.Endpoint, cfg); err != nil {
 		return nil, err
 	}
+	d.Bucket = b.patience(cmd).Reading(d.Bucket)
 	if b.fingerprint != "" {
 		o.Trust, o.Genesis = b.fingerprint, nil
 	}
@@ -144,6 +148,16 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 	}
 	heap.TuneForStreaming()
 	return []*restore.Source{s}, nil
+}
+
+// patience warns once for each outage.
+func (b *backupFlags) patience(cmd *cobra.Command) *offsite.Patience {
+	var down atomic.Bool
+	return &offsite.Patience{Limit: b.retry, Notify: func(err error) {
+		if known := down.Swap(err != nil); err != nil && !known {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v; retrying for up to %v\n", err, b.retry)
+		}
+	}}
 }
 
 // locate returns the address of a destination.

@@ -23,7 +23,7 @@ func (s *Site) putPart(ctx context.Context, sealer *Sealer, h *header, content [
 	if err != nil {
 		return err
 	}
-	return s.ensure(ctx, h.Key, data)
+	return writePatiently(ctx, func() error { return s.ensure(ctx, h.Key, data) })
 }
 
 // partWriter splits its input. The caller flushes the last part.

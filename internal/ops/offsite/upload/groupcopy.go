@@ -50,7 +50,7 @@ func (u *groupUploader) startCopy(ctx context.Context) {
 	u.d.work.Go(func() { done <- u.uploadCopy(ctx, to) })
 }
 
-// uploadCopy streams a snapshot. Its read transaction makes the write-ahead log grow, so it gives up when the service fails.
+// uploadCopy streams a snapshot. Its read transaction makes the write-ahead log grow, so it gives up after a long outage.
 func (u *groupUploader) uploadCopy(ctx context.Context, to place) (r copyResult) {
 	if err := u.d.copies.Acquire(ctx, 1); err != nil {
 		return copyResult{err: err}
@@ -59,11 +59,12 @@ func (u *groupUploader) uploadCopy(ctx context.Context, to place) (r copyResult)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	u.d.work.Go(func() { cancel(u.d.awaitShortage(ctx)) })
+	patience := &offsite.Patience{Limit: offsite.DefaultPatience, Notify: u.copying.setError}
 	r.err = u.replica.ViewAt(func(tx *store.Tx, p replica.Position) (err error) {
 		if err := u.d.checkRules(u.replica.Name()); err != nil {
 			return err
 		}
-		r.Copy, err = to.stream.WriteCopy(ctx, u.d.sealer, to.head, tx.WriteSnapshot)
+		r.Copy, err = to.stream.WriteCopy(patience.Writing(ctx), u.d.sealer, to.head, tx.WriteSnapshot)
 		r.Index, r.position = p.Index, p
 		return err
 	})
