@@ -33,7 +33,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			var key ed25519.PrivateKey
 			if isDestination(args[0]) {
-				if key, err = t.loadLocalKey(t.nodeConfigPath()); err != nil {
+				if key, err = flags.recoveryKey(t, t.nodeConfigPath()); err != nil {
 					return err
 				}
 			}

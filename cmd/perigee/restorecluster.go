@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
-	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/join"
@@ -33,13 +32,11 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
-	keyPath := cmp.Or(r.target.keyFile, m.OperatorKey)
-	if !exists(keyPath) {
-		return fmt.Errorf("%s not found: a restore needs an operator key of the cluster: name the key file with --key", keyPath)
-	}
-	key, err := identity.LoadKey(keyPath)
+	key, err := r.recoveryKey(r.target, m.Config)
 	if err != nil {
 		return err
+	} else if key == nil {
+		return fmt.Errorf("%s not found: a restore needs an operator key of the cluster: name the key file with --key, or an operator's login with --context", m.OperatorKey)
 	}
 	if m.files, err = r.open(cmd, r.target, args, key, nil); err != nil {
 		return err

@@ -26,7 +26,7 @@ import (
 )
 
 const backupSourceHelp = "SOURCE is a backup file or a continuous backup. The latter is s3://BUCKET/PREFIX with --endpoint and\n" +
-	"--credentials, or s3:NAME for a service in this machine's node.toml, and needs an operator key."
+	"--credentials, or s3:NAME for a service in this machine's node.toml, and needs an operator's key or login."
 
 // backupFlags select a backup and a time, and describe this machine.
 type backupFlags struct {
@@ -37,6 +37,8 @@ type backupFlags struct {
 
 	region, id string
 	labels     map[string]string
+
+	knownGenesis []byte // of the login that has supplied the key
 }
 
 var (
@@ -86,7 +88,7 @@ func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, 
 	case len(args) > 1:
 		return nil, usageErrorf("name one continuous backup and nothing else: `perigee restore --resume` loads others afterwards")
 	default:
-		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{At: at, Genesis: genesis, History: int(b.history)})
+		sources, err = b.openDestination(cmd, t, args[0], key, offsite.Options{At: at, Genesis: genesis, Known: b.knownGenesis, History: int(b.history)})
 	}
 	for _, s := range sources {
 		s.Machine.Claims = perigee.NodeClaims{ID: perigee.NodeID(b.id), Region: perigee.Region(b.region), Labels: b.labels}
@@ -125,7 +127,7 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 		return nil, err
 	}
 	if key == nil {
-		return nil, errors.New("a continuous backup is encrypted: name an operator key of the cluster with --key")
+		return nil, errors.New("a continuous backup is encrypted: name an operator key of the cluster with --key, or an operator's login with --context")
 	}
 	d := restore.Destination{Name: name, Keys: []ed25519.PrivateKey{key}}
 	if b.otherKey != "" {

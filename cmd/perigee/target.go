@@ -228,7 +228,7 @@ func (t *clusterTarget) connectViaContext(ctx context.Context, name string) (*ad
 	}
 	p, done, err := admin.Dial(ctx, c.Addrs, key, c.Genesis)
 	if errors.Is(err, identity.ErrUnknownCA) { // the cluster may have been restored from a backup
-		if c.Genesis, err = join.Follow(ctx, c.Addrs, c.Genesis); err == nil {
+		if c.Genesis, err = join.FollowTrusting(ctx, c.Addrs, c.Genesis, key.Public().(ed25519.PublicKey)); err == nil {
 			err = c.save()
 		}
 		if err == nil {

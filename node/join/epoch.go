@@ -60,6 +60,11 @@ const epochFetchTimeout = 4 * time.Second
 // Follow returns the current genesis record of a cluster that was restored from a backup. The restore must have been
 // made by the operator named in the given, older genesis record.
 func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error) {
+	return FollowTrusting(ctx, addrs, genesis, nil)
+}
+
+// FollowTrusting is like Follow, but also accepts a restore that was made with the caller's own key.
+func FollowTrusting(ctx context.Context, addrs []string, genesis []byte, own ed25519.PublicKey) ([]byte, error) {
 	epochs, err := record.OpenGenesis(genesis)
 	if err != nil {
 		return nil, err
@@ -69,7 +74,7 @@ func Follow(ctx context.Context, addrs []string, genesis []byte) ([]byte, error)
 		"same operator: if another operator restored the cluster, log in again", known.Genesis.Cluster, known.Number)}
 	for _, addr := range addrs {
 		actx, cancel := context.WithTimeout(ctx, epochFetchTimeout)
-		e, err := fetchLaterEpoch(actx, addr, known.ID, func(key ed25519.PublicKey) bool { return key.Equal(known.Genesis.Operator) })
+		e, err := fetchLaterEpoch(actx, addr, known.ID, func(key ed25519.PublicKey) bool { return key.Equal(known.Genesis.Operator) || key.Equal(own) })
 		cancel()
 		if err == nil {
 			return e.Raw, nil

@@ -28,6 +28,7 @@ type Options struct {
 	At      time.Time          // the time to read; zero = the newest
 	Trust   string             // the Fingerprint of the cluster; optional
 	Genesis []byte             // the genesis record of the running cluster, in place of Trust; optional
+	Known   []byte             // a genesis record that is genuine, but may not be the latest; optional
 	History int                // the side of a fork to read; required if there is one
 }
 
@@ -86,7 +87,7 @@ func Open(ctx context.Context, b Bucket, o Options) (*Reader, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !pinned && !r.isVouchedFor(o.Key.Public().(ed25519.PublicKey), sites) {
+	if !pinned && !r.site.leadsTo(o.Known) && !r.isVouchedFor(o.Key.Public().(ed25519.PublicKey), sites) {
 		return nil, fmt.Errorf("this key has neither created cluster %s nor enabled its backup, so it cannot tell whether the backup is genuine: "+
 			"if `perigee backup status` showed the fingerprint %s, confirm it with --fingerprint", r.Cluster.ID, Fingerprint(r.site.epoch.ID))
 	}
@@ -213,6 +214,12 @@ func (c candidate) replacesAll(ctx context.Context, found []candidate) (bool, er
 
 func (s *Site) descendsFrom(other *Site) bool {
 	return slices.ContainsFunc(s.epochs, func(e record.Epoch) bool { return e.ID == other.epoch.ID })
+}
+
+// leadsTo reports whether a genesis record, which may be nil, is that of this epoch or of a successor.
+func (s *Site) leadsTo(genesis []byte) bool {
+	known, err := NewSite(s.bucket, genesis)
+	return err == nil && known.descendsFrom(s)
 }
 
 // isVouchedFor reports whether a key has signed something that includes the cluster's genesis record or its ID.
