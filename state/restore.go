@@ -277,3 +277,9 @@ func (s *Service) startRestoredGroups(ctx context.Context, st *group.Storage) er
 	}
 	return errors.Join(errs...)
 }
+
+// HasRestored reports whether a Restorer has written the state of a function or a cell that the node has yet to start.
+func (s *Service) HasRestored(name string) bool {
+	_, err := os.Stat(restoredPath(s.cfg.Dir, name))
+	return err == nil
+}

@@ -54,3 +54,12 @@ func TestForkNamesTheFunctionsThatAnOldDiskLacks(t *testing.T) {
 		}
 	}
 }
+
+func TestResetIsNotSuggestedForDataThatHasArrived(t *testing.T) {
+	s := &Snapshot{Local: Local{HasRestored: func(name string) bool { return name == "shop" }}}
+	for name, want := range map[string]bool{"shop": false, "lost": true} {
+		if text := s.pendingRestoreWarning(admin.RestoreNeed{Function: name, Node: "fra-1"}); strings.Contains(text, "state reset") != want {
+			t.Error(text)
+		}
+	}
+}

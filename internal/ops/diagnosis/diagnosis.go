@@ -58,6 +58,9 @@ type Release struct {
 
 // Local has the facts that only the components of this node know.
 type Local struct {
+	// A restored cluster
+	HasRestored func(group string) bool // see state.Service.HasRestored; optional
+
 	// The process and its disk
 	NotReady         error
 	TakingOver       error // set until the previous process knows that this one serves

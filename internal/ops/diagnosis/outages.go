@@ -28,7 +28,7 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 	for _, fn := range s.View.Desired.ByName() {
 		need := pending[fn.Name]
 		if state.AwaitsRestore(s.View, fn.Name) {
-			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, fn.Name, "perigee show", pendingRestoreWarning(need)))
+			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, fn.Name, "perigee show", s.pendingRestoreWarning(need)))
 		} else {
 			out = append(out, s.functionUnavailableWarning(fn, slices.Contains(need.Pending, "code"))...)
 		}
@@ -36,8 +36,18 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 	return append(out, s.pendingCellProblems()...)
 }
 
-func pendingRestoreWarning(need admin.RestoreNeed) string {
+// isOpening reports whether the restored data of a group is on a node already, so that the operator only has to wait.
+func (s *Snapshot) isOpening(name string) bool {
+	return s.HasRestored != nil && s.HasRestored(name) || s.State != nil && s.State.IntactCopy(name) != ""
+}
+
+const openingAdvice = "its data has arrived and is being opened: if this persists, see the node's log"
+
+func (s *Snapshot) pendingRestoreWarning(need admin.RestoreNeed) string {
 	text := fmt.Sprintf("restore of %s is pending (%s): ", need.Function, strings.Join(need.Pending, " and "))
+	if s.isOpening(need.Function) {
+		return text + openingAdvice
+	}
 	if need.Node == "" {
 		return text + fmt.Sprintf("join a node that its placement allows (see `perigee placement show %s`)", need.Function)
 	}
@@ -47,18 +57,21 @@ func pendingRestoreWarning(need admin.RestoreNeed) string {
 func (s *Snapshot) pendingCellProblems() (out []admin.Problem) {
 	for _, need := range s.PendingRestores {
 		if key := group.KeyNamed(need.Function); key.Cell != 0 && key.AwaitsRestore(s.View) {
-			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, key.Function, "perigee state ls", pendingCellWarning(key, need)))
+			out = append(out, functionProblem(admin.ProblemRestore, admin.SeverityCritical, key.Function, "perigee state ls", s.pendingCellWarning(key, need)))
 		}
 	}
 	return out
 }
 
-func pendingCellWarning(key group.Key, need admin.RestoreNeed) string {
+func (s *Snapshot) pendingCellWarning(key group.Key, need admin.RestoreNeed) string {
 	j, objects := key.Jurisdiction(), "without a jurisdiction"
 	if j != objectid.Anywhere {
 		objects = fmt.Sprintf("with the jurisdiction %q", j)
 	}
 	text := fmt.Sprintf("restore of %s is pending, so calls to the Durable Objects of %s %s fail: ", key, key.Function, objects)
+	if s.isOpening(need.Function) {
+		return text + openingAdvice
+	}
 	if need.Node == "" {
 		return text + "join a node that may store them"
 	}
