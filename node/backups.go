@@ -3,6 +3,7 @@ package node
 import (
 	"crypto/ed25519"
 
+	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 )
@@ -14,7 +15,7 @@ func (n *Node) initBackups() {
 		Signer:  n.membership.Identity,
 		Genesis: n.membership.GenesisRecord,
 		View:    n.View,
-		Backups: n.gossip.Backups,
+		Backups: n.backupDestinations,
 		Operators: func() (keys []ed25519.PublicKey) {
 			for _, id := range n.gossip.Operators() {
 				if p, ok := n.gossip.Person(id); ok {
@@ -36,4 +37,12 @@ func (n *Node) initBackups() {
 		ClockTrusted: n.gossip.ClusterTime().Trusted,
 	})
 	n.metricsRegistry.MustRegister(n.backups)
+}
+
+// backupDestinations returns none in a drill, whose status must not advise enabling them.
+func (n *Node) backupDestinations() []gossip.Backup {
+	if n.isDrill() {
+		return nil
+	}
+	return n.gossip.Backups()
 }

@@ -17,7 +17,7 @@ import (
 // initEvents creates the event runner.
 func (n *Node) initEvents() {
 	n.events = events.New(events.Config{
-		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.handedOver.Load, State: n.state.Do, Written: n.state.Written,
+		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, State: n.state.Do, Written: n.state.Written,
 		Send: n.queue.Send, Rollout: n.rollouts.Of, Logger: n.log,
 	})
 }
@@ -45,7 +45,7 @@ func (n *Node) withWebhookGate(local edgeproxy.Local) edgeproxy.Local {
 // initCron creates the schedule runner.
 func (n *Node) initCron() {
 	n.cron = cron.New(cron.Config{
-		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.handedOver.Load, State: n.state.Do,
+		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, State: n.state.Do,
 		Rollout: n.rollouts.Of, Serve: n.serveTrigger, Logger: n.log,
 	})
 }
@@ -53,7 +53,7 @@ func (n *Node) initCron() {
 // initQueue creates the queue runner.
 func (n *Node) initQueue() {
 	n.queue = queue.New(queue.Config{
-		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.handedOver.Load, Control: n.meshLink.Control, State: n.state,
+		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, Control: n.meshLink.Control, State: n.state,
 		Rollout: n.rollouts.Of, InScope: n.gossip.InScope, Serve: n.serveTrigger, Logger: n.log,
 	})
 }

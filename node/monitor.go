@@ -39,6 +39,7 @@ func (n *Node) initMonitor(mux *http.ServeMux) {
 // localFacts reads the condition of this node's components.
 func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 	facts := diagnosis.Local{
+		Drill:               n.isDrill(),
 		HasRestored:         n.state.HasRestored,
 		NotReady:            n.checkReady(),
 		TakingOver:          n.upgrade.checkPredecessorNotified(),

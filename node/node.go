@@ -195,6 +195,10 @@ func New(cfg Config) (_ *Node, err error) {
 		return nil, err
 	}
 	n.log = n.cfg.Logger.With("node", n.ID())
+	if n.isDrill() {
+		n.cfg = n.cfg.forDrill()
+		n.log.Warn("this is a recovery drill: triggers, alarms, outbound calls, certificate orders and writes to S3 are off")
+	}
 	for name, done := range n.membership.Rotten {
 		n.corruptFiles.Add(1)
 		n.log.Warn("found a corrupt file on disk", "file", name, "done", done)

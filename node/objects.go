@@ -17,4 +17,7 @@ func (n *Node) initObjects() {
 		},
 		Observe: func(s edgeproxy.RequestSummary) { n.observeEvent(s) },
 	})
+	if n.isDrill() {
+		n.objectStore.HandleAlarms(nil)
+	}
 }

@@ -22,6 +22,7 @@ func (n *Node) initEgress() (err error) {
 	}
 	n.egress, err = egress.New(egress.Config{
 		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.metricsRegistry),
+		Drill:  n.isDrill(),
 		Limits: egress.LimitsFor(int64(n.cfg.MemoryBudget), machine.OpenFiles()),
 	})
 	return err

@@ -18,6 +18,7 @@ type restoreCommand struct {
 	dir, zone       string
 	settings        nodeConfigFlags
 	allowRevokedKey bool
+	drill           bool
 
 	// Flags for a part of a running cluster.
 	function, store, item, undoPath string
@@ -34,6 +35,8 @@ func newRestore(t *clusterTarget) *cobra.Command {
 			"operator.key in --dir). The cluster keeps its name, functions and user keys. Old nodes cannot rejoin, and\n" +
 			"secrets and s3_services must be set again. Functions whose placement excludes this machine stay pending.\n" +
 			"If you take one backup file per residency, name all of them. The newest one supplies the configuration.\n\n" +
+			"With --drill, the restored cluster runs no trigger or alarm, makes no outbound call, orders no certificate,\n" +
+			"writes nothing to S3 and contacts no old node. It cannot become production later.\n\n" +
 			"--resume loads missing code and state into a running cluster. It never overwrites existing state, and it\n" +
 			"exits with status 1 if anything is still pending, or if code that it loaded lacks a secret or does not pass\n" +
 			"its canary.\n\n" +
@@ -58,6 +61,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 	f.StringVar(&r.dir, "dir", ".", "`DIR` in which to create the node's files")
 	f.StringVar(&r.zone, "zone", "", "availability `ZONE` within the region")
 	f.BoolVar(&r.allowRevokedKey, "allow-revoked-key", false, "with --at, proceed although --key was revoked later, or later revocations cannot be read")
+	f.BoolVar(&r.drill, "drill", false, "create a copy for practice, which cannot affect production")
 	r.settings.register(f)
 	f.StringVar(&r.function, "function", "", "restore only this `FUNCTION`, into the running cluster")
 	f.BoolVar(&r.dataOnly, "data-only", false, "with --function, keep the live revision")

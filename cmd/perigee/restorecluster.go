@@ -27,7 +27,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if r.region == "" {
 		return usageErrorf("--region is missing: give the region of this machine, for example --region fra, or restore into a running cluster with --function")
 	}
-	m := restoredCluster{clusterFiles: newClusterFiles(r.dir, r.region), Pending: []pendingRestore{}}
+	m := restoredCluster{clusterFiles: newClusterFiles(r.dir, r.region), Pending: []pendingRestore{}, Drill: r.drill}
 	settings, err := r.settings.parse(m.Config)
 	if err != nil {
 		return err
@@ -45,18 +45,28 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if err := r.checkLaterChanges(cmd, source, record.KeyIDOf(key.Public().(ed25519.PublicKey))); err != nil {
 		return err
 	}
-	if err := checkSurvivors(cmd, source, settings); err != nil {
+	if r.drill {
+		err = checkDrillAddress(source, settings)
+	} else {
+		err = checkSurvivors(cmd, source, settings)
+	}
+	if err != nil {
 		return err
 	}
 	cfg := join.RestoreConfig{
 		FoundConfig: join.FoundConfig{Dir: join.Dir(m.Data), ID: perigee.NodeID(r.id), Region: perigee.Region(r.region), Zone: r.zone, Labels: r.labels},
 		Operator:    key,
+		Drill:       r.drill,
 		Offsite:     source.Offsite,
 		Later:       source.Later,
 		Progress:    func(function string) { show.ShowPending("downloading %s", function) },
 	}
 	for _, older := range m.files[1:] { // its node may have been on the other side of a partition
 		cfg.Later = append(cfg.Later, older.Backup)
+	}
+	if r.drill { // the commands that are printed must not reach the context of production
+		m.selectFlag = " --config " + m.Config
+		r.repeatFlags += m.selectFlag
 	}
 	if source.Offsite != nil {
 		m.resumeArgs = r.repeat(source)
@@ -137,7 +147,7 @@ type pendingRestore struct {
 	step string // how to load it from there
 }
 
-func (p pendingRestore) nextStep(resumeArgs string) string {
+func (p pendingRestore) nextStep(resumeArgs, selectFlag string) string {
 	switch {
 	case p.step != "":
 		return p.step
@@ -148,9 +158,9 @@ func (p pendingRestore) nextStep(resumeArgs string) string {
 	case p.File != "":
 		return fmt.Sprintf("will be loaded from %s when the node starts; leave the file in place until then", p.File)
 	case p.Kind == "code":
-		return "not in this backup; load another with `perigee restore --resume SOURCE`, or deploy again"
+		return "not in this backup; load another with `perigee restore --resume SOURCE" + selectFlag + "`, or deploy again"
 	}
-	return fmt.Sprintf("not in this backup; load another with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %s`", p.Function)
+	return fmt.Sprintf("not in this backup; load another with `perigee restore --resume SOURCE%s`, or start empty with `perigee state reset %s%[1]s`", selectFlag, p.Function)
 }
 
 // restoredCluster is the result of a restore.
@@ -163,11 +173,13 @@ type restoredCluster struct {
 	Pending        []pendingRestore `json:"pending"`
 	EndedSplits    []string         `json:"ended_splits,omitempty"` // functions whose traffic split the restore ended
 
+	Drill         bool              `json:"drill,omitempty"`
 	NotRolledBack []backup.Fallback `json:"not_rolled_back,omitempty"`
 	Revoked       []perigee.KeyID   `json:"revoked,omitempty"`    // the keys that were revoked after the restored time
 	Unreadable    []string          `json:"unreadable,omitempty"` // the damage that has left functions pending
 
 	files      []*restore.Source
+	selectFlag string // selects a drill in later commands
 	resumeArgs string // the arguments that select the continuous backup; "" for files
 }
 
@@ -237,7 +249,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 		fmt.Fprintf(w, "%s: its traffic split has ended, and the live revision serves all clients\n", name)
 	}
 	for _, p := range m.Pending {
-		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep(m.resumeArgs))
+		fmt.Fprintf(w, "pending: %s of %s: %s\n", p.Kind, p.Function, p.nextStep(m.resumeArgs, m.selectFlag))
 	}
 	for _, key := range m.Revoked {
 		fmt.Fprintf(w, "key %s was revoked later, and stays revoked\n", key)
@@ -245,7 +257,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	if len(m.Backup.Services) > 0 {
 		fmt.Fprintf(w, "add these s3_services to the node.toml of each node before you start it: %s\n", strings.Join(m.Backup.Services, ", "))
 	}
-	if m.resumeArgs != "" {
+	if m.resumeArgs != "" && !m.Drill {
 		fmt.Fprintln(w, "continuous backup is off: unless this is a drill, run `perigee backup enable SERVICE` once the node is up")
 	}
 	keyFlag := ""
@@ -254,7 +266,12 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	}
 	for _, s := range m.SecretsToSet {
 		function, name, _ := strings.Cut(s, "/")
-		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s%s\n", function, name, keyFlag)
+		fmt.Fprintf(w, "set this secret again once a node that may run the function is up: perigee secret set %s %s%s\n", function, name, m.selectFlag+keyFlag)
+	}
+	if m.Drill {
+		_, err := fmt.Fprintf(w, "this is a drill: triggers, alarms, outbound calls, certificate orders and writes to S3 are off\n"+
+			"give every command%s, so that it cannot reach production\nnext: %s\n", m.selectFlag+keyFlag, m.NextCommand)
+		return err
 	}
 	_, err := fmt.Fprintf(w, "back up %s now, then remove it from this machine; nodes of the old epoch cannot rejoin, "+
 		"but may have newer writes, which `perigee node export FILE` saves\nnext: %s\n", filepath.Base(m.Root), m.NextCommand)

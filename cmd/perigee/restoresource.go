@@ -38,6 +38,7 @@ type backupFlags struct {
 	region, id string
 	labels     map[string]string
 
+	repeatFlags  string // further flags for the result of repeat
 	knownGenesis []byte // of the login that has supplied the key
 }
 
@@ -255,7 +256,7 @@ func (b *backupFlags) repeatFor(s *restore.Source, fingerprint string) string {
 			text += " --" + flag[0] + " " + flag[1]
 		}
 	}
-	return text + " --fingerprint " + fingerprint
+	return text + " --fingerprint " + fingerprint + b.repeatFlags
 }
 
 func warnOfBypassed(cmd *cobra.Command, s *restore.Source) {

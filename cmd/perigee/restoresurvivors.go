@@ -13,15 +13,13 @@ import (
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // checkSurvivors asks the nodes in a backup whether they still run. A restore beside them is a drill or a change of CAs, and only
 // gets a warning. A restore at the address of a lost member is refused, because the others would find it there and stop.
 func checkSurvivors(cmd *cobra.Command, source *restore.Source, settings configs.Node) error {
-	newest := source.Backup
-	if len(source.Later) > 0 {
-		newest = source.Later[0]
-	}
+	newest := newestBackup(source)
 	var running []string
 	var replaced perigee.NodeID
 	for _, m := range newest.AskMembers(cmd.Context()) {
@@ -40,7 +38,24 @@ func checkSurvivors(cmd *cobra.Command, source *restore.Source, settings configs
 		return fmt.Errorf("%s: a restore at the address of %s would stop it: to replace that machine, join it with a token from `perigee token create`; "+
 			"to restore anyway, first stop the remaining nodes and save their data with `perigee node export FILE`, or use another address", text, replaced)
 	}
-	return confirmOutage(cmd, text+": this creates a second, separate cluster, as a drill does; to replace one machine, join it instead")
+	return confirmOutage(cmd, text+": this creates a second, separate cluster; to practice, add --drill; to replace one machine, join it instead")
+}
+
+// checkDrillAddress is checkSurvivors for a drill, which asks nobody. A node of release 0.5 would stop if it found the drill.
+func checkDrillAddress(source *restore.Source, settings configs.Node) error {
+	for _, m := range newestBackup(source).Members() {
+		if receivesAt(settings.Advertise, m.Addr) || receivesAt(settings.Listen, m.Addr) {
+			return fmt.Errorf("a drill must not use %s, which is the address of %s: choose another port with --listen", m.Addr, m.ID)
+		}
+	}
+	return nil
+}
+
+func newestBackup(source *restore.Source) *join.Backup {
+	if len(source.Later) > 0 {
+		return source.Later[0]
+	}
+	return source.Backup
 }
 
 // receivesAt reports whether a node on this machine with a listen or advertise setting gets the packets for an address.

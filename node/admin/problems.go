@@ -149,6 +149,7 @@ const (
 	ProblemBackupBehind    ProblemKind = "backup_behind"    // continuous backup is incomplete, or lacks older changes
 	ProblemBackupUncovered ProblemKind = "backup_uncovered" // continuous backup omits data, or has been off since a restore
 	ProblemBackupForked    ProblemKind = "backup_forked"    // a destination has several histories, and awaits a choice
+	ProblemDrill           ProblemKind = "drill"            // the cluster is a recovery drill
 	ProblemBackupStranded  ProblemKind = "backup_stranded"  // a destination has state that the hard rules no longer allow there
 
 	ProblemOther ProblemKind = "other" // a warning from a node of an earlier release, which reports only text

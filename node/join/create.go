@@ -106,6 +106,7 @@ type clusterBootstrap struct {
 	previousEpochEnd record.HLC // last timestamp of the previous epoch
 	operatorKey      ed25519.PrivateKey
 	operatorName     string // "" keeps the name that the key had before a restore
+	drill            bool
 	rootCA           *identity.Authority
 	firstNode        *Membership // identity of the first node
 }
@@ -140,6 +141,7 @@ func (c *clusterBootstrap) generateKeysAndGenesis(cfg FoundConfig, now time.Time
 	}
 	_, c.firstNode.GenesisRecord, err = record.Sign(c.operatorKey, c.id, c.epoch, c.previousEpochEnd.Next(now), nil, &record.Genesis{
 		OperatorName: c.operatorName,
+		Drill:        c.drill,
 		Cluster:      c.id, Domain: cfg.Domain, Operator: c.operatorKey.Public().(ed25519.PublicKey),
 		Root: c.rootCA.Cert().Raw, WebRoot: c.firstNode.Web.Cert().Raw, PreviousGenesis: c.previousGenesis, Until: c.previousEpochEnd,
 	})

@@ -27,6 +27,8 @@ func fetchLaterEpoch(ctx context.Context, addr string, known perigee.Digest, tru
 	switch {
 	case before < 0 || before == len(epochs)-1:
 		return e, fmt.Errorf("the node belongs to cluster %s, and was not restored from a backup of the cluster that this machine knows", now.Genesis.Cluster)
+	case now.Genesis.Drill:
+		return e, errors.New("the node belongs to a recovery drill, which does not replace the cluster")
 	case !trusted(now.Genesis.Operator):
 		return e, fmt.Errorf("the node's cluster was restored by key %s, which is not a known operator key", record.KeyIDOf(now.Genesis.Operator))
 	case !certified:

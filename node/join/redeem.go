@@ -49,7 +49,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err := checkRegion(t.Token.Region, desired.Regions); err != nil {
 		return nil, newRequestError(http.StatusConflict, "%v", err)
 	}
-	if err := checkLevel(s.gossip.View(), r.Header.Get(levelHeader)); err != nil {
+	if err := checkLevel(s.gossip.View(), s.membership.Genesis.Drill, r.Header.Get(levelHeader)); err != nil {
 		return nil, err
 	}
 	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
@@ -84,8 +84,11 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 const levelHeader = "Perigee-Level"
 
 // checkLevel refuses a node whose release cannot read the cluster's records.
-func checkLevel(v *perigee.View, header string) error {
+func checkLevel(v *perigee.View, drill bool, header string) error {
 	level, _ := strconv.ParseUint(header, 10, 32)
+	if drill && !feature.Drills.InLevel(uint32(level)) {
+		return newRequestError(http.StatusConflict, "this release is too old for a recovery drill: install release %s and join with the same token", perigee.Version)
+	}
 	if names := feature.FunctionsWithCells(v); len(names) > 0 && !feature.Cells.InLevel(uint32(level)) {
 		return newRequestError(http.StatusConflict, "this release is too old for the cluster, because %s has placed Durable Objects in several cells: "+
 			"install release %s and join with the same token", names[0], perigee.Version)

@@ -34,6 +34,8 @@ type RestoreConfig struct {
 	Offsite *offsite.Reader
 	// Later has backups that may know of later changes. The keys that they revoke stay revoked, except for Operator.
 	Later []*Backup
+	// Drill creates a copy that runs no triggers, reaches no other service and does not replace the original cluster.
+	Drill bool
 	// Progress, unless it is nil, is called before a function is downloaded from Offsite.
 	Progress func(function string)
 }
@@ -95,7 +97,7 @@ func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	past := b.metadataHistory.Desired()
 	cfg.Domain = past.Domain
 	out := &Restored{Backup: b, Missing: []string{}, Unset: []string{}}
-	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.metadataHistory.Until(), operatorKey: cfg.Operator}
+	c := clusterBootstrap{id: b.Cluster, epoch: b.Epoch + 1, previousGenesis: b.genesis, previousEpochEnd: b.metadataHistory.Until(), operatorKey: cfg.Operator, drill: cfg.Drill}
 	out.Founded, err = cfg.createCluster(&c, past.Regions, time.Now(), func(c *clusterBootstrap) error {
 		if err := cfg.beginAttempt(); err != nil {
 			return err

@@ -21,16 +21,24 @@ type FormerMember struct {
 	Running bool // a node of the same cluster, in any epoch, responds at Addr
 }
 
+// Members returns the nodes whose addresses the backup has. It contacts none of them.
+func (b *Backup) Members() (members []FormerMember) {
+	for _, id := range slices.Sorted(maps.Keys(b.addresses)) {
+		members = append(members, FormerMember{ID: id, Addr: b.addresses[id]})
+	}
+	return members
+}
+
 // AskMembers finds out which nodes of the cluster are still running. Backups from before release 0.6 know no addresses.
 func (b *Backup) AskMembers(ctx context.Context) []FormerMember {
 	ctx, cancel := context.WithTimeout(ctx, survivorTimeout)
 	defer cancel()
-	members := make([]FormerMember, len(b.addresses))
+	members := b.Members()
 	var asking sync.WaitGroup
-	for i, id := range slices.Sorted(maps.Keys(b.addresses)) {
+	for i, m := range members {
 		asking.Go(func() {
-			epochs, certified, err := fetchEpochs(ctx, b.addresses[id].String())
-			members[i] = FormerMember{id, b.addresses[id], err == nil && certified && epochs[0].Genesis.Cluster == b.Cluster}
+			epochs, certified, err := fetchEpochs(ctx, m.Addr.String())
+			members[i].Running = err == nil && certified && epochs[0].Genesis.Cluster == b.Cluster
 		})
 	}
 	asking.Wait()

@@ -61,6 +61,8 @@ const (
 	ContinuousBackup Feature = 8
 	// BackupHistories keeps both sides of a fork in a continuous backup, and waits before it applies a shorter retention.
 	BackupHistories Feature = 9
+	// Drills obeys record.Genesis.Drill.
+	Drills Feature = 9
 
 	// RulesThroughCalls passes the client's region on to called functions, and places a function where its callees accept
 	// its calls.

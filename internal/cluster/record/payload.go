@@ -80,6 +80,8 @@ type Genesis struct {
 	// Until is the latest timestamp in the backup. Later records of the previous epoch are invalid.
 	PreviousGenesis []byte `json:"before,omitempty"`
 	Until           HLC    `json:"until,omitempty"`
+	// Drill marks a restored copy whose nodes must not affect the original cluster or any other service.
+	Drill bool `json:"drill,omitempty"`
 }
 
 // TokenKind is the role that a token grants.

@@ -133,8 +133,15 @@ type timeoutError string
 func (e timeoutError) Error() string { return string(e) }
 func (timeoutError) Timeout() bool   { return true }
 
-// resolveHost resolves a host name or IP literal.
+func deniedInDrill(host string) error {
+	return &DeniedError{Rule: "drill", Target: truncateForMessage(host), remedy: "a cluster from `perigee restore --drill` makes no outbound calls"}
+}
+
+// resolveHost resolves a host name or IP literal. Every connection and probe begins with it.
 func (e *Egress) resolveHost(ctx context.Context, host string) ([]netip.Addr, error) {
+	if e.drill {
+		return nil, deniedInDrill(host)
+	}
 	if a, err := netip.ParseAddr(host); err == nil {
 		return []netip.Addr{a}, nil
 	}

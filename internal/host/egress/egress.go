@@ -80,6 +80,7 @@ type Config struct {
 	Functions Functions // if nil, calls to other functions get status 404
 	Resolver  Resolver  // default net.DefaultResolver
 	Limits    Limits
+	Drill     bool         // denies all connections and DNS queries; functions can still call each other
 	Logger    *slog.Logger // default slog.Default()
 	Metrics   *Metrics     // default: unregistered metrics
 }
@@ -91,6 +92,7 @@ type Egress struct {
 	functions    Functions
 	resolver     Resolver
 	limits       Limits
+	drill        bool
 	log          *slog.Logger
 	metrics      *Metrics
 	requestSlots *slots
@@ -106,7 +108,7 @@ func New(c Config) (*Egress, error) {
 	}
 	e := &Egress{
 		guard: c.Guard, functions: c.Functions, resolver: c.Resolver, limits: l.withDefaults(),
-		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics, createdAt: time.Now(),
+		log: cmp.Or(c.Logger, slog.Default()), metrics: c.Metrics, createdAt: time.Now(), drill: c.Drill,
 	}
 	e.publicGuard = Guard{Deny: c.Guard.Deny, IsClusterEndpoint: c.Guard.IsClusterEndpoint, publicOnly: true}
 	if e.resolver == nil {

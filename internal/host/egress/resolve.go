@@ -38,6 +38,8 @@ func (t *Transport) Resolve(ctx context.Context, recordType, name string) ([]str
 	ctx, cancel := context.WithTimeout(ctx, t.egress.limits.DialTimeout)
 	defer cancel()
 	switch resolver, ok := t.egress.resolver.(recordResolver); {
+	case t.egress.drill:
+		return nil, t.recordFailure(deniedInDrill(host))
 	case recordType == "IP":
 		return t.reachableAddresses(ctx, guard, host, ports)
 	case ok && recordType == "TXT":

@@ -59,6 +59,7 @@ type Release struct {
 // Local has the facts that only the components of this node know.
 type Local struct {
 	// A restored cluster
+	Drill       bool
 	HasRestored func(group string) bool // see state.Service.HasRestored; optional
 
 	// The process and its disk
@@ -117,6 +118,7 @@ type Local struct {
 func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 	warnings := s.warnings()
 	return slices.Concat(
+		s.drillNotice(),
 		RegionProblems(s.View, s.Members),
 		warnings,
 		stoppedNodeProblems(s.View, s.Members),

@@ -65,3 +65,12 @@ func revisionFlag(inService state.LocalReplica) string {
 	}
 	return " --revision " + string(inService.Restore.Replaced)
 }
+
+func (s *Snapshot) drillNotice() []admin.Problem {
+	if !s.Drill {
+		return nil
+	}
+	return clusterProblems(admin.ProblemDrill, admin.SeverityInfo, "perigee history", []string{
+		"this cluster is a recovery drill, so triggers, alarms, outbound calls, certificate orders, buckets in NATS and writes to S3 are off: to replace production, restore again without --drill",
+	})
+}

@@ -46,7 +46,7 @@ func isThrottled(err error) bool {
 func isTransient(err error) bool {
 	switch e := minio.ToErrorResponse(err); e.StatusCode {
 	case 0: // the connection failed
-		return !errors.Is(err, errS3Unresponsive) && !errors.As(err, new(credentialsError))
+		return !errors.Is(err, errS3Unresponsive) && !errors.Is(err, errReadOnly) && !errors.As(err, new(credentialsError))
 	case http.StatusRequestTimeout, http.StatusInternalServerError, http.StatusBadGateway, http.StatusGatewayTimeout, 499, 520:
 		return true
 	default:

@@ -30,6 +30,7 @@ type S3Config struct {
 	Region        perigee.Region // where the service keeps its data, for the hard placement rules
 	SigningRegion string         // the service's own name for its region; default: from the endpoint, or us-east-1
 	Credentials   string         // path of a file in the format of ~/.aws/credentials; its default profile is used
+	ReadOnly      bool           // refuses all writes and deletions, for a recovery drill
 }
 
 // recheckInterval is the time between the checks of a service that fails.
@@ -72,6 +73,9 @@ func newS3Service(name string, c S3Config, spools *spoolSpace) *s3Service {
 		}},
 		MaxRetries: 1,
 	}
+	if c.ReadOnly {
+		options.Transport = readOnlyTransport{options.Transport}
+	}
 	s.client, s.invalid = minio.NewCore(u.Host, &options)
 	return s
 }
@@ -107,6 +111,8 @@ func (s *s3Service) result(ctx context.Context, err error) error {
 	case e.Code == minio.EntityTooLarge, e.Code == "MetadataTooLarge", e.Code == "KeyTooLongError", e.Code == minio.XMinioInvalidObjectName,
 		e.Code == "ExistingObjectIsFile", e.Code == "ExistingObjectIsDirectory":
 		err = invalid("the S3 service %s refuses the request: %v", s.name, err)
+	case errors.Is(err, errReadOnly):
+		err = errReadOnly
 	case errors.As(err, new(credentialsError)):
 		failure, err = err, unavailable("%v", err)
 	case isTransient(err), errors.Is(err, errS3Unresponsive):
@@ -128,7 +134,7 @@ func (s *s3Service) check(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, checkTimeout)
 	defer cancel()
 	err := s.invalid
-	if err == nil {
+	if err == nil && !s.cfg.ReadOnly {
 		err = s.tryConditionalWrites(ctx)
 	}
 	if errors.Is(err, context.Canceled) {

@@ -54,7 +54,7 @@ func (a Alarm) Event() []byte {
 
 // HandleAlarms sets the function that runs an alarm. It must be called before any other method except Register. run returns
 // once the handler has ended and its ticket is done. An error counts as a failed attempt, unless it wraps ErrNotRun or an
-// error of Owns.
+// error of Owns. With nil, alarms stay stored and do not run.
 func (s *Service) HandleAlarms(run func(ctx context.Context, a Alarm) error) { s.runAlarm = run }
 
 // ObserveDroppedAlarms sets the function that learns of an alarm whose last retry has failed. It must be called together with
