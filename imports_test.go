@@ -152,7 +152,7 @@ var libraryUsers = map[string][]string{
 	"google.golang.org/protobuf":           {"internal/storage/replica"},
 	"github.com/zeebo/blake3":              {"internal/cluster/digest"},
 	"lukechampine.com/blake3":              {"internal/cluster/digest"},
-	"github.com/pelletier/go-toml/v2":      {"internal/cluster/bundle", "internal/builder", "internal/sys/strict"},
+	"github.com/pelletier/go-toml/v2":      {"cmd/perigee", "internal/cluster/bundle", "internal/builder", "internal/sys/strict"},
 	"github.com/Masterminds/semver/v3":     {"internal/builder"},
 	"github.com/bmatcuk/doublestar/v4":     {"internal/sys/gitignore", "internal/builder", "internal/storage/sqlapi"},
 	"github.com/tailscale/hujson":          {"internal/sys/strict"},

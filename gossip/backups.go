@@ -21,6 +21,8 @@ type Backup struct {
 	Off       bool          // the destination is disabled, and Retention is its last period
 	// Former is set if the record predates a restore. It then has no effect, because the original cluster may still run.
 	Former bool
+	// Secrets is set if the destination also gets secret values and imported certificates.
+	Secrets bool
 
 	PruneFrom time.Time // nothing expires before this time
 	Resolves  int       // the highest history over which an operator has chosen this cluster's data, or 0
@@ -40,6 +42,7 @@ func reduceBackups(list []*recordEntry, auth *authState) (all []Backup) {
 			latest[b.Service] = Backup{
 				Service:   b.Service,
 				Region:    b.Region,
+				Secrets:   b.Secrets,
 				Retention: time.Duration(cmp.Or(b.Retention, b.LastRetention)) * time.Second,
 				Interval:  min(max(time.Duration(b.Interval)*time.Second, record.MinBackupInterval), record.MaxBackupInterval),
 				Since:     e.rec.HLC.Time().UTC(),

@@ -157,6 +157,23 @@ func (p *Past) KeepRevocations(genesis []byte, operator ed25519.PrivateKey, late
 	return revoked, nil
 }
 
+// Add signs a record for the new epoch started by genesis. payload gets its timestamp. The record takes effect in Continue.
+func (p *Past) Add(genesis []byte, author ed25519.PrivateKey, payload func(record.HLC) (record.Payload, error)) error {
+	first, err := record.Decode(genesis)
+	if err != nil {
+		return err
+	}
+	body, err := payload(first.HLC + 1)
+	if err != nil {
+		return err
+	}
+	_, raw, err := record.Sign(author, first.Cluster, first.Epoch, first.HLC+1, nil, body)
+	if err == nil {
+		p.records = append(p.records, raw)
+	}
+	return err
+}
+
 // Continue writes the records that remain valid in the new epoch started by genesis to dir, and returns the resulting
 // desired state. dir and key must belong to a node that has never run.
 func (p *Past) Continue(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateKey) (*perigee.Desired, error) {

@@ -3,8 +3,12 @@ package node
 import (
 	"crypto/ed25519"
 
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 )
 
@@ -34,6 +38,8 @@ func (n *Node) initBackups() {
 		S3:        n.cfg.S3,
 		Logger:    n.log,
 
+		SecretKey:    n.secretKeyForBackup,
+		Settings:     n.cfg.Settings,
 		ClockTrusted: n.gossip.ClusterTime().Trusted,
 	})
 	n.metricsRegistry.MustRegister(n.backups)
@@ -45,4 +51,25 @@ func (n *Node) backupDestinations() []gossip.Backup {
 		return nil
 	}
 	return n.gossip.Backups()
+}
+
+// secretKeyForBackup returns nil if this node cannot decrypt a secret, and for a certificate that can be ordered again.
+func (n *Node) secretKeyForBackup(s offsite.Secret) []byte {
+	env, err := identity.ParseEnvelope(s.Sealed)
+	if !s.IsCertificate() {
+		env, err = n.secrets.StoredEnvelope(s.Owner, &perigee.Secret{Name: s.Name, Version: s.Version, Sealed: s.Sealed})
+	}
+	if err != nil {
+		return nil
+	}
+	bound := s.Context(n.membership.Genesis.Cluster)
+	key, err := n.membership.Identity.ContentKey(env, bound)
+	if err != nil || !s.IsCertificate() {
+		return key
+	}
+	var c acme.Certificate
+	if text, err := env.Open(key, bound); err != nil || acme.Unpack(text, &c) != nil || c.From != "" {
+		return nil
+	}
+	return key
 }

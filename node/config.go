@@ -58,6 +58,8 @@ type Config struct {
 	S3         map[string]S3Service // services for blob stores with store = "s3:NAME", by name; default: none
 	EmbedBlobs bool                 // keeps those stores on the nodes instead, for development
 
+	Settings string // the text of node.toml without credentials, which a continuous backup keeps; optional
+
 	Containers worker.ContainerConfig // default: no containers; the default Memory is like that of MemoryBudget
 
 	MaxConns      int            // limit on open client connections; default: set by edgeproxy

@@ -37,20 +37,36 @@ func printCluster(cmd *cobra.Command) {
 
 // askOnTerminal asks whether to continue, if someone can both see the question and answer it.
 func askOnTerminal(cmd *cobra.Command) error {
+	if ask, err := mayAsk(cmd); !ask {
+		return err
+	}
+	return awaitAnswer(cmd, "Continue?")
+}
+
+// mayAsk reports whether the command runs on a terminal and was not told to skip questions.
+func mayAsk(cmd *cobra.Command) (bool, error) {
 	yes, _ := cmd.Flags().GetBool("yes")
 	in, ok := cmd.InOrStdin().(*os.File)
 	if yes || !ok || !term.IsTerminal(int(in.Fd())) || !display.NewProgress(cmd.ErrOrStderr()).IsTerminal {
-		return nil
+		return false, nil
 	}
 	switch value := os.Getenv(yesEnvVar); strings.ToLower(value) {
 	case "1", "true", "yes":
-		return nil
+		return false, nil
 	case "", "0", "false", "no":
+		return true, nil
 	default:
-		return fmt.Errorf("invalid %s=%.20q: set it to 1 to skip questions, or unset it", yesEnvVar, value)
+		return false, fmt.Errorf("invalid %s=%.20q: set it to 1 to skip questions, or unset it", yesEnvVar, value)
 	}
+}
+
+var errDeclined = errors.New("canceled: nothing was changed")
+
+// awaitAnswer returns errDeclined unless the answer is yes.
+func awaitAnswer(cmd *cobra.Command, question string) error {
+	fmt.Fprint(cmd.ErrOrStderr(), question)
 	answer := make(chan error, 1)
-	go func() { answer <- askToContinue(in, cmd.ErrOrStderr()) }()
+	go func() { answer <- askToContinue(cmd.InOrStdin(), cmd.ErrOrStderr()) }()
 	select {
 	case err := <-answer:
 		return err
@@ -60,10 +76,10 @@ func askOnTerminal(cmd *cobra.Command) error {
 }
 
 func askToContinue(in io.Reader, out io.Writer) error {
-	fmt.Fprint(out, "Continue? [y/N] ")
+	fmt.Fprint(out, " [y/N] ")
 	line, _ := bufio.NewReader(in).ReadString('\n')
 	if answer := strings.ToLower(strings.TrimSpace(line)); answer != "y" && answer != "yes" {
-		return errors.New("canceled: nothing was changed")
+		return errDeclined
 	}
 	return nil
 }

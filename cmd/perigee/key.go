@@ -238,7 +238,7 @@ func newKeyRevoke(t *clusterTarget) *cobra.Command {
 	c.Use, c.Short, c.Args = "revoke KEY", "Permanently revoke a key", exactArgs("KEY")
 	c.Long = "Revoke takes an ID or a name from `perigee key ls`. As each node receives the revocation, it closes\n" +
 		"the key's connections and rejects its requests. Unused tokens that the key created become invalid.\n" +
-		"Functions that it deployed keep running. An operator key can be revoked only by another operator key."
+		"Functions that it deployed keep running. An operator key can be revoked only by another operator key.\n\n" + revokedOperatorHelp
 	c.Example = "  perigee key revoke k3f9a1b2c4d5e6f70\n  perigee key revoke ci"
 	return c
 }

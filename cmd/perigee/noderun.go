@@ -318,7 +318,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
 		ProxyProtocol: configs.Prefixes(r.cfg.ProxyProtocol), Trusted: configs.Prefixes(r.cfg.TrustedProxies),
-		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost,
+		RedirectHTTP: r.cfg.RedirectHTTP, DefaultHost: r.cfg.DefaultHost, Settings: settingsForBackup(r.cfg),
 		NATS: r.natsConfig(), S3: s3Services(r.configPath, r.cfg), Containers: r.containerConfig(), Receipt: r.cfg.Receipt, Steer: r.cfg.Steer, Logger: r.log,
 	}
 }

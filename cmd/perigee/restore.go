@@ -12,7 +12,7 @@ import (
 type restoreCommand struct {
 	target *clusterTarget
 	backupFlags
-	check, resume bool
+	check, resume, secrets bool
 
 	// Flags for a whole cluster.
 	dir, zone       string
@@ -31,10 +31,12 @@ func newRestore(t *clusterTarget) *cobra.Command {
 		Use: "restore SOURCE...", Short: "Restore a cluster, a function, a store or a blob from a backup",
 		Long: backupSourceHelp + "\n\n" +
 			"With --region alone, restore recreates a cluster whose nodes are permanently lost. It writes node.toml, a\n" +
-			"new root CA and the first node's data directory, and exits. It needs an operator key (--key, or\n" +
-			"operator.key in --dir). The cluster keeps its name, functions and user keys. Old nodes cannot rejoin, and\n" +
-			"secrets and s3_services must be set again. Functions whose placement excludes this machine stay pending.\n" +
+			"new root CA and the first node's data directory, and exits. It needs an operator key (--key,\n" +
+			"operator.key in --dir, or your login). The cluster keeps its name, functions and user keys. Old nodes cannot\n" +
+			"rejoin, and s3_services must be set again. Functions whose placement excludes this machine stay pending.\n" +
 			"If you take one backup file per residency, name all of them. The newest one supplies the configuration.\n\n" +
+			"Secrets are loaded only with --secrets, or after a question that --yes answers with no. In a running\n" +
+			"cluster, --secrets adds those that have no value.\n\n" +
 			"With --drill, the restored cluster runs no trigger or alarm, makes no outbound call, orders no certificate,\n" +
 			"writes nothing to S3 and contacts no old node. It cannot become production later.\n\n" +
 			"--resume loads missing code and state into a running cluster. It never overwrites existing state, and it\n" +
@@ -58,6 +60,7 @@ func newRestore(t *clusterTarget) *cobra.Command {
 	r.register(f)
 	f.BoolVar(&r.check, "check", false, "check the signatures of backup files and change nothing")
 	f.BoolVar(&r.resume, "resume", false, "load missing code and state into a running cluster")
+	f.BoolVar(&r.secrets, "secrets", false, "also load the secret values and imported certificates of a continuous backup")
 	f.StringVar(&r.dir, "dir", ".", "`DIR` in which to create the node's files")
 	f.StringVar(&r.zone, "zone", "", "availability `ZONE` within the region")
 	f.BoolVar(&r.allowRevokedKey, "allow-revoked-key", false, "with --at, proceed although --key was revoked later, or later revocations cannot be read")
@@ -93,9 +96,10 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	warnIfOutdated(cmd, sources[0], r.function)
 	defer warnOfBypassed(cmd, sources[0])
 	c := r.target.forRestore(cmd, p)
+	r.warnIfNoSecrets(cmd, sources[0])
 	if r.resume {
 		warnOfLags(cmd, sources[0])
-		return r.target.resumeRestore(cmd, c, sources)
+		return errors.Join(r.loadSecrets(cmd, c, sources[0]), r.target.resumeRestore(cmd, c, sources))
 	}
 	source, err := c.Select(cmd.Context(), sources, r.function, r.store == "")
 	if err != nil {
@@ -107,7 +111,13 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	if r.store != "" {
 		return r.restoreStore(cmd, c, source)
 	}
-	return r.restoreFunction(cmd, c, source)
+	if err := r.loadSecrets(cmd, c, source); err != nil {
+		return err
+	}
+	if err := r.restoreFunction(cmd, c, source); err != nil {
+		return err
+	}
+	return r.loadSecrets(cmd, c, source) // a certificate can be imported only once its host is served
 }
 
 // checkFlags rejects the flags that the selected kind of restore would ignore.
@@ -118,11 +128,11 @@ func (r *restoreCommand) checkFlags(cmd *cobra.Command) (err error) {
 	mode, allowed := "", append([]string{"at", "region", "id", "label", "yes", "env", "preview"}, destinationFlags...)
 	switch {
 	case r.resume:
-		mode, allowed = "--resume", append(allowed, "resume")
+		mode, allowed = "--resume", append(allowed, "resume", "secrets")
 	case r.function == "":
 		return rejectFlags(cmd, "needs --function", "store", "item", "data-only", "undo-file", "no-undo")
 	case r.store == "":
-		mode, allowed = "a whole function", append(allowed, "function", "data-only")
+		mode, allowed = "a whole function", append(allowed, "function", "data-only", "secrets")
 	case r.noUndo:
 		mode, allowed = "--store and --no-undo", append(allowed, "function", "data-only", "store", "item", "no-undo")
 	default:

@@ -53,9 +53,17 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
+	secrets, err := r.chooseSecrets(cmd, source)
+	if err != nil {
+		return err
+	}
+	if r.secrets {
+		r.repeatFlags = " --secrets"
+	}
 	cfg := join.RestoreConfig{
 		FoundConfig: join.FoundConfig{Dir: join.Dir(m.Data), ID: perigee.NodeID(r.id), Region: perigee.Region(r.region), Zone: r.zone, Labels: r.labels},
 		Operator:    key,
+		Secrets:     secrets,
 		Drill:       r.drill,
 		Offsite:     source.Offsite,
 		Later:       source.Later,
@@ -82,6 +90,9 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	show.ClearPending()
 	if err != nil {
 		return err
+	}
+	if err := m.saveOldSettings(cmd.Context(), source); err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the settings of the old nodes were not saved: %v\n", err)
 	}
 	m.printWarnings(cmd)
 	incomplete := r.findEarlierParts(cmd.Context(), source, m.Pending)
@@ -174,6 +185,8 @@ type restoredCluster struct {
 	EndedSplits    []string         `json:"ended_splits,omitempty"` // functions whose traffic split the restore ended
 
 	Drill         bool              `json:"drill,omitempty"`
+	Secrets       []string          `json:"secrets,omitempty"`      // the secrets and certificates that were loaded
+	OldSettings   string            `json:"old_settings,omitempty"` // the directory with the settings of the old nodes
 	NotRolledBack []backup.Fallback `json:"not_rolled_back,omitempty"`
 	Revoked       []perigee.KeyID   `json:"revoked,omitempty"`    // the keys that were revoked after the restored time
 	Unreadable    []string          `json:"unreadable,omitempty"` // the damage that has left functions pending
@@ -194,7 +207,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, set *nodeConfigFlags, cfg jo
 	}
 	m.Epoch, m.Backup, m.MissingBundles, m.SecretsToSet = done.Epoch, done.Backup, done.Missing, done.Unset
 	m.EndedSplits, m.NotRolledBack = done.EndedSplits, done.NotRolledBack
-	m.Revoked, m.Unreadable = done.Revoked, done.Unreadable
+	m.Revoked, m.Unreadable, m.Secrets = done.Revoked, done.Unreadable, done.Secrets
 	m.files[0].Backup, m.files[0].Bypassed = done.Backup, append(m.files[0].Bypassed, done.Bypassed...)
 	for _, p := range done.Pending {
 		pending := pendingRestore{Function: p.Function, Kind: p.Kind, Rule: p.Rule}
@@ -254,6 +267,12 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	for _, key := range m.Revoked {
 		fmt.Fprintf(w, "key %s was revoked later, and stays revoked\n", key)
 	}
+	if len(m.Secrets) > 0 {
+		fmt.Fprintf(w, "loaded these secrets: %s\n", display.List(m.Secrets))
+	}
+	if m.OldSettings != "" {
+		fmt.Fprintf(w, "the settings of the old nodes are in %s, without credentials: copy those that you need to node.toml\n", m.OldSettings)
+	}
 	if len(m.Backup.Services) > 0 {
 		fmt.Fprintf(w, "add these s3_services to the node.toml of each node before you start it: %s\n", strings.Join(m.Backup.Services, ", "))
 	}
@@ -263,6 +282,9 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	keyFlag := ""
 	if key, err := filepath.Abs(t.keyFile); err == nil && t.keyFile != "" && !exists(m.OperatorKey) {
 		keyFlag = " --key " + key // later commands look for a key only next to node.toml
+	}
+	if len(m.SecretsToSet) > 0 && m.Backup.WithSecrets {
+		fmt.Fprintln(w, "before you set a secret again, try `perigee restore --resume SOURCE --secrets"+m.selectFlag+"` on a machine that its function allows")
 	}
 	for _, s := range m.SecretsToSet {
 		function, name, _ := strings.Cut(s, "/")

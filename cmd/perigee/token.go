@@ -197,6 +197,10 @@ func newTokenLs(t *clusterTarget) *cobra.Command {
 	}
 }
 
+const revokedOperatorHelp = "A revoked operator key can still decrypt the continuous backups from before its revocation, including any\n" +
+	"secrets and certificates. If it was stolen, replace those and the bucket's credentials. It cannot read later\n" +
+	"backups, so keep another operator key away from the cluster."
+
 func newTokenRevoke(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
 		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key", Args: exactArgs("TOKEN-ID or KEY-ID"),
@@ -222,6 +226,9 @@ func newTokenRevoke(t *clusterTarget) *cobra.Command {
 			ack, err := p.Revoke(cmd.Context(), record.Revoke{Key: perigee.KeyID(id)})
 			if err != nil {
 				return err
+			}
+			if slices.ContainsFunc(tokens, func(k admin.TokenStatus) bool { return k.Redeemed == id && k.Kind == record.TokenOperator }) {
+				fmt.Fprintln(cmd.ErrOrStderr(), revokedOperatorHelp)
 			}
 			return t.printResult(cmd, ack, "%s revoked; recorded on %s\n", id, display.List(ack.Stored))
 		},

@@ -25,6 +25,8 @@ type BackupStatus struct {
 	Intervals map[string]perigee.Duration `json:"intervals,omitzero"`
 	// PruneFrom has, for the same services, the time before which nothing expires.
 	PruneFrom map[string]time.Time `json:"prune_from,omitempty"`
+	// WithSecrets lists those of the services that also get secret values and imported certificates.
+	WithSecrets []string `json:"with_secrets,omitempty"`
 	// OlderNodes lists the members whose release ignores PruneFrom and Intervals, and keeps no separate histories.
 	OlderNodes []string `json:"older_nodes,omitempty"`
 }

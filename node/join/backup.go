@@ -55,6 +55,8 @@ type Backup struct {
 	Stranded []string `json:"stranded,omitempty"`
 	// Disabled is the time at which a continuous backup was switched off, or zero if it was on.
 	Disabled time.Time `json:"disabled,omitzero"`
+	// WithSecrets is set if a continuous backup was enabled with secret values and imported certificates.
+	WithSecrets bool `json:"with_secrets,omitempty"`
 
 	genesis            []byte
 	addresses          backup.Addresses // nil in a backup from an earlier release

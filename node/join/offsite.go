@@ -39,6 +39,9 @@ func ReadOffsite(ctx context.Context, r *offsite.Reader) (*Backup, error) {
 		return nil, err
 	}
 	for _, d := range b.metadataHistory.Backups() {
+		if d.Service == c.Service {
+			b.WithSecrets = d.Secrets
+		}
 		if d.Off && d.Service == c.Service {
 			b.Disabled = d.Since
 		}

@@ -34,6 +34,8 @@ type RestoreConfig struct {
 	Offsite *offsite.Reader
 	// Later has backups that may know of later changes. The keys that they revoke stay revoked, except for Operator.
 	Later []*Backup
+	// Secrets has the values from Offsite that the operator wants to load. It is internal to Perigee.
+	Secrets []offsite.Secret
 	// Drill creates a copy that runs no triggers, reaches no other service and does not replace the original cluster.
 	Drill bool
 	// Progress, unless it is nil, is called before a function is downloaded from Offsite.
@@ -49,6 +51,7 @@ type Restored struct {
 	Missing []string
 	Unset   []string // secrets of live functions that must be set again, as <function>/<name>
 	Pending []Pending
+	Secrets []string // the names of the secrets and certificates that were loaded
 	// EndedSplits lists the functions that had a traffic split. Their live revision now serves all clients.
 	EndedSplits []string
 	// NotRolledBack lists the failed rollouts whose fallback would have admitted callers that the live revision refuses.
@@ -79,9 +82,9 @@ type Pending struct {
 // Restore recreates a cluster from a backup by writing the data directory of its first node. It starts nothing.
 //
 // The cluster enters a new epoch with new CAs and a new gossip key. Old nodes therefore cannot rejoin and bring back
-// records that are not in the backup, and secrets that were encrypted to them are lost. User keys and their signatures
-// stay valid, which preserves the authorship of each deploy. A backup contains neither CA keys nor secrets encrypted to
-// the operator, since anyone who found the file could then impersonate the cluster.
+// records that are not in the backup, and only the secrets in cfg.Secrets remain. User keys and their signatures
+// stay valid, which preserves the authorship of each deploy. A backup contains no CA keys, since anyone who found the
+// file could then impersonate the cluster.
 func Restore(ctx context.Context, cfg RestoreConfig) (*Restored, error) {
 	b, err := cfg.readBackup(ctx)
 	if err != nil {
@@ -183,6 +186,9 @@ func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err e
 // writeRestoredData writes the cluster metadata, and the code and state that the node may store.
 func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootstrap, out *Restored) error {
 	if err := cfg.amendRecords(c, out); err != nil {
+		return err
+	}
+	if err := cfg.addSecrets(c, out); err != nil {
 		return err
 	}
 	now, err := out.Backup.metadataHistory.Continue(c.firstNode.GenesisRecord, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key())

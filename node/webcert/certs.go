@@ -100,7 +100,7 @@ func decryptEntry(self *identity.Node, e *perigee.WebEntry, v any) (ok bool, err
 }
 
 func encryptionContext(self *identity.Node, name perigee.WebName, version uint64) identity.SealContext {
-	return identity.SealContext{Cluster: self.Cluster(), Kind: "web-" + string(name.Item), Name: name.Name, Version: version}
+	return identity.WebContext(self.Cluster(), name, version)
 }
 
 // IsPublicHost reports whether a public CA could issue a certificate for a host. This excludes single-label names and

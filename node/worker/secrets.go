@@ -180,18 +180,27 @@ func (s *Secrets) decrypt(ctx context.Context, function string, e *perigee.Secre
 	return string(text), nil
 }
 
-// envelope returns a secret's envelope with a key that this node can decrypt.
-func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secret) (*identity.Envelope, error) {
+// StoredEnvelope returns a secret's envelope, with the key that this node has received from a peer, if any. It asks no peer.
+func (s *Secrets) StoredEnvelope(function string, e *perigee.Secret) (*identity.Envelope, error) {
 	env, err := identity.ParseEnvelope(e.Sealed)
 	if err != nil || env.SealedTo(s.self.Claims().ID) {
 		return env, err
 	}
-	file := filepath.Join(s.keyDir, function+"."+e.Name)
-	if b, err := os.ReadFile(file); err == nil {
+	if b, err := os.ReadFile(filepath.Join(s.keyDir, function+"."+e.Name)); err == nil {
 		if version, wrap, ok := strings.Cut(string(b), "\n"); ok && version == strconv.FormatUint(e.Version, 10) {
 			return env.WithRecipient(identity.WrappedKey{Node: s.self.Claims().ID, Key: []byte(wrap)}), nil
 		}
 	}
+	return env, nil
+}
+
+// envelope returns a secret's envelope with a key that this node can decrypt.
+func (s *Secrets) envelope(ctx context.Context, function string, e *perigee.Secret) (*identity.Envelope, error) {
+	env, err := s.StoredEnvelope(function, e)
+	if err != nil || env.SealedTo(s.self.Claims().ID) {
+		return env, err
+	}
+	file := filepath.Join(s.keyDir, function+"."+e.Name)
 	wrap, err := s.fetchKey(ctx, function, e, env)
 	if err != nil {
 		return nil, err
@@ -300,17 +309,9 @@ func (s *Secrets) wrapKeyFor(peer perigee.NodeClaims, function, name, version st
 	if p == nil || len(p.Sealing) == 0 {
 		return none, fmt.Errorf("the public encryption key of node %s has not reached this node yet", peer.ID)
 	}
-	env, err := identity.ParseEnvelope(e.Sealed)
+	env, err := s.StoredEnvelope(function, e)
 	if err != nil {
 		return none, err
-	}
-	if id := s.self.Claims().ID; !env.SealedTo(id) {
-		b, err := os.ReadFile(filepath.Join(s.keyDir, function+"."+name))
-		kept, wrap, ok := strings.Cut(string(b), "\n")
-		if errors.Is(err, fs.ErrNotExist) || !ok || kept != version {
-			return none, identity.ErrNotRecipient
-		}
-		env = env.WithRecipient(identity.WrappedKey{Node: id, Key: []byte(wrap)})
 	}
 	return s.self.Rewrap(env, identity.SecretContext(s.self.Cluster(), function, name, e.Version), identity.Recipient{Node: peer.ID, Key: p.Sealing})
 }

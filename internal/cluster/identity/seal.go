@@ -62,6 +62,11 @@ func SecretContext(cluster perigee.ClusterID, function, name string, version uin
 	return SealContext{Cluster: cluster, Kind: "secret", Name: function + "/" + name, Version: version}
 }
 
+// WebContext returns the SealContext for one version of an item of shared TLS data.
+func WebContext(cluster perigee.ClusterID, name perigee.WebName, version uint64) SealContext {
+	return SealContext{Cluster: cluster, Kind: "web-" + string(name.Item), Name: name.Name, Version: version}
+}
+
 // Recipient is a node that may open an envelope.
 type Recipient struct {
 	Node perigee.NodeID
@@ -98,7 +103,7 @@ func Seal(text []byte, to []Recipient, c SealContext) (*Envelope, error) {
 	if err != nil {
 		return nil, err
 	}
-	e := &Envelope{Version: envelopeVersion, Commitment: keyCommitment(key), Ciphertext: aead.Seal(nil, nil, text, bound)}
+	e := &Envelope{Version: envelopeVersion, Commitment: KeyCommitment(key), Ciphertext: aead.Seal(nil, nil, text, bound)}
 	for _, r := range to {
 		w, err := wrapContentKey(key, r, c)
 		if err != nil {
@@ -135,7 +140,8 @@ func (c SealContext) hpkeInfo(node perigee.NodeID) ([]byte, error) {
 	return append(append([]byte("perigee seal v1\x00"), node...), append([]byte{0}, bound...)...), err
 }
 
-func keyCommitment(key []byte) perigee.Digest {
+// KeyCommitment returns the Commitment of the envelope that a content key opens.
+func KeyCommitment(key []byte) perigee.Digest {
 	return digest.Sum(append([]byte("perigee content key v1\x00"), key...))
 }
 
@@ -228,10 +234,15 @@ func (n *Node) sealingKey() (hpke.PrivateKey, error) {
 
 // Unseal decrypts an envelope. It returns ErrNotRecipient if this node is not a recipient.
 func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
-	key, err := n.contentKey(e, c)
+	key, err := n.ContentKey(e, c)
 	if err != nil {
 		return nil, err
 	}
+	return e.Open(key, c)
+}
+
+// Open decrypts an envelope with the content key that matches its Commitment.
+func (e *Envelope) Open(key []byte, c SealContext) ([]byte, error) {
 	aead, bound, err := c.newAEAD(key)
 	if err != nil {
 		return nil, err
@@ -246,14 +257,15 @@ func (n *Node) Unseal(e *Envelope, c SealContext) ([]byte, error) {
 // Rewrap re-encrypts an envelope's content key for another node. The caller must check that the node is allowed to read
 // the content.
 func (n *Node) Rewrap(e *Envelope, c SealContext, to Recipient) (WrappedKey, error) {
-	key, err := n.contentKey(e, c)
+	key, err := n.ContentKey(e, c)
 	if err != nil {
 		return WrappedKey{}, err
 	}
 	return wrapContentKey(key, to, c)
 }
 
-func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
+// ContentKey returns the key that decrypts an envelope. It is as confidential as the value.
+func (n *Node) ContentKey(e *Envelope, c SealContext) ([]byte, error) {
 	id := n.Claims().ID
 	at, ok := slices.BinarySearchFunc(e.Keys, WrappedKey{Node: id}, compareWrappedKeys)
 	if !ok {
@@ -271,7 +283,7 @@ func (n *Node) contentKey(e *Envelope, c SealContext) ([]byte, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open %s %s: cannot decrypt the content key for %s: it was modified or belongs to a different envelope", c.Kind, c.Name, id)
 	}
-	if got := keyCommitment(key); subtle.ConstantTimeCompare(got[:], e.Commitment[:]) != 1 {
+	if got := KeyCommitment(key); subtle.ConstantTimeCompare(got[:], e.Commitment[:]) != 1 {
 		return nil, fmt.Errorf("open %s %s: the content key for node %s does not match the key that encrypted the value", c.Kind, c.Name, id)
 	}
 	return key, nil

@@ -322,6 +322,8 @@ type Backup struct {
 	PruneFrom int64 `json:"prune_from,omitempty"`
 	// Resolves, unless it is 0, prefers this cluster's data to other epochs and to the histories up to this number.
 	Resolves int `json:"resolves,omitempty"`
+	// Secrets includes secret values and imported certificates.
+	Secrets bool `json:"secrets,omitempty"`
 	// Genesis is the ID of the cluster's genesis record. It lets the author's key recognize the cluster at the destination.
 	Genesis perigee.Digest `json:"genesis"`
 }

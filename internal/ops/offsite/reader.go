@@ -40,6 +40,7 @@ type Reader struct {
 	key   age.Identity
 	at    time.Time
 	files map[perigee.Digest][]string
+	nodes []*span // most recent first
 
 	history  int
 	forks    Forks // those that exist as of the time, and those of the history

@@ -35,6 +35,9 @@ type Item struct {
 	Removed perigee.Digest `json:"removed,omitzero"`  // the ID of a record that was garbage-collected
 	Journal []byte         `json:"journal,omitempty"` // a line of the history of changes
 	Facts   *Facts         `json:"facts,omitempty"`
+
+	SecretKey []byte `json:"secret_key,omitempty"` // the content key of an envelope in a record (secrets.go)
+	Settings  string `json:"settings,omitempty"`   // the node's node.toml, without credentials
 }
 
 // Facts are the things that a restore needs and that no record states.
@@ -72,6 +75,7 @@ func (r *Reader) readCluster(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
+	r.nodes = spans
 	records, read := map[perigee.Digest][]byte{}, map[perigee.Digest]bool{}
 	c.Uploads = Uploads{ends: map[perigee.NodeID]time.Time{}, behind: map[perigee.NodeID]map[string]Lag{}}
 	for _, sp := range spans {
@@ -152,6 +156,9 @@ type nodeContents struct {
 	records map[perigee.Digest][]byte
 	journal []byte
 	facts   Facts
+
+	secretKeys [][]byte
+	settings   string
 }
 
 func (n *nodeContents) load(c Copy, r io.Reader) error {
@@ -182,7 +189,11 @@ func (n *nodeContents) read(r io.Reader, until time.Time) error {
 			if until.IsZero() || !rec.HLC.Time().After(until) {
 				n.records[record.ID(item.Record)] = item.Record
 			}
+		case item.SecretKey != nil:
+			n.secretKeys = append(n.secretKeys, item.SecretKey)
 		case !until.IsZero(): // only records have a time of their own
+		case item.Settings != "":
+			n.settings = item.Settings
 		case item.Facts != nil:
 			n.facts = *item.Facts
 		case item.Journal != nil:

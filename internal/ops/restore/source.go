@@ -38,7 +38,8 @@ type Source struct {
 	// Bypassed collects the damaged objects that reading could do without.
 	Bypassed []string `json:"-"`
 
-	at time.Time // the chosen time of a continuous backup; zero = the newest
+	nodeData *offsite.NodeData // nil until it is needed
+	at       time.Time         // the chosen time of a continuous backup; zero = the newest
 }
 
 // Machine describes the place where a backup is unpacked.

@@ -48,6 +48,7 @@ func (v Verifier) Verify(ctx context.Context, functions []*perigee.Function) ([]
 		}
 		v.Progress(fn.Name)
 		verdict.note(v.verifyCode(ctx, fn, files))
+		verdict.note(s.verifySecrets(ctx, fn))
 		run.verifyGroup(ctx, verdict)
 		for _, name := range s.Backup.Cells(fn.Name) {
 			if verdict, allowed := run.begin(name); allowed {

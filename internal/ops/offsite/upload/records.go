@@ -34,13 +34,14 @@ type recordUploader struct {
 	saved atomic.Pointer[inventory] // the contents of the stream after head
 
 	// Only run uses the remaining fields.
-	stream     offsite.Stream
-	pruner     *pruner
-	head       *offsite.Segment
-	headReadAt time.Time
-	scanTime   time.Duration
-	open       offsite.Forks  // the open forks of this node's records
-	left       offsite.Stream // the stream before the present one, if any
+	stream      offsite.Stream
+	pruner      *pruner
+	head        *offsite.Segment
+	headReadAt  time.Time
+	scanTime    time.Duration
+	nextAwaited int            // see hasNewSecretKey
+	open        offsite.Forks  // the open forks of this node's records
+	left        offsite.Stream // the stream before the present one, if any
 }
 
 // inventory identifies the metadata of a node at one moment.
@@ -50,6 +51,7 @@ type inventory struct {
 	fallbacks        []backup.Fallback
 	behind           map[string]offsite.Lag
 	addresses        backup.Addresses
+	secrets          secretInventory
 }
 
 func (u *recordUploader) run(ctx context.Context) {
@@ -85,7 +87,7 @@ func (u *recordUploader) isBehind() bool {
 func (u *recordUploader) hasNewFacts() bool {
 	saved := u.saved.Load()
 	sameGroups := maps.EqualFunc(saved.behind, u.d.groupsBehind(), func(_, _ offsite.Lag) bool { return true })
-	return !sameGroups || !maps.Equal(saved.addresses, u.d.cfg.Addresses())
+	return !sameGroups || u.hasNewSecretKey() || !maps.Equal(saved.addresses, u.d.cfg.Addresses())
 }
 
 func (u *recordUploader) attempt(ctx context.Context) error {
@@ -161,6 +163,10 @@ func (u *recordUploader) compare(old *inventory) (items []offsite.Item, now *inv
 		fallbacks: cfg.Fallbacks(),
 		behind:    u.d.groupsBehind(),
 		addresses: cfg.Addresses(),
+	}
+	items, now.secrets = u.d.compareSecrets(old.secrets)
+	if old.records == nil && cfg.Settings != "" { // they change only with the process
+		items = append(items, offsite.Item{Settings: cfg.Settings})
 	}
 	for line := range bytes.Lines(cfg.Journal()) { // before the records, so that it lists no change that they lack
 		id := digest.Sum(line)

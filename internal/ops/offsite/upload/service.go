@@ -47,6 +47,9 @@ type Config struct {
 	S3        map[string]blob.S3Config
 	Logger    *slog.Logger
 
+	SecretKey func(offsite.Secret) []byte // returns the content key of a secret or an imported certificate, or nil
+	Settings  string                      // the node's node.toml without credentials; optional
+
 	ClockTrusted func() bool // reports whether the majority of nodes agrees with this node's clock
 
 	OpenBucket func(name string, c blob.S3Config) (Bucket, error) // default blob.OpenBucket

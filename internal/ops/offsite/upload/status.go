@@ -25,6 +25,7 @@ type DestinationReport struct {
 	Desired  perigee.Digest                          `json:"desired"`           // identifies the records that the node has
 	Files    map[perigee.Digest]admin.BackupProgress `json:"files"`
 	Groups   map[string]admin.BackupProgress         `json:"groups"`
+	Secrets  map[string]bool                         `json:"secrets,omitempty"` // the keys in the node's stream, by secretID
 	Stranded []string                                `json:"stranded,omitempty"`
 	External []string                                `json:"external,omitempty"` // the blob stores in S3, as FUNCTION/STORE
 	Forks    []admin.BackupFork                      `json:"forks,omitempty"`
@@ -60,6 +61,7 @@ func (s *Service) ReportSince(since time.Time) Report {
 				r.External = append(r.External, u.externalStores(v.Desired.Functions[name])...)
 			}
 		}
+		r.Secrets = d.records.savedSecrets()
 		r.Forks = d.histories.report()
 		d.mu.Lock()
 		r.Stranded = d.stranded
@@ -120,6 +122,9 @@ func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 	for _, b := range s.cfg.Backups() {
 		out.Retentions[b.Service], out.PruneFrom[b.Service] = perigee.Duration(b.Retention), b.PruneFrom
 		out.Intervals[b.Service] = perigee.Duration(b.Interval)
+		if b.Secrets {
+			out.WithSecrets = append(out.WithSecrets, b.Service)
+		}
 		if b.Former && !b.Off {
 			out.Suspended = append(out.Suspended, b.Service)
 		}
@@ -190,7 +195,7 @@ func destinationStatus(v *perigee.View, b gossip.Backup, reports map[perigee.Nod
 	for _, fn := range v.Desired.ByName() {
 		f := admin.BackupFunction{Function: fn.Name}
 		if rule, ok := allows(v, fn.Name, b); ok {
-			f.BackupProgress = stateProgress(v, b, fn.Name, reports)
+			f.BackupProgress = worst(stateProgress(v, b, fn.Name, reports), secretProgress(v, b, fn, reports))
 			for _, d := range filesOf(fn.Live) {
 				f.BackupProgress = worst(f.BackupProgress, best(files[d], unreported(b, fn.Live.Created, "no running node uploads its code")))
 			}

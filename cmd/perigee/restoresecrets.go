@@ -1,0 +1,55 @@
+package main
+
+import (
+	"errors"
+	"fmt"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/ops/offsite"
+	"github.com/perigee-edge/perigee/internal/ops/restore"
+)
+
+// chooseSecrets returns the secrets to load into a new cluster. --yes does not count as consent, so that an existing script for
+// a drill never gets the credentials of production.
+func (r *restoreCommand) chooseSecrets(cmd *cobra.Command, source *restore.Source) ([]offsite.Secret, error) {
+	r.warnIfNoSecrets(cmd, source)
+	secrets, err := source.Secrets(cmd.Context())
+	if err != nil || len(secrets) == 0 || r.secrets {
+		return secrets, err
+	}
+	ask, err := mayAsk(cmd)
+	if err != nil || cmd.Flags().Changed("secrets") {
+		return nil, err
+	}
+	count := display.Plural(len(secrets), "secret")
+	if !ask {
+		fmt.Fprintf(cmd.ErrOrStderr(), "note: leaving out the backup's %s: add --secrets, now or later with --resume\n", count)
+		return nil, nil
+	}
+	err = awaitAnswer(cmd, fmt.Sprintf("The backup has %s, including any imported certificates. Give the restored cluster these credentials?", count))
+	if errors.Is(err, errDeclined) {
+		return nil, nil
+	}
+	r.secrets = true
+	return secrets, err
+}
+
+func (r *restoreCommand) warnIfNoSecrets(cmd *cobra.Command, source *restore.Source) {
+	if r.secrets && !source.Backup.WithSecrets {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has no secrets: only a continuous backup with `perigee backup enable SERVICE --secrets` has them\n", source.Path)
+	}
+}
+
+// loadSecrets adds the missing secrets to a running cluster, if --secrets asks for that.
+func (r *restoreCommand) loadSecrets(cmd *cobra.Command, c restoreTarget, source *restore.Source) error {
+	if !r.secrets {
+		return nil
+	}
+	loaded, err := c.LoadSecrets(cmd.Context(), source, r.function)
+	if len(loaded) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "loaded these secrets: %s\n", display.List(loaded))
+	}
+	return err
+}
