@@ -14,7 +14,12 @@ import (
 
 // initBackups sets up continuous backup, which does nothing until an operator enables it.
 func (n *Node) initBackups() {
-	n.backups = upload.New(upload.Config{
+	n.backups = upload.New(n.backupConfig())
+	n.metricsRegistry.MustRegister(n.backups)
+}
+
+func (n *Node) backupConfig() upload.Config {
+	return upload.Config{
 		Self:    n.ID(),
 		Signer:  n.membership.Identity,
 		Genesis: n.membership.GenesisRecord,
@@ -41,8 +46,7 @@ func (n *Node) initBackups() {
 		SecretKey:    n.secretKeyForBackup,
 		Settings:     n.cfg.Settings,
 		ClockTrusted: n.gossip.ClusterTime().Trusted,
-	})
-	n.metricsRegistry.MustRegister(n.backups)
+	}
 }
 
 // backupDestinations returns none in a drill, whose status must not advise enabling them.

@@ -111,13 +111,10 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	if r.store != "" {
 		return r.restoreStore(cmd, c, source)
 	}
-	if err := r.loadSecrets(cmd, c, source); err != nil {
-		return err
+	if r.secrets {
+		return r.restoreWithSecrets(cmd, c, source)
 	}
-	if err := r.restoreFunction(cmd, c, source); err != nil {
-		return err
-	}
-	return r.loadSecrets(cmd, c, source) // a certificate can be imported only once its host is served
+	return r.restoreFunction(cmd, c, source)
 }
 
 // checkFlags rejects the flags that the selected kind of restore would ignore.

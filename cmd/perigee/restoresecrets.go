@@ -53,3 +53,17 @@ func (r *restoreCommand) loadSecrets(cmd *cobra.Command, c restoreTarget, source
 	}
 	return err
 }
+
+// restoreWithSecrets loads twice: code cannot be deployed without its secrets, nor a certificate imported before its host is served.
+func (r *restoreCommand) restoreWithSecrets(cmd *cobra.Command, c restoreTarget, source *restore.Source) error {
+	if err := c.Confirm(fmt.Sprintf("%s first gets the secrets that it lacks, and keeps them if the restore is canceled or undone", r.function)); err != nil {
+		return err
+	}
+	if err := r.loadSecrets(cmd, c, source); err != nil {
+		return err
+	}
+	if err := r.restoreFunction(cmd, c, source); err != nil {
+		return err
+	}
+	return r.loadSecrets(cmd, c, source)
+}

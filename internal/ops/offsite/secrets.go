@@ -77,7 +77,6 @@ func (s Secret) AllowedAt(d *perigee.Desired, place perigee.NodeClaims) bool {
 // NodeData is the part of the nodes' streams that differs between nodes.
 type NodeData struct {
 	Settings map[perigee.NodeID]string // each node.toml, without credentials
-	Damaged  []*DamageError
 
 	keys map[perigee.Digest][]byte // by commitment
 }
@@ -88,9 +87,7 @@ func (r *Reader) NodeData(ctx context.Context) (*NodeData, error) {
 	for _, sp := range slices.Backward(r.nodes) {
 		var node nodeContents
 		_, err := r.replay(ctx, sp, &node)
-		if damage := asDamage(err); damage != nil { // the keys before the damage are still good
-			data.Damaged = append(data.Damaged, damage)
-		} else if err != nil && !errors.Is(err, ErrWrongKey) {
+		if err != nil && asDamage(err) == nil && !errors.Is(err, ErrWrongKey) { // other streams may have the keys, and Open tells
 			return nil, err
 		}
 		for _, key := range node.secretKeys {

@@ -26,7 +26,6 @@ func (s *Source) NodeData(ctx context.Context) (*offsite.NodeData, error) {
 			return nil, err
 		}
 		s.nodeData = data
-		s.noteBypassed(data.Damaged)
 	}
 	return s.nodeData, nil
 }
