@@ -115,6 +115,9 @@ func NewSite(b Bucket, genesis []byte) (*Site, error) {
 	if err != nil {
 		return nil, err
 	}
+	if len(epochs) == 0 {
+		return nil, errors.New("the genesis record is empty")
+	}
 	e := epochs[len(epochs)-1]
 	root, err := x509.ParseCertificate(e.Genesis.Root)
 	if err != nil {
