@@ -23,6 +23,7 @@ import (
 const defaultBackupRetention = 7 * 24 * time.Hour
 
 func newBackupEnable(t *clusterTarget) *cobra.Command {
+	var secrets bool
 	var retention string
 	var interval time.Duration
 	c := &cobra.Command{
@@ -62,12 +63,17 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			if _, err := p.ConfigureBackup(cmd.Context(), service, admin.BackupOptions{Retention: time.Duration(period), Interval: interval}); err != nil {
+			options := admin.BackupOptions{Retention: time.Duration(period), Interval: interval}
+			if cmd.Flags().Changed("secrets") {
+				options.Secrets = &secrets
+			}
+			if _, err := p.ConfigureBackup(cmd.Context(), service, options); err != nil {
 				return err
 			}
 			if s, err = p.BackupStatus(cmd.Context()); err != nil {
 				return err
 			}
+			fmt.Fprintln(cmd.ErrOrStderr(), "note: secrets and imported certificates are", describeBackupSecrets(s, service))
 			for _, omission := range backupOmissions(s) {
 				fmt.Fprintln(cmd.ErrOrStderr(), "warning: not covered:", omission)
 			}
@@ -75,6 +81,7 @@ func newBackupEnable(t *clusterTarget) *cobra.Command {
 				"keep an operator key and this fingerprint away from the cluster: %s\n", service, formatRetention(period), s.Fingerprint)
 		},
 	}
+	c.Flags().BoolVar(&secrets, "secrets", false, "include secret values and imported certificates (default: as before, and true for a new destination)")
 	c.Flags().StringVar(&retention, "retention", "", "how far back a restore can go, as a `PERIOD` (default: the previous one, or 7d)")
 	c.Flags().DurationVar(&interval, "interval", 0, "upload changes once in this `DURATION`, up to 1m; a longer one costs less and can lose more (default: the previous one, or 1s)")
 	return c
@@ -192,6 +199,7 @@ func backupTable(s admin.BackupStatus) *display.Table {
 		for _, f := range d.Forks {
 			out.AddRow("  fork", diagnosis.DescribeFork(f))
 		}
+		out.AddRow("  secrets", describeBackupSecrets(s, d.Service))
 		out.AddRow("  records", describeBackupProgress(d.Records))
 		for _, f := range d.Functions {
 			out.AddRow("  function "+f.Function, describeBackupPart(f))
@@ -203,7 +211,7 @@ func backupTable(s admin.BackupStatus) *display.Table {
 	for _, omission := range backupOmissions(s) {
 		out.AddRow("not covered", omission)
 	}
-	out.AddRow("never covered", "secret values, imported certificates, usage and buckets in your own NATS cluster")
+	out.AddRow("never covered", "usage and buckets in your own NATS cluster")
 	return out
 }
 
@@ -247,6 +255,13 @@ func describeBackupProgress(p admin.BackupProgress) string {
 		text += ": " + p.Error
 	}
 	return text
+}
+
+func describeBackupSecrets(s admin.BackupStatus, service string) string {
+	if slices.Contains(s.WithSecrets, service) {
+		return "included, encrypted to the operator keys"
+	}
+	return "not included: add them with `perigee backup enable " + service + " --secrets`"
 }
 
 func backupOmissions(s admin.BackupStatus) (list []string) {

@@ -5,6 +5,7 @@ import (
 	"context"
 	"fmt"
 	"net/url"
+	"slices"
 	"strings"
 	"time"
 
@@ -25,8 +26,8 @@ type BackupStatus struct {
 	Intervals map[string]perigee.Duration `json:"intervals,omitzero"`
 	// PruneFrom has, for the same services, the time before which nothing expires.
 	PruneFrom map[string]time.Time `json:"prune_from,omitempty"`
-	// WithSecrets lists those of the services that also get secret values and imported certificates.
-	WithSecrets []string `json:"with_secrets,omitempty"`
+	// WithSecrets lists those of the services that also get secret values and imported certificates. It is nil before release 0.6.
+	WithSecrets []string `json:"with_secrets,omitzero"`
 	// OlderNodes lists the members whose release ignores PruneFrom and Intervals, and keeps no separate histories.
 	OlderNodes []string `json:"older_nodes,omitempty"`
 }
@@ -102,6 +103,10 @@ func (p BackupProgress) IsSaved(waited time.Duration) bool {
 
 // BackupOptions are the settings of a destination.
 type BackupOptions struct {
+	// Secrets includes secret values and imported certificates. nil keeps the previous choice, and includes them at a new
+	// destination if all nodes can.
+	Secrets *bool
+
 	Retention time.Duration
 	Interval  time.Duration // whole seconds, up to a minute; 0 keeps the previous one
 }
@@ -166,10 +171,26 @@ func (p *Person) enableBackup(ctx context.Context, service string, o BackupOptio
 		Resolves:  resolves,
 		Genesis:   checked.Genesis,
 	}
+	if b.Secrets, err = s.includesSecrets(service, o.Secrets); err != nil {
+		return Ack{}, err
+	}
 	if o.Retention >= time.Duration(s.Retentions[service]) { // a delay that is running continues, and no new one begins
 		b.PruneFrom = max(1, s.PruneFrom[service].Unix())
 	}
 	return p.signAndSubmit(ctx, nil, b)
+}
+
+// includesSecrets applies BackupOptions.Secrets.
+func (s BackupStatus) includesSecrets(service string, choice *bool) (bool, error) {
+	_, existed := s.Retentions[service]
+	supported := s.WithSecrets != nil && len(s.OlderNodes) == 0
+	switch {
+	case choice == nil:
+		return slices.Contains(s.WithSecrets, service) || supported && !existed, nil
+	case *choice && !supported:
+		return false, fmt.Errorf("secrets in a backup need release 0.6 on %s: upgrade all nodes first", cmp.Or(strings.Join(s.OlderNodes, ", "), "every node"))
+	}
+	return *choice, nil
 }
 
 // DisableBackup stops the uploads to an S3 service, and the deletions there. It records the present retention period.
@@ -187,5 +208,6 @@ func (p *Person) DisableBackup(ctx context.Context, service string, retention ti
 		LastRetention: int64(retention / time.Second),
 		Interval:      int64(time.Duration(backups.Intervals[service]) / time.Second),
 		Genesis:       s.Genesis,
+		Secrets:       slices.Contains(backups.WithSecrets, service),
 	})
 }

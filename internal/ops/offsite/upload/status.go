@@ -119,6 +119,7 @@ func (s *Service) Status(reports map[perigee.NodeID]Report) admin.BackupStatus {
 	out.Retentions, out.PruneFrom = map[string]perigee.Duration{}, map[string]time.Time{}
 	out.Intervals = map[string]perigee.Duration{}
 	out.OlderNodes = feature.Lacking(v, feature.BackupHistories)
+	out.WithSecrets = []string{}
 	for _, b := range s.cfg.Backups() {
 		out.Retentions[b.Service], out.PruneFrom[b.Service] = perigee.Duration(b.Retention), b.PruneFrom
 		out.Intervals[b.Service] = perigee.Duration(b.Interval)
