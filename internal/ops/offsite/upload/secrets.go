@@ -73,10 +73,13 @@ func secretProgress(v *perigee.View, b gossip.Backup, fn *perigee.Function, repo
 		if !b.Secrets || s == nil || slices.ContainsFunc(v.Desired.SecretUsers(owner), excludes) {
 			continue
 		}
-		id, saved := secretID(owner, name, s.Version), false
+		id, saved, checked := secretID(owner, name, s.Version), false, false
 		for _, r := range reports {
-			saved = saved || r.Secrets[id] && r.Records != nil && r.Records.Complete
+			if r.Secrets[id] && r.Records != nil && r.Records.Complete {
+				saved, checked = true, checked || !r.Records.Checking
+			}
 		}
+		all.Checking = all.Checking || saved && !checked
 		if !saved {
 			all = worst(all, unreported(b, s.Created, "no running node has uploaded its secret "+name+": if this lasts, set the secret again"))
 		}
