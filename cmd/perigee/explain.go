@@ -257,8 +257,9 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 	}
 	if r := e.Refusal; r != nil {
 		fmt.Fprintf(w, "%s responds with %d: %s\n", e.Function, r.Status, r.Detail)
+	} else if best := e.Candidates[0]; best.Reason == edgeproxy.ReasonCached {
+		fmt.Fprintf(w, "%s does not run: %s in %s has the response in its cache (%s).\n", e.Function, best.Node, best.Region, best.Reason)
 	} else {
-		best := e.Candidates[0]
 		fmt.Fprintf(w, "%s runs on %s in %s: %s (%s).\n\n", e.Function, best.Node, best.Region, best.Reason.Text(), best.Reason)
 		out := display.NewTable("NODE", "REGION", "STATE", "NETWORK", "EXECUTION", "QUEUE", "COLD START", "TOTAL", "SHARE", "REASON")
 		for _, c := range e.Candidates {
@@ -288,6 +289,9 @@ func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {
 			fmt.Fprintf(w, "\nAn idempotent request without a body is also sent to %s if %s has not responded after "+
 				"%s (hedge; at most 3 of 100).\n", h.Node, best.Node, display.MillisRounded(time.Duration(h.After)))
 		}
+	}
+	if len(e.Notes) > 0 {
+		fmt.Fprintf(w, "\n%s\n", strings.Join(e.Notes, "\n"))
 	}
 	if len(e.Others) > 0 {
 		fmt.Fprintln(w, "\nNot considered:")

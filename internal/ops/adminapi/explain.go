@@ -157,7 +157,11 @@ func (api *Routing) explainLocalRoute(ctx context.Context, q url.Values) (out ad
 	if api.Profiles.Profile(fn.Name) == nil { // this gateway has had no recent request
 		_, _ = api.Profiles.Fetch(ctx, fn.Name) // after a failure, a real request would be routed without it too
 	}
-	request := &http.Request{Method: method, Host: u.Host, URL: &url.URL{Path: path}}
+	request := &http.Request{Method: method, Host: u.Host, URL: u}
+	u.Path = path
+	if client, err := netip.ParseAddr(q.Get("client")); err == nil {
+		request.RemoteAddr = netip.AddrPortFrom(client, 0).String()
+	}
 	out.RouteReport, err = api.Gateway.ExplainHTTP(fn, perigee.Region(q.Get("caller")), edgeproxy.Wish{Prefer: q.Get("prefer"), Force: q.Get("force")}, request)
 	return out, err
 }
