@@ -21,6 +21,7 @@ type Container struct {
 
 	Spread        bool     `toml:"spread" json:"spread,omitempty"`                // every replica runs an instance, instead of only one
 	RunEntrypoint []string `toml:"run_entrypoint" json:"run_entrypoint,omitzero"` // replaces the entry point for commands; empty = none, nil = the container's
+	Unbuffered    bool     `toml:"unbuffered" json:"unbuffered,omitempty"`        // bodies pass at the speed of their client
 
 	Images []Image       `toml:"-" json:"images,omitempty"` // the build lists one for each architecture; their commands and variables are in the bundle
 	Events *LambdaEvents `toml:"-" json:"events,omitempty"` // the build sets this for ProtocolLambda

@@ -66,6 +66,7 @@ func newContainerExecutor(cfg Config, changed func()) *containerExecutor {
 			Memory:  cfg.Containers.Support().Memory,
 			Lines:   cfg.Lines,
 			Changed: changed,
+			Disk:    cfg.Disk.spare,
 			Metrics: cfg.Metrics.containers,
 			Logger:  cfg.Logger,
 		}),

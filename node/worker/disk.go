@@ -175,6 +175,16 @@ func (d *Disk) checkSpace(size perigee.Bytes) error {
 	return nil
 }
 
+// spare returns the directory, and its free bytes beyond the reserve at the last check.
+func (d *Disk) spare() (dir string, bytes int64) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if d.fullCause != "" || d.checkErr != nil {
+		return d.dir, 0
+	}
+	return d.dir, int64(d.freeBytes) - int64(d.reservedBytes)
+}
+
 // Trouble describes a disk problem for the operator, or returns "".
 func (d *Disk) Trouble() string {
 	d.mu.Lock()

@@ -91,6 +91,7 @@ var manifestKeyLevels = []struct {
 	{9, "container.spread", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Spread }},
 	{9, "container.run_entrypoint", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.RunEntrypoint != nil }},
 	{9, `container.protocol = "none"`, (*perigee.Manifest).IsBackgroundWorker},
+	{9, "container.unbuffered", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Unbuffered }},
 	{9, `reads = "strict"`, func(m *perigee.Manifest) bool { return m.Reads == "strict" }},
 	{9, "sql.NAME.reads = \"local\" in JavaScript", func(m *perigee.Manifest) bool {
 		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }

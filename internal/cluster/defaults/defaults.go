@@ -49,6 +49,8 @@ var (
 	CheckedSecrets       = add("0.6", hasContainerSecrets, "A container must start with a changed secret before that is stored, and a forced change or a removal stops the old instance", "The change is not checked, and the old instance serves until it stops")
 	ReleaseWithoutServer = add("0.6", hasContainerRelease, "A release command fails if the image's entry point keeps the server's port open", "The deploy waits for up to an hour")
 
+	BufferedBodies = add("0.6", servesHTTP1, "A container gets a request once its body has arrived, and its responses are read ahead of slow clients", "A slow client occupies one of its workers")
+
 	LeasedReads             = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
 	ObjectsStartInDirectory = add("0.6", (*perigee.Manifest).PlacesObjects, "A new Durable Object starts near its first caller only if a second node is nearby, and otherwise follows its users later", "It starts there even if each commit then crosses an ocean")
 	NewRoutesAtPrimary      = add("0.6", readsOnlyAtPrimary, "Until its route is learned, a write or a signed-in user's page runs at the primary if another route follows the data there", "It runs near its client")
@@ -119,6 +121,10 @@ func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m
 func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
 
 func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }
+
+func servesHTTP1(m *perigee.Manifest) bool {
+	return m.Container != nil && cmp.Or(m.Container.Protocol, perigee.ProtocolHTTP) == perigee.ProtocolHTTP
+}
 
 func hasDefaultObjectPlacement(m *perigee.Manifest) bool {
 	return m.HasObjects() && m.ObjectPlacement == "" && m.Replication != perigee.ReplicationAsync

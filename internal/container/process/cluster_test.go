@@ -22,9 +22,10 @@ const inWDC = `placement.pin = ["wdc"]`
 
 func TestContainersServeThroughEveryGateway(t *testing.T) {
 	c := startCluster(t, 64*perigee.GiB, "fra", "wdc", "syd")
-	c.deploy("web", inWDC, `env.GREETING = "hello"`)
+	c.deploy("web", inWDC, `env.GREETING = "hello"`, `compatibility = "0.6"`)
 	c.run("one instance serves all gateways", testOneInstance)
 	c.run("bodies stream in both directions", testStreams)
+	c.run("slow clients occupy no worker", testSlowClients)
 	c.run("WebSockets reach the server", testWebSockets)
 	c.run("a crashed instance is replaced and reported", testCrash)
 	c.run("a revision that cannot start never goes live", testFailedStart)
@@ -66,6 +67,33 @@ func testStreams(t *testing.T, c cluster) {
 				t.Errorf("%s at %s: %q, %v, header %v, trailer %v", name, gateway, rest, err, resp.Header, resp.Trailer)
 			}
 		}
+	}
+}
+
+func testSlowClients(t *testing.T, c cluster) {
+	const formBytes, downloadBytes = 2 << 20, 24 << 20
+	download, err := c.client("wdc-1").Get(fmt.Sprint("https://web.localhost/serial?bytes=", downloadBytes))
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer download.Body.Close()
+	body, upload := io.Pipe()
+	go func() {
+		defer upload.Close()
+		if _, err := upload.Write(make([]byte, formBytes)); err == nil {
+			c.get("fra-1", "web/serial") // both transfers are unfinished
+		}
+	}()
+	form, err := c.client("fra-1").Post("https://web.localhost/serial", "multipart/form-data", body)
+	if err != nil {
+		t.Fatal(err)
+	}
+	form.Body.Close()
+	if got := form.Header.Get("Received"); got != fmt.Sprint(formBytes, " of ", formBytes) {
+		t.Errorf("the form without a length: %s, and the server received %q", form.Status, got)
+	}
+	if n, err := io.Copy(io.Discard, download.Body); n != downloadBytes || err != nil {
+		t.Errorf("downloaded %d bytes: %v", n, err)
 	}
 }
 

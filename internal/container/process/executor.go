@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/internal/container/spool"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/runtime"
 )
@@ -27,6 +28,7 @@ import (
 // Executor runs the containers of one node. Its methods are safe for concurrent use.
 type Executor struct {
 	cfg        Config
+	bodies     *spool.Pool
 	goroutines sync.WaitGroup
 	closing    chan struct{} // Close closes this channel
 
@@ -42,6 +44,7 @@ type Config struct {
 	Memory  perigee.Bytes      // the limit for the sum of limits.memory over all instances
 	Lines   func(runtime.Line) // receives the output of instances
 	Changed func()             // is called when the result of Stopped may have changed; it must not block or use the Executor
+	Disk    spool.Disk         // holds the bodies of slow clients
 	Metrics *Metrics
 	Logger  *slog.Logger
 }
@@ -80,6 +83,7 @@ func New(cfg Config) *Executor {
 	cfg.Metrics.budgetBytes.Set(float64(cfg.Memory))
 	return &Executor{
 		cfg:       cfg,
+		bodies:    &spool.Pool{Disk: cfg.Disk, Full: cfg.Metrics.buffersFull.Inc},
 		closing:   make(chan struct{}),
 		pools:     map[perigee.RevisionID]*pool{},
 		instances: map[*instance]bool{},

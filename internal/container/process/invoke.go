@@ -110,6 +110,8 @@ type exchange struct {
 	pool     *pool
 	began    time.Time
 	body     requestBody
+	received io.Closer // the buffer behind body, if any
+	response watchedBody
 	event    *lambdaapi.Event // this is nil for a server
 	timeout  *triggerTimeout  // this is nil for a client's request
 	cold     bool             // the request has waited for a start

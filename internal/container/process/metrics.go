@@ -7,6 +7,7 @@ type Metrics struct {
 	instances     prometheus.Gauge
 	reservedBytes prometheus.Gauge
 	budgetBytes   prometheus.Gauge
+	buffersFull   prometheus.Counter
 	cpuSeconds    prometheus.Counter
 	startSeconds  prometheus.Histogram
 	stops         *prometheus.CounterVec
@@ -41,6 +42,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Name: "perigee_container_memory_budget_bytes",
 			Help: "Memory available to container instances, or 0 if this node runs no containers.",
 		}),
+		buffersFull: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: "perigee_container_buffers_full_total",
+			Help: "Bodies that found no more room in the buffers for slow clients, and went on at the speed of their client.",
+		}),
 		cpuSeconds: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: "perigee_container_cpu_seconds_total",
 			Help: "CPU time used by container instances.",
@@ -56,6 +61,6 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 				"evicted (another needed the memory), budget, timeout (of a Lambda handler), hung, crashed, start-failed.",
 		}, []string{"reason"}),
 	}
-	reg.MustRegister(m.instances, m.reservedBytes, m.budgetBytes, m.cpuSeconds, m.startSeconds, m.stops)
+	reg.MustRegister(m.instances, m.reservedBytes, m.budgetBytes, m.buffersFull, m.cpuSeconds, m.startSeconds, m.stops)
 	return m
 }

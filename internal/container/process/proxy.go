@@ -36,6 +36,7 @@ func (x *exchange) proxy(r *http.Request) error {
 		r.Header = r.Header.Clone()
 		r.Header["User-Agent"] = nil // the transport would add its own
 	}
+	defer x.releaseBody()
 	for retried := false; ; retried = true {
 		in, err := x.acquire(r.Context())
 		if err != nil && retried {
@@ -60,6 +61,9 @@ func (x *exchange) proxy(r *http.Request) error {
 
 func (x *exchange) forward(in *instance, r *http.Request) error {
 	defer in.pool.release(in)
+	if err := x.receiveBody(r); err != nil {
+		return err
+	}
 	ctx := r.Context()
 	in.calls.enter(ctx)
 	defer in.calls.leave(ctx)
@@ -112,12 +116,18 @@ func (x *exchange) copyBody(ctx context.Context, in *instance, resp *http.Respon
 	if resp.ContentLength < 0 {
 		flush()
 	}
+	x.response = watchedBody{resp.Body, &in.server.watchdog}
+	var body io.Reader = &x.response
+	if needsReadAhead(resp) && buffersBodies(x.pool.manifest) {
+		ahead := x.pool.executor.bodies.ReadAhead(x.pool.manifest.Name, body)
+		defer ahead.Close()
+		body = ahead
+	}
 	buf := copyBuffers.Get().(*copyBuffer)
 	defer copyBuffers.Put(buf)
 	for {
-		n, readErr := resp.Body.Read(buf[:])
+		n, readErr := body.Read(buf[:])
 		if n > 0 {
-			in.server.watchdog.alive()
 			if _, err := x.Write(buf[:n]); err != nil {
 				return fmt.Errorf("send the response: %w", err)
 			}
@@ -127,6 +137,8 @@ func (x *exchange) copyBody(ctx context.Context, in *instance, resp *http.Respon
 			return nil
 		case readErr != nil:
 			return x.explain(ctx, in, readErr)
+		case ctx.Err() != nil && x.bytesOut != resp.ContentLength: // what was read ahead must not outlast the request
+			return ctx.Err()
 		}
 	}
 }

@@ -117,10 +117,13 @@ func serveHTTP() {
 	http.HandleFunc("/exit", func(http.ResponseWriter, *http.Request) { os.Exit(3) })
 	http.HandleFunc("/unhealthy", func(w http.ResponseWriter, _ *http.Request) { w.WriteHeader(http.StatusServiceUnavailable) })
 	var worker sync.Mutex
-	http.HandleFunc("/serial", func(_ http.ResponseWriter, r *http.Request) { // like a server with one thread
+	http.HandleFunc("/serial", func(w http.ResponseWriter, r *http.Request) { // like a server with one thread
 		worker.Lock()
 		defer worker.Unlock()
-		io.Copy(io.Discard, r.Body)
+		n, _ := io.Copy(io.Discard, r.Body)
+		w.Header().Set("Received", fmt.Sprint(n, " of ", r.ContentLength))
+		size, _ := strconv.Atoi(r.URL.Query().Get("bytes"))
+		w.Write(make([]byte, size))
 	})
 	http.HandleFunc("/call", callURL)
 	http.HandleFunc("/echo", echo)
