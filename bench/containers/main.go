@@ -36,6 +36,7 @@ var parts = []struct {
 	{"react", react.compareWithCaddy},
 	{"next", next.compareWithCaddy},
 	{"django", django.compareWithCaddy},
+	{"slow", measureSlowClients},
 	{"start", measureColdStart},
 	{"idle", measureIdleInstances},
 	{"change", measureChange},
