@@ -76,7 +76,7 @@ test_runtime() {
 	printf '[Service]\nEnvironment=RUNTIME=%s\n' "$1" | install -D -m 0644 /dev/stdin /run/systemd/system/perigee-sandbox.service.d/runtime.conf
 	systemctl daemon-reload
 	systemctl restart perigee-sandbox
-	expect "\"$1\".*\"limits\": ?true.*\"users\": ?true" echo $(perigee sandbox --check --json)
+	expect "\"$1\".*\"limits\": ?true.*\"users\": ?true.*on disk" echo $(perigee sandbox --check --json)
 	for tests in /test/*.test; do
 		PERIGEE_TEST_SANDBOX=/run/perigee-sandbox/socket PERIGEE_TEST_PROBE=/test/probe as_user perigee "$tests" -test.skip 'Service|Fuzz'
 	done

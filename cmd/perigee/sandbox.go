@@ -1,6 +1,7 @@
 package main
 
 import (
+	"context"
 	"fmt"
 	"log/slog"
 
@@ -36,7 +37,7 @@ kills all containers, and nodes start them again once it is back.`,
 	f := cmd.Flags()
 	f.BoolVar(&check, "check", false, "start a test container in the running service, and print its features")
 	f.StringVar(&config.Socket, "socket", sandbox.DefaultSocket, "`PATH` of the service's Unix socket")
-	f.StringVar(&config.Dir, "dir", "/var/cache/perigee-sandbox", "keep unpacked layers in this `DIR`")
+	f.StringVar(&config.Dir, "dir", "/var/cache/perigee-sandbox", "keep unpacked layers and written files in this `DIR`")
 	f.StringVar(&config.Runtime, "runtime", "runc", "`NAME` or path of the OCI runtime: runc, crun or runsc (gVisor)")
 	f.BoolVar(&config.Development, "development", false, "run without limits on memory, CPU and processes")
 	return cmd
@@ -70,8 +71,15 @@ func checkSandbox(cmd *cobra.Command, t *clusterTarget, socket string) error {
 	if err != nil {
 		return err
 	}
+	files, err := checkSandboxFiles(cmd.Context(), client)
+	if err != nil {
+		return err
+	}
 	if t.jsonOutput {
-		return printJSON(cmd.OutOrStdout(), info)
+		return printJSON(cmd.OutOrStdout(), struct {
+			sandbox.Info
+			Files string `json:"files"`
+		}{info, files})
 	}
 	limits, users := "enforced", "USER and switching users work"
 	if !info.Limits {
@@ -80,6 +88,21 @@ func checkSandbox(cmd *cobra.Command, t *clusterTarget, socket string) error {
 	if !info.Users {
 		users = "only root, because the service has no subordinate IDs; its log names the remedy"
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s ran a test container\nlimits: %s\nusers:  %s\n", info.Runtime, limits, users)
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s ran a test container\nlimits: %s\nusers:  %s\nfiles:  %s\n", info.Runtime, limits, users, files)
 	return err
+}
+
+// checkSandboxFiles tests both kinds of writable layer, and describes the result. Only a fault of the default is an error.
+func checkSandboxFiles(ctx context.Context, client *sandbox.Client) (string, error) {
+	fallback, err := client.CheckFiles(ctx, true)
+	if err != nil {
+		return "", err
+	}
+	if fallback != "" {
+		return "only in memory: " + fallback, nil
+	}
+	if _, err := client.CheckFiles(ctx, false); err != nil {
+		return "on disk; in memory, " + err.Error(), nil
+	}
+	return "on disk or in memory", nil
 }

@@ -97,12 +97,14 @@ func runServer() error {
 	}
 	go s.reaper.run()
 	go s.layers.collectPeriodically()
+	go s.disk.run(config.Dir)
 	go s.accept(listener.(*net.UnixListener))
 	_, _ = io.Copy(io.Discard, os.Stdin) // an error also means that the parent is gone
+	s.reaper.killAll()
 	if config.Temporary {
-		s.reaper.killAll()
 		return os.RemoveAll(config.Dir) // the parent cannot delete files of subordinate IDs
 	}
+	reportProblem(os.RemoveAll(s.layers.path("scratch")))
 	return nil
 }
 

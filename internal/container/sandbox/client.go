@@ -53,16 +53,26 @@ func (c *Client) Create(ctx context.Context, spec Spec) (*Instance, error) {
 	if err != nil {
 		return nil, err
 	}
-	return newInstance(conn, spec, resp.fds)
+	in, err := newInstance(conn, spec, resp.fds)
+	if err != nil {
+		return nil, err
+	}
+	in.client, in.id, in.fallback, in.remoteClients = c, resp.ID, resp.Fallback, spec.RemoteClients
+	if in.id == "" && spec.Disk > 0 {
+		in.fallback = ErrOutdated.Error()
+	}
+	return in, nil
 }
 
 // initPath is the path of process 1 inside a container.
 const initPath = "/dev/init"
 
+const selfTestDisk = 64 << 20
+
 // Check runs a container without an image, which uses every feature that the service needs from the machine.
 func (c *Client) Check(ctx context.Context) error {
 	var output strings.Builder
-	in, err := c.Create(ctx, Spec{Args: []string{initPath, "--version"}, Memory: 256 << 20, CPU: 1, Stderr: &output})
+	in, err := c.Create(ctx, Spec{Args: []string{initPath, "--version"}, Memory: 256 << 20, CPU: 1, Disk: selfTestDisk, Stderr: &output})
 	if err != nil {
 		return err
 	}
@@ -79,6 +89,20 @@ func (c *Client) Check(ctx context.Context) error {
 		return fmt.Errorf("the test container failed with %s: %s", exit, strings.TrimSpace(output.String()))
 	}
 	return nil
+}
+
+// CheckFiles tests a writable layer on disk or in memory. It returns the result of Instance.DiskFallback.
+func (c *Client) CheckFiles(ctx context.Context, onDisk bool) (fallback string, _ error) {
+	spec := Spec{Args: []string{initPath}, Memory: 256 << 20, SelfTest: true}
+	if onDisk {
+		spec.Disk = selfTestDisk
+	}
+	in, err := c.Create(ctx, spec)
+	if err != nil {
+		return "", err
+	}
+	defer in.Close()
+	return in.DiskFallback(), nil
 }
 
 func (c *Client) call(ctx context.Context, req request) (response, error) {

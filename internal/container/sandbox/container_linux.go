@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"syscall"
+	"time"
 	"unicode/utf8"
 
 	"golang.org/x/sys/unix"
@@ -22,13 +23,19 @@ type container struct {
 	id     string
 	cgroup *cgroup // cgroup is nil in development
 
+	createdAt time.Time
+	ownInit   bool // the image's program is process 1
+	layer     writableLayer
+	unguard   func() // unguard is nil unless the disk guard watches the layer
+
 	stdio    []*os.File    // the program's ends of its pipes, until it starts
 	status   *os.File      // the pipe that receives the Exit
 	process  *child        // the container ends with this process; nil before the start
 	reported chan struct{} // reported is closed once the exit of process has been sent
 
-	mu        sync.Mutex // mu guards lastUsage
+	mu        sync.Mutex // mu guards the fields below
 	lastUsage Usage
+	evicted   string
 }
 
 // create prepares the container, and returns the client's ends of its pipes.
@@ -36,7 +43,7 @@ func (c *container) create() (pipes []int, err error) {
 	if err := checkSpec(c.spec); err != nil {
 		return nil, err
 	}
-	c.id = strings.ToLower(rand.Text()[:12])
+	c.id, c.createdAt = strings.ToLower(rand.Text()[:12]), time.Now()
 	if err := unix.Unshare(unix.CLONE_NEWNS | unix.CLONE_NEWNET); err != nil {
 		return nil, fmt.Errorf("create namespaces: %w: check the sysctls user.max_net_namespaces and user.max_mnt_namespaces", err)
 	}
@@ -44,8 +51,12 @@ func (c *container) create() (pipes []int, err error) {
 		return nil, err
 	}
 	hostname := "function-" + c.id // job queues tell their workers apart by host name and process ID
-	if err := mountBundle(c.server.layers.dir, hostname, c.spec, c.server.IDs); err != nil {
+	if err := c.mountBundle(hostname); err != nil {
 		return nil, err
+	}
+	c.ownInit = c.spec.LikeDocker && bringsInit(c.spec.Args)
+	if !c.ownInit {
+		c.spec.Args = append([]string{initPath, "--"}, c.spec.Args...)
 	}
 	if err := c.server.writeOCIConfig(hostname, c.spec); err != nil {
 		return nil, err
@@ -63,7 +74,7 @@ func checkSpec(spec Spec) error {
 	switch {
 	case len(spec.Args) == 0:
 		return errors.New("the container has no command: set command under [container] in perigee.toml")
-	case spec.Memory <= 0 || spec.CPU < 0 || spec.Processes < 0:
+	case spec.Memory <= 0 || spec.CPU < 0 || spec.Processes < 0 || spec.Disk < 0:
 		return errors.New("the container's limits must be positive")
 	}
 	for _, entry := range spec.Env {
@@ -128,6 +139,10 @@ func (c *container) start() (err error) {
 		}
 		return err
 	}
+	c.server.started.Store(c.id, c)
+	if c.layer.diskDir != "" {
+		c.unguard = c.server.disk.add(&guardedLayer{limit: c.spec.Disk, measure: c.diskUsage, kill: c.evict})
+	}
 	c.reported = make(chan struct{})
 	go func() {
 		defer close(c.reported)
@@ -150,7 +165,42 @@ func (c *container) signal(signal syscall.Signal) error {
 		return errors.New("the container has not been started")
 	}
 	c.usage() // without a cgroup, the CPU time of killed processes is lost
+	if c.spec.LikeDocker && !c.ownInit && signal != unix.SIGKILL && !c.server.Runtime.hasOwnKernel() {
+		if family := c.process.family(); len(family) > 1 {
+			for _, p := range family[1].recipients(signal) { // the program is the first child of process 1
+				_ = unix.Kill(int(p), signal) // it may have ended
+			}
+			return nil
+		}
+	}
 	return c.server.Runtime.signal(c.server.reaper, c.id, c.process, signal)
+}
+
+// evict kills the container because of its files. Any thread may call it after the start.
+func (c *container) evict(reason string) {
+	c.mu.Lock()
+	c.evicted = reason
+	c.mu.Unlock()
+	c.server.reaper.signal(c.process, unix.SIGKILL)
+}
+
+// inspect answers a question about the container. Any thread may call it after the start.
+func (c *container) inspect(req request) (resp response, err error) {
+	switch req.Op {
+	case opData:
+		resp.Data, err = c.layer.findData(c.createdAt, req.Query)
+	case opSize:
+		resp.Size, err = c.diskUsage()
+	case opPorts:
+		if family := c.process.family(); len(family) > 0 {
+			resp.Ports = family[0].listeningPorts()
+		}
+	case opPrograms:
+		for _, p := range c.process.family() {
+			resp.Programs = append(resp.Programs, p.program())
+		}
+	}
+	return resp, err
 }
 
 // usage may be called from any thread.
@@ -170,6 +220,9 @@ func (c *container) usage() Usage {
 
 func (c *container) reportExit(code int) {
 	exit := Exit{Code: code, Usage: c.usage(), OOM: c.cgroup != nil && c.cgroup.ranOutOfMemory()}
+	c.mu.Lock()
+	exit.Evicted = c.evicted
+	c.mu.Unlock()
 	_ = json.NewEncoder(c.status).Encode(exit) // the node may be gone
 	c.status.Close()
 }
@@ -185,6 +238,11 @@ func (c *container) destroy() {
 	}
 	if c.cgroup != nil {
 		reportProblem(c.cgroup.remove())
+	}
+	c.server.started.Delete(c.id)
+	c.layer.erase()
+	if c.unguard != nil {
+		c.unguard()
 	}
 }
 

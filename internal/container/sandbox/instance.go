@@ -9,6 +9,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 )
@@ -24,10 +25,18 @@ type Instance struct {
 	callMu sync.Mutex // callMu allows one request at a time
 	conn   *net.UnixConn
 
-	pipes   []*os.File
-	sockets socketStock
-	done    chan struct{}
-	exit    Exit // exit is set before done is closed
+	pipes []*os.File
+	done  chan struct{}
+	exit  Exit // exit is set before done is closed
+
+	client   *Client
+	id       string
+	fallback string
+
+	sockets, sockets6 socketStock
+	remoteClients     bool
+	prefersIPv6       atomic.Bool // the latest connection used IPv6
+	nodePorts         sync.Map    // the keys are the ports of Listen
 
 	usageMu   sync.Mutex
 	lastUsage Usage
@@ -137,6 +146,7 @@ func (in *Instance) Close() {
 		pipe.Close()
 	}
 	in.sockets.close()
+	in.sockets6.close()
 	<-in.done
 }
 

@@ -9,3 +9,5 @@ var errNeedsLinux = fmt.Errorf("%w: they need Linux, so use a Linux virtual mach
 func launch(Config) (*Service, error) { return nil, errNeedsLinux }
 
 func replaceDescriptor(_, _ int) error { return errNeedsLinux }
+
+func allowGatewaySource(int) error { return errNeedsLinux }

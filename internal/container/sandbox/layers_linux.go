@@ -28,7 +28,7 @@ const (
 // layerStore keeps unpacked layers. It is only a cache, because nodes send missing layers again. Its directory has:
 //
 //	unpacked-UID-GID/LAYER/        a complete layer, whose files belong to these subordinate IDs
-//	unpacked-UID-GID/scratch/      layers that are being unpacked or deleted
+//	unpacked-UID-GID/scratch/      layers that are being unpacked or deleted, and the writable layers of instances
 //	unpacked-UID-GID/owners/OWNER/ an empty file for each layer that a node wants
 type layerStore struct {
 	dir     string

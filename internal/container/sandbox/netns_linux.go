@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"fmt"
+	"net"
 	"os"
 
 	"github.com/google/nftables"
@@ -42,7 +43,7 @@ func routeAllToLoopback() error {
 		_, err := conn.Execute(netlink.Message{Header: netlink.Header{Type: kind, Flags: flags}, Data: append(head, tail...)})
 		return err
 	}
-	return cmp.Or(
+	err = cmp.Or(
 		// ip link set lo up
 		send(unix.RTM_SETLINK, unix.IfInfomsg{Index: loopbackIndex, Flags: unix.IFF_UP, Change: unix.IFF_UP}),
 		// ip address add 192.0.0.8/32 dev lo: resolvers skip IPv4 on a host without an address. RFC 7600 reserves this one.
@@ -53,10 +54,17 @@ func routeAllToLoopback() error {
 			netlink.Attribute{Type: unix.RTA_OIF, Data: binary.NativeEndian.AppendUint32(nil, loopbackIndex)},
 			netlink.Attribute{Type: unix.RTA_PREFSRC, Data: []byte{127, 0, 0, 1}}),
 	)
+	// ip route add local fd00:17::1 dev lo: with an address instead, programs would try IPv6 for outbound connections.
+	// This fails on a machine without IPv6, where no server can listen on it either.
+	_ = send(unix.RTM_NEWROUTE, unix.RtMsg{Family: unix.AF_INET6, Dst_len: 128, Table: unix.RT_TABLE_LOCAL, Protocol: unix.RTPROT_BOOT, Type: unix.RTN_LOCAL},
+		netlink.Attribute{Type: unix.RTA_OIF, Data: binary.NativeEndian.AppendUint32(nil, loopbackIndex)},
+		netlink.Attribute{Type: unix.RTA_DST, Data: net.ParseIP(GatewayIPv6)})
+	return err
 }
 
 // divertOutbound adds the rule "meta l4proto tcp ip daddr != 127.0.0.1 tproxy to 127.0.0.1:1". Unlike a redirect, it needs
-// no connection tracking, whose table a server without keep-alive would fill.
+// no connection tracking, whose table a server without keep-alive would fill. Replies to GatewayIPv4 pass, because tproxy
+// leaves the packets of an ordinary connected socket alone.
 func divertOutbound() error {
 	const destinationOffset = 16 // in the IPv4 header
 	conn, err := nftables.New(nftables.AsLasting())
@@ -87,16 +95,18 @@ func divertOutbound() error {
 
 // openSockets creates sockets in the calling thread's network namespace. The caller closes them, also after an error.
 func openSockets(kind socketKind, count int) (fds []int, err error) {
-	style := unix.SOCK_STREAM
+	family, style := unix.AF_INET, unix.SOCK_STREAM
 	switch kind {
 	case tcpSocket, outboundSocket:
+	case tcp6Socket:
+		family = unix.AF_INET6
 	case udpSocket:
 		style = unix.SOCK_DGRAM
 	default:
 		return nil, unknownOperation(opSockets + " " + string(kind))
 	}
 	for range min(count, maxDescriptors) {
-		fd, err := unix.Socket(unix.AF_INET, style|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
+		fd, err := unix.Socket(family, style|unix.SOCK_CLOEXEC|unix.SOCK_NONBLOCK, 0)
 		if err != nil {
 			return fds, err
 		}
@@ -106,4 +116,10 @@ func openSockets(kind socketKind, count int) (fds []int, err error) {
 		}
 	}
 	return fds, nil
+}
+
+// allowGatewaySource lets a socket bind to an address that no interface has. Its port is chosen only when it connects,
+// because bind cannot reuse the ports in TIME_WAIT, of which a server without keep-alive leaves many.
+func allowGatewaySource(fd int) error {
+	return cmp.Or(unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_FREEBIND, 1), unix.SetsockoptInt(fd, unix.SOL_IP, unix.IP_BIND_ADDRESS_NO_PORT, 1))
 }

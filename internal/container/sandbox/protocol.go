@@ -22,6 +22,12 @@ const (
 	opUnpack = "unpack" // before the final response, one response with a pipe asks for each missing layer
 	opCreate = "create" // like opUnpack; the final response has the pipes for stdin, stdout, stderr and the Exit
 
+	// These operations name a started instance by its ID.
+	opData     = "data"
+	opSize     = "size"
+	opPrograms = "programs"
+	opPorts    = "ports"
+
 	// These operations follow opCreate.
 	opSockets = "sockets"
 	opStart   = "start"
@@ -33,6 +39,7 @@ type socketKind string
 
 const (
 	tcpSocket      socketKind = "tcp"
+	tcp6Socket     socketKind = "tcp6"
 	udpSocket      socketKind = "udp"
 	outboundSocket socketKind = "outbound" // a TCP socket that can accept connections for any address
 )
@@ -51,6 +58,8 @@ type request struct {
 	Kind   socketKind       `json:"kind,omitempty"`
 	Count  int              `json:"count,omitempty"`
 	Signal syscall.Signal   `json:"signal,omitempty"`
+	ID     string           `json:"id,omitempty"`
+	Query  DataQuery        `json:"query,omitzero"`
 }
 
 type response struct {
@@ -58,6 +67,13 @@ type response struct {
 	Missing perigee.Digest `json:"missing,omitzero"`
 	Info    Info           `json:"info,omitzero"`
 	Usage   Usage          `json:"usage,omitzero"`
+
+	ID       string   `json:"id,omitempty"`       // of a created instance; release 0.5 sends none
+	Fallback string   `json:"fallback,omitempty"` // see Instance.DiskFallback
+	Data     Data     `json:"data,omitzero"`
+	Size     int64    `json:"size,omitempty"`
+	Programs []string `json:"programs,omitempty"`
+	Ports    []int    `json:"ports,omitempty"`
 
 	fds []int // the holder of the response must close the descriptors
 }

@@ -6,9 +6,7 @@ import (
 	"maps"
 	"os"
 	"os/signal"
-	"path/filepath"
 	"strconv"
-	"strings"
 	"sync"
 	"syscall"
 	"time"
@@ -111,6 +109,9 @@ func (r *reaper) killAll() {
 	for pid := range r.running {
 		reportProblem(unix.Kill(pid, unix.SIGKILL))
 	}
+	for pid := range r.running { // they must not write while their files are erased
+		_, _ = unix.Wait4(pid, nil, 0, nil)
+	}
 }
 
 // usage measures a child and its descendants without a cgroup.
@@ -121,14 +122,8 @@ func (c *child) usage() Usage {
 	default:
 	}
 	var total Usage
-	for queue := []string{strconv.Itoa(c.pid)}; len(queue) > 0; queue = queue[1:] {
-		dir := "/proc/" + queue[0]
-		addProcessUsage(&total, dir)
-		lists, _ := filepath.Glob(dir + "/task/*/children")
-		for _, list := range lists {
-			pids, _ := os.ReadFile(list)
-			queue = append(queue, strings.Fields(string(pids))...)
-		}
+	for _, p := range c.family() {
+		addProcessUsage(&total, p.path(""))
 	}
 	return total
 }

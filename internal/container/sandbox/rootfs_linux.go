@@ -8,18 +8,15 @@ import (
 	"io/fs"
 	"os"
 	"slices"
-	"strings"
 
 	"golang.org/x/sys/unix"
 )
 
-// Each instance mounts its own tmpfs at bundleDir, which keeps its secrets and written files off the disk. The directory
+// Each instance mounts its own tmpfs at bundleDir, which keeps its secrets off the disk. The directory
 // exists on every system, and the container's users can reach it.
 const (
 	bundleDir = "/dev/shm"
 	rootDir   = bundleDir + "/root"
-	upperDir  = bundleDir + "/upper"
-	workDir   = bundleDir + "/work"
 	emptyDir  = bundleDir + "/empty"
 )
 
@@ -34,7 +31,8 @@ func etcFiles(hostname string) map[string]string {
 }
 
 // mountBundle assembles the container's root file system in the calling thread's mount namespace.
-func mountBundle(layersDir, hostname string, spec Spec, ids idMapping) error {
+func (c *container) mountBundle(hostname string) error {
+	layersDir, spec := c.server.layers.dir, c.spec
 	// A runtime that could write here would move the container into a cgroup of its own choice.
 	err := unix.MountSetattr(unix.AT_FDCWD, cgroupMount, unix.AT_RECURSIVE, &unix.MountAttr{Attr_set: unix.MOUNT_ATTR_RDONLY})
 	if err != nil {
@@ -46,8 +44,12 @@ func mountBundle(layersDir, hostname string, spec Spec, ids idMapping) error {
 	if err := unix.Mount("tmpfs", bundleDir, "tmpfs", unix.MS_NOSUID|unix.MS_NODEV, fmt.Sprint("mode=711,size=", spec.Memory)); err != nil {
 		return fmt.Errorf("mount a tmpfs at %s: %w", bundleDir, err)
 	}
-	owner, _ := ids.containerRange()
-	for _, dir := range []string{rootDir, upperDir, workDir, emptyDir} {
+	owner, _ := c.server.IDs.containerRange()
+	dirs := []string{rootDir, emptyDir}
+	if spec.SelfTest {
+		dirs = append(dirs, emptyDir+selfTestDir, emptyDir+selfTestDir+"/entry")
+	}
+	for _, dir := range dirs {
 		if err := makeDir(dir, 0o755, owner); err != nil {
 			return err
 		}
@@ -58,9 +60,15 @@ func mountBundle(layersDir, hostname string, spec Spec, ids idMapping) error {
 			lower = append(lower, name)
 		}
 	}
-	options := fmt.Sprintf("userxattr,lowerdir=%s,upperdir=%s,workdir=%s", strings.Join(append(lower, emptyDir), ":"), upperDir, workDir)
-	if err := unix.Mount("overlay", rootDir, "overlay", unix.MS_NOSUID|unix.MS_NODEV, options); err != nil {
-		return fmt.Errorf("mount the image: %w: run `modprobe overlay`, and keep %s on a local file system such as ext4 or XFS", err, layersDir)
+	if err := c.mountWritable(append(lower, emptyDir)); err != nil {
+		return err
+	}
+	if spec.SelfTest {
+		if err := replaceImageDir(); err != nil && c.layer.fallback != "" {
+			return fmt.Errorf("%w; %s", err, c.layer.fallback)
+		} else if err != nil {
+			return err
+		}
 	}
 	for name, content := range etcFiles(hostname) {
 		path := bundleDir + "/" + name

@@ -30,6 +30,13 @@ const (
 	DNSPort      = 53
 )
 
+// With Spec.RemoteClients, the node connects from these addresses. The first is that of Docker's default bridge. Both are
+// private, because frameworks trust the forwarded headers of such proxies.
+const (
+	GatewayIPv4 = "172.17.0.1"
+	GatewayIPv6 = "fd00:17::1"
+)
+
 // ErrUnavailable reports that the service cannot be reached, or has stopped.
 var ErrUnavailable = errors.New("the sandbox service is unavailable")
 
@@ -54,9 +61,14 @@ type Spec struct {
 	Env       []string `json:"-"`         // entries have the form NAME=value; PATH and HOME have defaults
 	Dir       string   `json:"dir"`       // the working directory; default "/"
 	User      string   `json:"user"`      // the user and optional group, as in a Dockerfile; default root
-	Memory    int64    `json:"memory"`    // the limit in bytes, which includes written files
+	Memory    int64    `json:"memory"`    // the limit in bytes, which includes files in memory
 	CPU       float64  `json:"cpu"`       // the limit in cores; 0 means none
 	Processes int      `json:"processes"` // the limit on processes and threads; default 1024
+
+	Disk          int64 `json:"disk"`        // the limit in bytes for written files, which are then on disk; 0 keeps them in memory
+	RemoteClients bool  `json:"-"`           // Dial connects from a gateway address instead of the loopback
+	LikeDocker    bool  `json:"like_docker"` // an image's init is process 1, root may chroot, and signals pass through shells
+	SelfTest      bool  `json:"self_test"`   // Create fails unless a directory of the image can be replaced
 
 	// The streams may be nil. Writes to Stdout and Stderr are never concurrent.
 	Stdin  io.Reader `json:"-"`
@@ -76,6 +88,8 @@ type Exit struct {
 	OOM  bool  `json:"oom"`  // the kernel killed the instance for lack of memory
 	Err  error `json:"-"`    // Err is set if the service was lost, which also kills the instance
 	Usage
+
+	Evicted string `json:"evicted,omitempty"` // why the service killed the instance for its files
 }
 
 const (
@@ -88,6 +102,8 @@ func (e Exit) String() string {
 	switch {
 	case e.Err != nil:
 		return e.Err.Error()
+	case e.Evicted != "":
+		return e.Evicted
 	case e.OOM:
 		return "out of memory"
 	case e.Code > signalExitBase && e.Code < signalExitBase+32:

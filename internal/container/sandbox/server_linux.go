@@ -1,10 +1,12 @@
 package sandbox
 
 import (
+	"errors"
 	"fmt"
 	"net"
 	"os"
 	"runtime"
+	"sync"
 	"time"
 
 	"github.com/opencontainers/runtime-spec/specs-go"
@@ -18,6 +20,8 @@ type server struct {
 	reaper  *reaper
 	cgroups *os.Root // cgroups is nil in development
 	seccomp *specs.LinuxSeccomp
+	disk    diskGuard
+	started sync.Map // started maps an ID to its *container
 }
 
 func newServer(config serverConfig) (_ *server, err error) {
@@ -58,6 +62,14 @@ func (s *server) serve(conn *net.UnixConn) {
 		respond(conn, response{Info: s.info()}, nil)
 	case opRetain:
 		respond(conn, response{}, s.layers.retain(req.Owner, req.Keep))
+	case opData, opSize, opPrograms, opPorts:
+		c, ok := s.started.Load(req.ID)
+		if !ok {
+			respond(conn, response{}, errors.New("the container is not running"))
+			return
+		}
+		resp, err := c.(*container).inspect(req)
+		respond(conn, resp, err)
 	case opUnpack, opCreate:
 		release, err := s.layers.acquire(req.Owner, req.Spec.Layers, func(l Layer) (*os.File, error) { return askForLayer(conn, l) })
 		if err != nil || req.Op == opUnpack {
@@ -79,7 +91,7 @@ func (s *server) serveInstance(conn *net.UnixConn, spec Spec) {
 	c := &container{server: s, spec: spec}
 	defer c.destroy()
 	pipes, err := c.create()
-	respond(conn, response{fds: pipes}, err)
+	respond(conn, response{ID: c.id, Fallback: c.layer.fallback, fds: pipes}, err)
 	if err != nil {
 		return
 	}

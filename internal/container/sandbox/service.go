@@ -17,7 +17,7 @@ var ErrUnsupported = errors.New("this machine cannot run containers")
 // Config configures a service.
 type Config struct {
 	Socket  string // the path of the Unix socket, to which the service's user and group can connect
-	Dir     string // the directory for unpacked layers
+	Dir     string // the directory for unpacked layers and written files
 	Runtime string // the name or path of runc, crun or runsc; default "runc"
 
 	// Development turns off the limits on memory, CPU and processes, and allows the service to run as root.
@@ -47,9 +47,16 @@ func Start(ctx context.Context, c Config) (*Service, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := NewClient(c.Socket, "self-test").Check(ctx); err != nil {
+	client := NewClient(c.Socket, "self-test")
+	if err := client.Check(ctx); err != nil {
 		s.Close()
 		return nil, cmp.Or(ctx.Err(), fmt.Errorf("%w: %v", ErrUnsupported, err))
+	}
+	// Most images run in spite of these faults, so the service starts.
+	if fallback, err := client.CheckFiles(ctx, true); err != nil {
+		c.Logger.Warn("the self-test of written files failed", "error", err)
+	} else if fallback != "" {
+		c.Logger.Warn("containers keep their files in memory", "reason", fallback)
 	}
 	return s, nil
 }

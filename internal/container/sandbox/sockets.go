@@ -3,16 +3,39 @@ package sandbox
 import (
 	"cmp"
 	"context"
+	"errors"
 	"net"
 	"net/netip"
 	"sync"
 	"syscall"
 )
 
-// Dial connects to a port of 127.0.0.1 in the container. The error is ECONNREFUSED until the program listens.
+// Dial connects to a port of 127.0.0.1 or ::1 in the container. The error is ECONNREFUSED until the program listens.
 func (in *Instance) Dial(ctx context.Context, port int) (net.Conn, error) {
-	d := net.Dialer{KeepAlive: -1, Control: in.moveInside(tcpSocket)}
-	conn, err := d.DialTCP(ctx, "tcp4", netip.AddrPort{}, loopback(port))
+	ipv6 := in.prefersIPv6.Load()
+	conn, err := in.dial(ctx, port, ipv6)
+	if !errors.Is(err, syscall.ECONNREFUSED) {
+		return conn, err
+	}
+	conn, otherErr := in.dial(ctx, port, !ipv6)
+	if otherErr != nil { // the kernel or the service may also lack IPv6
+		return nil, err
+	}
+	in.prefersIPv6.Store(!ipv6)
+	return conn, nil
+}
+
+func (in *Instance) dial(ctx context.Context, port int, ipv6 bool) (net.Conn, error) {
+	network, kind, gateway, to := "tcp4", tcpSocket, GatewayIPv4, loopback(port)
+	if ipv6 {
+		network, kind, gateway, to = "tcp6", tcp6Socket, GatewayIPv6, netip.AddrPortFrom(netip.IPv6Loopback(), uint16(port))
+	}
+	var from netip.AddrPort
+	if in.remoteClients {
+		from = netip.AddrPortFrom(netip.MustParseAddr(gateway), 0)
+	}
+	d := net.Dialer{KeepAlive: -1, Control: in.moveInside(kind)}
+	conn, err := d.DialTCP(ctx, network, from, to)
 	if err != nil {
 		return nil, err
 	}
@@ -22,6 +45,7 @@ func (in *Instance) Dial(ctx context.Context, port int) (net.Conn, error) {
 // Listen listens on a port of 127.0.0.1 in the container. On OutboundPort, the local address of an accepted connection is
 // the address that the program connected to.
 func (in *Instance) Listen(port int) (net.Listener, error) {
+	in.nodePorts.Store(port, true)
 	kind := tcpSocket
 	if port == OutboundPort {
 		kind = outboundSocket
@@ -50,6 +74,11 @@ func (in *Instance) moveInside(kind socketKind) func(string, string, syscall.Raw
 			return err
 		}
 		defer syscall.Close(inside)
+		if kind == tcpSocket || kind == tcp6Socket {
+			if err := allowGatewaySource(inside); err != nil {
+				return err
+			}
+		}
 		controlErr := raw.Control(func(fd uintptr) { err = replaceDescriptor(int(fd), inside) })
 		return cmp.Or(controlErr, err)
 	}
@@ -65,7 +94,9 @@ type socketStock struct {
 
 func (in *Instance) takeSocket(kind socketKind) (int, error) {
 	stock := &in.sockets
-	if kind != tcpSocket {
+	if kind == tcp6Socket {
+		stock = &in.sockets6
+	} else if kind != tcpSocket {
 		stock = new(socketStock)
 	}
 	stock.mu.Lock()

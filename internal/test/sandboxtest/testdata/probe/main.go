@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
 	"net"
@@ -14,6 +15,7 @@ import (
 	"strings"
 	"syscall"
 	"time"
+	"unsafe"
 )
 
 func main() {
@@ -84,6 +86,31 @@ func run(command, operand string) (any, error) {
 		}
 	case "fill":
 		return nil, os.WriteFile("/tmp/fill", make([]byte, number<<20), 0o644)
+	case "spool": // like a server that saves a request body
+		fd, err := syscall.Open("/tmp/spool", syscall.O_CREAT|syscall.O_WRONLY, 0o600)
+		os.Remove("/tmp/spool")
+		for block := make([]byte, 1<<20); number > 0 && err == nil; number-- {
+			_, err = syscall.Write(fd, block)
+		}
+		return nil, err
+	case "copy":
+		from, to, _ := strings.Cut(operand, " ")
+		content, err := os.ReadFile(from)
+		return nil, cmp.Or(err, os.MkdirAll(filepath.Dir(to), 0o755), os.WriteFile(to, content, 0o644))
+	case "clear":
+		return nil, cmp.Or(os.RemoveAll(operand), os.Mkdir(operand, 0o755))
+	case "first":
+		return os.Getpid() == 1, nil
+	case "chroot":
+		return nil, syscall.Chroot(operand)
+	case "untrap": // unlike a shell, Go catches every signal
+		syscall.RawSyscall6(syscall.SYS_RT_SIGACTION, uintptr(syscall.SIGTERM), uintptr(unsafe.Pointer(new([4]uint64))), 0, 8, 0, 0)
+	case "call":
+		cmd := exec.Command("probe", operand)
+		cmd.Stdout = os.Stdout
+		return nil, cmd.Run()
+	case "serve-peer":
+		return nil, accept(operand, func(conn *net.TCPConn) { fmt.Fprint(conn, conn.RemoteAddr()) })
 	case "serve":
 		return nil, serve(operand)
 	case "dial":
