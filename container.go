@@ -23,6 +23,11 @@ type Container struct {
 	RunEntrypoint []string `toml:"run_entrypoint" json:"run_entrypoint,omitzero"` // replaces the entry point for commands; empty = none, nil = the container's
 	Unbuffered    bool     `toml:"unbuffered" json:"unbuffered,omitempty"`        // bodies pass at the speed of their client
 
+	AddTo   string   `toml:"add_to" json:"-"`                  // where Add goes instead of /app
+	Files   string   `toml:"files" json:"files,omitempty"`     // where written files are: FilesOnDisk or FilesInMemory; "" = on disk from compatibility 0.6
+	Disk    Bytes    `toml:"disk" json:"disk,omitempty"`       // the limit for an instance's files on disk; 0 = DefaultContainerDisk
+	Scratch []string `toml:"scratch" json:"scratch,omitempty"` // files and directories whose loss needs no warning
+
 	Images []Image       `toml:"-" json:"images,omitempty"` // the build lists one for each architecture; their commands and variables are in the bundle
 	Events *LambdaEvents `toml:"-" json:"events,omitempty"` // the build sets this for ProtocolLambda
 }
@@ -35,12 +40,19 @@ const (
 	ProtocolNone   = "none" // a background worker, which takes no requests
 )
 
+// Values of Container.Files.
+const (
+	FilesOnDisk   = "disk"
+	FilesInMemory = "memory"
+)
+
 // Defaults for the omitted keys of a container function.
 const (
 	DefaultContainerPort    = 8080
 	DefaultContainerStartup = Duration(time.Minute)
 	DefaultContainerIdle    = Duration(5 * time.Minute)
 	DefaultContainerMemory  = 512 * MiB
+	DefaultContainerDisk    = 10 * GiB
 )
 
 // StartupTimeout returns Startup or its default.

@@ -65,7 +65,7 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c := manifestChecker{regions: regions}
 	c.checkTopLevelKeys(m)
 	c.checkRoutes(m.Routes)
-	c.checkLimits(&m.Limits)
+	c.checkLimits(&m.Limits, memoryCeiling(m))
 	c.checkPlacement(&m.Placement)
 	c.checkCache(&m.Cache)
 	c.checkEnv(m.Env)
@@ -99,6 +99,9 @@ func CheckStoredManifest(m *perigee.Manifest) error {
 	old.Release, old.Args, old.SQL = "", nil, nil
 	old.Blobs, old.Objects, old.ObjectPlacement = nil, nil, ""
 	old.Container, old.Limits.CPU = nil, 0
+	if m.Container != nil && m.Limits.Memory <= maxContainerMemory { // manifestKeyLevels keeps more from earlier releases
+		old.Limits.Memory = min(m.Limits.Memory, maxMemory)
+	}
 	return CheckManifest(&old, nil)
 }
 
@@ -276,10 +279,10 @@ func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 	}
 }
 
-func (c *manifestChecker) checkLimits(l *perigee.Limits) {
+func (c *manifestChecker) checkLimits(l *perigee.Limits, ceiling perigee.Bytes) {
 	switch {
-	case l.Memory < wasmPageSize || l.Memory > maxMemory:
-		c.addProblem("limits.memory", "%s is out of range: use %s to %s", l.Memory, wasmPageSize, maxMemory)
+	case l.Memory < wasmPageSize || l.Memory > ceiling:
+		c.addProblem("limits.memory", "%s is out of range: use %s to %s", l.Memory, wasmPageSize, ceiling)
 	case l.Memory%wasmPageSize != 0:
 		c.addProblem("limits.memory", "%s is not a whole number of Wasm pages: use a multiple of %s", l.Memory, wasmPageSize)
 	}

@@ -16,6 +16,15 @@ const (
 	maxContainerEntryBytes = 1 << 20
 )
 
+// LambdaEmulator is the program that Lambda images start when they run outside Lambda.
+const LambdaEmulator = "aws-lambda-rie"
+
+// Messages that both the builder and the nodes give.
+const (
+	LambdaEmulatorWarning = `the image starts AWS's Lambda emulator, which takes raw events from anyone: set container.protocol = "lambda", or "http" if you want that server`
+	KeepDataAdvice        = "keep records in [sql] or an external database, and uploads in [blob] or S3"
+)
+
 // Process says how to start a container. It is the image's configuration with the manifest's keys applied. An image's
 // variables may be confidential, so they are in the bundle and not in the manifest, which every node can read.
 type Process struct {

@@ -22,6 +22,7 @@ func TestContainerRefusesKeysThatItWouldIgnore(t *testing.T) {
 		"limits.fuel = 1", "limits.cpu = nan", "limits.cpu = -1", "limits.cpu = '1'", "limits.memory = '1MiB'",
 		"container.idle = '0s'", "container.startup = '1h'", "container.port = 70000", "container.protocol = 'grpc'",
 		"container.add = '../a'", "container.workdir = 'a'", "container.architectures = ['x86']", "container.command = 'a b'",
+		"container.add_to = '/a'", "container.files = 'ssd'", "container.disk = '0B'", "container.disk = '1KiB'", "container.scratch = ['a']",
 		"environments.staging.container.idle = '0s'",
 	} {
 		key, _, _ := strings.Cut(line, " ")
@@ -65,6 +66,18 @@ func TestEnvironmentChangesSingleContainerKeys(t *testing.T) {
 	}
 	if key, err := UnsupportedManifestKey(m, 7), CheckStoredManifest(m); key != "container" || err != nil {
 		t.Errorf("an earlier release lacks %q, and says of the record: %v", key, err)
+	}
+}
+
+func TestLargeMemoryAndFileKeysWaitForAllNodes(t *testing.T) {
+	for _, line := range []string{"limits.memory = '6GiB'", "container.disk = '1GiB'", "container.files = 'memory'", "container.scratch = ['/a']"} {
+		m, err := ParseManifest("f.toml", []byte(containerManifest+line))
+		if err != nil {
+			t.Fatal(err)
+		}
+		if err := CheckStoredManifest(m); err != nil || UnsupportedManifestKey(m, 8) == "" {
+			t.Errorf("%s: release 0.5 would get it, or its record is refused: %v", line, err)
+		}
 	}
 }
 

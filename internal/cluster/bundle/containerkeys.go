@@ -26,7 +26,18 @@ const (
 	maxPort            = 65535
 	minCPU, maxCPU     = 0.01, 1024
 	minContainerMemory = 8 * perigee.MiB
+	maxContainerMemory = 4096 * perigee.GiB
+	minContainerDisk   = perigee.MiB
+	maxScratchPaths    = 32
 )
+
+// memoryCeiling returns the largest value of limits.memory.
+func memoryCeiling(m *perigee.Manifest) perigee.Bytes {
+	if m.Container != nil {
+		return maxContainerMemory
+	}
+	return maxMemory
+}
 
 // Architectures returns the architectures for which there are Linux nodes.
 func Architectures() []string { return []string{"amd64", "arm64"} }
@@ -54,6 +65,9 @@ func (c *manifestChecker) checkWrittenContainerKeys(table *perigee.Manifest, doc
 	}
 	if doc.Has(prefix+"container.idle") && table.Container.Idle == 0 {
 		c.addProblem(prefix+"container.idle", `use "1s" or more, or placement.warm to keep instances running`)
+	}
+	if doc.Has(prefix+"container.disk") && table.Container.Disk == 0 {
+		c.addProblem(prefix+"container.disk", `use %s or more, or container.files = "memory"`, minContainerDisk)
 	}
 	if doc.Has(prefix+"container.startup") && table.Container.Startup == 0 {
 		c.addProblem(prefix+"container.startup", `use "1s" or more`)
@@ -92,9 +106,10 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	if err := command.CheckArgs(k.Command); err != nil {
 		c.addProblem("container.command", "%v", err)
 	}
-	if k.Workdir != "" && (!path.IsAbs(k.Workdir) || strings.ContainsFunc(k.Workdir, isInvalidPathRune)) {
-		c.addProblem("container.workdir", `%s is not an absolute path in the image: write it like "/app"`, quote(k.Workdir))
+	if k.Workdir != "" {
+		c.checkImagePath("container.workdir", k.Workdir)
 	}
+	c.checkContainerFiles(k)
 	if k.Port < 0 || k.Port > maxPort {
 		c.addProblem("container.port", "%d is out of range: use 1 to %d", k.Port, maxPort)
 	}
@@ -113,6 +128,40 @@ func (c *manifestChecker) checkContainer(m *perigee.Manifest) {
 	}
 	if len(k.Images) > len(Architectures()) {
 		c.addProblem("container.image", "there are %d images: use one for each architecture", len(k.Images))
+	}
+}
+
+func (c *manifestChecker) checkImagePath(key, value string) {
+	if !path.IsAbs(value) || len(value) > maxPathBytes || strings.ContainsFunc(value, isInvalidPathRune) {
+		c.addProblem(key, `%s is not an absolute path in the image: write it like "/app"`, quote(value))
+	}
+}
+
+func (c *manifestChecker) checkContainerFiles(k *perigee.Container) {
+	switch {
+	case k.AddTo == "":
+	case k.Add == "":
+		c.addProblem("container.add_to", "there is nothing to add: set container.add, or remove the key")
+	case path.Clean(k.AddTo) == "/":
+		c.addProblem("container.add_to", `name a directory below the root, such as "/var/www/html"`)
+	default:
+		c.checkImagePath("container.add_to", k.AddTo)
+	}
+	c.checkOneOf("container.files", k.Files, perigee.FilesOnDisk, perigee.FilesInMemory)
+	if k.Disk != 0 && k.Files == perigee.FilesInMemory {
+		c.addProblem("container.disk", "files in memory count toward limits.memory: remove this key or container.files")
+	} else if k.Disk != 0 && k.Disk < minContainerDisk {
+		c.addProblem("container.disk", "%s is too little: use %s or more", k.Disk, minContainerDisk)
+	}
+	if len(k.Scratch) > maxScratchPaths {
+		c.addProblem("container.scratch", "there are %d paths: list at most %d", len(k.Scratch), maxScratchPaths)
+	}
+	for i, name := range k.Scratch {
+		key := fmt.Sprintf("container.scratch[%d]", i)
+		c.checkImagePath(key, name)
+		if strings.Contains(name, "*") {
+			c.addProblem(key, "wildcards are not supported: name a file or a directory")
+		}
 	}
 }
 

@@ -171,5 +171,5 @@ func (a *Archive) WithMigrations(files map[string][]byte) (*Archive, error) {
 		return nil, fmt.Errorf("with its migrations, the bundle has %d MiB, and the limit is %d MiB: load large data with `perigee sql import`", size>>20, maxArchiveBytes>>20)
 	}
 	end := tarBlockSize + len(a.Wasm)
-	return &Archive{Digest: digest.Sum(content), Size: int64(len(content)), Wasm: content[tarBlockSize:end:end], Notes: a.Notes, content: content, layerFiles: a.layerFiles}, nil
+	return &Archive{Digest: digest.Sum(content), Size: int64(len(content)), Wasm: content[tarBlockSize:end:end], Notes: a.Notes, Added: a.Added, content: content, layerFiles: a.layerFiles}, nil
 }

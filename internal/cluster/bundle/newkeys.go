@@ -93,6 +93,10 @@ var manifestKeyLevels = []struct {
 	{9, `container.protocol = "none"`, (*perigee.Manifest).IsBackgroundWorker},
 	{9, "container.unbuffered", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Unbuffered }},
 	{9, `reads = "strict"`, func(m *perigee.Manifest) bool { return m.Reads == "strict" }},
+	{9, "container.files, disk or scratch", func(m *perigee.Manifest) bool {
+		return m.Container != nil && (m.Container.Files != "" || m.Container.Disk != 0 || len(m.Container.Scratch) > 0)
+	}},
+	{9, "limits.memory above 4GiB", func(m *perigee.Manifest) bool { return m.Limits.Memory > maxMemory }},
 	{9, "sql.NAME.reads = \"local\" in JavaScript", func(m *perigee.Manifest) bool {
 		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }
 		return m.Source != "" && !strings.HasSuffix(m.Source, ".py") && slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), isLocal)

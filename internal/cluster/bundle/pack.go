@@ -25,6 +25,8 @@ type Archive struct {
 	Wasm   []byte   // the Wasm module; it aliases the archive and must not be modified
 	Notes  []string // user-facing notes about excluded files
 
+	Added map[string]perigee.Bytes // the sizes of the files of container.add, by their paths in the image
+
 	content    []byte
 	layerFiles map[perigee.Digest]string // a container's layers, which are sent beside the archive
 }

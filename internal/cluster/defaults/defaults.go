@@ -51,6 +51,13 @@ var (
 
 	BufferedBodies = add("0.6", servesHTTP1, "A container gets a request once its body has arrived, and its responses are read ahead of slow clients", "A slow client occupies one of its workers")
 
+	RemoteClients   = add("0.6", listensOnPort, "A container's requests come from `172.17.0.1`, as in Docker", "They come from `127.0.0.1`, so the app takes every visitor for a local one")
+	FilesOnDisk     = add("0.6", hasDefaultFiles, "The files that a container writes are on the node's disk, up to `container.disk`", "They count toward `limits.memory`")
+	DockerProcesses = add("0.6", hasImage, "An image's own init is process 1, root may call `chroot`, and the stop signal reaches a server that a shell has started", "tini is always process 1, and the signal ends the shell, which kills the server")
+	ExposedPorts    = add("0.6", omitsPort, "If an image exposes several ports, the one for HTTP is the default", "The default is 8080")
+	EmulatorRefused = add("0.6", omitsProtocol, "A Lambda image without `container.protocol` fails the deploy", "It runs AWS's emulator, which takes raw events from anyone")
+	DockerIgnore    = add("0.6", addsFolder, "`container.add` leaves out what `.dockerignore` lists", "Only `.perigeeignore` applies")
+
 	LeasedReads             = add("0.6", mayLease, "The primary reads under a lease, without a round trip to another replica, unless `reads = \"strict\"`", "Each request that reads waits for another replica")
 	ObjectsStartInDirectory = add("0.6", (*perigee.Manifest).PlacesObjects, "A new Durable Object starts near its first caller only if a second node is nearby, and otherwise follows its users later", "It starts there even if each commit then crosses an ocean")
 	NewRoutesAtPrimary      = add("0.6", readsOnlyAtPrimary, "Until its route is learned, a write or a signed-in user's page runs at the primary if another route follows the data there", "It runs near its client")
