@@ -129,7 +129,7 @@ var libraryUsers = map[string][]string{
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
 	"github.com/miekg/dns":                 {"edgeproxy", "internal/container/network"},
-	"github.com/moby":                      {"internal/container/sandbox"},
+	"github.com/moby":                      {"internal/container/sandbox", "internal/builder/image"},
 	"github.com/opencontainers":            {"internal/container/sandbox"},
 	"github.com/google/nftables":           {"internal/container/sandbox"},
 	"github.com/mdlayher/netlink":          {"internal/container/sandbox"},

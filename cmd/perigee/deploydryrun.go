@@ -26,7 +26,7 @@ type bundleListing struct {
 }
 
 type listedFile struct {
-	Kind string        `json:"kind"` // module, program, runtime or static
+	Kind string        `json:"kind"` // module, program, runtime, static, layer or added
 	Path string        `json:"path"`
 	Size perigee.Bytes `json:"size"`
 }
@@ -68,6 +68,9 @@ func (l *bundleListing) addArchive(m *perigee.Manifest, archive *bundle.Archive)
 			for _, layer := range image.Layers {
 				l.Files = append(l.Files, listedFile{"layer", image.Arch + "/" + layer.Digest.Short(), layer.Size})
 			}
+		}
+		for _, name := range slices.Sorted(maps.Keys(archive.Added)) {
+			l.Files = append(l.Files, listedFile{"added", name, archive.Added[name]})
 		}
 		for _, layer := range m.Layers() {
 			l.Size += layer.Size

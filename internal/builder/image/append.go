@@ -20,6 +20,7 @@ import (
 
 	"github.com/klauspost/compress/gzip"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 )
 
@@ -31,7 +32,7 @@ func (p *packer) appendFolder(ctx context.Context, f *folder, images []baseImage
 	config := images[0].Config
 	w := folderWriter{
 		root:     f.root,
-		target:   path.Join("/", cmp.Or(variable(config, "LAMBDA_TASK_ROOT"), "app")),
+		target:   path.Join("/", cmp.Or(p.container.AddTo, variable(config, "LAMBDA_TASK_ROOT"), "app")),
 		dirMode:  0o755,
 		binaries: map[string]string{},
 		buffer:   bufio.NewReaderSize(nil, 64<<10),
@@ -39,6 +40,7 @@ func (p *packer) appendFolder(ctx context.Context, f *folder, images []baseImage
 	if user, _, _ := strings.Cut(config.User, ":"); user != "" && user != "root" && user != "0" {
 		w.dirMode = 0o1777 // that user's ID is only in the image, and frameworks write caches beside their code
 	}
+	p.noteFiles(f, w.target)
 	var layers []layer
 	for _, entries := range f.split() {
 		l, err := w.layerOf(ctx, p.cache, entries)
@@ -52,6 +54,21 @@ func (p *packer) appendFolder(ctx context.Context, f *folder, images []baseImage
 		images[i].Config.WorkingDir = w.target
 	}
 	return p.matchBinaries(images, w.binaries), nil
+}
+
+// noteFiles lists a folder's files, and warns about the app's own databases.
+func (p *packer) noteFiles(f *folder, target string) {
+	p.added = map[string]perigee.Bytes{}
+	for _, e := range f.entries {
+		if e.IsDir() {
+			continue
+		}
+		name := path.Join(target, e.path)
+		p.added[name] = perigee.Bytes(e.contentSize())
+		if slices.Contains([]string{".sqlite", ".sqlite3", ".db"}, path.Ext(name)) && !isInPackage(name) {
+			p.notes = append(p.notes, LossWarning(p.container, "container.add has the database", name)...)
+		}
+	}
 }
 
 // matchBinaries drops the architectures for which a folder with native code has none. If that would leave none it only

@@ -49,7 +49,7 @@ type entry struct {
 }
 
 // listFolder lists the entries to append, with each directory before its contents.
-func (p *packer) listFolder() (*folder, error) {
+func (p *packer) listFolder(obeyDockerIgnore bool) (*folder, error) {
 	root, err := filepath.Abs(filepath.Join(p.dir, p.container.Add))
 	if err == nil {
 		root, err = filepath.EvalSymlinks(root)
@@ -60,7 +60,11 @@ func (p *packer) listFolder() (*folder, error) {
 	if credentials.IsNodeDataDir(root) {
 		return nil, fmt.Errorf("%s is a node's data directory, which holds its keys: move the app to a directory of its own", root)
 	}
-	skips, err := p.newFilter(root)
+	docker, err := readDockerIgnore(p.dir, p.container.Add, obeyDockerIgnore)
+	if err != nil {
+		return nil, err
+	}
+	skips, err := p.newFilter(root, docker)
 	if err != nil {
 		return nil, err
 	}
@@ -78,14 +82,15 @@ func (p *packer) listFolder() (*folder, error) {
 		}
 		return nil
 	})
+	f.entries, p.notes = docker.prune(f.entries), append(p.notes, docker.notes()...)
 	if err == nil && len(f.entries) == 0 {
-		err = fmt.Errorf("%s is not a directory with files to add: check the path and %s", p.container.Add, ignoreFile)
+		err = fmt.Errorf("%s is not a directory with files to add: check the path, %s and %s", p.container.Add, ignoreFile, dockerIgnoreFile)
 	}
 	return f, err
 }
 
 // newFilter returns a function that reports whether an entry is left out.
-func (p *packer) newFilter(root string) (func(entry) bool, error) {
+func (p *packer) newFilter(root string, docker *dockerIgnore) (func(entry) bool, error) {
 	text, err := strict.ReadThirdPartyConfig(filepath.Join(p.dir, ignoreFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, err
@@ -97,7 +102,7 @@ func (p *packer) newFilter(root string) (func(entry) bool, error) {
 	return func(e entry) bool {
 		name := path.Join(p.container.Add, e.path)
 		ignored, matched := rules.Match(name, e.IsDir())
-		inPackage := strings.Contains(name, "node_modules/") || strings.Contains(name, "site-packages/")
+		inPackage := isInPackage(name)
 		switch {
 		case os.SameFile(e.FileInfo, base), os.SameFile(e.FileInfo, layers):
 			return true
@@ -108,14 +113,18 @@ func (p *packer) newFilter(root string) (func(entry) bool, error) {
 			return ignored
 		case slices.Contains(strings.Fields(clutterNames), strings.ToLower(e.Name())):
 			return true
-		case inPackage:
-			return e.Name()[0] == '.' && credentials.IsKnownName(e.Name()) // a package may need the keys that it has published
-		case holdsCredentials(filepath.Join(root, e.path), e):
+		case inPackage && e.Name()[0] == '.' && credentials.IsKnownName(e.Name()): // a package may need the keys that it has published
+			return true
+		case !inPackage && holdsCredentials(filepath.Join(root, e.path), e):
 			p.notes = append(p.notes, fmt.Sprintf("%s is left out, because it may contain credentials: use secrets, or write !%[1]s in %s", name, ignoreFile))
 			return true
 		}
-		return false
+		return !includesParent(rules, name) && docker.skips(e)
 	}, err
+}
+
+func isInPackage(name string) bool {
+	return strings.Contains(name, "node_modules/") || strings.Contains(name, "site-packages/")
 }
 
 // holdsCredentials also finds the keys that `perigee cluster init` writes into the current directory.

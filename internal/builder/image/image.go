@@ -23,6 +23,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // Options adjust how an image is packed.
@@ -40,6 +41,7 @@ type packer struct {
 	container *perigee.Container
 	cache     cache
 	notes     []string
+	added     map[string]perigee.Bytes // see bundle.Archive
 }
 
 // baseImage is an image for one architecture whose layers are in the cache.
@@ -62,7 +64,7 @@ func Pack(ctx context.Context, dir string, m *perigee.Manifest, o Options) (*bun
 	p := &packer{Options: o, dir: dir, container: m.Container, cache: c}
 	var added *folder
 	if m.Container.Add != "" { // a mistake here should not wait for a download
-		added, err = p.listFolder()
+		added, err = p.listFolder(defaults.DockerIgnore.AppliesTo(m))
 		if err != nil {
 			return nil, fmt.Errorf("container.add: %w", err)
 		}
@@ -89,6 +91,9 @@ func (p *packer) archive(m *perigee.Manifest, images []baseImage) (*bundle.Archi
 		if err != nil {
 			return nil, err
 		}
+		if err := p.checkEmulator(m, process); err != nil {
+			return nil, err
+		}
 		image := perigee.Image{Arch: base.Arch, ID: base.ID}
 		for i, l := range base.Layers {
 			// An overlay cannot have a layer twice, and the upper copy hides the lower one.
@@ -109,11 +114,36 @@ func (p *packer) archive(m *perigee.Manifest, images []baseImage) (*bundle.Archi
 	if err != nil {
 		return nil, err
 	}
-	archive.Notes = p.notes
+	archive.Notes, archive.Added = p.notes, p.added
 	for _, volume := range slices.Sorted(maps.Keys(images[0].Config.Volumes)) {
-		archive.Notes = append(archive.Notes, fmt.Sprintf("the image has the volume %q, but a container's files are lost when it stops: keep data in a database or a blob store", volume))
+		archive.Notes = append(archive.Notes, LossWarning(m.Container, "the image has the volume", volume)...)
 	}
 	return archive, nil
+}
+
+// LossWarning returns the warning that a path in a container does not last, unless container.scratch covers it.
+func LossWarning(c *perigee.Container, subject, name string) []string {
+	covers := func(dir string) bool {
+		return strings.HasPrefix(name+"/", strings.TrimSuffix(path.Clean(dir), "/")+"/")
+	}
+	if name == "" || slices.ContainsFunc(c.Scratch, covers) {
+		return nil
+	}
+	return []string{fmt.Sprintf("%s %q, but what a container writes is lost when it stops: %s, or list the path under container.scratch", subject, name, bundle.KeepDataAdvice)}
+}
+
+// checkEmulator keeps a Lambda image from being taken for a web server. It does not choose the protocol, because that would
+// make a handler public that on AWS may only have had triggers.
+func (p *packer) checkEmulator(m *perigee.Manifest, process bundle.Process) error {
+	line := strings.Join(slices.Concat(process.Entrypoint, process.Command), " ")
+	switch {
+	case m.Container.Protocol != "", !strings.Contains(line, "lambda-entrypoint.sh") && !strings.Contains(line, bundle.LambdaEmulator):
+	case defaults.EmulatorRefused.AppliesTo(m):
+		return errors.New(bundle.LambdaEmulatorWarning)
+	case !slices.Contains(p.notes, bundle.LambdaEmulatorWarning):
+		p.notes = append(p.notes, bundle.LambdaEmulatorWarning)
+	}
+	return nil
 }
 
 // processOf applies the manifest to an image's configuration, as the flags of `docker run` do.
@@ -160,8 +190,25 @@ func portOf(m *perigee.Manifest, config v1.Config) (int, error) {
 	port = cmp.Or(port, parsePort(variable(config, "PORT")))
 	if len(exposed) == 1 {
 		port = cmp.Or(port, exposed[0])
+	} else if defaults.ExposedPorts.AppliesTo(m) {
+		port = cmp.Or(port, httpPort(exposed))
 	}
 	return cmp.Or(port, perigee.DefaultContainerPort), nil
+}
+
+// httpPort returns the port that most likely serves plain HTTP, or 0.
+func httpPort(exposed []int) int {
+	for _, usual := range []int{perigee.DefaultContainerPort, 80, 8000, 3000, 5000} {
+		if slices.Contains(exposed, usual) {
+			return usual
+		}
+	}
+	for _, port := range slices.Sorted(slices.Values(exposed)) {
+		if port >= 1024 && port%1000 != 443 { // the others belong to services such as SSH, or to TLS
+			return port
+		}
+	}
+	return 0
 }
 
 // parsePort returns 0 for anything but a port number.

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"maps"
+	"net"
 	"runtime"
 	"slices"
 	"strings"
@@ -15,10 +16,12 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 const (
 	concurrentLayers = 3
+	downloadAttempts = 4
 	tagReuseTime     = 24 * time.Hour
 )
 
@@ -124,7 +127,7 @@ func (p *packer) readImage(ctx context.Context, arch string, image v1.Image) (ba
 		}
 		fmt.Fprintf(p.Progress, "reading layer %d of %d of %s (%s)\n", i+1, len(sources), p.container.Image, arch)
 		group.Go(func() (err error) {
-			base.Layers[i], err = p.readLayer(ctx, source, hashes[i])
+			base.Layers[i], err = p.fetchLayer(ctx, source, hashes[i])
 			if err != nil {
 				return fmt.Errorf("layer %d of %d: %w", i+1, len(sources), err)
 			}
@@ -132,6 +135,18 @@ func (p *packer) readImage(ctx context.Context, arch string, image v1.Image) (ba
 		})
 	}
 	return base, group.Wait()
+}
+
+// fetchLayer is readLayer, but repeats a download that was cut or has stalled.
+func (p *packer) fetchLayer(ctx context.Context, source v1.Layer, content v1.Hash) (layer, error) {
+	local, _ := LocalPath(p.dir, p.container.Image)
+	for attempt := 1; ; attempt++ {
+		l, err := p.readLayer(ctx, source, content)
+		cut := errors.Is(err, io.ErrUnexpectedEOF) || errors.As(err, new(*net.OpError))
+		if local != "" || !cut || attempt == downloadAttempts || !backoff.Sleep(ctx, time.Duration(attempt-1)*time.Second) {
+			return l, err
+		}
+	}
 }
 
 // readLayer copies a layer into the cache. content is the hash of its tar archive.

@@ -178,7 +178,7 @@ func openArchive(file string) (io.ReadCloser, error) {
 }
 
 // addIndex adds the entries that have a tag, or all of them. As the OCI specification says, the first match for a platform
-// wins.
+// wins, but one for newer processors, such as amd64/v4, comes last.
 func (v variants) addIndex(index v1.ImageIndex, tag string, depth int) error {
 	if depth > maxIndexDepth {
 		return fmt.Errorf("its indexes are nested more than %d deep", maxIndexDepth)
@@ -187,7 +187,8 @@ func (v variants) addIndex(index v1.ImageIndex, tag string, depth int) error {
 	if err != nil {
 		return err
 	}
-	for _, d := range manifest.Manifests {
+	byLevel := func(a, b v1.Descriptor) int { return strings.Compare(processorLevel(a), processorLevel(b)) }
+	for _, d := range slices.SortedStableFunc(slices.Values(manifest.Manifests), byLevel) {
 		if tag != "" && d.Annotations[tagAnnotation] != tag {
 			continue
 		}
@@ -196,6 +197,14 @@ func (v variants) addIndex(index v1.ImageIndex, tag string, depth int) error {
 		}
 	}
 	return nil
+}
+
+// processorLevel returns an entry's variant, or "" if every processor of its architecture runs it.
+func processorLevel(d v1.Descriptor) string {
+	if d.Platform == nil || d.Platform.Variant == "v1" || d.Platform.Variant == "v8" {
+		return ""
+	}
+	return d.Platform.Variant
 }
 
 func (v variants) addEntry(index v1.ImageIndex, d v1.Descriptor, depth int) error {

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/image"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 )
 
 // packContainer reads the image of a container function, and lists its layers in the manifest.
@@ -23,7 +24,10 @@ func (p *Project) packContainer(ctx context.Context, progress io.Writer) (*bundl
 	if err != nil {
 		return nil, err
 	}
-	archive.Notes = slices.Concat(p.warnings, archive.Notes)
+	archive.Notes = slices.Concat(p.warnings, archive.Notes, p.volumeWarnings())
+	if defaults.HasLocalClients(p.Manifest) {
+		archive.Notes = append(archive.Notes, `every visitor seems to come from 127.0.0.1, so pages for local clients, such as Apache's /server-status, are public: set compatibility = "0.6"`)
+	}
 	return archive, nil
 }
 

@@ -1,0 +1,113 @@
+package image
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/moby/patternmatcher"
+	"github.com/moby/patternmatcher/ignorefile"
+
+	"github.com/perigee-edge/perigee/internal/sys/gitignore"
+	"github.com/perigee-edge/perigee/internal/sys/strict"
+)
+
+const dockerIgnoreFile = ".dockerignore"
+
+// dockerIgnore applies a .dockerignore to the added folder.
+type dockerIgnore struct {
+	patterns *patternmatcher.PatternMatcher // nil if there is no file
+	prefix   string                         // the path from the file's directory to the folder
+	enforced bool                           // otherwise matches are only reported
+	matched  []string                       // the topmost entries that the file lists
+	entered  map[string]bool                // listed directories in which an exception may match
+}
+
+// readDockerIgnore reads the folder's own file, or else the project's. That one does not apply if it lists the whole
+// folder, as it often does for a build's output.
+func readDockerIgnore(dir, add string, enforced bool) (*dockerIgnore, error) {
+	d := &dockerIgnore{enforced: enforced, entered: map[string]bool{}}
+	text, err := strict.ReadThirdPartyConfig(filepath.Join(dir, add, dockerIgnoreFile))
+	if err != nil && path.Clean(add) != "." && !errors.Is(err, fs.ErrPermission) {
+		d.prefix = path.Clean(add)
+		text, err = strict.ReadThirdPartyConfig(filepath.Join(dir, dockerIgnoreFile))
+	}
+	var lines []string
+	if err == nil {
+		lines, err = ignorefile.ReadAll(bytes.NewReader(text))
+	}
+	if err == nil {
+		d.patterns, err = patternmatcher.New(lines)
+	}
+	if err != nil && enforced && !errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s: %w", dockerIgnoreFile, err)
+	}
+	if d.prefix != "" && d.lists("") {
+		d.patterns = nil
+	}
+	return d, nil
+}
+
+func (d *dockerIgnore) lists(name string) bool {
+	if d.patterns == nil {
+		return false
+	}
+	listed, _ := d.patterns.MatchesOrParentMatches(path.Join(d.prefix, name)) // New has checked the syntax
+	return listed
+}
+
+// skips reports whether an entry is left out.
+func (d *dockerIgnore) skips(e entry) bool {
+	if !d.lists(e.path) {
+		return false
+	}
+	if parent := path.Dir(e.path); parent == "." || !d.lists(parent) {
+		d.matched = append(d.matched, e.path)
+	}
+	if d.enforced && e.IsDir() && d.patterns.Exclusions() {
+		d.entered[e.path] = true
+		return false
+	}
+	return d.enforced
+}
+
+// prune drops the listed directories in which no exception has matched.
+func (d *dockerIgnore) prune(entries []entry) []entry {
+	for _, e := range slices.Backward(entries) {
+		if !d.entered[e.path] {
+			delete(d.entered, path.Dir(e.path))
+		}
+	}
+	return slices.DeleteFunc(entries, func(e entry) bool { return d.entered[e.path] })
+}
+
+// notes names the matches, because such a file often lists the dependencies that a Dockerfile would install.
+func (d *dockerIgnore) notes() []string {
+	const most = 10
+	if len(d.matched) == 0 {
+		return nil
+	}
+	names := strings.Join(d.matched[:min(len(d.matched), most)], ", ")
+	if len(d.matched) > most {
+		names += fmt.Sprintf(" and %d more", len(d.matched)-most)
+	}
+	if !d.enforced {
+		return []string{fmt.Sprintf(`container.add ships what %s lists (%s): set compatibility = "0.6", or list the paths in %s`, dockerIgnoreFile, names, ignoreFile)}
+	}
+	return []string{fmt.Sprintf("%s leaves out %s: if the program needs one, write !PATH in %s", dockerIgnoreFile, names, ignoreFile)}
+}
+
+// includesParent reports whether a rule with "!" names a directory above a path.
+func includesParent(rules gitignore.Rules, name string) bool {
+	for dir := path.Dir(name); dir != "." && dir != "/"; dir = path.Dir(dir) {
+		if ignored, matched := rules.Match(dir, true); matched {
+			return !ignored
+		}
+	}
+	return false
+}
