@@ -65,6 +65,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		ObjectFailures:      n.objects.Failures(),
 		InstanceFailures:    n.replicator.InstanceFailures(),
 		ContainerFailures:   n.replicator.ContainerFailures(),
+		ContainerFiles:      n.replicator.ContainerFiles(),
 		SandboxError:        n.replicator.SandboxError(),
 	}
 	facts.ClockVerdict, facts.ClockVerdictAge = n.gossip.ClusterTime().Verdict()

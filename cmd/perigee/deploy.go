@@ -205,6 +205,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 		return nil, err
 	}
 	if m.Container != nil {
+		printHints(stderr, fileWarnings(ctx, p, m.Name)) // this deploy is about to erase them
 		d.project.ContainerNodes, err = containerNodes(ctx, p, plan.Verdicts)
 		if err != nil {
 			return nil, err

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee/node/admin"
@@ -15,8 +16,17 @@ func shapeHints(ctx context.Context, p *admin.Person, function string) []admin.P
 	return hints
 }
 
+// fileWarnings returns the hints about the files of a function's containers.
+func fileWarnings(ctx context.Context, p *admin.Person, function string) []admin.Problem {
+	return slices.DeleteFunc(shapeHints(ctx, p, function), func(h admin.Problem) bool { return h.Kind != admin.ProblemContainerFiles })
+}
+
 func printHints(w io.Writer, hints []admin.Problem) {
 	for _, h := range hints {
-		fmt.Fprintf(w, "hint: %s\n", strings.ReplaceAll(h.Message, "\n", "\n  "))
+		label := "hint"
+		if h.Kind == admin.ProblemContainerFiles {
+			label = "warning"
+		}
+		fmt.Fprintf(w, "%s: %s\n", label, strings.ReplaceAll(h.Message, "\n", "\n  "))
 	}
 }

@@ -123,6 +123,7 @@ const (
 	ProblemManifestUnsupported ProblemKind = "manifest_unsupported" // a node's release does not know a key in a function's manifest
 	ProblemInstanceFailing     ProblemKind = "instance_failing"     // a function's single instance has crashed
 	ProblemContainerFailing    ProblemKind = "container_failing"    // a container has crashed, or cannot start
+	ProblemContainerFiles      ProblemKind = "container_files"      // a container has data in files that do not last, or cannot use the disk
 	ProblemSandboxDown         ProblemKind = "sandbox_down"         // the service that runs a node's containers does not respond
 	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
 	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine

@@ -19,7 +19,8 @@ func (c *Client) Routes(ctx context.Context, function string) (r Routes, err err
 	return r, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/routes", &r)
 }
 
-// Hints returns the entries of the cluster's status that say how its shape slows a function down.
+// Hints returns the entries of the cluster's status that say how its shape slows a function down, and which files its
+// containers lose.
 func (c *Client) Hints(ctx context.Context, function string) (hints []Problem, err error) {
 	return hints, c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/hints", &hints)
 }

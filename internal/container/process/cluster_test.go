@@ -29,6 +29,7 @@ func TestContainersServeThroughEveryGateway(t *testing.T) {
 	c.run("WebSockets reach the server", testWebSockets)
 	c.run("a crashed instance is replaced and reported", testCrash)
 	c.run("a revision that cannot start never goes live", testFailedStart)
+	c.run("written files are named and limited", testWrittenFiles)
 	c.run("each Lambda instance takes one request at a time", testLambda)
 	c.run("a running replica answers while a nearer one starts", testNearerStart)
 	c.run("probes are like the requests of clients", testProbes)

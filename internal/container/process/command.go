@@ -111,7 +111,7 @@ func (in *instance) awaitCommand(ctx context.Context) (status int, _ error) {
 			return 0, errors.New("the node is stopping")
 		case <-in.box.Done():
 			exit := in.box.Exit()
-			if exit.Err != nil || exit.OOM {
+			if exit.Err != nil || exit.OOM || exit.Evicted != "" {
 				return 0, in.exitError()
 			}
 			return exit.Code, nil

@@ -4,7 +4,7 @@
 // runtime takes one request at a time, so its pool grows with the load. An idle instance stops, and the next request
 // starts another. The revision stays loaded meanwhile, and Executor.Stopped says what that start will cost.
 //
-// Each instance has one goroutine, which starts, meters and stops it. A server has another for its watchdog. Close waits for
+// Each instance has one goroutine, which starts, meters and stops it. Others watch its files and its server. Close waits for
 // them. One lock guards all pools, because a start may stop the idle instance of another function to get its memory.
 package process
 

@@ -45,6 +45,7 @@ type instance struct {
 	output     *output
 	stdin      io.Reader // only a command may have one
 	calls      calls
+	uploads    uploadRoom
 	inService  context.Context // this context is canceled when the instance is retired
 	endService context.CancelFunc
 	drained    chan struct{} // this channel is closed when a retired instance has no requests
@@ -66,6 +67,7 @@ type instance struct {
 	stalled  bool // the server does not respond at the moment; see watchdog
 	readyAt  time.Time
 	usedAt   time.Time
+	data     string // see WrittenFiles.Data
 }
 
 func newInstance(p *pool) *instance {
@@ -86,6 +88,7 @@ func (in *instance) run() {
 	if in.server != nil {
 		in.pool.executor.goroutines.Go(in.server.watch)
 	}
+	in.pool.executor.goroutines.Go(in.watchFiles)
 	in.supervise()
 	in.stop()
 }
@@ -93,7 +96,7 @@ func (in *instance) run() {
 // create prepares the container and its network. Nothing runs yet.
 func (in *instance) create(ctx context.Context, args, env []string, stdout, stderr io.Writer) (err error) {
 	p := in.pool
-	in.box, err = p.executor.cfg.Sandbox.Create(ctx, sandbox.Spec{
+	in.box, err = p.executor.cfg.Sandbox.Create(ctx, p.withEnvironment(sandbox.Spec{
 		Layers: p.spec.Layers,
 		Args:   args,
 		Env:    env,
@@ -104,7 +107,7 @@ func (in *instance) create(ctx context.Context, args, env []string, stdout, stde
 		Stdin:  in.stdin,
 		Stdout: stdout,
 		Stderr: stderr,
-	})
+	}))
 	if err != nil {
 		return err
 	}
@@ -150,7 +153,7 @@ func (in *instance) start() error {
 	err = awaitReady(ctx)
 	switch {
 	case err == nil:
-		return nil
+		return in.refuseEmulator()
 	case errors.Is(ctx.Err(), context.DeadlineExceeded):
 		return fmt.Errorf("the container was not ready within %v (container.startup): %w", limit, err)
 	case ctx.Err() != nil && in.hasExited():
@@ -242,6 +245,7 @@ func stopSignal(name string) syscall.Signal {
 // close kills the processes that are left, and releases the instance's resources.
 func (in *instance) close() {
 	if in.box != nil {
+		in.reportErasedData()
 		in.box.Close()
 		_ = in.meter() // the instance has stopped anyway
 	}
@@ -299,6 +303,8 @@ func (in *instance) exitError() error {
 	switch {
 	case exit.Err != nil:
 		return exit.Err
+	case exit.Evicted != "":
+		return &runtime.GuestError{Kind: runtime.GuestTrap, Detail: "the container was killed, because " + exit.Evicted}
 	case exit.OOM:
 		return &runtime.GuestError{Kind: runtime.GuestMemory, Detail: fmt.Sprintf("the container needed more than %s of memory: raise limits.memory", in.pool.memory())}
 	}

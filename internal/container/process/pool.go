@@ -51,6 +51,8 @@ type pool struct {
 	usedAt    time.Time     // the latest time at which an instance was wanted
 	startTime time.Duration // the duration of the latest start
 
+	erasedData string // the latest data that has ended with an instance
+
 	failure  error // the latest crash or failed start
 	failedAt time.Time
 	failures int  // the number of consecutive failures

@@ -45,7 +45,7 @@ func (x *exchange) proxy(r *http.Request) error {
 		if err != nil {
 			return err
 		}
-		err = x.forward(in, r)
+		err = x.forward(in, in.limitUpload(r))
 		if !errors.Is(err, errNotListening) {
 			return err
 		}
@@ -75,6 +75,10 @@ func (x *exchange) forward(in *instance, r *http.Request) error {
 	resp, err := x.roundTrip(ctx, in, r)
 	if err != nil {
 		defer cancel()
+		if isRefusedUpload(r) {
+			http.Error(x, "the server has no room for this upload", http.StatusRequestEntityTooLarge)
+			return nil
+		}
 		if ctx.Err() != nil {
 			in.server.watchdog.lost.Store(true)
 		}

@@ -3,7 +3,6 @@ package process
 import (
 	"context"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"syscall"
@@ -103,7 +102,7 @@ func (s *server) awaitReady(ctx context.Context) error {
 	began := time.Now()
 	for !s.accepts(ctx) {
 		if !backoff.Sleep(ctx, pollInterval(began)) {
-			return fmt.Errorf("nothing accepts connections on port %d: listen on $PORT, or set container.port", s.port)
+			return s.instance.closedPortError(s.port)
 		}
 	}
 	return s.awaitApp(ctx, began)

@@ -111,6 +111,7 @@ type Local struct {
 	InstanceFailures []worker.InstanceFailure
 
 	ContainerFailures []worker.ContainerFailure
+	ContainerFiles    []worker.ContainerFiles
 	SandboxError      error // why the sandbox service does not respond
 }
 

@@ -13,6 +13,7 @@ import (
 const hintsTimeout = time.Second
 
 // Hints returns the entries of the cluster's status that say how its shape slows a function down, or puts its objects at risk.
+// They also name the files that its containers lose.
 func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem {
 	hints := []admin.Problem{}
 	fn := mon.Gossip.View().Desired.Functions[function]
@@ -31,6 +32,11 @@ func (mon *Monitor) Hints(ctx context.Context, function string) []admin.Problem 
 	// All gateways have the same remedy, so one is enough.
 	if i := slices.IndexFunc(problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemDistantGateway }); i >= 0 {
 		hints = append(hints, problems[i])
+	}
+	for _, p := range problems {
+		if p.Kind == admin.ProblemContainerFiles && p.Subject.Function == function {
+			hints = append(hints, p)
+		}
 	}
 	return hints
 }

@@ -131,6 +131,10 @@ func serveHTTP() {
 	server := &http.Server{Protocols: &http.Protocols{}}
 	server.Protocols.SetHTTP1(true)
 	server.Protocols.SetUnencryptedHTTP2(true)
+	server.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		c.(*net.TCPConn).SetReadBuffer(256 << 10) // so that the files keep up with what the node has sent
+		return ctx
+	}
 	go server.Serve(listener)
 	<-stopping.Done()
 	fmt.Println("stopping:", identity)

@@ -1,0 +1,41 @@
+package process_test
+
+import (
+	"fmt"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/node/admin"
+)
+
+func testWrittenFiles(t *testing.T, c cluster) {
+	c.deploy("files", inWDC, `container.disk = "64MiB"`, `container.scratch = ["/index/"]`)
+	if got := c.get("fra-1", "files/peer").body; strings.Count(got, "172.17.0.1") != 3 {
+		t.Errorf("the client's address and the trusted proxies are %q", got)
+	}
+	for _, name := range []string{"/index/a.db", "/srv/shop.db", "/srv/uploads/cv"} {
+		c.request("fra-1", http.MethodPut, "files/save?"+name, "content")
+	}
+	const named = `the database "/srv/shop.db" and the new files in "/srv/uploads"`
+	c.awaitProblem("wdc-1", admin.ProblemContainerFiles, "loses "+named)
+	c.await("the warning for a deploy", func() bool {
+		hints, _ := c.Member("fra-1").Client().Hints(t.Context(), "files")
+		return strings.Contains(fmt.Sprint(hints), named)
+	})
+
+	before := c.get("wdc-1", "files").body
+	if got := c.request("wdc-1", http.MethodPut, "files/save?/tmp/body", strings.Repeat("x", 96<<20)); got.status != http.StatusRequestEntityTooLarge {
+		t.Errorf("an upload beyond the limit: %d %s", got.status, got.body)
+	}
+	if c.get("wdc-1", "files").body != before {
+		t.Error("the upload has ended the instance")
+	}
+	c.request("fra-1", http.MethodPost, "files/exit", "x")
+	c.awaitLog("files", "erases "+named)
+
+	_, err := c.tryDeploy(admin.DeployOptions{}, "emulator", inWDC, `env.EXEC_AS = "aws-lambda-rie"`)
+	if err == nil || !strings.Contains(err.Error(), "Lambda emulator") {
+		t.Errorf("an entry script that starts the emulator: %v", err)
+	}
+}
