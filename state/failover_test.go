@@ -301,6 +301,16 @@ func TestOldAndNewProcessBothServeStateDuringUpgrade(t *testing.T) {
 	}
 }
 
+func TestReleasedProcessFindsTheNewPrimaryWithAFrozenView(t *testing.T) {
+	simulate(t, []perigee.NodeID{"fra-1", "fra-2", "fra-3"}, func(w *world) {
+		w.settled(GuaranteeMajority)
+		w.awaitPrimary("fra-1")
+		w.ownViews.Store(perigee.NodeID("fra-1"), w.View())
+		w.service("fra-1").Release()
+		w.want("fra-1", "PUT", key, "before the next process serves", 204, "")
+	})
+}
+
 // flipBit damages every copy of a value in a node's files.
 func (w *world) flipBit(id perigee.NodeID, value string) {
 	paths := w.filesWith(id, value)

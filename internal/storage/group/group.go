@@ -90,6 +90,7 @@ type Service struct {
 	meters           sync.Map // by function: its *trafficMeter, while this node is the primary
 	reportedMoves    sync.Map // by function: the time of the last move that was passed to Config.Moved
 	moves            sync.Map // by Key: a pointer to the destination of the move that this node is carrying out
+	successors       sync.Map // by Key: the NodeID to which Release has left a group
 	resigned         sync.Map // the functions with a single instance that Release has left to another primary
 	sockets          openSockets
 	admission        admission

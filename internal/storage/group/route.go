@@ -109,6 +109,9 @@ func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
 		}
 	}
 	if h := key.LatestHome(v); h != nil {
+		if successor, ok := s.successors.Load(key); ok && h.Node == s.cfg.Self.ID {
+			return successor.(perigee.NodeID)
+		}
 		return h.Node
 	}
 	return ""

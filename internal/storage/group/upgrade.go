@@ -42,6 +42,7 @@ func (s *Service) Release() {
 		for _, g := range st.Replicas.Groups() {
 			all.Go(func() {
 				g.Resign(ctx)
+				s.noteSuccessor(ctx, g)
 				s.awaitSuccessor(ctx, g)
 			})
 		}
@@ -50,6 +51,24 @@ func (s *Service) Release() {
 	s.releasedAt.Store(new(time.Now()))
 	s.dirReleased.Store(true)
 	s.Close()
+}
+
+// noteSuccessor remembers where to send calls if the View is frozen while it still names this node. The next process cannot
+// tell, because the other replicas do not connect to it until it serves.
+func (s *Service) noteSuccessor(ctx context.Context, g *replica.Group) {
+	if h := KeyOf(g).LatestHome(s.cfg.View()); h == nil || h.Node != s.cfg.Self.ID || g.Status().Voters() < 2 {
+		return
+	}
+	for g.Status().Leader == "" && backoff.Sleep(ctx, leaderPollInterval) {
+	}
+	status := g.Status()
+	successor := status.Leader
+	for _, m := range status.Members {
+		if (successor == "" || successor == s.cfg.Self.ID) && m.Voter {
+			successor = m.Node // any other voter redirects to the winner of the election
+		}
+	}
+	s.successors.Store(KeyOf(g), successor)
 }
 
 // awaitSuccessor waits until the View names the new primary of a function with a single instance. The View is about to be
