@@ -24,7 +24,7 @@ type Applied struct {
 	After, Before *Deployed
 	// NewRevision reports that a deployment record was signed together with its revision, or with its split's candidate.
 	NewRevision bool
-	// ByRestore reports that a restore wrote the deployment record, to end a traffic split or a failed rollout.
+	// ByRestore reports that a restore wrote the deployment record, to end a traffic split or a rollout.
 	ByRestore bool
 }
 

@@ -103,7 +103,7 @@ func (p *Past) Person(id perigee.KeyID) (Person, bool) { return p.core.state.aut
 func (p *Past) Until() record.HLC { return p.latestTimestamp }
 
 // RollBack makes an earlier revision of a function live in the new epoch started by genesis, and keeps the function's
-// current placement. It takes effect in Continue.
+// current placement. It skips the stages of a rollout, in which the replaced revision would serve. It takes effect in Continue.
 func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID) error {
 	first, err := record.Decode(genesis)
 	if err != nil {
@@ -113,7 +113,7 @@ func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function st
 	if fn == nil || l == nil || l.digestByRevisionID[to].IsZero() {
 		return fmt.Errorf("the backup has no revision %s of %s", to, function)
 	}
-	ptr := &record.Pointer{Function: function, Revision: l.digestByRevisionID[to], Past: p.core.Past(function)}
+	ptr := &record.Pointer{Function: function, Revision: l.digestByRevisionID[to], Rollout: rolloutAllAtOnce, Past: p.core.Past(function)}
 	if !reflect.DeepEqual(fn.Policy(), &l.revisions[ptr.Revision].revision.Manifest.Placement) {
 		ptr.Placement = fn.Policy()
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/test/member"
 	"github.com/perigee-edge/perigee/node/join"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // Only an operator's key can restore. The first node gets only the data that it is allowed to store.
@@ -77,6 +78,30 @@ func TestRestoringBackupNeedsOperatorKeyAndInvalidatesOldTokens(t *testing.T) {
 	member.WantErr(t, "a token of the epoch before", err, "does not know this token")
 	if raw, err := join.Follow(t.Context(), unused.Addrs, s.membership.GenesisRecord); err != nil || !bytes.Equal(raw, again.membership.GenesisRecord) {
 		t.Errorf("the cluster's present epoch: %v", err)
+	}
+}
+
+func TestRestoredClusterDoesNotRepeatAFinishedRollout(t *testing.T) {
+	s := newSingle(t)
+	s.declare(s.pack("shop", guest("old"), perigee.Policy{}))
+	live := s.declare(s.pack("shop", guest("new"), perigee.Policy{}))
+	var file bytes.Buffer
+	if err := s.adminAPI.Backups.Write(t.Context(), &file, false); err != nil {
+		t.Fatal(err)
+	}
+	cfg := join.RestoreConfig{FoundConfig: join.FoundConfig{Dir: join.Dir(t.TempDir()), Region: "fra"}, Operator: s.operator, Backup: bytes.NewReader(file.Bytes())}
+	if _, err := join.Restore(t.Context(), cfg); err != nil {
+		t.Fatal(err)
+	}
+	again := &single{t: t, dir: cfg.Dir, operator: s.operator}
+	again.open()
+	fn := again.View().Desired.Functions["shop"]
+	rollout := placement.NewRollouts(again.View()).Of(fn, placement.Plan{Holders: []perigee.NodeID{"fra-1", "syd-1"}}, "")
+	if fn.Live.ID != live.ID || rollout != nil || len(fn.Kept) != 1 {
+		t.Errorf("revision %s is live with the rollout %+v and %d others, want %s everywhere and one other", fn.Live.ID, rollout, len(fn.Kept), live.ID)
+	}
+	if journal := again.adminAPI.Backups.Journal.Export(); !bytes.Contains(journal, []byte("kept the live revision")) {
+		t.Errorf("the history does not explain the restore's record: %s", journal)
 	}
 }
 

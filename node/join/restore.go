@@ -151,6 +151,17 @@ func opensAccess(fn *perigee.Function, to perigee.RevisionID) bool {
 	return slices.ContainsFunc(fn.Kept, func(rev *perigee.Revision) bool { return rev.ID == to && OpensAccess(&fn.Live.Manifest, &rev.Manifest) })
 }
 
+func hasFallback(list []backup.Fallback, fn *perigee.Function) bool {
+	return slices.ContainsFunc(list, func(f backup.Fallback) bool { return f.Function == fn.Name })
+}
+
+// repeatsFinishedRollout reports whether new nodes, which have no canary results, would needlessly serve an earlier revision
+// while they test the live one. A backup without a journal is from a release that did not list failed rollouts.
+func (r *Restored) repeatsFinishedRollout(fn *perigee.Function) bool {
+	finished := r.Backup.journal != nil && !hasFallback(r.NotRolledBack, fn)
+	return finished && fn.Rollout != placement.RolloutAll && len(fn.Kept) > 0 && len(fn.Conflicts) == 0 // a new record would hide a conflict
+}
+
 // amendRecords adds the first records of the new epoch.
 func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err error) {
 	out.Backup.Fallbacks = slices.DeleteFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool {
@@ -167,13 +178,15 @@ func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err e
 	}
 	// A backup has neither the code of a split's candidate nor the nodes' verdict on it.
 	for _, fn := range out.Backup.metadataHistory.Desired().ByName() {
-		if fn.Split == nil || slices.ContainsFunc(out.Backup.Fallbacks, func(f backup.Fallback) bool { return f.Function == fn.Name }) {
+		if hasFallback(out.Backup.Fallbacks, fn) || fn.Split == nil && !out.repeatsFinishedRollout(fn) {
 			continue
 		}
 		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, fn.Name, fn.Live.ID); err != nil {
 			return err
 		}
-		out.EndedSplits = append(out.EndedSplits, fn.Name)
+		if fn.Split != nil {
+			out.EndedSplits = append(out.EndedSplits, fn.Name)
+		}
 	}
 	var later []*gossip.Past
 	for _, b := range cfg.Later {

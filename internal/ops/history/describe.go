@@ -85,6 +85,8 @@ func (e *entry) describeDeployment(a gossip.Applied) {
 	case after.Revision == nil:
 		e.Action = admin.ActionRemove
 		return
+	case a.ByRestore && !e.Partial && e.Previous == "" && before.Split == nil:
+		e.Action, e.Detail = admin.ActionPromote, "the restore kept the live revision"
 	case a.ByRestore:
 		e.Action, e.Detail = admin.ActionRollback, "the restore ended a traffic split or a failed rollout"
 	case split != "" && split != describeSplit(before.Split):
