@@ -61,7 +61,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab fuzz mutants bombs test-object-calls test-releases test-moves release test-systemd
+	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-moves release test-systemd
 
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
@@ -123,6 +123,15 @@ test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, 
 .PHONY: lab
 lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHORT=1 runs a subset
 	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 $(if $(SHORT),-short -p 2,-p 1)' ./internal/test/lab/...
+
+# Another build gets its own cache, because releases delete each other's compiled code.
+lifeflags = $(if $(SHORT),-short) -parallel $(or $(PARALLEL),2) -seeds '$(SEED)' -events '$(EVENTS)' -nodes $(or $(NODES),0) \
+	-soak $(or $(SOAK),0) $(if $(BINARY),-cache $(dir $(abspath $(BINARY)))cache)
+
+.PHONY: test-life
+test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed ## take a cluster with users through maintenance and faults (Linux, root; SEED, EVENTS, NODES, SOAK, BINARY, SHORT)
+	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LIFE=$(abspath $(or $(BINARY),bin/perigee)) \
+		go test -trimpath -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestLife$$' $(lifeflags)
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule

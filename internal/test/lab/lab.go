@@ -186,8 +186,7 @@ func (l *Lab) Heal() {
 // Close kills all processes and removes the network. Call it only once.
 func (l *Lab) Close() error {
 	for _, n := range l.Nodes() {
-		n.Kill()
-		n.killOrphans()
+		n.KillAll()
 	}
 	l.net.close()
 	for _, n := range l.Nodes() {

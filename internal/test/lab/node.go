@@ -197,16 +197,25 @@ func (n *Node) Kill() {
 	_ = n.signalAndWait(context.Background(), syscall.SIGKILL)
 }
 
-// killOrphans kills the remaining processes in the node's directory. Processes started by an upgrade are not
-// children of the lab.
-func (n *Node) killOrphans() {
+// KillAll is like Kill, but also sends SIGKILL to the node's other Processes.
+func (n *Node) KillAll() {
+	n.Kill()
+	for _, pid := range n.Processes() {
+		_ = syscall.Kill(pid, syscall.SIGKILL)
+	}
+}
+
+// Processes returns the IDs of the processes in the node's directory. They include those started by an upgrade, which are
+// not children of the lab.
+func (n *Node) Processes() (pids []int) {
 	links, _ := filepath.Glob("/proc/[0-9]*/cwd")
 	for _, link := range links {
 		pid, err := strconv.Atoi(filepath.Base(filepath.Dir(link)))
 		if cwd, _ := os.Readlink(link); err == nil && pid != os.Getpid() && cwd == n.Dir {
-			_ = syscall.Kill(pid, syscall.SIGKILL)
+			pids = append(pids, pid)
 		}
 	}
+	return pids
 }
 
 // Stop sends SIGTERM to the background process, waits for it and returns its exit error.

@@ -51,7 +51,7 @@ const (
 // Create creates a cluster with one node. The flags are passed to `cluster init`.
 func Create(ctx context.Context, l *lab.Lab, id perigee.NodeID, region perigee.Region, flags ...string) (*Cluster, error) {
 	c := &Cluster{Lab: l}
-	m, err := c.newMember(id, region, lab.NodeConfig{})
+	m, err := NewMember(c.Lab, id, region, lab.NodeConfig{})
 	if err != nil {
 		return nil, err
 	}
@@ -82,7 +82,7 @@ func (c *Cluster) Token(ctx context.Context, region perigee.Region, flags ...str
 
 // JoinWithToken is like Join but uses an existing token.
 func (c *Cluster) JoinWithToken(ctx context.Context, token string, id perigee.NodeID, region perigee.Region, machine lab.NodeConfig, flags ...string) (*Member, error) {
-	m, err := c.newMember(id, region, machine)
+	m, err := NewMember(c.Lab, id, region, machine)
 	if err != nil {
 		return nil, err
 	}
@@ -92,8 +92,9 @@ func (c *Cluster) JoinWithToken(ctx context.Context, token string, id perigee.No
 	return m, c.register(ctx, m)
 }
 
-func (c *Cluster) newMember(id perigee.NodeID, region perigee.Region, config lab.NodeConfig) (*Member, error) {
-	n, err := c.Lab.NodeWithConfig(string(id), region, config)
+// NewMember creates a machine with an admin client, and starts nothing.
+func NewMember(l *lab.Lab, id perigee.NodeID, region perigee.Region, config lab.NodeConfig) (*Member, error) {
+	n, err := l.NodeWithConfig(string(id), region, config)
 	if err != nil {
 		return nil, err
 	}

@@ -1,0 +1,207 @@
+//go:build linux
+
+package life
+
+import (
+	"cmp"
+	"fmt"
+	"os"
+	"slices"
+	"strings"
+	"sync"
+	"syscall"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/test/lab"
+	"github.com/perigee-edge/perigee/internal/test/lab/cluster"
+)
+
+const (
+	maxNodes = 5
+	diskSize = 4 << 30 // in memory, so that runs do not wait for each other's syncs
+)
+
+type machine = cluster.Member
+
+// fleet has the machines of a run. Only members, gateways and console may be called from other goroutines.
+type fleet struct {
+	r        *run
+	codeDir  string           // compiled code, which all nodes share to save CPU time
+	regions  []perigee.Region // of all five nodes, in the order in which they join
+	created  map[perigee.Region]int
+	settings string    // lines for each node.toml
+	lostAt   time.Time // when machines were lost for good; zero once the cluster has settled
+
+	mu       sync.Mutex
+	machines []*machine
+	impaired []*machine // the operator avoids these
+}
+
+func newFleet(r *run, codeDir string) *fleet {
+	r.must(os.MkdirAll(codeDir, 0o700))
+	return &fleet{
+		r:       r,
+		codeDir: codeDir,
+		regions: append(slices.Clone(userRegions), userRegions[r.rng.IntN(len(userRegions))], "lon"),
+		created: map[perigee.Region]int{},
+	}
+}
+
+func (f *fleet) members() []*machine {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return slices.Clone(f.machines)
+}
+
+func (f *fleet) except(some ...*machine) []*machine {
+	return filter(f.members(), func(m *machine) bool { return !slices.Contains(some, m) })
+}
+
+func (f *fleet) in(region perigee.Region) []*machine {
+	return filter(f.members(), func(m *machine) bool { return m.Region == region })
+}
+
+// setMembers changes the machines that the operator and the users know.
+func (f *fleet) setMembers(machines []*machine) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.machines = machines
+}
+
+func (f *fleet) setImpaired(machines ...*machine) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.impaired = machines
+}
+
+// gateways stands for DNS without health checks. It returns the addresses of all members, nearest first.
+func (f *fleet) gateways(client *lab.Node) (addrs []string) {
+	machines := f.members()
+	slices.SortStableFunc(machines, func(a, b *machine) int {
+		return cmp.Compare(f.r.lab.RTT(client, a.Node), f.r.lab.RTT(client, b.Node))
+	})
+	for _, m := range machines {
+		addrs = append(addrs, m.Addr().String()+":443")
+	}
+	return addrs
+}
+
+// console returns the machine on which the operator works.
+func (f *fleet) console() *machine {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.machines[max(0, slices.IndexFunc(f.machines, func(m *machine) bool { return !slices.Contains(f.impaired, m) }))]
+}
+
+// found makes a new machine the only member, with a command that creates or restores a cluster.
+func (f *fleet) found(region perigee.Region, command ...string) {
+	m := f.create(region)
+	_, err := f.r.tryOn(m, append(command, "--region", string(m.Region), "--id", string(m.ID))...)
+	f.r.must(err)
+	f.shell(m, "cp operator.key ..")
+	f.configure(m)
+	f.start(m, f.r.program)
+	f.setMembers([]*machine{m})
+}
+
+// growTo adds nodes in the first regions that lack one.
+func (f *fleet) growTo(nodes int) {
+	wanted := map[perigee.Region]int{}
+	for _, region := range f.regions {
+		wanted[region]++
+		if len(f.members()) < nodes && len(f.in(region)) < wanted[region] {
+			f.join(region)
+		}
+	}
+}
+
+func (f *fleet) join(region perigee.Region) {
+	token := strings.TrimSpace(f.r.perigee("token", "create", "--region", string(region)))
+	m := f.create(region)
+	f.shell(m, `echo 'data_dir = "data"' > node.toml`)
+	f.configure(m)
+	f.start(m, f.r.program, "--join", token, "--id", string(m.ID))
+	f.setMembers(append(f.members(), m))
+}
+
+func (f *fleet) create(region perigee.Region) *machine {
+	f.created[region]++
+	m, err := cluster.NewMember(f.r.lab, perigee.NodeID(fmt.Sprintf("%s-%d", region, f.created[region])), region, lab.NodeConfig{Disk: diskSize})
+	f.r.must(err)
+	f.shell(m, "[ ! -e ../operator.key ] || cp ../operator.key .")
+	return m
+}
+
+func (f *fleet) configure(m *machine) {
+	f.shell(m, `echo "$1" >> node.toml && mkdir -p -m 700 data && ln -sT "$2" data/code`, f.settings, f.codeDir)
+}
+
+// shell runs a script in a machine's directory, whose files are not visible elsewhere.
+func (f *fleet) shell(m *machine, script string, args ...string) {
+	_, err := m.Run(f.r.ctx, "sh", append([]string{"-c", script, "sh"}, args...)...)
+	f.r.must(err)
+}
+
+func (f *fleet) start(m *machine, program string, flags ...string) {
+	f.launch(m, program, flags...)
+	f.awaitReady(m)
+}
+
+func (f *fleet) launch(m *machine, program string, flags ...string) {
+	f.r.logf("starting %s", m.ID)
+	f.r.must(m.StartProgram(program, append([]string{"node", "run"}, flags...)...))
+}
+
+func (f *fleet) startAll(machines ...*machine) {
+	for _, m := range machines {
+		f.launch(m, f.r.program)
+	}
+	for _, m := range machines {
+		f.awaitReady(m)
+	}
+}
+
+func (f *fleet) awaitReady(m *machine) {
+	f.r.await(string(m.ID)+" to be ready", func() error {
+		f.r.must(errorIf(len(m.Processes()) == 0, "%s has exited:\n%s", m.ID, m.LogTail()))
+		s, err := m.Client.Status(f.r.ctx)
+		return cmp.Or(err, errorIf(!s.Ready, "%s", s.Why))
+	})
+}
+
+// stop stops nodes at the same time, as systemd would.
+func (f *fleet) stop(machines ...*machine) {
+	f.setImpaired(machines...)
+	for _, m := range machines {
+		f.r.logf("stopping %s", m.ID)
+		s, err := m.Client.Status(f.r.ctx) // an upgrade changes the process
+		f.r.must(cmp.Or(err, errorIf(s.PID <= 0, "%s reports no process", m.ID)))
+		f.r.must(syscall.Kill(s.PID, syscall.SIGTERM))
+	}
+	f.awaitExit(machines...)
+}
+
+// cutPower makes machines silent until the lab is healed. Their unsynced writes survive.
+func (f *fleet) cutPower(machines ...*machine) {
+	f.setImpaired(machines...)
+	f.r.lab.Partition(labNodes(machines), f.r.lab.Nodes())
+	for _, m := range machines {
+		f.r.logf("cutting the power of %s", m.ID)
+		m.KillAll()
+	}
+	f.awaitExit(machines...)
+}
+
+func (f *fleet) awaitExit(machines ...*machine) {
+	for _, m := range machines {
+		f.r.await(string(m.ID)+" to exit", func() error { return errorIf(m.Running() || len(m.Processes()) > 0, "it is running") })
+	}
+}
+
+func labNodes(machines []*machine) (nodes []*lab.Node) {
+	for _, m := range machines {
+		nodes = append(nodes, m.Node)
+	}
+	return nodes
+}

@@ -1,0 +1,122 @@
+// A club's site. POST /STORE writes the ID in its body, and GET /stored/STORE lists the IDs. The header Versions names the
+// revisions and the secret that took part in a response.
+import { DurableObject } from 'cloudflare:workers';
+
+interface Env {
+  VERSION: string;
+  SECRET: string;
+  PAYMENT_API: string;
+  SESSIONS: KVNamespace;
+  DB: D1Database;
+  PHOTOS: R2Bucket;
+  MAIL: Queue<string>;
+  PRICES: Fetcher;
+  ROOMS: DurableObjectNamespace<Room>;
+}
+
+type Row = { id: string };
+
+export class Room extends DurableObject<Env> {
+  constructor(ctx: DurableObjectState, env: Env) {
+    super(ctx, env);
+    ctx.storage.sql.exec('CREATE TABLE IF NOT EXISTS messages (id TEXT)');
+  }
+
+  add(id: string): string {
+    this.ctx.storage.sql.exec('INSERT INTO messages VALUES (?)', id);
+    return this.env.VERSION;
+  }
+
+  list(): string[] {
+    return this.ctx.storage.sql.exec<Row>('SELECT id FROM messages').toArray().map((row) => row.id);
+  }
+
+  fetch(): Response {
+    const [client, server] = Object.values(new WebSocketPair());
+    this.ctx.acceptWebSocket(server);
+    return new Response(null, { status: 101, webSocket: client });
+  }
+
+  webSocketMessage(socket: WebSocket, id: string): void {
+    socket.send(this.add(id));
+  }
+}
+
+const insert = (env: Env, table: string, id: string) => env.DB.prepare(`INSERT INTO ${table} VALUES (?)`).bind(id);
+
+async function textOf(pending: Promise<Response>): Promise<string> {
+  const response = await pending;
+  if (!response.ok) throw new Error(`${response.url}: ${response.status} ${await response.text()}`);
+  return response.text();
+}
+
+async function stored(env: Env, store: string, room: string, cursor?: string): Promise<string[]> {
+  switch (store) {
+    case 'rooms':
+      return env.ROOMS.getByName(room).list();
+    case 'sessions': {
+      const page = await env.SESSIONS.list({ cursor });
+      return page.keys.map((key) => key.name).concat(page.list_complete ? [] : await stored(env, store, room, page.cursor));
+    }
+    case 'photos': {
+      const page = await env.PHOTOS.list({ cursor });
+      return page.objects.map((photo) => photo.key).concat(page.truncated ? await stored(env, store, room, page.cursor) : []);
+    }
+  }
+  return (await env.DB.prepare(`SELECT id FROM ${store}`).all<Row>()).results.map((row) => row.id);
+}
+
+async function handle(request: Request, env: Env): Promise<Response> {
+  const [, section, name, room] = new URL(request.url).pathname.split('/');
+  const id = request.method === 'POST' ? await request.text() : '';
+  const versions = [env.VERSION, env.SECRET];
+  switch (`${request.method} /${section}`) {
+    case 'GET /stored':
+      return Response.json(await stored(env, name, room));
+    case 'GET /rooms':
+      return env.ROOMS.getByName(name).fetch(request);
+    case 'GET /about':
+      break;
+    case 'GET /home':
+      await env.SESSIONS.get('visitor');
+      await env.DB.prepare('SELECT id FROM notes ORDER BY rowid DESC LIMIT 10').all();
+      break;
+    case 'POST /sessions':
+      await env.SESSIONS.put(id, 'member', { expirationTtl: 86400 });
+      break;
+    case 'POST /notes':
+      await insert(env, 'notes', id).run();
+      await env.MAIL.send(id);
+      break;
+    case 'POST /photos': {
+      const photo = id.repeat(200);
+      await env.PHOTOS.put(id, photo);
+      if ((await (await env.PHOTOS.get(id))?.text()) !== photo) throw new Error('the stored photo differs');
+      break;
+    }
+    case 'POST /payments':
+      await textOf(env.PRICES.fetch('https://prices/annual'));
+      await textOf(fetch(`${env.PAYMENT_API}/${id}`, { method: 'POST' }));
+      await insert(env, 'payments', id).run();
+      break;
+    case 'POST /rooms':
+      versions.push(await env.ROOMS.getByName(name).add(id));
+      break;
+    default:
+      return new Response('Not found', { status: 404 });
+  }
+  return new Response('ok', { headers: { versions: versions.join(' ') } });
+}
+
+export default {
+  fetch(request: Request, env: Env): Promise<Response> {
+    if (request.url.includes('/invoices/')) throw new Error('this route has a bug');
+    return handle(request, env).catch((error) => new Response(`club: ${error}`, { status: 500 }));
+  },
+  async queue(batch: MessageBatch<string>, env: Env): Promise<void> {
+    await env.DB.batch(batch.messages.map((message) => insert(env, 'mails', message.body)));
+  },
+  async scheduled(event: ScheduledController, env: Env): Promise<void> {
+    await insert(env, 'ticks', String(event.scheduledTime)).run();
+  },
+};

@@ -1,0 +1,5 @@
+CREATE TABLE notes (id TEXT);
+CREATE TABLE payments (id TEXT);
+-- Triggers run at least once, so their tables ignore repetitions.
+CREATE TABLE mails (id TEXT PRIMARY KEY ON CONFLICT IGNORE);
+CREATE TABLE ticks (id TEXT PRIMARY KEY ON CONFLICT IGNORE);
