@@ -114,6 +114,9 @@ func (r *run) loseMajority() {
 		return errorIf(len(replicas) != 3, "the state has %v", g)
 	})
 	survivor := r.anyOf(replicas)
+	if testing.Short() { // repeated events must not change the sequence
+		survivor = replicas[0]
+	}
 	r.lose(filter(replicas, func(m *machine) bool { return m != survivor })...)
 }
 

@@ -117,7 +117,7 @@ func (f *fleet) growTo(nodes int) {
 }
 
 func (f *fleet) join(region perigee.Region) {
-	token := strings.TrimSpace(f.r.perigee("token", "create", "--region", string(region)))
+	token := strings.TrimSpace(f.r.perigee("token", "create", "--region", string(region), "--signer", "yes")) // any node may be the last
 	m := f.create(region)
 	f.shell(m, `echo 'data_dir = "data"' > node.toml`)
 	f.configure(m)

@@ -23,7 +23,7 @@ const (
 
 var (
 	// remedyPattern matches the commands with which an operator accepts a loss and carries on.
-	remedyPattern = regexp.MustCompile("`perigee ((?:state (?:promote|discard|move)|node rm|backup (?:resolve|enable)) [^`]+)`")
+	remedyPattern = regexp.MustCompile("`perigee ((?:state (?:promote|discard|move)|node rm|restore --resume|backup (?:resolve|enable)) [^`]+)`")
 	cellPattern   = regexp.MustCompile(`^state (promote|move) \S+@`)
 
 	// These problems describe the recent past or the test's machine, and need no remedy.
@@ -91,7 +91,7 @@ func (r *run) remedy(p admin.Problem) string {
 	match := remedyPattern.FindStringSubmatch(p.Message)
 	switch {
 	case match == nil,
-		strings.HasPrefix(match[1], "state promote") && r.fleet.lostAt.IsZero(),
+		(strings.HasPrefix(match[1], "state promote") || strings.HasPrefix(match[1], "restore")) && r.fleet.lostAt.IsZero(),
 		slices.ContainsFunc(r.fleet.members(), func(m *machine) bool { return match[1] == "node rm "+string(m.ID) }):
 		return ""
 	}
@@ -132,7 +132,7 @@ func (r *run) operate(command string) error {
 func (r *run) runRemedy(command string) error {
 	console := r.fleet.console()
 	r.checkOnce("commands_for_cells", errorIf(cellPattern.MatchString(command), "the owner has to run `perigee %s`", command))
-	args := strings.Fields(strings.NewReplacer("FUNCTION", club, "NODE", string(console.ID)).Replace(command))
+	args := strings.Fields(strings.NewReplacer("FUNCTION", club, "SOURCE", "s3:vault", "NODE", string(console.ID)).Replace(command))
 	_, err := r.tryOn(console, args...)
 	if strings.HasPrefix(command, "state promote") && !r.fleet.lostAt.IsZero() {
 		r.journal.announceLoss(r.fleet.lostAt.Add(-allowing(replicationLag)))
