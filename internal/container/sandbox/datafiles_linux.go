@@ -31,12 +31,15 @@ var (
 	mediaFile = regexp.MustCompile(`(?i)\.(jpe?g|png|gif|webp|avif|heic|pdf|docx?|xlsx?|pptx?|od[ts]|csv|zip|mp[34]|mov|webm)$`)
 )
 
-// findData looks for the files that their owner would miss. A file that is older than the instance was only copied from
-// the image, for example by chown.
+// findData looks for the files that their owner would miss. A file that is older than the instance, and unchanged since its
+// start, was only copied from the image, for example by chown.
 func (l *writableLayer) findData(created time.Time, q DataQuery) (found Data, err error) {
 	err = l.walk(func(e *layerEntry) bool {
 		name := strings.TrimSuffix(e.path, "-wal") // SQLite may have changed only its log so far
 		modified := time.Unix(e.Mtim.Unix()).Add(fileClockLag)
+		if changed := time.Unix(e.Ctim.Unix()); !q.Ready.IsZero() && changed.After(q.Ready) {
+			modified = changed // sync clients and archives give a new file its original time
+		}
 		switch {
 		case slices.Contains(q.Scratch, name):
 			return false
