@@ -131,6 +131,7 @@ func (e *Executor) Reload(ctx context.Context, spec Spec) (err error) {
 	}
 	if old := e.pools[id]; old != nil {
 		p.pinned, p.startTime = old.pinned, max(p.startTime, old.startTime)
+		p.erasedData = old.writtenFilesLocked().Data
 		old.closeLocked()
 	}
 	e.pools[id], p.loaded = p, true

@@ -34,18 +34,22 @@ func (e *Executor) WrittenFiles() (all []WrittenFiles) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	for _, p := range e.pools {
-		files := WrittenFiles{Revision: p.spec.Revision, Data: p.erasedData}
-		for _, in := range p.instances {
-			if in.state != starting {
-				files.Data, files.Fallback = cmp.Or(in.data, files.Data), cmp.Or(in.box.DiskFallback(), files.Fallback)
-			}
-		}
-		if p.loaded && files.Data+files.Fallback != "" {
+		if files := p.writtenFilesLocked(); p.loaded && files.Data+files.Fallback != "" {
 			all = append(all, files)
 		}
 	}
 	slices.SortFunc(all, func(a, b WrittenFiles) int { return cmp.Compare(a.Revision.Manifest.Name, b.Revision.Manifest.Name) })
 	return all
+}
+
+func (p *pool) writtenFilesLocked() WrittenFiles {
+	files := WrittenFiles{Revision: p.spec.Revision, Data: p.erasedData}
+	for _, in := range p.instances {
+		if in.state != starting {
+			files.Data, files.Fallback = cmp.Or(in.data, files.Data), cmp.Or(in.box.DiskFallback(), files.Fallback)
+		}
+	}
+	return files
 }
 
 // watchFiles looks for data in the writable layer while the instance is in service.

@@ -2,10 +2,12 @@ package process_test
 
 import (
 	"fmt"
+	"io"
 	"net/http"
 	"strings"
 	"testing"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -28,6 +30,13 @@ func testWrittenFiles(t *testing.T, c cluster) {
 	if got := c.request("wdc-1", http.MethodPut, "files/save?/tmp/body", strings.Repeat("x", 96<<20)); got.status != http.StatusRequestEntityTooLarge {
 		t.Errorf("an upload beyond the limit: %d %s", got.status, got.body)
 	}
+	photo, status := strings.Repeat("x", 900<<10), http.StatusOK
+	for i := 0; i < 80 && status == http.StatusOK; i++ {
+		status = c.request("wdc-1", http.MethodPut, fmt.Sprint("files/save?/tmp/", i), photo).status
+	}
+	if status != http.StatusRequestEntityTooLarge {
+		t.Errorf("many smaller uploads beyond the limit: %d", status)
+	}
 	if c.get("wdc-1", "files").body != before {
 		t.Error("the upload has ended the instance")
 	}
@@ -38,4 +47,36 @@ func testWrittenFiles(t *testing.T, c cluster) {
 	if err == nil || !strings.Contains(err.Error(), "Lambda emulator") {
 		t.Errorf("an entry script that starts the emulator: %v", err)
 	}
+}
+
+func testUploadDuringReplacement(t *testing.T, c cluster) {
+	set := func(value string) {
+		if _, _, err := c.Operator().SetSecret(t.Context(), "album", "GREETING", []byte(value), &perigee.Policy{}); err != nil {
+			t.Fatal(err)
+		}
+	}
+	set("old")
+	c.deploy("album", `secrets = ["GREETING"]`, `limits.timeout = "2m"`)
+	body, upload := io.Pipe()
+	defer upload.Close()
+	client, done := c.client("fra-1"), make(chan error, 1)
+	go func() {
+		resp, err := client.Post("https://album.localhost/save?/uploads/slow", "multipart/form-data", body)
+		if err == nil {
+			resp.Body.Close()
+		}
+		done <- err
+	}()
+	upload.Write(make([]byte, 1<<20))
+	c.request("fra-1", http.MethodPut, "album/save?/album.db", "content")
+	const erased = `album loses the database "/album.db"`
+	c.awaitProblem("fra-1", admin.ProblemContainerFiles, erased)
+	set("new")
+	c.awaitGreeting("album", "new")
+	c.awaitProblem("fra-1", admin.ProblemContainerFiles, erased)
+	upload.Close()
+	if err := <-done; err != nil {
+		t.Fatal(err)
+	}
+	c.awaitProblem("fra-1", admin.ProblemContainerFiles, `album loses the new files in "/uploads"`) // the new instance has the file
 }

@@ -18,6 +18,7 @@ func TestContainerIsAFunctionLikeAnyOther(t *testing.T) {
 	c := startCluster(t, 64*perigee.GiB, "fra")
 	c.run("it scales to zero and back, unless it is kept warm", testScaleToZero)
 	c.run("a new secret replaces the instance after its requests", testSecrets)
+	c.run("an unfinished upload and the warning pass to the next instance", testUploadDuringReplacement)
 	c.run("it has bindings, calls, triggers and a release command", testBindings)
 	c.run("splits and rollbacks choose the revision", testRevisions)
 	c.run("a server that is not ready fails the deploy", testNotReady)

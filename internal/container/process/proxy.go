@@ -45,6 +45,11 @@ func (x *exchange) proxy(r *http.Request) error {
 		if err != nil {
 			return err
 		}
+		if err := x.receiveBody(r); err != nil {
+			in.pool.release(in)
+			return err
+		}
+		in = x.switchIfRetired(r.Context(), in)
 		err = x.forward(in, in.limitUpload(r))
 		if !errors.Is(err, errNotListening) {
 			return err
@@ -61,9 +66,6 @@ func (x *exchange) proxy(r *http.Request) error {
 
 func (x *exchange) forward(in *instance, r *http.Request) error {
 	defer in.pool.release(in)
-	if err := x.receiveBody(r); err != nil {
-		return err
-	}
 	ctx := r.Context()
 	in.calls.enter(ctx)
 	defer in.calls.leave(ctx)

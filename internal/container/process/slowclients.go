@@ -1,6 +1,7 @@
 package process
 
 import (
+	"context"
 	"io"
 	"net/http"
 	"strings"
@@ -62,6 +63,20 @@ func (x *exchange) receiveBody(r *http.Request) error {
 		}
 	}
 	return nil
+}
+
+// switchIfRetired trades an instance that was retired while the body arrived for its successor, if the revision has one here.
+// The old one would store the upload, confirm it, and erase it at once.
+func (x *exchange) switchIfRetired(ctx context.Context, in *instance) *instance {
+	if x.received == nil || in.inService.Err() == nil {
+		return in
+	}
+	next, err := x.acquire(ctx)
+	if err != nil {
+		return in
+	}
+	in.pool.release(in)
+	return next
 }
 
 func (x *exchange) releaseBody() {

@@ -12,8 +12,8 @@ import (
 )
 
 const (
-	// smallUploadBytes of each request are never refused.
-	smallUploadBytes = 1 << 20
+	// A body of up to smallUploadBytes is never refused, so that users can still log in and delete files.
+	smallUploadBytes = 64 << 10
 
 	// uploadChecks is how often an instance's files are measured while it receives as much as its container.disk.
 	uploadChecks = 16
@@ -49,6 +49,7 @@ type limitedUpload struct {
 	ctx      context.Context
 	instance *instance
 	read     int64
+	counted  int64 // the part of read that the instance's uploadRoom knows
 	refused  atomic.Bool
 }
 
@@ -65,8 +66,12 @@ func (in *instance) limitUpload(r *http.Request) *http.Request {
 func (b *limitedUpload) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.read += int64(n)
-	in := b.instance
-	if b.read > smallUploadBytes && !in.uploads.admits(int64(n), int64(defaults.ContainerDisk(in.pool.manifest)), b.measure) {
+	if b.read <= smallUploadBytes {
+		return n, err
+	}
+	in, added := b.instance, b.read-b.counted
+	b.counted = b.read
+	if !in.uploads.admits(added, int64(defaults.ContainerDisk(in.pool.manifest)), b.measure) {
 		b.refused.Store(true)
 		in.output.report(errNoRoomForUpload.Error())
 		return 0, errNoRoomForUpload
