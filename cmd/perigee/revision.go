@@ -109,7 +109,12 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 	if err != nil {
 		return err
 	}
-	opt.Confirm = func(next *perigee.Manifest) error { return confirmStoreChanges(cmd, p, next) }
+	opt.Confirm = func(next *perigee.Manifest) error {
+		if next.Container != nil {
+			printHints(cmd.ErrOrStderr(), fileWarnings(cmd.Context(), p, name)) // the switch is about to erase them
+		}
+		return confirmStoreChanges(cmd, p, next)
+	}
 	d, err := change(p)
 	if err != nil {
 		return err

@@ -84,7 +84,7 @@ func addForceSecretsFlag(c *cobra.Command) {
 
 // trySecrets checks new values for a container, unless the change is forced. It returns the connection to go on with.
 func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, function string, values map[string][]byte, policy *perigee.Policy) (*admin.Person, error) {
-	if force, _ := cmd.Flags().GetBool("force"); force || isForAllPreviews(cmd) {
+	if isForAllPreviews(cmd) {
 		return p, nil
 	}
 	ctx := cmd.Context()
@@ -95,7 +95,11 @@ func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, function
 		return nil, err
 	}
 	m := &fn.Live.Manifest
-	if !defaults.ChecksSecrets(m) || !slices.ContainsFunc(m.Secrets, func(name string) bool { return values[name] != nil }) {
+	if m.Container == nil || !slices.ContainsFunc(m.Secrets, func(name string) bool { return values[name] != nil }) {
+		return p, nil
+	}
+	printHints(cmd.ErrOrStderr(), fileWarnings(ctx, p, function)) // the change is about to erase them
+	if force, _ := cmd.Flags().GetBool("force"); force || !defaults.ChecksSecrets(m) {
 		return p, nil
 	}
 	if p, err = t.viaResidency(ctx, p, function, nil); err != nil { // the container's output is subject to residency
