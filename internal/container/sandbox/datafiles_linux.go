@@ -27,6 +27,11 @@ var (
 	// These files belong to SQLite, H2, bbolt, DuckDB, LMDB, Redis, MySQL, MongoDB and PostgreSQL.
 	databaseFile = regexp.MustCompile(`(\.(sqlite3?|db|duckdb|mdb|rdb|aof)(-wal)?|/(ibdata1|WiredTiger|pg_control))$`)
 
+	// A service keeps its state in /var/lib/NAME, in any format. Web servers and system tools keep only buffers, sessions
+	// and indexes there.
+	stateDir       = regexp.MustCompile(`^(/var/lib/[^/]+)/`)
+	systemStateDir = regexp.MustCompile(`^/var/lib/(apache|apt|dpkg|httpd|jetty|logrotate|nginx|php|sudo|syslog-ng|tomcat|unit|varnish)\d*/`)
+
 	uploadDir = regexp.MustCompile(`(?i)^(.*?/(\w*uploads?|media|storage|attachments|files|avatars|data))/`)
 	mediaFile = regexp.MustCompile(`(?i)\.(jpe?g|png|gif|webp|avif|heic|pdf|docx?|xlsx?|pptx?|od[ts]|csv|zip|mp[34]|mov|webm)$`)
 )
@@ -64,6 +69,9 @@ func uploadDirOf(file string) string {
 		return ""
 	}
 	if match := uploadDir.FindStringSubmatch(file); match != nil {
+		return match[1]
+	}
+	if match := stateDir.FindStringSubmatch(file); match != nil && !systemStateDir.MatchString(file) {
 		return match[1]
 	}
 	if !mediaFile.MatchString(file) {
