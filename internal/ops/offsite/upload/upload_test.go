@@ -61,9 +61,10 @@ func TestOutageOnFullDiskLeavesNamedGap(t *testing.T) {
 	w.room.Store(1 << 20)
 	b.down.Store(true)
 	w.put("during the outage", nil)
-	w.awaitFailure("out of order")
 	during := time.Now()
+	w.awaitFailure("out of order")
 	w.awaitSleep(false)
+	w.awaitFailure("full copy") // until then, an attempt that has already read the log could succeed
 	b.down.Store(false)
 	w.awaitSaved()
 	if _, err := w.restore(during); err == nil || !strings.Contains(err.Error(), "gap") {
