@@ -59,6 +59,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 				warnIfOutdated(cmd, source, function)
 			}
 			noteExternalStores(cmd, source.Backup, function)
+			warnOfOmittedSecrets(cmd, source, functions)
 			return reportVerdicts(t, cmd, source, verdicts, function != "")
 		},
 	}

@@ -6,6 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
@@ -39,6 +40,19 @@ func (r *restoreCommand) chooseSecrets(cmd *cobra.Command, source *restore.Sourc
 func (r *restoreCommand) warnIfNoSecrets(cmd *cobra.Command, source *restore.Source) {
 	if r.secrets && !source.Backup.WithSecrets {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has no secrets: only a continuous backup with `perigee backup enable SERVICE --secrets` has them\n", source.Path)
+	}
+}
+
+// warnOfOmittedSecrets names the functions that cannot run from a continuous backup alone.
+func warnOfOmittedSecrets(cmd *cobra.Command, source *restore.Source, functions []*perigee.Function) {
+	var names []string
+	for _, fn := range functions {
+		if len(source.Serving(fn).Manifest.SecretNames()) > 0 && source.Backup.MayHold(fn) {
+			names = append(names, fn.Name)
+		}
+	}
+	if len(names) > 0 && source.Offsite != nil && !source.Backup.WithSecrets {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the backup lacks the secrets of %s: keep them elsewhere, or run `perigee backup enable SERVICE --secrets`\n", display.List(names))
 	}
 }
 
