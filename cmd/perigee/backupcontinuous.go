@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
+	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -180,6 +181,15 @@ func awaitBackup(ctx context.Context, p *admin.Person, limit time.Duration) (s a
 		if err != nil || saved || waited >= limit {
 			return s, saved, err
 		}
+	}
+}
+
+// saveRecentWrites precedes the removal or replacement of a function's state. A failing backup must not prevent either.
+func saveRecentWrites(cmd *cobra.Command, p *admin.Person, function string) {
+	ctx, cancel := context.WithTimeout(cmd.Context(), 10*time.Second)
+	defer cancel()
+	if err := upload.SaveRecent(ctx, p, function); err != nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "warning:", err)
 	}
 }
 

@@ -160,6 +160,7 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			if err := confirmOutage(cmd, warning); err != nil {
 				return err
 			}
+			saveRecentWrites(cmd, p, args[0])
 			ack, err := p.Remove(cmd.Context(), args[0])
 			if err != nil {
 				return err

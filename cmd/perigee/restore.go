@@ -89,6 +89,12 @@ func (r *restoreCommand) run(cmd *cobra.Command, args []string) error {
 	if err != nil {
 		return err
 	}
+	if _, err := r.resolveTime(cmd); err != nil {
+		return err
+	}
+	if !r.resume {
+		saveRecentWrites(cmd, p, r.function)
+	}
 	sources, err := r.openForCluster(cmd, r.target, p, args)
 	if err != nil {
 		return err

@@ -71,14 +71,22 @@ func rejectFlags(cmd *cobra.Command, reason string, names ...string) error {
 	return nil
 }
 
+// resolveTime returns --at, or zero. It replaces an age, which would mean another time after a wait or in the next command.
+func (b *backupFlags) resolveTime(cmd *cobra.Command) (at time.Time, err error) {
+	if !cmd.Flags().Changed("at") {
+		return at, nil
+	}
+	if at, err = parsePastTime(b.at, time.Now()); err == nil {
+		b.at = at.Format(time.RFC3339Nano)
+	}
+	return at, err
+}
+
 // open returns the sources as of --at, newest first. key and genesis, the record of a running cluster, may be nil.
 func (b *backupFlags) open(cmd *cobra.Command, t *clusterTarget, args []string, key ed25519.PrivateKey, genesis []byte) (sources []*restore.Source, err error) {
-	var at time.Time
-	if cmd.Flags().Changed("at") {
-		if at, err = parsePastTime(b.at, time.Now()); err != nil {
-			return nil, err
-		}
-		b.at = at.Format(time.RFC3339Nano) // an age would mean another time in the next command
+	at, err := b.resolveTime(cmd)
+	if err != nil {
+		return nil, err
 	}
 	switch {
 	case !slices.ContainsFunc(args, isDestination):

@@ -26,9 +26,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
-// flushTimeout is how long a node that stops waits for its last uploads.
-const flushTimeout = 3 * time.Second
-
 // Config holds the dependencies of a Service.
 type Config struct {
 	Self      perigee.NodeID
@@ -92,11 +89,14 @@ func New(c Config) *Service {
 // Run follows the settings and the leaderships until ctx is canceled.
 func (s *Service) Run(ctx context.Context) error {
 	defer s.configure(ctx, nil)
-	var desired *perigee.Desired
+	before := new(perigee.View)
 	for changed := s.cfg.Groups.WatchLed(ctx); ctx.Err() == nil; {
 		v := s.cfg.View()
-		if v.Desired != desired {
-			desired = v.Desired
+		if v.Desired != before.Desired {
+			for _, d := range s.running() {
+				d.hurryChanged(before, v)
+			}
+			before = v
 			s.configure(ctx, s.enabled())
 		}
 		for _, d := range s.running() {
@@ -128,8 +128,12 @@ func (s *Service) configure(ctx context.Context, enabled []gossip.Backup) {
 			next[d.settings.Service] = d
 			continue
 		}
+		disabled := sameKeys && slices.ContainsFunc(s.cfg.Backups(), func(b gossip.Backup) bool { return b.Off && b.Service == d.settings.Service })
+		if disabled {
+			flush(ctx, d)
+		}
 		d.stop()
-		if sameKeys && slices.ContainsFunc(s.cfg.Backups(), func(b gossip.Backup) bool { return b.Off && b.Service == d.settings.Service }) {
+		if disabled {
 			d.records.finish(ctx)
 		}
 	}
@@ -147,32 +151,4 @@ func (s *Service) running() []*destination {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return slices.Collect(maps.Values(s.destinations))
-}
-
-// Flush waits briefly for the uploads of state that are about to succeed.
-func (s *Service) Flush(ctx context.Context) {
-	ctx, cancel := context.WithTimeout(ctx, flushTimeout)
-	defer cancel()
-	for _, d := range s.running() {
-		for _, u := range d.groupUploaders() {
-			for ctx.Err() == nil && u.ctx.Err() == nil {
-				if p := u.report(); p.Lag == 0 || p.Error != "" {
-					break
-				}
-				s.hurry()
-				backoff.Sleep(ctx, s.cfg.Interval/50)
-			}
-		}
-	}
-}
-
-// hurry uploads the changes that are waiting for the interval of their destination.
-func (s *Service) hurry() {
-	for _, d := range s.running() {
-		for _, u := range d.groupUploaders() {
-			if u.isBehind() {
-				signal(u.hurry)
-			}
-		}
-	}
 }

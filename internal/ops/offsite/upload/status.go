@@ -42,8 +42,8 @@ func (s *Service) Report() Report { return s.ReportSince(time.Time{}) }
 func (s *Service) ReportSince(since time.Time) Report {
 	out, v := Report{}, s.cfg.View()
 	if !since.IsZero() {
-		s.hurry()
 		for _, d := range s.running() {
+			d.hurry()
 			d.requestAudit(since)
 		}
 	}
