@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -40,6 +41,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			t.keepAdviceInDrill(s.Problems)
 			if !t.jsonOutput {
 				printHealth(cmd.OutOrStdout(), s.Health)
 			}
@@ -54,6 +56,18 @@ func newStatus(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().BoolVar(&check, "check", false, "exit with status 1 unless the verdict is healthy")
 	return c
+}
+
+// keepAdviceInDrill adds the flags that selected a drill to the advised commands, which could otherwise reach production.
+func (t *clusterTarget) keepAdviceInDrill(problems []admin.Problem) {
+	if !slices.ContainsFunc(problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemDrill }) {
+		return
+	}
+	prefix := t.commandPrefix() + " "
+	for i, p := range problems {
+		problems[i].Command = strings.ReplaceAll(p.Command, "perigee ", prefix)
+		problems[i].Message = strings.ReplaceAll(p.Message, "`perigee ", "`"+prefix)
+	}
 }
 
 // printHealth prints the verdict and the problems, each followed by an empty line.
