@@ -85,10 +85,8 @@ func (e *entry) describeDeployment(a gossip.Applied) {
 	case after.Revision == nil:
 		e.Action = admin.ActionRemove
 		return
-	case a.ByRestore && !e.Partial && e.Previous == "" && before.Split == nil:
-		e.Action, e.Detail = admin.ActionPromote, "the restore kept the live revision"
 	case a.ByRestore:
-		e.Action, e.Detail = admin.ActionRollback, "the restore ended a traffic split or a failed rollout"
+		e.Action, e.Detail = admin.ActionRollback, rolledBackByRestore
 	case split != "" && split != describeSplit(before.Split):
 		e.Action, e.Detail = admin.ActionSplit, split
 		if before.Split == nil || before.Split.Candidate.ID != after.Split.Candidate.ID {
@@ -108,6 +106,25 @@ func (e *entry) describeDeployment(a gossip.Applied) {
 	}
 	if moved {
 		e.Detail = joinParts(e.Detail, "new placement: "+placement)
+	}
+}
+
+const rolledBackByRestore = "the restore ended a traffic split or a failed rollout"
+
+// refineRestore corrects the entry of a restore that has only confirmed the live revision. The preceding record is gone by
+// then, so only the earlier entries show that.
+func (e *entry) refineRestore(entries []*entry) {
+	if e.Detail != rolledBackByRestore {
+		return
+	}
+	for _, earlier := range slices.Backward(entries) {
+		if earlier.Function != e.Function || earlier.Revision == "" || earlier.Action == admin.ActionPlacement || !earlier.Time.Before(e.Time) {
+			continue
+		}
+		if earlier.Revision == e.Revision && earlier.Action != admin.ActionSplit {
+			e.Action, e.Detail = admin.ActionPromote, "the restore kept the live revision"
+		}
+		return
 	}
 }
 

@@ -131,6 +131,9 @@ func (j *Journal) merge(list []*entry) {
 		return
 	}
 	slices.SortFunc(j.entries, func(a, b *entry) int { return cmp.Or(a.Time.Compare(b.Time), bytes.Compare(a.ID[:], b.ID[:])) })
+	for _, e := range j.entries { // the earlier entries may arrive later
+		e.refineRestore(j.entries)
+	}
 	j.trim()
 	j.unsaved = slices.DeleteFunc(j.unsaved, func(e *entry) bool { return j.byID[e.ID] == nil })
 	j.signal()
