@@ -47,7 +47,9 @@ func isTransient(err error) bool {
 	switch e := minio.ToErrorResponse(err); e.StatusCode {
 	case 0: // the connection failed
 		return !errors.Is(err, errS3Unresponsive) && !errors.Is(err, errReadOnly) && !errors.As(err, new(credentialsError))
-	case http.StatusRequestTimeout, http.StatusInternalServerError, http.StatusBadGateway, http.StatusGatewayTimeout, 499, 520:
+	case http.StatusRequestTimeout, http.StatusInternalServerError, http.StatusBadGateway, http.StatusGatewayTimeout:
+		return true
+	case 499, 520, 521, 522, 523, 524: // from proxies such as Cloudflare's
 		return true
 	default:
 		return isThrottled(err) || e.Code == "RequestTimeout" || e.Code == "ExpiredToken"
