@@ -86,6 +86,7 @@ func newPreviewRm(t *clusterTarget) *cobra.Command {
 			if err := confirmOutage(cmd, fmt.Sprintf("removing %s deletes its data and secrets", e)); err != nil {
 				return err
 			}
+			saveRecentWrites(cmd, p, name)
 			ack, err := p.Remove(cmd.Context(), name)
 			if err != nil {
 				return err
