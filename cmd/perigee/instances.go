@@ -32,7 +32,7 @@ func printInstances(w io.Writer, s *admin.FunctionStatus) {
 }
 
 func stopCauses(m *perigee.Manifest, p *perigee.Policy) string {
-	const always = "in a deploy, a change of secrets, a crash or a move"
+	const always = "in a deploy, a node upgrade, a change of secrets, a crash or a move"
 	keepsRunning := m.IsBackgroundWorker()
 	for _, n := range p.Warm {
 		keepsRunning = keepsRunning || n > 0
