@@ -125,6 +125,7 @@ func (t *Tracker) durationFor(r *replica, p *Plan, now time.Time) (d, discount t
 	case r != nil && !r.nextSample.isDue(now, t.requests):
 	case r != nil && r.durations.fastProbes > 0 && !r.durations.isKnown(now):
 		d = min(d, t.typical.fastest/2+1)
+	case now.Sub(t.typical.updatedAt) > sampleMaxAge: // the samples of the fastest replica have expired too
 	default:
 		d = min(d, t.typical.fastest)
 	}
