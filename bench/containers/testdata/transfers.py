@@ -2,7 +2,6 @@
 from django.http import HttpRequest, HttpResponse
 from django.urls import path
 from django.views.decorators.csrf import csrf_exempt
-
 from urls import urlpatterns
 from wsgi import app
 
