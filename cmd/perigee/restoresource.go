@@ -39,7 +39,7 @@ type backupFlags struct {
 	labels     map[string]string
 
 	repeatFlags  string // further flags for the result of repeat
-	knownGenesis []byte // of the login that has supplied the key
+	knownGenesis []byte // the genesis record of the login that has supplied the key
 }
 
 var (

@@ -18,7 +18,7 @@ type Side struct {
 // Suspicion describes a comparison in progress.
 type Suspicion struct {
 	Node      perigee.NodeID
-	Cause     string // of its latest failure
+	Cause     string // the cause of its latest failure
 	OneClient bool   // only the requests of one client take part
 }
 

@@ -11,7 +11,7 @@ import (
 )
 
 const (
-	maxDataPaths = 5 // of each kind
+	maxDataPaths = 5 // paths of each kind
 
 	sqliteMagic        = "SQLite format 3\x00"
 	sqliteMinPageBytes = 512

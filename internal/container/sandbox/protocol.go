@@ -68,7 +68,7 @@ type response struct {
 	Info    Info           `json:"info,omitzero"`
 	Usage   Usage          `json:"usage,omitzero"`
 
-	ID       string   `json:"id,omitempty"`       // of a created instance; release 0.5 sends none
+	ID       string   `json:"id,omitempty"`       // the ID of a created instance; release 0.5 sends none
 	Fallback string   `json:"fallback,omitempty"` // see Instance.DiskFallback
 	Data     Data     `json:"data,omitzero"`
 	Size     int64    `json:"size,omitempty"`

@@ -15,8 +15,8 @@ import (
 // tally is a checksum of what a listing should show for a set of objects. Each segment has the tally of everything that it
 // builds on, so any node can check a thousand objects with one request, without having written them.
 type tally struct {
-	Sizes uint64 `json:"sizes"` // of their names and sizes
-	ETags uint64 `json:"etags"` // of their names and MD5 digests
+	Sizes uint64 `json:"sizes"` // a checksum of their names and sizes
+	ETags uint64 `json:"etags"` // a checksum of their names and MD5 digests
 }
 
 func (t tally) plus(other tally) tally { return tally{t.Sizes + other.Sizes, t.ETags + other.ETags} }
