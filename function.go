@@ -69,6 +69,7 @@ type Manifest struct {
 
 	FeatureLevel uint32 `toml:"-" json:"feature_level,omitempty"` // set by the build if the program's host calls need nodes of this level
 	StartupHooks *bool  `toml:"startup_hooks" json:"-"`           // false leaves the library-specific startup code out of the bundle; nil = true
+	AsyncStacks  *bool  `toml:"async_stacks" json:"-"`            // JavaScript stack traces include the callers before an await; nil = only in perigee dev, or before compatibility 0.6
 
 	Environment  Environment         `toml:"-" json:"environment,omitzero"` // zero = production
 	Environments map[string]Manifest `toml:"environments" json:"-"`         // keys that differ in each environment; applied before a deploy

@@ -191,6 +191,7 @@ func (c *manifestChecker) refuseKeysBesideContainer(m *perigee.Manifest) {
 	refuse("limits.fuel", m.Limits.Fuel != 0, "use limits.cpu")
 	refuse("objects", len(m.Objects) > 0, "put the Durable Objects into a JavaScript function, and call that")
 	refuse("args", len(m.Args) > 0, "use container.command")
+	refuse("async_stacks", m.AsyncStacks != nil, "remove it")
 	refuse("startup_hooks", m.StartupHooks != nil, "remove it")
 	refuse("engine_pydantic", m.EnginePydantic, "remove it")
 	refuse("wrangler", m.Wrangler.Environment != "" || len(m.Wrangler.Ignore)+len(m.Wrangler.Queues) > 0, "remove it")

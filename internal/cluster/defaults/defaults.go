@@ -49,6 +49,9 @@ var (
 	CheckedSecrets       = add("0.6", hasContainerSecrets, "A container must start with a changed secret before that is stored, and a forced change or a removal stops the old instance", "The change is not checked, and the old instance serves until it stops")
 	ReleaseWithoutServer = add("0.6", hasContainerRelease, "A release command fails if the image's entry point keeps the server's port open", "The deploy waits for up to an hour")
 
+	ShortStacks = add("0.6", hasDefaultStacks, "Without `async_stacks`, a stack trace omits the callers before an `await`, except in `perigee dev`", "Every promise records its callers, which slows each `await` down")
+	UTF8Headers = add("0.6", isJavaScript, "The header values of a Wrangler project are UTF-8, as on Workers", "Each received byte is one character, and a value is sent as Latin-1 if possible")
+
 	BufferedBodies = add("0.6", servesHTTP1, "A container gets a request once its body has arrived, and its responses are read ahead of slow clients", "A slow client occupies one of its workers")
 
 	RemoteClients   = add("0.6", listensOnPort, "A container's requests come from `172.17.0.1`, as in Docker", "They come from `127.0.0.1`, so the app takes every visitor for a local one")
@@ -126,6 +129,8 @@ func hasStorage(m *perigee.Manifest) bool   { return len(m.State)+len(m.SQL)+len
 func readsLocally(m *perigee.Manifest) bool { return m.Reads == "local" && len(m.SQL)+len(m.Blobs) > 0 }
 
 func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPython(m) }
+
+func hasDefaultStacks(m *perigee.Manifest) bool { return isJavaScript(m) && m.AsyncStacks == nil }
 
 func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }
 
