@@ -50,6 +50,8 @@ type Manifest struct {
 	Reads       string `toml:"reads" json:"reads,omitempty"`               // "local" lets a nearby copy serve slightly stale reads; "primary" or "" = reads see the latest write
 	ReadsCookie bool   `toml:"reads_cookie" json:"reads_cookie,omitempty"` // with local reads, a cookie lets each browser see its own writes
 
+	ServerTiming bool `toml:"server_timing" json:"server_timing,omitempty"` // the Server-Timing header tells every client where its request's time went
+
 	Release  string   `toml:"release" json:"release,omitempty"` // command that each deploy runs before its revision serves; "" = none
 	Args     []string `toml:"args" json:"args,omitempty"`       // command-line arguments of a module, after its name
 	Commands []string `toml:"commands" json:"-"`                // JavaScript files that one-off commands can run; bundled with Source

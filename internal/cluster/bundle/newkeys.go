@@ -91,6 +91,7 @@ var manifestKeyLevels = []struct {
 	{9, "container.spread", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Spread }},
 	{9, "container.run_entrypoint", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.RunEntrypoint != nil }},
 	{9, `container.protocol = "none"`, (*perigee.Manifest).IsBackgroundWorker},
+	{9, "server_timing", func(m *perigee.Manifest) bool { return m.ServerTiming }},
 	{9, "container.unbuffered", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Unbuffered }},
 	{9, `reads = "strict"`, func(m *perigee.Manifest) bool { return m.Reads == "strict" }},
 	{9, "container.files, disk or scratch", func(m *perigee.Manifest) bool {
