@@ -88,6 +88,7 @@ var manifestKeyLevels = []struct {
 	{8, `object_placement = "users"`, func(m *perigee.Manifest) bool { return m.ObjectPlacement == perigee.ObjectsNearUsers }},
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
+	{9, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 9 }},
 	{9, "container.spread", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Spread }},
 	{9, "container.run_entrypoint", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.RunEntrypoint != nil }},
 	{9, `container.protocol = "none"`, (*perigee.Manifest).IsBackgroundWorker},
@@ -156,7 +157,7 @@ func ErrUnknownKey(key string, nodes ...string) error {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
 	}
 	if key == hostCallsManifestKey {
-		return fmt.Errorf("the program uses a host service, such as Argon2 or D1 for concurrent requests in one instance, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))
+		return fmt.Errorf("the program uses a host service, such as a rate limit binding, Argon2 or D1 for concurrent requests in one instance, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))
 	}
 	return fmt.Errorf("the manifest key %s is not known to the earlier release that runs on %s: upgrade there first, or leave the key out", key, strings.Join(nodes, ", "))
 }

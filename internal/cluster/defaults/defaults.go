@@ -44,6 +44,9 @@ var (
 
 	SessionTransactions = add("0.6", usesD1, "A transaction belongs to its `env.DB.withSession()`, and `BEGIN` on `env.DB` throws in a single instance, a WebSocket's instance or a Durable Object", "It belongs to the request, and its rollback also undoes the writes that this request has run for others")
 
+	ServiceStubs  = add("0.6", isJavaScript, "A service binding passes stubs, streams, WebSockets and the properties of exceptions, and its `fetch` rejects if the callee throws", "It passes only data, and `fetch` resolves with status 500")
+	CallerHeaders = add("0.6", isJavaScript, "A request through a service binding has the caller's `Host`, `X-Forwarded-*`, `X-Real-IP` and `cf`", "It has the callee's own host, and no `X-Forwarded-For`")
+
 	OneInstance          = add("0.6", mayHaveOneInstance, "An HTTP container has one serving instance and a stored standby, unless `container.spread` or its placement asks for more", "Every replica runs an instance, and a visitor may reach any of them")
 	ClientProbes         = add("0.6", answersProbes, "A container's probes have the route's host, `health` fails with 400 and 404, and without it a start waits while the route gives 502 to 504, and a new 5xx fails the deploy", "`health` is requested at `NAME.internal`, and without it any status passes")
 	CheckedSecrets       = add("0.6", hasContainerSecrets, "A container must start with a changed secret before that is stored, and a forced change or a removal stops the old instance", "The change is not checked, and the old instance serves until it stops")

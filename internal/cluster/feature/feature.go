@@ -118,6 +118,8 @@ const (
 	CommandInput Feature = 9
 	// ContainerStarts starts a container ahead of a change of its secrets, its revision or its node, and reports the result.
 	ContainerStarts Feature = 9
+	// RateLimitBindings counts the keys that programs pass to a rate limit binding.
+	RateLimitBindings Feature = 9
 	// Relays forwards packets between members whose direct path is broken, and accepts such packets.
 	Relays Feature = 7
 	// GoodRevisions keeps the revisions that record.GoodRevision names, and prefers a fallback that has passed its canary.
