@@ -19,11 +19,15 @@ import (
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
-// AdmitMain implements the hidden "admit" subcommand, which the node runs as a child process. Its only argument is a
+// AdmitMain implements the hidden "admit" subcommand, which the node runs as a child process. Its last argument is a
 // directory that is empty or does not exist. It reads a module from stdin, sets its own resource limits, validates the
 // module, compiles it into the directory and prints the result as JSON. The exit code is 0 if it printed a result, 2
-// for a usage error and 1 for other failures.
+// for a usage error and 1 for other failures. It lowers its own priority, unless the first argument is --foreground.
 func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
+	foreground := len(args) > 0 && args[0] == "--foreground"
+	if foreground {
+		args = args[1:]
+	}
 	if len(args) != 1 {
 		fmt.Fprintln(stderr, "usage: perigee admit DIR < MODULE  (run by the node; use perigee check)")
 		return 2
@@ -40,6 +44,9 @@ func AdmitMain(stdin io.Reader, stdout, stderr io.Writer, args []string) int {
 	if err := limitOwnResources(compilerDataRlimitBytes, compilerCPUTimeLimit(len(wasm))); err != nil {
 		fmt.Fprintf(stderr, "set compiler resource limits: %v\n", err)
 		return 1
+	}
+	if !foreground {
+		lowerOwnPriority()
 	}
 	// Collect garbage more often near the hard limit. The parent may have set a lower one.
 	debug.SetMemoryLimit(min(debug.SetMemoryLimit(-1), compilerMaxResidentBytes*3/4))

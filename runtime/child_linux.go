@@ -12,11 +12,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// setProcessGroup puts the child in its own process group, so that limitOwnResources can lower the priority of all its
+// setProcessGroup puts the child in its own process group, so that lowerOwnPriority can lower the priority of all its
 // threads.
 func setProcessGroup(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
-// limitOwnResources permanently lowers this process's resource limits and priority. It does not set RLIMIT_AS, because
+// limitOwnResources permanently lowers this process's resource limits. It does not set RLIMIT_AS, because
 // Go reserves far more address space than it uses.
 func limitOwnResources(data uint64, cpu time.Duration) error {
 	spent := make(chan os.Signal, 1)
@@ -40,11 +40,15 @@ func limitOwnResources(data uint64, cpu time.Duration) error {
 		}
 	}
 	_ = os.WriteFile("/proc/self/oom_score_adj", []byte("1000"), 0) // If memory runs out, the kernel should spare the node.
+	return nil
+}
+
+// lowerOwnPriority lets the node's requests go ahead of this process.
+func lowerOwnPriority() {
 	// Linux priorities are per thread, but PRIO_PGRP applies to every thread in the group.
 	if unix.Getpgrp() == unix.Getpid() {
 		_ = unix.Setpriority(unix.PRIO_PGRP, 0, 10)
 	}
-	return nil
 }
 
 // watchMemory calls onExceeded once if the process's resident memory exceeds the limit, in bytes. The returned function

@@ -11,6 +11,8 @@ import (
 
 func setProcessGroup(*exec.Cmd) {}
 
+func lowerOwnPriority() {}
+
 func limitOwnResources(uint64, time.Duration) error { return nil }
 
 func watchMemory(int, int64, func()) (stop func()) { return func() {} }

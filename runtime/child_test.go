@@ -46,6 +46,7 @@ func hogMain(what string) int {
 			}
 		}
 	case "priority":
+		perigeeruntime.NiceSelf()
 		stat, _ := os.ReadFile("/proc/self/task/" + fmt.Sprint(syscall.Gettid()) + "/stat")
 		_, rest, _ := strings.Cut(string(stat), ") ")
 		fmt.Print(strings.Fields(rest)[16])

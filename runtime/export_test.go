@@ -9,6 +9,7 @@ import (
 // Exports for the tests of the compiler process's limits.
 var (
 	LimitSelf   = limitOwnResources
+	NiceSelf    = lowerOwnPriority
 	WatchMemory = watchMemory
 )
 
