@@ -122,6 +122,13 @@ func (w *schemaChecker) addProblem(path string, at *unstable.Node, format string
 	w.problems = append(w.problems, Problem{w.doc.file, line, column, path, fmt.Sprintf(format, args...)})
 }
 
+// keySynonyms maps the words that users know from other products to our keys. Spelling alone would take "bucket" for "budget".
+var keySynonyms = map[string]string{
+	"bucket": "state", "buckets": "state", "kv": "state",
+	"database": "sql", "databases": "sql", "db": "sql", "d1": "sql", "sqlite": "sql",
+	"r2": "blob", "durable_objects": "objects", "vars": "env", "domain": "route", "domains": "route",
+}
+
 // reportUnknownKey reports an unknown key and suggests a correction.
 func (w *schemaChecker) reportUnknownKey(t reflect.Type, path, name string, at *unstable.Node) {
 	if !isTable(t) {
@@ -134,6 +141,8 @@ func (w *schemaChecker) reportUnknownKey(t reflect.Type, path, name string, at *
 	}
 	text := fmt.Sprintf("unknown key %s %s", quote(name), place)
 	switch near := ClosestMatch(name, tableKeys(t)); {
+	case slices.Contains(tableKeys(t), keySynonyms[name]) && keySynonyms[name] != "":
+		text += fmt.Sprintf("; did you mean %q?", keySynonyms[name])
 	case near != "":
 		text += fmt.Sprintf("; did you mean %q?", near)
 	case path != "" && fieldType(w.root, name) != nil:
