@@ -38,6 +38,20 @@ func StoredRecords(genesis []byte, fsys vfs.FS, dir string, key ed25519.PrivateK
 	return core.verifiedRecords(), nil
 }
 
+// StoreRecords verifies the first records of a new cluster and writes them to dir. dir and key must belong to a node that
+// has never run.
+func StoreRecords(genesis []byte, records [][]byte, fsys vfs.FS, dir string, key ed25519.PrivateKey, check func(*perigee.Manifest) error) error {
+	p, err := OpenPast(genesis, records, check)
+	if err != nil {
+		return err
+	}
+	l, _, err := openLog(fsys, dir, snapshotMACKey(key), func() (verified, others [][]byte) { return p.core.verifiedRecords(), nil })
+	if err != nil {
+		return err
+	}
+	return l.compact(nil)
+}
+
 // Past is the cluster metadata loaded from a backup. It is not safe for concurrent use.
 type Past struct {
 	core            *Core

@@ -8,8 +8,11 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/vfs"
 )
 
 // FoundConfig describes the first node of a new cluster.
@@ -22,6 +25,8 @@ type FoundConfig struct {
 	Domain string // functions are served at <name>.<Domain>; "" = "perigee.internal"
 	// OperatorName is the name of the new operator key; "" = "operator". A restore ignores it.
 	OperatorName string
+	// NewRegion is added to the built-in regions, so that Region can name it; nil = none. A restore ignores it.
+	NewRegion *perigee.RegionInfo
 }
 
 // Founded describes a new cluster, including the keys that the operator must store.
@@ -56,7 +61,23 @@ func Create(cfg FoundConfig, now time.Time) (*Founded, error) {
 		return nil, fmt.Errorf("create cluster: %w", err)
 	}
 	c := clusterBootstrap{id: identity.NewClusterID(), epoch: 1, operatorKey: operator, operatorName: cfg.OperatorName}
+	if cfg.NewRegion != nil {
+		return cfg.createCluster(&c, perigee.BuiltinRegions().With(*cfg.NewRegion), now, cfg.storeNewRegion)
+	}
 	return cfg.createCluster(&c, perigee.BuiltinRegions(), now, func(*clusterBootstrap) error { return nil })
+}
+
+// storeNewRegion gives the first node the record that `perigee region add` would submit.
+func (cfg FoundConfig) storeNewRegion(c *clusterBootstrap) error {
+	genesis, err := record.Decode(c.firstNode.GenesisRecord)
+	if err != nil {
+		return err
+	}
+	_, region, err := record.Sign(c.operatorKey, c.id, c.epoch, genesis.HLC+1, nil, &record.Region{Info: *cfg.NewRegion})
+	if err != nil {
+		return err
+	}
+	return gossip.StoreRecords(c.firstNode.GenesisRecord, [][]byte{region}, vfs.OS{}, cfg.Dir.Path("state"), c.firstNode.Identity.Key(), bundle.CheckStoredManifest)
 }
 
 // createCluster creates the cluster or new epoch described by c and writes the first node's data directory. fill adds initial
