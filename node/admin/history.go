@@ -64,6 +64,7 @@ func (c Change) Description() string {
 		ActionStateAuto:       "let the state of " + c.Function + " follow its traffic",
 		ActionStateRestore:    "restored the data of " + c.Function + " from a backup",
 		ActionStateCopy:       "copied the data of " + c.Function + " to " + target,
+		ActionStoreDrop:       "deleted " + target + " of " + c.Function,
 		ActionSQLImport:       "imported database " + target + " of " + c.Function,
 		ActionSQLRestore:      "restored database " + target + " of " + c.Function,
 		ActionSQLMigrate:      "migrated database " + target + " of " + c.Function,
@@ -124,6 +125,7 @@ const (
 
 	ActionStateRestore Action = "state_restore" // a backup replaced the function's state
 	ActionStateCopy    Action = "state_copy"    // the function's data was copied to the preview in Target
+	ActionStoreDrop    Action = "store_drop"    // Target is the kind and the name, such as "bucket carts"
 
 	// Target is the name of the database. Statements are not recorded.
 	ActionSQLImport       Action = "sql_import"

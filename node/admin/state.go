@@ -230,6 +230,17 @@ func (c *Client) MoveStateAutomatically(ctx context.Context, function string) er
 	return c.decode(resp, new(struct{}))
 }
 
+// DropStore deletes a bucket, a database or a blob store that its function no longer declares. kind is as in state.Kept.
+func (c *Client) DropStore(ctx context.Context, function, kind, name string) error {
+	query := url.Values{"kind": {kind}, "name": {name}}
+	resp, err := c.do(ctx, http.MethodPost, "/v1/state-drop/"+url.PathEscape(function)+"?"+query.Encode(), nil)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	return c.decode(resp, new(struct{}))
+}
+
 // PromoteState is FailOverState without the result.
 func (c *Client) PromoteState(ctx context.Context, function string, at perigee.NodeID, force bool) error {
 	_, err := c.FailOverState(ctx, function, at, force)

@@ -49,6 +49,8 @@ const (
 	ReplacedState Feature = 8
 	// AtomicRestore keeps restored data on hold until its revision is live, and names the revision of each call.
 	AtomicRestore Feature = 9
+	// DropStores deletes a store that is no longer declared when its owner asks, before the retention period ends.
+	DropStores Feature = 9
 	// DescribeSQL returns the columns and parameters of a statement without running it.
 	DescribeSQL Feature = 8
 	// SignedURLs applies the Raft commands that set a blob store's signing key, and serves the URLs signed with it.
