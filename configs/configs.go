@@ -79,7 +79,7 @@ type Node struct {
 
 	Memory       perigee.Bytes    `toml:"memory"`        // total for all guests; 0 = half of the machine
 	DiskReserve  perigee.Bytes    `toml:"disk_reserve"`  // free bytes below which the disk counts as full
-	MaxResponse  perigee.Bytes    `toml:"max_response"`  // maximum size of one response body
+	MaxResponse  perigee.Bytes    `toml:"max_response"`  // maximum size of one response body; 0 = no limit
 	DrainTimeout perigee.Duration `toml:"drain_timeout"` // time for in-flight requests at shutdown
 	TrialTime    perigee.Duration `toml:"trial_time"`    // canary period of each rollout stage
 
@@ -207,8 +207,8 @@ func (n Node) Check() error {
 	if n.Memory != 0 && n.Memory < minMemory {
 		ps.Add("memory", `%s is too small to run a function: use at least %s, or "0B" for half of the machine's memory`, n.Memory, minMemory)
 	}
-	if n.MaxResponse <= 0 {
-		ps.Add("max_response", "a limit of %s would reject every response: use a size like %q", n.MaxResponse, Default().MaxResponse)
+	if n.MaxResponse < 0 {
+		ps.Add("max_response", `a limit of %s would reject every response: use a size like %q, or "0B" for no limit`, n.MaxResponse, Default().MaxResponse)
 	}
 	n.checkACME(&ps)
 	checkPrefixes(&ps, "proxy_protocol", n.ProxyProtocol)

@@ -111,7 +111,6 @@ func TestParseErrorsNamePositionAndCause(t *testing.T) {
 		{"gateway_domains = ['syd-1']", `f.toml:1:1: gateway_domains[0]: "syd-1": write "NODE=DOMAIN"`},
 		{"memory = '1MiB'", `f.toml:1:1: memory: 1MiB is too small to run a function: use at least 64MiB`},
 		{"memory = 100", `f.toml:1:1: memory: got a whole number: want a value with its unit, in double quotes`},
-		{"max_response = '0B'", `f.toml:1:1: max_response: a limit of 0B would reject every response`},
 		{"trial_time = '0'", `f.toml:1:1: trial_time: a duration of 0s would skip the canary period`},
 		{"disk_reserve = '1KiB'", `f.toml:1:1: disk_reserve: a disk reserve of 1KiB leaves no room for cluster metadata: use at least 1MiB`},
 		{"drain_timeout = '0'", `f.toml:1:1: drain_timeout: a timeout of 0s would abort all in-flight requests`},
