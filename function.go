@@ -104,6 +104,11 @@ type Bucket struct {
 	Reads   string   `toml:"reads" json:"reads,omitempty"`     // overrides Manifest.Reads; "" = the function's setting
 
 	StoredAs string `toml:"stored_as" json:"stored_as,omitempty"` // name under which the data is stored, which a renamed bucket keeps; "" = its name
+	Binding  string `toml:"binding" json:"binding,omitempty"`     // name in a JavaScript program's env; "" = the bucket's name
+
+	ID               string    `toml:"id" json:"id,omitempty"`                               // ID of Wrangler's KV namespace, by which a deploy notices that two functions mean the same data
+	Function         string    `toml:"function" json:"function,omitempty"`                   // the function that owns the bucket; "" = this one
+	AllowedFunctions *[]string `toml:"allowed_functions" json:"allowed_functions,omitempty"` // other functions that may bind it; * is a wildcard; a pointer keeps Bucket comparable
 }
 
 // Values of Manifest.Replication.

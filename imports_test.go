@@ -25,8 +25,9 @@ var groups = map[string][]string{
 	"webhook":                       nil,
 	"bill":                          {"usage", "internal/sys/strict"},
 	"internal/cluster/feature":      nil,
-	"internal/cluster/defaults":     nil,
-	"internal/cluster/callgraph":    nil,
+	"internal/cluster/storekind":    nil,
+	"internal/cluster/defaults":     {"internal/cluster/storekind"},
+	"internal/cluster/callgraph":    {"internal/cluster/storekind"},
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
 	"internal/cluster/routestats":   {"placement"},
@@ -38,13 +39,13 @@ var groups = map[string][]string{
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
 	"internal/host":    {"internal/sys", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/signedurl", "internal/cluster/storename", "placement", "state/engine"},
+	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
 	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/replicastats", "internal/cluster/routestats", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin"},
-	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storename", "placement", "queue"},
+	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storekind", "internal/cluster/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
 	"configs":   {"internal/sys", "internal/cluster/origin"},
 
@@ -79,7 +80,7 @@ var groups = map[string][]string{
 	"internal/container": {"internal/sys", "internal/cluster", "internal/host", "runtime"},
 
 	// A call to a Durable Object is checked against its ID.
-	"internal/cluster/objectaccess": {"internal/storage/objectid"},
+	"internal/cluster/objectaccess": {"internal/cluster/storekind", "internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
 	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
@@ -91,7 +92,7 @@ var groups = map[string][]string{
 	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"internal/ops/storeimport": {"internal/cluster/backupscan", "internal/cluster/storename", "internal/storage", "state", "node/admin"},
+	"internal/ops/storeimport": {"internal/cluster/backupscan", "internal/cluster/storekind", "internal/cluster/storename", "internal/storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},

@@ -137,7 +137,7 @@ func (m *Manifest) KeepsState() bool {
 		return true
 	}
 	for _, b := range m.State {
-		if b.Store != StoreNATS {
+		if b.Store != StoreNATS && b.Function == "" {
 			return true
 		}
 	}

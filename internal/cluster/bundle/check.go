@@ -70,12 +70,10 @@ func CheckManifest(m *perigee.Manifest, regions *perigee.Regions) error {
 	c.checkCache(&m.Cache)
 	c.checkEnv(m.Env)
 	c.checkBuckets(m.State)
-	checkStoredNames(&c, "state", m.State)
-	checkStoredNames(&c, "sql", m.SQL)
-	checkStoredNames(&c, "blob", m.Blobs)
 	c.checkDatabases(m)
 	c.checkBlobStores(m)
 	c.checkObjects(m)
+	c.checkStores(m)
 	c.checkTriggers(m)
 	c.checkCommands(m)
 	c.checkPrivate(m)
@@ -386,7 +384,6 @@ func (c *manifestChecker) checkBuckets(all map[string]perigee.Bucket) {
 			c.addProblem(key, "%v", err)
 		}
 		c.checkOneOf(key+".store", b.Store, perigee.StoreNATS)
-		c.checkOneOf(key+".reads", b.Reads, "primary", "local")
 		if b.Reads == "local" && b.Store == perigee.StoreNATS {
 			c.addProblem(key+".reads", "a bucket in NATS has no copies on the nodes: remove this key or store")
 		}

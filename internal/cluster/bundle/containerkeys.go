@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/command"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -200,13 +201,9 @@ func (c *manifestChecker) refuseKeysBesideContainer(m *perigee.Manifest) {
 	refuse("lambda.http", m.Lambda.HTTP != "" && !isLambda, `remove it, or set container.protocol = "lambda"`)
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		refuse("sql."+name+".file", m.SQL[name].File != "", "a container's files are not replicated, so connect to http://"+name+".sql.internal")
-		refuseLocalReads("sql."+name+".", m.SQL[name].Reads)
 	}
-	for _, name := range slices.Sorted(maps.Keys(m.State)) {
-		refuseLocalReads("state."+name+".", m.State[name].Reads)
-	}
-	for _, name := range slices.Sorted(maps.Keys(m.Blobs)) {
-		refuseLocalReads("blob."+name+".", m.Blobs[name].Reads)
+	for _, s := range storekind.All(m) {
+		refuseLocalReads(s.Key()+".", s.Reads)
 	}
 	refuseLocalReads("", m.Reads)
 	if isLambda && m.Container.Port != 0 {

@@ -18,11 +18,10 @@ import (
 )
 
 const (
-	maxDatabases     = 32
-	minDatabaseSize  = perigee.MiB
-	minHistoryAge    = perigee.Duration(time.Hour)
-	maxHistoryAge    = perigee.Duration(3650 * 24 * time.Hour)
-	maxDatabaseLabel = 128 // bytes of a binding, an ID or a table name
+	maxDatabases    = 32
+	minDatabaseSize = perigee.MiB
+	minHistoryAge   = perigee.Duration(time.Hour)
+	maxHistoryAge   = perigee.Duration(3650 * 24 * time.Hour)
 
 	migrationsPrefix = "migrations/"
 )
@@ -35,15 +34,11 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		c.addProblem("sql", "there are %d databases: use at most %d", len(m.SQL), maxDatabases)
 		return
 	}
-	used := map[[2]string]string{}
+	files := map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.SQL)) {
 		key, d := "sql."+name, m.SQL[name]
 		if err := perigee.CheckLabel(name); err != nil {
 			c.addProblem(key, "%v", err)
-		}
-		c.checkOneOf(key+".reads", d.Reads, "primary", "local")
-		if d.Reads == "local" && d.Function != "" {
-			c.addProblem(key+".reads", "only the owner of a database can read it locally: remove this key")
 		}
 		file := d.File
 		if file != "" {
@@ -52,20 +47,11 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 				c.addProblem(key+".file", "%s is not a usable file name: use the path that the program opens, such as db.sqlite3", quote(d.File))
 			}
 		}
-		for _, value := range [][2]string{{"file", file}, {"binding", d.Binding}, {"id", d.ID}} {
-			if other := used[value]; other != "" && value[1] != "" {
-				c.addProblem(key+"."+value[0], "the database %s has the same value: choose another", other)
-			}
-			used[value] = name
+		if other := files[file]; other != "" && file != "" {
+			c.addProblem(key+".file", "the database %s has the same value: choose another", other)
 		}
-		if d.Binding != "" && (len(d.Binding) > maxDatabaseLabel || !bindingNamePattern.MatchString(d.Binding)) {
-			c.addProblem(key+".binding", "%s is not a valid name: use letters, digits and underscores, as in DB", quote(d.Binding))
-		}
-		if len(d.ID) > maxDatabaseLabel {
-			c.addProblem(key+".id", "the ID has %d bytes: use at most %d", len(d.ID), maxDatabaseLabel)
-		}
+		files[file] = name
 		if d.Function != "" {
-			c.checkBorrowedDatabase(key, m.Name, d)
 			continue
 		}
 		if d.Size != 0 && d.Size < minDatabaseSize {
@@ -80,41 +66,9 @@ func (c *manifestChecker) checkDatabases(m *perigee.Manifest) {
 		if err := checkPath(d.Migrations); d.Migrations != "" && cleanPath(d.Migrations) != "." && err != nil {
 			c.addProblem(key+".migrations", "%v", err)
 		}
-		if t := d.MigrationsTable; len(t) > maxDatabaseLabel || strings.ContainsRune(t, 0) || strings.HasPrefix(strings.ToLower(t), "sqlite_") {
+		if t := d.MigrationsTable; len(t) > maxStoreLabel || strings.ContainsRune(t, 0) || strings.HasPrefix(strings.ToLower(t), "sqlite_") {
 			c.addProblem(key+".migrations_table", "%s is not a usable table name: choose another, or omit it for d1_migrations", quote(t))
 		}
-		c.checkFunctionPatterns(key+".allowed_functions", d.AllowedFunctions)
-	}
-}
-
-func (c *manifestChecker) checkBorrowedDatabase(key, self string, d perigee.Database) {
-	if err := perigee.CheckLabel(d.Function); err != nil {
-		c.addProblem(key+".function", "%v", err)
-	} else if d.Function == self {
-		c.addProblem(key+".function", "this key names another function that owns the database: remove it")
-	}
-	if d.History != 0 || d.HistorySize != 0 || d.StoredAs != "" {
-		c.addProblem(key, "only the owner sets history, history_size and stored_as: move them to the manifest of %s", quote(d.Function))
-	}
-	if d.Size != 0 || d.Migrations != "" || d.MigrationsTable != "" || len(d.AllowedFunctions) > 0 {
-		c.addProblem(key, "only the owner sets size, migrations, migrations_table and allowed_functions: move them to the manifest of %s", quote(d.Function))
-	}
-}
-
-// isolateDatabases makes an environment share databases only with the same environment of other functions.
-func isolateDatabases(all map[string]perigee.Database, e perigee.Environment) {
-	for name, d := range all {
-		allowed := d.AllowedFunctions
-		d.ID, d.AllowedFunctions = "", nil
-		if d.Function != "" {
-			d.Function = Counterpart(d.Function, e) // if that name is too long, the environment gets a database of its own
-		}
-		for _, pattern := range allowed {
-			if other := Counterpart(pattern, e); other != "" {
-				d.AllowedFunctions = append(d.AllowedFunctions, other)
-			}
-		}
-		all[name] = d
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -98,11 +99,8 @@ func applyTable(m *perigee.Manifest, table perigee.Manifest, doc *strict.Doc, pr
 func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *perigee.Manifest {
 	m := *top
 	m.Environments, m.Wrangler.Environment, m.Routes = nil, "", RoutesOnDefaultHost(top.Routes)
-	m.Env, m.Secrets, m.State = maps.Clone(m.Env), slices.Clone(m.Secrets), maps.Clone(m.State)
-	m.SQL, m.Blobs = maps.Clone(m.SQL), maps.Clone(m.Blobs)
-	isolateDatabases(m.SQL, e)
-	isolateBlobStores(m.Blobs, e)
-	m.Objects = isolateObjects(m.Objects, e)
+	m.Env, m.Secrets = maps.Clone(m.Env), slices.Clone(m.Secrets)
+	storekind.Relink(&m, func(s *storekind.Store) { isolateStore(s, e) })
 	m.Outbound, m.On = slices.Clone(m.Outbound), slices.Clone(m.On)
 	if !slices.Contains(inherit, InheritVariables) {
 		m.Env = nil
@@ -128,10 +126,6 @@ func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *pe
 			m.On[i].Key = ""
 		}
 		m.AllowedSenders = nil
-	}
-	for name, b := range m.State {
-		b.Store = ""
-		m.State[name] = b
 	}
 	m.Account = "" // any function of the account may declare a budget, which requests to the copy would spend
 	if m.Budget.For == perigee.BudgetAccount {
@@ -289,11 +283,6 @@ func (c *manifestChecker) checkEnvironment(m *perigee.Manifest) {
 	for i, t := range m.On {
 		if t.Cron != "" {
 			c.addProblem(fmt.Sprintf("on[%d]", i), "a preview runs no schedules: list the triggers of [environments.preview] without this one")
-		}
-	}
-	for _, name := range slices.Sorted(maps.Keys(m.State)) {
-		if m.State[name].Store != "" {
-			c.addProblem("state."+name+".store", "a preview cannot use an external store, because its data must be deleted when it expires: remove this key")
 		}
 	}
 }

@@ -14,6 +14,9 @@ func (c *manifestChecker) checkEventTrigger(key string, m *perigee.Manifest, t *
 	if m.State[t.State].Store == perigee.StoreNATS {
 		c.addProblem(key+".state", "bucket %s is in NATS, where changes cannot trigger functions: remove its store key, or send a message to a queue", quote(t.State))
 	}
+	if owner := m.State[t.State].Function; owner != "" {
+		c.addProblem(key+".state", "bucket %s belongs to %s, and its changes trigger only that function: move the trigger there", quote(t.State), quote(owner))
+	}
 	if t.Prefix != "" && t.State == "" {
 		c.addProblem(key+".prefix", "prefix applies only to state triggers: remove it, or set the key state to a bucket name")
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/schedule"
 )
@@ -89,6 +90,13 @@ var manifestKeyLevels = []struct {
 	{8, "placement.pin_exempt", func(m *perigee.Manifest) bool { return len(m.Placement.PinExempt) > 0 }},
 	{8, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 8 }},
 	{9, hostCallsManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= 9 }},
+	// state.*.id is not listed. Only deploys read it, and existing Workers must remain deployable during an upgrade.
+	{9, sharedBucketManifestKey, func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(storekind.Bucket.All(m), func(s storekind.Store) bool { return s.Owner != "" })
+	}},
+	{9, "state.*.binding or allowed_functions", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(storekind.Bucket.All(m), func(s storekind.Store) bool { return s.Binding != "" || s.Allowed != nil })
+	}},
 	{9, "container.spread", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.Spread }},
 	{9, "container.run_entrypoint", func(m *perigee.Manifest) bool { return m.Container != nil && m.Container.RunEntrypoint != nil }},
 	{9, `container.protocol = "none"`, (*perigee.Manifest).IsBackgroundWorker},
@@ -129,8 +137,9 @@ func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
 }
 
 const (
-	storedAsManifestKey = "stored_as"
-	historyManifestKey  = "sql.*.history or history_size"
+	sharedBucketManifestKey = "state.*.function"
+	storedAsManifestKey     = "stored_as"
+	historyManifestKey      = "sql.*.history or history_size"
 )
 
 func renamesStore(m *perigee.Manifest) bool {
@@ -144,7 +153,7 @@ func limitsHistory(m *perigee.Manifest) bool {
 // UnsupportedStorageKey is UnsupportedManifestKey for the keys that a node cannot ignore without losing data.
 func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
 	for _, k := range manifestKeyLevels {
-		if (k.key == storedAsManifestKey || k.key == historyManifestKey) && k.level > level && k.used(m) {
+		if (k.key == storedAsManifestKey || k.key == historyManifestKey || k.key == sharedBucketManifestKey) && k.level > level && k.used(m) {
 			return k.key
 		}
 	}

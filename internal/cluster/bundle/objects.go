@@ -38,7 +38,7 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 			c.addProblem(key, "%s is not a valid class name: use the name of an export, in ASCII letters, digits and underscores", quote(name))
 		}
 		for _, binding := range class.Bindings {
-			if len(binding) > maxDatabaseLabel || !bindingNamePattern.MatchString(binding) {
+			if len(binding) > maxStoreLabel || !bindingNamePattern.MatchString(binding) {
 				c.addProblem(key+".bindings", "%s is not a valid name: use letters, digits and underscores, as in ROOMS", quote(binding))
 			} else if other := bindings[binding]; other != "" {
 				c.addProblem(key+".bindings", "the class %s already has the binding %s: choose another name", other, binding)
@@ -46,7 +46,6 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 			bindings[binding] = name
 		}
 		if class.Function != "" {
-			c.checkBorrowedClass(key, m.Name, class)
 			continue
 		}
 		namespace := cmp.Or(class.Namespace, name)
@@ -62,7 +61,6 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 		if class.Size != 0 && class.Size < minObjectSize {
 			c.addProblem(key+".size", "%s is too small: use %s or more", class.Size, minObjectSize)
 		}
-		c.checkFunctionPatterns(key+".allowed_functions", class.AllowedFunctions)
 	}
 }
 
@@ -77,35 +75,6 @@ func (c *manifestChecker) checkObjectPlacement(m *perigee.Manifest) {
 	case !m.HasObjects():
 		c.addProblem(key, "the function implements no Durable Object class: remove this key, or set it in the function that does")
 	}
-}
-
-func (c *manifestChecker) checkBorrowedClass(key, self string, class perigee.ObjectClass) {
-	if err := perigee.CheckLabel(class.Function); err != nil {
-		c.addProblem(key+".function", "%v", err)
-	} else if class.Function == self {
-		c.addProblem(key+".function", "this key names another function that implements the class: remove it")
-	}
-	if class.Namespace != "" || class.Deleted || class.Size != 0 || len(class.AllowedFunctions) > 0 {
-		c.addProblem(key, "only the owner sets namespace, deleted, size and allowed_functions: move them to the manifest of %s", quote(class.Function))
-	}
-}
-
-// isolateObjects returns the classes of an environment, which shares objects only with the same environment of other functions.
-func isolateObjects(production map[string]perigee.ObjectClass, e perigee.Environment) map[string]perigee.ObjectClass {
-	all := maps.Clone(production)
-	for name, class := range production {
-		if class.Function != "" {
-			class.Function = RequiredCounterpart(class.Function, e)
-		}
-		class.AllowedFunctions = nil
-		for _, pattern := range production[name].AllowedFunctions {
-			if other := Counterpart(pattern, e); other != "" {
-				class.AllowedFunctions = append(class.AllowedFunctions, other)
-			}
-		}
-		all[name] = class
-	}
-	return all
 }
 
 // RequiredCounterpart is like Counterpart, but returns a name that is too long, which CheckManifest then reports.

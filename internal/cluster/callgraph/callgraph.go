@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
 
 const functionPrefix = "fn:"
@@ -16,20 +17,11 @@ func MakesCalls(m *perigee.Manifest) bool {
 	return len(m.Objects) > 0 || isFunction(m.Next) || slices.ContainsFunc(m.Outbound, isFunction)
 }
 
-// UsesOthers reports whether a revision can send requests to a function or use another function's database or blob store.
-// It is cheap enough for every request.
+// UsesOthers reports whether a revision can send requests to a function or use another function's store, apart from
+// its objects. It is cheap enough for every request.
 func UsesOthers(m *perigee.Manifest) bool {
-	for _, d := range m.SQL {
-		if d.Function != "" {
-			return true
-		}
-	}
-	for _, b := range m.Blobs {
-		if b.Function != "" {
-			return true
-		}
-	}
-	return isFunction(m.Next) || slices.ContainsFunc(m.Outbound, isFunction)
+	isShared := func(s storekind.Store) bool { return s.Owner != "" && s.Kind != storekind.Objects }
+	return storekind.Any(m, isShared) || isFunction(m.Next) || slices.ContainsFunc(m.Outbound, isFunction)
 }
 
 func isFunction(origin string) bool { return strings.HasPrefix(origin, functionPrefix) }
@@ -47,30 +39,14 @@ func Requested(m *perigee.Manifest) (names []string) {
 	return names
 }
 
-// StateOwners returns the other functions whose databases, blob stores or Durable Objects a revision binds, sorted by name.
+// StateOwners returns the other functions whose stores a revision binds, sorted by name.
 func StateOwners(m *perigee.Manifest) []string {
-	names := objectOwners(m)
-	for _, d := range m.SQL {
-		if d.Function != "" {
-			names = append(names, d.Function)
-		}
-	}
-	for _, b := range m.Blobs {
-		if b.Function != "" {
-			names = append(names, b.Function)
-		}
+	var names []string
+	for _, k := range storekind.Kinds {
+		names = append(names, k.Owners(m)...)
 	}
 	slices.Sort(names)
 	return slices.Compact(names)
-}
-
-func objectOwners(m *perigee.Manifest) (names []string) {
-	for _, c := range m.Objects {
-		if c.Function != "" && !c.Deleted {
-			names = append(names, c.Function)
-		}
-	}
-	return names
 }
 
 // CallerRules returns the callers rules of all functions that fn can reach through any number of calls. It follows the
@@ -91,7 +67,7 @@ func CallerRules(d *perigee.Desired, fn *perigee.Function) (rules []perigee.Call
 
 func appendCallees(names []string, fn *perigee.Function) []string {
 	add := func(rev *perigee.Revision) {
-		names = append(append(names, Requested(&rev.Manifest)...), objectOwners(&rev.Manifest)...)
+		names = append(append(names, Requested(&rev.Manifest)...), storekind.Objects.Owners(&rev.Manifest)...)
 	}
 	add(fn.Live)
 	for _, rev := range fn.Kept {

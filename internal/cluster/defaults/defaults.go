@@ -55,6 +55,9 @@ var (
 	ShortStacks = add("0.6", hasDefaultStacks, "Without `async_stacks`, a stack trace omits the callers before an `await`, except in `perigee dev`", "Every promise records its callers, which slows each `await` down")
 	UTF8Headers = add("0.6", isJavaScript, "The header values of a Wrangler project are UTF-8, as on Workers", "Each received byte is one character, and a value is sent as Latin-1 if possible")
 
+	NullBodies      = add("0.6", isJavaScript, "`request.body` is `null` in a request without content or `Content-Length`, such as most `DELETE` requests", "It is an empty stream")
+	KVByteOrderMark = add("0.6", usesKV, "Text from KV keeps a leading byte order mark", "The mark is removed")
+
 	BufferedBodies = add("0.6", servesHTTP1, "A container gets a request once its body has arrived, and its responses are read ahead of slow clients", "A slow client occupies one of its workers")
 
 	RemoteClients   = add("0.6", listensOnPort, "A container's requests come from `172.17.0.1`, as in Docker", "They come from `127.0.0.1`, so the app takes every visitor for a local one")
@@ -136,6 +139,8 @@ func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPy
 func hasDefaultStacks(m *perigee.Manifest) bool { return isJavaScript(m) && m.AsyncStacks == nil }
 
 func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }
+
+func usesKV(m *perigee.Manifest) bool { return len(m.State) > 0 && isJavaScript(m) }
 
 func servesHTTP1(m *perigee.Manifest) bool {
 	return m.Container != nil && cmp.Or(m.Container.Protocol, perigee.ProtocolHTTP) == perigee.ProtocolHTTP

@@ -1,6 +1,9 @@
 package defaults
 
-import "github.com/perigee-edge/perigee"
+import (
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+)
 
 // ReadsLocally reports whether a database or a blob store has local reads. declared is its own reads key, which applies
 // with every compatibility value.
@@ -10,17 +13,7 @@ func ReadsLocally(m *perigee.Manifest, declared string) bool {
 
 // HasLocalReads reports whether a function or any of its stores asks for local reads.
 func HasLocalReads(m *perigee.Manifest) bool {
-	local := m.Reads == "local"
-	for _, b := range m.State {
-		local = local || b.Reads == "local"
-	}
-	for _, b := range m.Blobs {
-		local = local || b.Reads == "local"
-	}
-	for _, d := range m.SQL {
-		local = local || d.Reads == "local"
-	}
-	return local
+	return m.Reads == "local" || storekind.Any(m, func(s storekind.Store) bool { return s.Reads == "local" })
 }
 
 // ReadsUnderLease reports whether a function's primary may read without a round trip to another replica.

@@ -9,11 +9,10 @@ import (
 	"cmp"
 	"fmt"
 	"maps"
-	"path"
 	"slices"
-	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
@@ -52,28 +51,18 @@ func CheckNewJurisdiction(v *perigee.View, caller *perigee.Manifest, t Target) e
 
 // FindClass is Resolve without an ID.
 func FindClass(v *perigee.View, caller *perigee.Manifest, key string) (Target, error) {
-	declared, ok := caller.Objects[key]
+	declared, ok := storekind.Objects.Named(caller, key)
 	switch {
 	case !ok || declared.Deleted:
 		return Target{}, fmt.Errorf("%s has no Durable Object class %.80q: declare it with [objects.CLASS] in perigee.toml", caller.Name, key)
-	case declared.Function == "":
-		return Target{Function: caller.Name, Class: key, Namespace: namespaceOf(key, declared)}, nil
+	case declared.Owner == "":
+		return Target{Function: caller.Name, Class: key, Namespace: declared.Stored}, nil
 	}
-	t := Target{Function: declared.Function, Class: key[strings.LastIndexByte(key, '.')+1:]}
-	owner := v.Desired.Functions[t.Function]
-	if owner == nil {
-		return t, fmt.Errorf("the Durable Object class %s belongs to %s, which is not deployed: deploy that function first", t.Class, t.Function)
+	_, own, refusal := storekind.FindOwner(v, caller.Name, declared)
+	if refusal != nil {
+		return Target{}, refusal
 	}
-	if t.Namespace, ok = Namespace(&owner.Live.Manifest, t.Class); !ok {
-		return t, fmt.Errorf("%s implements no Durable Object class %s: use the name from its configuration", t.Function, t.Class)
-	}
-	if !slices.ContainsFunc(owner.Live.Manifest.Objects[t.Class].AllowedFunctions, func(pattern string) bool {
-		ok, _ := path.Match(pattern, caller.Name) // an invalid pattern matches nothing
-		return ok
-	}) {
-		return t, fmt.Errorf("%s does not let %s use its Durable Object class %s: add %[2]q to objects.%[3]s.allowed_functions in the perigee.toml of %[1]s", t.Function, caller.Name, t.Class)
-	}
-	return t, nil
+	return Target{Function: declared.Owner, Class: own.Name, Namespace: own.Stored}, nil
 }
 
 // ResidesIn reports whether a policy's residency keeps a function within a group of regions.

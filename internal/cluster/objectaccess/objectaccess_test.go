@@ -24,7 +24,7 @@ func TestCallsNeedConsentAndAValidID(t *testing.T) {
 		{"web-1", "chat.Hall", id, "chat Hall Room <nil>"},
 		{"shop", "chat.Hall", id, `add "shop" to objects.Hall.allowed_functions`},
 		{"web-1", "Hall", id, "web-1 has no Durable Object class"},
-		{"web-1", "Old", id, "chat implements no Durable Object class Old"},
+		{"web-1", "Old", id, "chat owns no Durable Object class Old"},
 		{"web-1", "Gone", id, "is not deployed"},
 		{"web-1", "chat.Hall", objectid.New("Hall", objectid.Anywhere).String(), "not valid for this namespace"},
 	} {

@@ -2,6 +2,7 @@ package record
 
 import (
 	"bytes"
+	"maps"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -26,7 +27,16 @@ var sharedManifestKeys = []struct {
 	{"route", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Routes: m.Routes} }},
 	{"placement", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Placement: m.Placement} }},
 	{"on", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{On: m.On} }},
-	{"state", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{State: m.State} }},
+	{"state", func(m *perigee.Manifest) perigee.Manifest {
+		buckets := maps.Clone(m.State)
+		for name, b := range buckets {
+			if b.Function == "" { // earlier releases neither record nor compare the ID
+				b.ID = ""
+				buckets[name] = b
+			}
+		}
+		return perigee.Manifest{State: buckets}
+	}},
 	{"sql", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{SQL: m.SQL} }},
 	{"blob", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Blobs: m.Blobs} }},
 	{"objects", func(m *perigee.Manifest) perigee.Manifest { return perigee.Manifest{Objects: m.Objects} }},

@@ -1,0 +1,64 @@
+package storekind
+
+import (
+	"fmt"
+	"path"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// Refusal says why a function cannot use another function's store.
+type Refusal struct {
+	Forbidden bool // otherwise the store does not exist
+	Message   string
+}
+
+func (r *Refusal) Error() string { return r.Message }
+
+// FindOwner returns the manifest that owns a store which the function user binds, and the store's declaration there. It fails
+// unless the owner consents. The owner's live revision decides, so withdrawing the consent needs no deploy of user.
+func FindOwner(v *perigee.View, user string, s Store) (*perigee.Manifest, Store, *Refusal) {
+	s.Name = s.Name[strings.LastIndexByte(s.Name, '.')+1:] // a class may be declared as FUNCTION.CLASS
+	fn := v.Desired.Functions[s.Owner]
+	if fn == nil {
+		return nil, Store{}, &Refusal{Message: fmt.Sprintf("the %s belongs to %s, which is not deployed: deploy that function first", s, s.Owner)}
+	}
+	own, ok := s.declarationIn(&fn.Live.Manifest)
+	if !ok {
+		return nil, Store{}, &Refusal{Message: fmt.Sprintf("%s owns no %s: use the name from its manifest", s.Owner, s)}
+	}
+	allows := func(pattern string) bool {
+		ok, _ := path.Match(pattern, user) // an invalid pattern matches nothing
+		return ok
+	}
+	if !slices.ContainsFunc(own.Allowed, allows) {
+		return nil, Store{}, &Refusal{Forbidden: true, Message: fmt.Sprintf(
+			"%s does not let %s use its %s: add %[2]q to %[4]s.allowed_functions in the perigee.toml of %[1]s", s.Owner, user, own, own.Key())}
+	}
+	return &fn.Live.Manifest, own, nil
+}
+
+// declarationIn finds a store in its owner's manifest by its ID, its name, or its name before a rename. As on Workers, a
+// renamed class has only its new name.
+func (s Store) declarationIn(owner *perigee.Manifest) (Store, bool) {
+	if own, ok := s.Kind.WithID(owner, s.ID); ok {
+		return own, true
+	}
+	if own, ok := s.Kind.Named(owner, s.Name); ok || s.Kind == Objects {
+		return own, ok && own.IsOwn()
+	}
+	return s.Kind.StoredAs(owner, s.Name)
+}
+
+// SharingAdvice says how the function user can replace its store s with the store own of the function owner.
+func SharingAdvice(user string, s Store, owner string, own Store) string {
+	return fmt.Sprintf("set %s.allowed_functions = [%q] in the perigee.toml of %s, and %s.function = %[3]q in that of %[2]s", own.Key(), user, owner, s.Key())
+}
+
+// IsNamespaceID reports whether an ID looks as if Cloudflare had assigned it to a KV namespace. Unrelated templates share
+// placeholders such as "<YOUR_ID>" or a row of zeros.
+func IsNamespaceID(id string) bool {
+	return len(id) == 32 && strings.Trim(id, "0123456789abcdef") == "" && strings.Count(id, id[:1]) < 24
+}
