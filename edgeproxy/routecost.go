@@ -31,6 +31,22 @@ func (v *requestState) findRouteCost(r *http.Request) {
 	} else if find := v.proxy.cfg.RouteCost; find != nil {
 		v.routeCost = find(v.fn, r.Method, r.URL.Path)
 	}
+	if forwarded := v.routeCost.WhenForwarded(); forwarded != nil && !v.hasReplicaInRegion() {
+		v.routeCost = forwarded
+	}
+}
+
+// hasReplicaInRegion reports whether a node in the gateway's region has the function's bundle.
+func (v *requestState) hasReplicaInRegion() bool {
+	if v.hasBundle(v.proxy.cfg.Self) {
+		return true
+	}
+	for id, n := range v.view.Observed.Nodes {
+		if n.Region == v.proxy.cfg.Region && n.Routable() && v.hasBundle(id) {
+			return true
+		}
+	}
+	return false
 }
 
 // routeTracker returns the durations of a route. The durations of the whole function would compare its routes instead of

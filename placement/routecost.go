@@ -32,10 +32,24 @@ type RouteCost struct {
 	trialRegion  perigee.Region
 	toOwnObjects float64 // round trips per request
 	toOtherData  float64 // the same, to anything but Durable Objects
+
+	forwarded *RouteCost // see WhenForwarded
 }
 
 // minUsualTrips is the mean number of round trips from which a destination is typical of a route.
 const minUsualTrips = 0.5
+
+// minTripsToAvoidDetour is the mean number of round trips to the primary from which a forwarded request goes straight there.
+const minTripsToAvoidDetour = 0.75
+
+// WhenForwarded returns the cost for a request that must leave its gateway's region, or nil if c applies to it too. One
+// round trip to the primary is no reason to leave, but it makes a replica in a third region a detour.
+func (c *RouteCost) WhenForwarded() *RouteCost {
+	if c == nil {
+		return nil
+	}
+	return c.forwarded
+}
 
 // TrialRegion returns the region of the function's primary, if the route may wait for it in ways that the counts miss.
 // Otherwise it returns "".
@@ -215,10 +229,21 @@ func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 	if m.primary != nil && (!isPage || toPrimary >= minUsualTrips) {
 		c.trialRegion = m.primary.Region
 	}
-	if !r.Sequential() {
-		return c
+	switch {
+	case r.Sequential():
+		c.sequential = true
+		m.addDataTimes(&c, r)
+	case toPrimary >= minTripsToAvoidDetour:
+		forwarded := &RouteCost{Route: c.Route, Label: c.Label, primary: c.primary}
+		if m.addDataTimes(forwarded, r); forwarded.FollowsData() {
+			c.forwarded = forwarded
+		}
 	}
-	c.sequential = true
+	return c
+}
+
+// addDataTimes makes c follow the route's data, unless that is about equally far from all nodes.
+func (m *distanceModel) addDataTimes(c *RouteCost, r *RouteProfile) {
 	times, best := make(map[perigee.NodeID]time.Duration, len(m.view.Observed.Nodes)), time.Duration(-1)
 	for id, n := range m.view.Observed.Nodes {
 		_, d := m.dataTime(r, n)
@@ -229,7 +254,6 @@ func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 	if c.worst-best >= minDataTimeSpread && best >= 0 {
 		c.times = times
 	}
-	return c
 }
 
 // CallDistances returns the distance of fn as a destination of other functions: for each node, the part of a call's time
