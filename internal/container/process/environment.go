@@ -43,9 +43,10 @@ func (in *instance) refuseEmulator() error {
 func (in *instance) closedPortError(port int) error {
 	ctx, cancel := context.WithTimeout(in.inService, inspectTimeout)
 	defer cancel()
-	others := ""
+	others, advice := "", "raise container.startup if the program needs longer, listen on $PORT"
 	if ports, _ := in.box.Ports(ctx); len(ports) > 0 && !slices.Contains(ports, port) {
 		others = ", but the container listens on " + strings.ReplaceAll(strings.Trim(fmt.Sprint(ports), "[]"), " ", " and ")
+		advice = "listen on $PORT"
 	}
-	return fmt.Errorf(`nothing accepts connections on port %d%s: listen on $PORT, or set container.port; a worker without a port needs container.protocol = "none"`, port, others)
+	return fmt.Errorf(`nothing accepts connections on port %d%s: %s, or set container.port; a worker without a port needs container.protocol = "none"`, port, others, advice)
 }

@@ -34,6 +34,8 @@ var (
 
 	uploadDir = regexp.MustCompile(`(?i)^(.*?/(\w*uploads?|media|storage|attachments|files|avatars|data))/`)
 	mediaFile = regexp.MustCompile(`(?i)\.(jpe?g|png|gif|webp|avif|heic|pdf|docx?|xlsx?|pptx?|od[ts]|csv|zip|mp[34]|mov|webm)$`)
+	// Editors, wikis and calendars save their users' work as text.
+	textDocument = regexp.MustCompile(`(?i)\.(txt|md|rst|org|tex|rtf|ipynb|ics|vcf|eml|epub|drawio)$`)
 )
 
 // findData looks for the files that their owner would miss. A file that is older than the instance, and unchanged since its
@@ -74,7 +76,7 @@ func uploadDirOf(file string) string {
 	if match := stateDir.FindStringSubmatch(file); match != nil && !systemStateDir.MatchString(file) {
 		return match[1]
 	}
-	if !mediaFile.MatchString(file) {
+	if !mediaFile.MatchString(file) && !textDocument.MatchString(file) {
 		return ""
 	}
 	parts := strings.Split(path.Dir(file), "/")

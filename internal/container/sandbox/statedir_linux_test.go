@@ -5,6 +5,8 @@ import "testing"
 func TestStateOfAServiceCountsAsData(t *testing.T) {
 	for file, want := range map[string]string{
 		"/var/lib/radicale/collections/ada/event.ics": "/var/lib/radicale",
+		"/home/user/work/Untitled.ipynb":              "/home/user/work",
+		"/notes/plan.md":                              "/notes",
 		"/var/lib/dokuwiki/data/pages/start.txt":      "/var/lib/dokuwiki/data",
 		"/var/lib/phpbb3/store/a":                     "/var/lib/phpbb3",
 		"/var/lib/tomcat10/uploads/a":                 "/var/lib/tomcat10/uploads",

@@ -17,7 +17,7 @@ func (s *Snapshot) containerFileWarnings() (out []admin.Problem) {
 			severity = admin.SeverityInfo
 		}
 		if f.Data != "" {
-			message := fmt.Sprintf("%s loses %s on %s whenever its container stops, as in a deploy or when it is idle: %s, or list the paths under container.scratch if they may be lost",
+			message := fmt.Sprintf("%s loses %s on %s whenever its container stops, as in a deploy, a node upgrade or when it is idle: %s, or list the paths under container.scratch if they may be lost",
 				m.Name, f.Data, s.Self.ID, bundle.KeepDataAdvice)
 			out = append(out, functionProblem(admin.ProblemContainerFiles, severity, m.Name, "perigee logs", message))
 		}
