@@ -117,6 +117,7 @@ func (p *Person) CreateToken(ctx context.Context, spec TokenSpec) (t identity.To
 		return t, err
 	}
 	spec.Scope.ProtectsContainers = spec.Kind == record.TokenDeploy
+	spec.Scope.ProtectsHosts = spec.Kind == record.TokenDeploy
 	if t, err = identity.NewToken(spec.Kind, p.Genesis, signer, addrs); err != nil {
 		return t, err
 	}

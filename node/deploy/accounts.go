@@ -1,6 +1,7 @@
 package deploy
 
 import (
+	"cmp"
 	"fmt"
 	"strings"
 
@@ -9,8 +10,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 )
 
-// CheckAccounts rejects a batch of records if it makes a revision live in an account outside its author's scope. It
-// ignores malformed records, which gossip rejects.
+// CheckAccounts rejects a batch of records if it makes a revision live in an account or on a host outside its author's
+// scope. It ignores malformed records, which gossip rejects.
 //
 // Unlike the other scope rules, this one is checked when records enter the cluster and not when gossip merges them. It
 // depends on which other functions are live, so nodes would disagree about it, and it must not invalidate old records.
@@ -42,7 +43,7 @@ func (d *Deployer) CheckAccounts(records ...[]byte) error {
 			}
 			m = &rev.Manifest
 		}
-		if reason := accountScopeViolation(rec.Key, author.Scope, m, desired); reason != "" {
+		if reason := cmp.Or(accountScopeViolation(rec.Key, author.Scope, m, desired), hostScopeViolation(rec.Key, author.Scope, m, desired)); reason != "" {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: reason}
 		}
 	}

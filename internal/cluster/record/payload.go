@@ -129,6 +129,9 @@ type Scope struct {
 	// ProtectsContainers makes Containers necessary also for changing a container's secrets and for removing it. Tokens of
 	// releases before 0.6 lack it.
 	ProtectsContainers bool `json:"-" cbor:"protects_containers,omitempty"`
+	// ProtectsHosts keeps a key without Hosts from adding routes on the hosts of functions outside its scope. Tokens of
+	// releases before 0.6 lack it.
+	ProtectsHosts bool `json:"-" cbor:"protects_hosts,omitempty"`
 }
 
 // AllowsAccount reports whether the key may add functions to an account, and set and read its budgets. A scope that lists
