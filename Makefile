@@ -254,7 +254,8 @@ bin/pebble: # an ACME server for tests
 engine: ## rebuild the JavaScript engine in internal/lang/engine from its locked packages (needs npm and zstd)
 	mkdir -p bin/engine && cp internal/lang/engine/recipe/* bin/engine
 	cd bin/engine && npm ci --ignore-scripts --no-audit --no-fund && node build.mjs ../../examples/wit/http.wit ../../internal/lang/engine
-	go test -trimpath -count=1 ./internal/lang/engine
+	go run -trimpath ./internal/lang/engine/findaddresses bin/engine/javascript.wasm
+	go test -trimpath -count=1 ./internal/lang/engine/...
 
 .PHONY: python-engine
 python-engine: ## copy the embedded Python engine to bin/perigee-python.wasm.zst, for use with PERIGEE_PYTHON

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"io"
 	"io/fs"
+	"strings"
 	"testing/fstest"
 	"time"
 )
@@ -70,7 +71,8 @@ func (p programFS) Open(name string) (fs.File, error) {
 func (p programFS) initScript() string {
 	script, _ := fs.ReadFile(p.FS, "source.js") // the engine reports the error
 	if bytes.Contains(script, []byte(`"start.resident"`)) {
-		return initScript + "\n" + rejectionsScript
+		table, _ := json.Marshal(JavaScriptAddresses)
+		return initScript + "\n" + strings.Replace(rejectionsScript, "/* JavaScriptAddresses */ {}", string(table), 1)
 	}
 	return initScript
 }

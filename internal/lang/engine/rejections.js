@@ -5,7 +5,7 @@
 //
 // The engine collects rejected promises in a private Set, and reports them only when its request ends. A resident instance
 // has one request for its whole life. The engine has no hook for this, so the script takes the Set from the engine's memory.
-(() => {
+((/** @type {Record<string, Record<'rejectedRoot' | 'setClass' | 'bufferRoot' | 'bufferLength', number>>} */ table) => {
   /** @typedef {{ memory: { buffer: ArrayBuffer }, address: number, call(this: void, step: number, address: number, length: number): number }} Bindings */
   /** @type {typeof globalThis & { perigeeHost: Bindings }} */
   const content = Reflect.get(globalThis, 'contentGlobal');
@@ -13,17 +13,15 @@
   const { then } = content.Promise.prototype;
   const printError = content.console.error.bind(content.console);
 
-  // Addresses in the engine of componentize-js 0.23.0. After an update, TestResidentInstanceLogsUnhandledRejections in package
-  // runtime fails until they are read again from the code of the named C++ functions.
-  const rejectedRoot = 2391292; // rejection_tracker: unhandledRejectedPromises
-  const setClass = 2188608; // JS::SetSize: SetObject::class_
-  const sizeOffset = 48; // JS::SetSize: the slot with the number of entries
-  const bufferRoot = 2384868; // GetMemBuffer: the cached result of memory.buffer
-  const bufferLength = 2384852; // GetMemBuffer: the size of the heap for which that result is valid
+  const sizeOffset = 48; // of the slot with the number of a Set's entries
 
   const view = new DataView(memory.buffer);
   /** @param {number} at */
   const load = (at) => view.getUint32(at, true);
+
+  const known = Object.values(table).find((a) => memory.buffer.byteLength === load(a.bufferLength));
+  if (!known) return;
+  const { rejectedRoot, setClass, bufferRoot, bufferLength } = known;
 
   /**
    * Makes the getter of memory.buffer return the Set once. The result is undefined in any other engine.
@@ -91,4 +89,4 @@
   content.addEventListener('fetch', (event) => {
     if (/** @type {FetchEvent} */ (event).request.method === 'OPTIONS') watch();
   });
-})();
+})(/* JavaScriptAddresses */ {});
