@@ -55,7 +55,7 @@ var (
 	ShortStacks = add("0.6", hasDefaultStacks, "Without `async_stacks`, a stack trace omits the callers before an `await`, except in `perigee dev`", "Every promise records its callers, which slows each `await` down")
 	UTF8Headers = add("0.6", isJavaScript, "The header values of a Wrangler project are UTF-8, as on Workers", "Each received byte is one character, and a value is sent as Latin-1 if possible")
 
-	NullBodies      = add("0.6", isJavaScript, "`request.body` is `null` in a request without content or `Content-Length`, such as most `DELETE` requests", "It is an empty stream")
+	NullBodies      = add("0.6", isJavaScript, "`request.body` is `null` in a request without content, except for `POST`, `PUT` and `PATCH`", "It is an empty stream")
 	KVByteOrderMark = add("0.6", usesKV, "Text from KV keeps a leading byte order mark", "The mark is removed")
 
 	BufferedBodies = add("0.6", servesHTTP1, "A container gets a request once its body has arrived, and its responses are read ahead of slow clients", "A slow client occupies one of its workers")

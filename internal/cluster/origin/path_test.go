@@ -1,7 +1,6 @@
 package origin_test
 
 import (
-	"net/url"
 	"testing"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
@@ -9,12 +8,15 @@ import (
 
 func TestOutboundURLPathKeepsItsOriginalPercentEncoding(t *testing.T) {
 	for target, want := range map[string]string{
-		"/a%2Fb|c[1]?q=|": "/a%2Fb|c[1]?q=|",
-		"/a%2Fb":          "/a%2Fb",
-		"//a%2Fb|c":       "//a%2Fb%7Cc",
-		"/a b|c":          "/a%20b%7Cc",
+		"/a%2Fb|c[1]?q=|":    "/a%2Fb|c[1]?q=|",
+		"/100%":              "/100%",
+		"/a%2Fb/%zz%4?q=%#%": "/a%2Fb/%zz%4?q=%",
+		"/a#100%":            "/a",
+		"/a%2Fb":             "/a%2Fb",
+		"//a%2Fb|c":          "//a%2Fb%7Cc",
+		"/a b|c":             "/a%20b%7Cc",
 	} {
-		u, err := url.Parse("http://example.com" + target)
+		u, err := origin.ParseURL("http://example.com" + target)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -57,8 +57,25 @@ func SharingAdvice(user string, s Store, owner string, own Store) string {
 	return fmt.Sprintf("set %s.allowed_functions = [%q] in the perigee.toml of %s, and %s.function = %[3]q in that of %[2]s", own.Key(), user, owner, s.Key())
 }
 
-// IsNamespaceID reports whether an ID looks as if Cloudflare had assigned it to a KV namespace. Unrelated templates share
+// NeedsUniqueID reports whether a deploy is refused if another function owns a store with the ID of s. live is the function's
+// current manifest, or nil. Releases before 0.6 gave each Worker its own bucket, and such Workers must remain deployable.
+func (s Store) NeedsUniqueID(live *perigee.Manifest) bool {
+	if !s.IsOwn() || s.ID == "" {
+		return false
+	}
+	if s.Kind != Bucket {
+		return true
+	}
+	if live != nil {
+		if _, exists := Bucket.StoredAs(live, s.Stored); exists {
+			return false
+		}
+	}
+	return isNamespaceID(s.ID)
+}
+
+// isNamespaceID reports whether an ID looks as if Cloudflare had assigned it to a KV namespace. Unrelated templates share
 // placeholders such as "<YOUR_ID>" or a row of zeros.
-func IsNamespaceID(id string) bool {
+func isNamespaceID(id string) bool {
 	return len(id) == 32 && strings.Trim(id, "0123456789abcdef") == "" && strings.Count(id, id[:1]) < 24
 }

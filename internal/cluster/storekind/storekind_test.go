@@ -1,0 +1,63 @@
+package storekind
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// oneOfEach returns a manifest with a store of each kind.
+func oneOfEach(name string, link func(*Store)) perigee.Manifest {
+	m := perigee.Manifest{
+		Name:    name,
+		State:   map[string]perigee.Bucket{"a": {StoredAs: "old"}},
+		SQL:     map[string]perigee.Database{"a": {StoredAs: "old"}},
+		Blobs:   map[string]perigee.BlobStore{"a": {StoredAs: "old"}},
+		Objects: map[string]perigee.ObjectClass{"a": {Namespace: "old"}},
+	}
+	Relink(&m, link)
+	return m
+}
+
+func TestEveryKindIsSharedOnlyWithItsOwnersConsent(t *testing.T) {
+	v := &perigee.View{Desired: &perigee.Desired{Functions: map[string]*perigee.Function{}}}
+	for _, m := range []perigee.Manifest{
+		oneOfEach("shop", func(s *Store) { s.Allowed = []string{"web-*"} }),
+		oneOfEach("web-1", func(s *Store) { s.Owner, s.Allowed = "shop", []string{"*"} }),
+	} {
+		v.Desired.Functions[m.Name] = &perigee.Function{Name: m.Name, Live: &perigee.Revision{Manifest: m}}
+	}
+	for _, k := range Kinds {
+		if _, own, refusal := FindOwner(v, "web-1", Store{Kind: k, Name: "a", Owner: "shop"}); refusal != nil || own.Stored != "old" {
+			t.Errorf("%s: stored as %q, %v", k.Noun, own.Stored, refusal)
+		}
+		for owner, want := range map[string]string{"shop": `add "blog" to ` + k.Table + ".a.allowed_functions", "web-1": "owns no " + k.Noun, "gone": "not deployed"} {
+			_, _, refusal := FindOwner(v, "blog", Store{Kind: k, Name: "a", Owner: owner})
+			if refusal == nil || !strings.Contains(refusal.Message, want) || refusal.Forbidden != (owner == "shop") {
+				t.Errorf("%s of %s: %v, want %q", k.Noun, owner, refusal, want)
+			}
+		}
+	}
+}
+
+func TestRelinkingACopyLeavesTheOriginal(t *testing.T) {
+	original := oneOfEach("shop", func(*Store) {})
+	m := original
+	Relink(&m, func(s *Store) { s.Owner = "other" })
+	if len(Own(&original)) != len(Kinds) || len(Own(&m)) != 0 || m.KeepsState() {
+		t.Errorf("the original owns %v, and the copy %v", Own(&original), Own(&m))
+	}
+}
+
+func TestLookupsOfEachRequestDoNotAllocate(t *testing.T) {
+	m := oneOfEach("shop", func(*Store) {})
+	n := testing.AllocsPerRun(100, func() {
+		Any(&m, func(s Store) bool { return s.Owner != "" })
+		SQL.Named(&m, "a")
+		Objects.Owners(&m)
+	})
+	if n != 0 {
+		t.Errorf("%v allocations", n)
+	}
+}
