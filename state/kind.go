@@ -25,6 +25,7 @@ func (s *Service) peerRoutes() map[string]group.PeerHandler {
 		"GET /state/export/{function}/{id}":  s.groups.FromAllowedNode(s.serveExport),
 		"POST /state/provenance/{function}":  s.serveProvenance,
 		"POST /state/has-objects/{function}": s.serveHasObjects,
+		"POST /state/drop/{function}":        s.groups.FromAllowedNode(s.serveDrop),
 		"GET /state/kept":                    s.serveBucketList,
 	}
 }

@@ -72,6 +72,7 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/state-replication/{function}", api.functionInScope, jsonHandler(api.State.serveStateReplication)},
 		{"POST /v1/state-move/{function}", api.functionInScope, jsonHandler(api.State.serveStateMove)},
 		{"POST /v1/state-auto/{function}", api.functionInScope, jsonHandler(api.State.serveStateAuto)},
+		{"POST /v1/state-drop/{function}", api.functionInScope, jsonHandler(api.State.serveStateDrop)},
 		{"POST /v1/state-promote/{function}", api.functionInScope, jsonHandler(api.State.serveStatePromote)},
 		{"GET /v1/state-promote/{function}", api.functionInScope, jsonHandler(api.State.serveStatePromote)},
 		{"POST /v1/state-reinstate/{function}/{node}/{id}", api.functionInScope, jsonHandler(api.State.serveStateReinstate)},

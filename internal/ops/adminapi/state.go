@@ -210,3 +210,17 @@ func (api *State) serveStateAuto(r *http.Request) (any, error) {
 	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStateAuto, Function: function})
 	return struct{}{}, nil
 }
+
+// serveStateDrop deletes a store that is no longer declared.
+func (api *State) serveStateDrop(r *http.Request) (any, error) {
+	function, query := r.PathValue("function"), r.URL.Query()
+	if h, err := api.stateHome(function); h == nil {
+		return nil, err
+	}
+	dropped, err := api.State.Drop(r.Context(), function, query.Get("kind"), query.Get("name"))
+	if err != nil {
+		return nil, err
+	}
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionStoreDrop, Function: function, Target: dropped})
+	return struct{}{}, nil
+}
