@@ -129,7 +129,29 @@ func (p *Project) addMigrations(archive *bundle.Archive) (*bundle.Archive, error
 			archive.Notes = append(archive.Notes, note)
 		}
 	}
+	if note := p.undeclaredMigrationsNote(); note != "" {
+		archive.Notes = append(archive.Notes, note)
+	}
 	return archive.WithMigrations(files)
+}
+
+// undeclaredMigrationsNote warns if a project has a database and SQL files in a usual place, but nothing to apply them.
+func (p *Project) undeclaredMigrationsNote() string {
+	if p.Manifest.Release != "" {
+		return ""
+	}
+	for _, name := range slices.Sorted(maps.Keys(p.Manifest.SQL)) {
+		if p.Manifest.SQL[name].Function != "" || p.MigrationsDir(name) != "" {
+			continue
+		}
+		for _, dir := range []string{defaultMigrationsDir, "db/migrations", "drizzle", "prisma/migrations"} {
+			fsys := os.DirFS(filepath.Join(p.realDir, dir))
+			if found, _ := doublestar.Glob(fsys, sqlapi.DefaultPattern(fsys)); len(found) > 0 && !p.isMigrationsDir(dir) { // the pattern is valid
+				return fmt.Sprintf("the .sql files in %s are not applied: add migrations = %[1]q under [sql.%s] in perigee.toml, unless your program applies them itself", dir, name)
+			}
+		}
+	}
+	return ""
 }
 
 // skippedMigrationNote explains why a file that looks like a migration is not in the list, or returns "".

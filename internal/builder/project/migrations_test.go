@@ -32,6 +32,22 @@ func TestMigrationsInFoldersAreSelectedAsWranglerDoes(t *testing.T) {
 	}
 }
 
+func TestForgottenMigrationsKeyGetsWarning(t *testing.T) {
+	t.Parallel()
+	for tables, want := range map[string]bool{
+		"[sql.main]":                     true,
+		"":                               false,
+		"[sql.main]\nfunction = 'other'": false,
+		"[sql.logs]\n[sql.main]\nmigrations = 'migrations'": false,
+	} {
+		project := files{"perigee.toml": "name = 'shop'\nsource = 'a.js'\n" + tables, "a.js": "export default {}", "migrations/1.sql": ""}
+		summary, _, err := describe(project.write(t))
+		if err != nil || strings.Contains(summary, `add migrations = "migrations" under [sql.`) != want {
+			t.Errorf("%q: got %s, %v", tables, summary, err)
+		}
+	}
+}
+
 // packedMigrations returns the migrations in the order in which a node applies them, and the notes or the error.
 func packedMigrations(t *testing.T, dir, release string) (packed, message string) {
 	p, err := Load(dir, Options{Compatibility: release})
