@@ -47,7 +47,6 @@ func newBackupCreate(t *clusterTarget) *cobra.Command {
 			"A restore needs operator.key and cannot decrypt secrets or imported certificates. Store those\n" +
 			"separately.",
 		Example: "  perigee backup create perigee-$(date +%F).backup\n  perigee backup create --node wdc-1 us.backup",
-		Args:    exactArgs("FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if exists(args[0]) {
 				return fmt.Errorf("%s already exists: choose another name", args[0])

@@ -24,7 +24,7 @@ func backupArgs(cmd *cobra.Command, args []string) error {
 			return fmt.Errorf("%w; to write a file of that name, run `perigee backup create %s`", unknownCommandError(cmd, args[0]), args[0])
 		}
 	}
-	return exactArgs("FILE")(cmd, args)
+	return checkArguments(cmd, args)
 }
 
 // withinOneTypo reports whether two words differ by at most one missing or wrong letter, or two swapped ones. Cobra's

@@ -21,7 +21,7 @@ func newBackupVerify(t *clusterTarget) *cobra.Command {
 	var flags backupFlags
 	var function string
 	c := &cobra.Command{
-		Use: "verify SOURCE", Short: "Test a backup by restoring it to a temporary directory", Args: exactArgs("SOURCE"),
+		Use: "verify SOURCE", Short: "Test a backup by restoring it to a temporary directory",
 		Long: backupSourceHelp + "\n\n" +
 			"Verify checks all signatures and digests, rebuilds the data of one function at a time in TMPDIR, reads every\n" +
 			"value, blob and object, and runs SQLite's integrity check on each database. It needs no cluster, runs no\n" +

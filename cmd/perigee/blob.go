@@ -14,6 +14,7 @@ import (
 	"path"
 	"path/filepath"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -23,11 +24,13 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
 )
 
 func newBlob(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("blob", "Manage the files in blob stores",
-		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newBlobMove(t), newBlobSign(t), newBlobRevokeURLs(t), newBlobProxy(t))
+		newBlobLs(t), newBlobGet(t), newBlobPut(t), newBlobRm(t), newDrop(t, state.KindBlob, "STORE"),
+		newBlobMove(t), newBlobSign(t), newBlobRevokeURLs(t), newBlobProxy(t))
 }
 
 // blobObject has the fields of an object's description that the commands print.
@@ -53,10 +56,13 @@ func blobJSON(ctx context.Context, p *admin.Person, args []string, r *http.Reque
 
 func newBlobLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls FUNCTION STORE [PREFIX]", Short: "List the objects in a blob store", Args: cobra.RangeArgs(2, 3),
-		Long:    "Ls lists objects in the order of their keys. `perigee state ls` lists the stores with their sizes.",
+		Use: "ls [FUNCTION [STORE [PREFIX]]]", Short: "List blob stores, or the objects in one",
+		Long:    "With a store, ls lists its objects in the order of their keys.",
 		Example: "  perigee blob ls shop photos\n  perigee blob ls shop photos products/",
 		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) < 2 {
+				return t.listBlobStores(cmd, strings.Join(args, ""))
+			}
 			p, err := t.stateClient(cmd.Context(), args[0])
 			if err != nil {
 				return err
@@ -83,9 +89,27 @@ func newBlobLs(t *clusterTarget) *cobra.Command {
 	}
 }
 
+// listBlobStores lists the stores of a function, or of all functions for "", as their primaries see them.
+func (t *clusterTarget) listBlobStores(cmd *cobra.Command, function string) error {
+	s, err := t.loadState(cmd.Context(), function)
+	if err != nil {
+		return err
+	}
+	list, out := []state.Kept{}, display.NewTable("FUNCTION", "STORE", "NODE", "ROLE", "SIZE")
+	out.EmptyMessage = "no blob stores on the running nodes"
+	for _, k := range s.Blobs {
+		if k.Role == state.KeptHome || k.Role == state.KeptRemoved {
+			list = append(list, k)
+			out.AddRow(k.Function, k.Bucket, string(k.Node), formatBucketRole(k), formatStoreSize(k))
+		}
+	}
+	printStateProblems(cmd.ErrOrStderr(), s)
+	return t.printTable(cmd, list, out)
+}
+
 func newBlobGet(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "get FUNCTION STORE KEY [FILE]", Short: "Download an object to a file, or to standard output", Args: cobra.RangeArgs(3, 4),
+		Use: "get FUNCTION STORE KEY [FILE]", Short: "Download an object to a file, or to standard output",
 		Example: "  perigee blob get shop photos products/tea.jpg tea.jpg",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -130,7 +154,7 @@ func saveDownload(file string, body io.Reader) error {
 func newBlobPut(t *clusterTarget) *cobra.Command {
 	var mediaType string
 	c := &cobra.Command{
-		Use: "put FUNCTION STORE KEY [FILE]", Short: "Upload a file, or standard input, as an object", Args: cobra.RangeArgs(3, 4),
+		Use: "put FUNCTION STORE KEY [FILE]", Short: "Upload a file, or standard input, as an object",
 		Example: "  perigee blob put shop photos products/tea.jpg tea.jpg\n  tar cz logs | perigee blob put shop archive logs.tgz --type application/gzip",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := blob.CheckContentType(mediaType); err != nil {
@@ -173,7 +197,7 @@ func newBlobPut(t *clusterTarget) *cobra.Command {
 
 func newBlobRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION STORE KEY...", Short: "Delete objects", Args: cobra.MinimumNArgs(3),
+		Use: "rm FUNCTION STORE KEY...", Short: "Delete objects",
 		Example: "  perigee blob rm shop photos products/tea.jpg",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -199,7 +223,7 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 	var to string
 	var abortUploads bool
 	c := &cobra.Command{
-		Use: "move FUNCTION STORE --to LOCATION", Short: "Move a blob store between the nodes and an S3 service", Args: exactArgs("FUNCTION", "STORE"),
+		Use: "move FUNCTION STORE --to LOCATION", Short: "Move a blob store between the nodes and an S3 service",
 		Long: "Move copies all objects while the function keeps using the store, pauses writes for a moment to switch over,\n" +
 			"and deletes the objects in the old location. No acknowledged write is lost. All revisions follow the store to\n" +
 			"its new location. Afterwards, set `store` in perigee.toml to match.\n\n" +

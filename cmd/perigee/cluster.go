@@ -34,7 +34,6 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			nodeConfigFlagsHelp,
 		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443\n" +
 			"  perigee cluster init --region fra --domain fn.example.com --dns 203.0.113.7:53 --dns-servers ns1.example.com,ns2.example.com",
-		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if region == "" {
 				return usageErrorf("--region is missing: specify this machine's region, for example --region fra")

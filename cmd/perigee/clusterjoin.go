@@ -26,7 +26,7 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 	var dir, id string
 	var set nodeConfigFlags
 	c := &cobra.Command{
-		Use: "join TOKEN", Short: "Add this machine to a cluster without starting its node", Args: exactArgs("TOKEN"),
+		Use: "join TOKEN", Short: "Add this machine to a cluster without starting its node",
 		Long: "Join redeems a token from `perigee token create`, writes node.toml and the node's data directory, and\n" +
 			"exits. Use it when a service manager will start the node. `perigee node run --join` joins and starts\n" +
 			"the node in one step.\n\n" + nodeConfigFlagsHelp,

@@ -171,7 +171,9 @@ func currentContext() (string, error) {
 }
 
 func newContext(t *clusterTarget) *cobra.Command {
-	return newCommandGroup("context", "Switch between the clusters that you have logged in to", newContextLs(t), newContextUse(t))
+	c := newCommandGroup("context", "Switch between the clusters that you have logged in to", newContextLs(t), newContextUse(t), newContextRm(t))
+	c.SuggestFor = []string{"logout"}
+	return c
 }
 
 // listedContext is an entry in the output of `perigee context ls`.
@@ -187,7 +189,7 @@ type listedContext struct {
 
 func newContextLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List saved contexts", Args: exactArgs(),
+		Use: "ls", Short: "List saved contexts",
 		Example: "  perigee context ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			list, err := listContexts()
@@ -239,7 +241,7 @@ func listContexts() ([]listedContext, error) {
 
 func newContextUse(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "use NAME", Short: "Select the default context", Args: exactArgs("NAME"),
+		Use: "use NAME", Short: "Select the default context",
 		Example: "  perigee context use production",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := loadContext(args[0])
@@ -251,6 +253,38 @@ func newContextUse(t *clusterTarget) *cobra.Command {
 			}
 			return t.printResult(cmd, listedContext{Name: c.Name, Current: true, Cluster: c.Cluster, Role: c.Role, Addrs: c.Addrs},
 				"commands now go to cluster %s, as %s%s\n", c.Cluster, c.Role, contextOverrideNote())
+		},
+	}
+}
+
+func newContextRm(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "rm NAME", Short: "Log out by deleting a context and its key",
+		Long:    "Rm changes only this machine. If the key may have been copied, run `perigee key revoke` first.",
+		Example: "  perigee context rm production",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			dir, err := contextDir(args[0])
+			if err != nil {
+				return err
+			}
+			if !exists(dir) {
+				return fmt.Errorf("there is no context %q: `perigee context ls` lists them", args[0])
+			}
+			if exists(filepath.Join(dir, contextKeyFile)) {
+				warning := "removing context " + args[0] + " deletes its key: logging in again needs a new token, and reading a continuous backup needs another operator's key"
+				if err := confirmOutage(cmd, warning); err != nil {
+					return err
+				}
+			}
+			if current, _ := currentContext(); current == args[0] { // there may be no current context
+				if err := os.Remove(filepath.Join(dir, "..", "..", "current")); err != nil {
+					return err
+				}
+			}
+			if err := os.RemoveAll(dir); err != nil {
+				return err
+			}
+			return t.printResult(cmd, struct{}{}, "removed context %s\n", args[0])
 		},
 	}
 }

@@ -34,7 +34,6 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster. The project's SQL databases,\n" +
 			"blobs and Durable Objects are kept for the next run. Use --keep to preserve buckets and queues too.",
 		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
-		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.Stdout, d.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			if len(args) == 1 {

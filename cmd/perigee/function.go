@@ -17,7 +17,7 @@ import (
 
 func newLsCommand(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List deployed functions", Args: exactArgs(),
+		Use: "ls", Short: "List deployed functions",
 		Example: "  perigee ls\n" +
 			"  perigee --context dev ls --json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -48,7 +48,7 @@ func newLsCommand(t *clusterTarget) *cobra.Command {
 
 func newShowCommand(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "show FUNCTION", Short: "Show a function's revisions, routes and replicas", Args: exactArgs("FUNCTION"),
+		Use: "show FUNCTION", Short: "Show a function's revisions, routes and replicas",
 		Example: "  perigee show shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -142,15 +142,24 @@ func formatReplicaState(w perigee.Warmth) string {
 }
 
 func newRmCommand(t *clusterTarget) *cobra.Command {
-	return &cobra.Command{
-		Use: "rm FUNCTION", Short: "Remove a function from the cluster", Args: exactArgs("FUNCTION"),
+	var data bool
+	c := &cobra.Command{
+		Use: "rm FUNCTION", Short: "Remove a function from the cluster",
 		Long: "Rm stops a function and deletes its code and secrets. Its stored data is kept for 30 days, and a deploy\n" +
-			"under the same name finds it again. On a terminal, rm asks for confirmation.",
-		Example: "  perigee rm shop --env staging",
+			"under the same name finds it again. On a terminal, rm asks for confirmation.\n\n" +
+			"With --data, it deletes the buckets, databases, blobs, objects and queues now, also of a function that was\n" +
+			"removed earlier. Backups, and data in S3 or NATS, are not deleted. Each environment and preview is a\n" +
+			"function of its own, which `perigee ls` lists.\n\n" +
+			"To remove Perigee itself, run `perigee context rm` where you have logged in. On each server, run\n" +
+			"`apt purge perigee`, and delete /var/lib/perigee and /etc/perigee.",
+		Example: "  perigee rm shop --env staging\n  perigee rm shop --data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
 			if err != nil {
 				return err
+			}
+			if data {
+				return t.removeWithData(cmd, p, args[0])
 			}
 			fn, _, err := p.Function(cmd.Context(), args[0])
 			if err != nil {
@@ -168,6 +177,8 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			return t.printResult(cmd, ack, "%s removed; recorded on %s\n", args[0], display.List(ack.Stored))
 		},
 	}
+	c.Flags().BoolVar(&data, "data", false, "also delete the stored data now, instead of after 30 days")
+	return c
 }
 
 // describeImages returns a line for each architecture of a container, which may be nil.

@@ -8,7 +8,19 @@ const rootHelpText = `Perigee runs serverless functions on your own machines, in
     perigee dev shop              # run it locally
     perigee deploy shop           # deploy it to your cluster
 
-Run "perigee help contexts" to see how a command selects its cluster.`
+Run "perigee help manifest" to add a database, a host name or a placement rule, "perigee help dev" to run
+tests, and "perigee help cluster init" to set up a server.`
+
+const argumentsHelpText = `In a directory with a perigee.toml or a Wrangler file, you can leave out FUNCTION if it is the only
+argument, as in "perigee logs". Commands that can destroy data always need the name. Commands with an
+optional [FUNCTION] cover all functions without it.
+
+A DURATION is written like 500ms, 90s, 1h30m or 7d. A TIME is such an age, or a time like
+2026-01-31T09:00:00Z. --since and --until also take a local date or time.
+
+Under state, sql, blob and objects, ls lists the stores and drop deletes a whole one.
+
+You can write list for ls, delete or remove for rm, and kv for state. Put and set are interchangeable.`
 
 const contextsHelpText = `A command selects its cluster from the first of these that is present:
 
@@ -32,6 +44,8 @@ Exit status: 0 on success, 1 on failure, 2 for invalid usage.`
 // helpTopics returns the pages of `perigee help` that do not describe a command.
 func helpTopics() []*cobra.Command {
 	return []*cobra.Command{
+		{Use: "manifest", Short: "The keys of perigee.toml, with examples", Long: manifestHelpText()},
+		{Use: "arguments", Short: "Function names, durations, times and aliases", Long: argumentsHelpText},
 		{Use: "contexts", Short: "How a command selects its cluster and key", Long: contextsHelpText},
 		{Use: "confirmations", Short: "Commands that can destroy data", Long: confirmationsHelpText()},
 		{Use: "output", Short: "JSON output and exit status", Long: outputHelpText},

@@ -2,8 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strconv"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -17,7 +15,7 @@ func newHistory(t *clusterTarget) *cobra.Command {
 	var q admin.HistoryQuery
 	var since, until string
 	c := &cobra.Command{
-		Use: "history [FUNCTION]", Short: "Show who changed what", Args: maxArgs(1),
+		Use: "history [FUNCTION]", Short: "Show who changed what",
 		Long: "History lists deploys, rollbacks, promotions and traffic splits, and changes to placement, secrets,\n" +
 			"keys, nodes and regions, newest first. It shows the names of secrets, never their values. Changes are\n" +
 			"kept for a year, also for removed functions, and are included in backups.\n\n" +
@@ -34,10 +32,10 @@ func newHistory(t *clusterTarget) *cobra.Command {
 				}
 			}
 			now := time.Now()
-			if q.Since, err = parseHistoryTime(since, now); err != nil {
+			if q.Since, err = parseTimeBound(since, now); err != nil {
 				return usageErrorf("--since: %w", err)
 			}
-			if q.Until, err = parseHistoryTime(until, now); err != nil {
+			if q.Until, err = parseTimeBound(until, now); err != nil {
 				return usageErrorf("--until: %w", err)
 			}
 			if until != "" && !q.Since.Before(q.Until) {
@@ -71,28 +69,4 @@ func newHistory(t *clusterTarget) *cobra.Command {
 	f.StringVar(&q.Key, "by", "", "show only changes by the `KEY` with this name or ID")
 	f.IntVar(&q.Limit, "limit", 50, "show at most `N` changes; 0 shows all")
 	return c
-}
-
-// parseHistoryTime parses an age, a date or a time. It returns the zero time for "".
-func parseHistoryTime(s string, now time.Time) (time.Time, error) {
-	if s == "" {
-		return time.Time{}, nil
-	}
-	if age, err := time.ParseDuration(s); err == nil && age >= 0 {
-		return now.Add(-age), nil
-	}
-	if number, ok := strings.CutSuffix(s, "d"); ok {
-		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
-			return now.AddDate(0, 0, -int(days)), nil
-		}
-	}
-	for _, layout := range []string{time.RFC3339, time.DateOnly, "2006-01-02T15:04:05", "2006-01-02T15:04"} {
-		if t, err := time.ParseInLocation(layout, strings.Replace(s, " ", "T", 1), now.Location()); err == nil {
-			return t, nil
-		}
-	}
-	if readings := readTime(s, now.Location()); len(readings) == 1 {
-		return readings[0], nil
-	}
-	return time.Time{}, fmt.Errorf("invalid time %.40q: use an age such as 90m or 7d, a date such as 2026-03-01, or a time such as \"2026-03-01 14:30\"", s)
 }

@@ -23,7 +23,7 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 	var headers []string
 	var candidate bool
 	c := &cobra.Command{
-		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS", Args: exactArgs("FUNCTION"),
+		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS",
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
 			"prints the response body to standard output. The status and the Perigee-Receipt header go to\n" +
 			"standard error. The exit status is 1 if the HTTP status is 400 or higher.\n\n" +

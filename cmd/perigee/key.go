@@ -27,7 +27,7 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 	var ci bool
 	var addrs []string
 	c := &cobra.Command{
-		Use: "create", Short: "Create a deploy key for a user or a CI system", Args: exactArgs(),
+		Use: "create", Short: "Create a deploy key for a user or a CI system",
 		Long: "Create prints a secret, single-use token. `perigee login` exchanges it for a key that is generated\n" +
 			"on the user's machine. The flags limit the key to certain functions, hosts, places and billing\n" +
 			"accounts.\n\n" +
@@ -92,7 +92,7 @@ func checkKeyFlags(f *pflag.FlagSet, name string, ci bool, addrs []string) error
 
 func newKeyLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List keys and their scopes", Args: exactArgs(),
+		Use: "ls", Short: "List keys and their scopes",
 		Example: "  perigee key ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -168,7 +168,7 @@ func resolveKeyName(arg string, tokens []admin.TokenStatus) (string, error) {
 
 func newKeyRename(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rename KEY NAME", Short: "Change the name of a key", Args: exactArgs("KEY", "NAME"),
+		Use: "rename KEY NAME", Short: "Change the name of a key",
 		Long: "Rename takes an ID or a name from `perigee key ls`, and requires an operator key. The new name also\n" +
 			"appears next to the key's earlier changes in `perigee history` and `perigee show`.",
 		Example: "  perigee key rename k3f9a1b2c4d5e6f70 release-bot",
@@ -235,7 +235,7 @@ func formatPatterns(patterns []string) string {
 
 func newKeyRevoke(t *clusterTarget) *cobra.Command {
 	c := newTokenRevoke(t)
-	c.Use, c.Short, c.Args = "revoke KEY", "Permanently revoke a key", exactArgs("KEY")
+	c.Use, c.Short = "revoke KEY", "Permanently revoke a key"
 	c.Long = "Revoke takes an ID or a name from `perigee key ls`. As each node receives the revocation, it closes\n" +
 		"the key's connections and rejects its requests. Unused tokens that the key created become invalid.\n" +
 		"Functions that it deployed keep running. An operator key can be revoked only by another operator key.\n\n" + revokedOperatorHelp

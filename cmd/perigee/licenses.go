@@ -14,7 +14,7 @@ import (
 
 func newLicenses() *cobra.Command {
 	return &cobra.Command{
-		Use: "licenses", Short: "Print the licenses of the third-party software in this binary", Args: exactArgs(),
+		Use: "licenses", Short: "Print the licenses of the third-party software in this binary",
 		Example: "  perigee licenses > THIRD_PARTY_NOTICES.txt",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			_, err := fmt.Fprintf(cmd.OutOrStdout(), "%s\n%s\n%s\nThe locale data comes from the Unicode CLDR:\n\n%s\nThe Node.js compatibility modules include these npm packages:\n\n%s\nThe dashboard includes these npm packages:\n\n%s",

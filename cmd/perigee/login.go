@@ -27,7 +27,6 @@ func newLogin(t *clusterTarget) *cobra.Command {
 			"`perigee key create --ci` instead, and set PERIGEE_CREDENTIAL to it.",
 		Example: "  perigee login pgt1_…\n" +
 			"  perigee login - --name production < token.txt",
-		Args: exactArgs("TOKEN"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			token, err := identity.ParseToken(args[0])
 			if args[0] == "-" {

@@ -15,28 +15,29 @@ import (
 
 func newLogs(t *clusterTarget) *cobra.Command {
 	var q admin.LogsQuery
-	var since time.Duration
-	var on string
+	var since, on string
 	c := &cobra.Command{
-		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes", Args: exactArgs("FUNCTION"),
+		Use: "logs FUNCTION", Short: "Show a function's logs from all nodes",
 		Long: "Logs prints the recent lines that the nodes keep in memory, oldest first. They include log calls,\n" +
 			"standard output, standard error and the causes of failed requests. The third column is the request\n" +
 			"ID, which also appears in the Perigee-Receipt response header.",
 		Example: "  perigee logs hello --since 10m\n  perigee logs hello -f --node fra-1",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if since < 0 {
-				return usageErrorf("--since %v: expected a positive duration, like 10m", since)
+			now := time.Now()
+			start, err := parseTimeBound(since, now)
+			if err != nil {
+				return usageErrorf("--since: %w", err)
 			}
 			p, err := t.clientForLogs(cmd.Context(), args[0])
 			if err != nil {
 				return err
 			}
-			if since > 0 {
+			if since != "" && !start.Equal(now) { // an age of zero means all lines
 				s, err := p.Status(cmd.Context()) // use the cluster's clock, which may differ from ours
 				if err != nil {
 					return err
 				}
-				q.Since = s.Now.Time().Add(-since)
+				q.Since, _ = parseTimeBound(since, s.Now.Time().Local()) // the text is valid
 			}
 			q.Node = perigee.NodeID(on)
 			err = p.Logs(cmd.Context(), args[0], q, func(e admin.LogEvent) error {
@@ -50,7 +51,7 @@ func newLogs(t *clusterTarget) *cobra.Command {
 	}
 	f := c.Flags()
 	f.BoolVarP(&q.Follow, "follow", "f", false, "stream new lines until interrupted")
-	f.DurationVar(&since, "since", 0, "show only lines from the last `DURATION`, like 10m")
+	f.StringVar(&since, "since", "", "show only lines at or after this `TIME`, or of this age, like 10m")
 	f.StringVar(&on, "node", "", "show only lines from the node with this `ID`")
 	return c
 }

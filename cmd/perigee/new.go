@@ -56,7 +56,7 @@ type newProjectResult struct {
 func newNewCommand(t *clusterTarget) *cobra.Command {
 	var lang, guest string
 	c := &cobra.Command{
-		Use: "new NAME", Short: "Create a function from a template", Args: exactArgs("NAME"),
+		Use: "new NAME", Short: "Create a function from a template",
 		Long: "New creates the directory NAME with a working function and its manifest, and prints the next steps.\n" +
 			"It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
 			"offline.",

@@ -27,7 +27,7 @@ func newNode(t *clusterTarget) *cobra.Command {
 
 func newNodeLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List the cluster's nodes", Args: exactArgs(),
+		Use: "ls", Short: "List the cluster's nodes",
 		Example: "  perigee node ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -101,7 +101,7 @@ func formatDaysLeft(t time.Time) string {
 
 func newNodeDrain(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "drain", Short: "Stop sending traffic to a node without shutting it down", Args: exactArgs(),
+		Use: "drain", Short: "Stop sending traffic to a node without shutting it down",
 		Long: "Drain applies to the node that the command connects to, so run it on that machine with --config.\n" +
 			"Restart the node to make it accept traffic again.",
 		Example: "  perigee --config /etc/perigee/node.toml node drain",
@@ -129,7 +129,7 @@ const (
 func newNodeRm(t *clusterTarget) *cobra.Command {
 	var lose, now bool
 	c := &cobra.Command{
-		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate", Args: exactArgs("NODE"),
+		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate",
 		Long: "Rm gives a running node up to 30 seconds to hand over its work and finish its requests, and then revokes\n" +
 			"it. For a stolen or compromised machine, --now skips that wait. The name cannot be reused.\n" +
 			"Afterwards, stop the node. `perigee node export` can still save its data.\n\n" +

@@ -49,7 +49,6 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			"service definition.\n\n" +
 			nodeConfigFlagsHelp,
 		Example: "  perigee node run\n  perigee node run --join pgt1_… --advertise 203.0.113.7:7443",
-		Args:    exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			if minLevel > feature.Level {
 				return fmt.Errorf("--min-level is %d, but this release has the feature level %d", minLevel, feature.Level)

@@ -36,7 +36,6 @@ func newNodeUpgrade(t *clusterTarget) *cobra.Command {
 			"Without PROGRAM, the node restarts from its own executable path. Use this after you edit node.toml\n" +
 			"or replace the binary.",
 		Example: "  perigee node upgrade\n  perigee node upgrade /usr/local/bin/perigee-0.2",
-		Args:    maxArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path, err := t.configPath()
 			if err != nil {

@@ -46,7 +46,7 @@ func newObjectsMove(t *clusterTarget) *cobra.Command {
 
 func newObjectsCells(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "cells FUNCTION", Short: "List the replica groups that store a function's objects", Args: exactArgs("FUNCTION"),
+		Use: "cells FUNCTION", Short: "List the replica groups that store a function's objects",
 		Long: "A cell's objects run on its node, which is its anchor unless that is unavailable. A directory records where\n" +
 			"the named objects of its jurisdiction are. `perigee state ls` shows the size and the replicas of each cell.",
 		Example: "  perigee objects cells chat",

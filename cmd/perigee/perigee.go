@@ -104,10 +104,12 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	add("Placement", newPlan(t), newPlacement(t), newExplain(t), newWhatIf(t), newRegion(t))
 	add("Costs", newUsage(t), newBill(t), newBudget(t))
 	add("Cluster", newCluster(t), newNode(t), newSandbox(t), newToken(t), newLogin(t), newContext(t), newKey(t), newCert(t), newBackup(t), newRestore(t))
-	root.AddCommand(newAdmitCommand(), newLicenses())
+	root.AddCommand(newAdmitCommand(), newLicenses(), newVersion(t))
 	root.AddCommand(helpTopics()...)
 	addEnvironmentFlags(t, root)
 	addYesFlags(root)
+	applyConventions(root)
+	addDeclarationsToHelp(root)
 	// Cobra lists a topic as if it were a command.
 	root.SetUsageTemplate(strings.Replace(root.UsageTemplate(), "{{rpad .CommandPath .CommandPathPadding}}", "{{.Root.Name}} help {{rpad .Name .NamePadding}}", 1))
 	root.SetHelpCommand(newHelp())
@@ -124,7 +126,7 @@ func addCompletion(root *cobra.Command) {
 	c.Short, c.Example = "Print a shell completion script", "  perigee completion bash > perigee.bash"
 	c.Args, c.RunE = rejectUnknownSubcommand, showHelp
 	for _, shell := range c.Commands() {
-		shell.Args, shell.Example = exactArgs(), "  "+shell.CommandPath()
+		shell.Args, shell.Example = checkArguments, "  "+shell.CommandPath()
 	}
 }
 
@@ -132,11 +134,14 @@ func addCompletion(root *cobra.Command) {
 func newHelp() *cobra.Command {
 	return &cobra.Command{
 		Use: "help [COMMAND]", Short: "Show help for a command",
-		Example: "  perigee help deploy",
+		Example: "  perigee help deploy\n  perigee help manifest sql",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			about, rest, err := cmd.Root().Find(args)
 			if err != nil {
 				return usageError{err}
+			}
+			if about.Name() == "manifest" && len(rest) == 1 {
+				return printManifestHelp(cmd.OutOrStdout(), rest[0])
 			}
 			if len(rest) > 0 {
 				return unknownCommandError(about, rest[0])
@@ -146,28 +151,6 @@ func newHelp() *cobra.Command {
 			return about.Help()
 		},
 	}
-}
-
-// exactArgs is like cobra.ExactArgs, but returns a usage error that names the missing argument.
-func exactArgs(names ...string) cobra.PositionalArgs {
-	return func(_ *cobra.Command, args []string) error {
-		if len(args) < len(names) {
-			return usageErrorf("%s is missing", names[len(args)])
-		}
-		return rejectExtraArgs(len(names), args)
-	}
-}
-
-// maxArgs is cobra.MaximumNArgs with a usageError.
-func maxArgs(n int) cobra.PositionalArgs {
-	return func(_ *cobra.Command, args []string) error { return rejectExtraArgs(n, args) }
-}
-
-func rejectExtraArgs(n int, args []string) error {
-	if len(args) > n {
-		return usageErrorf("unexpected argument %q", args[n])
-	}
-	return nil
 }
 
 // newCommandGroup returns a command that only has subcommands. Its help shows the first example of each.

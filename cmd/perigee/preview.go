@@ -28,7 +28,7 @@ type previewListing struct {
 
 func newPreviewLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List previews with their URLs and expiry times", Args: maxArgs(1),
+		Use: "ls [FUNCTION]", Short: "List previews with their URLs and expiry times",
 		Example: "  perigee preview ls\n  perigee preview ls shop --json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -59,12 +59,6 @@ func newPreviewRm(t *clusterTarget) *cobra.Command {
 		Use: "rm FUNCTION [BRANCH]", Short: "Remove a preview with its state and secrets",
 		Long:    "Rm removes a preview before it expires. BRANCH defaults to the current Git or CI branch.",
 		Example: "  perigee preview rm shop feature/cart",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return exactArgs("FUNCTION")(cmd, args)
-			}
-			return rejectExtraArgs(2, args)
-		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			branch := currentBranchArg
 			if len(args) == 2 {

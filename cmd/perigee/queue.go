@@ -19,7 +19,7 @@ func newQueue(t *clusterTarget) *cobra.Command {
 
 func newQueueLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List queues and their backlogs", Args: maxArgs(1),
+		Use: "ls [FUNCTION]", Short: "List queues and their backlogs",
 		Long: "List the queues of one function or of all functions. DEAD counts dead letters, which are messages that\n" +
 			"failed every attempt. A count with + is a lower bound. If a queue cannot be read, its counts are ? and the\n" +
 			"exit code is 1. See docs/write/triggers.md for how to declare a queue.",
@@ -64,7 +64,7 @@ func newQueuePeek(t *clusterTarget) *cobra.Command {
 	var dead bool
 	var limit int
 	c := &cobra.Command{
-		Use: "peek FUNCTION QUEUE", Short: "Show queued messages without removing them", Args: exactArgs("FUNCTION", "QUEUE"),
+		Use: "peek FUNCTION QUEUE", Short: "Show queued messages without removing them",
 		Example: "  perigee queue peek digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -102,14 +102,9 @@ func queueName(name string, dead bool) string {
 	return name
 }
 
-// queueArgs takes FUNCTION, QUEUE and any number of IDs.
-func queueArgs(cmd *cobra.Command, args []string) error {
-	return exactArgs("FUNCTION", "QUEUE")(cmd, args[:min(len(args), 2)])
-}
-
 func newQueueRetry(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "retry FUNCTION QUEUE [ID…]", Short: "Redeliver dead letters", Args: queueArgs,
+		Use: "retry FUNCTION QUEUE [ID…]", Short: "Redeliver dead letters",
 		Long:    "Move dead letters back to the queue and reset their attempt counts. If you give no IDs, all dead\nletters of the queue are retried.",
 		Example: "  perigee queue retry digest mail order-17",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -121,7 +116,7 @@ func newQueueRetry(t *clusterTarget) *cobra.Command {
 func newQueuePurge(t *clusterTarget) *cobra.Command {
 	var dead bool
 	c := &cobra.Command{
-		Use: "purge FUNCTION QUEUE [ID…]", Short: "Delete queued messages", Args: queueArgs,
+		Use: "purge FUNCTION QUEUE [ID…]", Short: "Delete queued messages",
 		Long:    "Delete the messages with the given IDs, or all messages of the queue. Deliveries that are already in\nprogress continue, and are retried if they fail.",
 		Example: "  perigee queue purge digest mail --dead",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -177,7 +172,7 @@ func purgeWarning(cmd *cobra.Command, p *admin.Person, function, name string, id
 
 func newQueueKey(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "key", Short: "Generate a key that lets an external sender post to a queue", Args: exactArgs(),
+		Use: "key", Short: "Generate a key that lets an external sender post to a queue",
 		Long: "Print a new key and its digest. Give the key to the sender and put the digest in perigee.toml.\n" +
 			"The sender posts to https://HOST/.well-known/perigee/queue/QUEUE with `Authorization: Bearer KEY`.",
 		Example: "  perigee queue key",

@@ -19,7 +19,7 @@ func newRegion(t *clusterTarget) *cobra.Command {
 func newRegionLs(t *clusterTarget) *cobra.Command {
 	var builtin bool
 	c := &cobra.Command{
-		Use: "ls", Short: "List regions and their groups", Args: exactArgs(),
+		Use: "ls", Short: "List regions and their groups",
 		Example: "  perigee region ls\n" +
 			"  perigee region ls --builtin",
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -48,7 +48,7 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 	var at, city, country string
 	var groups []string
 	c := &cobra.Command{
-		Use: "add REGION --at LAT,LON", Short: "Add or replace a region", Args: exactArgs("REGION"),
+		Use: "add REGION --at LAT,LON", Short: "Add or replace a region",
 		Long: "Perigee uses a region's coordinates to estimate latency until it has measurements. Groups let a\n" +
 			"manifest refer to several regions by one name.",
 		Example: "  perigee region add hel --at 60.17,24.94 --city Helsinki --country FI --group eu,eu27",

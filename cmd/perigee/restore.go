@@ -51,9 +51,6 @@ func newRestore(t *clusterTarget) *cobra.Command {
 			"  perigee restore s3:vault --at 2h --function shop\n" +
 			"  perigee restore eu.backup --function shop --store photos --item cats/1.jpg\n" +
 			"  perigee restore --resume us.backup\n  perigee restore --check eu.backup",
-		Args: func(cmd *cobra.Command, args []string) error {
-			return exactArgs("SOURCE")(cmd, args[:min(len(args), 1)])
-		},
 		RunE: r.run,
 	}
 	f := c.Flags()

@@ -48,7 +48,7 @@ type runCommand struct {
 func newRunCommand(t *clusterTarget) *cobra.Command {
 	r := runCommand{target: t}
 	c := &cobra.Command{
-		Use: "run FUNCTION COMMAND [ARGUMENT...]", Short: "Run a one-off command, such as a database migration",
+		Use: "run FUNCTION [COMMAND [ARGUMENT...]]", Short: "Run a one-off command, such as a database migration",
 		Long: "Run starts a command on one of the function's replicas, with the live revision's code, variables, secrets,\n" +
 			"state and outbound rules. It prints the command's output. Your key must be allowed to deploy the function.\n" +
 			"Put the flags of run before FUNCTION, because all later words belong to the command.\n\n" +
@@ -65,9 +65,6 @@ func newRunCommand(t *clusterTarget) *cobra.Command {
 			"  perigee run --timeout 4h api node scripts/backfill.js --all\n" +
 			"  perigee run -i shop bin/rails console\n" +
 			"  perigee run --attach k3j5w2m7q4ab@fra-1 api    # follow a command that is already running",
-		Args: func(cmd *cobra.Command, args []string) error {
-			return exactArgs("FUNCTION")(cmd, args[:min(len(args), 1)])
-		},
 		RunE: r.run,
 	}
 	f := c.Flags()

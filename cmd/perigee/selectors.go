@@ -5,7 +5,6 @@ import (
 	"os"
 	"regexp"
 	"slices"
-	"strings"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
@@ -48,12 +47,12 @@ func checkSelectors(cmd *cobra.Command, args []string) error {
 			return usageErrorf("--%s is empty: give it a value, or omit it", name)
 		}
 	}
-	operands := strings.Fields(cmd.Use)[1:]
-	for i, arg := range args {
-		if len(operands) == 0 {
+	s := signatureOf(cmd)
+	for i, arg := range s.operands(cmd, args) {
+		if len(s.names) == 0 {
 			break
 		}
-		name := strings.Trim(operands[min(i, len(operands)-1)], "[]….") // the last operand may repeat
+		name := s.names[min(i, len(s.names)-1)] // the last operand may repeat
 		if arg == "" && slices.Contains(selectorOperands, name) {
 			return usageErrorf("%s is empty", name)
 		}

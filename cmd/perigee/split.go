@@ -36,12 +36,6 @@ func newSplit(t *clusterTarget) *cobra.Command {
 		Example: "  perigee split shop\n" +
 			"  perigee split shop 50\n" +
 			"  perigee split shop --wait 10m && perigee promote shop",
-		Args: func(_ *cobra.Command, args []string) error {
-			if len(args) == 0 {
-				return usageErrorf("FUNCTION is missing")
-			}
-			return rejectExtraArgs(2, args)
-		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
 				if err := flags.percent.Set(args[1]); err != nil {

@@ -20,7 +20,8 @@ import (
 
 func newSQL(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("sql", "Manage SQL databases",
-		newSQLLs(t), newSQLShell(t), newSQLExec(t), newSQLProxy(t), newSQLImport(t), newSQLExport(t), newSQLMigrations(t), newSQLHistory(t), newSQLRestore(t), newSQLEraseHistory(t), newSQLRm(t))
+		newSQLLs(t), newSQLShell(t), newSQLExec(t), newSQLProxy(t), newSQLImport(t), newSQLExport(t), newSQLMigrations(t), newSQLHistory(t), newSQLRestore(t), newSQLEraseHistory(t),
+		newDrop(t, state.KindSQL, "DATABASE"), newSQLRm(t))
 }
 
 // database connects to a node through which a database's contents may pass.
@@ -34,23 +35,14 @@ func (t *clusterTarget) database(ctx context.Context, function, name string) (sq
 
 func newSQLLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION]", Short: "List databases with their sizes and history", Args: maxArgs(1),
+		Use: "ls [FUNCTION]", Short: "List databases with their sizes and history",
 		Long: "Ls lists each database on its primary, with the oldest time to which it can be restored and its current\n" +
 			"bookmark. `perigee state ls` also lists the replicas and set-aside copies.",
 		Example: "  perigee sql ls\n  perigee sql ls shop --json",
 		RunE: func(cmd *cobra.Command, args []string) error {
-			p, err := t.adminClient(cmd.Context())
+			s, err := t.loadState(cmd.Context(), strings.Join(args, ""))
 			if err != nil {
 				return err
-			}
-			s, err := p.State(cmd.Context(), strings.Join(args, ""))
-			if err != nil {
-				return err
-			}
-			if len(args) == 1 && len(s.Homes) == 0 {
-				if _, _, err := p.Function(cmd.Context(), args[0]); err != nil {
-					return err
-				}
 			}
 			list, out := []state.Kept{}, display.NewTable("FUNCTION", "DATABASE", "NODE", "ROLE", "SIZE", "LIMIT", "HISTORY", "RESTORABLE SINCE", "BOOKMARK")
 			out.EmptyMessage = "no databases on the running nodes"
@@ -78,7 +70,7 @@ func (t *clusterTarget) sqlOutput(cmd *cobra.Command, counts bool) sqltool.Outpu
 
 func newSQLShell(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "shell FUNCTION DATABASE", Short: "Run SQL interactively, or from standard input", Args: exactArgs("FUNCTION", "DATABASE"),
+		Use: "shell FUNCTION DATABASE", Short: "Run SQL interactively, or from standard input",
 		Long: "The shell reads statements that end with a semicolon, and the commands .tables, .schema, .bookmark, .help\n" +
 			"and .quit. Each statement commits by itself, unless it follows BEGIN. An open transaction blocks the\n" +
 			"function's writes, and is rolled back when the shell ends.\n\n" +
@@ -105,7 +97,7 @@ func newSQLShell(t *clusterTarget) *cobra.Command {
 func newSQLExec(t *clusterTarget) *cobra.Command {
 	var params []string
 	c := &cobra.Command{
-		Use: "exec FUNCTION DATABASE SQL", Short: "Run a statement and print its result", Args: exactArgs("FUNCTION", "DATABASE", "SQL"),
+		Use: "exec FUNCTION DATABASE SQL", Short: "Run a statement and print its result",
 		Long: "Exec prints the rows as a table. With --json, it prints a line with \"columns\", \"rows\", \"changes\" and\n" +
 			"\"last_row_id\". Each row is an object, and a blob is {\"blob\": BASE64}.\n\n" +
 			"SQL may hold several statements. Each has its own result and commits by itself, unless it follows BEGIN.",

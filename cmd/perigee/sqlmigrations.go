@@ -47,13 +47,9 @@ func (t *clusterTarget) localMigrations(args []string) ([]sqlapi.Migration, erro
 	return p.Migrations(name)
 }
 
-func migrationsArgs(cmd *cobra.Command, args []string) error {
-	return cmp.Or(exactArgs("FUNCTION", "DATABASE")(cmd, args[:min(len(args), 2)]), rejectExtraArgs(3, args))
-}
-
 func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls FUNCTION DATABASE [DIR]", Short: "List the applied and the pending migrations", Args: migrationsArgs,
+		Use: "ls FUNCTION DATABASE [DIR]", Short: "List the applied and the pending migrations",
 		Long:    migrationsDirHelp + " Without one, only the applied migrations are listed. In JSON,\na pending migration has an empty \"applied_at\".",
 		Example: "  perigee sql migrations ls shop main",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -86,7 +82,7 @@ func newSQLMigrationsLs(t *clusterTarget) *cobra.Command {
 
 func newSQLMigrationsApply(t *clusterTarget) *cobra.Command {
 	return addUndoFlags(&cobra.Command{
-		Use: "apply FUNCTION DATABASE [DIR]", Short: "Apply the pending migrations", Args: migrationsArgs,
+		Use: "apply FUNCTION DATABASE [DIR]", Short: "Apply the pending migrations",
 		Long:    "A deploy applies the migrations by itself. Use this command after an import or a restore.\n\n" + migrationsDirHelp,
 		Example: "  perigee sql migrations apply shop main\n  perigee sql migrations apply shop main drizzle",
 		RunE: func(cmd *cobra.Command, args []string) error {

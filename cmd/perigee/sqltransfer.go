@@ -20,7 +20,7 @@ import (
 
 func newSQLImport(t *clusterTarget) *cobra.Command {
 	return addUndoFlags(&cobra.Command{
-		Use: "import FUNCTION DATABASE FILE", Short: "Replace a database with a SQLite file or a SQL dump", Args: exactArgs("FUNCTION", "DATABASE", "FILE"),
+		Use: "import FUNCTION DATABASE FILE", Short: "Replace a database with a SQLite file or a SQL dump",
 		Long: "FILE is a SQLite database, the output of sqlite3's .dump or of `wrangler d1 export`, or - for standard input.\n" +
 			"Import converts it in the temporary directory and checks its integrity before it sends anything. It then\n" +
 			"replaces the whole database in one transaction, and prints the bookmark that undoes this. The function's\n" +
@@ -122,7 +122,7 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 	var dump bool
 	var at string
 	c := &cobra.Command{
-		Use: "export FUNCTION DATABASE FILE", Short: "Save a database as a SQLite file or a SQL dump", Args: exactArgs("FUNCTION", "DATABASE", "FILE"),
+		Use: "export FUNCTION DATABASE FILE", Short: "Save a database as a SQLite file or a SQL dump",
 		Long: "Export writes the database as of one moment, while the function keeps running. FILE must not exist, and gets\n" +
 			"its name only when it is complete. Use - for standard output.\n\n" +
 			"To export a replica while there is no primary, or a copy that was set aside, use `perigee state export --id`.",

@@ -29,13 +29,14 @@ import (
 
 func newState(t *clusterTarget) *cobra.Command {
 	return newCommandGroup("state", "Manage key-value storage, and the replicas of all stored data",
-		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t),
+		newStateLs(t), newStateGet(t), newStatePut(t), newStateRm(t), newDrop(t, "", "BUCKET"),
+		newStateExport(t), newStateImport(t), newStateMove(t), newStatePromote(t),
 		newStateReinstate(t), newStateDiscard(t), newStateReset(t))
 }
 
 func newStateLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, databases, blob stores and object namespaces, or the keys in a bucket", Args: maxArgs(3),
+		Use: "ls [FUNCTION [BUCKET [PREFIX]]]", Short: "List buckets, databases, blob stores and object namespaces, or the keys in a bucket",
 		Long: "Without a bucket, ls lists the buckets on every node with their role: \"primary\", \"replica\", \"set aside\" for\n" +
 			"data that a promotion or a restore has superseded, or \"removed\" for a bucket that is no longer in the\n" +
 			"manifest. Removed buckets are deleted after 30 days, unless you declare them again. In JSON, the first two\n" +
@@ -271,7 +272,7 @@ func checkNotInternal(bucket string) error {
 
 func newStateGet(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key", Args: exactArgs("FUNCTION", "BUCKET", "KEY"),
+		Use: "get FUNCTION BUCKET KEY", Short: "Print the value of a key",
 		Example: "  perigee state get shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.stateClient(cmd.Context(), args[0])
@@ -292,7 +293,7 @@ func newStateGet(t *clusterTarget) *cobra.Command {
 func newStatePut(t *clusterTarget) *cobra.Command {
 	var mediaType string
 	c := &cobra.Command{
-		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input", Args: cobra.RangeArgs(3, 4),
+		Use: "put FUNCTION BUCKET KEY [VALUE]", Short: "Set a key to a value, or to standard input",
 		Example: "  perigee state put shop carts anna tea\n  perigee state put shop images logo --type image/png < logo.png",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil {
@@ -327,7 +328,7 @@ func newStatePut(t *clusterTarget) *cobra.Command {
 
 func newStateRm(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key", Args: exactArgs("FUNCTION", "BUCKET", "KEY"),
+		Use: "rm FUNCTION BUCKET KEY", Short: "Delete a key",
 		Example: "  perigee state rm shop carts anna",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkNotInternal(args[1]); err != nil {
@@ -354,14 +355,14 @@ func newStateMove(t *clusterTarget) *cobra.Command {
 	var auto bool
 	cmd := &cobra.Command{
 		Use: "move FUNCTION {NODE | --auto}", Short: "Move a function's state to another node, or let it follow its traffic",
-		Args: func(cmd *cobra.Command, args []string) error {
-			if !auto {
-				return exactArgs("FUNCTION", "NODE")(cmd, args)
-			}
-			if len(args) == 2 {
+		Args: func(_ *cobra.Command, args []string) error {
+			switch {
+			case !auto && len(args) == 1:
+				return usageErrorf("NODE is missing")
+			case auto && len(args) == 2:
 				return usageErrorf("--auto chooses the node: leave out %q or --auto", args[1])
 			}
-			return exactArgs("FUNCTION")(cmd, args)
+			return nil
 		},
 		Long: "Move makes an allowed node the primary of all data that a function stores, after copying them there if\n" +
 			"necessary. The other replicas follow to nodes near it. The function keeps running, and no write is lost or\n" +

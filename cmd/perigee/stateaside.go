@@ -100,12 +100,9 @@ func newStateDiscard(t *clusterTarget) *cobra.Command {
 	}
 }
 
-func asideArgs(cmd *cobra.Command, args []string) error {
-	if err := exactArgs("FUNCTION", "NODE/COPY")(cmd, args); err != nil {
-		return err
-	}
+func asideArgs(_ *cobra.Command, args []string) error {
 	if node, id, _ := strings.Cut(args[1], "/"); node == "" || id == "" {
-		return fmt.Errorf("invalid copy %q: expected NODE/COPY as in `perigee state ls %s`", args[1], args[0])
+		return usageErrorf("invalid copy %q: expected NODE/COPY as in `perigee state ls %s`", args[1], args[0])
 	}
 	return nil
 }

@@ -49,7 +49,7 @@ type stateImport struct {
 func newStateImport(t *clusterTarget) *cobra.Command {
 	i := &stateImport{target: t}
 	c := &cobra.Command{
-		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input", Args: exactArgs("FUNCTION", "BUCKET"),
+		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input",
 		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
 			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at\n" +
 			"the first invalid record; the records before it have been written. If the input exceeds a limit of the\n" +

@@ -28,6 +28,19 @@ func (t *clusterTarget) stateManager(ctx context.Context, function string) (*adm
 	return t.allowedNode(ctx, p, withoutCell(function))
 }
 
+// loadState describes the stores of a function, or of all functions for "". An unknown function is an error.
+func (t *clusterTarget) loadState(ctx context.Context, function string) (admin.State, error) {
+	p, err := t.adminClient(ctx)
+	if err != nil {
+		return admin.State{}, err
+	}
+	s, err := p.State(ctx, function)
+	if err == nil && function != "" && len(s.Homes) == 0 {
+		_, _, err = p.Function(ctx, function)
+	}
+	return s, err
+}
+
 // maxRedials limits how long a command searches for a node when a firewall blocks all of them.
 const maxRedials = 3
 

@@ -33,7 +33,7 @@ const proxyHelp = "The proxy listens on 127.0.0.1 and acts with your key. Client
 
 func newSQLProxy(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
-		Use: "proxy FUNCTION DATABASE [-- COMMAND...]", Short: "Offer a database to libSQL clients on this machine", Args: argsBeforeCommand(exactArgs("FUNCTION", "DATABASE")),
+		Use: "proxy FUNCTION DATABASE [-- COMMAND...]", Short: "Offer a database to libSQL clients on this machine",
 		Long:    proxyHelp,
 		Example: "  perigee sql proxy shop main\n  perigee sql proxy shop main -- npx drizzle-kit studio",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -74,7 +74,7 @@ func migrationsTable(ctx context.Context, c *admin.Client, function, database st
 
 func newBlobProxy(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
-		Use: "proxy FUNCTION [STORE] [-- COMMAND...]", Short: "Offer blob stores to S3 clients on this machine", Args: argsBeforeCommand(cobra.RangeArgs(1, 2)),
+		Use: "proxy FUNCTION [STORE] [-- COMMAND...]", Short: "Offer blob stores to S3 clients on this machine",
 		Long:    proxyHelp + "\n\nEach of the function's stores is a bucket, unless you name one.\nThe variables also define the rclone remote perigee.",
 		Example: "  perigee blob proxy shop\n  perigee blob proxy shop photos -- rclone sync ./photos perigee:photos",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -99,20 +99,6 @@ func newBlobProxy(t *clusterTarget) *cobra.Command {
 func withPortFlag(c *cobra.Command) *cobra.Command {
 	c.Flags().Uint16("port", 0, "listen on this `PORT` (default: a free one)")
 	return c
-}
-
-func splitAtDash(cmd *cobra.Command, args []string) (operands, command []string) {
-	if dash := cmd.ArgsLenAtDash(); dash >= 0 {
-		return args[:dash], args[dash:]
-	}
-	return args, nil
-}
-
-func argsBeforeCommand(check cobra.PositionalArgs) cobra.PositionalArgs {
-	return func(cmd *cobra.Command, args []string) error {
-		operands, _ := splitAtDash(cmd, args)
-		return check(cmd, operands)
-	}
 }
 
 // link connects as stateClient does, as often as necessary.

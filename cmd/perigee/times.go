@@ -1,9 +1,13 @@
 package main
 
 import (
+	"fmt"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
+
+	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
 )
@@ -73,4 +77,53 @@ func readWallClock(wall time.Time, zone string, local *time.Location) (readings 
 		readings = append(readings, wall)
 	}
 	return slices.CompactFunc(readings, time.Time.Equal)
+}
+
+// parseTimeBound parses the age, date or time of --since and --until. It returns the zero time for "".
+func parseTimeBound(s string, now time.Time) (time.Time, error) {
+	if s == "" {
+		return time.Time{}, nil
+	}
+	if age, err := time.ParseDuration(s); err == nil && age >= 0 {
+		return now.Add(-age), nil
+	}
+	if number, ok := strings.CutSuffix(s, "d"); ok {
+		if days, err := strconv.ParseUint(number, 10, 16); err == nil {
+			return now.AddDate(0, 0, -int(days)), nil
+		}
+	}
+	for _, layout := range []string{time.RFC3339, time.DateOnly, "2006-01-02T15:04:05", "2006-01-02T15:04"} {
+		if t, err := time.ParseInLocation(layout, strings.Replace(s, " ", "T", 1), now.Location()); err == nil {
+			return t, nil
+		}
+	}
+	if readings := readTime(s, now.Location()); len(readings) == 1 {
+		return readings[0], nil
+	}
+	return time.Time{}, fmt.Errorf("invalid time %.40q: use an age such as 90m or 7d, a date such as 2026-03-01, or a time such as \"2026-03-01 14:30\"", s)
+}
+
+// acceptDays lets a duration flag take days, as the manifest does.
+func acceptDays(f *pflag.Flag) {
+	if f.Value.Type() == "duration" {
+		f.Value = durationValue{f.Value}
+		f.DefValue = f.Value.String()
+	}
+}
+
+type durationValue struct{ pflag.Value }
+
+func (v durationValue) Set(text string) error {
+	if d := new(perigee.Duration); d.UnmarshalText([]byte(text)) == nil {
+		text = time.Duration(*d).String()
+	}
+	return v.Value.Set(text)
+}
+
+// String writes zero in the form that the help does not show as a default.
+func (v durationValue) String() string {
+	if text := v.Value.String(); text != "0s" {
+		return text
+	}
+	return "0"
 }

@@ -34,7 +34,6 @@ func newTokenCreate(t *clusterTarget) *cobra.Command {
 			"functions, hosts, places and billing accounts.",
 		Example: "  perigee token create --region syd                          # then: perigee node run --join TOKEN\n" +
 			"  perigee token create --role deploy --functions 'shop-*'    # then: perigee login TOKEN",
-		Args: exactArgs(),
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := checkTokenFlags(cmd.Flags(), role, signer, ttl); err != nil {
 				return err
@@ -165,7 +164,7 @@ func resolveAutoSignerFlag(ctx context.Context, p *admin.Person) (string, error)
 
 func newTokenLs(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "ls", Short: "List tokens", Args: exactArgs(),
+		Use: "ls", Short: "List tokens",
 		Example: "  perigee token ls",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			p, err := t.adminClient(cmd.Context())
@@ -203,7 +202,7 @@ const revokedOperatorHelp = "A revoked operator key can still decrypt the contin
 
 func newTokenRevoke(t *clusterTarget) *cobra.Command {
 	return &cobra.Command{
-		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key", Args: exactArgs("TOKEN-ID or KEY-ID"),
+		Use: "revoke TOKEN-ID | KEY-ID", Short: "Revoke an unused token or a key",
 		Long: "Revoke takes an ID from `perigee token ls`: either an unused token or the key that redeemed a token.\n" +
 			"Functions that the key deployed keep running. To remove a node, use `perigee node rm`.",
 		Example: "  perigee token revoke k3f9a1b2c4d5e6f70",

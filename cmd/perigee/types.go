@@ -18,7 +18,7 @@ const typeDeclarationsFile = "perigee-env.d.ts"
 func newTypes(t *clusterTarget) *cobra.Command {
 	var out string
 	c := &cobra.Command{
-		Use: "types [DIR|FILE]", Short: "Generate TypeScript declarations for a function's bindings", Args: maxArgs(1),
+		Use: "types [DIR|FILE]", Short: "Generate TypeScript declarations for a function's bindings",
 		Long: "Write a declaration file in which Perigee.Env lists the function's variables, secrets, buckets, queues and\n" +
 			"other bindings, and Perigee.Handler describes its default export. Run the command again after you change\n" +
 			"perigee.toml or the Wrangler configuration.",

@@ -4,11 +4,23 @@ import (
 	"regexp"
 	"runtime/debug"
 
+	"github.com/spf13/cobra"
+
 	"github.com/perigee-edge/perigee"
 )
 
 // commit is set by the linker in `make build` and `make release`.
 var commit string
+
+func newVersion(t *clusterTarget) *cobra.Command {
+	return &cobra.Command{
+		Use: "version", Short: "Print the version of this program",
+		Example: "  perigee version",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			return t.printResult(cmd, map[string]string{"version": perigee.Version}, "perigee version %s\n", versionText())
+		},
+	}
+}
 
 // versionText returns the version and the commit that --version prints.
 func versionText() string {

@@ -1,0 +1,154 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// newDrop returns the command that deletes a whole store. kind is as in state.Kept.
+func newDrop(t *clusterTarget, kind, operand string) *cobra.Command {
+	noun := storekind.Listed(kind).Noun
+	return &cobra.Command{
+		Use: "drop FUNCTION " + operand, Short: "Delete a " + noun + " that is no longer in the manifest",
+		Long: "A " + noun + " is kept for 30 days after it has left the manifest or its function was removed. Drop\n" +
+			"deletes it from the nodes now. This cannot be undone. On a terminal, drop asks for confirmation.",
+		Example: "  perigee " + storekind.Listed(kind).Table + " drop shop old",
+		RunE: func(cmd *cobra.Command, args []string) error {
+			p, err := t.stateManager(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			if err := checkCanDrop(cmd.Context(), p); err != nil {
+				return err
+			}
+			what := fmt.Sprintf("%s %s of %s", noun, args[1], args[0])
+			s, err := p.State(cmd.Context(), args[0])
+			if err != nil {
+				return err
+			}
+			printExternalData(cmd.ErrOrStderr(), slices.DeleteFunc(s.All(), func(k state.Kept) bool { return k.Kind != kind || k.Bucket != args[1] }))
+			if err := confirmOutage(cmd, "deleting "+what+" cannot be undone"); err != nil {
+				return err
+			}
+			if err := p.DropStore(cmd.Context(), args[0], kind, args[1]); err != nil {
+				return err
+			}
+			return t.printResult(cmd, struct{}{}, "deleted %s\n", what)
+		},
+	}
+}
+
+func checkCanDrop(ctx context.Context, p *admin.Person) error {
+	nodes, err := p.Nodes(ctx)
+	for _, n := range nodes {
+		if feature.Predates(&n.Peer, feature.DropStores) {
+			return fmt.Errorf("nothing was changed: %s runs a release that cannot drop stores: upgrade all nodes first", n.ID)
+		}
+	}
+	return err
+}
+
+// printExternalData names the data that dropping these stores leaves behind.
+func printExternalData(w io.Writer, stores []state.Kept) {
+	for _, k := range stores {
+		switch {
+		case k.Role == state.KeptAside:
+			fmt.Fprintf(w, "note: a set-aside copy of %s stays until you run `perigee state discard %s %s/%s`\n", k.Describe(), k.Group(), k.Node, k.Copy)
+		case k.Role == state.KeptNATS, k.Location != "" && (k.Role == state.KeptHome || k.Role == state.KeptRemoved):
+			fmt.Fprintf(w, "note: the contents of %s are in an external service, and stay until you delete them there\n", k.Describe())
+		}
+	}
+}
+
+// removeWithData is `perigee rm --data`. The function may have been removed before.
+func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.Person, function string) error {
+	ctx := cmd.Context()
+	s, err := p.State(ctx, function)
+	if err := errors.Join(err, checkCanDrop(ctx, p)); err != nil {
+		return err
+	}
+	_, _, err = p.Function(ctx, function)
+	deployed := err == nil
+	if !deployed && (!errors.Is(err, admin.ErrNotFound) || len(s.Homes) == 0) {
+		return err
+	}
+	warning := "removing " + function + " with --data deletes its code, its secrets and all of its stored data, and cannot be undone"
+	for _, k := range s.All() {
+		if k.HasData() && k.Location == "" && (k.Role == state.KeptHome || k.Role == state.KeptRemoved) {
+			warning += "\n  " + k.Describe()
+		}
+	}
+	printExternalData(cmd.ErrOrStderr(), s.All())
+	if err := confirmOutage(cmd, warning); err != nil {
+		return err
+	}
+	var ack admin.Ack
+	if deployed {
+		saveRecentWrites(cmd, p, function)
+		if ack, err = p.Remove(ctx, function); err != nil {
+			return err
+		}
+	}
+	if err := t.dropAllStores(ctx, p, function); err != nil {
+		return fmt.Errorf("%s is removed, but some of its data remains: %w: see `perigee status`, and run this command again", function, err)
+	}
+	return t.printResult(cmd, ack, "%s removed with its data\n", function)
+}
+
+// dropTimeout covers the time in which the primaries learn of a removal, and a failover.
+const dropTimeout = time.Minute
+
+// dropAllStores returns once no running replica lists a store of a removed function.
+func (t *clusterTarget) dropAllStores(ctx context.Context, p *admin.Person, function string) error {
+	var primary *admin.Person
+	for deadline := time.Now().Add(dropTimeout); backoff.Sleep(ctx, 200*time.Millisecond); {
+		s, err := p.State(ctx, function)
+		if err != nil {
+			return err
+		}
+		var remaining, failure error
+		for _, k := range s.All() {
+			if k.Role == state.KeptHome || k.Role == state.KeptCopy || k.Role == state.KeptRemoved {
+				remaining = fmt.Errorf("%s still has %s", k.Node, k.Describe())
+			}
+			if k.Role != state.KeptRemoved {
+				continue
+			}
+			if primary == nil {
+				if primary, err = t.allowedNode(ctx, p, function); err != nil {
+					return err
+				}
+			}
+			if k.Kind == state.KindObjects {
+				err = objectsJSON(ctx, primary, http.MethodPost, []string{function, k.Bucket, "drop"}, nil, nil, new(any))
+			} else {
+				err = primary.DropStore(ctx, function, k.Kind, k.Bucket)
+			}
+			failure = errors.Join(failure, err)
+		}
+		for _, h := range s.Groups() {
+			if h.Trouble != "" {
+				remaining = errors.New(h.Trouble)
+			} else if why := s.Missing[h.Node]; why != "" && h.Replication == nil {
+				remaining = fmt.Errorf("%s: %s", h.Node, why)
+			}
+		}
+		if remaining == nil || time.Now().After(deadline) {
+			return errors.Join(remaining, failure)
+		}
+	}
+	return ctx.Err()
+}
