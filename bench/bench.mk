@@ -264,7 +264,7 @@ bench-python-engine: bin/perigee ## memory while the Python engine compiles, and
 bench-workflow: ## cost of the metrics per function, accuracy of traffic splits, and reload time of perigee dev
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMeasuresMetricSeriesCountAndOverhead$$' -v ./node | $(FIGURES)
 	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -run '^TestMeasuresDeviationFromRequestedTrafficSplit$$' -v ./edgeproxy | $(FIGURES)
-	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMeasuresTimeFromSavingFileToNewResponse$$' -v ./cmd/perigee | $(FIGURES)
+	PERIGEE_FIGURES=1 go test -trimpath -vet=off -count=1 -timeout 20m -run '^TestMeasuresTimeFrom(SavingFileToNew|StartToFirst)Response$$' -v ./cmd/perigee | $(FIGURES)
 
 .PHONY: bench-dashboard
 bench-dashboard: ## load time, size and accessibility of the dashboard, and its cost to nodes (Linux; needs chromium and npm)

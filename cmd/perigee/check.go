@@ -47,7 +47,7 @@ func newCheck(t *clusterTarget) *cobra.Command {
 				args = []string{"."}
 			}
 			all := []checkResult{}
-			admit, err := pipeline.ModuleCompilerCommand()
+			admit, err := pipeline.ForegroundCompilerCommand()
 			if err != nil {
 				return err
 			}

@@ -78,6 +78,10 @@ func saveContext(name string, in *join.LoggedIn) error {
 	if err != nil {
 		return err
 	}
+	return saveContextIn(dir, in)
+}
+
+func saveContextIn(dir string, in *join.LoggedIn) error {
 	if err := os.MkdirAll(filepath.Dir(dir), 0o700); err != nil {
 		return err
 	}
@@ -89,7 +93,7 @@ func saveContext(name string, in *join.LoggedIn) error {
 	if err := identity.SaveKey(filepath.Join(made, contextKeyFile), in.Key); err != nil {
 		return err
 	}
-	c := clusterContext{Name: name, Cluster: in.Cluster, Role: string(in.Role), Addrs: in.Addrs, Genesis: in.Genesis}
+	c := clusterContext{Name: filepath.Base(dir), Cluster: in.Cluster, Role: string(in.Role), Addrs: in.Addrs, Genesis: in.Genesis}
 	if err := c.write(made); err != nil {
 		return err
 	}

@@ -24,7 +24,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 	var d dev.Config
 	var listen string
 	c := &cobra.Command{
-		Use: "dev [DIR|FILE]", Short: "Run a function on a local cluster and reload it when files change",
+		Use: "dev [DIR|FILE] [-- COMMAND...]", Short: "Run a function locally and reload it when files change, or run its tests",
 		Long: "Start a local cluster with one node per region and simulated latency between the regions. The function is\n" +
 			"deployed to it, and deployed again whenever one of its files changes.\n\n" +
 			"DIR contains a perigee.toml, a Workers, Vercel, Lambda, Deno, Node.js or Python project, or a Go server.\n" +
@@ -32,20 +32,29 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"without a perigee.toml, runs on one node unless you pass --regions.\n\n" +
 			"The values in .env and .dev.vars in the project's directory become the function's secrets and variables.\n\n" +
 			"Other commands reach the cluster with --context dev. Ctrl-C stops the cluster. The project's SQL databases,\n" +
-			"blobs and Durable Objects are kept for the next run. Use --keep to preserve buckets and queues too.",
-		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
+			"blobs and Durable Objects are kept for the next run. Use --keep to preserve buckets and queues too.\n\n" +
+			"With a COMMAND, such as a test runner, dev starts the function with empty stores and its migrations, runs\n" +
+			"the command and exits with its status. The command finds the function at $PERIGEE_URL, and its perigee\n" +
+			"commands reach this cluster. Each run has its own ports and data. It has one node, unless you pass --regions\n" +
+			"or the manifest has placement rules.",
+		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.Stdout, d.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
+			d.Environment, d.DefaultRegions = t.environment, !cmd.Flags().Changed("regions")
+			args, command := splitDevArgs(cmd, args)
 			if len(args) == 1 {
 				d.Dir = args[0]
 			} else if _, err := project.Load(".", project.Options{}); !errors.Is(err, fs.ErrNotExist) || exists(bundle.ManifestName) {
 				d.Dir = "."
 			}
-			if d.Dir != "" && !hasManifest(d.Dir) && !d.Tour && !cmd.Flags().Changed("regions") {
+			if d.Dir != "" && !hasManifest(d.Dir) && !d.Tour && d.DefaultRegions {
 				d.Regions = d.Regions[:1] // a single node reloads faster
 			}
 			if err := checkDevFlags(&d, listen); err != nil {
 				return err
+			}
+			if len(command) > 0 {
+				return runDevCommand(cmd, d, command)
 			}
 			if d.DataDir == "" && d.Dir != "" {
 				var err error
@@ -53,7 +62,7 @@ func newDev(t *clusterTarget) *cobra.Command {
 					return err
 				}
 			}
-			d.Environment, d.SaveContext = t.environment, saveDevContext
+			d.SaveContext = saveDevContext
 			if t.jsonOutput {
 				d.PrintJSON = func(info dev.Info) error { return printJSON(d.Stdout, info) }
 			}
@@ -115,7 +124,14 @@ func saveDevContext(in *join.LoggedIn) (dir string, remove func(), err error) {
 	if dir, err = contextDir(dev.ContextName); err != nil {
 		return "", nil, err
 	}
-	if err := saveContext(dev.ContextName, in); err != nil {
+	c, err := loadContext(dev.ContextName)
+	if err == nil && c.Cluster == in.Cluster { // other commands may be reading the key
+		c.Addrs = in.Addrs
+		err = c.save()
+	} else {
+		err = saveContext(dev.ContextName, in)
+	}
+	if err != nil {
 		return "", nil, err
 	}
 	return dir, func() {

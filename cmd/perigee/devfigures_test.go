@@ -26,6 +26,51 @@ func TestMeasuresTimeFromSavingFileToNewResponse(t *testing.T) {
 	fmt.Printf("FIGURE save_to_answer_one_node_s %.2f\n", saveToAnswer(t, "--regions", "fra").Seconds())
 }
 
+// TestMeasuresTimeFromStartToFirstResponse compares a later start of `perigee dev` on a template with one that has a single region.
+// Each time is the median of five starts, and the two kinds alternate.
+func TestMeasuresTimeFromStartToFirstResponse(t *testing.T) {
+	need.Benchmark(t)
+	t.Setenv("PERIGEE_HOME", t.TempDir())
+	dir := filepath.Join(t.TempDir(), "shop")
+	if code, _, stderr := perigeeRun("new", dir, "--lang", "ts"); code != 0 {
+		t.Fatal(stderr)
+	}
+	startToAnswer(t, dir) // compiles the engine
+	var three, one []time.Duration
+	for range 5 {
+		three, one = append(three, startToAnswer(t, dir)), append(one, startToAnswer(t, dir, "--regions", "fra"))
+	}
+	fmt.Printf("FIGURE start_to_answer_s %.2f\n", stats.Median(three).Seconds())
+	fmt.Printf("FIGURE start_to_answer_vs_one_node %.2f\n", stats.Median(three).Seconds()/stats.Median(one).Seconds())
+}
+
+func startToAnswer(t *testing.T, args ...string) time.Duration {
+	port, err := freePort()
+	if err != nil {
+		t.Fatal(err)
+	}
+	var output log
+	dev := exec.Command("perigee", append([]string{"dev", "--port", "0", "--listen", "127.0.0.1:" + port}, args...)...)
+	dev.Stderr = &output
+	start := time.Now()
+	if err := dev.Start(); err != nil {
+		t.Fatal(err)
+	}
+	defer dev.Wait()
+	defer dev.Process.Signal(os.Interrupt)
+	defer http.DefaultClient.CloseIdleConnections()
+	for ; time.Since(start) < 5*time.Minute; time.Sleep(10 * time.Millisecond) {
+		if resp, err := http.Get("http://127.0.0.1:" + port); err == nil {
+			resp.Body.Close()
+			if resp.StatusCode == http.StatusOK {
+				return time.Since(start)
+			}
+		}
+	}
+	t.Fatalf("timed out:\n%s", output.String())
+	return 0
+}
+
 func saveToAnswer(t *testing.T, flags ...string) time.Duration {
 	dir := filepath.Join(t.TempDir(), "shop")
 	if code, _, stderr := perigeeRun("new", dir); code != 0 {

@@ -64,7 +64,7 @@ func CompilePython(ctx context.Context, p *source.Program, dev bool, progress io
 		return nil
 	}
 	fmt.Fprintf(progress, "compiling Python modules to bytecode: %d of %d\n", len(missing), len(modules))
-	stop := AnnounceEngineCompile(progress)
+	stop := ReportCompileProgress(progress, true)
 	c, err := startPythonCompiler(ctx, e)
 	stop()
 	if err != nil {

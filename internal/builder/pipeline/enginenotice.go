@@ -3,6 +3,7 @@ package pipeline
 import (
 	"fmt"
 	"io"
+	"os"
 	"sync/atomic"
 	"time"
 )
@@ -13,18 +14,37 @@ const engineCompileNoticeDelay = 3 * time.Second
 // engineCompileAnnounced limits the notice to one per process. A later wait has another cause.
 var engineCompileAnnounced atomic.Bool
 
-// AnnounceEngineCompile explains a long wait for a language engine. It does not write to w after stop has returned.
-func AnnounceEngineCompile(w io.Writer) (stop func()) {
-	done := make(chan struct{})
-	timer := time.AfterFunc(engineCompileNoticeDelay, func() {
+// progressInterval is the time between two reports of a long compilation.
+const progressInterval = 5 * time.Second
+
+// ReportCompileProgress shows how long the user has been waiting. If mayCompileEngine is set, it also explains the first long
+// wait. It does not write to w after stop has returned.
+func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
+	var clearLine string // a terminal may show a pending step
+	if f, ok := w.(*os.File); ok {
+		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
+			clearLine = "\r\x1b[K"
+		}
+	}
+	quit, done := make(chan struct{}), make(chan struct{})
+	go func() {
 		defer close(done)
-		if !engineCompileAnnounced.Swap(true) {
-			fmt.Fprintln(w, "compiling the language engine, which happens once on each machine and takes 10 to 25 seconds")
+		start, notice, tick := time.Now(), time.After(engineCompileNoticeDelay), time.Tick(progressInterval)
+		for {
+			select {
+			case <-quit:
+				return
+			case <-notice:
+				if mayCompileEngine && !engineCompileAnnounced.Swap(true) {
+					fmt.Fprintln(w, clearLine+"compiling the language engine, which happens once on each machine and takes 10 to 25 seconds")
+				}
+			case <-tick:
+				fmt.Fprintf(w, "%sstill compiling or starting, after %.0f s\n", clearLine, time.Since(start).Seconds())
+			}
 		}
-	})
+	}()
 	return func() {
-		if !timer.Stop() {
-			<-done
-		}
+		close(quit)
+		<-done
 	}
 }

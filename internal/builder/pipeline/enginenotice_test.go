@@ -15,10 +15,10 @@ func TestUserIsToldOnceThatInterpreterIsStillCompiling(t *testing.T) {
 			notice bool
 		}{{time.Second, false}, {time.Minute, true}, {time.Minute, false}} {
 			var out strings.Builder
-			stop := AnnounceEngineCompile(&out)
+			stop := ReportCompileProgress(&out, true)
 			time.Sleep(tt.wait)
 			stop()
-			if (out.Len() > 0) != tt.notice {
+			if strings.Contains(out.String(), "language engine") != tt.notice || strings.Contains(out.String(), "after 55 s") != (tt.wait == time.Minute) {
 				t.Errorf("after %v: got %q, want a notice: %v", tt.wait, out.String(), tt.notice)
 			}
 		}

@@ -17,7 +17,7 @@ func NewPrivateRuntime() (*runtime.Runtime, error) {
 	if err != nil {
 		return nil, err
 	}
-	admit, err := ModuleCompilerCommand()
+	admit, err := ForegroundCompilerCommand()
 	if err != nil {
 		return nil, err
 	}
@@ -41,6 +41,12 @@ func ModuleCompilerCommand() ([]string, error) {
 		return nil, fmt.Errorf("locate the perigee executable to run the compiler process: %w", err)
 	}
 	return []string{exe, "admit"}, nil
+}
+
+// ForegroundCompilerCommand is ModuleCompilerCommand at normal priority, for a user who waits for the result.
+func ForegroundCompilerCommand() ([]string, error) {
+	argv, err := ModuleCompilerCommand()
+	return append(argv, "--foreground"), err
 }
 
 // ResponseRecorder is an http.ResponseWriter that buffers the response. The zero value is ready to use.

@@ -19,58 +19,71 @@ import (
 
 // deploy deploys the current files. It prints any error, and the session continues.
 func (d *session) deploy(ctx context.Context) {
-	start := time.Now()
 	d.awaitingSecrets = nil
-	var m *perigee.Manifest
-	p, archive, err := pipeline.Build(ctx, d.Dir, project.Options{Dev: true, Environment: d.Environment}, true, d.Stderr)
-	if p != nil {
-		m = p.Manifest
-		d.trackInputs(p)
-		d.functionName = m.Name
-		d.proxy.setFunction(m.Name)
-	}
-	if err == nil {
-		err = d.variables.apply(ctx, d.cluster.Operator(), p, d.Stderr)
-	}
-	if err == nil {
-		if m.Source != "" && !d.examplePrinted {
-			defer pipeline.AnnounceEngineCompile(d.Stderr)()
-		}
-		servePrivateLocally(d.Stderr, m, !d.examplePrinted)
-		skipRelease(d.Stderr, m, !d.examplePrinted)
-		if d.stores.awaitsLoad(m) { // a request must not see or change the empty stores
-			d.proxy.setDeployResult(errors.New("the saved databases, blobs and objects are not loaded yet: try again in a moment"))
-		}
-		var s *admin.FunctionStatus
-		if _, s, err = remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr)); err == nil {
-			d.stores.load(ctx, p)
-			fmt.Fprintf(d.Stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
-			d.proxy.setDeployResult(nil)
-			if d.addressesPrinted && !d.examplePrinted && d.PrintJSON == nil {
-				d.examplePrinted = true
-				fmt.Fprintf(d.Stdout, "try it:  %s\n", d.exampleCurlCommand())
-			}
-			return
-		}
-	}
-	if ctx.Err() != nil {
+	previous := d.project
+	err := d.tryDeploy(ctx)
+	if err == nil || ctx.Err() != nil {
 		return
-	}
-	if m != nil && len(d.unsetSecrets(m)) > 0 {
-		d.awaitingSecrets = m
-		fmt.Fprintf(d.Stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unsetSecrets(m), ", "), m.Name, d.unsetSecrets(m)[0], d.Dir)
-		d.proxy.setDeployResult(err)
-		return
-	}
-	if start, ok := errors.AsType[*admin.StartError](err); ok {
-		err = errors.New(start.Output)
 	}
 	d.proxy.setDeployResult(err)
+	if m := d.project.Manifest; d.project != previous && len(d.unsetSecrets(m)) > 0 {
+		d.awaitingSecrets = m
+		fmt.Fprintf(d.Stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unsetSecrets(m), ", "), m.Name, d.unsetSecrets(m)[0], d.Dir)
+		return
+	}
 	stays := "nothing is live yet"
 	if s, _, ferr := d.cluster.Operator().Function(ctx, d.functionName); ferr == nil {
 		stays = fmt.Sprintf("revision %s stays live", s.Live.ID)
 	}
 	fmt.Fprintf(d.Stderr, "%v\n%s; fix the error and save to retry\n", err, stays)
+}
+
+func (d *session) tryDeploy(ctx context.Context) error {
+	start := time.Now()
+	unlock := lockProject(ctx, d.project.Dir)
+	p, archive, err := pipeline.Build(ctx, d.Dir, project.Options{Dev: true, Environment: d.Environment}, true, d.Stderr)
+	unlock()
+	if p != nil {
+		d.trackInputs(p)
+		d.functionName = p.Manifest.Name
+		d.proxy.setFunction(p.Manifest.Name)
+	}
+	if err != nil {
+		return err
+	}
+	m := p.Manifest
+	if err := d.variables.apply(ctx, d.cluster.Operator(), p, d.Stderr); err != nil {
+		if unset := d.unsetSecrets(m); d.Command != nil && len(unset) > 0 {
+			return fmt.Errorf("%s needs a value for the secret %s: write it into .env or .dev.vars in %s", m.Name, strings.Join(unset, ", "), p.Dir)
+		}
+		return err
+	}
+	servePrivateLocally(d.Stderr, m, !d.examplePrinted)
+	if d.Command == nil || len(m.SQL) == 0 { // tests need their empty databases migrated, but an external one is not ours to change
+		skipRelease(d.Stderr, m, !d.examplePrinted)
+	}
+	keepsStores := d.Command == nil
+	if keepsStores && d.stores.awaitsLoad(m) { // a request must not see or change the empty stores
+		d.proxy.setDeployResult(errors.New("the saved databases, blobs and objects are not loaded yet: try again in a moment"))
+	}
+	stopProgress := pipeline.ReportCompileProgress(d.Stderr, m.Source != "" && !d.examplePrinted)
+	_, s, err := remote.DeployAndWait(ctx, d.cluster.Operator(), admin.DeployOptions{Rollout: placement.RolloutAll}, m, archive, remote.WaitCondition{Timeout: time.Minute}, display.NewProgress(d.Stderr))
+	stopProgress()
+	if failed, ok := errors.AsType[*admin.StartError](err); ok {
+		return errors.New(failed.Output)
+	} else if err != nil {
+		return err
+	}
+	if keepsStores {
+		d.stores.load(ctx, p)
+	}
+	fmt.Fprintf(d.Stderr, "%s: revision %s is live, warm on %s, after %.1f s\n", s.Name, s.Live.ID, remote.ReplicaReadiness(s), time.Since(start).Seconds())
+	d.proxy.setDeployResult(nil)
+	if d.addressesPrinted && !d.examplePrinted && d.PrintJSON == nil {
+		d.examplePrinted = true
+		fmt.Fprintf(d.Stdout, "try it:  %s\n", d.exampleCurlCommand())
+	}
+	return nil
 }
 
 // unsetSecrets returns the secrets of a function that have no value.

@@ -65,6 +65,13 @@ func (f *functionProxy) setFunction(name string) {
 	}
 }
 
+// reconnectLogs makes the log include the nodes that have joined.
+func (f *functionProxy) reconnectLogs() {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.cancelLogStream()
+}
+
 // setDeployResult records the result of the last deploy.
 func (f *functionProxy) setDeployResult(err error) {
 	if f == nil { // --tour runs without the proxy

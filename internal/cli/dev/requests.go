@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/cli/devcluster"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -15,10 +16,10 @@ const tailRetryInterval = 500 * time.Millisecond
 
 // printRequests prints a line for each request until stop is called. It follows each node separately, so that neither a
 // stopped node nor a residency rule hides the requests of another one.
-func (d *session) printRequests(ctx context.Context) (stop func()) {
+func (d *session) printRequests(ctx context.Context, members []*devcluster.Member) (stop func()) {
 	ctx, cancel := context.WithCancel(ctx)
 	var all sync.WaitGroup
-	for _, m := range d.cluster.Members() {
+	for _, m := range members {
 		all.Go(func() {
 			for ctx.Err() == nil {
 				_ = m.Client().Tail(ctx, admin.TailQuery{Node: m.ID(), Follow: true}, func(e admin.TailEvent) error { // ends when the node stops

@@ -3,6 +3,7 @@
 package dev
 
 import (
+	"cmp"
 	"context"
 	"crypto/x509"
 	"encoding/pem"
@@ -35,6 +36,7 @@ type Config struct {
 	Dir                 string // function to deploy and watch; "" = none
 	Environment         perigee.Environment
 	Regions             []string // one node starts in each
+	DefaultRegions      bool     // the user has not chosen Regions, so the function may start with only the first
 	Port                int      // HTTPS port of the first node; 0 = free ports
 	Address             Address
 	OutboundAllow       []string // outbound_allow of the nodes
@@ -44,10 +46,13 @@ type Config struct {
 	Tour, ExitAfterTour bool
 
 	Stdout, Stderr io.Writer
+	// Command is called with the function's URL once it is live, and ends the session. Such a session neither loads nor saves
+	// any data. nil = watch the project until the context is canceled.
+	Command func(url string) error
 	// PrintJSON prints the addresses for programs. If it is nil, they are printed as text.
 	PrintJSON func(Info) error
 	// SaveContext saves the login as the context ContextName. It returns the context's directory and a function that
-	// removes it.
+	// removes it. It is called again when nodes have been added.
 	SaveContext func(*join.LoggedIn) (dir string, remove func(), err error)
 }
 
@@ -73,6 +78,8 @@ type session struct {
 // Run runs a session until ctx is canceled, or with ExitAfterTour until the tour ends. It checks the project and the
 // ports before any node starts.
 func Run(ctx context.Context, cfg Config) error {
+	ctx, cancel := context.WithCancel(ctx) // stops the proxy after a command
+	defer cancel()
 	d := &session{Config: cfg}
 	if d.Dir != "" {
 		p, err := project.Load(d.Dir, project.Options{Dev: true, Environment: d.Environment})
@@ -94,9 +101,9 @@ func (d *session) run(ctx context.Context) (err error) {
 	}
 	logger := slog.New(slog.NewTextHandler(d.Stderr, &slog.HandlerOptions{Level: level}))
 	slog.SetDefault(logger)
-	regions := make([]perigee.Region, len(d.Regions))
-	for i, r := range d.Regions {
-		regions[i] = perigee.Region(r)
+	first := d.Regions[:1]
+	if d.needsAllRegions() {
+		first = d.Regions
 	}
 	tmp, err := os.MkdirTemp("", "perigee-dev-")
 	if err != nil {
@@ -107,14 +114,14 @@ func (d *session) run(ctx context.Context) (err error) {
 	if err != nil {
 		return err
 	}
-	admit, err := pipeline.ModuleCompilerCommand()
+	admit, err := pipeline.ForegroundCompilerCommand()
 	if err != nil {
 		return err
 	}
-	fmt.Fprintf(d.Stderr, "starting %s: %s\n", display.Plural(len(regions), "node"), strings.Join(d.Regions, ", "))
+	fmt.Fprintf(d.Stderr, "starting %s: %s\n", display.Plural(len(first), "node"), strings.Join(first, ", "))
 	containers := &lazySandbox{socket: filepath.Join(tmp, "sandbox"), logger: logger, stderr: d.Stderr}
 	defer containers.close()
-	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: regions, Admit: admit, IP: d.Address.ip, Port: d.Port, Disposable: !d.Tour, OutboundAllow: d.OutboundAllow, Containers: containers.config(), Logger: logger})
+	d.cluster, err = devcluster.Start(ctx, devcluster.Config{Dir: tmp, CodeDir: code, Regions: toRegions(first[:1]), Admit: admit, IP: d.Address.ip, Port: d.Port, Disposable: !d.Tour, OutboundAllow: d.OutboundAllow, Containers: containers.config(), Logger: logger})
 	if ctx.Err() != nil && err != nil {
 		return ctx.Err()
 	}
@@ -131,6 +138,9 @@ func (d *session) run(ctx context.Context) (err error) {
 		}
 		err = errors.Join(err, d.cluster.Close())
 	}()
+	if err := d.cluster.Grow(ctx, toRegions(first[1:])); err != nil {
+		return cmp.Or(ctx.Err(), err)
+	}
 	d.stores = &keptStores{dir: d.DataDir, client: d.cluster.Operator().Client, operator: d.cluster.Operator(), stderr: d.Stderr, saved: map[string]string{}}
 	stopSaving := d.stores.savePeriodically(ctx)
 	defer func() { err = errors.Join(err, stopSaving()) }()
@@ -143,6 +153,9 @@ func (d *session) run(ctx context.Context) (err error) {
 		if d.proxy, err = startProxy(ctx, d.cluster, d.Address, d.Port == 0, d.functionName, d.Stderr); err != nil {
 			return err
 		}
+		if d.Command != nil {
+			return d.runCommand(ctx)
+		}
 		go d.proxy.warmAdvisor.run(ctx, d.Dir, project.Options{Dev: true, Environment: d.Environment}, d.Stderr)
 	}
 	var watcher *fsnotify.Watcher
@@ -153,7 +166,7 @@ func (d *session) run(ctx context.Context) (err error) {
 		defer watcher.Close()
 	}
 	if !d.Tour {
-		defer d.printRequests(ctx)()
+		defer d.printRequests(ctx, d.cluster.Members())()
 	}
 	if d.Tour {
 		err := tour.Placement(ctx, d.cluster, d.Dir, d.Stdout, d.Stderr)
@@ -179,6 +192,10 @@ func (d *session) run(ctx context.Context) (err error) {
 			kept = true
 		}
 	}
+	if err := d.addRemainingRegions(ctx); err != nil {
+		return cmp.Or(ctx.Err(), err)
+	}
+	defer d.printRequests(ctx, d.cluster.Members()[len(first):])()
 	stopDashboard, err := d.startDashboard(ctx)
 	if err != nil {
 		return err
@@ -196,18 +213,12 @@ func (d *session) run(ctx context.Context) (err error) {
 
 // writeContext writes the context "dev" and the CA that clients must trust, and returns a function that removes both.
 func (d *session) writeContext() (withdraw func(), err error) {
-	g, genesis := d.cluster.Members()[0].Genesis()
-	in := &join.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.cluster.Operator().Key, Role: record.TokenOperator}
-	for _, m := range d.cluster.Members() {
-		if p := m.View().Observed.Nodes[m.ID()]; p != nil {
-			in.Addrs = append(in.Addrs, p.Addr.String())
-		}
-	}
+	g, _ := d.cluster.Members()[0].Genesis()
 	root, err := x509.ParseCertificate(g.WebRoot)
 	if err != nil {
 		return nil, err
 	}
-	dir, withdraw, err := d.SaveContext(in)
+	dir, withdraw, err := d.SaveContext(d.login())
 	if err != nil {
 		return nil, err
 	}
@@ -217,4 +228,16 @@ func (d *session) writeContext() (withdraw func(), err error) {
 		return nil, err
 	}
 	return withdraw, nil
+}
+
+// login returns the operator's key with the addresses of all nodes.
+func (d *session) login() *join.LoggedIn {
+	g, genesis := d.cluster.Members()[0].Genesis()
+	in := &join.LoggedIn{Cluster: g.Cluster, Genesis: genesis, Key: d.cluster.Operator().Key, Role: record.TokenOperator}
+	for _, m := range d.cluster.Members() {
+		if p := m.View().Observed.Nodes[m.ID()]; p != nil {
+			in.Addrs = append(in.Addrs, p.Addr.String())
+		}
+	}
+	return in
 }

@@ -164,6 +164,21 @@ func (f *Cluster) startFirstNode(ctx context.Context) error {
 
 // Join adds a node using a token that the first running node redeems.
 func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, error) {
+	return f.join(ctx, region, true)
+}
+
+// Grow adds a node in each region, and waits until all are in sync. Unlike Join, it redeems the tokens without simulated
+// latency. The nodes themselves have it from their first packet, so they never measure a wrong distance.
+func (f *Cluster) Grow(ctx context.Context, regions []perigee.Region) error {
+	for _, region := range regions {
+		if _, err := f.join(ctx, region, false); err != nil {
+			return err
+		}
+	}
+	return f.WaitInSync(ctx)
+}
+
+func (f *Cluster) join(ctx context.Context, region perigee.Region, redeemFromAfar bool) (*Member, error) {
 	f.mu.Lock()
 	i := len(f.members)
 	f.mu.Unlock()
@@ -175,13 +190,19 @@ func (f *Cluster) Join(ctx context.Context, region perigee.Region) (*Member, err
 	if err != nil {
 		return nil, err
 	}
-	socket, err := f.listenMesh(region, anyLoopbackPort())
-	if err != nil {
+	var socket net.PacketConn
+	if socket, err = node.ListenMesh(anyLoopbackPort()); err != nil {
 		return nil, err
+	}
+	if redeemFromAfar {
+		socket = f.network.Wrap(socket, region)
 	}
 	dir := f.nodeDataDir(i)
 	if _, err := join.Join(ctx, join.JoinConfig{Dir: dir, Token: token, Socket: socket}); err != nil {
 		return nil, errors.Join(err, socket.Close())
+	}
+	if !redeemFromAfar {
+		socket = f.network.Wrap(socket, region)
 	}
 	m, err := f.startMember(dir, region, socket, f.httpsAddr(i))
 	if err != nil {
