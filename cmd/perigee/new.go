@@ -15,6 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/release"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
@@ -22,7 +23,7 @@ import (
 
 // templates has a folder for each language. The suffix .txt keeps Go's tools from reading the files here.
 //
-//go:embed templates
+//go:embed all:templates
 var templates embed.FS
 
 // templateRequirements lists the templates of `perigee new` and their build requirements.
@@ -35,6 +36,9 @@ var templateRequirements = map[string]string{
 	"python": "Python functions need the Python engine, which ships with each release",
 	"site":   "static files need no build tools",
 }
+
+// templateTests has the command that runs a template's tests against the function.
+var templateTests = map[string]string{"go": "go test", "js": "node --test", "ts": "node --test", "python": "pytest"}
 
 // staticSiteModule is the module of a static site. It exports a memory and two functions. handle_request returns 1,
 // which passes the request to the file server, and handle_response does nothing.
@@ -57,8 +61,8 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 	var lang, guest string
 	c := &cobra.Command{
 		Use: "new NAME", Short: "Create a function from a template",
-		Long: "New creates the directory NAME with a working function and its manifest, and prints the next steps.\n" +
-			"It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
+		Long: "New creates the directory NAME with a working function, its manifest, types and tests, and prints the next\n" +
+			"steps. It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
 			"offline.",
 		Example: "  perigee new shop\n  perigee new docs --lang site",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -90,6 +94,17 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 			if copyGuest {
 				files = append(files, guestModuleDir)
 			}
+			if lang == "js" || lang == "ts" || lang == "python" {
+				p, err := project.Load(dir, project.Options{})
+				if err != nil {
+					return err
+				}
+				types, err := writeTypes(p, "")
+				if err != nil {
+					return err
+				}
+				files = append(files, filepath.Base(types))
+			}
 			n, next := newProjectResult{Name: name, Dir: dir, Files: files}, &display.Table{}
 			for _, step := range nextSteps(dir, name) {
 				n.NextCommands = append(n.NextCommands, step[0])
@@ -99,7 +114,11 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 				return printJSON(cmd.OutOrStdout(), n)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "created %s: %s\nnext:\n", dir, strings.Join(files, " "))
-			return next.Write(cmd.OutOrStdout())
+			err = next.Write(cmd.OutOrStdout())
+			if test := templateTests[lang]; test != "" {
+				fmt.Fprintf(cmd.OutOrStdout(), "to test it, run this in %s: perigee dev -- %s\n", dir, test)
+			}
+			return err
 		},
 	}
 	c.Flags().StringVar(&lang, "lang", "go", "`LANGUAGE`: go, ts, js, python, rust, c (a CGI program) or site (static files)")
@@ -122,12 +141,12 @@ func checkEmptyDir(dir string) error {
 // machines, against the version that matches this binary.
 const guestModuleDir = "third_party/perigee-guest"
 
-func copyGuestModule(project string) error {
+func copyGuestModule(dir string) error {
 	source, err := release.GuestModuleFiles()
 	if err != nil {
 		return err
 	}
-	return os.CopyFS(filepath.Join(project, guestModuleDir), source)
+	return os.CopyFS(filepath.Join(dir, guestModuleDir), source)
 }
 
 // writeTemplate writes the files of a language's template and returns their names.

@@ -27,3 +27,8 @@ var Python embed.FS
 //
 //go:embed python/compile.py
 var PythonCompiler []byte
+
+// CPython holds the modules that the package perigee needs outside a function.
+//
+//go:embed python/cpython/*.py
+var CPython embed.FS

@@ -62,7 +62,7 @@ func describe(path string) (summary, script string, err error) {
 		}
 	}
 	manifest, err := json.Marshal(p.Manifest)
-	return fmt.Sprintf("%s\n%s\nfiles%s", manifest, archive.Notes, published), p.Declarations() + script, err
+	return fmt.Sprintf("%s\n%s\nfiles%s", manifest, archive.Notes, published), p.Declarations(p.Dir) + script, err
 }
 
 func TestManifestIsDerivedForEachProjectKind(t *testing.T) {

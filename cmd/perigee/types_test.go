@@ -1,0 +1,82 @@
+package main
+
+import (
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee/internal/builder/project"
+	"github.com/perigee-edge/perigee/internal/builder/source"
+	"github.com/perigee-edge/perigee/internal/test/need"
+)
+
+const typedObject = `import { DurableObject } from 'cloudflare:workers';
+export class Room extends DurableObject {
+  add(n: number) { return this.ctx.storage.sql.exec<{ n: number }>('SELECT ? AS n', n).one().n; }
+  async ask(): Promise<number> { return this.env.ROOMS.getByName('other').add(1); }
+  fetch() {
+    const [client, server] = Object.values(new WebSocketPair());
+    this.ctx.acceptWebSocket(server);
+    return new Response(null, { status: 101, webSocket: client });
+  }
+}
+export default {
+  async fetch(request, env) {
+    const room = env.ROOMS.jurisdiction('eu').getByName('lobby');
+    // @ts-expect-error
+    await room.add('one');
+    return (await room.add(1)) > 0 ? room.fetch(request) : new Response();
+  },
+} satisfies Perigee.Handler;
+`
+
+func TestTemplatesAndObjectsPassTypeChecker(t *testing.T) {
+	need.Long(t)
+	need.Tool(t, "node")
+	tsc, _ := filepath.Abs("../../internal/lang/node_modules/.bin/tsc")
+	if !exists(tsc) {
+		t.Skip("needs the TypeScript compiler: run `make lint-js`")
+	}
+	dir := t.TempDir()
+	for _, lang := range []string{"js", "ts"} {
+		typeUntil(t, dir, "perigee new "+lang+" --lang "+lang+" && '"+tsc+"' -p "+lang, "")
+	}
+	write(t, filepath.Join(dir, "ts/app.ts"), typedObject)
+	write(t, filepath.Join(dir, "ts/perigee.toml"), "name = 'ts'\nsource = 'app.ts'\n[objects.Room]\nbindings = ['ROOMS']\n")
+	typeUntil(t, dir, "perigee types ts && '"+tsc+"' -p ts --skipLibCheck false", "")
+}
+
+func TestPythonTemplateRunsInCPythonAndDeploysOnlyItsApp(t *testing.T) {
+	need.Long(t)
+	need.Tool(t, "python3")
+	dir := filepath.Join(t.TempDir(), "shop")
+	typeUntil(t, filepath.Dir(dir), "perigee new shop --lang python && perigee types shop", "")
+	typeUntil(t, dir, `python3 -c 'import app, perigee.testing as t; assert app.handler(t.make_request(headers={"Perigee-Region": "fra"})).body == "hello from fra\n"'`, "")
+	typeUntil(t, dir, `python3 -c 'import perigee; perigee.Bucket("carts").get("anna")' 2>&1 | grep 'RuntimeError: .*perigee dev'`, "")
+	p, err := project.Load(dir, project.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	archive, err := p.Pack(func(program *source.Program) error {
+		for name, text := range program.Files {
+			if strings.HasPrefix(string(text), source.CPythonHeader) || strings.HasSuffix(name, "test_app.py") {
+				t.Errorf("%s is deployed", name)
+			}
+		}
+		return nil
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	if len(archive.Notes) > 0 {
+		t.Errorf("warnings: %q", archive.Notes)
+	}
+}
+
+func TestTypesDoesNotOverwriteUsersOwnPackage(t *testing.T) {
+	t.Chdir(t.TempDir())
+	write(t, "perigee/__init__.py", "mine = True\n")
+	if err := writePythonPackage("perigee"); err == nil || exists("perigee/testing.py") {
+		t.Errorf("got %v", err)
+	}
+}
