@@ -104,7 +104,7 @@ test_package() {
 	mkdir -p /run/systemd/system
 	rm -f /usr/sbin/policy-rc.d /usr/bin/systemctl /bin/systemctl # container images forbid starting services
 	printf '#!/bin/sh\nexec bash /release/test.sh systemctl "$@"\n' | install -m 0755 /dev/stdin /usr/bin/systemctl
-	expect 'cluster init --dir /etc/perigee' dpkg -i "$files".deb
+	expect 'cluster init --start' dpkg -i "$files".deb
 	[ -z "$(dpkg --verify perigee)" ] || fail "the package's checksums are wrong"
 	expect usr/share/doc/perigee/docs/operate/backup.md dpkg -L perigee
 	! grep -E ' (start|enable) ' /tmp/systemctl.log || fail "the package started a node without a cluster"

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
 	"path/filepath"
 	"time"
 
@@ -24,42 +25,70 @@ func newCluster(t *clusterTarget) *cobra.Command {
 func newClusterInit(t *clusterTarget) *cobra.Command {
 	var dir, zone, domain, region, id, keyName string
 	var labels map[string]string
+	var start bool
+	var place firstRegionFlags
 	var set nodeConfigFlags
 	c := &cobra.Command{
 		Use: "init --region REGION", Short: "Create a cluster with this machine as its first node",
-		Long: "Init writes node.toml, the operator key, the root CA and the first node's data directory, then\n" +
-			"exits. Run `perigee region ls --builtin` to list the available regions.\n\n" +
-			"It also creates the context \"local\", so that commands reach this cluster from any directory. The context\n" +
-			"is selected unless you already use another one.\n\n" +
+		Long: "Init writes node.toml, the operator key, the root CA and the first node's data directory, and prints the DNS\n" +
+			"records to create. With --start, it puts the files where the systemd service expects them and starts it, so\n" +
+			"the first example is all that a server needs after the package. Open its TCP ports 80 and 443, and its UDP\n" +
+			"ports 443 and 7443. Behind NAT, as in most clouds, add --advertise PUBLIC_IP:7443.\n\n" +
+			"`perigee region ls --builtin` lists the regions. For another city, choose a code and add --at and --country.\n\n" +
+			"Outside /etc/perigee, it also creates the context \"local\", so that commands reach this cluster from any\n" +
+			"directory. The context is selected unless you already use another one.\n\n" +
 			nodeConfigFlagsHelp,
-		Example: "  perigee cluster init --region fra\n  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443\n" +
+		Example: "  sudo perigee cluster init --start --region fra --domain fn.example.com --acme-email you@example.com\n" +
+			"  perigee cluster init --region hel --at 60.17,24.94 --country FI --city Helsinki\n" +
+			"  perigee cluster init --region fra --domain fn.example.com --advertise 203.0.113.7:7443\n" +
 			"  perigee cluster init --region fra --domain fn.example.com --dns 203.0.113.7:53 --dns-servers ns1.example.com,ns2.example.com",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if region == "" {
 				return usageErrorf("--region is missing: specify this machine's region, for example --region fra")
 			}
-			if _, ok := perigee.BuiltinRegions().Lookup(perigee.Region(region)); !ok {
-				return fmt.Errorf("there is no region %q: `perigee region ls --builtin` lists the regions available "+
-					"to a new cluster; you can add others later", region)
+			newRegion, err := place.define(perigee.Region(region))
+			if err != nil {
+				return err
+			}
+			if start {
+				if cmd.Flags().Changed("dir") && !isSystemConfig(filepath.Join(dir, localConfigFile)) {
+					return usageErrorf("--start uses the systemd service, which reads %s: leave out --dir", systemConfigFile)
+				}
+				if os.Geteuid() != 0 {
+					return errors.New("--start sets up a system service: run the command with sudo")
+				}
+				dir = filepath.Dir(systemConfigFile)
 			}
 			m := newClusterFiles(dir, region)
 			if t.configFile != "" && filepath.Clean(t.configFile) != m.Config { // not an error, because earlier releases accepted it
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --config is ignored, and the settings go to %s: choose their directory with --dir\n", m.Config)
 			}
-			if _, err := set.parse(m.Config); err != nil {
+			cfg, err := set.parse(m.Config)
+			if err != nil {
 				return err
 			}
 			if len(set.dnsServers) > 0 && domain == join.DefaultDomain {
 				return usageErrorf("--dns needs a domain that you can delegate, such as --domain fn.example.com")
 			}
+			if start {
+				if err := checkServiceCanStart(cmd.Context(), cfg); err != nil {
+					return err
+				}
+			}
 			if err := m.write(&set, join.FoundConfig{
 				Dir: join.Dir(m.Data), ID: perigee.NodeID(id), Region: perigee.Region(region), Zone: zone, Labels: labels, Domain: domain,
-				OperatorName: keyName,
+				OperatorName: keyName, NewRegion: newRegion,
 			}); err != nil {
 				return err
 			}
 			m.createContext(cmd.ErrOrStderr())
-			err := m.printSummary(t, cmd)
+			if start {
+				if err = startService(cmd.Context(), adminSocketPath(m.Config, cfg)); err == nil {
+					m.Started, m.NextCommand = true, "sudo perigee token create --role operator"
+				}
+			}
+			err = errors.Join(err, m.printSummary(t, cmd))
+			printWildcardRecord(cmd.ErrOrStderr(), domain, cfg)
 			printDelegation(cmd.ErrOrStderr(), domain, set.dnsServers)
 			return err
 		},
@@ -72,6 +101,8 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 	addLabelFlag(f, &labels)
 	f.StringVar(&domain, "domain", join.DefaultDomain, "`DOMAIN` for the default host names of functions, NAME.DOMAIN")
 	f.StringVar(&keyName, "key-name", "operator", "`NAME` of the operator key, as shown in the history")
+	f.BoolVar(&start, "start", false, "write the files to /etc/perigee, then enable and start the systemd service")
+	place.register(f)
 	set.register(f)
 	return c
 }
@@ -89,6 +120,7 @@ type clusterFiles struct {
 
 	Context         string `json:"context,omitempty"` // the context that was created
 	ContextSelected bool   `json:"context_selected,omitempty"`
+	Started         bool   `json:"started,omitempty"` // the service is running
 }
 
 func newClusterFiles(dir, region string) clusterFiles {
@@ -161,6 +193,8 @@ func (m *clusterFiles) printSummary(t *clusterTarget, cmd *cobra.Command) error 
 		return err
 	}
 	switch {
+	case m.Started:
+		fmt.Fprintln(w, "\nthe node is running; to deploy from your own machine, create a token here and pass it to `perigee login` there")
 	case m.ContextSelected:
 		fmt.Fprintf(w, "\ncommands in any directory now go to this cluster, through the context %s\n", m.Context)
 	case m.Context != "":

@@ -11,8 +11,11 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/webcert"
 )
 
@@ -68,6 +71,35 @@ func printDelegation(w io.Writer, domain string, servers []string) {
 	fmt.Fprintf(w, "join the other name servers with: --dns ADDRESS:53 --dns-servers %s\n", strings.Join(servers, ","))
 }
 
+// printWildcardRecord prints the record that sends all functions of a new cluster to this machine, unless it runs GeoDNS.
+func printWildcardRecord(w io.Writer, domain string, cfg configs.Node) {
+	if !webcert.IsPublicHost(domain) || cfg.DNS != "" || cfg.HTTPS == "" {
+		return
+	}
+	fmt.Fprintln(w, "\nadd this record at your DNS provider, and check it with `perigee status`:")
+	if addr := ownAddr(cfg); isPublicAddr(addr) {
+		printAddressRecords(w, "*."+domain, []netip.Addr{addr})
+		return
+	}
+	fmt.Fprintf(w, "  *.%s.  A     PUBLIC_IP\n", domain)
+	fmt.Fprintln(w, "this node does not know a public address, which that check and logins from other networks need:\n"+
+		"set advertise = \"PUBLIC_IP:7443\" in node.toml, and restart the node if it is running")
+}
+
+// ownAddr returns the address that a first node with these settings will advertise, or the zero value.
+func ownAddr(cfg configs.Node) netip.Addr {
+	host, _, _ := net.SplitHostPort(cfg.Listen) // the settings are valid
+	socket, err := node.ListenMesh(net.JoinHostPort(host, "0"))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer socket.Close()
+	addr, _ := new(join.SeedFile).Address(socket, cfg.Advertise)
+	return addr.Addr()
+}
+
+func isPublicAddr(a netip.Addr) bool { return a.IsGlobalUnicast() && !a.IsPrivate() }
+
 // publicGatewayAddrs returns the public addresses of the nodes that serve HTTPS.
 func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 	for _, n := range nodes {
@@ -76,7 +108,7 @@ func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 			if len(n.Public) == 0 { // behind NAT, the listener's address is private
 				a = n.Addr.Addr().Unmap()
 			}
-			if n.Routable() && a.IsGlobalUnicast() && !a.IsPrivate() && !slices.Contains(out, a) {
+			if n.Routable() && isPublicAddr(a) && !slices.Contains(out, a) {
 				out = append(out, a)
 			}
 		}
@@ -107,14 +139,18 @@ func formatMissingDNSRecords(host string, gateways, found []netip.Addr) string {
 	} else {
 		fmt.Fprintf(&b, "%s resolves to %v, which is not this cluster; replace its DNS records with:\n", host, found)
 	}
+	printAddressRecords(&b, host, gateways)
+	return b.String()
+}
+
+func printAddressRecords(w io.Writer, host string, gateways []netip.Addr) {
 	for _, a := range gateways {
 		kind := "A   "
 		if a.Is6() {
 			kind = "AAAA"
 		}
-		fmt.Fprintf(&b, "  %s.  %s  %s\n", host, kind, a)
+		fmt.Fprintf(w, "  %s.  %s  %s\n", host, kind, a)
 	}
-	return b.String()
 }
 
 // functionHosts returns the distinct hosts that a function serves.

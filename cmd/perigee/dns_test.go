@@ -1,6 +1,8 @@
 package main
 
 import (
+	"context"
+	"net"
 	"net/netip"
 	"slices"
 	"strings"
@@ -74,5 +76,56 @@ func TestDNSAdviceDoesNotUndoGeoDNS(t *testing.T) {
 	}
 	if got := preferGeoDNS("A records\n", "example.com", nodes); !strings.Contains(got, "A records\nclients choose") {
 		t.Errorf("outside the zone: %s", got)
+	}
+}
+
+// fakeResolver has an address for each host, or "" if the lookup times out.
+type fakeResolver map[string]string
+
+func (r fakeResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
+	addr, known := r[host]
+	if addr == "" {
+		return nil, &net.DNSError{Name: host, IsNotFound: !known, IsTimeout: known}
+	}
+	return []netip.Addr{netip.MustParseAddr(addr)}, nil
+}
+
+func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
+	nodes := make([]admin.NodeStatus, 2)
+	nodes[0].Addr, nodes[0].HTTPS, nodes[0].State = netip.MustParseAddrPort("203.0.113.7:7443"), ":443", perigee.NodeAlive
+	nodes[1].Addr, nodes[1].HTTPS, nodes[1].State = netip.MustParseAddrPort("203.0.113.8:7443"), ":443", perigee.NodeDead
+	resolver := fakeResolver{"good.example": "::ffff:203.0.113.7", "stopped.example": "203.0.113.8", "old.example": "192.0.2.1", "slow.example": ""}
+	for host, want := range map[string]string{
+		"good.example":    "",
+		"stopped.example": "",
+		"shop.internal":   "",
+		"old.example":     "resolves to [192.0.2.1], which is not this cluster",
+		"slow.example":    "could not be checked",
+		"*.fn.example":    "*.fn.example.  A     203.0.113.7",
+	} {
+		got := dnsRecordProblems(t.Context(), resolver, nodes, map[string][]string{host: nil})
+		if (len(got) == 0) != (want == "") || want != "" && !strings.Contains(got[0].Message, want) {
+			t.Errorf("%s: got %+v, want %q", host, got, want)
+		}
+	}
+}
+
+func TestClusterInitPrintsRecordAndRedirectsOnlyOnStandardPorts(t *testing.T) {
+	t.Setenv(homeEnvVar, t.TempDir())
+	for flags, want := range map[string]string{
+		"":                                       "",
+		"--redirect-http":                        ":80",
+		"--acme-email a@b":                       ":80",
+		"--acme-email a@b --https 127.0.0.2:443": "127.0.0.2:80",
+		"--acme-email a@b --https :8443":         "",
+		"--acme-email a@b --http :8080":          "",
+		"--acme-email a@b --redirect-http=false": "",
+	} {
+		dir := t.TempDir()
+		_, _, stderr := perigeeRun(strings.Fields("cluster init --region fra --domain fn.example --advertise 203.0.113.7:7443 --dir " + dir + " " + flags)...)
+		cfg, err := configs.Load(dir + "/node.toml")
+		if err != nil || cfg.RedirectHTTP != (want != "") || want != "" && cfg.HTTP != want || !strings.Contains(stderr, "*.fn.example.  A     203.0.113.7") {
+			t.Errorf("%s: got http = %q and redirect_http = %t, %v\n%s", flags, cfg.HTTP, cfg.RedirectHTTP, err, stderr)
+		}
 	}
 }

@@ -262,14 +262,21 @@ func (r *nodeRunner) explainListenError(ctx context.Context, err error) error {
 
 // checkPorts checks that the node can listen on its ports before a join consumes the token.
 func (r *nodeRunner) checkPorts() error {
+	if err := checkPorts(r.cfg); err != nil {
+		return fmt.Errorf("did not join, the token is still valid: %w", err)
+	}
+	return nil
+}
+
+func checkPorts(cfg configs.Node) error {
 	for _, k := range nodeConfigFlagDefs {
-		addr := *k.of(&r.cfg)
+		addr := *k.of(&cfg)
 		if k.key == "listen" || k.key == "advertise" || strings.HasPrefix(k.key, "acme_") || addr == "" {
 			continue
 		}
 		l, err := listen.TCP(addr)
 		if err != nil {
-			return fmt.Errorf("did not join, the token is still valid: %s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenErrorHint(err))
+			return fmt.Errorf("%s = %q (--%s): %w%s", k.key, addr, k.flag, err, listenErrorHint(err))
 		}
 		l.Close()
 	}

@@ -1,14 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"math"
 	"strconv"
 	"strings"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 )
 
@@ -83,6 +86,38 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 	f.StringVar(&country, "country", "", "ISO 3166-1 alpha-2 country `CODE`")
 	f.StringSliceVar(&groups, "group", nil, "add the region to this `GROUP`, such as eu")
 	return c
+}
+
+// firstRegionFlags define the region of a cluster's first node, if it is not built in.
+type firstRegionFlags struct{ at, city, country string }
+
+func (r *firstRegionFlags) register(f *pflag.FlagSet) {
+	f.StringVar(&r.at, "at", "", "coordinates of a region that is not built in, given as `LAT,LON`")
+	f.StringVar(&r.country, "country", "", "with --at, the region's two-letter country `CODE`, which decides its groups, such as eu27")
+	f.StringVar(&r.city, "city", "", "with --at, the `NAME` of the city")
+}
+
+// define returns nil for a built-in region.
+func (r *firstRegionFlags) define(code perigee.Region) (*perigee.RegionInfo, error) {
+	if *r == (firstRegionFlags{}) {
+		if _, ok := perigee.BuiltinRegions().Lookup(code); !ok {
+			return nil, fmt.Errorf("there is no region %q: choose one from `perigee region ls --builtin`, or define it with its "+
+				"coordinates and country, as in --at 60.17,24.94 --country FI", code)
+		}
+		return nil, nil
+	}
+	point, isPoint := parsePoint(r.at)
+	country := strings.ToUpper(r.country)
+	groups, isCountry := geo.CountryGroups()[country]
+	switch {
+	case perigee.BuiltinRegions().Known(string(code)):
+		return nil, usageErrorf("%s is a built-in region or group: choose another code, or leave out --at, --country and --city", code)
+	case !isPoint:
+		return nil, usageErrorf("--at %q: want latitude and longitude in degrees, like --at 60.17,24.94", r.at)
+	case !isCountry:
+		return nil, usageErrorf("--country %q: want an ISO 3166-1 code like FI, because residency rules depend on it", r.country)
+	}
+	return &perigee.RegionInfo{Code: code, City: cmp.Or(r.city, string(code)), Country: country, Point: point, Groups: groups}, nil
 }
 
 func parsePoint(s string) (p perigee.Point, ok bool) {

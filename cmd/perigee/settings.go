@@ -3,6 +3,7 @@ package main
 import (
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"os"
 	"slices"
@@ -20,7 +21,8 @@ type nodeConfigFlags struct {
 	flags  *pflag.FlagSet
 	values [10]string // flag values, in the order of nodeConfigFlagDefs
 
-	dnsServers []string
+	dnsServers   []string
+	redirectHTTP bool
 }
 
 // nodeConfigFlagDefs maps flags to node.toml keys and configs.Node fields.
@@ -40,8 +42,8 @@ var nodeConfigFlagDefs = [10]struct {
 	{"dns", "dns", "listen `ADDRESS` for GeoDNS, which sends clients to their nearest gateway; needs --dns-servers", func(n *configs.Node) *string { return &n.DNS }},
 }
 
-const nodeConfigFlagsHelp = `The flags --listen, --advertise, --https, --http, --admin-http, --dns… and --acme-… are written to a
-new node.toml. An empty address disables that listener. An existing node.toml is never modified.`
+const nodeConfigFlagsHelp = `The flags --listen, --advertise, --https, --http, --redirect-http, --admin-http, --dns… and --acme-… are
+written to a new node.toml. An empty address disables that listener. An existing node.toml is never modified.`
 
 func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 	s.flags = f
@@ -53,6 +55,7 @@ func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 		}
 		f.StringVar(&s.values[i], k.flag, "", usage)
 	}
+	f.BoolVar(&s.redirectHTTP, "redirect-http", false, "redirect plain HTTP to HTTPS, on port 80 unless you pass --http (default: on with --acme-email and the standard ports)")
 	f.StringSliceVar(&s.dnsServers, "dns-servers", nil, "comma-separated host `NAMES` of all nodes with --dns, as in the domain's NS records")
 }
 
@@ -80,7 +83,22 @@ func (s *nodeConfigFlags) renderTOML(path string) []byte {
 		}
 		fmt.Fprintf(&b, "dns_servers = [%s]\n", strings.Join(quoted, ", "))
 	}
-	return []byte(b.String())
+	return []byte(b.String() + s.renderRedirect())
+}
+
+// renderRedirect returns the settings that redirect plain HTTP, if any. A node with other ports than the standard ones is
+// probably behind a proxy, or may not open port 80.
+func (s *nodeConfigFlags) renderRedirect() string {
+	host, port, _ := net.SplitHostPort(s.flags.Lookup("https").Value.String()) // parse reports an invalid address
+	standardPorts := !s.flags.Changed("http") && (!s.flags.Changed("https") || port == "443")
+	implied := !s.flags.Changed("redirect-http") && s.flags.Lookup("acme-email").Value.String() != "" && standardPorts
+	switch {
+	case !s.redirectHTTP && !implied:
+		return ""
+	case s.flags.Changed("http"):
+		return "redirect_http = true\n"
+	}
+	return fmt.Sprintf("http = %q\nredirect_http = true\n", net.JoinHostPort(host, "80"))
 }
 
 // load reads the configuration at path. If the file is missing, load uses the flags and sets fresh, which tells the
@@ -100,6 +118,9 @@ func (s *nodeConfigFlags) load(path string, warn io.Writer) (cfg configs.Node, f
 	}
 	if len(s.dnsServers) > 0 && !slices.Equal(s.dnsServers, cfg.DNSServers) {
 		fmt.Fprintf(warn, "--dns-servers is ignored: %s already exists and sets dns_servers = %q: change it there\n", path, cfg.DNSServers)
+	}
+	if s.flags.Changed("redirect-http") && s.redirectHTTP != cfg.RedirectHTTP {
+		fmt.Fprintf(warn, "--redirect-http is ignored: %s already exists and sets redirect_http = %t: change it there\n", path, cfg.RedirectHTTP)
 	}
 	return adaptListenAddresses(cfg), false, nil
 }

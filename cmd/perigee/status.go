@@ -27,6 +27,8 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			"severity, the affected functions and a command to run next. Entries marked \"info\" do not affect the\n" +
 			"verdict. The connected node asks all running nodes for their problems and error rates. Only production\n" +
 			"functions make the verdict critical, and a key with a scope sees only the problems of its functions.\n\n" +
+			"If the nodes have public addresses, status also looks up the functions' hosts from this machine, and prints\n" +
+			"the DNS records for those that do not point at the cluster.\n\n" +
 			"The \"metadata\" line is a digest of the cluster's configuration, with the number of nodes that agree on\n" +
 			"it. All nodes normally agree within a second of a change.",
 		Example: "  perigee status\n" +
@@ -40,6 +42,9 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			s, err := p.ClusterStatus(cmd.Context())
 			if err != nil {
 				return err
+			}
+			if !isDrill(s.Problems) { // its hosts must keep pointing at production
+				s.Problems = append(s.Problems, checkDNSRecords(cmd.Context(), p, s.Domain)...)
 			}
 			t.keepAdviceInDrill(s.Problems)
 			if !t.jsonOutput {
@@ -60,7 +65,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 
 // keepAdviceInDrill adds the flags that selected a drill to the advised commands, which could otherwise reach production.
 func (t *clusterTarget) keepAdviceInDrill(problems []admin.Problem) {
-	if !slices.ContainsFunc(problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemDrill }) {
+	if !isDrill(problems) {
 		return
 	}
 	prefix := t.commandPrefix() + " "
@@ -68,6 +73,10 @@ func (t *clusterTarget) keepAdviceInDrill(problems []admin.Problem) {
 		problems[i].Command = strings.ReplaceAll(p.Command, "perigee ", prefix)
 		problems[i].Message = strings.ReplaceAll(p.Message, "`perigee ", "`"+prefix)
 	}
+}
+
+func isDrill(problems []admin.Problem) bool {
+	return slices.ContainsFunc(problems, func(p admin.Problem) bool { return p.Kind == admin.ProblemDrill })
 }
 
 // printHealth prints the verdict and the problems, each followed by an empty line.
