@@ -59,6 +59,14 @@ func TestOutageOfACellNamesTheCallsThatFail(t *testing.T) {
 	}
 }
 
+func TestTroubleOfACellAdvisesPromotingItsFunction(t *testing.T) {
+	s := withCell(perigee.Cell{Number: 1}, "x", "y", "z")
+	s.kill("x", "y")
+	if got := s.Home("shop@1").Trouble; !strings.Contains(got, "`perigee state promote shop`") {
+		t.Errorf("got %q", got)
+	}
+}
+
 func TestCellThatAwaitsItsRestoreIsUnavailable(t *testing.T) {
 	s := withCell(perigee.Cell{Number: 1}, "x")
 	s.View.Desired.CellHomes = nil

@@ -162,6 +162,9 @@ func (s *Snapshot) processProblems(notReady error) []admin.Problem {
 	status := admin.Status{Node: s.Self.ID, Region: s.Self.Region, Ready: notReady == nil, Disk: s.Disk, Rotten: s.CorruptFiles}
 	if notReady != nil {
 		status.Why = notReady.Error()
+		if self := s.View.Observed.Nodes[s.Self.ID]; self != nil && self.Draining {
+			status.Why += "; to put it back into service, stop it and start it again"
+		}
 	}
 	return status.OwnProblems()
 }

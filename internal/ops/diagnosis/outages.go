@@ -85,9 +85,12 @@ func (s *Snapshot) functionUnavailableWarning(fn *perigee.Function, bundleMissin
 	rollout := s.Releases[fn.Name].Rollout
 	stopped := rollout != nil && rollout.Stage == placement.StageStopped
 	unable := whyNoNodeCanRun(s.View, rollout.Function(fn))
+	up, draining := allowedNodesUp(s.View, fn)
 	switch {
-	case !anyAllowedNodeUp(s.View, fn):
+	case up == 0:
 		return unavailable("perigee explain placement", fmt.Sprintf("function %s is unavailable because no node that its placement allows is up: start or join one, or change the rules (see `perigee placement show %s`)", fn.Name, fn.Name))
+	case up == len(draining):
+		return unavailable("perigee node ls", fmt.Sprintf("function %s is unavailable because every running node that its placement allows is draining: restart %s", fn.Name, strings.Join(draining, " or ")))
 	case unable != "":
 		return unavailable("perigee explain placement", fmt.Sprintf("function %s is unavailable: %s", fn.Name, unable))
 	case stopped && rollout.Before == "":
@@ -116,17 +119,22 @@ func whyNoNodeCanRun(v *perigee.View, fn *perigee.Function) string {
 	return strings.Join(plan.Unsatisfied, "; ")
 }
 
-func anyAllowedNodeUp(v *perigee.View, fn *perigee.Function) bool {
+// allowedNodesUp counts the running nodes that may run a function, and names those of them that are draining.
+func allowedNodesUp(v *perigee.View, fn *perigee.Function) (up int, draining []string) {
 	allowed := placement.Allowed
 	if fn.Live.Manifest.Isolation == "single" {
 		allowed = placement.AllowedForAllCallers
 	}
 	for _, p := range v.Observed.Nodes {
 		if _, ok := allowed(fn.Policy(), p.NodeClaims, v.Desired.Regions); ok && IsNodeUp(v, p.ID) {
-			return true
+			up++
+			if p.Draining {
+				draining = append(draining, string(p.ID))
+			}
 		}
 	}
-	return false
+	slices.Sort(draining)
+	return up, draining
 }
 
 // IsNodeUp reports whether a node is a member and is believed to be running.

@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -209,6 +210,7 @@ func (s *StateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 		}
 	}
 	slices.Sort(down)
+	owner := group.KeyNamed(function).Function // its promotion covers all of its cells
 	survivor, unavailable := s.IntactCopy(function), "the state of "+function+" is unavailable because "
 	switch {
 	case up > voters/2 && s.ReplicaOn(survivor, function).Leaderless:
@@ -222,7 +224,7 @@ func (s *StateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 		if len(down) > 0 {
 			text += fmt.Sprintf("start %s; if that is impossible, ", strings.Join(down, " or "))
 		}
-		return text + fmt.Sprintf("continue from the copy on %s with `perigee state promote %s`, which can lose the last writes", survivor, function)
+		return text + fmt.Sprintf("continue from the copy on %s with `perigee state promote %s`, which can lose the last writes", survivor, owner)
 	case s.isUp(h.Node):
 		return s.ReplicaOn(h.Node, function).Warning // its copy is missing or damaged, or this survey did not ask it
 	}
@@ -238,9 +240,9 @@ func (s *StateSurvey) outage(function string, h *perigee.Home, r *state.Replicat
 	case survivor != "" && r == nil: // the standby was not asked, so the group may be electing a primary
 		return fmt.Sprintf("%s%s`perigee state ls %s` shows whether it fails over automatically", unavailable, cause, function)
 	case survivor != "" && removed:
-		return fmt.Sprintf("%s%sfail over to %s with `perigee state promote %s`", unavailable, cause, survivor, function)
+		return fmt.Sprintf("%s%sfail over to %s with `perigee state promote %s`", unavailable, cause, survivor, owner)
 	case survivor != "":
-		return fmt.Sprintf("%s%s%s, or fail over to %s with `perigee state promote %s`", unavailable, cause, start, survivor, function)
+		return fmt.Sprintf("%s%s%s, or fail over to %s with `perigee state promote %s`", unavailable, cause, start, survivor, owner)
 	case state.Lost(s.View, function):
 		return fmt.Sprintf("%s%sno running node has a copy, so load a backup with `perigee restore --resume SOURCE`, or start empty with `perigee state reset %s`", unavailable, cause, function)
 	}

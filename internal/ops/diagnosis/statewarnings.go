@@ -52,6 +52,7 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 			"state promote "+name, "state promote "+argument, "state reset "+name, "state reset "+argument, "state ls "+name, "state ls "+argument)
 		if key.Cell != 0 { // these commands cover a function's cells, and all others must keep the name of the cell
 			generalize = strings.NewReplacer("state of "+name, "state of "+subject,
+				"state promote "+key.Function+"`", "state promote "+argument+"`",
 				"state promote "+name+"`", "state promote "+argument+"`", "state ls "+name, "state ls "+argument)
 		}
 		for _, w := range append(h.Warnings, h.Trouble) {
