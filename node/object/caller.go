@@ -73,6 +73,7 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	head := callHead{namespace: t.Namespace, id: objectdb.ID(t.ID), name: stub.Name, hint: stub.Hint, origin: s.locality.Origin(ctx, c.manifest.Name, t.Function)}
 	locality.CountObjectCall(ctx, func() group.Key { return r.lastCellOf(head.object()) })
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
+	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term)
 	head.trip = trip{roundtrip.From(ctx).BeginObjectCall(), t.Function == c.manifest.Name && stub.Hint == ""}
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID

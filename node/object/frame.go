@@ -40,7 +40,9 @@ type callHead struct {
 	// claimant is the cell that claims the object while the call tries the birth cell; see claim.go. It may be nil.
 	claimant *uint16
 
-	trip trip // stays on the caller's node
+	// These stay on the caller's node.
+	trip       trip
+	callerTerm *term // nil unless the caller is an object
 }
 
 func (h *callHead) object() objectKey { return objectKey{h.namespace, h.id} }

@@ -13,17 +13,22 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
 
 // journalRunner runs objects in Go, through the host operations that JavaScript uses. An object appends the first word of each
 // call to a stored journal, and answers with its node and the journal. The first entry sets an alarm, which appends "alarm".
 // A call without a word stores nothing. The word "timer" gives the instance a pending timer, and "hang" gets no answer.
+// The word "slow" waits before it is stored, and "relay" then also calls the room that the next word names.
 type journalRunner struct {
 	world *world
 	node  perigee.NodeID
 }
 
-const journalAlarmDelay = 2 * time.Second
+const (
+	journalAlarmDelay = 2 * time.Second
+	slowCallTime      = 500 * time.Millisecond
+)
 
 func (r journalRunner) ObjectRevision(function, namespace string) (*perigee.Revision, string, error) {
 	return r.world.View().Desired.Functions[function].Live, namespace, nil
@@ -39,7 +44,7 @@ func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *ma
 	g := &guest{session: hostcall.NewSession(host, o.Ops, mailbox.Ops(func(context.Context) *mailbox.Mailbox { return o.Mailbox }))}
 	for ctx.Err() == nil && o.Lease.Context.Err() == nil && g.err == nil {
 		if event, _ := g.call("mailbox.next").(int); event != 0 {
-			r.handle(g, event>>4, event&15)
+			r.handle(o.Lease.Context, g, event>>4, event&15)
 			continue
 		}
 		o.EndTurn()
@@ -60,18 +65,26 @@ func (r journalRunner) RunObject(ctx context.Context, _ *perigee.Revision, o *ma
 	return restarting
 }
 
-func (r journalRunner) handle(g *guest, handle, kind int) {
+func (r journalRunner) handle(ctx context.Context, g *guest, handle, kind int) {
 	const kindCall, kindAlarm, kindIdle = 9, 11, 13
 	data, _ := g.call("mailbox.data").(string)
 	switch kind {
 	case kindIdle:
 		g.call("object.idle", int(g.work))
 	case kindCall:
-		word, _, _ := strings.Cut(data, " ")
+		word, rest, _ := strings.Cut(data, " ")
 		r.world.noteRun(word)
 		switch word {
 		case "timer":
 			g.work = mailbox.Timers
+		case "slow":
+			time.Sleep(slowCallTime)
+		case "relay":
+			time.Sleep(slowCallTime)
+			select {
+			case <-r.world.sendIn(ctx, r.node, 1, room(rest, objectid.Anywhere), "nested").done:
+			case <-ctx.Done():
+			}
 		case "hang":
 			g.work = mailbox.PendingWork
 			return

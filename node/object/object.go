@@ -184,7 +184,8 @@ func (o *object) runInstance() *mailbox.Reset {
 	}
 	o.mu.Lock()
 	if o.life == nil {
-		o.life, o.endLife = context.WithCancel(clientregion.WithClients(o.meter.Context(c.ctx), &o.clients))
+		ctx := context.WithValue(o.meter.Context(c.ctx), termContextKey{}, t)
+		o.life, o.endLife = context.WithCancel(clientregion.WithClients(ctx, &o.clients))
 		o.code, o.path = c, ""
 	}
 	name := o.name

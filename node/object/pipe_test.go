@@ -13,7 +13,7 @@ import (
 )
 
 func FuzzFramesSurviveEncoding(f *testing.F) {
-	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", "oc", &objectdb.Placement{Reason: "hint", Fixed: true}, new(uint16(0)), trip{}}}))
+	f.Add(appendFrame(nil, frame{mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Data: []byte("call")}, 300, &callHead{"Room", [32]byte{1}, "hall", "id", "fra", "syd", "oc", &objectdb.Placement{Reason: "hint", Fixed: true}, new(uint16(0)), trip{}, nil}}))
 	f.Add(appendFrame(nil, frame{Frame: mailbox.CloseFrame(socket.CloseRestart, "reason"), channel: 1}))
 	f.Fuzz(func(t *testing.T, data []byte) {
 		first, err := readFrame(bufio.NewReader(bytes.NewReader(data)))

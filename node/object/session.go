@@ -49,12 +49,11 @@ func (s *session) receiveLocked(f frame) {
 	case f.Kind == frameResume:
 		s.resume(f)
 	case f.Kind == frameHeld:
-		if s.held == nil {
-			s.held = map[uint64]bool{}
-		}
-		s.held[f.channel] = true
+		s.markHeld(f)
 	case len(s.parked) > 0 && (f.channel > s.last || s.held[f.channel]):
-		s.parked = append(s.parked, f)
+		if !s.overtakeParked(f) {
+			s.parked = append(s.parked, f)
+		}
 	case !f.Opens():
 		s.mu.Lock()
 		c := s.calls[f.channel]
@@ -62,13 +61,30 @@ func (s *session) receiveLocked(f frame) {
 		if c != nil {
 			c.receive(f.Frame)
 		}
-	case s.admit(f):
-		s.last = max(s.last, f.channel)
-		delete(s.held, f.channel)
-	default:
+	case !s.admit(f):
 		s.parked = []frame{f}
 		time.AfterFunc(admissionRetry, s.retryParked)
 	}
+}
+
+func (s *session) markHeld(f frame) {
+	if s.held == nil {
+		s.held = map[uint64]bool{}
+	}
+	s.held[f.channel] = true
+}
+
+// overtakeParked admits a nested call ahead of other callers' calls, and reports whether it did. Those wait for a handover,
+// which may be waiting for this call's caller.
+func (s *session) overtakeParked(f frame) bool {
+	isNested := func(f frame) bool { return f.Opens() && s.term.isNested(f.head) }
+	if !isNested(f) || slices.ContainsFunc(s.parked, isNested) || !s.admit(f) {
+		return false
+	}
+	for _, parked := range s.parked {
+		s.markHeld(parked)
+	}
+	return true
 }
 
 func (s *session) retryParked() {
@@ -81,7 +97,7 @@ func (s *session) retryParked() {
 	}
 }
 
-// admit passes a call to its object, and reports whether the term takes calls.
+// admit passes a call to its object, and reports whether the term takes calls. The caller holds receiveMu.
 func (s *session) admit(f frame) bool {
 	channel, head := f.channel, f.head
 	c := &servedCall{
@@ -98,6 +114,8 @@ func (s *session) admit(f frame) bool {
 		s.forget(f.channel)
 		return false
 	}
+	s.last = max(s.last, f.channel)
+	delete(s.held, f.channel)
 	return true
 }
 

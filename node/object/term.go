@@ -165,7 +165,11 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	if !t.check() {
 		return false
 	}
-	release, err := t.group.Hold()
+	hold := t.group.HoldCall
+	if t.isNested(c.head) {
+		hold = t.group.HoldNestedCall
+	}
+	release, err := hold()
 	if err != nil {
 		return false
 	}
@@ -199,6 +203,12 @@ func (t *term) admit(c *servedCall, first mailbox.Frame) bool {
 	c.port = o.mailbox.Accept(first, c.head.requestID, c)
 	return true
 }
+
+// termContextKey marks the context of an object with its *term.
+type termContextKey struct{}
+
+// isNested reports whether a call comes from one of this term's objects. head may be nil.
+func (t *term) isNested(head *callHead) bool { return head != nil && head.callerTerm == t }
 
 // objectLocked returns an object, and starts its goroutine if it has none.
 func (t *term) objectLocked(ref objectdb.Ref) *object {

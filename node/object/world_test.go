@@ -129,7 +129,11 @@ func (w *world) requestAt(gateway perigee.NodeID) context.Context {
 
 // send begins a call of one of a node's callers.
 func (w *world) send(from perigee.NodeID, caller int, stub mailbox.Stub, text string) *testCall {
-	open, err := w.node(from).For(&w.manifest).Find(w.requestAt(from), stub)
+	return w.sendIn(w.requestAt(from), from, caller, stub, text)
+}
+
+func (w *world) sendIn(ctx context.Context, from perigee.NodeID, caller int, stub mailbox.Stub, text string) *testCall {
+	open, err := w.node(from).For(&w.manifest).Find(ctx, stub)
 	w.check(err)
 	c := &testCall{done: make(chan struct{})}
 	c.port = open(mailbox.Frame{Kind: mailbox.FrameCall, Text: true, Code: caller, Data: []byte(text)}, "", c)

@@ -23,11 +23,12 @@ import (
 const (
 	// headerPeer carries the claims of the node whose request the previous process relays.
 	headerPeer = "Perigee-Peer"
-	// leadershipTransferTimeout bounds the transfer of leaderships before an upgrade.
-	leadershipTransferTimeout = 2 * time.Second
+	// leadershipTransferTimeout bounds the transfer of leaderships before an upgrade. Running calls and transactions can take
+	// two seconds of it.
+	leadershipTransferTimeout = 3 * time.Second
 	// relayDelay is how long other nodes' calls wait for an upgrade to end before this process relays them. They wait for as
 	// long as they can, because a relayed transaction or link is cut when this process exits.
-	relayDelay = failoverWait - leadershipTransferTimeout
+	relayDelay = failoverWait - 2*time.Second
 )
 
 // Release hands the state directory to the next process of an upgrade. Groups with several voters get another primary

@@ -6,11 +6,12 @@ import (
 	"time"
 )
 
-// A SQL transaction lives in the leader's memory until it is committed. A planned handover therefore refuses new ones and
-// lets the running ones finish.
+// A SQL transaction lives in the leader's memory until it is committed, and so does a call to a Durable Object. A planned
+// handover therefore refuses new ones and lets the running ones finish. It drains the calls first, because they need
+// transactions to finish.
 
 const (
-	// maxDrain is how long a handover waits for running transactions.
+	// maxDrain is how long a handover waits for running calls, and then again for running transactions.
 	maxDrain = time.Second
 	// transferTime is how long Raft tries a transfer of leadership.
 	transferTime = electionTicks * tickInterval
@@ -19,24 +20,44 @@ const (
 // holds counts the work that a handover waits for.
 type holds struct {
 	mu           sync.Mutex // guards the fields below
-	count        int
-	refusedSince time.Time
+	calls        heldWork
+	transactions heldWork
 	refusedUntil time.Time
 }
 
-// Hold delays a planned handover until release is called, for up to a second. It returns ErrNotLeader if a handover has begun.
+type heldWork struct {
+	count        int
+	refusedSince time.Time // zero until the latest handover has begun to drain this work
+}
+
+// Hold delays a planned handover until release is called, for up to a second. It returns ErrNotLeader if a handover has begun
+// and no longer waits for calls.
 func (g *Group) Hold() (release func(), err error) {
-	h := &g.holds
+	return g.holds.add(&g.holds.transactions, &g.holds.transactions)
+}
+
+// HoldCall is like Hold, for work that takes further holds. It returns ErrNotLeader as soon as a handover has begun.
+func (g *Group) HoldCall() (release func(), err error) {
+	return g.holds.add(&g.holds.calls, &g.holds.calls)
+}
+
+// HoldNestedCall is like HoldCall, for a call that a running one may be waiting for. It is admitted for as long as Hold is.
+func (g *Group) HoldNestedCall() (release func(), err error) {
+	return g.holds.add(&g.holds.calls, &g.holds.transactions)
+}
+
+// add counts a hold in work, unless a handover is draining refusedWith.
+func (h *holds) add(work, refusedWith *heldWork) (release func(), err error) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if time.Now().Before(h.refusedUntil) {
+	if time.Now().Before(h.refusedUntil) && !refusedWith.refusedSince.IsZero() {
 		return nil, ErrNotLeader
 	}
-	h.count++
+	work.count++
 	return sync.OnceFunc(func() {
 		h.mu.Lock()
 		defer h.mu.Unlock()
-		h.count--
+		work.count--
 	}), nil
 }
 
@@ -46,10 +67,17 @@ func (h *holds) drain() bool {
 	defer h.mu.Unlock()
 	now := time.Now()
 	if !now.Before(h.refusedUntil) {
-		h.refusedSince = now
+		h.calls.refusedSince, h.transactions.refusedSince = time.Time{}, time.Time{}
 	}
 	h.refusedUntil = now.Add(transferTime)
-	return h.count == 0 || now.Sub(h.refusedSince) >= maxDrain
+	return h.calls.drain(now) && h.transactions.drain(now)
+}
+
+func (w *heldWork) drain(now time.Time) bool {
+	if w.refusedSince.IsZero() {
+		w.refusedSince = now
+	}
+	return w.count == 0 || now.Sub(w.refusedSince) >= maxDrain
 }
 
 // admit ends the refusal of holds.
