@@ -20,10 +20,12 @@ func (n *Node) initEgress() (err error) {
 	if guard.Deny, err = origin.ParseNetworks(n.cfg.OutboundDeny); err != nil {
 		return fmt.Errorf("outbound_deny: %w", err)
 	}
+	limits := egress.LimitsFor(int64(n.cfg.MemoryBudget), machine.OpenFiles())
+	limits.MaxResponseBytes = max(egress.DefaultMaxResponseBytes, int64(n.cfg.MaxResponse)) // a function may pass a response on
 	n.egress, err = egress.New(egress.Config{
 		Guard: guard, Functions: functionInvoker{n}, Logger: n.log, Metrics: egress.NewMetrics(n.metricsRegistry),
 		Drill:  n.isDrill(),
-		Limits: egress.LimitsFor(int64(n.cfg.MemoryBudget), machine.OpenFiles()),
+		Limits: limits,
 	})
 	return err
 }

@@ -1,12 +1,14 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"io/fs"
 	"log/slog"
+	"math"
 	"net"
 	"os"
 	"path/filepath"
@@ -316,7 +318,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 	return node.Config{
 		Command: node.Command(), Predecessor: r.predecessor, ACME: r.acmeConfig, AccessLog: r.accessLog.Writer,
 		Dir: r.dataDir(), Socket: r.socket, Peers: r.cfg.Peers, Advertise: r.cfg.Advertise, HTTPS: r.cfg.HTTPS, HTTP: r.cfg.HTTP, Admin: r.cfg.AdminHTTP,
-		AdminSocket: admin.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: r.cfg.MaxResponse,
+		AdminSocket: admin.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: cmp.Or(r.cfg.MaxResponse, math.MaxInt64),
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
 		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
 		DNSRecords: r.cfg.DNSRecords, DNSWildcard: r.cfg.ACMEDNS == configs.BuiltinDNS, PublicAddrs: r.cfg.PublicAddrs(),

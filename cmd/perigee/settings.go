@@ -67,10 +67,15 @@ func newDataDir(config string) string {
 	return "data"
 }
 
-// renderTOML returns a node.toml that contains only the keys set by flags.
+// noResponseLimit is part of each new node.toml, because the default stays for existing nodes. Earlier releases, whose commands
+// may read the file, refuse "0B".
+const noResponseLimit = "max_response = \"1000000GiB\" # no limit\n"
+
+// renderTOML returns a node.toml for a new node, with the keys set by flags.
 func (s *nodeConfigFlags) renderTOML(path string) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Settings of this node. See docs/reference/config.md for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
+	b.WriteString(noResponseLimit)
 	for i, k := range nodeConfigFlagDefs {
 		if s.flags.Changed(k.flag) {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])

@@ -28,7 +28,7 @@ func (w *NextWriter) WriteHeader(status int) {
 	if w.wroteHeader || status < 200 && status != http.StatusSwitchingProtocols {
 		return
 	}
-	w.wroteHeader = true
+	w.wroteHeader, w.answer.fromNext = true, true
 	if status == http.StatusSwitchingProtocols {
 		w.answer.status = status
 	} else if err := w.answer.SetStatus(status); err != nil {

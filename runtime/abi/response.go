@@ -29,6 +29,7 @@ type Answer struct {
 	outlivesClient   bool   // the guest may keep running after the client disconnects
 	discardWrites    bool   // further writes are silently discarded
 	lost             bool   // a part of the response was discarded because Client had disconnected
+	fromNext         bool   // the next handler has responded, to whose body Limits.Response does not apply
 	droppedHeaders   []string
 
 	// Client is set if the guest runs on after a disconnect. The rest of the response is then discarded.
@@ -97,9 +98,13 @@ func (a *Answer) ResetBody() { a.body, a.bytesWritten = a.body[:0], 0 }
 // client connection failed.
 func (a *Answer) Write(p []byte) error {
 	if a.bytesWritten+int64(len(p)) > a.limits.Response {
-		return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf("the response body has more than %d bytes", a.limits.Response)}
+		return a.errTooLarge()
 	}
 	return a.appendBody(p)
+}
+
+func (a *Answer) errTooLarge() error {
+	return &GuestError{Kind: ResponseTooLarge, Detail: fmt.Sprintf(`the response body has more than %d bytes: raise max_response in node.toml, or set it to "0B" for no limit`, a.limits.Response)}
 }
 
 // Alone lets the guest continue if the client disconnects. The rest of the response is then discarded.
@@ -259,6 +264,9 @@ func (a *Answer) sendHeaders(total int64, start []byte) error {
 		return err
 	}
 	declared := a.declaredLength()
+	if total < 0 && declared > a.limits.Response && !a.fromNext && !a.omitsBody() { // the client can still get an error status
+		return a.errTooLarge()
+	}
 	out := a.w.Header()
 	for name, values := range a.sanitizeHeaders(a.header.header, isForbiddenHeader) {
 		out[name] = values

@@ -143,6 +143,19 @@ func TestInvalidResponsesAreGuestErrors(t *testing.T) {
 	}
 }
 
+func TestKnownExcessIsRefusedBeforeTheHeaders(t *testing.T) {
+	for _, tt := range []struct {
+		method, length string
+		refused        bool
+	}{{"GET", "1048577", true}, {"GET", "1048576", false}, {"HEAD", "1048577", false}} {
+		a := abi.NewAnswer(httptest.NewRecorder(), tt.method, limits)
+		err := errors.Join(a.Header().Set("Content-Length", tt.length), a.Write(make([]byte, 40_000)), a.Flush())
+		if a.Sent() == tt.refused || (err != nil) != tt.refused || tt.refused && !strings.Contains(err.Error(), "max_response") {
+			t.Errorf("%s of %s bytes: headers sent: %v, %v", tt.method, tt.length, a.Sent(), err)
+		}
+	}
+}
+
 func TestRemovedHeadersDoNotCountTowardHeaderLimit(t *testing.T) {
 	f := abi.NewFields(http.Header{"A": {"1", "2"}}, limits)
 	for range 1000 {

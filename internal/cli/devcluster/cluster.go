@@ -15,6 +15,7 @@ import (
 	"io"
 	"log/slog"
 	"maps"
+	"math"
 	"net"
 	"net/http"
 	"net/netip"
@@ -250,7 +251,7 @@ func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error 
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit, Disposable: f.cfg.Disposable,
 		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
-		UnloadDelay: f.cfg.UnloadDelay, Containers: f.cfg.Containers,
+		UnloadDelay: f.cfg.UnloadDelay, Containers: f.cfg.Containers, MaxResponse: math.MaxInt64,
 	}
 	cfg.NATS.Local = true // no external NATS server is needed
 	cfg.EmbedBlobs = true // nor an S3 service

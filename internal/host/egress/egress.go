@@ -49,6 +49,9 @@ type Limits struct {
 
 const defaultSlots = 4096
 
+// DefaultMaxResponseBytes is the default of Limits.MaxResponseBytes.
+const DefaultMaxResponseBytes = 1 << 30
+
 // LimitsFor returns the limits of a node with a memory budget in bytes and a number of file descriptors. 0 means unknown.
 func LimitsFor(memory int64, files uint64) Limits {
 	const (
@@ -70,7 +73,7 @@ func (l Limits) withDefaults() Limits {
 	l.TLSTimeout = cmp.Or(l.TLSTimeout, 10*time.Second)
 	l.HeaderTimeout = cmp.Or(l.HeaderTimeout, 60*time.Second)
 	l.MaxHeaderBytes = cmp.Or(l.MaxHeaderBytes, 48<<10)
-	l.MaxResponseBytes = cmp.Or(l.MaxResponseBytes, 1<<30)
+	l.MaxResponseBytes = cmp.Or(l.MaxResponseBytes, DefaultMaxResponseBytes)
 	return l
 }
 
