@@ -35,6 +35,10 @@ func newWebOrigin(t *testing.T) *webOrigin {
 		switch r.URL.Path {
 		case "/echo":
 			_, _ = w.Write(body)
+		case "/length":
+			fmt.Fprint(w, r.ContentLength)
+		case "/100%":
+			fmt.Fprint(w, "all")
 		case "/gzip":
 			w.Header().Set("Content-Encoding", "gzip")
 			z := gzip.NewWriter(w)
@@ -79,7 +83,7 @@ func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	spec := javaScriptSpec(t, string(script), source.Options{})
+	spec := javaScriptSpec(t, string(script), source.Options{Platform: source.Platform{Data: map[string]any{"config": map[string]bool{"nullBodies": true}}}})
 	spec.Outbound, spec.Limits.Timeout = origin, perigee.Duration(time.Minute)
 	if err := r.Load(t.Context(), "js", spec); err != nil {
 		t.Fatal(err)
@@ -116,9 +120,23 @@ func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 			{"internal", "", "not redirect to the internal host notes.state.internal"},
 			{"timer", "", "survived"},
 			{"uncompressed", "", "plain"},
+			{"blobStream", "", "3"},
+			{"percent", "", "all"},
 		} {
 			if got, err := call(tt.route, tt.body); err != nil || got != tt.want {
 				t.Errorf("%s: got %.80q (%d bytes), %v; want %.80q", tt.route, got, len(got), err, tt.want)
+			}
+		}
+	})
+	t.Run("a coding that the body lacks", func(t *testing.T) {
+		if w, _, err := invoke(t, r, "js", get("/notBrotli")); err != nil || w.Header().Get("Content-Encoding") != "" || w.Body.String() != "plain" {
+			t.Errorf("%v %q, %v", w.Header(), w.Body, err)
+		}
+	})
+	t.Run("no content", func(t *testing.T) {
+		for _, tt := range []struct{ method, body, want string }{{"DELETE", "", "false"}, {"DELETE", "a", "true"}, {"POST", "", "true"}} {
+			if w, _, err := invoke(t, r, "js", httptest.NewRequest(tt.method, "/hasBody", strings.NewReader(tt.body))); err != nil || w.Body.String() != tt.want {
+				t.Errorf("%+v: %s, %v", tt, w.Body, err)
 			}
 		}
 	})

@@ -23,6 +23,10 @@ const routes = {
     return new Response('survived');
   },
   uncompressed: () => new Response(bytes('plain'), { headers: { 'content-encoding': 'gzip' } }),
+  notBrotli: () => new Response(bytes('plain'), { headers: { 'content-encoding': 'br' } }),
+  blobStream: (_, origin) => fetch(`${origin}/length`, { method: 'PUT', body: new Blob(['abc']).stream() }),
+  percent: (_, origin) => fetch(`${origin}/100%`),
+  hasBody: (request) => Response.json(request.body !== null),
 
   throws: () => null.x,
   rejects: () => Promise.reject({ code: 7 }),

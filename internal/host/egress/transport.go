@@ -126,6 +126,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 	}
 	switch {
 	case o.Scheme == origin.Function:
+		origin.EscapeRawPath(out.URL)
 		resp, err = t.callFunction(o.Host, out)
 	case o.Scheme == origin.HTTP2, o.Scheme == "http" && isGRPC(out.Header):
 		out.URL.Scheme = "http"

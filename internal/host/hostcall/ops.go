@@ -40,6 +40,8 @@ var StandardOps = Ops{
 	"codec.read":       codecRead,
 	"codec.crc32":      codecCRC32,
 
+	"codec.lacksCoding": codecLacksCoding,
+
 	"objectid.fromName": objectIDFromName,
 	"objectid.new":      objectIDNew,
 	"objectid.valid":    objectIDValid,

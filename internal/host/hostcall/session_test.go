@@ -142,6 +142,7 @@ func validCalls(g *guest) [][]any {
 		{"key.recover", rsa, g.must("key.sign", rsa, "data", object{})},
 		{"key.encrypt", rsa, "data"}, {"key.decrypt", rsa, g.must("key.encrypt", rsa, "data", "sha1", ""), "sha1", ""},
 		{"codec.compress", "deflate", object{"level": 1, "windowBits": 9}, "words"}, {"codec.decompress", "gzip", object{}}, {"codec.crc32", "data", 0},
+		{"codec.lacksCoding", "br", "data", true},
 	}
 	for _, k := range []any{rsa, ec, ed} {
 		o := object{"p1363": true}

@@ -4,12 +4,12 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
 	"strconv"
 	"strings"
 	"unicode"
 
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -20,7 +20,7 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 	if !abi.Token(method) {
 		return nil, 0, fmt.Errorf("invalid method %.40q", method)
 	}
-	u, err := url.Parse(target)
+	u, err := origin.ParseURL(target)
 	if err != nil || u.Scheme == "" || u.Host == "" || strings.ContainsFunc(target, unicode.IsSpace) {
 		return nil, 0, fmt.Errorf("%.80q is not an absolute URL", target)
 	}

@@ -6,10 +6,10 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -73,7 +73,7 @@ func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request
 	if !abi.Token(method) || len(method)+len(target) > c.Limits.HeaderBytes {
 		return nil, nil, hostcall.Errorf(hostcall.CodeType, "the method is invalid or the URL is longer than %d bytes", c.Limits.HeaderBytes)
 	}
-	u, err := url.Parse(target)
+	u, err := origin.ParseURL(target)
 	if err != nil {
 		return nil, nil, err
 	}

@@ -163,14 +163,11 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 	}
 }
 
-var gzipMagic = []byte{0x1f, 0x8b}
-
 func (c *Call) writeResponse(b []byte) {
-	// On Cloudflare Workers, a program sets Content-Encoding on an uncompressed body to have it compressed. Here the
-	// gateway compresses responses itself.
-	if header := c.Answer.Header().Map(); c.Answer.Bytes() == 0 && c.Answer.Status() != http.StatusPartialContent &&
-		header.Get("Content-Encoding") == "gzip" && !bytes.HasPrefix(gzipMagic, b[:min(len(b), len(gzipMagic))]) {
-		header.Del("Content-Encoding")
+	header := c.Answer.Header().Map()
+	if coding := header["Content-Encoding"]; len(coding) == 1 && c.Answer.Bytes() == 0 && c.Answer.Status() != http.StatusPartialContent &&
+		hostcall.LacksCoding(coding[0], b, header.Get("Content-Length") == strconv.Itoa(len(b))) {
+		header.Del("Content-Encoding") // the gateway compresses responses itself
 	}
 	var err error
 	c.Await(func() { err = c.Answer.Write(b) })

@@ -92,7 +92,7 @@ function represent(value: unknown, seen: Map<unknown, number>, options: EncodeOp
     if (value instanceof Map) return ['Map', Array.from(value, all)];
     if (value instanceof Set) return ['Set', all(value)];
     if (isBytes(value)) return [Reflect.get(value, Symbol.toStringTag), contentsOf(viewOf(value), options)];
-    if (options?.attach && prototype === Blob.prototype) return ['Blob', contentsOf(bytesOfBlob(value as Blob), options), (value as Blob).type];
+    if ((options?.attach || options?.instances) && prototype === Blob.prototype) return ['Blob', contentsOf(bytesOfBlob(value as Blob), options), (value as Blob).type];
     if (options && (value instanceof String || value instanceof Number || value instanceof Boolean || value instanceof BigInt)) return ['Boxed', represent(value.valueOf(), seen, options)];
   }
   const description = options?.replace?.(value);

@@ -27,6 +27,10 @@ export interface Config {
   vercel?: unknown;
   /** The namespace of each class of Durable Objects that the program implements. */
   namespaces?: Record<string, string>;
+  /** A request without content has no body, unless its method calls for one. */
+  nullBodies?: boolean;
+  /** Text from KV keeps a leading byte order mark. */
+  kvByteOrderMark?: boolean;
   /** Set by an early compatibility date. */
   deleteAllKeepsAlarm?: boolean;
   /** A D1 session has its own transaction, and concurrent events can have none on the binding. */

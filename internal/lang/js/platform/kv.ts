@@ -2,12 +2,14 @@
 // getEntry(), add(), atomic(), bookmark() and useBookmark() are extensions that Workers KV does not have.
 import { runtimeFetch } from '../web/fetch.ts';
 import { AtomicBatch, bucketNames } from './atomic.ts';
-import { bind } from './config.ts';
+import { bind, config } from './config.ts';
 import { decodeAttributes, encodePutOptions, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
 
 // The limits of Workers KV.
 const maxListed = 1000;
 const maxBulk = 100;
+
+const textDecoder = new TextDecoder('utf-8', { ignoreBOM: config.kvByteOrderMark === true });
 
 interface BucketList {
   keys: { key: string; type?: string }[];
@@ -87,7 +89,7 @@ class KvNamespace {
     }
     const response = await this.#send(pathOf('GET', key), { method: 'GET' });
     if (!response) return null;
-    const value = type === 'stream' ? (await response.blob()).stream() : await response[type]();
+    const value = type === 'stream' ? (await response.blob()).stream() : type === 'text' ? textDecoder.decode(await response.arrayBuffer()) : await response[type]();
     return { value, metadata: null, etag: response.headers.get('etag'), ...decodeAttributes(response.headers.get('content-type') ?? '') };
   }
 

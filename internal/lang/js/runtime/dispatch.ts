@@ -1,10 +1,12 @@
 // Passes the engine's fetch event to the program's handler, and sends the response.
 import { host, prepare } from '../host.ts';
 import { clientFields, clientHeaders } from '../platform/client-headers.ts';
+import { config } from '../platform/config.ts';
 import { state } from '../web/define.ts';
 import { HeaderList, type Headers } from '../web/headers.ts';
 import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
 import { Response as WebResponse } from '../web/response.ts';
+import type { Source } from '../web/source.ts';
 import { resumeTimers } from '../web/timers.ts';
 import { extendEvent, waitUntil } from './background.ts';
 import { logException } from './console.ts';
@@ -139,12 +141,18 @@ export function headerObject(request: Request): Record<string, string> | undefin
 /** Serves a request. A synchronous handler needs no promise, each of which costs a tenth of a short request. */
 export function dispatch(serve: Handler, url: string, method: string, headers = requestHeaders, to: Responder = transport): Response | Promise<Response> {
   try {
-    const request = incomingRequest(url, method, headers, method === 'GET' || method === 'HEAD' ? null : to.requestBody());
+    const request = incomingRequest(url, method, headers, method === 'GET' || method === 'HEAD' ? null : requestBody(method, to));
     const result: unknown = serve(request as unknown as Request, env, newContext());
     return result instanceof WebResponse ? send(result, to) : sendLater(result, to);
   } catch (error) {
     return sendError(error, to);
   }
+}
+
+/** Clients declare even an empty body for POST, PUT and PATCH, so those need not ask the host for its length. */
+function requestBody(method: string, to: Responder): Source | null {
+  const body = to.requestBody();
+  return method !== 'POST' && method !== 'PUT' && method !== 'PATCH' && config.nullBodies && body.length === 0 ? null : body;
 }
 
 function sendLater(result: unknown, to: Responder): Promise<Response> {

@@ -51,6 +51,17 @@ function isResident(): boolean {
   }
 }
 
+const compressions = ['gzip', 'deflate', 'br', 'zstd'];
+
+function lacksCoding(coding: string, start: Bytes, length: number | undefined): boolean {
+  if (coding === 'gzip') return start[0] !== 0x1f || (start.length > 1 && start[1] !== 0x8b);
+  try {
+    return host<boolean>('codec.lacksCoding', coding, start, start.length === length);
+  } catch {
+    return false; // nodes before 0.6 lack the operation
+  }
+}
+
 /** The handshakes whose clients have left while their handlers are still running. */
 const abandonedHandshakes = new Set<number>();
 
@@ -175,8 +186,9 @@ export class ResidentRequest implements Responder, Source {
     const cancel = (): void => source.cancel(new DOMException('The client has disconnected', 'AbortError'));
     try {
       // As on Cloudflare Workers, the header on an uncompressed body asks for compression, which the gateway does itself.
-      let chunk = headers.values.get('content-encoding') === 'gzip' && status !== 206 ? await source.read() : undefined;
-      if (chunk?.length && (chunk[0] !== 0x1f || (chunk.length > 1 && chunk[1] !== 0x8b))) headers.values.delete('content-encoding');
+      const coding = headers.values.get('content-encoding') ?? '';
+      let chunk = compressions.includes(coding) && status !== 206 ? await source.read() : undefined;
+      if (chunk?.length && lacksCoding(coding, chunk.subarray(0, chunkSize), source.length)) headers.values.delete('content-encoding');
       const isHead = this.method === 'HEAD';
       if (host<number>('request.respond', this.handle, status, headerBytes(headers), '', isHead) === Written.Closed || isHead) return cancel();
       this.onDisconnect(cancel);

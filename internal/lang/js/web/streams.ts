@@ -92,6 +92,8 @@ define(ReadableStreamBYOBReader.prototype, {
 
 define(Blob.prototype, {
   stream(this: Blob) {
-    return toStream(() => toSource(this));
+    const stream = toStream(() => toSource(this));
+    streamLengths.set(stream, this.size);
+    return stream;
   },
 });

@@ -14,6 +14,10 @@ export default {
     const streamed = await new Response(await kv.get('stream', 'stream')).text();
     return [await kv.get('text'), await kv.get('text', { type: 'json', cacheTtl: 60 }), bytes, streamed, await kv.get('number'), await kv.get('empty'), await kv.get('none', 'json')];
   },
+  async 'byte order mark'() {
+    await kv.put('bom', '\ufeffa');
+    return [(await kv.get('bom')).length, (await kv.getWithMetadata('bom')).value.length];
+  },
   async 'metadata and expiry'() {
     await kv.put('meta', 'v', { metadata: { text: 'é"; (x)' }, expiration: 2_100_000_000 });
     const first = [await kv.getWithMetadata('meta'), await kv.list({ prefix: 'meta' })];
