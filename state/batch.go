@@ -175,6 +175,9 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 	}
 	op.Bucket, op.Key, op.Type, op.Quiet = strings.ToLower(cmp.Or(o.Bucket, defaultBucket)), o.Key, o.Type, r.Header.Get(HeaderQuiet) != ""
 	if o.Bucket != "" {
+		if err := s.checkOwner(r.Context(), function, op.Bucket); err != nil {
+			return op, err
+		}
 		op.Bucket = s.storedName(r.Context(), function, op.Bucket)
 	}
 	if o.Key == "" {
@@ -251,6 +254,9 @@ func errBatchInNATS(bucket string) error {
 }
 
 func (s *Service) sendOpToStoreOp(r *http.Request, function string, o *batchOperation, body []byte) (op store.Op, err error) {
+	if r.Context().Value(guestKey{}) != nil {
+		return op, badRequest("a batch on a bucket of %s cannot send messages: send them separately", function)
+	}
 	name := strings.ToLower(o.Queue)
 	declares := func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Queue == name })

@@ -45,10 +45,19 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 		closeBody(r)
 		return respond(r, http.StatusNoContent, http.Header{"Allow": {"GET, HEAD, PUT, DELETE, POST"}}, nil), nil
 	}
-	if isBookmarkRequest(r) {
-		return serveBookmark(g.manifest.Name, r), nil
+	m, ctx := g.manifest, r.Context()
+	if declared.Function != "" {
+		var err error
+		if m, err = g.service.sharedManifest(g.manifest, bucket); err != nil {
+			closeBody(r)
+			return errorResponse(r, err), nil
+		}
+		declared, ctx = m.State[bucket], context.WithValue(ctx, guestKey{}, g.manifest)
 	}
-	r = r.WithContext(context.WithValue(withBucketSettings(r.Context(), declared), manifestKey{}, g.manifest))
+	if isBookmarkRequest(r) {
+		return serveBookmark(m.Name, r), nil
+	}
+	r = r.WithContext(context.WithValue(withBucketSettings(ctx, declared), manifestKey{}, m))
 	r.Method = cmp.Or(r.Method, http.MethodGet)
 	h := http.Header{}
 	maps.Copy(h, r.Header)
@@ -58,13 +67,13 @@ func (g *guestTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	r.Header = h
 	began := time.Now()
-	resp, err := g.service.Do(g.manifest.Name, bucket, r)
+	resp, err := g.service.Do(m.Name, bucket, r)
 	if err != nil && r.Context().Err() != nil {
 		return nil, err
 	}
 	if resp.StatusCode == http.StatusForbidden { // the guest runs here, so the placement has only just excluded this node
 		resp.Body.Close()
-		cause := fmt.Errorf("%s may not handle the state of %s, whose placement is changing", g.service.cfg.Self.ID, g.manifest.Name)
+		cause := fmt.Errorf("%s may not handle the state of %s, whose placement is changing", g.service.cfg.Self.ID, m.Name)
 		resp = errorResponse(r, group.UnavailableError(&group.Call{Kind: &group.Kind{}, ReadOnly: isRead(r)}, cause)) // an earlier attempt may have been applied
 	}
 	if observe := g.service.cfg.Observe; observe != nil {

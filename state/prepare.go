@@ -21,6 +21,10 @@ import (
 // Do serves a request to a bucket, at the primary or from a copy if the request allows that. It returns a response even
 // if it returns an error.
 func (s *Service) Do(function, bucket string, r *http.Request) (*http.Response, error) {
+	if err := s.checkOwner(r.Context(), function, bucket); err != nil {
+		closeBody(r)
+		return errorResponse(r, err), err
+	}
 	resp, err := s.do(function, s.storedName(r.Context(), function, bucket), r)
 	if err == nil {
 		return resp, nil

@@ -11,8 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
-	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/placement"
@@ -192,23 +191,8 @@ func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest,
 // ownStores returns the stores that a manifest declares for its own function, and whether each is kept on the nodes.
 func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 	stores := map[storeName]bool{}
-	for name := range storename.Index(m.State) {
-		stores[storeName{"", name}] = !s.inNATS(m, name)
-	}
-	for name, d := range storename.Index(m.SQL) {
-		if d.Function == "" {
-			stores[storeName{KindSQL, name}] = true
-		}
-	}
-	for name, b := range storename.Index(m.Blobs) {
-		if b.Function == "" {
-			stores[storeName{KindBlob, name}] = b.Store == ""
-		}
-	}
-	for class := range m.Objects {
-		if namespace, ok := objectaccess.Namespace(m, class); ok {
-			stores[storeName{KindObjects, namespace}] = true
-		}
+	for _, own := range storekind.Own(m) {
+		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || own.External == perigee.StoreNATS && s.cfg.NATS.Local
 	}
 	return stores
 }

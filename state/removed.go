@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 )
 
@@ -50,14 +51,10 @@ type storeName struct{ kind, name string }
 
 func (n storeName) String() string {
 	switch {
-	case n.kind == KindSQL:
-		return "database " + n.name
-	case n.kind == KindBlob:
-		return "blob store " + n.name
 	case n.kind == KindObjects:
 		return "object namespace " + n.name
 	case n.name == Messages:
 		return "the queue storage"
 	}
-	return "bucket " + n.name
+	return storekind.Listed(n.kind).Noun + " " + n.name
 }

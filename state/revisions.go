@@ -82,7 +82,7 @@ func (s *Service) declaredLimits(m *perigee.Manifest, name string) (store.Limits
 		return messageLimits, slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Line() != "" })
 	}
 	b, ok := storename.Find(m.State, name)
-	return limitsOf(b), ok && !s.inNATS(m, name)
+	return limitsOf(b), ok && b.Function == "" && !s.inNATS(m, name)
 }
 
 func limitsOf(b perigee.Bucket) store.Limits {

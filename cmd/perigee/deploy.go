@@ -239,7 +239,7 @@ func (d *deployCommand) build(ctx context.Context, p *admin.Person, name string,
 			fmt.Fprintf(stderr, "the project lists no secrets, so it gets those that are set, as with Wrangler: %s\n", strings.Join(added, ", "))
 		}
 	}
-	if err := checkR2Buckets(ctx, stderr, p, built); err != nil {
+	if err := checkWranglerStores(ctx, stderr, p, built); err != nil {
 		return nil, nil, err
 	}
 	if hint := built.LocalReadsHint(); hint != "" {

@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -39,16 +40,18 @@ func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Mani
 	return confirmOutage(cmd, strings.Join(slices.Compact(warnings), "\nwarning: "))
 }
 
-// checkR2Buckets compares a Worker's R2 buckets with those of the deployed functions.
-func checkR2Buckets(ctx context.Context, stderr io.Writer, p *admin.Person, built *project.Project) error {
-	if len(built.R2Stores()) == 0 {
+// checkWranglerStores compares a Worker's R2 buckets and KV namespaces with those of the deployed functions.
+func checkWranglerStores(ctx context.Context, stderr io.Writer, p *admin.Person, built *project.Project) error {
+	isNamespace := func(s storekind.Store) bool { return s.Kind == storekind.Bucket && s.ID != "" }
+	if len(built.R2Stores()) == 0 && !storekind.Any(built.Manifest, isNamespace) {
 		return nil
 	}
 	functions, err := p.Functions(ctx)
 	if err != nil && len(built.R2Residency()) > 0 { // otherwise the deploy reports a lasting failure
 		return fmt.Errorf("check the jurisdiction of the R2 buckets: %w", err)
 	}
-	for _, warning := range storechange.UnsharedBuckets(built.Manifest, built.R2Stores(), functions) {
+	warnings := storechange.UnsharedBuckets(built.Manifest, built.R2Stores(), functions)
+	for _, warning := range append(warnings, storechange.UnsharedNamespaces(built.Manifest, functions)...) {
 		fmt.Fprintf(stderr, "warning: %s\n", warning)
 	}
 	return storechange.CheckJurisdictions(built.Manifest, built.R2Residency(), functions)

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -94,14 +95,9 @@ func noteExternalStores(cmd *cobra.Command, b *join.Backup, function string) {
 			continue
 		}
 		var names []string
-		for name, s := range fn.Live.Manifest.Blobs {
-			if s.Store != "" {
-				names = append(names, fmt.Sprintf("blob store %s (%s)", name, s.Store))
-			}
-		}
-		for name, s := range fn.Live.Manifest.State {
-			if s.Store != "" {
-				names = append(names, fmt.Sprintf("bucket %s (%s)", name, s.Store))
+		for _, s := range storekind.Own(&fn.Live.Manifest) {
+			if s.External != "" {
+				names = append(names, fmt.Sprintf("%s (%s)", s, s.External))
 			}
 		}
 		if len(names) > 0 {

@@ -21,8 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
-	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -150,26 +149,22 @@ func formatStoreSize(k state.Kept) string {
 	}
 }
 
-// printStoreSizes prints a line for each database, blob store and class of a function. It prints nothing if the key may not
-// see them.
+// printStoreSizes prints a line for each store of a function. It prints no sizes if the key may not see them.
 func printStoreSizes(ctx context.Context, w io.Writer, p *admin.Person, m *perigee.Manifest) {
-	if len(m.SQL)+len(m.Blobs)+len(m.Objects) == 0 {
+	stores := storekind.All(m)
+	if len(stores) == 0 {
 		return
 	}
 	s, _ := p.State(ctx, m.Name) // `perigee state ls` explains a failure
-	for _, k := range slices.Concat(s.Databases, s.Blobs) {
-		if k.Role == state.KeptHome {
-			name := storename.Declared(m.SQL, k.Bucket)
-			if k.Kind == state.KindBlob {
-				name = storename.Declared(m.Blobs, k.Bucket)
-			}
-			fmt.Fprintf(w, "[%s.%s]: %s, primary %s\n", k.Kind, name, formatStoreSize(k), k.Node)
-		}
-	}
-	for _, class := range slices.Sorted(maps.Keys(m.Objects)) {
-		namespace, _ := objectaccess.Namespace(m, class)
-		if k, ok := storechange.Find(s, state.KindObjects, namespace); ok {
-			fmt.Fprintf(w, "[objects.%s]: %s, %s, %s\n", class, display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
+	for _, store := range stores {
+		switch k, ok := storechange.Find(s, store.Kind.Listed, store.Stored); {
+		case store.Owner != "":
+			fmt.Fprintf(w, "[%s]: belongs to %s\n", store.Key(), store.Owner)
+		case !ok || store.Deleted:
+		case store.Kind == storekind.Objects:
+			fmt.Fprintf(w, "[%s]: %s, %s, %s\n", store.Key(), display.Plural(k.Keys, "object"), formatStoreSize(k), formatObjectNodes(s, k))
+		case k.Role == state.KeptHome:
+			fmt.Fprintf(w, "[%s]: %s, primary %s\n", store.Key(), formatStoreSize(k), k.Node)
 		}
 	}
 	for _, name := range slices.Sorted(maps.Keys(s.Cells)) {

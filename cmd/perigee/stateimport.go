@@ -1,7 +1,6 @@
 package main
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/ops/storeimport"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
@@ -74,20 +74,14 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 // findStore returns the state.Kept.Kind and the stored name for either name of a store. If it is declared twice, it chooses
 // as `perigee state export` does.
 func findStore(m *perigee.Manifest, name string) (kind, stored string) {
-	if b, ok := m.State[storename.Declared(m.State, name)]; ok {
-		return "", cmp.Or(b.StoredAs, name)
-	}
-	if d, ok := m.SQL[storename.Declared(m.SQL, name)]; ok {
-		return state.KindSQL, cmp.Or(d.StoredAs, name)
-	}
-	if b, ok := m.Blobs[storename.Declared(m.Blobs, name)]; ok {
-		return state.KindBlob, cmp.Or(b.StoredAs, name)
-	}
-	if _, ok := objectaccess.Class(m, name); ok {
-		return state.KindObjects, name
-	}
-	if _, ok := objectaccess.Namespace(m, name); ok { // the name may also be the namespace of a deleted class
-		return state.KindObjects, name
+	for _, s := range storekind.All(m) {
+		switch {
+		case s.Name != name && s.Stored != name:
+		case s.Kind != storekind.Objects:
+			return s.Kind.Listed, s.Stored
+		case s.IsOwn(): // the name of a class may also be the namespace of a deleted one
+			return s.Kind.Listed, name
+		}
 	}
 	return "", name
 }

@@ -181,10 +181,7 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := checkCanServe(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
-	if err := d.checkDatabases(view, fn, plan); err != nil {
-		return fn, plan, err
-	}
-	if err := d.checkSharedBlobStores(view, fn, plan); err != nil {
+	if err := d.checkStores(view, fn, plan); err != nil {
 		return fn, plan, err
 	}
 	if err := d.checkObjects(ctx, view, fn); err != nil {

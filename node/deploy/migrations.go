@@ -16,7 +16,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/node/admin"
-	"github.com/perigee-edge/perigee/placement"
 )
 
 // Migrations are applied by the replica that receives the bundle first, before the release command and the probe. As with
@@ -24,14 +23,6 @@ import (
 // them, so a second attempt is harmless.
 //
 // The replica has only one event to answer with. Its report travels in the Data of that event.
-
-// checkDatabases returns an error if a new revision could not use its databases.
-func (d *Deployer) checkDatabases(v *perigee.View, fn *perigee.Function, plan placement.Plan) error {
-	if _, _, recorded := d.gossip.RevisionByID(fn.Name, fn.Live.ID); recorded {
-		return nil
-	}
-	return sqldb.CheckDeploy(v, &fn.Live.Manifest, plan.Holders)
-}
 
 // applyMigrations applies the pending migrations of a stored bundle, and describes them in lines of text.
 func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (report string, err error) {

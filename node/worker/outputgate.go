@@ -20,7 +20,7 @@ func isUnfencedWrite(m *perigee.Manifest, r *http.Request) bool {
 	case r.URL.Scheme != "http":
 		return true
 	case service == "state.internal":
-		return m.State[name].Store != ""
+		return m.State[name].Store != "" || m.State[name].Function != ""
 	case service == "blob.internal":
 		return m.Blobs[name].Store != "" || m.Blobs[name].Function != ""
 	}

@@ -109,6 +109,8 @@ func bucketDestination(_ *bindings, m *perigee.Manifest, r *http.Request) string
 	switch {
 	case !declared, bucket.Store == perigee.StoreNATS, r.Method == http.MethodOptions, r.URL.RawQuery == "bookmark":
 		return ""
+	case bucket.Function != "":
+		return roundtrip.Function(bucket.Function)
 	case r.Method != "" && r.Method != http.MethodGet && r.Method != http.MethodHead:
 		return placement.OwnState
 	}

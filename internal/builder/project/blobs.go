@@ -3,13 +3,12 @@ package project
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"slices"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
 
 // applyWranglerBlobStores declares the R2 buckets. A table of perigee.toml with the same binding or name takes precedence.
@@ -27,12 +26,7 @@ func (p *Project) applyWranglerBlobStores(c *wrangler.Config) error {
 		if group != "" && !objectaccess.ResidesIn(&m.Placement, group, perigee.BuiltinRegions()) {
 			return fmt.Errorf("r2_buckets: %s has the jurisdiction %q: keep the function there with placement.residency = [%q] in perigee.toml, or remove the key", r2.Binding, r2.Jurisdiction, group)
 		}
-		name := cmp.Or(toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
-		for declared, b := range m.Blobs {
-			if b.Binding == r2.Binding {
-				name = declared
-			}
-		}
+		name := cmp.Or(p.storeWithBinding(storekind.Blob, r2.Binding), toDNSLabel(r2.Name), toDNSLabel(r2.Binding))
 		if m.Blobs == nil {
 			m.Blobs = map[string]perigee.BlobStore{}
 		}
@@ -53,17 +47,3 @@ func (p *Project) R2Stores() []string { return p.r2Stores }
 
 // R2Residency returns the group of regions for each of the R2Stores that has a jurisdiction.
 func (p *Project) R2Residency() map[string]string { return p.r2Residency }
-
-// bindBlobStores puts the stores that have no binding yet on env. bind adds a binding under the conventional name.
-func (p *Project) bindBlobStores(bind func(kind, name, resource string)) {
-	for _, name := range slices.Sorted(maps.Keys(p.Manifest.Blobs)) {
-		switch given := p.Manifest.Blobs[name].Binding; {
-		case given == "":
-			bind(bindR2, name, name)
-		case p.bindingByName(given).Name == "" && !p.hasVariable(given):
-			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: given, Type: bindR2, Resource: name})
-		case p.bindingByName(given).Type != bindR2 && !source.IsPython(p.Manifest.Source):
-			p.warn("env.%s is already defined, so the blob store %s is not available under that name", given, name)
-		}
-	}
-}

@@ -2,7 +2,6 @@ package project
 
 import (
 	"cmp"
-	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -26,6 +25,8 @@ type runtimeConfig struct {
 	Vercel             map[string]any `json:"vercel,omitzero"`
 
 	Namespaces          map[string]string `json:"namespaces,omitempty"`
+	NullBodies          bool              `json:"nullBodies,omitempty"`
+	KVByteOrderMark     bool              `json:"kvByteOrderMark,omitempty"`
 	DeleteAllKeepsAlarm bool              `json:"deleteAllKeepsAlarm,omitempty"`
 	SessionTransactions bool              `json:"sessionTransactions,omitempty"`
 }
@@ -160,11 +161,7 @@ func (p *Project) addManifestBindings() {
 	if m.Files != "" && (m.Next == "" || m.Next == "files") {
 		bind(bindAssets, assetsBinding, "")
 	}
-	for _, bucket := range slices.Sorted(maps.Keys(m.State)) {
-		bind(bindKV, bucket, bucket)
-	}
-	p.bindDatabases(bind)
-	p.bindBlobStores(bind)
+	p.bindStores(bind)
 	for _, t := range m.On {
 		if t.Queue != "" {
 			bind(bindQueue, t.Queue, t.Queue)
@@ -200,6 +197,8 @@ func (p *Project) finalRuntimeConfig() runtimeConfig {
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}
+	config.NullBodies = defaults.NullBodies.AppliesTo(m)
+	config.KVByteOrderMark = len(m.State) > 0 && defaults.KVByteOrderMark.AppliesTo(m)
 	config.Lambda.Handler, config.Lambda.HTTPEventFormat = m.Lambda.Handler, m.Lambda.HTTP
 	if m.Lambda.HTTP == "alb" { // nodes of earlier releases then send the similar event of a REST API
 		config.Lambda.HTTPEventFormat, config.Lambda.Gateway = "1.0", "alb"

@@ -3,7 +3,6 @@ package project
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -11,9 +10,9 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/advice"
-	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
 
 // databaseIDPattern matches the random UUIDs that Cloudflare assigns, but not the placeholders that templates share.
@@ -36,12 +35,7 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		if isRealDatabaseID(d1.ID) {
 			id = d1.ID
 		}
-		name := cmp.Or(byID[id], toDNSLabel(d1.Name), toDNSLabel(d1.Binding))
-		for declared, d := range m.SQL {
-			if d.Binding == d1.Binding {
-				name = declared
-			}
-		}
+		name := cmp.Or(p.storeWithBinding(storekind.SQL, d1.Binding), byID[id], toDNSLabel(d1.Name), toDNSLabel(d1.Binding))
 		if earlier, seen := idOf[name]; seen && earlier != id {
 			return fmt.Errorf("d1_databases: two databases with different IDs have the name %q: add [sql.OTHER] with binding = %q to %s", name, d1.Binding, bundle.ManifestName)
 		}
@@ -50,8 +44,7 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		}
 		d := m.SQL[name]
 		d.Binding = cmp.Or(d.Binding, d1.Binding)
-		// The top level's ID is production's.
-		if e := p.options.Environment; e.Name == "" || m.Wrangler.Environment != "" && !e.IsPreview() {
+		if p.hasOwnResourceIDs() {
 			d.ID = cmp.Or(d.ID, id)
 		}
 		if d.Function == "" {
@@ -67,20 +60,6 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: d1.Binding, Type: bindD1, Resource: name})
 	}
 	return nil
-}
-
-// bindDatabases puts the databases that have no binding yet on env. bind adds a binding under the conventional name.
-func (p *Project) bindDatabases(bind func(kind, name, resource string)) {
-	for _, name := range slices.Sorted(maps.Keys(p.Manifest.SQL)) {
-		switch given := p.Manifest.SQL[name].Binding; {
-		case given == "":
-			bind(bindD1, name, name)
-		case p.bindingByName(given).Name == "" && !p.hasVariable(given):
-			p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: given, Type: bindD1, Resource: name})
-		case p.bindingByName(given).Type != bindD1 && !source.IsPython(p.Manifest.Source):
-			p.warn("env.%s is already defined, so the database %s is not available under that name", given, name)
-		}
-	}
 }
 
 // prismaEnginePattern matches the WebAssembly modules of Prisma Client.

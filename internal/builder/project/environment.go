@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -165,7 +166,7 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 	note("outbound", slices.DeleteFunc(slices.Clone(production.Outbound), func(s string) bool {
 		return slices.Contains(m.Outbound, s) || !bundle.IsOwnOrigin(production, s)
 	}))
-	var schedules, events, senders, stores []string
+	var schedules, events, senders []string
 	for _, t := range production.On {
 		has := func(match func(perigee.Trigger) bool) bool { return slices.ContainsFunc(m.On, match) }
 		switch {
@@ -177,15 +178,10 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 			senders = append(senders, t.Queue)
 		}
 	}
-	for _, name := range slices.Sorted(maps.Keys(production.State)) {
-		if production.State[name].Store != "" && m.State[name].Store == "" {
-			stores = append(stores, name)
-		}
-	}
-	var blobStores []string
-	for _, name := range slices.Sorted(maps.Keys(production.Blobs)) {
-		if production.Blobs[name].Store != "" && m.Blobs[name].Store == "" {
-			blobStores = append(blobStores, name)
+	external := map[*storekind.Kind][]string{}
+	for _, s := range storekind.All(production) {
+		if here, _ := s.Kind.Named(m, s.Name); s.External != "" && here.External == "" {
+			external[s.Kind] = append(external[s.Kind], s.Name)
 		}
 	}
 	note("schedules", schedules)
@@ -195,8 +191,8 @@ func NotInherited(production, m *perigee.Manifest) (notes []string) {
 		_, listed := m.AllowedSenders[queue]
 		return listed || len(production.AllowedSenders[queue]) == 0
 	}))
-	note("the external store of the buckets", stores)
-	note("the S3 service of the blob stores", blobStores)
+	note("the external store of the buckets", external[storekind.Bucket])
+	note("the S3 service of the blob stores", external[storekind.Blob])
 	if production.Account != "" && m.Account == "" {
 		notes = append(notes, fmt.Sprintf("the account %s and its budgets", production.Account))
 	}

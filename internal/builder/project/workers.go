@@ -161,7 +161,11 @@ func (p *Project) applyWranglerVariables(c *wrangler.Config) error {
 // returns "" for other projects, and if the manifest has made the choice.
 func (p *Project) LocalReadsHint() string {
 	m := p.Manifest
-	if m.Reads != "" || !slices.ContainsFunc(p.workersKVBuckets, func(name string) bool { return m.State[name].Reads == "" && m.State[name].Store == "" }) {
+	hasChoice := func(name string) bool {
+		b := m.State[name]
+		return b.Reads == "" && b.Store == "" && b.Function == ""
+	}
+	if m.Reads != "" || !slices.ContainsFunc(p.workersKVBuckets, hasChoice) {
 		return ""
 	}
 	return `KV reads go to the primary and see the latest write, which Workers KV does not promise: set reads = "local" in perigee.toml to serve them nearby, or reads = "primary" to keep this; ` +
@@ -170,22 +174,7 @@ func (p *Project) LocalReadsHint() string {
 
 func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 	m := p.Manifest
-	buckets := map[string]string{} // by namespace ID: two bindings of one namespace share their data
-	for _, kv := range c.KVNamespaces {
-		bucket := toDNSLabel(kv.Binding)
-		if kvNamespaceIDPattern.MatchString(kv.ID) {
-			bucket = cmp.Or(buckets[kv.ID], bucket)
-			buckets[kv.ID] = bucket
-		}
-		if m.State == nil {
-			m.State = map[string]perigee.Bucket{}
-		}
-		if _, declared := m.State[bucket]; !declared {
-			m.State[bucket] = perigee.Bucket{}
-		}
-		p.workersKVBuckets = append(p.workersKVBuckets, bucket)
-		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: bucket})
-	}
+	p.applyWranglerBuckets(c)
 	for _, s := range c.Services {
 		function := toDNSLabel(s.Service)
 		allowed := p.serviceFunction(function)

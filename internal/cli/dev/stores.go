@@ -6,8 +6,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"iter"
-	"maps"
 	"net/url"
 	"os"
 	"path/filepath"
@@ -19,8 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
-	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -52,36 +49,21 @@ func (k *keptStores) file(function, kind, name string) string {
 	return filepath.Join(k.dir, function, name+".tar")
 }
 
-// namespaces returns the namespaces of the Durable Object classes that a function implements, each with its class.
-func namespaces(m *perigee.Manifest) map[string]string {
-	classes := map[string]string{}
-	for class := range m.Objects {
-		if namespace, ok := objectaccess.Namespace(m, class); ok {
-			classes[namespace] = class
-		}
-	}
-	return classes
+// keptOf returns the stores of a function that are kept. Buckets are not among them.
+func keptOf(m *perigee.Manifest) []storekind.Store {
+	return slices.DeleteFunc(storekind.Own(m), func(s storekind.Store) bool { return s.Kind == storekind.Bucket })
 }
 
 // awaitsLoad reports whether load has a file to load for a function.
 func (k *keptStores) awaitsLoad(m *perigee.Manifest) bool {
 	k.mu.Lock()
 	defer k.mu.Unlock()
-	awaits := func(kind string, names iter.Seq[string]) bool {
-		return slices.ContainsFunc(slices.Collect(names), func(name string) bool {
-			_, done := k.saved[k.file(m.Name, kind, name)]
-			_, err := os.Stat(k.file(m.Name, kind, name))
-			return !done && err == nil
-		})
-	}
-	return awaits(state.KindSQL, maps.Keys(storename.Index(m.SQL))) || awaits(state.KindBlob, maps.Keys(ownBlobStores(m))) || awaits(state.KindObjects, maps.Keys(namespaces(m)))
-}
-
-// ownBlobStores returns the blob stores that a manifest owns, by their stored names.
-func ownBlobStores(m *perigee.Manifest) map[string]perigee.BlobStore {
-	stores := maps.Clone(storename.Index(m.Blobs))
-	maps.DeleteFunc(stores, func(_ string, b perigee.BlobStore) bool { return b.Function != "" })
-	return stores
+	return slices.ContainsFunc(keptOf(m), func(s storekind.Store) bool {
+		path := k.file(m.Name, s.Kind.Listed, s.Stored)
+		_, done := k.saved[path]
+		_, err := os.Stat(path)
+		return !done && err == nil
+	})
 }
 
 // load fills the stores that a deployed project declares for the first time in this session.
@@ -89,44 +71,49 @@ func (k *keptStores) load(ctx context.Context, p *project.Project) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	m, before := p.Manifest, len(k.saved)
-	for name, declared := range m.SQL {
-		db := sqltool.Database{Client: k.client, Function: m.Name, Name: name}
-		if declared.Function == "" && k.loadFile(k.file(m.Name, state.KindSQL, storename.Of(m.SQL, name)), func(f *os.File) error { return loadDatabase(ctx, db, f.Name()) }) && p.MigrationsDir(name) != "" {
-			if err := migrate(ctx, db, p); err != nil { // the deploy has only migrated the empty database
-				fmt.Fprintf(k.stderr, "migrate the saved %s: %v\n", db, err)
-			}
-		}
-	}
-	for name := range ownBlobStores(m) {
-		k.loadFile(k.file(m.Name, state.KindBlob, name), func(f *os.File) error { _, err := remote.ImportBlobs(ctx, k.client, m.Name, name, f); return err })
-	}
-	for namespace, class := range namespaces(m) {
-		k.loadFile(k.file(m.Name, state.KindObjects, namespace), func(f *os.File) error { return k.loadObjects(ctx, m.Name, class, f) })
+	for _, s := range keptOf(m) {
+		k.loadFile(k.file(m.Name, s.Kind.Listed, s.Stored), func(f *os.File) error { return k.loadStore(ctx, p, s, f) })
 	}
 	if before == 0 && len(k.saved) > 0 {
 		fmt.Fprintf(k.stderr, "databases, blobs and objects are kept in %s; delete it between runs to start empty\n", filepath.Join(k.dir, m.Name))
 	}
 }
 
-// loadFile reports whether it has loaded the file now.
-func (k *keptStores) loadFile(path string, load func(*os.File) error) bool {
+func (k *keptStores) loadFile(path string, load func(*os.File) error) {
 	if _, done := k.saved[path]; done {
-		return false
+		return
 	}
 	f, err := os.Open(path)
 	if err == nil {
 		err = load(f)
 		f.Close()
 	} else if errors.Is(err, fs.ErrNotExist) {
-		k.saved[path] = ""
-		return false
+		err = nil
 	}
 	if err != nil {
 		fmt.Fprintf(k.stderr, "load %s: %v\nthe file stays as it is, and changes in this run are not saved\n", path, err)
-		return false
+		return
 	}
 	k.saved[path] = ""
-	return true
+}
+
+func (k *keptStores) loadStore(ctx context.Context, p *project.Project, s storekind.Store, f *os.File) error {
+	function := p.Manifest.Name
+	switch s.Kind {
+	case storekind.Objects:
+		return k.loadObjects(ctx, function, s.Name, f)
+	case storekind.Blob:
+		_, err := remote.ImportBlobs(ctx, k.client, function, s.Stored, f)
+		return err
+	}
+	db := sqltool.Database{Client: k.client, Function: function, Name: s.Name}
+	if err := loadDatabase(ctx, db, f.Name()); err != nil || p.MigrationsDir(s.Name) == "" {
+		return err
+	}
+	if err := migrate(ctx, db, p); err != nil { // the deploy has only migrated the empty database
+		fmt.Fprintf(k.stderr, "migrate the saved %s: %v\n", db, err)
+	}
+	return nil
 }
 
 // loadObjects imports each object through a node in its jurisdiction.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -25,9 +26,9 @@ func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.Functio
 			}
 		}
 		if len(others) > 0 {
-			warnings = append(warnings, fmt.Sprintf("the R2 bucket %s is not shared with %s: each function has a separate blob store of that name; "+
-				"to use the files of %[3]s, set blob.%[1]s.allowed_functions = [%[4]q] in its perigee.toml, and blob.%[1]s.function = %[3]q in that of %[4]s",
-				name, strings.Join(others, ", "), others[0], m.Name))
+			s, _ := storekind.Blob.Named(m, name)
+			warnings = append(warnings, fmt.Sprintf("the R2 bucket %s is not shared with %s: each function has a separate blob store of that name; to use the files of %s, %s",
+				name, strings.Join(others, ", "), others[0], storekind.SharingAdvice(m.Name, s, others[0], s)))
 		}
 	}
 	return warnings

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
@@ -52,7 +53,7 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 		}
 		for _, change := range changes {
 			change.effect += change.renameAdvice(s)
-			if k, _ := Find(s, change.kind, change.stored); k.HasData() {
+			if k, _ := Find(s, change.Kind.Listed, change.Stored); k.HasData() {
 				warnings = append(warnings, k.Describe()+" "+change.effect)
 			} else if unknown {
 				warnings = append(warnings, fmt.Sprintf("%s of %s (size unknown) %s", change.table(), live.Name, change.effect))
@@ -66,7 +67,7 @@ func Warnings(ctx context.Context, c Cluster, live, next *perigee.Manifest, now 
 func Removal(m *perigee.Manifest, now time.Time) string {
 	var tables []string
 	for _, s := range storesOf(m) {
-		if s.external == "" {
+		if s.External == "" {
 			tables = append(tables, s.table())
 		}
 	}
@@ -104,37 +105,18 @@ func Find(s admin.State, kind, stored string) (found state.Kept, ok bool) {
 }
 
 // store is a store that a manifest owns.
-type store struct {
-	kind         string // as in state.Kept
-	name, stored string
-	external     string // the service that has its data, or ""
-}
+type store struct{ storekind.Store }
 
-func (s store) table() string { return "[" + cmp.Or(s.kind, "state") + "." + s.name + "]" }
+func (s store) table() string { return "[" + s.Key() + "]" }
 
 // sameData ignores the service of a blob store, because a deploy must follow `perigee blob move`.
 func (s store) sameData(other store) bool {
-	return s.kind == other.kind && s.stored == other.stored && (s.kind == state.KindBlob || s.external == other.external)
+	return s.Kind == other.Kind && s.Stored == other.Stored && (s.Kind == storekind.Blob || s.External == other.External)
 }
 
 func storesOf(m *perigee.Manifest) (list []store) {
-	for name, b := range m.State {
-		list = append(list, store{"", name, storename.Of(m.State, name), b.Store})
-	}
-	for name, d := range m.SQL {
-		if d.Function == "" {
-			list = append(list, store{state.KindSQL, name, storename.Of(m.SQL, name), ""})
-		}
-	}
-	for name, b := range m.Blobs {
-		if b.Function == "" {
-			list = append(list, store{state.KindBlob, name, storename.Of(m.Blobs, name), b.Store})
-		}
-	}
-	for class := range m.Objects {
-		if namespace, ok := objectaccess.Namespace(m, class); ok {
-			list = append(list, store{state.KindObjects, class, namespace, ""})
-		}
+	for _, s := range storekind.Own(m) {
+		list = append(list, store{s})
 	}
 	slices.SortFunc(list, func(a, b store) int { return cmp.Compare(a.table(), b.table()) })
 	return list
@@ -157,14 +139,14 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 			continue
 		}
 		fate := deleted
-		if s.external != "" {
-			fate = "its data stays in " + s.external
-		} else if s.kind == state.KindObjects && !slices.Contains(objectaccess.DeletedNamespaces(next), s.stored) {
+		if s.External != "" {
+			fate = "its data stays in " + s.External
+		} else if s.Kind == storekind.Objects && !slices.Contains(objectaccess.DeletedNamespaces(next), s.Stored) {
 			fate = "its objects would be unreachable, but not deleted"
 		}
 		c := change{store: s, effect: "is not used by this revision, and " + fate}
 		for _, other := range after {
-			if other.kind == s.kind && s.kind != state.KindObjects && other.external == s.external && !slices.ContainsFunc(before, other.sameData) {
+			if other.Kind == s.Kind && s.Kind != storekind.Objects && other.External == s.External && !slices.ContainsFunc(before, other.sameData) {
 				c.added = append(c.added, other)
 			}
 		}
@@ -177,29 +159,29 @@ func compare(live, next *perigee.Manifest, deleted string) (changes []change) {
 func (c change) renameAdvice(s admin.State) string {
 	var tables []string
 	for _, other := range c.added {
-		if k, _ := Find(s, other.kind, other.stored); !k.HasData() {
+		if k, _ := Find(s, other.Kind.Listed, other.Stored); !k.HasData() {
 			tables = append(tables, other.table())
 		}
 	}
 	if len(tables) == 0 {
 		return ""
 	}
-	return fmt.Sprintf("; to rename it with its data, set stored_as = %q under %s in perigee.toml", c.stored, strings.Join(tables, " or "))
+	return fmt.Sprintf("; to rename it with its data, set stored_as = %q under %s in perigee.toml", c.Stored, strings.Join(tables, " or "))
 }
 
 // lowerLimit describes a change of settings that deletes some of a store's data, or returns "".
 func lowerLimit(s store, live, next *perigee.Manifest) string {
-	switch s.kind {
-	case "":
-		was, is := live.State[s.name], storename.Index(next.State)[s.stored]
+	switch s.Kind {
+	case storekind.Bucket:
+		was, is := live.State[s.Name], storename.Index(next.State)[s.Stored]
 		if is.TTL != 0 && (was.TTL == 0 || is.TTL < was.TTL) {
 			return fmt.Sprintf("gets a shorter ttl, so the rollout deletes its values that are older than %v", is.TTL)
 		}
 		if is.History < was.History {
 			return fmt.Sprintf("gets a shorter history, so each key keeps only %s", display.Plural(is.History, "earlier value"))
 		}
-	case state.KindSQL:
-		was, is := live.SQL[s.name], storename.Index(next.SQL)[s.stored]
+	case storekind.SQL:
+		was, is := live.SQL[s.Name], storename.Index(next.SQL)[s.Stored]
 		// The default size depends on the database, so a change from or to it may lower the limit.
 		if cmp.Or(is.History, defaultHistory) < cmp.Or(was.History, defaultHistory) || is.HistorySize < was.HistorySize || was.HistorySize == 0 && is.HistorySize != 0 {
 			return "gets other limits for its history, so the rollout deletes any earlier versions beyond them, except for undo points"

@@ -210,7 +210,7 @@ type ownStore struct {
 // ownStores returns the stores in the order of ownStore.since.
 func ownStores(m *perigee.Manifest) (stores []ownStore) {
 	for _, b := range m.State {
-		if b.Store != perigee.StoreNATS {
+		if b.Function == "" && b.Store != perigee.StoreNATS {
 			stores = append(stores, ownStore{b.Reads, nil})
 		}
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/ops/storeimport"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
@@ -36,22 +36,14 @@ func SelectStore(m *perigee.Manifest, selector string) (o StoreOptions, err erro
 		name = table
 	}
 	var matches []string
-	match := func(t, kind, stored, owner string) {
-		if !qualified || t == table {
-			matches, o = append(matches, t+"."+name), StoreOptions{Live: m, Kind: kind, Name: name, Stored: stored}
-			if owner != "" {
-				err = fmt.Errorf("%s belongs to %s: name that function with --function", name, owner)
-			}
+	for _, s := range storekind.All(m) {
+		if s.Name != name || s.Kind == storekind.Objects || qualified && s.Kind.Table != table {
+			continue
 		}
-	}
-	if _, ok := m.State[name]; ok {
-		match("state", "", storename.Of(m.State, name), "")
-	}
-	if d, ok := m.SQL[name]; ok {
-		match("sql", state.KindSQL, storename.Of(m.SQL, name), d.Function)
-	}
-	if b, ok := m.Blobs[name]; ok {
-		match("blob", state.KindBlob, storename.Of(m.Blobs, name), b.Function)
+		matches, o = append(matches, s.Key()), StoreOptions{Live: m, Kind: s.Kind.Listed, Name: name, Stored: s.Stored}
+		if s.Owner != "" {
+			err = fmt.Errorf("%s belongs to %s: name that function with --function", name, s.Owner)
+		}
 	}
 	switch {
 	case len(matches) == 0:

@@ -2,7 +2,7 @@ package storeimport
 
 import (
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/storename"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
@@ -11,11 +11,12 @@ import (
 // SpaceOf returns the size and the limit of a bucket or a blob store, given its state.Kept.Kind and its stored name. The limit is
 // the manifest's, because a store that was never written may not be listed. A store outside the nodes has none that is known.
 func SpaceOf(s admin.State, m *perigee.Manifest, kind, stored string) (space Space) {
-	if b, ok := storename.Find(m.State, stored); ok && kind == "" && b.Store == "" {
-		space = Space{Limit: int64(b.Size), Setting: "state." + storename.Declared(m.State, stored) + ".size"}
-	}
-	if b, ok := storename.Find(m.Blobs, stored); ok && kind == state.KindBlob && b.Store == "" && b.Function == "" {
-		space = Space{Limit: blob.SizeLimit(b), Setting: "blob." + storename.Declared(m.Blobs, stored) + ".size"}
+	switch own, ok := storekind.Listed(kind).StoredAs(m, stored); {
+	case !ok || own.External != "":
+	case own.Kind == storekind.Bucket:
+		space = Space{Limit: int64(own.Size), Setting: own.Key() + ".size"}
+	case own.Kind == storekind.Blob:
+		space = Space{Limit: blob.SizeLimit(m.Blobs[own.Name]), Setting: own.Key() + ".size"}
 	}
 	for _, k := range s.All() {
 		if k.Kind == kind && k.Bucket == stored && k.Role == state.KeptHome {

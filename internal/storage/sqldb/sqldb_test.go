@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
+	"github.com/perigee-edge/perigee/internal/storage/sharing"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/storage/store"
@@ -260,7 +261,7 @@ func TestDeployNeverGetsAnUnexpectedEmptyDatabase(t *testing.T) {
 		{borrower("blog"), "fra", "allowed_functions"},
 		{borrower("report-a"), "iad", "may not be used on iad"},
 	} {
-		if err := CheckDeploy(newView("fra", "iad"), tt.m, []perigee.NodeID{tt.node}); (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
+		if err := sharing.CheckDeploy(newView("fra", "iad"), tt.m, []perigee.NodeID{tt.node}); (err == nil) != (tt.want == "") || !strings.Contains(fmt.Sprint(err), tt.want) {
 			t.Errorf("%s %v: %v", tt.m.Name, tt.m.SQL, err)
 		}
 	}

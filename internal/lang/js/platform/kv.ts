@@ -26,7 +26,7 @@ class KvNamespace {
 
   async get(key: string | string[], type?: Perigee.KVType): Promise<unknown> {
     if (Array.isArray(key)) return bulk(key, (one) => this.get(one, type));
-    return (await this.#read(key, type))?.value ?? null;
+    return (await this.#read(key, type))?.value ?? null; // Unlike Response.text() and http.text, this keeps a byte order mark: see textDecoder.
   }
 
   async getWithMetadata(key: string | string[], type?: Perigee.KVType): Promise<unknown> {

@@ -1,0 +1,39 @@
+package project
+
+import (
+	"cmp"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+)
+
+// applyWranglerBuckets declares the KV namespaces. A table of perigee.toml with the same binding or name takes precedence.
+func (p *Project) applyWranglerBuckets(c *wrangler.Config) {
+	m := p.Manifest
+	byID := map[string]string{}
+	for _, kv := range c.KVNamespaces {
+		name, first := toDNSLabel(kv.Binding), byID[kv.ID]
+		if kvNamespaceIDPattern.MatchString(kv.ID) { // two bindings of one namespace share their data
+			name = cmp.Or(first, name)
+		}
+		name = cmp.Or(p.storeWithBinding(storekind.Bucket, kv.Binding), name)
+		b := m.State[name]
+		switch {
+		case kv.ID == "":
+		case first == "":
+			byID[kv.ID] = name
+			if p.hasOwnResourceIDs() {
+				b.ID = cmp.Or(b.ID, kv.ID)
+			}
+		case first != name && b.ID == "":
+			p.warn("kv_namespaces: the buckets %s and %s are separate, although both have the ID %q: give them different IDs, or the same 32 hexadecimal digits to share the data", first, name, kv.ID)
+		}
+		if m.State == nil {
+			m.State = map[string]perigee.Bucket{}
+		}
+		m.State[name] = b
+		p.workersKVBuckets = append(p.workersKVBuckets, name)
+		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: name})
+	}
+}
