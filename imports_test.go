@@ -103,6 +103,9 @@ var groups = map[string][]string{
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},
 
+	// This tool reads the engine's code.
+	"internal/lang/engine/findaddresses": {"internal/lang", "internal/wasm/wasmbin"},
+
 	// The tour assembles its own small function, so that it needs no compiler.
 	"internal/cli/tour": append([]string{"internal/wasm/wasmbin/wasmtest"}, commandImports...),
 
