@@ -98,4 +98,5 @@ func TestPinAndRemovalWaitForRunningRequest(t *testing.T) {
 	awaitDrained(false)
 	finish()
 	awaitDrained(true)
+	wantError(t, "an upgrade", ams.Node().Upgrade(ctx, ""), "drained for its removal")
 }

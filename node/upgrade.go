@@ -118,6 +118,9 @@ func (u *upgradeState) begin() error {
 // Upgrade replaces this process with the given program without downtime. It returns when the upgrade has started, and
 // Status reports the result. If program is "", the file currently at the node's own path is used.
 func (n *Node) Upgrade(ctx context.Context, program string) error {
+	if n.drained.Load() {
+		return errors.New("upgrade: this node was drained for its removal: repeat `perigee node rm`, or stop and start the node to keep it")
+	}
 	if len(n.cfg.Command) == 0 {
 		return errors.New("upgrade: this node was not started by `perigee node run`")
 	}

@@ -111,6 +111,7 @@ func newNodeDrain(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			warnIfLastAllowedNode(cmd, p, func(n admin.NodeStatus) bool { return n.Self })
 			if err := p.Drain(cmd.Context()); err != nil {
 				return err
 			}
@@ -147,6 +148,9 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				if err := confirmStateLoss(cmd, p, id); err != nil {
 					return err
 				}
+			}
+			if !now {
+				warnIfLastAllowedNode(cmd, p, func(n admin.NodeStatus) bool { return n.ID == id })
 			}
 			lock, err := lockRemoval(cmd.Context(), p, id, token, now, display.NewProgress(cmd.ErrOrStderr()))
 			ctx, cancel := context.WithTimeout(cmd.Context(), removalStepTimeout)

@@ -1,0 +1,45 @@
+package main
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// warnIfLastAllowedNode names the functions that become unavailable when the chosen node leaves service. Errors are ignored,
+// because they must not prevent a drain or a removal.
+func warnIfLastAllowedNode(cmd *cobra.Command, p *admin.Person, chosen func(admin.NodeStatus) bool) {
+	nodes, _ := p.Nodes(cmd.Context())
+	functions, _ := p.Functions(cmd.Context())
+	regions, _ := p.Regions(cmd.Context())
+	i := slices.IndexFunc(nodes, chosen)
+	if i < 0 {
+		return
+	}
+	if names := servedOnlyBy(nodes[i].ID, nodes, functions, perigee.NewRegions(regions)); len(names) > 0 {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: requests to %s will fail, because %s is the only running node that the placement allows: start another node, or use `perigee placement set`\n",
+			display.List(names), nodes[i].ID)
+	}
+}
+
+// servedOnlyBy returns the functions for which a node is the only allowed one in service.
+func servedOnlyBy(id perigee.NodeID, nodes []admin.NodeStatus, functions []admin.FunctionStatus, regions *perigee.Regions) (names []string) {
+	for _, fn := range functions {
+		var allowed []perigee.NodeID
+		for _, n := range nodes {
+			if _, ok := placement.Allowed(fn.Policy(), n.NodeClaims, regions); ok && n.Routable() {
+				allowed = append(allowed, n.ID)
+			}
+		}
+		if len(allowed) == 1 && allowed[0] == id {
+			names = append(names, fn.Name)
+		}
+	}
+	return names
+}
