@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/sys/flow"
+	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
 )
 
 // Proxy serves a node's client requests and the requests that other nodes forward to it. It is safe for concurrent use.
@@ -29,7 +30,7 @@ type Proxy struct {
 	uploadWindows   *flow.Budget
 	earlyUploads    *flow.Budget
 
-	rateLimiter   *rateLimiter
+	rateLimiter   *ratelimit.Limiter
 	encoders      *encoderPool   // nil if compression is disabled
 	responseCache *responseCache // nil if caching is disabled
 	connLimiter   *conn.Limiter
@@ -67,7 +68,7 @@ func New(cfg Config) (*Proxy, error) {
 	if err := cfg.applyDefaults(); err != nil {
 		return nil, err
 	}
-	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), functionRouting: newRoutingTable(), rateLimiter: newRateLimiter(), buffers: newBufferPool()}
+	p := &Proxy{cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics, peers: newPeerStatsTable(), functionRouting: newRoutingTable(), rateLimiter: ratelimit.New(), buffers: newBufferPool()}
 	countEjected := func() int { return len(p.Ejected()) }
 	p.metrics.countEjected.Store(&countEjected)
 	p.uploadWindows = flow.NewBudget(uploadWindowBudget)

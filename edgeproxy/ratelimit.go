@@ -8,106 +8,13 @@ import (
 	"net/textproto"
 	"strconv"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
 )
-
-// The rate limit table holds 65,536 keys across all functions, which takes about 4 MB.
-const (
-	rateLimitShards    = 16
-	maxKeysPerShard    = 4096
-	evictionSampleSize = 8 // keys sampled for each eviction
-)
-
-// rateLimiter enforces rate limits with the generic cell rate algorithm (GCRA, ITU-T I.371). For each key it
-// stores only the theoretical arrival time of the next request. A key whose time has passed is equivalent to a new
-// key. It is safe for concurrent use.
-type rateLimiter struct {
-	seed   maphash.Seed // prevents deliberate hash collisions
-	epoch  time.Time
-	shards [rateLimitShards]rateLimitShard
-}
-
-type rateLimitShard struct {
-	mu               sync.Mutex // guards nextArrivalByKey
-	nextArrivalByKey map[uint64]time.Duration
-}
-
-func newRateLimiter() *rateLimiter {
-	r := &rateLimiter{seed: maphash.MakeSeed(), epoch: time.Now()}
-	for i := range r.shards {
-		r.shards[i].nextArrivalByKey = map[uint64]time.Duration{}
-	}
-	return r
-}
-
-// rateQuota holds the GCRA parameters of a rate limit.
-type rateQuota struct {
-	requestInterval time.Duration // interval between requests at the sustained rate
-	burst           int64
-}
-
-func newRateQuota(l *perigee.RateLimit) rateQuota {
-	per, burst := time.Duration(l.Per), l.Burst
-	if per == 0 {
-		per = time.Second
-	}
-	if burst == 0 {
-		burst = l.Requests
-	}
-	return rateQuota{max(1, per/time.Duration(l.Requests)), int64(burst)}
-}
-
-// refillTime returns how long an exhausted quota takes to refill.
-func (q rateQuota) refillTime() time.Duration { return q.requestInterval * time.Duration(q.burst) }
-
-// takeToken counts a request for a key. If the request exceeds the limit, wait is the time until the next one is
-// allowed. left is the remaining burst, and untilFull is the time until the quota is fully refilled.
-func (r *rateLimiter) takeToken(key uint64, q rateQuota, now time.Time) (wait time.Duration, left int64, untilFull time.Duration) {
-	at := now.Sub(r.epoch)
-	s := &r.shards[key%rateLimitShards]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	due, known := s.nextArrivalByKey[key]
-	due = min(max(due, at), at+q.refillTime()) // a deploy may have made the quota smaller
-	if wait = due + q.requestInterval - at - q.refillTime(); wait > 0 {
-		return wait, 0, due - at
-	}
-	if !known && len(s.nextArrivalByKey) >= maxKeysPerShard {
-		s.evict()
-	}
-	due += q.requestInterval
-	s.nextArrivalByKey[key] = due
-	return 0, int64((q.refillTime() - (due - at)) / q.requestInterval), due - at
-}
-
-// isQuotaExhausted reports whether takeToken would reject a request, without counting one.
-func (r *rateLimiter) isQuotaExhausted(key uint64, q rateQuota, now time.Time) bool {
-	s := &r.shards[key%rateLimitShards]
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.nextArrivalByKey[key]+q.requestInterval > now.Sub(r.epoch)+q.refillTime()
-}
-
-// evict samples some keys and drops the one closest to a full quota. An attacker with many addresses therefore cannot
-// evict a key that has exhausted its quota.
-func (s *rateLimitShard) evict() {
-	var first uint64
-	n := 0
-	for key, due := range s.nextArrivalByKey {
-		if n == 0 || due < s.nextArrivalByKey[first] {
-			first = key
-		}
-		if n++; n == evictionSampleSize {
-			break
-		}
-	}
-	delete(s.nextArrivalByKey, first)
-}
 
 // rateKeyHeaderPrefix is the prefix of rate limit keys that refer to a request header.
 const rateKeyHeaderPrefix = "header:"
@@ -116,7 +23,7 @@ const rateKeyHeaderPrefix = "header:"
 // client address.
 func (v *requestState) rateLimitKey(l *perigee.RateLimit) uint64 {
 	var h maphash.Hash
-	h.SetSeed(v.proxy.rateLimiter.seed)
+	h.SetSeed(v.proxy.rateLimiter.Seed())
 	_, _ = h.WriteString(v.fn.Name) // writes to a hash never fail
 	if name, ok := strings.CutPrefix(l.Key, rateKeyHeaderPrefix); ok {
 		if lines := v.clientRequest.Header[textproto.CanonicalMIMEHeaderKey(name)]; len(lines) > 0 {
@@ -141,18 +48,18 @@ func (v *requestState) applyRateLimit() *errorResponse {
 	if l.Requests == 0 {
 		return nil
 	}
-	q := newRateQuota(l)
+	q := ratelimit.NewQuota(l)
 	key := v.rateLimitKey(l)
 	if v.isWebhook() {
 		// Some senders never retry, so only rejected webhooks count, in a quota of their own.
 		key = ^key
-		if !v.proxy.rateLimiter.isQuotaExhausted(key, q, v.startedAt) {
-			v.onClientError = func() { v.proxy.rateLimiter.takeToken(^v.rateLimitKey(l), q, time.Now()) }
+		if !v.proxy.rateLimiter.IsExhausted(key, q, v.startedAt) {
+			v.onClientError = func() { v.proxy.rateLimiter.Take(^v.rateLimitKey(l), q, time.Now()) }
 			return nil
 		}
 	}
-	wait, left, untilFull := v.proxy.rateLimiter.takeToken(key, q, v.startedAt)
-	v.response.rateLimitPolicyHeader = `"perigee";q=` + strconv.FormatInt(q.burst, 10) + ";w=" + formatCeilSeconds(q.refillTime())
+	wait, left, untilFull := v.proxy.rateLimiter.Take(key, q, v.startedAt)
+	v.response.rateLimitPolicyHeader = `"perigee";q=` + strconv.FormatInt(q.Burst, 10) + ";w=" + formatCeilSeconds(q.RefillTime())
 	v.response.rateLimitHeader = `"perigee";r=` + strconv.FormatInt(left, 10) + ";t=" + formatCeilSeconds(untilFull)
 	if wait <= 0 {
 		return nil
@@ -160,7 +67,7 @@ func (v *requestState) applyRateLimit() *errorResponse {
 	v.receipt.Limit = LimitRate
 	return &errorResponse{
 		status: http.StatusTooManyRequests, retryAfter: wait, causeLabel: "rate",
-		message: "Too many requests from this client.", responsibleRule: fmt.Sprintf("limits.rate: %d requests per %v, in bursts of up to %d", l.Requests, q.requestInterval*time.Duration(l.Requests), q.burst),
+		message: "Too many requests from this client.", responsibleRule: fmt.Sprintf("limits.rate: %d requests per %v, in bursts of up to %d", l.Requests, q.Interval*time.Duration(l.Requests), q.Burst),
 		remedy: "Wait for the time in Retry-After, and reduce your request rate.",
 	}
 }
