@@ -68,6 +68,13 @@ func TestMissingDependencyFailsTheBuildOnlyIfItIsDeclared(t *testing.T) {
 	}
 }
 
+func TestMinifiedScryptUsesTheHost(t *testing.T) {
+	p := bundleServer(t, map[string]string{"app.js": "exports.k=async function(e,t,$){let{N:n,blockSize32:b,blockMixCb:c}=init(e,t,$);return c(n,b)}"}, Options{})
+	if !p.hasModule("js/packages/scrypt.ts") || !bytes.Contains(p.Files[scriptName], []byte(".scrypt(e, t, $")) {
+		t.Error("the function does not pass its arguments to the host")
+	}
+}
+
 func TestArgon2NeedsNodesThatHaveItsHostCall(t *testing.T) {
 	for name, want := range map[string]uint32{"argon2": uint32(feature.Argon2), "bcrypt": 0} {
 		main := name + "/" + name + ".js"

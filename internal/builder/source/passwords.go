@@ -6,9 +6,9 @@ import (
 	"strings"
 )
 
-// The packages bcrypt and argon2 are native addons, and bcryptjs takes seconds in the engine. The bundler keeps their
-// JavaScript, so each version checks its arguments and formats its results as it does on Node.js, and replaces only the
-// computation with a module in js/packages that calls the host. The replacements add no lines.
+// The packages bcrypt and argon2 are native addons, and bcryptjs and the scrypt of @noble/hashes take seconds in the engine.
+// The bundler keeps their JavaScript, so each version checks its arguments and formats its results as it does on Node.js,
+// and replaces only the computation with a module in js/packages that calls the host. The replacements add no lines.
 
 const (
 	bcryptModule = "js/packages/bcrypt.ts"
@@ -30,8 +30,26 @@ const bcryptjsFunction = "function _crypt(b, salt, rounds, callback, progressCal
 
 var bcryptjsValidatedPattern = regexp.MustCompile(`rounds = \(?1 << rounds\)? >>> 0;`)
 
+// nobleScryptPattern matches the start of scrypt and scryptAsync by the names of properties, which minified copies also have.
+var nobleScryptPattern = regexp.MustCompile(`(function[\s\w$]*\(([\w$]+,\s*[\w$]+,\s*[\w$]+)\)\s*\{)(\s*(?:const|let|var)\s*\{[^{}]*\bblockSize32\b[^{}]*\bblockMixCb\b)`)
+
+const nobleScryptShortcut = `${1} var perigeeKey = require("perigee:js/packages/scrypt.ts").scrypt(${2}); if (perigeeKey) return perigeeKey; ${3}`
+
+// slowHashWarnings names a password hash that stays in JavaScript and would not finish in time.
+func (p *Program) slowHashWarnings() []string {
+	for name, size := range p.moduleSizes {
+		if size > 0 && strings.Contains(name, "@noble/hashes/") && strings.HasSuffix(name, "/argon2.js") {
+			return []string{"Argon2 of @noble/hashes runs in the interpreter, where one password can exceed the time limit: use the package argon2, or scrypt"}
+		}
+	}
+	return nil
+}
+
 // useHostPasswordHashing returns the text of a module, changed if it belongs to one of those packages.
 func useHostPasswordHashing(file, text string) string {
+	if strings.Contains(text, "blockMixCb") {
+		text = nobleScryptPattern.ReplaceAllString(text, nobleScryptShortcut)
+	}
 	if before, function, ok := strings.Cut(text, bcryptjsFunction); ok {
 		at := bcryptjsValidatedPattern.FindStringIndex(function)
 		if at == nil {

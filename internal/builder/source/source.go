@@ -115,6 +115,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		program.Notes = append(program.Notes, memoryStoreWarnings(program.Files[scriptName], o.Shared)...)
 	}
 	program.Notes = append(program.Notes, program.transactionWarnings(o)...)
+	program.Notes = append(program.Notes, program.slowHashWarnings()...)
 	program.Notes = append(program.Notes, p.hookMatches.warnings()...)
 	return program, program.adaptToEngine(p, name)
 }

@@ -1,3 +1,5 @@
+import * as noble from '@noble/hashes/scrypt.js';
+import * as noble1 from 'noble1/scrypt';
 import argon2 from 'argon2';
 import bcrypt from 'bcrypt';
 import bcryptjs from 'bcryptjs';
@@ -35,11 +37,21 @@ const variations = [
   { salt: Buffer.from('short') }, { hashLength: 3 }, { memoryCost: 8 }, { timeCost: 0 }, { parallelism: 0 },
 ];
 
+const scryptOptions = [{}, { p: 3, dkLen: 70 }, { N: 15 }, { dkLen: undefined }, { dkLen: 0 }, { maxmem: 100 }, { r: '1' }, { onProgress: 1 }];
+
+const scryptProbes = (name, { scrypt, scryptAsync }) => ({
+  [`${name} keys`]: () => Promise.all(scryptOptions.flatMap((options) => ['', 'pä\ud800', Uint8Array.of(0, 255), 5].map((password) => outcome(() => scrypt(password, salt, { N: 16, r: 1, p: 1, ...options }))))),
+  // The interpreter would exceed the time limit.
+  [`${name} login`]: () => scryptAsync('secret', salt, { N: 16384, r: 16, p: 2, dkLen: 64 }),
+});
+
 export default {
   'a login at cost 10': () => bcryptjs.compare('secret', '$2b$10$abcdefghijklmnopqrstuuqflPDzB6gcMhKa1rZqKiun2YGL5sa2u'),
   ...bcryptProbes('bcrypt', bcrypt),
   ...bcryptProbes('bcryptjs', bcryptjs),
   ...bcryptProbes('bcryptjs 2', bcryptjs2),
+  ...scryptProbes('scrypt', noble),
+  ...scryptProbes('scrypt 1', noble1),
   'argon2 hashes': () => Promise.all(variations.map((options) => outcome(() => argon2.hash('pässword', { ...base, ...options })))),
   'argon2 defaults': () => argon2.hash('secret', { salt: base.salt }),
   async 'argon2 login'() {
