@@ -207,6 +207,9 @@ func (w *inProcessWriter) finish(err error) {
 		return
 	}
 	w.WriteHeader(http.StatusOK)
+	if w.resp == nil { // the connection was hijacked
+		return
+	}
 	for name, values := range w.header {
 		if t, ok := strings.CutPrefix(name, http.TrailerPrefix); ok {
 			w.resp.Trailer[http.CanonicalHeaderKey(t)] = values

@@ -125,6 +125,8 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		}
 	}
 	switch {
+	case o.Scheme == origin.Function && up != nil:
+		resp, err = t.openFunctionSocket(o.Host, out)
 	case o.Scheme == origin.Function:
 		origin.EscapeRawPath(out.URL)
 		resp, err = t.callFunction(o.Host, out)

@@ -125,7 +125,8 @@ func (m *Mailbox) connectOp(c *hostcall.Call) (any, error) {
 	for _, field := range parseHeader(c.String(2)) {
 		header.Add(field[0], field[1])
 	}
-	s, err := m.dial(c.Context(), c.String(0), strings.FieldsFunc(c.String(1), func(r rune) bool { return r == ',' }), header)
+	protocols := strings.FieldsFunc(c.String(1), func(r rune) bool { return r == ',' })
+	s, err := m.dial(c.Context(), socket.Handshake{URL: c.String(0), Protocols: protocols, Header: header}, c.Bool(3))
 	if err != nil {
 		return nil, err
 	}

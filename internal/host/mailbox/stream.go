@@ -3,6 +3,7 @@ package mailbox
 import (
 	"bytes"
 	"context"
+	"encoding/json"
 	"errors"
 	"fmt"
 	"net/http"
@@ -101,8 +102,9 @@ const (
 	maxDialedPerEvent = 1000
 )
 
-// dial opens a socket in the background.
-func (m *Mailbox) dial(ctx context.Context, url string, protocols []string, header http.Header) (*stream, error) {
+// dial opens a socket in the background. With reportsResponse, a text with the status, the headers and the body of the
+// response as JSON precedes the open or error event.
+func (m *Mailbox) dial(ctx context.Context, h socket.Handshake, reportsResponse bool) (*stream, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	switch {
@@ -119,8 +121,14 @@ func (m *Mailbox) dial(ctx context.Context, url string, protocols []string, head
 	s.conn = socket.New(s, m.config.Budget)
 	m.addLocked(s)
 	m.dialed++
+	if reportsResponse {
+		h.Responded = func(status int, header http.Header, body []byte) {
+			text, _ := json.Marshal([]any{status, header, body}) // these types always encode
+			s.post(kindText, string(text))
+		}
+	}
 	// Close ends the socket, after it has sent what the guest has queued.
-	go s.conn.Dial(context.WithoutCancel(ctx), m.config.Outbound, url, protocols, header, func(protocol string, err error) {
+	go s.conn.Dial(context.WithoutCancel(ctx), m.config.Outbound, h, func(protocol string, err error) {
 		if err != nil {
 			s.post(kindError, err.Error())
 		} else {
