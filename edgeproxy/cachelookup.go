@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -210,6 +211,8 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 		return "steer"
 	case v.followsWrite():
 		return "bookmark"
+	case v.outRequest.Header[HeaderService] != nil && defaults.CallerHeaders.AppliesTo(&v.fn.Live.Manifest): // the caller chooses the host and the entry point
+		return "service"
 	case len(in["Authorization"]) > 0 && len(q.header["Authorization"]) == 0:
 		return "authorization"
 	case len(in["Cookie"]) > 0 && q.rules.Cookies == perigee.CookiesBypass && !slices.Contains(q.rules.Keyed, "Cookie"):

@@ -92,6 +92,19 @@ func fetched(p *Proxy, method, target string, fields ...string) *httptest.Respon
 	return rec
 }
 
+func TestServiceBindingCannotFillTheCacheOfClients(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p, _, w := cachedProxy(t, perigee.Cache{Headers: []string{"*"}}, "Cache-Control", "max-age=60")
+		w.change(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		r := request("GET", "/x", nil)
+		r.Header.Set(HeaderService, "{}")
+		send(p, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
+		synctest.Wait()
+		equal(t, "a client's response", fetched(p, "GET", "/x").Body.String(), "answer 2")
+		equal(t, "a client that sends the header", fetched(p, "GET", "/x", HeaderService, "{}").Body.String(), "answer 2")
+	})
+}
+
 func TestCacheServesFreshResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Etag", `"v1"`, "Cache-Tag", "a")

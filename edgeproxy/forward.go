@@ -145,7 +145,7 @@ func (v *requestState) rootCause(ctx context.Context, err error) error {
 
 // timedOutOnBody reports whether limits.timeout expired while the attempt was waiting for the request body.
 func (v *requestState) timedOutOnBody(ctx context.Context, err error) bool {
-	return v.body != nil && v.stallGuard.waitingForBody() && (exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout)
+	return v.body != nil && v.isWaitingForClientBody() && (exceededLimit(err, nil) == LimitTimeout || exceededLimit(context.Cause(ctx), nil) == LimitTimeout)
 }
 
 // tryFirstCandidate sends the request to the first candidate, skipping nodes that another request is probing after

@@ -2,6 +2,7 @@ package edgeproxy
 
 import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 )
 
 // A function with the default timeout may keep its client waiting, because the runtime stops runaway code by its CPU time. The
@@ -32,7 +33,7 @@ func (v *requestState) hasHung() bool {
 
 // clientIsWaiting reports whether the client is present and has done its part. Any goroutine may call it.
 func (v *requestState) clientIsWaiting() bool {
-	if v.stallGuard.writing.Load() || v.stallGuard.waitingForBody() {
+	if v.stallGuard.writing.Load() || v.isWaitingForClientBody() {
 		return false
 	}
 	if !v.stallGuard.isHTTP1 || v.clientSession == nil {
@@ -43,6 +44,13 @@ func (v *requestState) clientIsWaiting() bool {
 		return established
 	}
 	return v.body == nil || v.body.bytesRead.Load() == v.clientRequest.ContentLength
+}
+
+// isWaitingForClientBody reports whether the client owes a part of its body. A function that waits for the answer to an RPC call
+// keeps the body open, but owes nothing.
+func (v *requestState) isWaitingForClientBody() bool {
+	isSession := v.targetFunction != nil && rpcsession.Is(v.clientRequest.Header)
+	return !isSession && v.stallGuard.waitingForBody()
 }
 
 // hasClients reports whether any client waits for the fill. Each of them has its own timeout.

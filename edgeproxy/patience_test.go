@@ -47,6 +47,16 @@ func TestPatientRequestEndsOnlyWhenItsClientStalls(t *testing.T) {
 	})
 }
 
+func TestOnlyAFunctionMayKeepTheBodyOfAnRPCSessionOpen(t *testing.T) {
+	for _, target := range []*Target{nil, {}} {
+		header := http.Header{HeaderService: {"{}"}, "Content-Type": {"application/vnd.perigee.rpc"}}
+		v := &requestState{targetFunction: target, clientRequest: &http.Request{Header: header}}
+		v.stallGuard.readDeadliner = ignoredDeadline{}
+		v.stallGuard.beforeRead(true, time.Minute)
+		equal(t, "the silence is excused", v.clientIsWaiting(), target != nil)
+	}
+}
+
 type ignoredDeadline struct{}
 
 func (ignoredDeadline) SetReadDeadline(time.Time) error { return nil }

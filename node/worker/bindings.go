@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/storage/pagefile"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/internal/sys/ratelimit"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -27,7 +28,8 @@ type bindings struct {
 	files          *pagefile.Service
 	queueTransport func(*perigee.Revision, http.RoundTripper) http.RoundTripper
 	egress         *egress.Egress
-	guestCache     guestcache.Cache // for the Cache API of source programs
+	guestCache     guestcache.Cache   // for the Cache API of source programs
+	rateLimiter    *ratelimit.Limiter // separate from the gateway's, whose keys a guest must not displace
 }
 
 func newBindings(cfg Config) *bindings {
@@ -41,6 +43,7 @@ func newBindings(cfg Config) *bindings {
 		files:          cfg.Files,
 		queueTransport: cfg.queueTransport,
 		egress:         cfg.Egress,
+		rateLimiter:    ratelimit.New(),
 	}
 }
 

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/host/egress"
@@ -71,6 +72,11 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	res, h, err := l.ensureLoaded(ctx, fn, rev, w)
 	if err != nil {
 		return res, err
+	}
+	if !h.rev.Manifest.RPCSessions && rpcsession.Is(r.Header) {
+		signalAccepted(w)
+		rpcsession.Decline(w)
+		return res, nil
 	}
 	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { signalAccepted(w) })
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net/http/httptest"
 	"testing"
 
 	"github.com/perigee-edge/perigee"
@@ -41,5 +42,18 @@ func TestGatewayIsToldWhyGuestFailed(t *testing.T) {
 	}
 	if err := l.translateError("x", io.EOF); err != io.EOF {
 		t.Errorf("another error: %v", err)
+	}
+}
+
+// During a rollout or a split, the caller's node may expect another revision.
+func TestOlderBundleNeverGetsAnRPCSession(t *testing.T) {
+	s := newSingle(t)
+	rev := s.deploy(s.pack("a", guest("ran"), perigee.Policy{}))
+	w, r := httptest.NewRecorder(), httptest.NewRequest("POST", "/", nil)
+	r.Header.Set(edgeproxy.HeaderService, "{}")
+	r.Header.Set("Content-Type", "application/vnd.perigee.rpc")
+	_, err := s.local.Invoke(t.Context(), s.View().Desired.Functions["a"], rev.ID, w, r)
+	if err != nil || w.Body.Len() > 0 || w.Header().Get(edgeproxy.HeaderService) != "declined" {
+		t.Errorf("got %v, the body %q and the error %v", w.Header(), w.Body, err)
 	}
 }

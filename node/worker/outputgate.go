@@ -6,6 +6,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/host/guestlimit"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
@@ -24,7 +25,7 @@ func isUnfencedWrite(m *perigee.Manifest, r *http.Request) bool {
 	case service == "blob.internal":
 		return m.Blobs[name].Store != "" || m.Blobs[name].Function != ""
 	}
-	return service != "queue.internal"
+	return service != "queue.internal" && r.URL.Host != guestlimit.Host
 }
 
 // gateRequest waits until a guest's request may leave, and returns one whose streamed body waits too. If writes is set, both

@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/host/guestlimit"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
@@ -53,6 +54,9 @@ var guestServices = []guestService{
 			return nil
 		}
 		return inProcess{bs.guestCache.Handler(rev.Manifest.Name + "/" + string(rev.ID))}
+	}},
+	{guestlimit.Host, notCounted, func(bs *bindings, rev *perigee.Revision, _ *guestTransports) http.RoundTripper {
+		return inProcess{guestlimit.Handler(bs.rateLimiter, rev.Manifest.Name)}
 	}},
 	{"files.assets.internal", notCounted, func(_ *bindings, rev *perigee.Revision, t *guestTransports) http.RoundTripper {
 		if rev.Manifest.Source == "" || t.staticFiles == nil {

@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"strings"
 
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -23,6 +24,10 @@ type Limits struct {
 }
 
 func defaultLimits() Limits { return Limits{Open: 16, Total: 1000, Bytes: 1 << 30} }
+
+// sessionsPerPlace times Limits.Open RPC sessions may be open beside the other requests, because programs rarely dispose their
+// stubs. internal/lang/js/runtime/exchange.ts has the same number.
+const sessionsPerPlace = 2
 
 // The errors that functions return to the guest.
 const (
@@ -49,6 +54,7 @@ type Call struct {
 	sqlCount        uint32 // those of them that went to a database, which fuel limits instead of Limits.Total
 	firstDescriptor uint32 // the handles of nonblocking requests count from here; 0 until there is one
 	renewedAt       uint32 // the requests that counted towards Limits.Total before the last call of Renew
+	openSessions    int    // the exchanges that are RPC sessions
 	bodyBytes       int64
 	lastError       string // text of the last error
 }
@@ -81,6 +87,9 @@ func (c *Call) Close() {
 func (c *Call) closeExchange(handle uint32) {
 	x := c.exchanges[handle]
 	delete(c.exchanges, handle)
+	if x.isSession {
+		c.openSessions--
+	}
 	x.close()
 }
 
@@ -91,7 +100,7 @@ func (c *Call) checkCanSend() error {
 		c.Trap("cannot send a request in a start function: move the call into the handler")
 	case c.sender == nil:
 		return notAllowedError{}
-	case len(c.exchanges) >= c.Limits.Open:
+	case len(c.exchanges)-min(c.openSessions, sessionsPerPlace*c.Limits.Open) >= c.Limits.Open:
 		return limitError(fmt.Sprintf("the limit of %d open outbound requests is reached: close some before sending more", len(c.exchanges)))
 	case int(c.requestCount-c.sqlCount-c.renewedAt) >= c.Limits.Total:
 		return limitError(fmt.Sprintf("at most %d outbound requests are allowed per invocation", c.Limits.Total))
@@ -107,7 +116,12 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	if c.requestCount++; r.URL != nil && strings.HasSuffix(r.URL.Host, ".sql.internal") {
 		c.sqlCount++
 	}
+	isSession := rpcsession.Is(r.Header)
+	if isSession {
+		c.openSessions++
+	}
 	x := startExchange(ctx, cancel, c.sender, r, body)
+	x.isSession = isSession
 	c.exchanges[c.requestCount] = x
 	return x
 }
@@ -202,7 +216,8 @@ type exchange struct {
 
 	resp                  *http.Response
 	err                   error
-	formattedResponseHead string   // formatted status line and headers, set on first use
+	formattedResponseHead string // formatted status line and headers, set on first use
+	isSession             bool
 	sawEOF                bool     // the response body was read to EOF
 	streams               *streams // nil unless the request is nonblocking
 }

@@ -269,6 +269,23 @@ func TestOutboundRequestsAboveCountOrByteLimitFail(t *testing.T) {
 	}
 }
 
+func TestRPCSessionsHaveBoundedPlacesOfTheirOwn(t *testing.T) {
+	g := newGuest(t, t.Context(), sender(func(*http.Request) (*http.Response, error) { return response(""), nil }))
+	g.Limits.Open = 1
+	const plain = "POST http://a.internal/\n"
+	const session = plain + "X-Perigee-Service: {}\nContent-Type: application/vnd.perigee.rpc\n"
+	for i, want := range []int64{1, 2, 3, Limited} {
+		if got := g.send(session, 0, 0); got != want {
+			t.Errorf("session %d: got %d, want %d", i, got, want)
+		}
+	}
+	g.do("close", 1)
+	g.do("close", 2)
+	if g.send(plain, 0, 0) != 4 || g.send(plain, 0, 0) != Limited {
+		t.Error("other requests do not have exactly one place")
+	}
+}
+
 // The guest is aborted too.
 func TestCancelledRequestAbortsBlockedCalls(t *testing.T) {
 	wait := sender(func(r *http.Request) (*http.Response, error) {

@@ -1,0 +1,20 @@
+// Package rpcsession recognizes the requests that carry an RPC session of a service binding. The body of such a request stays
+// open for as long as the call and its stubs last, so no part of a node may wait for its end. The messages are described in
+// internal/lang/js/rpc/frames.ts.
+package rpcsession
+
+import "net/http"
+
+const (
+	mediaType     = "application/vnd.perigee.rpc"
+	serviceHeader = "X-Perigee-Service" // gateways strip it from the requests of clients
+)
+
+// Is reports whether the headers are those of a session.
+func Is(h http.Header) bool { return h[serviceHeader] != nil && h.Get("Content-Type") == mediaType }
+
+// Decline responds in place of a revision without Manifest.RPCSessions. The caller then sends a call that passes only data.
+func Decline(w http.ResponseWriter) {
+	w.Header().Set(serviceHeader, "declined")
+	w.WriteHeader(http.StatusNoContent)
+}
