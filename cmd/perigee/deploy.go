@@ -242,6 +242,9 @@ func (d *deployCommand) build(ctx context.Context, p *admin.Person, name string,
 	if err := checkWranglerStores(ctx, stderr, p, built); err != nil {
 		return nil, nil, err
 	}
+	if notice := built.IsolationNotice(); notice != "" {
+		fmt.Fprintf(stderr, "note: %s\n", notice)
+	}
 	if hint := built.LocalReadsHint(); hint != "" {
 		fmt.Fprintf(stderr, "hint: %s\n", hint)
 	}

@@ -21,6 +21,8 @@ type runtimeConfig struct {
 	BindingsAreGlobals bool           `json:"globals,omitempty"`
 	Private            bool           `json:"private,omitempty"`
 	RoutePrefix        string         `json:"routePrefix,omitempty"`
+	ServiceStubs       bool           `json:"serviceStubs,omitempty"`
+	CallerHeaders      bool           `json:"callerHeaders,omitempty"`
 	Lambda             lambdaConfig   `json:"lambda"`
 	Vercel             map[string]any `json:"vercel,omitzero"`
 
@@ -49,6 +51,7 @@ const (
 	bindObject      = "object"
 	bindQueue       = "queue"
 	bindService     = "service"
+	bindRateLimit   = "ratelimit"
 	bindJSON        = "json"
 	bindSecret      = "secret"
 	bindUnsupported = "unsupported"
@@ -64,6 +67,7 @@ var bindingTypes = map[string]struct{ module, declaration string }{
 	bindObject:      {"namespaces", "Perigee.DurableObjectNamespace"},
 	bindQueue:       {"producer", "Perigee.Queue"},
 	bindService:     {"service", "Perigee.Service"},
+	bindRateLimit:   {"ratelimit", "Perigee.RateLimit"},
 	bindJSON:        {"variables", "unknown"},
 	bindSecret:      {"variables", "Perigee.Secret"},
 	bindUnsupported: {"variables", "never"},
@@ -193,6 +197,7 @@ func (p *Project) describeTriggers() {
 func (p *Project) finalRuntimeConfig() runtimeConfig {
 	m, config := p.Manifest, p.jsRuntimeConfig
 	config.Name = m.Name
+	config.ServiceStubs, config.CallerHeaders = defaults.ServiceStubs.AppliesTo(m), defaults.CallerHeaders.AppliesTo(m)
 	config.SessionTransactions = len(m.SQL) > 0 && defaults.SessionTransactions.AppliesTo(m)
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
@@ -212,6 +217,9 @@ func (p *Project) bundlerPlatformOptions() source.Platform {
 	m, platform, config := p.Manifest, p.platform, p.finalRuntimeConfig()
 	for _, b := range config.Bindings {
 		platform.Modules = append(platform.Modules, bindingTypes[b.Type].module)
+		if b.Type == bindService && config.ServiceStubs { // a router passes handshakes on without mentioning them
+			platform.Modules = append(platform.Modules, "websocket-fetch")
+		}
 	}
 	if !defaults.PlatformUserAgent.AppliesTo(m) {
 		platform.Modules = append(platform.Modules, "host-user-agent")

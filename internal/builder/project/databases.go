@@ -3,13 +3,11 @@ package project
 import (
 	"cmp"
 	"fmt"
-	"path/filepath"
 	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/builder/advice"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
@@ -58,17 +56,6 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		}
 		m.SQL[name] = d
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: d1.Binding, Type: bindD1, Resource: name})
-	}
-	return nil
-}
-
-// prismaEnginePattern matches the WebAssembly modules of Prisma Client.
-var prismaEnginePattern = regexp.MustCompile(`query_(compiler|engine)\w*_bg[\w.]*\.wasm`)
-
-// prismaWarnings warns about Prisma Client, whose first query would otherwise fail without naming the cause.
-func prismaWarnings(inputs []string) []string {
-	if i := slices.IndexFunc(inputs, prismaEnginePattern.MatchString); i >= 0 {
-		return []string{fmt.Sprintf("Prisma Client cannot run, because %s needs WebAssembly inside JavaScript: use Drizzle, Kysely or plain SQL, or %s", filepath.Base(inputs[i]), advice.Container)}
 	}
 	return nil
 }

@@ -13,9 +13,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
 )
 
-// deleteAlarmCompatDate is the compatibility date from which storage.deleteAll also deletes the alarm.
-const deleteAlarmCompatDate = "2026-02-24"
-
 // applyWranglerObjects declares the classes of Durable Objects. The tables of perigee.toml add to them and take precedence.
 func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 	m := p.Manifest
@@ -70,8 +67,7 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 	}
 	if len(objects) > 0 {
 		m.Objects = objects
-		p.jsRuntimeConfig.DeleteAllKeepsAlarm = slices.Contains(c.CompatibilityFlags, "delete_all_preserves_alarm") ||
-			c.CompatibilityDate < deleteAlarmCompatDate && !slices.Contains(c.CompatibilityFlags, "delete_all_deletes_alarm")
+		p.jsRuntimeConfig.DeleteAllKeepsAlarm = !c.Has(wrangler.DeleteAllDeletesAlarm)
 	}
 	return nil
 }

@@ -79,7 +79,7 @@ func (p *Project) packCode(ctx context.Context, progress io.Writer, finish func(
 	if err != nil {
 		return nil, err
 	}
-	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes, prismaWarnings(program.Inputs), p.procfileWarnings())
+	archive.Notes = slices.Concat(p.warnings, archive.Notes, program.Notes, p.procfileWarnings())
 	return archive, nil
 }
 
@@ -104,6 +104,11 @@ func (p *Project) bundle(ctx context.Context, progress io.Writer) (*source.Progr
 		return nil, err
 	}
 	m.FeatureLevel = max(m.FeatureLevel, program.FeatureLevel)
+	m.RPCSessions = program.AnswersServiceCalls() && defaults.ServiceStubs.AppliesTo(m)
+	program.Notes = append(program.Notes, webAssemblyWarnings(program.Inputs)...)
+	if p.signalWarning != "" && program.ListensToRequestSignal() {
+		program.Notes = append(program.Notes, p.signalWarning)
+	}
 	if zone := m.Env["TZ"]; !slices.Contains([]string{"", "UTC", ":UTC", "Etc/UTC", "UTC0", "GMT"}, zone) {
 		program.Notes = append(program.Notes, fmt.Sprintf("the variable TZ has no effect, because local time is always UTC: pass timeZone: %q to Intl and the toLocaleString methods", zone))
 	}

@@ -56,6 +56,7 @@ type Project struct {
 	platform            source.Platform
 	jsRuntimeConfig     runtimeConfig
 	webSocketBinaryType string // the default in a Worker; "" for other programs
+	signalWarning       string // applies if the program listens to request.signal
 	warnings            []string
 	wranglerMigrations  map[string]migrationFiles // by database; the manifest cannot always name the directory
 	r2Stores            []string                  // the blob stores that stand for Wrangler's R2 buckets
@@ -64,6 +65,7 @@ type Project struct {
 	migratedClasses     []string                  // the classes of Durable Objects that only Wrangler's migrations declare
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
+	choosesIsolation     bool  // perigee.toml has the key isolation
 	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key
 }
 
@@ -186,6 +188,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	isWritten := func(key string) bool { return doc.Has(key) || doc.Has("environments."+o.Environment.Name+"."+key) }
 	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
 		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
+		p.choosesIsolation = isWritten("isolation")
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
 		if p.realDir, err = realPath(dir); err != nil || m.Container == nil && m.Wasm != "" && m.Source == "" {

@@ -22,9 +22,6 @@ import (
 const (
 	defaultWorkersBatchSize = 10
 	defaultWorkersRetries   = 3
-	jsonMessagesCompatDate  = "2024-03-18" // from this compatibility date, queue messages are JSON by default
-	navigationCompatDate    = "2025-04-01" // from this compatibility date, not_found_handling applies to browser navigations
-	blobMessagesCompatDate  = "2026-03-17" // from this compatibility date, binary WebSocket messages are Blobs by default
 )
 
 // applyWrangler completes the project from a Wrangler configuration. file is the entry point if nothing else names one.
@@ -32,7 +29,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	m := p.Manifest
 	p.warnings = append(p.warnings, c.Warnings...)
 	p.entryFile = cmp.Or(p.entryFile, p.relativeToProject(c.File, c.Main), file)
-	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerBindings, p.applyWranglerTriggers} {
+	for _, apply := range []func(*wrangler.Config) error{p.checkWranglerNames, p.applyWranglerEnvironment, p.applyWranglerPages, p.applyWranglerAssets, p.applyWranglerBuild, p.applyWranglerVariables, p.applyWranglerDatabases, p.applyWranglerBlobStores, p.applyWranglerObjects, p.applyWranglerRateLimits, p.applyWranglerBindings, p.applyWranglerTriggers} {
 		if err := apply(c); err != nil {
 			return fmt.Errorf("%s: %w", c.File, err)
 		}
@@ -79,10 +76,11 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		}
 	}
 	o.Modules, o.HasWranglerConfig = append(o.Modules, "callee", "status-text"), true
-	if p.webSocketBinaryType = "arraybuffer"; slices.Contains(c.CompatibilityFlags, "websocket_standard_binary_type") ||
-		c.CompatibilityDate >= blobMessagesCompatDate && !slices.Contains(c.CompatibilityFlags, "no_websocket_standard_binary_type") {
+	p.webSocketBinaryType = "arraybuffer"
+	if c.Has(wrangler.BlobMessages) {
 		p.webSocketBinaryType = "blob"
 	}
+	p.signalWarning = c.RequestSignalWarning(m.Wrangler.Ignore)
 	o.Define, o.Alias, o.KeepNames, o.TSConfig = c.Define, c.Alias, c.KeepNames, p.relativeToProject(c.File, c.TSConfig)
 	for _, rule := range c.Rules {
 		for _, glob := range rule.Globs {
@@ -102,8 +100,7 @@ func (p *Project) applyWranglerAssets(c *wrangler.Config) error {
 	a := &p.Manifest.Assets
 	a.HTMLHandling = cmp.Or(a.HTMLHandling, c.Assets.HTMLHandling, defaultHTMLHandling)
 	a.NotFoundHandling = cmp.Or(a.NotFoundHandling, c.Assets.NotFoundHandling)
-	a.NoNavigation = slices.Contains(c.CompatibilityFlags, "assets_navigation_has_no_effect") ||
-		c.CompatibilityDate < navigationCompatDate && !slices.Contains(c.CompatibilityFlags, "assets_navigation_prefers_asset_serving")
+	a.NoNavigation = !c.Has(wrangler.AssetNavigation)
 	p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: cmp.Or(c.Assets.Binding, assetsBinding), Type: bindAssets})
 	switch patterns, isList := c.Assets.RunWorkerFirst.([]any); {
 	case a.RunWorkerFirst != nil:
@@ -195,7 +192,7 @@ func (p *Project) applyWranglerBindings(c *wrangler.Config) error {
 			return fmt.Errorf("queues.producers: the binding %s sends to %q, which this Worker does not consume: name the consuming function in perigee.toml, as in wrangler.queues.%[2]s = \"FUNCTION\"", q.Binding, q.Queue)
 		}
 		b := binding{Name: q.Binding, Type: bindQueue, Resource: address, DelaySeconds: q.DeliveryDelay}
-		if c.CompatibilityDate != "" && c.CompatibilityDate < jsonMessagesCompatDate && !slices.Contains(c.CompatibilityFlags, "queues_json_messages") {
+		if c.CompatibilityDate != "" && !c.Has(wrangler.JSONMessages) {
 			b.Props = map[string]any{"contentType": "v8"}
 		}
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, b)

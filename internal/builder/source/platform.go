@@ -123,6 +123,16 @@ func (p *Program) ContainsWord(word string) bool {
 	return containsWord(programText(p.unadaptedScript), word)
 }
 
+var requestSignalPattern = regexp.MustCompile(`req(uest)?\d*(\.raw)?\.signal\??\.(addEventListener|onabort)\b`)
+
+// ListensToRequestSignal reports whether the program appears to wait for the abort event of a request.
+func (p *Program) ListensToRequestSignal() bool {
+	return requestSignalPattern.Match(programText(p.unadaptedScript))
+}
+
+// AnswersServiceCalls reports whether the program has the receiving side of service bindings.
+func (p *Program) AnswersServiceCalls() bool { return p.hasModule("js/platform/callee.ts") }
+
 // BindingDeclarations returns the TypeScript declarations of the bindings and handlers, in the namespace Perigee.
 func BindingDeclarations() string {
 	text, _ := lang.JavaScript.ReadFile("js/platform/api.d.ts") // reading an embedded file cannot fail

@@ -16,7 +16,6 @@ var unsupportedBindings = map[string]struct{ product, alternative string }{
 	"ai":                        {"Workers AI", "use the Workers AI REST API"},
 	"vectorize":                 {"Vectorize", "use Vectorize's REST API"},
 	"workflows":                 {"Workflows", "use a queue"},
-	"ratelimits":                {"Rate Limiting", "use [limits.rate]"},
 	"site":                      {"Workers Sites", "use assets"},
 	"text_blobs":                {"text blobs", "import the file"},
 	"data_blobs":                {"data blobs", "import the file"},
@@ -59,6 +58,7 @@ var knownKeys = strict.Table{
 	"r2_buckets":            strict.Table{"binding bucket_name preview_bucket_name jurisdiction remote": strict.Accepted},
 	"hyperdrive":            strict.Table{"binding id localConnectionString": strict.Accepted},
 	"services":              strict.Table{"binding service environment entrypoint props remote": strict.Accepted},
+	"ratelimits":            strict.Table{"name namespace_id": strict.Accepted, "simple": strict.Table{"limit period": strict.Accepted}},
 	"triggers":              strict.Table{"crons": strict.Accepted},
 	"durable_objects":       strict.Table{"bindings": strict.Table{"name class_name script_name environment": strict.Accepted}},
 	"migrations": strict.Table{

@@ -49,6 +49,7 @@ type Config struct {
 	R2Buckets    []R2Bucket                  `json:"r2_buckets"`
 	Hyperdrive   []Binding                   `json:"hyperdrive"`
 	Services     []Service                   `json:"services"`
+	RateLimits   []RateLimit                 `json:"ratelimits"`
 	Queues       Queues                      `json:"queues"`
 	Triggers     struct{ Crons []string }    `json:"triggers"`
 
@@ -153,6 +154,7 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 	if err := selectEnvironment(keys, environment); err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
+	moveUnsafeRateLimits(keys)
 	if err := c.checkKeys(keys, ignore, generated); err != nil {
 		return nil, err
 	}
@@ -163,6 +165,7 @@ func Load(dir, environment string, ignore []string) (*Config, error) {
 	if err := strict.DecodeJSONC(file, text, c); err != nil {
 		return nil, err
 	}
+	c.checkFlags(ignore)
 	for i, s := range c.Services {
 		if s.Environment != "" && s.Environment != defaultServiceEnvironment {
 			c.Services[i].Service += "-" + s.Environment

@@ -59,6 +59,9 @@ func (d *session) tryDeploy(ctx context.Context) error {
 		return err
 	}
 	servePrivateLocally(d.Stderr, m, !d.examplePrinted)
+	if notice := p.IsolationNotice(); notice != "" && !d.examplePrinted {
+		fmt.Fprintf(d.Stderr, "note: %s\n", notice)
+	}
 	if d.Command == nil || len(m.SQL) == 0 { // tests need their empty databases migrated, but an external one is not ours to change
 		skipRelease(d.Stderr, m, !d.examplePrinted)
 	}

@@ -36,4 +36,17 @@ check_calls
 step "they call each other on the upgraded node"
 upgrade_after TERM ams
 check_calls
+
+# deploy_service BINARY FUNCTION OTHER builds and deploys a function with a service binding to OTHER.
+deploy_service() {
+	mkdir -p "$2"; cp "$HERE/testdata/fn/$FOURTH/calls/service.js" "$2"
+	jq -n --arg name "$2" --arg other "$3" '{name: $name, main: "service.js", services: [{binding: "OTHER", service: $other}]}' > "$2/wrangler.json"
+	retry run_program "$1" --config ams/node.toml --key operator.key deploy "$2" --rollout all --timeout 9m
+}
+
+step "an old bundle and one with the newest defaults call each other through service bindings"
+deploy_service "$old" first second; deploy_service "$NEW" second first
+for function in first second; do
+	expect "5 tea RangeError https://shop.example/a" curl -sSf -m 60 -H "Host: $function.fn.example.com" "http://${IP[ams]}:8080/call"
+done
 finish

@@ -1,19 +1,11 @@
 // cloudflare:workers
 import '../platform/callee.ts';
-import { entrypointClass } from '../platform/entry.ts';
 import { waitUntil } from '../runtime/background.ts';
-import type { Context } from '../runtime/dispatch.ts';
-import { env, type Env } from '../runtime/env.ts';
+import { env } from '../runtime/env.ts';
 
-export { DurableObject, loopback as exports, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub } from '../rpc/classes.ts';
+export { DurableObject, loopback as exports, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint } from '../rpc/classes.ts';
 export { tracing } from '../platform/tracing.ts';
 export { env, waitUntil };
-
-export class WorkerEntrypoint {
-  static readonly [entrypointClass] = true;
-
-  constructor(readonly ctx: Context, readonly env: Env) {}
-}
 
 // Frameworks export subclasses of these even if no binding uses them, so only creating an instance fails.
 function unsupported(feature: string): () => never {

@@ -347,6 +347,11 @@ declare namespace Perigee {
     fetch(input: Request | URL | string, init?: RequestInit): Promise<Response>;
   }
 
+  interface RateLimit {
+    /** Counts a call for the key on this node. success is false if the call exceeds the limit. */
+    limit(options: { key: string }): Promise<{ success: boolean }>;
+  }
+
   /** Another function. Every property other than fetch is an RPC method. */
   type Service = Fetcher & Record<string, (...args: unknown[]) => Promise<unknown>>;
 

@@ -1,37 +1,43 @@
 // Receives calls from the service bindings of other functions.
-import { notImplemented } from '../rpc/classes.ts';
-import { rareHeader, type Context, type Handler } from '../runtime/dispatch.ts';
-import { env } from '../runtime/env.ts';
-import { deserialize, serialize } from './clone.ts';
+import { loopback } from '../rpc/classes.ts';
+import { logException } from '../runtime/console.ts';
+import { rareHeader } from '../runtime/dispatch.ts';
 import { config } from './config.ts';
-import { adapters, isEntrypoint, methodOf, notFound } from './entry.ts';
+import { adapters, notFound } from './entry.ts';
+import { entrypointCallee, exportEntrypoints, fetchHandlerOf } from './entrypoints.ts';
+import { describeError } from './remote-error.ts';
+import { decodeHeader, encodeHeader, isAddressHeader, serviceHeader, type ServiceCall } from './service-call.ts';
+import { answerWithData } from './service-data.ts';
+import { answerSession } from './service-session.ts';
 
-/** Holds a ServiceCall in a request, and the outcome of an RPC in its response. Gateways strip it from client requests. */
-export const serviceHeader = 'x-perigee-service';
-
-export interface ServiceCall {
-  entrypoint?: string;
-  props?: Record<string, unknown>;
-  /** For fetch(): the origin of the URL that the caller used. */
-  origin?: string;
-  /** For RPC: the method or property. */
-  member?: string;
-}
-
-const reserved = ['fetch', 'scheduled', 'queue', 'connect', 'email', 'tail'];
-
-adapters.callee = (next, program) => (request, env, ctx) => {
-  const header = rareHeader(request, serviceHeader);
-  if (!header) return config.private && !request.headers.has('perigee-trigger') ? notFound() : next(request, env, ctx);
-  const { entrypoint = 'default', props = {}, origin, member }: ServiceCall = JSON.parse(decodeURIComponent(header));
-  ctx.props = props;
-  if (member !== undefined) return answerCall(program[entrypoint], member, request, ctx);
-  const handler = entrypoint === 'default' ? next : (methodOf(program[entrypoint], 'fetch') as Handler | undefined);
-  if (!handler) throw new TypeError(`the entrypoint ${entrypoint} is not exported or has no fetch() handler`);
-  const restored = new Request(origin + callerPath(new URL(request.url)), request);
-  restored.headers.delete(serviceHeader);
-  return handler(restored, env, ctx);
+adapters.callee = (next, program) => {
+  exportEntrypoints(program);
+  return (request, env, ctx) => {
+    ctx.exports = loopback;
+    const header = rareHeader(request, serviceHeader);
+    if (!header) return config.private && !request.headers.has('perigee-trigger') ? notFound() : next(request, env, ctx);
+    const call = decodeHeader(header) as ServiceCall;
+    const { entrypoint = 'default', props = {}, member } = call;
+    ctx.props = props;
+    if (call.session) return answerSession(entrypointCallee(program[entrypoint], () => ctx), request);
+    if (member !== undefined) return answerWithData(program[entrypoint], member, request, ctx);
+    const respond = () => (entrypoint === 'default' ? next : fetchHandlerOf(program, entrypoint))(callerRequest(request, call), env, ctx);
+    return call.rejects ? reportingExceptions(respond) : respond();
+  };
 };
+
+/** Returns the request as the caller has made it. */
+function callerRequest(request: Request, { origin, addresses, cf }: ServiceCall): Request {
+  const restored = new Request(origin + callerPath(new URL(request.url)), request);
+  const { headers } = restored;
+  headers.delete(serviceHeader);
+  if (!config.callerHeaders || !addresses) return restored;
+  headers.delete('x-forwarded-host');
+  headers.delete('x-forwarded-proto');
+  headers.set('host', new URL(restored.url).host);
+  for (const [name, value] of addresses) if (isAddressHeader(name)) headers.set(name, value);
+  return cf ? Object.assign(restored, { cf }) : restored;
+}
 
 /** Removes the path of the function's first route, which the gateway puts before the path of every internal call. */
 function callerPath({ pathname, search }: URL): string {
@@ -39,19 +45,18 @@ function callerPath({ pathname, search }: URL): string {
   return (pathname.startsWith(prefix) ? pathname.slice(prefix.length) : pathname) + search;
 }
 
-async function answerCall(exported: unknown, member: string, request: Request, ctx: Context): Promise<Response> {
-  const reply = (outcome: string, value: unknown) => Response.json(serialize(value), { headers: { [serviceHeader]: outcome } });
-  try {
-    return reply('returned', await invoke(exported, member, deserialize(await request.json()) as unknown[] | undefined, ctx));
-  } catch (e) {
-    return reply('threw', e);
-  }
-}
+/** The name and the message of an exception are cut to this length, so that they fit into a header. */
+const maxExceptionLength = 1000;
 
-// Only members of the class are exposed. Instance properties, such as env, stay private.
-function invoke(exported: unknown, member: string, args: unknown[] | undefined, ctx: Context): unknown {
-  if (!isEntrypoint(exported)) throw new TypeError('The RPC receiver is not an exported class that extends WorkerEntrypoint.');
-  if (!(member in exported.prototype) || member in Object.prototype || reserved.includes(member)) throw notImplemented(member);
-  const instance = new exported(ctx, env);
-  return args ? (instance[member] as (...args: unknown[]) => unknown)(...args) : instance[member];
+/** The log line and the status make the request count as failed, as for any uncaught exception. */
+async function reportingExceptions(respond: () => Response | Promise<Response>): Promise<Response> {
+  try {
+    const response = await respond();
+    if (!response?.status) throw new TypeError("Incorrect type for Promise: the Promise did not resolve to 'Response'.");
+    return response;
+  } catch (error) {
+    logException(error);
+    const description = describeError(error).map((text) => text.slice(0, maxExceptionLength));
+    return new Response(null, { status: 500, headers: { [serviceHeader]: encodeHeader(description) } });
+  }
 }

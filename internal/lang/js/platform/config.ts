@@ -12,6 +12,10 @@ export interface Config {
   private?: boolean;
   /** The path of the first route, unless the gateway strips it. */
   routePrefix?: string;
+  /** The program's service bindings have the RPC of Durable Objects, pass WebSockets, and reject if the callee throws. */
+  serviceStubs?: boolean;
+  /** A request from a service binding has the address headers and the cf of the caller's request. */
+  callerHeaders?: boolean;
   lambda?: {
     handler?: string;
     http?: '1.0' | '2.0' | 'off';
@@ -39,8 +43,8 @@ export interface Config {
 
 export interface Binding {
   name: string;
-  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'queue' | 'service' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
-  /** A bucket, a database, a class's key in the manifest, a function, or a queue as QUEUE or QUEUE.FUNCTION. */
+  type: 'assets' | 'kv' | 'd1' | 'r2' | 'object' | 'queue' | 'service' | 'ratelimit' | 'json' | 'secret' | 'hyperdrive' | 'unsupported';
+  /** A bucket, a database, a class's key in the manifest, a function, the URL of a rate limit, or a queue as QUEUE or QUEUE.FUNCTION. */
   resource: string;
   /** The default delay of a queue's messages, in seconds. */
   delay?: number;

@@ -1,20 +1,17 @@
 // Bindings to classes of Durable Objects: namespaces and stubs. Also connects RPC to the objects that the program runs.
 import { host, prepare } from '../host.ts';
 import { DurableObjectId } from '../objects/id.ts';
-import { objectMember, serveCall } from '../rpc/call.ts';
-import { DurableObject, isExposed, loopback, rpc, ServiceStub } from '../rpc/classes.ts';
-import { localStub, type Main } from '../rpc/session.ts';
-import { dispose, follow } from '../rpc/stub.ts';
-import type { Target } from '../runtime/channel.ts';
-import { Content } from '../web/content.ts';
-import { state } from '../web/define.ts';
-import type { Request as WebRequest } from '../web/request.ts';
-import { isSource } from '../web/source.ts';
+import { remoteMember, serveCall } from '../rpc/call.ts';
+import { DurableObject, loopback, ServiceStub } from '../rpc/classes.ts';
+import type { Main } from '../rpc/session.ts';
+import { invokeInstance } from '../rpc/stub.ts';
+import { openChannel, type Target } from '../runtime/channel.ts';
 import { bind, config } from './config.ts';
-import { adapters, isEntrypoint } from './entry.ts';
+import { adapters } from './entry.ts';
+import { exportEntrypoints } from './entrypoints.ts';
 import { fetchObject } from './object-fetch.ts';
 import { objectHooks, reportFailure } from './object.ts';
-import { redirectOf } from './redirect.ts';
+import { followRedirects } from './redirect.ts';
 
 const idFromName = prepare<string>('objectid.fromName');
 
@@ -103,18 +100,7 @@ class DurableObjectStub {
   }
 
   async fetch(input: RequestInfo | URL, init?: RequestInit): Promise<Response> {
-    let request = new Request(input, init);
-    for (let redirects = 0; ; redirects++) {
-      const fields = (request as unknown as WebRequest)[state];
-      const payload = fields.content?.take();
-      if (payload !== undefined) fields.content = new Content(payload);
-      const response = await fetchObject(this.#target, request);
-      if (payload !== undefined && !isSource(payload)) fields.content = new Content(payload); // a stream is not kept for a redirect
-      const next = redirectOf(request, response, redirects);
-      if (!next) return response;
-      await response.arrayBuffer();
-      request = next;
-    }
+    return followRedirects(new Request(input, init), (request) => fetchObject(this.#target, request));
   }
 
   connect(): never {
@@ -126,40 +112,27 @@ class DurableObjectStub {
     Object.setPrototypeOf(this.prototype, new Proxy(Object.create(ServiceStub.prototype) as object, {
       get(object, key, stub: object) {
         const isLocal = typeof key === 'symbol' || key in object || key === 'then' || key === 'toJSON' || !(#target in stub);
-        return isLocal ? Reflect.get(object, key, stub) : objectMember(stub.#target, key);
+        return isLocal ? Reflect.get(object, key, stub) : remoteMember(openChannel, stub.#target, key);
       },
     }));
   }
 }
-
-const reserved = new Set(['fetch', 'connect', 'alarm', 'webSocketMessage', 'webSocketClose', 'webSocketError', 'dup', 'constructor']);
 
 function invoke(object: object, path: string[], args: unknown[] | undefined): unknown {
   if (!(object instanceof DurableObject)) {
     throw new TypeError('The receiving Durable Object does not support RPC, because its class was not declared with `extends DurableObject`. ' +
       'In order to enable RPC, make sure your class extends the special class `DurableObject`, which can be imported from the module "cloudflare:workers".');
   }
-  if (reserved.has(path[0])) throw new TypeError(`'${path[0]}' is a reserved method and cannot be called over RPC.`);
-  if (!args || path.length > 1 || !isExposed(object, path[0])) return follow(object, path, args);
-  const member: unknown = Reflect.get(object, path[0]);
-  if (typeof member !== 'function') throw new TypeError(`"${path[0]}" is not a function.`);
-  return Reflect.apply(member, object, args);
+  return invokeInstance(object, path, args);
 }
 
 for (const name in config.namespaces) loopback[name] = new DurableObjectNamespace(name);
 
 adapters.objects = (next, program) => {
-  for (const [name, value] of Object.entries(program)) {
-    if (Object.hasOwn(loopback, name)) {
-      if (typeof value !== 'function') throw new TypeError(`the export ${name} must be a class, because the configuration declares it as a Durable Object`);
-    } else if (name === 'default' || isEntrypoint(value)) {
-      Object.defineProperty(loopback, name, {
-        get() {
-          throw new TypeError(`Perigee supports only Durable Objects in ctx.exports: use a service binding to call ${name}`);
-        },
-      });
-    }
+  for (const name in config.namespaces) {
+    if (typeof program[name] !== 'function') throw new TypeError(`the export ${name} must be a class, because the configuration declares it as a Durable Object`);
   }
+  exportEntrypoints(program);
   return (request, env, ctx) => {
     ctx.exports = loopback;
     return next(request, env, ctx);
@@ -170,7 +143,5 @@ objectHooks.exports = loopback;
 objectHooks.createId = ({ className, id, name }) => new DurableObjectId(config.namespaces![className], id, name);
 let main: Main | undefined; // an instance has one object
 objectHooks.serveCall = (object, first, channel) => serveCall((main ??= { invoke: invoke.bind(undefined, object), failed: reportFailure }), first, channel);
-rpc.createStub = localStub;
-if (!('dispose' in Symbol)) Object.defineProperty(Symbol, 'dispose', { value: dispose });
 
 bind('object', ({ resource }) => new DurableObjectNamespace(resource));

@@ -13,6 +13,7 @@ import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
 import { immutableResponse, Response as WebResponse } from '../web/response.ts';
 import { toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
 import { attach, readyStates, unconnected, WebSocket, workerBinaryType } from '../web/websocket.ts';
+import { describeError, remoteError } from './remote-error.ts';
 
 /** The text of a body, the length of one that follows, which is -1 if it is unknown, or null if there is none. */
 type BodyField = string | number | null;
@@ -140,13 +141,6 @@ export function fetchObject(target: Target, given: Request): Promise<Response> {
   });
 }
 
-const errorClasses: Record<string, ErrorConstructor | undefined> = { Error, EvalError, RangeError, ReferenceError, SyntaxError, TypeError, URIError };
-
-function remoteError(name: string, message: string): Error {
-  const known = Object.hasOwn(errorClasses, name) ? errorClasses[name] : undefined;
-  return Object.assign(known ? new known(message) : new Error(`${name}: ${message}`), { remote: true });
-}
-
 /** Returns the caller's end of a socket. The host keeps its messages until it is accepted or returned in a response. */
 function socketOf(channel: Channel): WebSocket {
   channel.release();
@@ -191,8 +185,7 @@ export async function serveFetch(server: FetchServer, first: string, channel: Ch
     if (download) await (channel.open ? sendBody(channel, download, true) : download.cancel());
   } catch (error) {
     server.failed(error);
-    const [name, message] = error instanceof Error ? [error.name, error.message] : ['Error', `${error}`];
-    channel.send(JSON.stringify([0, `${name}`, `${message}`] satisfies ResponseHead), true);
+    channel.send(JSON.stringify([0, ...describeError(error)] satisfies ResponseHead), true);
   } finally {
     body?.fail(new TypeError("Can't read from request stream after response has been sent."));
   }

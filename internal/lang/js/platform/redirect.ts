@@ -1,10 +1,29 @@
 // Redirects from a service or a Durable Object, which are followed through the same binding, whichever host they name.
+import { Content } from '../web/content.ts';
+import { state } from '../web/define.ts';
+import type { Request as WebRequest } from '../web/request.ts';
 import { isRedirect } from '../web/response.ts';
+import { isSource } from '../web/source.ts';
 
 const maxRedirects = 20;
 
+/** Sends a request, and those that its redirects ask for. Only with keepsStreams does a streamed body stay in memory for that. */
+export async function followRedirects(request: Request, send: (request: Request) => Promise<Response>, keepsStreams = false): Promise<Response> {
+  for (let redirects = 0; ; redirects++) {
+    const fields = (request as unknown as WebRequest)[state];
+    const payload = fields.content?.take();
+    if (payload !== undefined) fields.content = new Content(payload);
+    const response = await send(keepsStreams && request.redirect === 'follow' && isSource(payload ?? null) ? request.clone() : request);
+    if (payload !== undefined && !isSource(payload)) fields.content = new Content(payload);
+    const next = redirectOf(request, response, redirects);
+    if (!next) return response;
+    await response.arrayBuffer();
+    request = next;
+  }
+}
+
 /** Returns the next request, or undefined if the response is final. The request's body must be unused, if it is needed again. */
-export function redirectOf(request: Request, response: Response, redirects: number): Request | undefined {
+function redirectOf(request: Request, response: Response, redirects: number): Request | undefined {
   const { status } = response;
   const location = isRedirect(status) && request.redirect === 'follow' && response.headers.get('location');
   if (!location) return undefined;

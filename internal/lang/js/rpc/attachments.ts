@@ -18,7 +18,7 @@ type Directory = [before: number, size: number | number[]][];
 /** Byte strings and long texts stay in the JSON up to this total size. */
 export const maxInlineBytes = 4 << 20;
 /** The limit of a channel (socket.MaxMessage). */
-const maxMessageBytes = 32 << 20;
+export const maxMessageBytes = 32 << 20;
 const markerSize = 4;
 /** A multiple of 3 and 4, so that each piece of base64 stands alone. */
 const pieceSize = 3 << 16;
@@ -49,7 +49,7 @@ export class Attachments {
     if (text && text.length <= maxMessageBytes) return text;
     const binary = this.write(Form.Binary, head, gaps);
     if (binary.length <= maxMessageBytes) return binary;
-    throw new Error(`Serialized RPC arguments or return values are limited to 32MiB, but the size of this value was: ${binary.length} bytes.`);
+    throw tooLarge(binary.length);
   }
 
   private write(form: Form, head: unknown[], gaps: string[]): ByteParts {
@@ -70,6 +70,8 @@ export class Attachments {
     return new ByteParts([new Uint8Array(markerSize).fill(form), line, ...parts], form === Form.Text);
   }
 }
+
+export const tooLarge = (size: number): Error => new Error(`Serialized RPC arguments or return values are limited to 32MiB, but the size of this value was: ${size} bytes.`);
 
 const sum = (sizes: number[]): number => sizes.reduce((total, size) => total + size, 0);
 

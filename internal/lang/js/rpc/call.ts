@@ -1,12 +1,14 @@
-// Both sides of a call to a Durable Object. Most calls pass only data, and need no Session, which would double their cost.
+// Both sides of a call to an object or a service. Most calls pass only data, and need no Session, which would double their cost.
 // Such a call is ".METHOD\nARGUMENTS", and its answer "=RESULT". Either side continues with a Session when it needs one,
 // in which the call has the ID 1.
+import type { ByteParts } from '../host.ts';
 import { decode, encode } from '../platform/clone.ts';
-import { openChannel, type Channel, type Message, type Target } from '../runtime/channel.ts';
+import type { Message, Receiver } from '../runtime/channel.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
 import { untraced } from '../runtime/untraced.ts';
 import { ignore } from '../web/source.ts';
 import { maxInlineBytes } from './attachments.ts';
+import type { Link } from './link.ts';
 import { callMain, Session, type Main } from './session.ts';
 import { callable, dispose, Member, Result } from './stub.ts';
 
@@ -34,13 +36,17 @@ function encodeData(value: unknown): string {
 const noArguments = encode([]);
 const nothingToDispose = { value: ignore, configurable: true, writable: true };
 
-/** Returns a method or property of an object. Here and below, a literal costs a fraction of a derived class's constructor. */
-export function objectMember(target: Target, name: string): object {
-  return new Proxy(callable, { __proto__: ObjectMember.prototype, target, name } as ProxyHandler<object>);
+/** Begins a call with its first message. */
+export type Open<Target> = (target: Target, first: Message | ByteParts, receiver: Receiver) => Link;
+
+/** Returns a method or property of a target. Here and below, a literal costs a fraction of a derived class's constructor. */
+export function remoteMember<Target>(open: Open<Target>, target: Target, name: string): object {
+  return new Proxy(callable, { __proto__: RemoteMember.prototype, open, target, name } as ProxyHandler<object>);
 }
 
-class ObjectMember extends Member {
-  declare private readonly target: Target;
+class RemoteMember extends Member {
+  declare private readonly open: Open<unknown>;
+  declare private readonly target: unknown;
 
   apply(_target: object, _this: unknown, args: unknown[]): unknown {
     const { name } = this;
@@ -48,7 +54,7 @@ class ObjectMember extends Member {
     if (!text) return this.invoke([], args).proxy();
     const call = { __proto__: DataCall.prototype } as unknown as DataCall;
     try {
-      call.channel = openChannel(this.target, `.${name}\n${text}`, call);
+      call.link = this.open(this.target, `.${name}\n${text}`, call);
     } catch (error) {
       call.reject(error);
     }
@@ -56,12 +62,12 @@ class ObjectMember extends Member {
   }
 
   invoke(path: string[], args: unknown[] | undefined): Result {
-    return callMain((first, receiver) => openChannel(this.target, first, receiver), [this.name, ...path], args);
+    return callMain((first, receiver) => this.open(this.target, first, receiver), [this.name, ...path], args);
   }
 }
 
 class DataCall extends Result {
-  declare channel: Channel;
+  declare link: Link;
 
   message(data: Message, last: boolean): void {
     if (data[0] !== '=') return this.startSession().message(data, last);
@@ -79,21 +85,21 @@ class DataCall extends Result {
   }
 
   private startSession(): Session {
-    const session = new Session(this.channel);
+    const session = new Session(this.link);
     session.adoptCall(this);
-    return (this.channel.receiver = session);
+    return (this.link.receiver = session);
   }
 }
 
-/** Answers the first message of a channel. */
-export function serveCall(main: Main, first: Message, channel: Channel): void {
-  if (first[0] !== '.') return (channel.receiver = new Session(channel, main)).message(first, false);
+/** Answers the first message of a link. */
+export function serveCall(main: Main, first: Message, link: Link): void {
+  if (first[0] !== '.') return (link.receiver = new Session(link, main)).message(first, false);
   const at = (first as string).indexOf('\n');
   let outcome: unknown;
   try {
     const args = first.slice(at + 1) as string;
     outcome = main.invoke([first.slice(1, at) as string], args === noArguments ? [] : (decode(args) as unknown[]));
-    if (typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && sendData(channel, outcome)) return;
+    if (typeof (outcome as Promise<unknown> | undefined)?.then !== 'function' && sendData(link, outcome)) return;
   } catch (error) {
     outcome = Promise.reject(error);
   }
@@ -101,16 +107,16 @@ export function serveCall(main: Main, first: Message, channel: Channel): void {
   holdEventUntil(promise);
   let session: Session | undefined;
   const startSession = (): Session => {
-    if (!session) (channel.receiver = session = new Session(channel, main)).adoptAnswer(promise);
+    if (!session) (link.receiver = session = new Session(link, main)).adoptAnswer(promise);
     return session;
   };
-  channel.receiver = { message: (data, last) => startSession().message(data, last), close: (error) => startSession().close(error) };
-  void untraced(() => promise.then((value) => void (session || sendData(channel, value) || startSession()), () => void startSession()));
+  link.receiver = { message: (data, last) => startSession().message(data, last), close: (error) => startSession().close(error) };
+  void untraced(() => promise.then((value) => void (session || sendData(link, value) || startSession()), () => void startSession()));
 }
 
 /** Sends a result and returns true, unless it needs a Session. That sends a Uint8Array as it is. */
-function sendData(channel: Channel, value: unknown): boolean {
+function sendData(link: Link, value: unknown): boolean {
   const text = typeof value === 'object' && value !== null && (value instanceof Uint8Array || dispose in value) ? '' : encodeData(value);
-  if (text) channel.send(`=${text}`, true);
+  if (text) link.send(`=${text}`, true);
   return text !== '';
 }

@@ -1,4 +1,6 @@
 // The base classes of cloudflare:workers whose instances can be called remotely.
+import { entrypointClass } from '../platform/entry.ts';
+import type { Context } from '../runtime/dispatch.ts';
 import type { Env } from '../runtime/env.ts';
 
 /** An instance of a subclass is passed by reference: the receiver gets a stub. */
@@ -8,16 +10,21 @@ export class DurableObject {
   constructor(readonly ctx: unknown, readonly env: Env) {}
 }
 
-/** The value of ctx.exports: a namespace for each class of Durable Objects. */
+export class WorkerEntrypoint {
+  static readonly [entrypointClass] = true;
+
+  constructor(readonly ctx: Context, readonly env: Env) {}
+}
+
+/** The value of ctx.exports: a namespace for each class of Durable Objects, and a stub for each entry point. */
 export const loopback: Record<string, unknown> = {};
 
-/** platform/namespaces.ts registers here, so that programs without Durable Objects do not contain the protocol. */
+/** session.ts registers here, because it imports this module. */
 export const rpc: { createStub?(target: unknown): RpcStub } = {};
 
 export class RpcStub {
   constructor(target: unknown) {
-    if (!rpc.createStub) throw new TypeError('Perigee supports RPC stubs only in programs with Durable Objects: see docs/start/migrate.md');
-    return rpc.createStub(target);
+    return rpc.createStub!(target);
   }
 }
 
@@ -32,7 +39,7 @@ export class RpcPromise {
   }
 }
 
-/** A member of a remote object. It is a Function because the methods of a service binding have call, apply and bind. */
+/** A member of a remote object. It is a Function because those of platform/service-data.ts have call, apply and bind. */
 export class RpcProperty extends Function {
   constructor() {
     super(illegalConstructor());

@@ -1,17 +1,19 @@
-// The RPC protocol. Each call to a Durable Object has a channel of its own, and most end with its answer (call.ts).
+// The RPC protocol. Each call to an object or a service has a link of its own, and most end with its answer (call.ts).
 // A session that passes stubs or streams stays open for their calls, in both directions, until all are disposed.
 //
 // A text message is a Head as JSON, then a line break and a value from platform/clone.ts. A binary message answers a
 // call with a Uint8Array: the call's ID as a little-endian uint32, then the bytes. With a marker in place of the ID, it is a
 // message with attachments (attachments.ts). Deployed programs contain their side of the protocol and call each other, so it may
 // be extended but never changed.
-import { ByteParts, concatBytes } from '../host.ts';
+import { ByteParts } from '../host.ts';
 import { decode, encode, type DecodeOptions } from '../platform/clone.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { logException } from '../runtime/console.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
 import type { Bytes } from '../web/source.ts';
 import { Attachments, isMarker, unpack } from './attachments.ts';
+import { rpc } from './classes.ts';
+import { LocalLink, type Link } from './link.ts';
 import { dispose, disposeOf, follow, handlerOf, isPlainObject, Result, Stub, type Remote } from './stub.ts';
 import { describe, revive, type Description } from './values.ts';
 
@@ -39,11 +41,6 @@ const idSize = 4;
 const upgradeNotice = '2["attachment: deploy both functions again to pass a value of this size"]';
 
 type Attached = DecodeOptions['attached'];
-
-interface Link {
-  send(message: Message | ByteParts, last: boolean): unknown;
-  close(): void;
-}
 
 /** The object with which a session begins. */
 export interface Main {
@@ -314,16 +311,13 @@ export function callMain(open: (first: Message | ByteParts, receiver: Receiver) 
 }
 
 /** Returns a stub for an object of this program. Its calls copy their values and are asynchronous, like all others. */
-export function localStub(target: unknown): object {
+function localStub(target: unknown): object {
   if (typeof target !== 'function' && (typeof target !== 'object' || target === null)) throw new TypeError('RpcStub can only wrap objects and functions.');
-  const linkTo = (other: () => Session): Link => ({
-    send(message) {
-      const copy = message instanceof ByteParts ? (concatBytes(message.parts) as Bytes) : message;
-      queueMicrotask(() => other().message(copy, false));
-    },
-    close: () => queueMicrotask(() => other().close(undefined)),
-  });
-  const caller: Session = new Session(linkTo(() => callee));
-  const callee: Session = new Session(linkTo(() => caller), { invoke() {}, failed() {} });
+  const near = new LocalLink();
+  const far = new LocalLink(near);
+  const caller = (near.receiver = new Session(near));
+  const callee = (far.receiver = new Session(far, { invoke() {}, failed() {} }));
   return new Stub(caller.import(callee.export(target))).proxy();
 }
+
+rpc.createStub = localStub;

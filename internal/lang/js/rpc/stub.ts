@@ -1,10 +1,11 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
 import { newResolvers, untraced } from '../runtime/untraced.ts';
-import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub } from './classes.ts';
+import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint } from './classes.ts';
 
 /** The bundler's translation of `using` falls back to the same symbol. */
 export const dispose: symbol = Symbol.dispose ?? Symbol.for('Symbol.dispose');
+if (!('dispose' in Symbol)) Object.defineProperty(Symbol, 'dispose', { value: dispose });
 
 /** Something whose members can be called. */
 export interface Callee {
@@ -171,6 +172,17 @@ export function disposeOf(value: unknown): void {
   (value as Record<symbol, (() => void) | undefined> | null | undefined)?.[dispose]?.();
 }
 
+const reserved = new Set(['fetch', 'connect', 'alarm', 'webSocketMessage', 'webSocketClose', 'webSocketError', 'dup', 'constructor']);
+
+/** Is follow for the instance with which a session begins: a Durable Object or a WorkerEntrypoint. */
+export function invokeInstance(object: object, path: string[], args: unknown[] | undefined): unknown {
+  if (reserved.has(path[0])) throw new TypeError(`'${path[0]}' is a reserved method and cannot be called over RPC.`);
+  if (!args || path.length > 1 || !isExposed(object, path[0])) return follow(object, path, args);
+  const member: unknown = Reflect.get(object, path[0]);
+  if (typeof member !== 'function') throw new TypeError(`"${path[0]}" is not a function.`);
+  return Reflect.apply(member, object, args);
+}
+
 /** Calls the member of a local value at a path, or reads it if there are no arguments. */
 export function follow(value: unknown, path: string[], args: unknown[] | undefined): unknown {
   let owner: unknown;
@@ -188,7 +200,7 @@ export function follow(value: unknown, path: string[], args: unknown[] | undefin
   return value;
 }
 
-const isTarget = (value: unknown): value is object => value instanceof DurableObject || value instanceof RpcTarget;
+const isTarget = (value: unknown): value is object => value instanceof DurableObject || value instanceof RpcTarget || value instanceof WorkerEntrypoint;
 
 export const isPlainObject = (value: unknown): value is object => typeof value === 'object' && value !== null && Object.getPrototypeOf(value) === Object.prototype;
 

@@ -24,7 +24,7 @@ export interface Context {
   waitUntil(promise: unknown): void;
   passThroughOnException(): void;
   props: Record<string, unknown>;
-  /** Only in a program with Durable Objects. */
+  /** Only in a Worker or a program with Durable Objects. */
   exports?: Record<string, unknown>;
 }
 

@@ -18,6 +18,9 @@ let maxOpen = 16;
 const maxBuffered = 4 << 20;
 
 const open = new Set<Exchange>();
+/** The RPC sessions that have places of their own, from the least recently used. The host allows this many for each of maxOpen. */
+const sessions = new Set<Exchange>();
+const sessionsPerPlace = 2;
 const queue = new Map<Exchange, () => void>();
 
 const postText = prepare<number>('http.postText');
@@ -26,7 +29,7 @@ const takeText = prepare<string | null>('http.takeText');
 /** The limit of a resident instance grows with its clients. */
 function hasPlace(): boolean {
   try {
-    if (open.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
+    if (open.size + sessions.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
   } catch {
     // Earlier releases have a fixed limit.
   }
@@ -65,9 +68,9 @@ export class Exchange implements Source {
 
   /** Fails the exchanges of an earlier request, which the host has canceled. */
   static failAll(): void {
-    if (open.size === 0) return;
+    if (open.size + sessions.size === 0) return;
     const reason = new TypeError('fetch failed: the request that started it has ended; await it, or pass it to ctx.waitUntil');
-    for (const exchange of [...queue.keys(), ...open]) exchange.fail(reason);
+    for (const exchange of [...queue.keys(), ...open, ...sessions]) exchange.fail(reason);
   }
 
   async send({ method, url, headers, payload, raw }: Outgoing): Promise<Incoming> {
@@ -132,6 +135,23 @@ export class Exchange implements Source {
     if (this.handle !== undefined) host('http.close', this.handle);
     queue.get(this)?.();
     queue.delete(this);
+    sessions.delete(this);
+    this.leavePlace();
+  }
+
+  /** Notes the use of an RPC session. Programs rarely dispose their stubs, so no other request may have to wait for its end. */
+  keepAsSession(): void {
+    if (this.closed) return;
+    sessions.delete(this);
+    sessions.add(this);
+    for (const oldest of sessions) {
+      if (sessions.size <= sessionsPerPlace * maxOpen) break;
+      oldest.fail(new Error(`more than ${sessionsPerPlace * maxOpen} calls had open stubs or streams, so this one was closed: dispose the stubs that you no longer need`));
+    }
+    this.leavePlace();
+  }
+
+  private leavePlace(): void {
     if (open.delete(this) && queue.size > 0) {
       const [[next, admit]] = queue;
       queue.delete(next);

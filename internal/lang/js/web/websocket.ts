@@ -41,6 +41,8 @@ export interface SocketState {
   closedLocally?: boolean;
   /** Set between the error event and the close event. */
   failed?: boolean;
+  /** Takes the response to the handshake, which precedes the open or error event. */
+  responded?: (json: string) => void;
   handlers: Record<string, EventListener | null>;
 }
 
@@ -181,7 +183,7 @@ function isValidCode(code: number, role: SocketState['role']): boolean {
   return (role !== 'client' || workerBinaryType !== undefined) && [1001, 1002, 1003, 1007, 1008, 1009, 1010, 1011, 1012, 1013, 1014].includes(code);
 }
 
-function connect(socket: WebSocket, address: unknown, { protocols = [], headers }: ClientOptions): void {
+export function connect(socket: WebSocket, address: unknown, { protocols = [], headers }: ClientOptions): void {
   const s = socket[state];
   const list = [protocols].flat().map(String);
   let url: URL;
@@ -196,7 +198,7 @@ function connect(socket: WebSocket, address: unknown, { protocols = [], headers 
   s.url = url.href;
   inRequest(async () => {
     if (s.readyState !== CONNECTING) throw new Error('the WebSocket was closed before it had connected');
-    attach(socket, host<number>('websocket.connect', s.url, list.join(), fields));
+    attach(socket, host<number>('websocket.connect', s.url, list.join(), fields, s.responded !== undefined));
   }).catch((error: Error) => {
     createTimer(() => (receive(socket, Kind.Error, error.message), closed(socket, abnormalClose, '')), 0, [], false);
   });
@@ -215,6 +217,9 @@ export function receive(socket: WebSocket, kind: number, data: string | Bytes): 
     closed(socket, Number(data.slice(0, at)), (data as string).slice(at + 1));
   } else if (kind === Kind.Error) {
     fail(socket, data as string);
+  } else if (s.responded && kind === Kind.Text) {
+    s.responded(data as string);
+    s.responded = undefined;
   } else if (kind !== Kind.Writable) {
     if (kind !== Kind.Open) dispatchMessage(socket, data);
     else if (s.readyState === CONNECTING) {

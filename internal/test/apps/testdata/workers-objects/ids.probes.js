@@ -58,12 +58,11 @@ export default {
   },
   'ctx.exports': async ({ ctx }) => [ctx.exports.Plain.idFromName('a').equals(PLAIN.idFromName('a')), await ctx.exports.Callee.getByName('a').same(1)],
   'a plain class has no RPC': () => outcome(() => fresh(PLAIN).method()),
-  'a class without fetch': () => outcome(() => fresh(CALLEE).fetch('http://x/'), (error) => /fetch\(\)/.test(error.message)),
+  'a class without fetch': () => outcome(() => fresh(env.CLOCK).fetch('http://x/'), (error) => /fetch\(\)/.test(error.message)),
 };
 
 export const unsupported = {
   'a jurisdiction without nodes': [() => PLAIN.jurisdiction('fedramp').getByName('a').fetch('http://x/'), /needs a running node/],
   'a unique ID in such a jurisdiction': [() => CALLEE.get(CALLEE.newUniqueId({ jurisdiction: 'fedramp' })).echo(), /needs a running node/],
   'an unknown jurisdiction': [() => PLAIN.jurisdiction('mars'), /unknown jurisdiction/],
-  'entry points in ctx.exports': [({ ctx }) => ctx.exports.default, /only Durable Objects/],
 };

@@ -1,4 +1,5 @@
-import { DurableObject, env, RpcStub, RpcTarget } from 'cloudflare:workers';
+// One table of probes runs against each kind of stub.
+import { DurableObject, env, exports, RpcStub, RpcTarget, WorkerEntrypoint } from 'cloudflare:workers';
 import { errorName, fresh, outcome, show, sleep, until } from './helpers.js';
 
 class Counter extends RpcTarget {
@@ -28,7 +29,7 @@ const failures = {
   text: () => 'only text', object: () => ({ code: 1 }),
 };
 
-export class Callee extends DurableObject {
+const withMethods = (Base) => class extends Base {
   log = [];
   arrow = () => 'own';
 
@@ -58,6 +59,28 @@ export class Callee extends DurableObject {
     for (const text of ['one', 'two']) await writer.write(new TextEncoder().encode(text));
     await writer.close();
   }
+
+  async fetch(request) {
+    const { pathname } = new URL(request.url);
+    if (pathname === '/throw') throw new RangeError('too far: é');
+    if (pathname === '/500') return new Response('chosen', { status: 500 });
+    if (pathname === '/moved') return Response.redirect('https://b.example/', 307);
+    if (pathname === '/refuse') return new Response('sign in', { status: 401, headers: { 'www-authenticate': 'Bearer' } });
+    if (pathname !== '/socket') return Response.json([request.url, Object.keys(addresses).map((name) => request.headers.get(name)), request.cf?.tenant, await request.text()]);
+    const [webSocket, server] = Object.values(new WebSocketPair());
+    server.accept();
+    server.addEventListener('message', ({ data }) => (data === 'bye' ? server.close(4001, 'done') : server.send(`${request.url} ${data}`)));
+    return new Response(null, { status: 101, webSocket, headers: { 'set-cookie': 'a=1' } });
+  }
+};
+
+const addresses = { host: 'shop.example', 'x-forwarded-host': 'www.example', 'x-forwarded-for': '192.0.2.1', 'x-real-ip': '192.0.2.2', 'x-forwarded-proto': 'https' };
+
+export class Callee extends withMethods(DurableObject) {}
+
+export class Service extends withMethods(WorkerEntrypoint) {
+  lasting() { return new (withMethods(RpcTarget))(); }
+  props() { return this.ctx.props; }
 }
 
 function produce(chunks, size, fails, log) {
@@ -72,10 +95,10 @@ function produce(chunks, size, fails, log) {
   });
 }
 
-const callee = () => fresh(env.CALLEE);
 const logOf = (stub, length) => until(async () => (await stub.recorded()).length >= length && stub.recorded());
 
-export default {
+/** A service has a new instance for each call, so the probes that need state get their stub from lasting. */
+const table = (callee, lasting = () => callee().lasting()) => ({
   async values() {
     const values = [
       undefined, null, -0, NaN, 2n ** 70n, 'a\0é😀\ud800', new Date(5), /a/gi, new Map([[{ a: 1 }, new Set([2])]]), Uint8Array.of(1, 2, 3).subarray(1),
@@ -97,7 +120,7 @@ export default {
     errorName(() => callee().echo(Promise.resolve())), errorName(() => callee().echo(callee().echo())),
   ]),
   async 'calls keep their order'() {
-    const stub = callee();
+    const stub = await lasting();
     await Promise.all(Array.from({ length: 50 }, (_, i) => stub.record(i)));
     return stub.recorded();
   },
@@ -131,7 +154,7 @@ export default {
     return [await callee().use(counter), await counter.add(), await (await callee().same(counter)).add(), await callee().relay().add(9), await (await callee().relay()).add(8)];
   },
   async disposal() {
-    const stub = callee();
+    const stub = await lasting();
     const counter = await stub.counter();
     const copy = counter.dup();
     counter[Symbol.dispose]();
@@ -147,7 +170,7 @@ export default {
     return [results, await logOf(stub, 4)];
   },
   async 'arguments are disposed after the call'() {
-    const [stub, log] = [callee(), []];
+    const [stub, log] = [await lasting(), []];
     await stub.use(new Counter(log));
     await until(() => log.length);
     await stub.keep((text) => text, false);
@@ -179,9 +202,39 @@ export default {
     const [text] = await Promise.all([new Response(readable).text(), callee().fill(writable)]);
     return text;
   },
+  async 'more undisposed stubs than concurrent requests'() {
+    const [stub, results] = [callee(), []];
+    for (let i = 0; i < 50; i++) results.push(await stub.counter().add(i));
+    return results;
+  },
+  async 'the head of a request'() {
+    const send = async (url, init) => (await callee().fetch(url, { method: 'POST', body: 'text', headers: addresses, ...init })).json();
+    return [await send('https://a.example/p?q', { cf: { tenant: 7 } }), await send('https://a.example/moved')];
+  },
+  'exceptions of fetch': () => Promise.all(['throw', '500'].map((path) => outcome(async () => (await callee().fetch(`http://x/${path}`)).status, (e) => [e.name, e.message]))),
+  async WebSockets() {
+    const open = (path) => callee().fetch(`http://x/${path}`, { headers: { upgrade: 'websocket' } });
+    const { status, headers, webSocket } = await open('socket');
+    webSocket.accept();
+    const ask = (text, type) => new Promise((resolve) => (webSocket.addEventListener(type, resolve), webSocket.send(text)));
+    const [{ data }, { code, reason }, refused] = [await ask('hi', 'message'), await ask('bye', 'close'), await open('refuse')];
+    return [status, headers.get('set-cookie'), data, code, reason, refused.status, refused.headers.get('www-authenticate'), await refused.text()];
+  },
+});
+
+const object = () => fresh(env.CALLEE);
+const stubs = { object: [object, object], service: [() => env.SELF], loopback: [() => exports.Service] };
+
+function forEachStub(probesOf) {
+  return Object.fromEntries(Object.entries(stubs).flatMap(([kind, args]) => Object.entries(probesOf(...args)).map(([name, probe]) => [`${kind}: ${name}`, probe])));
+}
+
+export default {
+  ...forEachStub(table),
+  props: async ({ ctx }) => [await ctx.exports.Service.props(), await ctx.exports.Service({ props: { at: 1 } }).props(), (await ctx.exports.default.fetch('http://x/probes')).status],
 };
 
-export const unsupported = {
+export const unsupported = forEachStub((callee) => ({
   connect: [() => callee().connect('a:1'), /does not support connect/],
-  WebSockets: [() => callee().echo(new WebSocketPair()[0]), /DataCloneError/],
-};
+  'a WebSocket as a value': [() => callee().echo(new WebSocketPair()[0]), /DataCloneError/],
+}));

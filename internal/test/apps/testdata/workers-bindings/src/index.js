@@ -30,6 +30,10 @@ const routes = {
     const [copy, ...values] = await env.ADMIN.echo(cycle, new Date(5), new Map([[1, [2n]]]), Uint16Array.of(300), undefined, { a: ['Date', NaN] });
     return [copy.self === copy, values.map(show), await env.ADMIN.role, await env.ADMIN.fail().catch(String), await env.ADMIN.env().catch(String)];
   },
+  async '/limit'() {
+    const results = await Promise.all([...'aaaaaab'].map((key) => env.TRIES.limit({ key }))); // enough for two of workerd's windows
+    return [results.some(({ success }) => !success), results.at(-1), await env.TRIES.limit({ key: 1 }).catch(() => 'rejected')];
+  },
   async '/send'() {
     await env.JOBS.send({ id: 1 });
     await env.JOBS.send('é', { contentType: 'text', delaySeconds: 1 });

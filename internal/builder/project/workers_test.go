@@ -1,0 +1,61 @@
+package project
+
+import (
+	"strings"
+	"testing"
+)
+
+func TestWorkerSettingsAreAppliedOrNamed(t *testing.T) {
+	const (
+		limit     = "name = 'TRIES'\nnamespace_id = '7'\nsimple = {limit = 2, period = 60}\n"
+		noWarning = "\n[]\nfiles"
+	)
+	for _, c := range []struct{ wrangler, manifest, imports, want string }{
+		{"[[ratelimits]]\n" + limit, "", "", `"feature_level":9`},
+		{"[[unsafe.bindings]]\ntype = 'ratelimit'\n" + limit, "", "", "namespace=7&limit=2&period=60"},
+		{"[[unsafe.bindings]]\ntype = 'other'\n" + limit, "", "", "TRIES needs unsafe bindings"},
+		{"[[ratelimits]]\nname = 'TRIES'\nnamespace_id = 7", "", "", "invalid rate of 0 calls"},
+		{"[[ratelimits]]\n" + limit, "wrangler.ignore = ['TRIES']", "", "the rate limit TRIES is off"},
+		{"compatibility_flags = ['nodejs_compat', 'enable_nodejs_fs_module', 'url_standard', 'delete_all_deletes_alarm']", "", "", noWarning},
+		{"compatibility_flags = ['enable_request_signal']", "", "", "request.signal does not abort"},
+		{"compatibility_date = '2026-12-01'", "", "", noWarning},
+		{"compatibility_date = '2026-12-01'", "", "export const f = (request) => request.signal.addEventListener('abort', f);", "compatibility_date implies"},
+		{"compatibility_flags = ['from_next_year']", "", "", "flag from_next_year is ignored"},
+		{"compatibility_flags = ['from_next_year']", "wrangler.ignore = ['from_next_year']", "", noWarning},
+		{"", "", "export { default as m } from './a.wasm';", "a.wasm cannot run"},
+		{"", "", "export { default as m } from './a.wasm?module';", "a.wasm cannot run"},
+		{"", "", "export { hash } from '@noble/hashes/argon2.js';", "Argon2 of @noble/hashes"},
+	} {
+		summary, script, err := describe(files{
+			"wrangler.toml": "main = 'index.js'\n" + c.wrangler, "perigee.toml": c.manifest, "index.js": c.imports + worker,
+			"a.wasm": "", "node_modules/@noble/hashes/argon2.js": "export function hash() {}",
+		}.write(t))
+		if err != nil {
+			summary = err.Error()
+		}
+		if !strings.Contains(summary+script, c.want) {
+			t.Errorf("%+v: got %s", c, summary)
+		}
+	}
+}
+
+func TestWorkersAreToldAboutIsolationUntilTheyChoose(t *testing.T) {
+	const main = "main = 'index.js'"
+	for _, c := range []struct {
+		files files
+		want  bool
+	}{
+		{files{"wrangler.toml": main}, true},
+		{files{"wrangler.toml": main, "perigee.toml": "isolation = 'request'"}, false},
+		{files{"wrangler.toml": "assets.directory = '.'"}, false},
+		{files{"index.js": worker}, false},
+	} {
+		p, err := Load(c.files.write(t), Options{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if notice := p.IsolationNotice(); (notice != "") != c.want {
+			t.Errorf("%v: got %q", c.files, notice)
+		}
+	}
+}
