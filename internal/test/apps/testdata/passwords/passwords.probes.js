@@ -1,5 +1,5 @@
-import * as noble from '@noble/hashes/scrypt.js';
-import * as noble1 from 'noble1/scrypt';
+import * as noble from 'noble2/scrypt.js';
+import * as noble1 from '@noble/hashes/scrypt';
 import argon2 from 'argon2';
 import bcrypt from 'bcrypt';
 import bcryptjs from 'bcryptjs';
