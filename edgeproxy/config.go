@@ -140,8 +140,10 @@ type Config struct {
 	CertDir string            // holds the web certificates and their keys; required for HTTPS
 
 	Receipt string // default receipt level: "full", "region" or "off"; if empty, "region", or "full" with Dev
-	Steer   string // highest steering level that functions may allow: "off", "prefer" or "force" (the default)
-	Dev     bool   // development mode
+	// ServerTiming acts as if every manifest had server_timing.
+	ServerTiming bool
+	Steer        string // highest steering level that functions may allow: "off", "prefer" or "force" (the default)
+	Dev          bool   // development mode
 
 	StallTimeout time.Duration // longest pause while a client sends or reads a body; default 60 s
 	IdleTimeout  time.Duration // how long a connection may wait for a request; default 2 min

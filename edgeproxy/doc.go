@@ -63,6 +63,7 @@
 //	Perigee-Hop-Start      "warm", "image" or "cold"
 //	Perigee-Hop-Fuel       instructions used, with ";partial" if the guest is still running; absent if not measured
 //	Perigee-Hop-Run        microseconds on the worker until the response header was written
+//	Perigee-Hop-Parts      that time in parts, as timeline.Encode writes them; a trailer updates it after a slow body
 //	Perigee-Hop-File       "1" if the response is a public file that pin_exempt lets the entry node keep
 //	Perigee-Hop-Refused    a perigee.RefuseCode, if rejected after acceptance but before the guest started
 //	Perigee-Hop-Fault      a Fault if the guest failed before responding, or "internal" if the node failed

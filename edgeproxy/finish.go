@@ -17,6 +17,9 @@ func (v *requestState) finishResponse() {
 	if v.receiptNeedsTrailer && v.response.status != http.StatusSwitchingProtocols && v.response.contentLength < 0 && !v.response.mustOmitBody {
 		v.response.Header()[http.TrailerPrefix+ReceiptHeader] = []string{v.receipt.Format(v.receiptLevel)}
 	}
+	if v.isInvokedByOwner() && v.upgrade == nil && v.response.contentLength < 0 && v.response.wireBytes > 0 && time.Since(v.response.headerAt) > slowBody {
+		v.response.Header()[http.TrailerPrefix+HeaderTiming] = v.encodeParts()
+	}
 	switch {
 	case v.response.headerErr != nil:
 		v.err = v.response.headerErr

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/idempotent"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -253,7 +254,9 @@ func (v *requestState) runLocal(ctx context.Context, c *placement.Candidate) err
 	if withRegion := v.meta.contextForGuest(ctx, v.fn, rev); withRegion != ctx {
 		ctx, out = withRegion, out.WithContext(withRegion)
 	}
-	result, err := v.proxy.cfg.Local.Invoke(ctx, v.fn, rev, &v.response, out)
+	v.timing.local = timeline.New(v.timing.attemptStart)
+	defer v.timing.local.Stop()
+	result, err := v.proxy.cfg.Local.Invoke(timeline.With(ctx, v.timing.local), v.fn, rev, &v.response, out)
 	v.endChildSpan(span, c.Node, err)
 	var hop *perigee.HopError
 	if errors.As(err, &hop) {
@@ -282,6 +285,7 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 	f = v.sendHedged(ctx, f, others)
 	defer f.release()
 	if f.err != nil {
+		v.timing.unanswered = time.Since(f.sentAt)
 		err := v.handleHopError(ctx, f.err, f.peerRequest)
 		if !isExplicitRejection(err) {
 			v.noteHopWrites(ctx, nil)
@@ -309,6 +313,8 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 	err := v.relayPeerResponse(f.targetNode.Node, f.resp, f.peerRequest)
 	if err == nil {
 		bookmark.From(ctx).AddText(bookmark.Written, f.resp.Trailer.Get(headerHopBookmarks))
+		v.timing.readParts(f.resp.Trailer)
+		v.timing.relayed = true
 	} else if v.response.headerWritten() { // the trailer is lost
 		v.noteHopWrites(ctx, nil)
 	}

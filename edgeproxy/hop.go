@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/gatewayvote"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -159,6 +160,9 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		w.bookmarks.AddText(bookmark.Received, m.bookmarks)
 		ctx = bookmark.With(ctx, w.bookmarks)
 	}
+	w.timeline = timeline.New(w.startedAt)
+	defer w.timeline.Stop()
+	ctx = timeline.With(ctx, w.timeline)
 	ctx = gatewayvote.With(m.contextForGuest(ctx, fn, m.revision), m.vote)
 	r = r.WithContext(ctx)
 	dropInternalHeaders(r.Header)
@@ -183,6 +187,9 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		}
 		if w.bookmarks != nil && !w.hasContentLength {
 			w.Header()[http.TrailerPrefix+headerHopBookmarks] = []string{w.bookmarks.Format(bookmark.Written)}
+		}
+		if w.wroteBody && time.Since(w.startedAt)-w.runTime > slowBody {
+			w.Header()[http.TrailerPrefix+headerHopParts] = w.encodeParts()
 		}
 		if err = w.headerErr; err == nil {
 			return outcomeServed
@@ -253,6 +260,10 @@ type hopResponseWriter struct {
 	hasContentLength bool
 	fuelNeedsTrailer bool // the fuel in the header is not final
 
+	timeline  *timeline.Timeline
+	runTime   time.Duration // until the header was written
+	wroteBody bool          // a trailer would keep the link from adding the length of an empty body
+
 	bookmarks *bookmark.Set // nil unless the entry node has asked for the request's writes
 
 	idleCtx             *idleContext // nil if there is no timeout
@@ -321,7 +332,8 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		}
 		h[headerHopFuel] = []string{fuel}
 	}
-	h[headerHopRunTime] = []string{strconv.FormatInt(time.Since(a.startedAt).Microseconds(), 10)}
+	h[headerHopParts], a.runTime = a.encodeParts(), time.Since(a.startedAt)
+	h[headerHopRunTime] = []string{strconv.FormatInt(a.runTime.Microseconds(), 10)}
 	if a.bookmarks != nil {
 		h[headerHopBookmarks] = []string{a.bookmarks.Format(bookmark.Written)}
 	}
@@ -349,6 +361,10 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	}
 }
 
+func (a *hopResponseWriter) encodeParts() []string {
+	return []string{timeline.Encode(a.timeline.AppendParts(make([]timeline.Part, 0, 8)))}
+}
+
 // switchProtocols turns the response into a bidirectional tunnel.
 func (a *hopResponseWriter) switchProtocols() {
 	a.upgraded = true
@@ -371,6 +387,7 @@ func (a *hopResponseWriter) Write(p []byte) (int, error) {
 	case a.upgraded:
 		return a.tunnel.Write(p)
 	}
+	a.wroteBody = true
 	n, err := writeInChunks(p, func(piece []byte) (int, error) {
 		defer a.idleCtx.markActive()
 		return a.w.Write(piece)

@@ -76,6 +76,7 @@ func TestWorkerServesForwardedRequest(t *testing.T) {
 	}
 	equal(t, "times", len(rec.Header()[headerHopRunTime]), 1)
 	rec.Header().Del(headerHopRunTime)
+	rec.Header().Del(headerHopParts)
 	equal(t, "header", fmt.Sprint(rec.Header()), "map[Perigee-Hop-Fuel:[7] Perigee-Hop-Start:[cold]]")
 	want := map[string]string{
 		"Perigee-Region": "fra", "Perigee-Entry-Region": "wdc", "Perigee-Client-Region": "wdc", "Perigee-Request-Id": "0123456789abcdef",

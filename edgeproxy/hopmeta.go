@@ -40,6 +40,7 @@ const (
 	headerHopStartKind  = "Perigee-Hop-Start"
 	headerHopFuel       = "Perigee-Hop-Fuel"
 	headerHopRunTime    = "Perigee-Hop-Run" // microseconds until the response header was written
+	headerHopParts      = "Perigee-Hop-Parts"
 	headerHopPublicFile = "Perigee-Hop-File"
 	headerHopRefused    = "Perigee-Hop-Refused"
 	headerHopFault      = "Perigee-Hop-Fault"

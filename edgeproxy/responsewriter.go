@@ -106,6 +106,9 @@ func (a *responseWriter) WriteHeader(status int) {
 	if s := a.request.formatServerTiming(); s != "" {
 		h[headerServerTiming] = append(slices.Clip(h[headerServerTiming]), s)
 	}
+	if a.request.isInvokedByOwner() {
+		h[HeaderTiming] = a.request.encodeParts()
+	}
 	if a.request.servesPreview() && !slices.Contains(h[headerRobotsTag], "noindex") { // a cached response has it already
 		h[headerRobotsTag] = append(slices.Clip(h[headerRobotsTag]), "noindex")
 	}

@@ -62,6 +62,7 @@ type requestState struct {
 	stallGuard          stallGuard
 	receipt             Receipt
 	timing              serverTiming
+	publishesParts      bool // Server-Timing has the parts of the request
 	earlyHints          *earlyHintsRelay
 	fileFill            *cacheFill // set if this request fetches a public file for the cache
 	cacheResult         string     // cache result; empty if the cache was not consulted
@@ -268,6 +269,8 @@ func (v *requestState) validateAndRoute() *errorResponse {
 // bindFunction assigns the request to a function and applies the function's receipt level.
 func (v *requestState) bindFunction(fn *perigee.Function) {
 	v.setFunction(v.view, fn)
+	// A calling function could pass the header on to its own clients.
+	v.publishesParts = (v.proxy.cfg.ServerTiming || v.fn.Live.Manifest.ServerTiming) && perigee.DepthFrom(v.clientRequest.Context()) == 0
 	if level := v.fn.Live.Manifest.Receipt; isValidReceiptLevel(level) {
 		v.receiptLevel = level
 	}

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // RequestSummary describes a finished request to Config.Observe. Like the access log, it has no query string, and no
@@ -34,6 +35,16 @@ type RequestSummary struct {
 	Failure *RequestFailure // nil unless the request was refused or failed
 
 	Within string // the group of regions that the summary must not leave, for a Durable Object with a jurisdiction
+
+	breakdown breakdown
+}
+
+// Timing returns the parts of the request's duration, in the format of HeaderTiming.
+func (s *RequestSummary) Timing() string {
+	if s.breakdown == (breakdown{}) {
+		return ""
+	}
+	return timeline.Encode(s.breakdown.parts(s.Duration))
 }
 
 // RequestFailure explains why a request was refused or failed.
@@ -54,7 +65,7 @@ func (v *requestState) summary(elapsed time.Duration) RequestSummary {
 	r := v.clientRequest
 	s := RequestSummary{
 		ID: v.meta.id, Started: v.startedAt, Duration: elapsed, Method: r.Method, Host: v.host, Status: v.response.status,
-		Bytes: v.response.wireBytes, Trigger: v.meta.triggerKind,
+		Bytes: v.response.wireBytes, Trigger: v.meta.triggerKind, breakdown: v.breakdown(elapsed),
 	}
 	if v.excludingResidencyRule == "" {
 		s.Path = r.URL.EscapedPath()

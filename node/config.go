@@ -81,6 +81,7 @@ type Config struct {
 	UnloadDelay  time.Duration // how long an unneeded revision stays on the node; 0 = 10 s
 	DrainTimeout time.Duration // time for in-flight requests to finish at shutdown; default 30 s
 	Receipt      string        // default detail level of the Perigee-Receipt response header: "full", "region" (default) or "off"
+	ServerTiming bool          // act as if every manifest had server_timing
 	Steer        string        // how far functions may let clients choose a region: "off", "prefer" or "force" (default)
 
 	// Disposable speeds up deploys in a cluster whose nodes share one process and are deleted with it. A deploy then

@@ -404,7 +404,7 @@ func (n *Node) initGateway() error {
 		MinBodyRate: n.cfg.MinBodyRate, CacheSize: n.cfg.CacheSize, DisableCompression: n.cfg.NoCompression,
 		Spans: spans, TraceSample: n.cfg.TraceSample, AccessLog: n.cfg.AccessLog, Observe: n.observeRequest, ProxyProtocol: n.cfg.ProxyProtocol,
 		Trusted: n.cfg.Trusted, RedirectHTTP: n.cfg.RedirectHTTP, DefaultHost: n.cfg.DefaultHost,
-		Receipt: n.cfg.Receipt, Steer: n.cfg.Steer, Logger: n.log, Metrics: edgeproxy.NewMetrics(n.metricsRegistry),
+		Receipt: n.cfg.Receipt, ServerTiming: n.cfg.ServerTiming, Steer: n.cfg.Steer, Logger: n.log, Metrics: edgeproxy.NewMetrics(n.metricsRegistry),
 	})
 	return err
 }

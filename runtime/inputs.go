@@ -5,7 +5,7 @@ import (
 	"io"
 	"net/http"
 
-	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi/socket"
 )
 
@@ -15,14 +15,15 @@ import (
 // inputBody reports the bytes of a request's body as inputs.
 type inputBody struct {
 	io.ReadCloser
-	scope *scope.Scope
+	q     *invocation
 	empty bool // its end is no news
 }
 
 func (b inputBody) Read(p []byte) (int, error) {
+	defer b.q.timeline.Begin(timeline.Transfer, "").End()
 	n, err := b.ReadCloser.Read(p)
 	if n > 0 || !b.empty {
-		b.scope.NoteInput()
+		b.q.scope.NoteInput()
 	}
 	return n, err
 }
@@ -51,6 +52,7 @@ func (q *invocation) resolver() socket.Resolver {
 	}
 	return func(ctx context.Context, recordType, name string) ([]string, error) {
 		defer q.scope.NoteInput()
+		defer q.timeline.Begin(timeline.Service, "dns").End()
 		return q.rev.resolve(ctx, recordType, name)
 	}
 }

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/abi/cgi"
 	"github.com/perigee-edge/perigee/runtime/abi/outbound"
@@ -59,13 +60,14 @@ type invocation struct {
 	scope            scope.Scope     // what services keep and compute for the guest
 	background       *backgroundWork // nil if the guest must stop when its client disconnects
 	cpuLimit         cpuLimit
+	timeline         *timeline.Timeline // set by run
 }
 
 func newInvocation(r *Runtime, rev *revision, i *sandbox.Instance, w http.ResponseWriter, req *http.Request) *invocation {
 	q := &invocation{runtime: r, rev: rev, dial: rev.dial, instance: i, writer: w, httpWasmFeatures: rev.httpWasmFeatures, started: time.Now()}
 	in := *req
 	if in.Body != nil && in.Body != http.NoBody {
-		in.Body = countingBody{inputBody{in.Body, &q.scope, in.ContentLength == 0}, &q.bytesIn}
+		in.Body = countingBody{inputBody{in.Body, q, in.ContentLength == 0}, &q.bytesIn}
 	}
 	q.exchange = &abi.Exchange{
 		Request: &in,
@@ -139,6 +141,8 @@ func (q *invocation) bindContext(ctx context.Context) context.Context {
 
 // run serves the request, initializing the instance first if it is new.
 func (q *invocation) run(ctx context.Context, next http.Handler) error {
+	q.timeline = timeline.From(ctx)
+	defer q.timeline.Enter(timeline.Start) // resetting the instance is the rest of the work
 	ctx = q.bindContext(q.instance.Begin(ctx, q.rev.fuelLimit))
 	q.limitCPU()
 	defer q.cpuLimit.end()
@@ -158,6 +162,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		}
 	}
 	q.initDuration = time.Since(q.started)
+	q.timeline.Enter(timeline.Compute)
 	err := q.rev.hooks.serve(ctx, q, q.asInput(next))
 	if ctx.Err() != nil && context.Cause(ctx) == errPreempted { // Its canceled calls must not pass for a complete response.
 		return errPreempted
@@ -170,6 +175,7 @@ func (q *invocation) run(ctx context.Context, next http.Handler) error {
 		return q.classifyError(ctx, err, "")
 	}
 	q.guestResponded = true
+	q.timeline.Enter(timeline.Waiting)
 	q.releaseCPU()
 	i.Yield() // Finish waits for the receiver, which may be another guest that needs the CPU time slice
 	err = q.exchange.Answer.Finish()
@@ -284,9 +290,11 @@ func (q *invocation) sleep(d time.Duration, wake <-chan struct{}) {
 		case <-gone:
 			q.sawDisconnect = true
 		case <-t.C:
+			q.timeline.Slept()
 			q.scope.NoteInput()
 		case <-wake:
 		case <-q.ctx.Done():
+			q.timeline.Slept()
 			x.Fail(context.Cause(q.ctx))
 		}
 	})

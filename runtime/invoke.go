@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
@@ -212,6 +213,8 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 			}
 		}()
 	}
+	spent := timeline.From(ctx)
+	spent.Enter(timeline.Start)
 	if rev.codeUnmapped.Load() {
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil { // acknowledge first, because waking is slow
 			return nil, err
@@ -226,6 +229,7 @@ func (r *Runtime) acquireInstance(ctx context.Context, rev *revision, w http.Res
 		if err := r.acknowledgeRequest(ctx, rev, w, req); err != nil {
 			return nil, err
 		}
+		defer spent.Enter(spent.Enter(timeline.Queue))
 		queued, cancel := context.WithDeadline(ctx, arrived.Add(queueLimit(ctx, arrived)))
 		defer cancel()
 		i, err = rev.module.WaitLong(queued) // It keeps its CPU slot, which bounds the number of such requests.

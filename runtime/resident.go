@@ -15,6 +15,7 @@ import (
 	websocket "github.com/perigee-edge/perigee/internal/host/socket"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/sandbox"
 )
 
@@ -72,9 +73,14 @@ type resident struct {
 func newResident(r *Runtime, rev *revision, i *sandbox.Instance, key, host string, lease mailbox.Lease) *resident {
 	s := &resident{runtime: r, rev: rev, key: key, lease: lease, busy: make(chan struct{}, 1), idle: make(chan struct{}, 1), ended: make(chan struct{})}
 	s.ctx, s.kill = context.WithCancelCause(context.WithoutCancel(lease.Context))
+	var timelines *timeline.Shared
+	if key != "" {
+		timelines = &timeline.Shared{}
+		s.ctx = timelines.Context(s.ctx)
+	}
 	s.mailbox = mailbox.New(mailbox.Config{
 		Budget: residentBudget{r, rev}, Outbound: rev.outboundTransport, Objects: rev.spec.Objects, Resident: true,
-		OnPost: func() { wake(s.busy) }, OnIdle: func() { wake(s.idle) },
+		OnPost: func() { wake(s.busy) }, OnIdle: func() { wake(s.idle) }, Timelines: timelines,
 	})
 	q := newInvocation(r, rev, i, discardWriter{}, &http.Request{Method: http.MethodOptions, Host: host, URL: &url.URL{Path: "/"}, Header: http.Header{}})
 	s.q, q.resident, q.mailbox = q, s, s.mailbox

@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -63,7 +64,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 	}
 	q := &residentRequest{binding: b, writer: &upgradeWriter{ResponseWriter: w}, started: time.Now(), result: Usage{Start: StartShared}}
 	q.answer = abi.NewAnswer(q.writer, req.Method, r.limits)
-	in := *req
+	in := *req.WithContext(timeline.With(req.Context(), timeline.From(ctx)))
 	if in.Body != nil && in.Body != http.NoBody {
 		in.Body = countingBody{in.Body, &q.bytesIn}
 	}

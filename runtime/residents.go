@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
 	websocket "github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -116,6 +117,7 @@ func (r *Runtime) post(ctx context.Context, rev *revision, b *mailbox.Binding, w
 	acquire := r.acquireHandshakeInstance
 	if b.Key != "" {
 		acquire = r.acquireSingleInstance
+		timeline.From(ctx).Enter(timeline.Start)
 	}
 	i, err := acquire(ctx, rev, w, req)
 	if err != nil {

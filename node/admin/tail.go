@@ -46,6 +46,21 @@ type Request struct {
 	Reason    string `json:"reason,omitempty"`    // the refusal or failure in plain words
 	Rule      string `json:"rule,omitempty"`      // the responsible setting, as written in the manifest
 	Hint      string `json:"hint,omitempty"`      // what to do about it
+
+	// Parts divides Millis, with the largest part first. Gateways before 0.6 leave it empty.
+	Parts []RequestPart `json:"parts,omitempty"`
+}
+
+// IsObjectEvent reports whether r is an event of a Durable Object. Such an event has the ID of the request that caused it,
+// but has passed through no gateway.
+func (r *Request) IsObjectEvent() bool { return r.Host == "" && r.Placement == "" && r.Node != "" }
+
+// RequestPart is the time that a request has spent on one thing.
+type RequestPart struct {
+	Kind   string  `json:"kind"`           // such as "compute" or "sql"; see docs/write/testing-and-debugging.md
+	Name   string  `json:"name,omitempty"` // the store, class, function or host that was called
+	Calls  int     `json:"calls,omitempty"`
+	Millis float64 `json:"ms"`
 }
 
 // TailQuery selects requests. A request must match every field that is set.
@@ -62,6 +77,10 @@ type TailQuery struct {
 
 	Last   int  // begin with up to this many of the most recent buffered requests; at most 1,000
 	Follow bool // stream new requests until the context is canceled
+
+	// Slowest makes Last select the slowest requests instead, and at most this many of each route. Nodes before 0.6 send
+	// their most recent ones.
+	Slowest int
 }
 
 // Values encodes the query as URL parameters.
@@ -69,6 +88,9 @@ func (q *TailQuery) Values() url.Values {
 	v := url.Values{
 		"function": {q.Function}, "status": q.Status, "method": q.Method, "path": {q.Path}, "region": {string(q.Region)},
 		"node": {string(q.Node)}, "min_duration": {q.MinDuration.String()}, "last": {strconv.Itoa(q.Last)},
+	}
+	if q.Slowest != 0 {
+		v.Set("slowest", strconv.Itoa(q.Slowest))
 	}
 	if q.Follow {
 		v.Set("follow", "1")
@@ -131,6 +153,8 @@ func (c *Client) Tail(ctx context.Context, q TailQuery, event func(TailEvent) er
 type RequestLookup struct {
 	// Request is nil if no node that responded still has the request, or if the key may not see its function.
 	Request *Request `json:"request,omitempty"`
+	// Events lists the failed events of the Durable Objects that the request called, oldest first.
+	Events []*Request `json:"events,omitempty"`
 	// Withheld is set instead of Request if a residency rule excludes the queried node. It says where to ask instead.
 	Withheld string         `json:"withheld,omitempty"`
 	Node     perigee.NodeID `json:"node,omitempty"`    // with Withheld: the node that has the request

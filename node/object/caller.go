@@ -2,6 +2,7 @@ package object
 
 import (
 	"context"
+	"sync/atomic"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
@@ -11,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/locality"
 	"github.com/perigee-edge/perigee/internal/storage/objectdb"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -75,10 +77,30 @@ func (c caller) Find(ctx context.Context, stub mailbox.Stub) (mailbox.Opener, er
 	head.client = clientregion.ForCall(ctx, v.Desired, t.Function)
 	head.callerTerm, _ = ctx.Value(termContextKey{}).(*term)
 	head.trip = trip{roundtrip.From(ctx).BeginObjectCall(), t.Function == c.manifest.Name && stub.Hint == ""}
+	spent := timeline.From(ctx)
 	return func(first mailbox.Frame, requestID string, from mailbox.Peer) mailbox.Peer {
 		head.requestID = requestID
+		if spent != nil {
+			from = &timedCaller{Peer: from, span: spent.Begin(timeline.Object, stub.Class)}
+		}
 		return r.open(&head, first, from)
 	}, nil
+}
+
+// timedCaller ends the span of a call with its first answer, which may be an error of this node.
+type timedCaller struct {
+	mailbox.Peer
+	span     timeline.Span
+	answered atomic.Bool
+}
+
+// Deliver implements mailbox.Peer.
+func (c *timedCaller) Deliver(f mailbox.Frame) {
+	if f.Kind != mailbox.FrameAck && !c.answered.Swap(true) {
+		c.span.End()
+	}
+	c.span.Received()
+	c.Peer.Deliver(f)
 }
 
 // trip counts a call among the round trips of its caller's route. The zero value counts nothing.

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/host/egress"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/runtime"
 	"github.com/perigee-edge/perigee/usage"
@@ -85,6 +86,7 @@ type meteredWriter struct {
 	http.ResponseWriter
 	requestUsage
 	result         edgeproxy.Result
+	timeline       *timeline.Timeline
 	isHeadRequest  bool                 // the request's method is HEAD
 	readUsage      func() runtime.Usage // nil = the guest was not started
 	status         int                  // 0 until the headers are written
@@ -144,6 +146,7 @@ func (m *meteredWriter) FlushError() error {
 	if m.replaced {
 		return nil
 	}
+	defer m.timeline.Begin(timeline.Transfer, "").End()
 	return http.NewResponseController(m.ResponseWriter).Flush()
 }
 
@@ -161,6 +164,9 @@ func (m *meteredWriter) WriteHeader(status int) {
 			m.markAnswered()
 		}
 		m.beginResponse(status)
+	}
+	if status == http.StatusSwitchingProtocols {
+		m.timeline.Stop()
 	}
 	m.ResponseWriter.WriteHeader(status)
 }
@@ -192,6 +198,7 @@ func (m *meteredWriter) Write(p []byte) (int, error) {
 			m.recordUsage(m.readUsage(), usage.Counts{})
 		}
 	}
+	defer m.timeline.Begin(timeline.Transfer, "").End()
 	return m.ResponseWriter.Write(p)
 }
 

@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/host/egress"
 	"github.com/perigee-edge/perigee/internal/host/mailbox"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/runtime"
@@ -44,6 +45,7 @@ func NewLocal(rep *Replicator, table *usage.Table, budgets *billing.Budgets, cra
 // or no replica could serve the request. Any other revision that is not loaded is rejected with RefusedNotHere.
 func (l *Local) Invoke(ctx context.Context, fn *perigee.Function, rev perigee.RevisionID, w http.ResponseWriter, r *http.Request) (edgeproxy.Result, error) {
 	if signedurl.Matches(fn, r.URL) {
+		timeline.From(ctx).Enter(timeline.Transfer)
 		return l.serveSignedURL(ctx, fn, rev, w, r)
 	}
 	if isSingle(&fn.Live.Manifest) {
@@ -78,6 +80,8 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		rpcsession.Decline(w)
 		return res, nil
 	}
+	spent := timeline.From(ctx)
+	spent.Enter(timeline.Queue)
 	spending, err := l.budgets.For(fn.Name).Begin(ctx, func() { signalAccepted(w) })
 	if err != nil {
 		return res, l.translateError(rev, err)
@@ -93,7 +97,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 	}
 	ctx = l.withStateSession(ctx, fn, h, r, res.Start == edgeproxy.StartCold)
 	l.countSingleRequest(ctx, &h.rev.Manifest)
-	m := &meteredWriter{ResponseWriter: w, result: res, requestUsage: requestUsage{
+	m := &meteredWriter{ResponseWriter: w, timeline: spent, result: res, requestUsage: requestUsage{
 		table: l.usage, coldStart: res.Start == edgeproxy.StartCold, spending: spending,
 		key: usage.Key{Function: fn.Name, Revision: rev, Region: l.replicator.self().Region, Caller: usageCaller(ctx, r), Account: h.rev.Manifest.Account},
 	}, isHeadRequest: r.Method == http.MethodHead}
@@ -126,6 +130,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		m.Meter(func() runtime.Usage {
 			return runtime.Usage{Start: runtime.StartReset, Wall: time.Since(began), Final: true}
 		})
+		spent.Enter(timeline.Transfer)
 		m.Accept()
 		h.transports.nextHandlerFor(r.URL.Path, asked.URL.Path).ServeHTTP(m, asked)
 		m.finishMetering(m.readUsage(), nil)
@@ -213,6 +218,8 @@ func (l *Local) ensureLoaded(ctx context.Context, fn *perigee.Function, rev peri
 			return res, nil, &perigee.HopError{Node: l.replicator.self().ID, Code: perigee.RefusedNotAllowed}
 		}
 		signalAccepted(w)
+		timeline.From(ctx).Enter(timeline.Start)
+		ctx = timeline.With(ctx, nil) // warm-up requests are a part of the start
 		if err := l.replicator.loadOnDemand(ctx, mine.Live); err != nil {
 			return res, nil, l.notLoadedError(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // guestService is a service that guests reach with HTTP requests to a host under .internal. The bindings of every
@@ -101,6 +102,7 @@ func (s *serviceRouter) send(r *http.Request) (*http.Response, error) {
 	}
 	for i, service := range s.services {
 		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {
+			defer timeline.From(r.Context()).Begin(partOf(r.URL)).End()
 			defer s.beginTrip(guestServices[i], r).End(1)
 			return service.RoundTrip(r.WithContext(group.WithRevision(r.Context(), s.revision)))
 		}

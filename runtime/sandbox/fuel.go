@@ -9,6 +9,7 @@ import (
 	"github.com/tetratelabs/wazero"
 	"github.com/tetratelabs/wazero/api"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
@@ -69,6 +70,7 @@ func (i *Instance) awaitTimeSlice(ctx context.Context) {
 
 // nextTimeSlice is like awaitTimeSlice, but returns false if ctx is done first.
 func (i *Instance) nextTimeSlice(ctx context.Context) bool {
+	defer i.timeline.Enter(i.timeline.Enter(timeline.Queue))
 	start := time.Now()
 	i.turn.Next(ctx, i.timeSliceCount)
 	waited := time.Since(start)
@@ -100,6 +102,7 @@ func (i *Instance) AddFuel(fuel int64) { i.fuelGranted += fuel }
 // They may also use the memory that this one has not written to, so f should write little to it. If the guest cannot get that
 // memory back, it is aborted with ErrMemory.
 func (i *Instance) Await(ctx context.Context, f func()) {
+	defer i.timeline.Enter(i.timeline.Enter(timeline.Waiting))
 	start := time.Now()
 	heldSlice := i.turn.Held()
 	i.releaseTimeSlice()

@@ -10,6 +10,7 @@ import (
 	"github.com/tetratelabs/wazero/experimental"
 
 	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin"
 )
@@ -50,16 +51,17 @@ type Instance struct {
 	turn timeslice.Turn
 
 	// State of the current request.
-	ctx                   context.Context // for memory.grow, to which wazero passes none
-	returned              bool            // the guest does not run again; see Yield
-	fuelLimit             int64           // fuel limit, or 0 for unlimited
-	fuelGranted           int64           // total fuel granted
-	bytesNotChargedAsFuel int             // bytes passed to Charge that do not add up to a unit of fuel yet
-	timeSliceStart        time.Time       // when the current time slice began
-	timeSliceCount        int             // time slices received so far
-	blockedTime           time.Duration   // time blocked in host functions or the scheduler
-	schedulerWaitTime     time.Duration   // the part of blockedTime spent in the scheduler
-	onTimeSlice           func()          // may be nil
+	ctx                   context.Context    // for memory.grow, to which wazero passes none
+	returned              bool               // the guest does not run again; see Yield
+	fuelLimit             int64              // fuel limit, or 0 for unlimited
+	fuelGranted           int64              // total fuel granted
+	bytesNotChargedAsFuel int                // bytes passed to Charge that do not add up to a unit of fuel yet
+	timeSliceStart        time.Time          // when the current time slice began
+	timeSliceCount        int                // time slices received so far
+	blockedTime           time.Duration      // time blocked in host functions or the scheduler
+	schedulerWaitTime     time.Duration      // the part of blockedTime spent in the scheduler
+	onTimeSlice           func()             // may be nil
+	timeline              *timeline.Timeline // that of ctx
 }
 
 // Begin resets the per-request state and returns the context for guest calls. fuel is the fuel limit, or 0 for
@@ -67,6 +69,7 @@ type Instance struct {
 func (i *Instance) Begin(ctx context.Context, fuel uint64) context.Context {
 	i.fuelLimit, i.fuelGranted, i.blockedTime, i.schedulerWaitTime, i.timeSliceCount, i.bytesNotChargedAsFuel = int64(min(fuel, 1<<62)), 0, 0, 0, 0, 0
 	i.memory.denialReason, i.ctx, i.returned, i.sharedBytes = "", ctx, false, 0
+	i.timeline = timeline.From(ctx)
 	if i.mod != nil {
 		i.grantInitialFuel()
 	}
@@ -165,7 +168,7 @@ func (i *Instance) End(clean bool) {
 	if m.options.Isolation == Request {
 		spare += i.memory.suspend(i.privateBytes + idleInstanceOverheadBytes)
 	}
-	i.ctx, i.onTimeSlice = nil, nil
+	i.ctx, i.onTimeSlice, i.timeline = nil, nil, nil
 	m.memoryAccount.leave(i, spare)
 	m.pool.put(i)
 }

@@ -149,5 +149,9 @@ func (s objectSession) count(m *devcluster.Member, method, path string, cookies 
 	if err != nil {
 		s.t.Fatalf("%s: the guest has seen a cookie: %q", s.function, body)
 	}
+	call := map[string]string{"go-counter": "sql main", "js-counter": "sql main", "python-counter": "transaction main", "front": "function python-counter"}[s.function]
+	if timing := resp.Header.Get("Server-Timing"); !strings.Contains(timing, call) {
+		s.t.Errorf("%s: the parts lack %q: %s", s.function, call, timing)
+	}
 	return n, resp.Cookies(), nil
 }

@@ -249,7 +249,7 @@ func (f *Cluster) startMember(dir join.Dir, region perigee.Region, socket net.Pa
 func (f *Cluster) runNode(m *Member, socket net.PacketConn, https string) error {
 	cfg := node.Config{
 		Dir: m.Dir, Socket: socket, HTTPS: https, CodeDir: f.cfg.CodeDir, Admit: f.cfg.Admit, Disposable: f.cfg.Disposable,
-		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
+		DrainTimeout: drainTimeout, Trial: f.cfg.CanaryDuration, Receipt: f.cfg.Receipt, ServerTiming: f.cfg.Receipt == "full", OutboundAllow: f.cfg.OutboundAllow, TraceEndpoint: f.cfg.TraceEndpoint, Trusted: f.cfg.TrustedProxies,
 		GeoDatabases: f.cfg.GeoDatabases, NearerGateway: f.cfg.NearerGateway, GatewayDomains: f.cfg.GatewayDomains, Logger: f.cfg.Logger,
 		UnloadDelay: f.cfg.UnloadDelay, Containers: f.cfg.Containers, MaxResponse: math.MaxInt64,
 	}

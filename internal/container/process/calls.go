@@ -9,6 +9,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // calls relates the outbound calls of an instance to its requests. The node sees only connections, so it cannot know for
@@ -17,6 +18,7 @@ type calls struct {
 	pool       *pool
 	clients    clientregion.Clients
 	roundTrips roundtrip.Shared
+	timelines  timeline.Shared
 	latest     atomic.Pointer[context.Context] // the context of the latest request
 	fuel       atomic.Uint64                   // the fuel of SQL statements that is not recorded yet
 }
@@ -26,9 +28,11 @@ func (c *calls) enter(ctx context.Context) {
 	c.latest.Store(&ctx)
 	c.clients.Enter(clientregion.Of(ctx))
 	c.roundTrips.Enter(roundtrip.From(ctx))
+	c.timelines.Join(timeline.From(ctx))
 }
 
 func (c *calls) leave(ctx context.Context) {
+	c.timelines.Leave(timeline.From(ctx))
 	c.roundTrips.Leave(roundtrip.From(ctx))
 	c.clients.Leave(clientregion.Of(ctx))
 }
@@ -45,6 +49,7 @@ func (c *calls) context(ctx context.Context) context.Context {
 	if depth := perigee.DepthFrom(request); depth > 0 && c.pool.lambda != nil {
 		ctx = perigee.WithCall(ctx, depth, perigee.CallerFrom(request))
 	}
+	ctx = c.timelines.Context(ctx)
 	return c.pool.spec.CallContext(clientregion.WithClients(c.roundTrips.Context(ctx), &c.clients), request)
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/container/lambdaapi"
 	"github.com/perigee-edge/perigee/internal/container/sandbox"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -123,6 +124,7 @@ type exchange struct {
 // acquire waits for an instance. The caller must release it.
 func (x *exchange) acquire(ctx context.Context) (*instance, error) {
 	began := time.Now()
+	timeline.From(ctx).Enter(timeline.Queue)
 	g := x.pool.acquire(ctx)
 	for errors.Is(g.err, runtime.ErrNotLoaded) {
 		reloaded := x.pool.executor.poolOf(x.pool.spec.Revision.ID)
@@ -136,6 +138,10 @@ func (x *exchange) acquire(ctx context.Context) (*instance, error) {
 		return nil, x.refusal(g.err)
 	}
 	x.cold = g.cold
+	if g.cold {
+		timeline.From(ctx).Rename(timeline.Queue, timeline.Start)
+	}
+	timeline.From(ctx).Enter(timeline.Transfer) // the body may be buffered before the instance sees it
 	x.timeout.restart()
 	if w, ok := x.ResponseWriter.(ColdStarter); ok && g.cold {
 		w.ColdStart(time.Since(began))

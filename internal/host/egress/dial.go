@@ -40,6 +40,7 @@ func (t *Transport) DialOrigin(ctx context.Context, o origin.Origin) (conn net.C
 	if err := t.Authorize(o); err != nil {
 		return nil, err
 	}
+	defer beginSpan(ctx, o).End()
 	handshake := roundtrip.From(ctx).Begin(destinationOf(o))
 	if o.Scheme == origin.TCP {
 		conn, err = t.dial(ctx, &t.egress.guard, "tcp", o.Addr())
@@ -67,6 +68,8 @@ func (c *meteredConn) Read(p []byte) (int, error) {
 	c.metrics.receivedBytes.Add(float64(n))
 	if n > 0 {
 		c.roundTrips.Received()
+	} else if err != nil {
+		c.roundTrips.Closed()
 	}
 	return n, err
 }
@@ -75,6 +78,12 @@ func (c *meteredConn) Read(p []byte) (int, error) {
 func (c *meteredConn) Write(p []byte) (int, error) {
 	c.roundTrips.Sending()
 	return c.Conn.Write(p)
+}
+
+// Close implements io.Closer.
+func (c *meteredConn) Close() error {
+	c.roundTrips.Closed()
+	return c.Conn.Close()
 }
 
 // CloseWrite shuts down the sending side of the connection.

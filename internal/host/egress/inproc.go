@@ -18,6 +18,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // serveFunction serves a call from one function to another, limiting the call depth to stop loops.
@@ -30,6 +31,7 @@ func (e *Egress) serveFunction(caller, name string, w http.ResponseWriter, r *ht
 		http.Error(w, fmt.Sprintf("Function %q was not called: the call chain is already %d functions deep, which indicates a loop. Make one of the functions respond without calling another.", name, depth), http.StatusLoopDetected)
 	default:
 		ctx := roundtrip.With(r.Context(), nil) // the called function's round trips are its own
+		ctx = timeline.With(ctx, nil)
 		r = r.WithContext(perigee.WithCall(ctx, depth+1, caller))
 		e.functions.ServeFunction(name, w, r)
 	}

@@ -48,6 +48,7 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 			out := r.WithContext(r.Context())
 			out.Header = endToEndHeaders(r.Header)
 			fw := &upstreamResponseWriter{ResponseWriter: w}
+			defer beginSpan(r.Context(), rule.Origin).End()
 			call := roundtrip.From(r.Context()).Begin(destinationOf(rule.Origin))
 			e.serveFunction(function, rule.Host, fw, out)
 			call.End(1)

@@ -1,12 +1,15 @@
 package egress
 
 import (
+	"context"
+	"io"
 	"net/http"
 	"net/http/httptrace"
 	"sync/atomic"
 
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // destinationOf returns an origin's name in a roundtrip.Trace.
@@ -39,4 +42,23 @@ func countRoundTrips(r *http.Request, o origin.Origin) (_ *http.Request, respond
 		}
 	}})
 	return r.WithContext(ctx), func() { call.End(1 + int(handshakes.Load())) }
+}
+
+// beginSpan begins a call in the request's timeline.
+func beginSpan(ctx context.Context, o origin.Origin) timeline.Span {
+	if o.Scheme == origin.Function {
+		return timeline.From(ctx).Begin(timeline.Function, o.Host)
+	}
+	return timeline.From(ctx).Begin(timeline.Host, o.Addr())
+}
+
+// timedBody charges the wait for a response body to its call.
+type timedBody struct {
+	io.ReadCloser
+	span timeline.Span
+}
+
+func (b timedBody) Read(p []byte) (int, error) {
+	defer b.span.Received()
+	return b.ReadCloser.Read(p)
 }

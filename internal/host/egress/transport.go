@@ -109,6 +109,8 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		closeBody(r)
 		return nil, t.recordFailure(err)
 	}
+	span := beginSpan(r.Context(), o)
+	defer span.End()
 	var resp *http.Response
 	var key string
 	out, responded := countRoundTrips(outgoingRequest(r, o), o)
@@ -151,6 +153,7 @@ func (t *Transport) send(r *http.Request, up *Upgrade) (*http.Response, error) {
 		return nil, t.recordFailure(err)
 	}
 	responded()
+	resp.Body = timedBody{resp.Body, span}
 	t.egress.metrics.requests.WithLabelValues("ok").Inc()
 	// A function that passes the response on must not let the origin reroute its request. The gateway has already removed the
 	// header from the response of another function, whose goroutine may still read the map.

@@ -13,6 +13,7 @@ import (
 	"runtime"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 )
 
@@ -182,6 +183,7 @@ func (c *Call) generateRSA(bits int) (*rsa.PrivateKey, error) {
 	}()
 	var key *rsa.PrivateKey
 	c.session.host.Await(func() {
+		defer timeline.From(ctx).Begin(timeline.Compute, "").End()
 		select {
 		case key = <-generated:
 		case <-ctx.Done():

@@ -22,6 +22,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // kind is the type of an event. Deployed programs contain these numbers.
@@ -75,6 +76,8 @@ type Config struct {
 	// OnPost is called when an event is posted to an empty queue, and OnIdle when the last request or accepted socket has
 	// ended. They must not block, and may be nil.
 	OnPost, OnIdle func()
+	// Timelines has the requests that the guest has taken. It is nil unless the instance serves many clients.
+	Timelines *timeline.Shared
 }
 
 // Guest connects a Mailbox to an instance.
@@ -265,6 +268,7 @@ func (m *Mailbox) take() (e event, ok bool) {
 		e.stream.consumeLocked(e)
 	} else if e.kind == kindRequest {
 		m.streams[e.handle].request.taken = true // End removes the event together with the stream
+		m.config.Timelines.Join(m.streams[e.handle].request.timeline)
 	}
 	return e, true
 }

@@ -11,6 +11,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/host/socket"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 const (
@@ -27,6 +28,8 @@ type Request struct {
 	body    io.Reader // nil if there is none
 	upgrade bool
 	changed chan struct{} // signaled when output changes
+
+	timeline *timeline.Timeline
 
 	// These are guarded by the mailbox's mutex.
 	output    Output
@@ -57,7 +60,7 @@ func IsUpgrade(r *http.Request) bool { return strings.EqualFold(r.Header.Get("Up
 
 // Post adds a request. target is its path and query. The caller must call End.
 func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
-	q := &Request{upgrade: IsUpgrade(r), changed: make(chan struct{}, 1), readSize: 4 << 10}
+	q := &Request{upgrade: IsUpgrade(r), changed: make(chan struct{}, 1), readSize: 4 << 10, timeline: timeline.From(r.Context())}
 	if r.Body != nil && r.Body != http.NoBody {
 		q.body = r.Body
 	}
@@ -181,6 +184,7 @@ func (q *Request) dequeueLocked() {
 // in progress, End calls interrupt and waits for it. A socket that Next has returned stays open.
 func (q *Request) End(interrupt func()) {
 	s := q.stream
+	defer s.mailbox.config.Timelines.Leave(q.timeline)
 	s.mailbox.mu.Lock()
 	readDone, unclaimed := q.readDone, q.output.Socket
 	if q.body = nil; s.conn == nil {

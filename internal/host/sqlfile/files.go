@@ -11,6 +11,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 const (
@@ -30,6 +32,7 @@ const (
 
 // transaction is the state of a SQLite connection while it holds a lock.
 type transaction struct {
+	span     timeline.Span
 	database string
 	file     File
 	writer   bool     // it holds the write lock
@@ -134,12 +137,15 @@ func (f *FS) Mkdir(name string) (err error) {
 	if t.file, err = f.takeFile(t.database); err != nil {
 		return f.failed(t.database, err, syscall.EPERM)
 	}
+	t.span = timeline.From(f.guest.Context).Begin(timeline.Transaction, t.database)
+	f.latestSpan = t.span
 	for deadline := time.Now().Add(f.lockTimeout); ; {
 		if err = f.await(func() error { _, err := t.file.Begin(t.writer); return err }); err == nil {
 			f.open[base] = t
 			return nil
 		}
 		if f.databases.Code(err) != Busy || !time.Now().Before(deadline) || f.guest.Context.Err() != nil {
+			t.span.End()
 			f.returnFile(t.database, t.file)
 			return f.failed(t.database, err, syscall.EPERM)
 		}
@@ -153,6 +159,7 @@ func (f *FS) Remove(name string) error {
 		return f.refuse(Refused, syscall.EPERM, "/%s is a replicated database, so it cannot be deleted: drop its tables instead", name)
 	case t != nil && suffix == lockSuffix:
 		f.dropJournal(t)
+		defer t.span.End()
 		delete(f.open, strings.TrimSuffix(name, suffix))
 		if err := f.await(t.file.End); err != nil { // SQLite ignores an error here.
 			f.guest.Fail(fmt.Errorf("database %s lost changes that this request had read: %w", t.database, err))

@@ -24,6 +24,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // PageSize is the only page size of replicated databases.
@@ -114,6 +116,7 @@ type FS struct {
 	lockTimeout time.Duration
 	warmingUp   bool
 	lastError   *Error
+	latestSpan  timeline.Span // that of the latest transaction, which pays for the file operations
 }
 
 // New returns the files of a guest.
@@ -178,7 +181,10 @@ func (f *FS) EndRequest() {
 func (f *FS) Resume(g Guest) { f.guest = g }
 
 func (f *FS) await(operation func() error) (err error) {
-	f.guest.Await(func() { err = operation() })
+	f.guest.Await(func() {
+		err = operation()
+		f.latestSpan.Received()
+	})
 	return err
 }
 

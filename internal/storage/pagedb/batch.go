@@ -9,6 +9,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 const (
@@ -41,6 +42,7 @@ type batch struct {
 }
 
 func (b *batch) wait(ctx context.Context) error {
+	defer timeline.From(ctx).Begin(timeline.Replicas, "").End()
 	select {
 	case <-b.done:
 		return b.err

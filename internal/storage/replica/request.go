@@ -12,6 +12,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // ErrNotLeader means that this replica cannot complete a request now. A write may still be applied later, so it must be
@@ -207,6 +208,7 @@ func (g *Group) reportDamage(db *store.DB, err error) {
 }
 
 func (g *Group) await(ctx context.Context, answer <-chan reply) (store.Result, error) {
+	defer timeline.From(ctx).Begin(timeline.Replicas, "").End()
 	select {
 	case r := <-answer:
 		return r.result, r.err

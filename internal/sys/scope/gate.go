@@ -1,6 +1,10 @@
 package scope
 
-import "context"
+import (
+	"context"
+
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
+)
 
 // Gate keeps a guest's output back while the guest knows something that may turn out to be false, such as a commit that is
 // not replicated yet.
@@ -28,5 +32,6 @@ func (s *Scope) AwaitOutput(ctx context.Context) error {
 	if !s.HoldsOutput() {
 		return nil
 	}
+	defer timeline.From(ctx).Begin(timeline.Replicas, "").End()
 	return (*s.gate.Load()).Await(ctx)
 }

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"slices"
 	"sync"
+
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // Leases tracks the reads that a guest has made under a primary's lease. A lease relies on clocks, so each such read starts
@@ -71,6 +73,9 @@ func (s *Scope) AwaitOtherLeases(ctx context.Context, primary any) error {
 		return nil
 	}
 	pending, _ := s.Leases.state()
+	if len(pending) > 0 {
+		defer timeline.From(ctx).Begin(timeline.Replicas, "").End()
+	}
 	for _, read := range pending {
 		if read.primary == primary {
 			continue

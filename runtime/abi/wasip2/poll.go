@@ -5,6 +5,8 @@ import (
 	"reflect"
 	"slices"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 var pollFunctions = []hostFunction{
@@ -119,7 +121,9 @@ func (c *Call) waitForEvents(events []pollEvent) {
 			defer timer.Stop()
 			cases = append(cases, reflect.SelectCase{Dir: reflect.SelectRecv, Chan: reflect.ValueOf(timer.C)})
 		}
-		reflect.Select(cases)
+		if chosen, _, _ := reflect.Select(cases); !first.IsZero() && (chosen == 0 || chosen == len(cases)-1) {
+			timeline.From(c.ctx).Slept()
+		}
 	})
 	c.pollsOneSource = false
 	if c.ctx.Err() != nil {
