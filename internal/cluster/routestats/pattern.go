@@ -26,6 +26,9 @@ const (
 // pattern is a route's name in parts: the method, and then the path segments.
 type pattern []string
 
+// RouteOf returns the name of a request's route, as far as that one request shows it.
+func RouteOf(method, path string) string { return appendPattern(nil, method, path).String() }
+
 // appendPattern appends the parts of a request to p. Segments that look like identifiers become wildcards.
 func appendPattern(p pattern, method, path string) pattern {
 	switch method {

@@ -30,6 +30,8 @@ func NewFilter(q admin.TailQuery) (*Filter, error) {
 	switch {
 	case q.Last < 0 || q.Last > maxLastRequests:
 		return nil, fmt.Errorf("invalid number of recent requests %d: expected 0 to %d", q.Last, maxLastRequests)
+	case q.Slowest < 0:
+		return nil, fmt.Errorf("invalid number of slowest requests %d: expected a positive number", q.Slowest)
 	case q.MinDuration < 0:
 		return nil, fmt.Errorf("invalid minimum duration %v: expected a positive duration, like 200ms", q.MinDuration)
 	case len(q.Status) > maxAlternatives || len(q.Method) > maxAlternatives:
@@ -103,6 +105,11 @@ func parseFilter(v url.Values) (_ *Filter, err error) {
 	if s := v.Get("last"); s != "" {
 		if q.Last, err = strconv.Atoi(s); err != nil {
 			return nil, fmt.Errorf("invalid parameter last=%.40q: expected a number", s)
+		}
+	}
+	if s := v.Get("slowest"); s != "" {
+		if q.Slowest, err = strconv.Atoi(s); err != nil {
+			return nil, fmt.Errorf("invalid parameter slowest=%.40q: expected a number", s)
 		}
 	}
 	return NewFilter(q)

@@ -4,8 +4,10 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"math"
 	"net/http"
 	"net/url"
+	"slices"
 	"strings"
 	"sync"
 
@@ -16,6 +18,9 @@ import (
 )
 
 const requestIDDigits = 16
+
+// maxEventsPerRequest limits the events of Durable Objects in a lookup.
+const maxEventsPerRequest = 20
 
 // ParseID returns a request ID in its canonical form.
 func ParseID(s string) (string, error) {
@@ -37,17 +42,15 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	var mu sync.Mutex // guards found and missing
-	var found *admin.RequestLookup
+	var found admin.RequestLookup
 	var missing []admin.TrafficNode
 	err = control.AskAll(ctx, s.cfg.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
 		l, err := s.lookupOnNode(ctx, p.ID, id, key)
-		if err == nil && (l.Request != nil || l.Withheld != "") {
+		if err == nil {
 			mu.Lock()
 			defer mu.Unlock()
-			if found == nil || found.Request == nil {
-				found = &l
-			}
-			if l.Request != nil { // beside a withheld event of an object, a gateway may have the request that called it
+			mergeLookup(&found, l)
+			if s.isWholeStory(found.Request) {
 				cancel()
 			}
 		}
@@ -61,10 +64,36 @@ func (s *Service) serveLookup(w http.ResponseWriter, r *http.Request) {
 		writeError(w, http.StatusServiceUnavailable, err)
 		return
 	}
-	if sortNodes(missing); found == nil {
-		found = &admin.RequestLookup{Missing: missing}
+	if found.Request == nil && found.Withheld == "" {
+		sortNodes(missing)
+		found.Missing = missing
 	}
 	control.WriteJSON(w, http.StatusOK, found)
+}
+
+// isWholeStory reports whether no other node can add to a request, which may be nil.
+func (s *Service) isWholeStory(r *admin.Request) bool {
+	if r == nil || r.IsObjectEvent() {
+		return false
+	}
+	fn := s.cfg.View().Desired.Functions[r.Function]
+	return fn == nil || len(fn.Live.Manifest.Objects) == 0
+}
+
+// mergeLookup adds more to l. Request is the client's request, and an object's event only if that is not known.
+func mergeLookup(l *admin.RequestLookup, more admin.RequestLookup) {
+	all := slices.Concat([]*admin.Request{l.Request, more.Request}, l.Events, more.Events)
+	all = slices.DeleteFunc(all, func(r *admin.Request) bool { return r == nil })
+	if len(all) == 0 {
+		if more.Withheld != "" {
+			*l = more
+		}
+		return
+	}
+	slices.SortStableFunc(all, func(a, b *admin.Request) int { return a.Time.Compare(b.Time) })
+	i := max(0, slices.IndexFunc(all, func(r *admin.Request) bool { return !r.IsObjectEvent() }))
+	*l = admin.RequestLookup{Request: all[i]}
+	l.Events = slices.Delete(all, i, i+1)[:min(len(all)-1, maxEventsPerRequest)]
 }
 
 func (s *Service) lookupOnNode(ctx context.Context, node perigee.NodeID, id string, key perigee.KeyID) (l admin.RequestLookup, err error) {
@@ -84,11 +113,15 @@ func (s *Service) localLookup(ctx context.Context, id string, key perigee.KeyID,
 	if err != nil {
 		return l, err
 	}
-	list, err := s.cfg.Recorder.search(func(r *request) bool { return r.ID == id && visible(r.Function) }, 1, nil)
-	if len(list) == 0 {
-		return l, err
+	list, err := s.cfg.Recorder.search(func(r *request) bool { return r.ID == id && visible(r.Function) }, math.MaxInt, nil)
+	for i := range list {
+		mergeLookup(&l, s.disclose(&list[i], relay))
 	}
-	r := &list[0]
+	return l, err
+}
+
+// disclose returns a request, or the reason why it may not pass through the node relay.
+func (s *Service) disclose(r *request, relay perigee.NodeClaims) (l admin.RequestLookup) {
 	allowedOn := func(n perigee.NodeClaims) bool {
 		return (&residencyCheck{view: s.cfg.View, nodes: []perigee.NodeClaims{n}}).allows(r)
 	}
@@ -102,7 +135,7 @@ func (s *Service) localLookup(ctx context.Context, id string, key perigee.KeyID,
 	default:
 		l.Request = s.describe(r)
 	}
-	return l, nil
+	return l
 }
 
 // serveNodeLookup handles GET /requests/{id} on the control connection.

@@ -3,10 +3,15 @@ package traffic
 import (
 	"fmt"
 	"slices"
+	"time"
 )
 
 const (
 	maxRecentRequests = 5000 // requests that did not fail, of all functions together
+
+	// On a busy gateway, those cover only seconds. The slow ones among them then move to a list of their own.
+	maxSlowRequests = 1000
+	slowRequest     = 100 * time.Millisecond
 
 	// Failed requests are kept in two lists for each function, so that neither successful requests, nor a flood of
 	// refusals, nor another function's errors displace them. The lists share maxFailedRequests equally.
@@ -20,9 +25,29 @@ const (
 
 // recentRequests holds the most recent requests.
 type recentRequests struct {
-	ring   []request
-	next   int // index in ring of the next request, once ring is full
-	failed map[failureList][]request
+	latest, slow ring
+	failed       map[failureList][]request
+}
+
+// ring is a list that overwrites its oldest request.
+type ring struct {
+	requests []request
+	next     int // index of the oldest request, once the ring is full
+}
+
+func (g *ring) add(r *request, limit int) {
+	if len(g.requests) < limit {
+		g.requests = append(g.requests, *r)
+		return
+	}
+	g.requests[g.next] = *r
+	g.next = (g.next + 1) % limit
+}
+
+func (g *ring) deleteFunc(drop func(request) bool) {
+	if slices.ContainsFunc(g.requests, drop) {
+		g.requests, g.next = slices.DeleteFunc(slices.Concat(g.requests[g.next:], g.requests[:g.next]), drop), 0
+	}
 }
 
 type failureList struct {
@@ -50,11 +75,11 @@ func (b *recentRequests) add(r *request) {
 				}
 			}
 		}
-	case len(b.ring) < maxRecentRequests:
-		b.ring = append(b.ring, *r)
 	default:
-		b.ring[b.next] = *r
-		b.next = (b.next + 1) % len(b.ring)
+		if g := &b.latest; len(g.requests) == maxRecentRequests && g.requests[g.next].Duration >= slowRequest {
+			b.slow.add(&g.requests[g.next], maxSlowRequests)
+		}
+		b.latest.add(r, maxRecentRequests)
 	}
 }
 
@@ -79,7 +104,8 @@ func (b *recentRequests) find(match func(*request) bool) (found []request) {
 			}
 		}
 	}
-	search(b.ring)
+	search(b.latest.requests)
+	search(b.slow.requests)
 	for _, list := range b.failed {
 		search(list)
 	}
@@ -89,9 +115,8 @@ func (b *recentRequests) find(match func(*request) bool) (found []request) {
 // retain drops the requests for which keep returns false.
 func (b *recentRequests) retain(keep func(*request) bool) {
 	drop := func(r request) bool { return !keep(&r) }
-	if slices.ContainsFunc(b.ring, drop) {
-		b.ring, b.next = slices.DeleteFunc(slices.Concat(b.ring[b.next:], b.ring[:b.next]), drop), 0
-	}
+	b.latest.deleteFunc(drop)
+	b.slow.deleteFunc(drop)
 	for name, list := range b.failed {
 		if b.failed[name] = slices.DeleteFunc(list, drop); len(b.failed[name]) == 0 {
 			delete(b.failed, name)

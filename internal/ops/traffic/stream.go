@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/objectaccess"
+	"github.com/perigee-edge/perigee/internal/sys/timeline"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -45,7 +46,7 @@ func (s *Service) localTail(ctx context.Context, filter *Filter, key perigee.Key
 		f = &follower{match: match}
 		defer s.cfg.Recorder.unfollow(f)
 	}
-	list, err := s.cfg.Recorder.search(match, filter.query.Last, f)
+	list, err := s.backlog(match, &filter.query, f)
 	if err != nil {
 		return err
 	}
@@ -115,13 +116,21 @@ func (s *Service) describe(r *request) *admin.Request {
 		ID: r.ID, Time: r.Started.UTC(), Function: r.Function, Method: printable(r.Method), Host: printable(r.Host), Path: printable(r.Path),
 		Status: r.Status, Millis: float64(r.Duration.Microseconds()) / 1000, Bytes: r.Bytes, Trigger: r.Trigger, Caller: r.Caller,
 		Entry: s.cfg.Self.Region, EntryNode: s.cfg.Self.ID, Region: r.Region, Node: r.Node, Revision: r.Revision,
-		Placement: r.Placement, ColdStart: r.ColdStart, CacheHit: r.CacheHit,
+		Placement: r.Placement, ColdStart: r.ColdStart, CacheHit: r.CacheHit, Parts: ParseParts(r.Timing()),
 	}
 	if f := r.Failure; f != nil {
 		out.Refused, out.Exception, out.Cause = f.Refused, f.Exception, printable(f.Cause)
 		out.Reason, out.Rule, out.Hint = printable(f.Message), printable(f.Rule), printable(f.Remedy)
 	}
 	return out
+}
+
+// ParseParts converts the value of edgeproxy.HeaderTiming.
+func ParseParts(timing string) (parts []admin.RequestPart) {
+	for _, p := range timeline.Decode(timing) {
+		parts = append(parts, admin.RequestPart{Kind: p.Kind.String(), Name: p.Name, Calls: p.Calls, Millis: float64(p.Duration.Microseconds()) / 1000})
+	}
+	return parts
 }
 
 // printable replaces the characters that could control a terminal.

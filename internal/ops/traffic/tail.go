@@ -224,6 +224,9 @@ func (t *clusterTail) awaitsNodes() bool {
 
 // sendBacklog sends the most recent of the buffered requests of all nodes, and then the events that were held back.
 func (t *clusterTail) sendBacklog() {
+	if q := &t.filter.query; q.Slowest > 0 {
+		t.backlog = Slowest(t.backlog, q)
+	}
 	slices.SortStableFunc(t.backlog, func(a, b admin.TailEvent) int { return a.Request.Time.Compare(b.Request.Time) })
 	t.out.write(t.backlog[max(len(t.backlog)-t.filter.query.Last, 0):]...)
 	t.out.write(admin.TailEvent{CaughtUp: true})
