@@ -142,7 +142,7 @@ func (r *guideReader) runBlock(block string) {
 	}
 }
 
-// expect runs a command, checks it against its comment, and returns its standard output. Only invoke is repeated,
+// expect runs a command, checks it against its comment, and returns its standard output. Only invoke and tail are repeated,
 // because a change takes a moment to reach all nodes.
 func (r *guideReader) expect(command, comment string, env []string) string {
 	outcome, want, _ := strings.Cut(comment, ": ")
@@ -159,7 +159,7 @@ func (r *guideReader) expect(command, comment string, env []string) string {
 			r.t.Log(output)
 			return stdout.String()
 		}
-		if !strings.Contains(command, " invoke ") || time.Now().After(deadline) {
+		if !strings.Contains(command, " invoke ") && !strings.Contains(command, " tail ") || time.Now().After(deadline) {
 			r.t.Fatalf("%s: %v, want %q\n%s", command, err, comment, output)
 		}
 	}

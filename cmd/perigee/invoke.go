@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"encoding/base64"
 	"fmt"
 	"io"
@@ -15,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/traffic"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -25,8 +27,8 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "invoke FUNCTION", Short: "Send a request to a function without using DNS",
 		Long: "Invoke sends a request through a node, as if a client had sent it to the function's first route. It\n" +
-			"prints the response body to standard output. The status and the Perigee-Receipt header go to\n" +
-			"standard error. The exit status is 1 if the HTTP status is 400 or higher.\n\n" +
+			"prints the response body to standard output. The status, the Perigee-Receipt header and where the\n" +
+			"time went go to standard error. The exit status is 1 if the HTTP status is 400 or higher.\n\n" +
 			"Invoke also reaches a private function, if your key may deploy that function.",
 		Example: "  perigee invoke hello\n  perigee invoke hello -p '/orders?id=7' -H 'Perigee-Prefer-Region: fra' -d @order.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -117,6 +119,8 @@ type invokeResult struct {
 	Receipt string      `json:"receipt,omitempty"`
 	Body    string      `json:"body"`
 	Base64  bool        `json:"base64,omitempty"` // Body is base64-encoded because it is not valid UTF-8
+
+	Parts []admin.RequestPart `json:"parts,omitempty"`
 }
 
 // invoke sends a request to a function and prints the response.
@@ -136,6 +140,7 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.Person, function str
 			receipt = last
 		}
 		out := invokeResult{Status: resp.StatusCode, Header: resp.Header, Receipt: receipt, Body: string(b)}
+		out.Parts = traffic.ParseParts(cmp.Or(resp.Trailer.Get(edgeproxy.HeaderTiming), resp.Header.Get(edgeproxy.HeaderTiming)))
 		if !utf8.Valid(b) {
 			out.Body, out.Base64 = base64.StdEncoding.EncodeToString(b), true
 		}
@@ -147,17 +152,25 @@ func (t *clusterTarget) invoke(cmd *cobra.Command, p *admin.Person, function str
 		if receipt != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "receipt: %s\n", receipt)
 		}
+		printParts(cmd.ErrOrStderr(), "spent", resp.Header)
 		if n, err := io.Copy(cmd.OutOrStdout(), resp.Body); err != nil {
 			return truncatedResponseError(perigee.Bytes(n), err)
 		}
 		if last := resp.Trailer.Get(edgeproxy.ReceiptHeader); last != "" {
 			fmt.Fprintf(cmd.ErrOrStderr(), "final receipt: %s\n", last)
 		}
+		printParts(cmd.ErrOrStderr(), "spent in total", resp.Trailer)
 	}
 	if resp.StatusCode >= 400 {
 		return errAlreadyPrinted
 	}
 	return nil
+}
+
+func printParts(w io.Writer, label string, h http.Header) {
+	if text := display.LargestParts(traffic.ParseParts(h.Get(edgeproxy.HeaderTiming))); text != "" {
+		fmt.Fprintf(w, "%s: %s\n", label, text)
+	}
 }
 
 func truncatedResponseError(after perigee.Bytes, err error) error {

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"slices"
 	"strings"
 	"text/tabwriter"
 	"time"
@@ -34,8 +35,9 @@ func newTail(t *clusterTarget) *cobra.Command {
 		Long: "Tail prints a line for each request as it finishes, until you press Ctrl-C. A line has the time, the request\n" +
 			"ID, the function and its revision, the entry and execution regions, the status, the duration, the method and\n" +
 			"the path. For a request that was refused or failed, it ends with the reason.\n\n" +
-			"Nodes keep recent requests in memory, and failed ones longer. --last begins with those requests, and --id\n" +
-			"explains one of them, together with the function's output. The ID is in the Perigee-Receipt response header.\n\n" +
+			"Nodes keep recent requests in memory, and slow or failed ones longer. --last begins with those requests, and --id\n" +
+			"explains one of them: where its time went, and what the function printed. The ID is in the Perigee-Receipt\n" +
+			"response header.\n\n" +
 			"You see only the functions that your key may deploy. With --json, each request is one line of JSON, and\n" +
 			"notices go to standard error.",
 		Example: "  perigee tail\n  perigee tail shop --status 5xx,429 --region syd\n  perigee tail shop --path '/api/*/orders' --min-duration 500ms\n" +
@@ -137,7 +139,8 @@ func formatRequestLine(r *admin.Request) string {
 // requestReport is the output of `perigee tail --id`.
 type requestReport struct {
 	*admin.Request
-	Logs []*admin.LogLine `json:"logs,omitempty"`
+	Events []*admin.Request `json:"events,omitempty"`
+	Logs   []*admin.LogLine `json:"logs,omitempty"`
 }
 
 func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) error {
@@ -174,9 +177,12 @@ func lookUpRequest(cmd *cobra.Command, t *clusterTarget, function, id string) er
 	case function != "" && found.Request.Function != function:
 		return fmt.Errorf("request %s did not go to %s: run `perigee tail --id %[1]s` without the function", id, function)
 	}
-	report := requestReport{Request: found.Request}
+	report := requestReport{Request: found.Request, Events: found.Events}
 	if report.Node != "" && !report.CacheHit {
 		q := admin.LogsQuery{Node: report.Node, Since: report.Time.Add(-time.Minute)} // the clocks of the two nodes may differ
+		if slices.ContainsFunc(report.Events, func(e *admin.Request) bool { return e.Node != report.Node }) {
+			q.Node = ""
+		}
 		err := p.Logs(ctx, report.Function, q, func(e admin.LogEvent) error {
 			if e.Line != nil && e.Line.Request == id {
 				report.Logs = append(report.Logs, e.Line)
@@ -222,6 +228,12 @@ func (r *requestReport) write(w io.Writer) error {
 	}
 	row("rule", r.Rule)
 	row("next step", r.Hint)
+	for _, e := range r.Events {
+		row("object", fmt.Sprintf("%s on %s: %s", e.Path, e.Node, e.Reason))
+	}
+	for _, p := range display.Parts(r.Parts) {
+		row("spent", fmt.Sprintf("%7.1fms %3.0f%%  %s", p.Millis, 100*p.Share, p.Label))
+	}
 	for _, line := range r.Logs {
 		row("log", line.Level+" "+line.Text)
 	}

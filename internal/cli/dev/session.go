@@ -14,6 +14,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/fsnotify/fsnotify"
@@ -73,6 +74,8 @@ type session struct {
 	awaitingSecrets *perigee.Manifest    // the function, while it waits for its secrets to be set
 	variables       localSecrets
 	stores          *keptStores
+
+	logPrinter atomic.Pointer[functionProxy] // proxy, for the nodes' goroutines
 }
 
 // Run runs a session until ctx is canceled, or with ExitAfterTour until the tour ends. It checks the project and the
@@ -99,7 +102,7 @@ func (d *session) run(ctx context.Context) (err error) {
 	if d.Verbose {
 		level = slog.LevelInfo
 	}
-	logger := slog.New(slog.NewTextHandler(d.Stderr, &slog.HandlerOptions{Level: level}))
+	logger := slog.New(nodeLogHandler{Handler: slog.NewTextHandler(d.Stderr, &slog.HandlerOptions{Level: level}), isPrinted: d.printsOutputOf})
 	slog.SetDefault(logger)
 	first := d.Regions[:1]
 	if d.needsAllRegions() {
@@ -153,6 +156,7 @@ func (d *session) run(ctx context.Context) (err error) {
 		if d.proxy, err = startProxy(ctx, d.cluster, d.Address, d.Port == 0, d.functionName, d.Stderr); err != nil {
 			return err
 		}
+		d.logPrinter.Store(d.proxy)
 		if d.Command != nil {
 			return d.runCommand(ctx)
 		}

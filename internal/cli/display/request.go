@@ -46,3 +46,39 @@ func RequestNotes(r *admin.Request) (notes []string) {
 	}
 	return notes
 }
+
+// Part is a part of a request's duration, as users see it.
+type Part struct {
+	admin.RequestPart
+	Label string  // such as "sql main (3 calls)"
+	Share float64 // from 0 to 1
+}
+
+// Parts returns a request's calls, and its other parts of at least one percent.
+func Parts(all []admin.RequestPart) (parts []Part) {
+	total := 1e-9
+	for _, p := range all {
+		total += p.Millis
+	}
+	for _, p := range all {
+		label := strings.TrimSpace(p.Kind + " " + p.Name)
+		if p.Calls > 1 {
+			label += fmt.Sprintf(" (%d calls)", p.Calls)
+		}
+		if share := p.Millis / total; p.Calls > 0 || share >= 0.01 {
+			parts = append(parts, Part{p, label, share})
+		}
+	}
+	return parts
+}
+
+// LargestParts describes the parts that take at least five percent of a request, or else its largest, in one line.
+func LargestParts(all []admin.RequestPart) string {
+	var list []string
+	for i, p := range Parts(all) {
+		if i == 0 || p.Share >= 0.05 {
+			list = append(list, fmt.Sprintf("%s %.1fms", p.Label, p.Millis))
+		}
+	}
+	return strings.Join(list, ", ")
+}
