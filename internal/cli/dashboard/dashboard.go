@@ -167,6 +167,7 @@ func (s *Server) handler() http.Handler {
 		"/functions":                  functionsPage,
 		"/functions/{name}":           functionPage(trafficTab),
 		"/functions/{name}/requests":  functionPage(requestsTab),
+		"/functions/{name}/slowest":   functionPage(slowestTab),
 		"/functions/{name}/logs":      functionPage(logsTab),
 		"/functions/{name}/revisions": functionPage(revisionsTab),
 		"/functions/{name}/placement": functionPage(placementTab),

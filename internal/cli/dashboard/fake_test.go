@@ -246,6 +246,9 @@ func (c *fakeCluster) request(i int) *admin.Request {
 		Path: fmt.Sprint("/api/", c.text, "/", i*37), Status: 200, Millis: 200 * noise(i), Bytes: 1830,
 		Entry: entry.Region, EntryNode: entry.ID, Region: c.nodes[0].Region, Node: c.nodes[0].ID, Placement: "nearest",
 	}
+	r.Parts = []admin.RequestPart{
+		{Kind: "sql", Name: "main", Calls: 12, Millis: 0.6 * r.Millis}, {Kind: "host", Name: c.text, Calls: 1, Millis: 0.3 * r.Millis}, {Kind: "compute", Millis: 0.1 * r.Millis},
+	}
 	if i%7 == 3 {
 		r.Status, r.Refused, r.Region, r.Node = 429, true, "", ""
 		r.Cause, r.Reason, r.Rule, r.Hint = "rate", "the client exceeded the rate limit", "limits.rate.requests = 100", "retry later, or raise the limit"

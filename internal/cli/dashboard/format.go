@@ -37,12 +37,12 @@ func templateFuncs() template.FuncMap {
 	return template.FuncMap{
 		"ago": formatAgo, "bytes": formatBytes, "count": formatCount, "ms": formatMillis, "percent": formatPercent, "plural": plural,
 		"rate": formatRate, "statusHealth": statusHealth, "errorHealth": errorHealth, "join": join, "sentence": sentence, "runBadge": runBadge, "splitBadge": splitBadge,
-		"splitFailing": splitFailing,
-		"clock":        func(t time.Time) string { return t.Local().Format(time.TimeOnly) },
-		"timestamp":    func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") },
-		"duration":     func(d any) string { return formatMillis(toFloat(d) / 1e6) },
-		"badge":        func(h health, text any) badge { return badge{h, fmt.Sprint(text)} },
-		"list":         func(items ...any) []any { return items },
+		"splitFailing": splitFailing, "parts": partBars,
+		"clock":     func(t time.Time) string { return t.Local().Format(time.TimeOnly) },
+		"timestamp": func(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST") },
+		"duration":  func(d any) string { return formatMillis(toFloat(d) / 1e6) },
+		"badge":     func(h health, text any) badge { return badge{h, fmt.Sprint(text)} },
+		"list":      func(items ...any) []any { return items },
 		"backquoted": func(text string) []string { // the odd elements were in backquotes
 			return strings.Split(text, "`")
 		},

@@ -105,13 +105,14 @@ func (v *visit) followLogs(fn *admin.FunctionStatus, text string) feedView[*admi
 // requestView is the data of a request's page.
 type requestView struct {
 	*admin.Request
-	Logs *feedView[*admin.LogLine] // nil if the function did not run or no longer exists
+	Events []*admin.Request
+	Logs   *feedView[*admin.LogLine] // nil if the function did not run or no longer exists
 }
 
 func requestPage(v *visit) page {
 	id := strings.ToLower(v.request.PathValue("id"))
 	nodes := v.Nodes
-	found := query[*admin.Request]{"request", id, time.Hour, func(ctx context.Context, c Cluster) (*admin.Request, error) {
+	found := query[*admin.RequestLookup]{"request", id, time.Hour, func(ctx context.Context, c Cluster) (*admin.RequestLookup, error) {
 		return v.server.lookUpRequest(ctx, c, id, nodes)
 	}}.load(v)
 	p := page{Template: "request", Title: "Request " + id, Section: "requests", Commands: []string{"tail" + flag("id", id)}}
@@ -122,7 +123,7 @@ func requestPage(v *visit) page {
 	if found.Err != nil { // a finished request does not change, so it cannot be stale
 		v.Stale = v.Stale[:len(v.Stale)-1]
 	}
-	r := requestView{Request: found.Value}
+	r := requestView{Request: found.Value.Request, Events: found.Value.Events}
 	if r.Function != "" && !r.Refused {
 		if f := v.functionQuery(r.Function).load(v); f.Value != nil {
 			r.Logs = new(v.followLogs(f.Value, id))
@@ -134,7 +135,7 @@ func requestPage(v *visit) page {
 }
 
 // lookUpRequest finds a request. If a residency rule keeps it from the connected node, it asks a node in each other region.
-func (s *Server) lookUpRequest(ctx context.Context, c Cluster, id string, nodes []nodeRow) (*admin.Request, error) {
+func (s *Server) lookUpRequest(ctx context.Context, c Cluster, id string, nodes []nodeRow) (*admin.RequestLookup, error) {
 	l, err := c.LookupRequest(ctx, id)
 	if err != nil {
 		return nil, err
@@ -146,13 +147,13 @@ func (s *Server) lookUpRequest(ctx context.Context, c Cluster, id string, nodes 
 		}
 		asked[n.Region] = nil == s.callNode(ctx, n.ID, func(c Cluster) error {
 			other, err := c.LookupRequest(ctx, id)
-			l.Request = other.Request
+			l.Request, l.Events = other.Request, other.Events
 			return err
 		})
 	}
 	switch {
 	case l.Request != nil:
-		return l.Request, nil
+		return &l, nil
 	case l.Withheld != "":
 		return nil, errors.New(l.Withheld)
 	}

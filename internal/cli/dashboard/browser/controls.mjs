@@ -34,6 +34,18 @@ await withDashboard(link, async (page) => {
   assert.equal(new URL(page.url()).search, "?lose=fra");
   assert.equal(await page.locator(":focus").inputValue(), "fra");
 
+  // The slowest requests of a route lead to their parts, which are drawn to scale.
+  await page.getByRole("link", { name: "Slow requests" }).press("Enter");
+  await see(page, "#slowest tbody th", "GET /api/*/*");
+  const latencies = (await page.locator("#slowest td.number:not(.muted)").allTextContents()).map(Number.parseFloat);
+  assert.equal(latencies.length, 3);
+  assert.equal(latencies[0], Math.max(...latencies));
+  await page.locator("#slowest a").first().press("Enter");
+  await see(page, "#parts tbody tr:first-child", /sql main \(12 calls\).*60/);
+  const widths = await page.locator("#parts rect").evaluateAll((all) => all.map((rect) => rect.getBoundingClientRect().width));
+  assert.equal(widths.map((width) => Math.round(width / widths[2])).join(), "6,3,1");
+  assert.equal(await page.locator("main img").count(), 0, "a name became markup");
+
   await page.goto("/functions/checkout/logs");
   await page.getByLabel("Request ID or text").fill(refused);
   await keyboard.press("Enter");
