@@ -17,7 +17,9 @@ func partOf(u *url.URL) (timeline.Kind, string) {
 	case "state":
 		return timeline.State, store
 	case "sql":
-		return timeline.SQL, store
+		if u.Path != "/databases" { // the host of that listing names no database
+			return timeline.SQL, store
+		}
 	case "blob":
 		return timeline.Blob, store
 	case "s3":
