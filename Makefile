@@ -131,7 +131,7 @@ lifeflags = $(if $(SHORT),-short) -parallel $(or $(PARALLEL),2) -seeds '$(SEED)'
 .PHONY: test-life
 test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed ## take a cluster with users through maintenance and faults (Linux, root; SEED, EVENTS, NODES, SOAK, BINARY, SHORT)
 	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LIFE=$(abspath $(or $(BINARY),bin/perigee)) \
-		go test -trimpath -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestLife$$' $(lifeflags)
+		go test -trimpath -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestProductOutlivesMaintenanceAndFaults$$' $(lifeflags)
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule

@@ -35,7 +35,7 @@ const (
 	shortSequence = "move-rooms,pin,reboot,lose-majority"
 )
 
-func TestLife(t *testing.T) {
+func TestProductOutlivesMaintenanceAndFaults(t *testing.T) {
 	program := os.Getenv("PERIGEE_LIFE")
 	if program == "" {
 		t.Skip("lab test: run `make test-life` as root")
