@@ -193,6 +193,7 @@ func (n *Node) finishWork(ctx context.Context) {
 	n.objects.Close()
 	n.backups.Flush(ctx)
 	n.replicateUsageOnExit(ctx)
+	n.meshLink.Flush(ctx)
 }
 
 // awaitBackgroundWork waits for guests that run on after their response or their client, while their bindings still work.

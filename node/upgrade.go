@@ -362,6 +362,7 @@ func (n *Node) drainAfterUpgrade(ctx context.Context, health []runningComponent)
 	n.awaitBackgroundWork(ctx)
 	n.replicator.StopContainers()
 	n.objects.Close()
+	n.meshLink.Flush(ctx)
 	n.log.Info("drained", "dur", time.Since(began))
 }
 

@@ -65,6 +65,7 @@ type conn struct {
 	lastUse              atomic.Int64 // when a stream last opened or closed, in Unix nanoseconds
 	retired              atomic.Bool  // no new streams; closed when the last one ends
 	inDoubt              atomic.Bool  // the peer has missed an accept timeout, and has met none on this connection since
+	peerHasStreams       atomic.Bool  // the last pong had flagOpenStreams
 	supportsConfirmFrame atomic.Bool  // the peer supports flagRequireConfirm
 }
 

@@ -24,6 +24,7 @@ const (
 	flagBehindNAT                // the sender can connect to peers that cannot connect to it
 	flagRouteActive              // the sender uses a detour to the receiver
 	flagCannotDialIn             // the sender cannot connect to the receiver, although the receiver has connected to it
+	flagOpenStreams              // the sender has open streams on this connection
 )
 
 // relayedPacketSize is QUIC's minimum, and the size limit of membership packets. With its envelope, such a packet fits

@@ -70,7 +70,7 @@
 //	1 ping, 2 pong        type(1) flags(1) process(4)
 //	3 forward, 4 deliver  type(1) node(8) source-process(4) destination-process(4) packet(1 to 1200)
 //
-//	flags    1 = handed over, 2 = behind NAT; in probes also 4 = detour in use, 8 = the receiver cannot be dialed
+//	flags    1 = handed over, 2 = behind NAT, 16 = open streams; in probes also 4 = detour in use, 8 = the receiver cannot be dialed
 //	process  Config.ConnIDPrefix, which tells the two processes of a node apart during an upgrade
 //	node     64-bit FNV-1a of a node ID: the destination in forward, and the source in deliver
 //	packet   a QUIC packet, a membership packet, or a probe: "?pg", 3 (request) or 4 (reply), flags(1), time(8)

@@ -113,7 +113,7 @@ func (l *Link) newAddressValidator() func(net.Addr) bool {
 //
 // On shutdown, Run stops accepting connections and rejects new streams as draining. It waits about two round trips for
 // recent responses to be delivered, then closes all connections, which cancels running handlers. It closes the socket
-// once they return. To let handlers finish, wait for them before canceling ctx.
+// once they return. To let handlers finish, wait for them and call Flush before canceling ctx.
 func (l *Link) Run(ctx context.Context) error {
 	if l.running.Swap(true) {
 		return errors.New("peerlink: Run called twice")

@@ -74,7 +74,11 @@ func (l *Link) sendPing(c *conn, kind byte) {
 	}
 	p.blocked++
 	l.spawn(func() {
-		_ = c.quicConn.SendDatagram(pingMessage{kind, l.ownFlags(), l.cfg.ConnIDPrefix}.encode()) // same as a lost packet
+		flags := l.ownFlags()
+		if c.streams.Load() > 0 {
+			flags |= flagOpenStreams
+		}
+		_ = c.quicConn.SendDatagram(pingMessage{kind, flags, l.cfg.ConnIDPrefix}.encode()) // same as a lost packet
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		p.blocked--
@@ -94,9 +98,13 @@ func (l *Link) ownFlags() (flags byte) {
 // handlePing answers a ping or records a pong.
 func (l *Link) handlePing(c *conn, m pingMessage) {
 	if m.kind == datagramPing {
+		if c.proto == protoPeer && c.outbound && m.flags&flagHandedOver != 0 { // see Flush
+			c.retire()
+		}
 		l.sendPing(c, datagramPong)
 		return
 	}
+	c.peerHasStreams.Store(m.flags&flagOpenStreams != 0)
 	c.pings.mu.Lock()
 	defer c.pings.mu.Unlock()
 	c.pings.unanswered = 0
