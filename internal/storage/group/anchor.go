@@ -117,11 +117,32 @@ func anchorOf(v *perigee.View, key Key, settings store.Settings) (_ perigee.Node
 		entry, ok := key.entry(v)
 		return entry.Anchor, entry.Region, ok
 	}
-	fn, p := v.Desired.Functions[key.Function], v.Observed.Nodes[perigee.NodeID(settings.Primary)]
-	if fn == nil || p == nil || !defaults.PrimaryReturns.AppliesTo(&fn.Live.Manifest) {
+	fn, preferred := v.Desired.Functions[key.Function], perigee.NodeID(settings.Primary)
+	region := cmp.Or(nodeRegion(v, preferred), settings.Region)
+	if fn == nil || region == "" || !defaults.PrimaryReturns.AppliesTo(&fn.Live.Manifest) {
 		return "", "", false
 	}
-	return p.ID, p.Region, true
+	return preferred, region, true
+}
+
+// nodeRegion returns "" for a node that is unknown or was removed.
+func nodeRegion(v *perigee.View, id perigee.NodeID) perigee.Region {
+	if p := v.Observed.Nodes[id]; p != nil {
+		return p.Region
+	}
+	return ""
+}
+
+// preferredAfterFork returns the preferred primary of a copy on this node that becomes a new group. That is this node, unless
+// it only stands in for a lost primary in another region: the users are still there.
+func (s *Service) preferredAfterFork(key Key, settings store.Settings, wasAside bool) (string, perigee.Region) {
+	v := s.cfg.View()
+	anchor, region, ok := anchorOf(v, key, settings)
+	isLost := ok && !isAvailable(v, v.Observed.Nodes[anchor])
+	if isLost && key.Cell == 0 && !wasAside && region != s.cfg.Self.Region && settings.Chooser == store.ChosenAutomatically {
+		return string(anchor), region
+	}
+	return string(s.cfg.Self.ID), s.cfg.Self.Region
 }
 
 // nearAnchor returns the candidate that should lead a group: its anchor, or else a node in the anchor's region. An

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 func TestPrimaryStaysNearItsRegionAndReturnsDespiteSockets(t *testing.T) {
@@ -41,6 +42,32 @@ func TestResigningPrimaryChoosesTheNearestVoter(t *testing.T) {
 			w.awaitLeader(cell0, "wdc-1")
 			w.start(id)
 			w.awaitLeader(cell0, id)
+		}
+	})
+}
+
+func TestPromotedPrimaryReturnsToTheRegionOfARemovedOne(t *testing.T) {
+	inWorld(t, nodes{"fra-1", "syd-1", "wdc-1"}, func(t *testing.T, w *world) {
+		w.deploy(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
+		w.awaitMembers(cell0, "fra-1", "syd-1", "wdc-1")
+		w.kill("fra-1", "wdc-1")
+		time.Sleep(time.Minute)
+		w.Change(func(d *perigee.Desired, o *perigee.Observed) {
+			d.Revoked = map[perigee.NodeID]bool{"fra-1": true, "wdc-1": true}
+			delete(o.Nodes, "fra-1")
+			delete(o.Nodes, "wdc-1")
+		})
+		w.must(w.node("syd-1").Promote(t.Context(), cell0, false))
+		for _, id := range (nodes{"wdc-2", "fra-2"}) {
+			w.AddNodes(feature.Level, id)
+			w.start(id)
+			w.awaitLeader(cell0, id)
+			for range 30 {
+				time.Sleep(time.Second)
+				if !w.node(id).Leads(chat) {
+					t.Fatalf("the primary has left %s", id)
+				}
+			}
 		}
 	})
 }

@@ -19,7 +19,9 @@ import (
 // prepareReplicaFork implements replica.Config.Forking. A copy that only a promotion has set aside still belongs with the
 // present cells.
 func (s *Service) prepareReplicaFork(name string, group uint64, wasAside bool, tx *store.Tx) {
-	key := KeyNamed(name)
+	key, settings := KeyNamed(name), tx.Settings()
+	settings.Primary, settings.Region = s.preferredAfterFork(key, settings, wasAside)
+	tx.SetSettings(settings)
 	s.prepareFork(key, group, wasAside && tx.Settings().Era() != sinceOf(registryOf(s.cfg.View(), key.Function)), tx)
 }
 

@@ -161,7 +161,7 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 
 // planAfterMove returns the membership that a group will have once a node is its preferred primary.
 func (s *Service) planAfterMove(key Key, status replica.Status, to perigee.NodeID) replica.Target {
-	status.Settings.Primary = string(to)
+	status.Settings.Primary, status.Settings.Region = string(to), nodeRegion(s.cfg.View(), to)
 	if key.Cell != 0 { // nobody else moves a cell away from its anchor
 		status.Settings.Chooser = store.ChosenByOperator
 	}
@@ -203,9 +203,7 @@ func (s *Service) preferAsPrimary(ctx context.Context, key Key, c choice) error 
 		return RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, key)
 	}
 	op := store.Op{Kind: store.OpSetPrimary, Key: string(c.Node), Type: c.Chooser}
-	if c.Moved != (store.Move{}) {
-		op.Value, _ = json.Marshal(c.Moved) // only strings and numbers
-	}
+	op.Value, _ = json.Marshal(store.PrimaryDetails{Move: c.Moved, Region: nodeRegion(s.cfg.View(), c.Node)}) // only strings and numbers
 	if c.Yields {
 		op.IfMatch = []string{store.ChosenAutomatically}
 	}

@@ -175,7 +175,8 @@ func (s *Service) createGroup(st *Storage, key Key, generation uint64, db *store
 			tx.Fork(generation, time.Now())
 		}
 		settings := tx.Settings()
-		settings.Number, settings.Primary = max(settings.Number, generation), string(s.cfg.Self.ID)
+		settings.Number = max(settings.Number, generation)
+		settings.Primary, settings.Region = string(s.cfg.Self.ID), s.cfg.Self.Region
 		tx.SetSettings(settings)
 		return nil
 	}); err != nil {

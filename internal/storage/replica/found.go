@@ -140,9 +140,6 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 // fork turns a copy into the start of a new group.
 func (h *Host) fork(tx *store.Tx, state persistentState, number uint64, origin Origin) {
 	tx.Fork(number, time.Now())
-	settings := tx.Settings()
-	settings.Primary = string(h.cfg.Self)
-	tx.SetSettings(settings)
 	tx.SetMeta(stateRecord, state)
 	tx.SetMeta(lineageRecord, foundingLineage(state.ID, origin))
 }

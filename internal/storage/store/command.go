@@ -59,7 +59,7 @@ const (
 	OpRetire     OpKind = 8  // mark the bucket as no longer declared
 	OpDrop       OpKind = 9  // delete the bucket
 	OpSweep      OpKind = 10 // free some of the space of expired entries and dropped buckets
-	OpSetPrimary OpKind = 11 // set Settings.Primary to Key, Chooser to Type and Moved to the JSON in Value; IfMatch applies to Chooser
+	OpSetPrimary OpKind = 11 // set Settings.Primary to Key, Chooser to Type and the rest to the PrimaryDetails in Value; IfMatch applies to Chooser
 )
 
 // Op is one operation of a Command.

@@ -18,6 +18,8 @@ type Settings struct {
 	Async bool `json:"async,omitempty"`
 	// Primary is the node that should lead whenever it can.
 	Primary string `json:"primary,omitempty"`
+	// Region is that of Primary, and outlasts that node's removal. It is "" if an earlier release wrote the settings last.
+	Region perigee.Region `json:"region,omitempty"`
 	// Chooser says who chose Primary. It is "" if an earlier release did, because those drop it and Moved.
 	Chooser string `json:"chooser,omitempty"`
 	// Moved is the automatic move that set Primary, if one did.
@@ -48,6 +50,12 @@ type Move struct {
 	Reason string `json:"reason,omitempty"`
 }
 
+// PrimaryDetails is the Value of OpSetPrimary. Earlier releases read only the Move.
+type PrimaryDetails struct {
+	Move
+	Region perigee.Region `json:"region,omitempty"`
+}
+
 // setPrimary applies OpSetPrimary.
 func (tx *Tx) setPrimary(op *Op) Failure {
 	s := tx.Settings()
@@ -59,9 +67,11 @@ func (tx *Tx) setPrimary(op *Op) Failure {
 	if len(op.IfMatch) > 0 && !slices.Contains(op.IfMatch, s.Chooser) {
 		return ConditionFailed
 	}
-	if s.Primary, s.Chooser, s.Moved = op.Key, op.Type, (Move{}); json.Unmarshal(op.Value, &s.Moved) != nil {
-		s.Moved = Move{}
+	var details PrimaryDetails
+	if json.Unmarshal(op.Value, &details) != nil {
+		details = PrimaryDetails{}
 	}
+	s.Primary, s.Region, s.Chooser, s.Moved = op.Key, details.Region, op.Type, details.Move
 	tx.SetSettings(s)
 	return Succeeded
 }
