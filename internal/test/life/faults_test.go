@@ -156,9 +156,16 @@ func (r *run) lose(machines ...*machine) {
 	}
 }
 
-// restoreFunction returns the club to the time before a mistake.
-func (r *run) restoreFunction() {
-	at := time.Now().Truncate(time.Second)
+func (r *run) restoreFunction() { r.restoreTo(time.Now().Truncate(time.Second)) }
+
+// restoreCells needs the backups of cells that have retired since, and whose nodes are gone.
+func (r *run) restoreCells() {
+	r.must(errorIf(r.beforeRetirement.IsZero(), "this event must follow retire-cells"))
+	r.restoreTo(r.beforeRetirement)
+}
+
+// restoreTo returns the club to the time before a mistake.
+func (r *run) restoreTo(at time.Time) {
 	r.awaitService()
 	mistake := r.product.nextVersion("mistake")
 	_, err := r.users[0].fetch(r.ctx, club, "/notes", mistake)

@@ -42,6 +42,7 @@ func (r *run) shrink() {
 
 func (r *run) retireCells() {
 	cells := len(r.state().Cells)
+	r.beforeRetirement = time.Now().Truncate(time.Second)
 	r.shrink()
 	// A cell with objects may yet become empty, so the wait ends early only if none is left.
 	s := r.state()
@@ -52,6 +53,8 @@ func (r *run) retireCells() {
 	r.check("empty_groups", cells, filter(slices.Sorted(maps.Keys(s.Cells)), func(name string) bool {
 		return !slices.ContainsFunc(s.Objects, func(k state.Kept) bool { return k.Group() == name && k.Keys > 0 })
 	}))
+	r.perigee("backup", "status", "--wait", patience.String())
+	r.perigee("backup", "verify", "s3:vault")
 }
 
 // moveRooms creates cells, as users would after some minutes. One region's room moves there, and another's moves there and back.

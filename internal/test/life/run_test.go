@@ -48,6 +48,8 @@ type run struct {
 	judged     time.Time                  // the requests that began earlier have been judged
 	ledger     ledger                     // the writes among them
 	unresolved map[admin.ProblemKind]bool // problems that have failed the test, and are not awaited again
+
+	beforeRetirement time.Time // when the last retire-cells began
 }
 
 func newRun(t *testing.T, shared *fixtures, seed uint64) *run {
@@ -120,13 +122,15 @@ func (r *run) perform(e event) {
 	if planned {
 		r.check("planned_errors", len(requests), describe(failures(requests)))
 		r.checkPayments(requests)
+	} else if failed := failures(requests); len(failed) > 0 {
+		r.logf("the last failure was %s", failed[len(failed)-1])
 	}
 }
 
 // observe checks the targets that apply to all events, and returns the requests that began during this one.
 func (r *run) observe(e event) []request {
 	var before latencies
-	if e.recovery != nil && !testing.Short() {
+	if e.recovers && !testing.Short() {
 		r.await("a steady latency", func() (err error) {
 			before, err = recentLatencies(r.journal.since(r.judged), latencySamples)
 			return err
@@ -135,7 +139,7 @@ func (r *run) observe(e event) []request {
 	r.logf("starting with %s", r.layout())
 	e.do(r)
 	if before != nil {
-		r.checkRecovery(before, e.recovery)
+		r.checkRecovery(before)
 	}
 	r.settle()
 	r.awaitService()
