@@ -121,7 +121,8 @@ func newNodeDrain(t *clusterTarget) *cobra.Command {
 }
 
 const (
-	// removalStepTimeout limits each of the checks, the drain and the revocation. The lock must outlast all three.
+	// removalStepTimeout limits each of the checks, the drain and the revocation. The lock must outlast all three,
+	// and checkHandedOver.
 	removalStepTimeout = admin.RemovalLockLifetime / 4
 	// removalPatience is how long the node that is being removed may fail to respond, or claim to hold the lock.
 	removalPatience = 10 * time.Second
@@ -136,7 +137,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			"Afterwards, stop the node. `perigee node export` can still save its data.\n\n" +
 			"State with three replicas fails over automatically, and another allowed node receives a new replica. Rm\n" +
 			"refuses, and names the next step, if the node has the only copy of a function's state, is needed for a\n" +
-			"majority, or is a primary without automatic failover. Concurrent removals wait for each other.",
+			"majority, or is a primary that cannot hand over. Concurrent removals wait for each other.",
 		Example: "  perigee node rm fra-2\n  perigee node rm fra-2 --now    # the machine was stolen",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())
@@ -162,11 +163,15 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			if err == nil {
 				err = checkRemovable(id, nodes)
 			}
+			var needsHandover bool
 			if err == nil && !lose {
-				err = checkStateSurvives(ctx, p, id, lock.Silent)
+				needsHandover, err = checkStateSurvives(ctx, p, id, lock.Silent, !now)
 			}
 			if err == nil && !now {
 				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr())
+			}
+			if err == nil && needsHandover {
+				err = checkHandedOver(cmd.Context(), p, id, lock.Silent)
 			}
 			if err != nil {
 				ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), settleTimeout)
@@ -227,6 +232,16 @@ func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, no
 			return nil
 		}
 	}
+}
+
+// checkHandedOver returns an error if some state still depends on a node after its drain.
+func checkHandedOver(ctx context.Context, p *admin.Person, id perigee.NodeID, silent []perigee.NodeID) error {
+	ctx, cancel := context.WithTimeout(ctx, removalStepTimeout/2)
+	defer cancel()
+	if _, err := checkStateSurvives(ctx, p, id, silent, false); err != nil {
+		return fmt.Errorf("%w; to keep %s, restart it if `perigee node ls` shows it as draining", err, id)
+	}
+	return nil
 }
 
 // confirmStateLoss calls confirmOutage with the functions and cells whose state depends on a node.

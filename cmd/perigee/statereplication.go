@@ -206,12 +206,12 @@ func hasMajority(r *state.Replication) bool {
 
 // checkStateSurvives returns an error if the removal of a node would lose a function's state or make it unavailable. It
 // waits briefly for replicas that are being rearranged, as they are after the removal of another node. It does not count
-// on the replicas on silent nodes.
-func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID, silent []perigee.NodeID) error {
+// on the replicas on silent nodes. If willDrain is set, it accepts a primary that can hand over, and reports that it did.
+func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID, silent []perigee.NodeID, willDrain bool) (needsHandover bool, _ error) {
 	for deadline := time.Now().Add(2 * settleTimeout); ; {
 		s, err := p.State(ctx, "")
 		if err != nil {
-			return err
+			return false, err
 		}
 		var blocked []string
 		var reason string
@@ -223,7 +223,9 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 					r.Replicas[i].Current = c.Current && !slices.Contains(silent, c.Node)
 				}
 			}
-			if why := removalObstacle(function, h, id); why != "" {
+			if why := removalObstacle(function, h, id); why != "" && willDrain && canHandOver(h.Replication, id) {
+				needsHandover = true
+			} else if why != "" {
 				if blocked = append(blocked, function); reason == "" {
 					reason = why
 				}
@@ -232,7 +234,7 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 		}
 		switch {
 		case len(blocked) == 0:
-			return nil
+			return needsHandover, nil
 		case changing && time.Now().Before(deadline):
 			time.Sleep(settlePoll)
 			continue
@@ -241,8 +243,13 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 		case len(blocked) > 1:
 			reason += fmt.Sprintf("; the state of %s also depends on it (see `perigee state ls`)", display.Plural(len(blocked)-1, "other function"))
 		}
-		return fmt.Errorf("%s; --lose-state removes the node anyway", reason)
+		return false, fmt.Errorf("%s; --lose-state removes the node anyway", reason)
 	}
+}
+
+// canHandOver reports whether a node is a primary whose drain makes its standby take over. r may be nil.
+func canHandOver(r *state.Replication, id perigee.NodeID) bool {
+	return r != nil && r.Primary == id && !r.Changing && len(r.Replicas) == 2 && r.Replicas[0].Current && r.Replicas[1].Current
 }
 
 // removalObstacle explains why a function's state needs a node, and what to do first. It returns "" if the node can go.

@@ -27,6 +27,7 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		"lost majority":       {group("", voter("a", false), voter("b", false), voter("c", true)), "abc"},
 		"standby":             {group("a", voter("a", true), standby), "a"},
 		"standby, no primary": {group("", voter("a", false), standby), "ab"},
+		"standby is behind":   {group("a", voter("a", true), state.Replica{Node: "b"}), "a"},
 		"only copy":           {group("a", voter("a", true)), "a"},
 		"earlier release":     {nil, "a"},
 	} {
@@ -34,6 +35,9 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		for _, id := range []perigee.NodeID{"a", "b", "c", "d"} {
 			if why := removalObstacle("shop", h, id); (why != "") != strings.Contains(c.needed, string(id)) {
 				t.Errorf("%s: remove %s: %q", name, id, why)
+			}
+			if got := canHandOver(c.replication, id); got != (name == "standby" && id == "a") {
+				t.Errorf("%s: a drain of %s hands over: %t", name, id, got)
 			}
 		}
 	}

@@ -29,9 +29,6 @@ func (r *run) removeOne() {
 	r.must(r.operate("node rm " + string(m.ID)))
 	r.fleet.awaitExit(m)
 	r.settle()
-	if len(r.fleet.members()) == 1 { // the removal may have needed `state move`, which fixes the primary
-		r.perigee("state", "move", club, "--auto")
-	}
 }
 
 func (r *run) shrink() {
