@@ -71,3 +71,17 @@ func TestPromotedPrimaryReturnsToTheRegionOfARemovedOne(t *testing.T) {
 		}
 	})
 }
+
+func TestReplacedPrimaryFindsItsSuccessorWithoutRoomForRecords(t *testing.T) {
+	inWorld(t, nodes{"fra-1", "ams-1", "par-1", "wdc-1"}, func(t *testing.T, w *world) {
+		const full = perigee.NodeID("fra-1")
+		w.count(full, cell0, 1)
+		time.Sleep(5 * time.Second) // the record names a standby
+		stale := w.View().Desired
+		w.full.Store(full, true)
+		w.ChangePeer(full, func(p *perigee.Peer) { p.Full = true })
+		w.awaitMembers(cell0, "ams-1", "par-1", "wdc-1")
+		w.frozen.Store(full, &perigee.View{Desired: stale, Observed: w.View().Observed})
+		w.count(full, cell0, 2)
+	})
+}

@@ -112,9 +112,22 @@ func (s *Service) primaryOf(v *perigee.View, key Key) perigee.NodeID {
 		if successor, ok := s.successors.Load(key); ok && h.Node == s.cfg.Self.ID {
 			return successor.(perigee.NodeID)
 		}
+		if s.mayHaveMissedSuccessor(key, h) {
+			return h.Standby // it leads, or knows who does
+		}
 		return h.Node
 	}
 	return ""
+}
+
+// mayHaveMissedSuccessor reports whether a Home record may name this node only because its disk has no room for a later one.
+// Its replica was replaced for the same reason.
+func (s *Service) mayHaveMissedSuccessor(key Key, h *perigee.Home) bool {
+	if h.Node != s.cfg.Self.ID || h.Standby == "" || IsLegacyHome(h) {
+		return false
+	}
+	st := s.storage.Load()
+	return st != nil && !s.dirReleased.Load() && st.Replicas.Group(key.String()) == nil && s.cfg.Full() != nil
 }
 
 // retryTimeLimit returns how long a request is worth repeating after a failure.

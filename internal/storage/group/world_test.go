@@ -36,6 +36,7 @@ type world struct {
 	nodes sync.Map // by ID: its *node, while it runs
 
 	frozen sync.Map // by ID: the *perigee.View of a node that gets no news
+	full   sync.Map // the IDs of the nodes whose disk is full
 	// These hooks see each request between nodes and each claim, and may fail it.
 	onRequest atomic.Pointer[func(*http.Request) error]
 	onClaim   atomic.Pointer[func(perigee.NodeID, group.Key, perigee.Home) error]
@@ -107,6 +108,12 @@ func (w *world) configure(c *state.Config) {
 			return v.(*perigee.View)
 		}
 		return w.View()
+	}
+	c.Full = func() error {
+		if _, full := w.full.Load(id); full {
+			return store.ErrDiskFull
+		}
+		return w.CheckSpace()
 	}
 	c.ClaimCell = func(ctx context.Context, key perigee.CellKey, h perigee.Home) error {
 		if hook := w.onClaim.Load(); hook != nil {
