@@ -167,12 +167,12 @@ func (r *run) awaitService() {
 	})
 }
 
-// crowd adds frequent requests of one kind while f runs, in order to find failures that last only a moment.
+// crowd adds frequent requests of one kind, and calls to objects, while f runs, in order to find failures that last only a moment.
 func (r *run) crowd(a action, f func()) {
 	ctx, cancel := context.WithCancel(r.ctx)
 	defer cancel()
 	for _, u := range r.users {
-		r.tasks.Go(func() { u.browse(ctx, r.ctx, requestInterval/2, []action{a}, 0) })
+		r.tasks.Go(func() { u.browse(ctx, r.ctx, requestInterval/3, []action{a, a, callRoom}, 0) })
 	}
 	f()
 }

@@ -46,6 +46,7 @@ var (
 	// Demand in other regions would start the replica that should only store the image.
 	callContainer = action{name: box, send: read(box, "/").send, only: "fra"}
 	pay           = write("payments")
+	callRoom      = write("rooms/board-REGION")
 
 	actions = []action{
 		firstVisit,
@@ -54,7 +55,7 @@ var (
 		write("notes", "mails"),
 		write("photos"),
 		pay,
-		write("rooms/board-REGION"),
+		callRoom,
 		{name: "chat", stores: []string{"rooms/chat-REGION"}, send: func(ctx context.Context, u *user, id string) (response, error) {
 			return u.chat.say(ctx, id)
 		}},
