@@ -27,7 +27,7 @@ type journalRunner struct {
 
 const (
 	journalAlarmDelay = 2 * time.Second
-	slowCallTime      = 500 * time.Millisecond
+	slowCallTime      = 1500 * time.Millisecond
 )
 
 func (r journalRunner) ObjectRevision(function, namespace string) (*perigee.Revision, string, error) {

@@ -101,7 +101,7 @@ type Service struct {
 	shuttingDown         atomic.Bool               // the node is shutting down and is transferring its leaderships (HandOn)
 	handingToNextProcess atomic.Bool               // an upgrade is handing the state directory to the next process (Release)
 	dirReleased          atomic.Bool               // the directory belongs to the next process
-	releasedAt           atomic.Pointer[time.Time] // when dirReleased was set
+	releasedAt           atomic.Pointer[time.Time] // when Release began; set together with dirReleased
 
 	openMu sync.Mutex // held while the directory is opened or closed; guards closed
 	closed bool

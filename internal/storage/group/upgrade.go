@@ -24,16 +24,18 @@ const (
 	// headerPeer carries the claims of the node whose request the previous process relays.
 	headerPeer = "Perigee-Peer"
 	// leadershipTransferTimeout bounds the transfer of leaderships before an upgrade. Running calls and transactions can take
-	// two seconds of it.
-	leadershipTransferTimeout = 3 * time.Second
+	// four seconds of it.
+	leadershipTransferTimeout = 5 * time.Second
 	// relayDelay is how long other nodes' calls wait for an upgrade to end before this process relays them. They wait for as
-	// long as they can, because a relayed transaction or link is cut when this process exits.
+	// long as they can, because a relayed transaction or link is cut when this process exits. It counts from the start of
+	// Release.
 	relayDelay = failoverWait - 2*time.Second
 )
 
 // Release hands the state directory to the next process of an upgrade. Groups with several voters get another primary
 // first. The others pause until the next process has opened them. Afterwards, the Service forwards its requests.
 func (s *Service) Release() {
+	began := time.Now()
 	if st := s.storage.Load(); st != nil {
 		s.handingToNextProcess.Store(true)
 		ctx, cancel := context.WithTimeout(context.Background(), leadershipTransferTimeout)
@@ -49,7 +51,7 @@ func (s *Service) Release() {
 		}
 		all.Wait()
 	}
-	s.releasedAt.Store(new(time.Now()))
+	s.releasedAt.Store(&began)
 	s.dirReleased.Store(true)
 	s.Close()
 }

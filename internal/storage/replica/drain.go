@@ -11,7 +11,10 @@ import (
 // transactions to finish.
 
 const (
-	// maxDrain is how long a handover waits for running calls, and then again for running transactions.
+	// maxCallDrain is how long a handover waits for running calls. An object may have to start, and then commit several times
+	// across an ocean. New calls wait meanwhile, so it is well below the time after which they give up.
+	maxCallDrain = 3 * time.Second
+	// maxDrain is how long it then waits for running transactions.
 	maxDrain = time.Second
 	// transferTime is how long Raft tries a transfer of leadership.
 	transferTime = electionTicks * tickInterval
@@ -70,14 +73,14 @@ func (h *holds) drain() bool {
 		h.calls.refusedSince, h.transactions.refusedSince = time.Time{}, time.Time{}
 	}
 	h.refusedUntil = now.Add(transferTime)
-	return h.calls.drain(now) && h.transactions.drain(now)
+	return h.calls.drain(now, maxCallDrain) && h.transactions.drain(now, maxDrain)
 }
 
-func (w *heldWork) drain(now time.Time) bool {
+func (w *heldWork) drain(now time.Time, limit time.Duration) bool {
 	if w.refusedSince.IsZero() {
 		w.refusedSince = now
 	}
-	return w.count == 0 || now.Sub(w.refusedSince) >= maxDrain
+	return w.count == 0 || now.Sub(w.refusedSince) >= limit
 }
 
 // admit ends the refusal of holds.
