@@ -271,6 +271,9 @@ func (v *requestState) serveCached(e *cache.Entry, result string, s cache.Status
 	}
 	h := v.response.Header()
 	e.WriteHead(h, now)
+	if len(e.Body) >= minCompressBytes {
+		v.response.cached = storedBody{v.cacheKey(), e}
+	}
 	if e.Status == http.StatusOK && isConditional(v.clientRequest.Header) {
 		v.serveContent(v.clientRequest, bytes.NewReader(e.Body))
 		return nil

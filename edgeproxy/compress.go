@@ -29,20 +29,30 @@ type encoderPool struct {
 
 func newEncoderPool() *encoderPool { return &encoderPool{maxBytes: maxEncoderMemory} }
 
-// bodyEncoder is the common interface of the gzip, Brotli and zstd writers.
+// bodyEncoder sends a response body in a content coding.
 type bodyEncoder interface {
 	io.WriteCloser
 	Flush() error
+}
+
+// compressor is the common interface of the gzip, Brotli and zstd writers.
+type compressor interface {
+	bodyEncoder
 	Reset(io.Writer)
 }
 
-// acquire returns an encoder that writes to w, or nil if the memory limit is reached. The caller must release it.
-func (e *encoderPool) acquire(c contentCoding, w io.Writer) bodyEncoder {
+// reserve counts the memory of a compressor until release, and returns false if the limit is reached.
+func (e *encoderPool) reserve(c contentCoding) bool {
 	if e.bytesInUse.Add(encoderMemoryBytes[c]) > e.maxBytes {
 		e.bytesInUse.Add(-encoderMemoryBytes[c])
-		return nil
+		return false
 	}
-	if enc, ok := e.pools[c].Get().(bodyEncoder); ok {
+	return true
+}
+
+// take returns a compressor that writes to w. The caller must have reserved it.
+func (e *encoderPool) take(c contentCoding, w io.Writer) compressor {
+	if enc, ok := e.pools[c].Get().(compressor); ok {
 		enc.Reset(w)
 		return enc
 	}
@@ -58,10 +68,12 @@ func (e *encoderPool) acquire(c contentCoding, w io.Writer) bodyEncoder {
 	return enc
 }
 
-// release resets an encoder and returns it to the pool.
-func (e *encoderPool) release(c contentCoding, enc bodyEncoder) {
-	enc.Reset(io.Discard)
-	e.pools[c].Put(enc)
+// release ends a reservation, and returns its compressor to the pool if one was taken.
+func (e *encoderPool) release(c contentCoding, enc compressor) {
+	if enc != nil {
+		enc.Reset(io.Discard)
+		e.pools[c].Put(enc)
+	}
 	e.bytesInUse.Add(-encoderMemoryBytes[c])
 }
 
@@ -87,17 +99,27 @@ func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 		return
 	}
 	if !a.isHEAD {
-		if a.encoder = a.encoders.acquire(c, clientBodyWriter{a}); a.encoder == nil {
+		if !a.encoders.reserve(c) {
 			a.metrics.countCompression("none")
 			return
 		}
 		a.contentCoding = c
+		if body, ok := a.request.repeatedBody(status, h); ok {
+			a.encoder = newOnceEncoder(a, body)
+		} else {
+			a.encoder = a.startCompressor(clientBodyWriter{a})
+		}
 		a.metrics.countCompression(c.String())
 	}
 	h["Content-Encoding"] = []string{c.String()}
 	delete(h, "Content-Length")
 	delete(h, "Accept-Ranges") // the function cannot serve ranges of the compressed bytes
 	weakenETag(h)
+}
+
+func (a *responseWriter) startCompressor(w io.Writer) compressor {
+	a.compressor = a.encoders.take(a.contentCoding, w)
+	return a.compressor
 }
 
 // matchClientWeakETag weakens the ETag of a 304 if the client holds the weak form, because caches compare the two.
@@ -125,8 +147,11 @@ func (a *responseWriter) closeEncoder() error {
 
 // releaseEncoder releases the encoder and discards its buffered data.
 func (a *responseWriter) releaseEncoder() {
+	if once, ok := a.encoder.(*onceEncoder); ok {
+		once.stopRecording()
+	}
 	if a.encoder != nil {
-		a.encoders.release(a.contentCoding, a.encoder)
-		a.encoder = nil
+		a.encoders.release(a.contentCoding, a.compressor)
+		a.encoder, a.compressor = nil, nil
 	}
 }

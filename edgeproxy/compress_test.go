@@ -220,13 +220,13 @@ func TestCompressionIsSkippedWithoutEncoderMemory(t *testing.T) {
 	p.encoders.maxBytes = encoderMemoryBytes[codingZstd]
 	rec, _ := send(p, asking("GET", "zstd"))
 	equal(t, "while there is some", rec.Header().Get("Content-Encoding"), "zstd")
-	held := p.encoders.acquire(codingZstd, io.Discard)
+	p.encoders.reserve(codingZstd)
 	rec, _ = send(p, asking("GET", "zstd"))
 	if rec.Header().Get("Content-Encoding") != "" || rec.Body.String() != text {
 		t.Errorf("without memory: %v", rec.Header())
 	}
 	equal(t, "counted", counter(t, p, "perigee_edgeproxy_encoded_responses_total", "none"), 1)
-	p.encoders.release(codingZstd, held)
+	p.encoders.release(codingZstd, nil)
 	equal(t, "given back", p.encoders.bytesInUse.Load(), 0)
 }
 

@@ -61,9 +61,14 @@ func (v *requestState) lookUpPublicFile() (key cache.Key, plan cache.Plan, ok bo
 		return key, plan, false
 	}
 	v.proxy.ObeyPurges()
-	key = v.cacheKey()
-	key.Scheme = publicFileScheme + key.Scheme
+	key = v.publicFileKey()
 	return key, v.proxy.responseCache.store.Plan(key, nil, cache.ParseControl(nil), time.Now()), true
+}
+
+func (v *requestState) publicFileKey() cache.Key {
+	key := v.cacheKey()
+	key.Scheme = publicFileScheme + key.Scheme
+	return key
 }
 
 // keptPublicFile returns the file that answers the request, if this gateway has it.
@@ -77,6 +82,7 @@ func (v *requestState) servePublicFile(file *cache.Entry) {
 	v.setCacheStatus(cacheHit, cache.Status{Hit: true})
 	v.markServedFromCache()
 	h, r := v.response.Header(), v.clientRequest
+	v.response.cached = storedBody{v.publicFileKey(), file}
 	file.WriteHead(h, time.Now())
 	delete(h, "Age") // the file is current, however long ago it was fetched
 	delete(h, "Date")

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 // Purges are replicated records rather than messages, so that a gateway that was offline does not miss them.
@@ -25,7 +26,7 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	d, self, now := v.Desired, p.ownCertificateClaims(v), time.Now()
 	for function := range c.store.Functions() {
 		fn := d.Functions[function]
-		if fn == nil || !mayKeepResponses(fn, self, d.Regions) || c.lostExemption(fn) {
+		if fn == nil || c.lostPermission(fn, self, d.Regions) {
 			c.store.Purge(perigee.PurgeMatch{Function: function}, now)
 		}
 	}
@@ -46,13 +47,22 @@ func (c *responseCache) applyPurges(p *Proxy) {
 	c.lastPurgedState.Store(d)
 }
 
-// lostExemption reports whether an entry has left the function's pin_exempt since purges were last applied.
-func (c *responseCache) lostExemption(fn *perigee.Function) bool {
-	before := c.lastPurgedState.Load()
-	if before == nil || before.Functions[fn.Name] == nil {
-		return false
+// lostPermission reports whether the node may have something of a function that it must no longer keep. A node that may run
+// the function keeps copies of its files even if it caches no responses (compressonce.go).
+func (c *responseCache) lostPermission(fn *perigee.Function, node perigee.NodeClaims, regions *perigee.Regions) bool {
+	before := fn
+	if d := c.lastPurgedState.Load(); d != nil && d.Functions[fn.Name] != nil {
+		before = d.Functions[fn.Name]
 	}
-	return slices.ContainsFunc(before.Functions[fn.Name].Policy().PinExempt, func(kind string) bool {
+	_, mayRun := placement.Allowed(fn.Policy(), node, regions)
+	_, couldRun := placement.Allowed(before.Policy(), node, regions)
+	if couldRun && !mayRun {
+		return true
+	}
+	if !mayKeepResponses(fn, node, regions) && (!mayRun || mayKeepResponses(before, node, regions)) {
+		return true
+	}
+	return slices.ContainsFunc(before.Policy().PinExempt, func(kind string) bool {
 		return !slices.Contains(fn.Policy().PinExempt, kind)
 	})
 }

@@ -34,6 +34,8 @@ type responseWriter struct {
 	metrics       *Metrics
 	contentCoding contentCoding
 	encoder       bodyEncoder // nil if this response is not compressed
+	compressor    compressor  // nil until the encoder needs one
+	cached        storedBody  // set if the response is served from the cache
 
 	replaying atomic.Bool // the response asks for a replay, so it is discarded
 

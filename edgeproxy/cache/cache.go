@@ -36,6 +36,7 @@ type Key struct {
 // variantSet holds all variants for a key. It is immutable and is replaced on update.
 type variantSet struct {
 	variants                []*Entry // newest first
+	encoded                 []encodedBody
 	collapsingDisabledUntil time.Time
 }
 
@@ -75,6 +76,9 @@ func (r *variantSet) sizeBytes(k *Key) uint32 {
 	for _, e := range r.variants {
 		n += e.size
 	}
+	for _, b := range r.encoded {
+		n += cap(b.data)
+	}
 	return uint32(min(n, 1<<31))
 }
 
@@ -111,6 +115,7 @@ func (c *Cache) Store(k Key, e *Entry) bool {
 					r.variants = append(r.variants, o)
 				}
 			}
+			r.inheritEncoded(old)
 		}
 		return r, otter.WriteOp
 	})
@@ -140,6 +145,7 @@ func (c *Cache) Drop(k Key, e *Entry) {
 				r.variants = append(r.variants, o)
 			}
 		}
+		r.inheritEncoded(old)
 		return r, otter.WriteOp
 	})
 }
@@ -149,7 +155,7 @@ func (c *Cache) Alone(k Key, now time.Time) {
 	c.store.Compute(k, func(old *variantSet, _ bool) (*variantSet, otter.ComputeOp) {
 		r := &variantSet{collapsingDisabledUntil: now.Add(collapsingDisabledDuration)}
 		if old != nil {
-			r.variants = old.variants
+			r.variants, r.encoded = old.variants, old.encoded
 		}
 		return r, otter.WriteOp
 	})

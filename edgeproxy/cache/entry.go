@@ -18,6 +18,7 @@ type Entry struct {
 
 	vary              []varyValue // request headers named by Vary, sorted by name
 	tags              []string
+	hasAnyTag         bool // see BodyOnly
 	cacheControl      Control
 	requestedAt       time.Time     // when the request was sent to the function
 	initialAge        time.Duration // estimated age of the response at requestedAt
@@ -128,6 +129,9 @@ func (e *Entry) purgeKeys(k Key) (list []perigee.PurgeMatch) {
 }
 
 func (e *Entry) matchesPurge(k Key, m perigee.PurgeMatch) bool {
+	if e.hasAnyTag {
+		m.Tag = ""
+	}
 	return slices.Contains(e.purgeKeys(k), m)
 }
 
