@@ -80,7 +80,7 @@ func (e *Engine) Load(ctx context.Context, w *wasmbin.Rewritten, o Options) (*Mo
 		restorable: w.Restorable(),
 	}
 	m.memoryAccount = e.memoryBudget.newAccount(m.pool.evictAll)
-	m.pool.keepsLast = o.Isolation == Shared || o.LanguageEngine != "" && o.Isolation == Request
+	m.pool.keepsLast = o.Isolation == Shared || o.Isolation == Request
 	m.options.Memory = min(o.Memory, wasmbin.MaxMemoryBytes) / pageBytes * pageBytes
 	if w.Memory != nil {
 		m.initialMemoryBytes = int64(w.Memory.Min) * pageBytes

@@ -9,7 +9,7 @@ import (
 // idleTimeout is how long an unused instance stays in the pool.
 const idleTimeout = 10 * time.Second
 
-// lastInstanceIdleTimeout replaces idleTimeout for the last instance of a program. A new instance of a language engine
+// lastInstanceIdleTimeout replaces idleTimeout for the last instance of a module. A new instance
 // costs several times as much as a short request, and on a node with many functions, most are called less often than
 // every ten seconds. A shared instance also holds connections, which take several round trips to open again. The
 // instance still gives way when memory or mappings are needed.
