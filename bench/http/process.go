@@ -17,7 +17,7 @@ const (
 func (s *runningServer) cpuMillisPerRequest(ctx context.Context) (float64, error) {
 	before, requests := serve.ThreadTimes(s.pids), 0
 	for start := time.Now(); requests < cpuSampleRequests || time.Since(start) < cpuSampleTime; requests++ {
-		if err := serve.Await(ctx, s.addr, host, path); err != nil {
+		if err := serve.Await(ctx, s.addr, host, s.target, s.headers...); err != nil {
 			return 0, err
 		}
 	}

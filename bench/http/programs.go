@@ -16,11 +16,18 @@ var packagesDir, _ = filepath.Abs("../bin/http")
 
 // program is an application and the servers that run it.
 type program struct {
+	request
 	name         string
 	build        func(context.Context) error // may be nil
 	servers      []server
 	seconds      int  // the length of a turn, if one second has too few requests
 	sameResponse bool // all servers run the same source, so their responses must be equal
+}
+
+// request is the GET that a program is measured with.
+type request struct {
+	target  string   // "" = path
+	headers []string // lines of the form "Name: value"
 }
 
 // server is one way to run a program.

@@ -49,14 +49,18 @@ func Load(ctx context.Context, addr, host, path string, connections int) (Sample
 }
 
 // LoadFor is like Load, for the given number of seconds.
-func LoadFor(ctx context.Context, seconds int, addr, host, path string, connections int) (Sample, error) {
-	s, _, err := CountLoad(ctx, seconds, addr, host, path, connections)
+func LoadFor(ctx context.Context, seconds int, addr, host, path string, connections int, headers ...string) (Sample, error) {
+	s, _, err := CountLoad(ctx, seconds, addr, host, path, connections, headers...)
 	return s, err
 }
 
 // CountLoad is like LoadFor, and also returns the number of completed requests.
-func CountLoad(ctx context.Context, seconds int, addr, host, path string, connections int) (s Sample, requests int, err error) {
-	out, err := exec.CommandContext(ctx, "wrk", "-t1", "-c"+strconv.Itoa(connections), "-d"+strconv.Itoa(seconds), "--timeout", "30s", "--latency", "-H", "Host: "+host, "http://"+addr+path).CombinedOutput()
+func CountLoad(ctx context.Context, seconds int, addr, host, path string, connections int, headers ...string) (s Sample, requests int, err error) {
+	args := []string{"-t1", "-c" + strconv.Itoa(connections), "-d" + strconv.Itoa(seconds), "--timeout", "30s", "--latency", "-H", "Host: " + host}
+	for _, line := range headers {
+		args = append(args, "-H", line)
+	}
+	out, err := exec.CommandContext(ctx, "wrk", append(args, "http://"+addr+path)...).CombinedOutput()
 	r, t := wrkRatePattern.FindSubmatch(out), wrkLatencyPattern.FindAllSubmatch(out, -1)
 	count := wrkCountPattern.FindSubmatch(out)
 	if err != nil || count == nil || wrkErrorPattern.Match(out) || r == nil || len(t) != 2 {

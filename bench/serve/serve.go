@@ -13,6 +13,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/test/freeport"
@@ -146,18 +147,22 @@ func awaitListener(addr string) error {
 }
 
 // Await waits until a server responds with 200.
-func Await(ctx context.Context, addr, host, path string) error {
-	_, err := AwaitBody(ctx, addr, host, path)
+func Await(ctx context.Context, addr, host, path string, headers ...string) error {
+	_, err := AwaitBody(ctx, addr, host, path, headers...)
 	return err
 }
 
 // AwaitBody is like Await, and returns the response body.
-func AwaitBody(ctx context.Context, addr, host, path string) (string, error) {
+func AwaitBody(ctx context.Context, addr, host, path string, headers ...string) (string, error) {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+addr+path, nil)
 	if err != nil {
 		return "", err
 	}
 	r.Host = host
+	for _, line := range headers {
+		name, value, _ := strings.Cut(line, ": ")
+		r.Header.Add(name, value)
+	}
 	for deadline := time.Now().Add(10 * time.Minute); ; time.Sleep(50 * time.Millisecond) {
 		resp, err := http.DefaultClient.Do(r)
 		if err == nil {
