@@ -213,6 +213,7 @@ func startComponent(ctx context.Context, q *invocation) error {
 
 func saveComponentState(q *invocation) (err error) {
 	q.rev.mayOutliveClient.Store(q.component.Startup().Lingers)
+	q.rev.utf8Headers = q.component.Startup().UTF8Headers
 	q.rev.outlivesClient = q.component.Startup().OutlivesClient
 	q.rev.advisor.applies = q.component.Startup().TakesWarmPaths && !q.instance.Shared() && !q.rev.single
 	q.rev.takesEvents = q.component.Startup().TakesEvents
@@ -252,7 +253,8 @@ func (q *invocation) componentConfig() wasip2.Config {
 		DiscardedPreload: q.rev.discardedPreload, WarmPaths: q.rev.spec.warm, StaticFiles: q.rev.outboundTransport,
 
 		Lingers: q.canLinger(), SkipWarmUp: q.rev.discardedWarmUp != nil, Shared: q.instance.Shared(), Primed: q.rev.primed,
-		Mailbox: q.openMailbox, Object: object, Single: q.rev.single,
+		UTF8Headers: q.rev.utf8Headers,
+		Mailbox:     q.openMailbox, Object: object, Single: q.rev.single,
 		Command:    q.rev.command.args(),
 		StartFiles: q.rev.startFiles, Modified: modified,
 	}

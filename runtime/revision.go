@@ -101,6 +101,7 @@ type revision struct {
 	discardedWarmUp *warmUpFault // why the program skips its warm-up requests; nil = it does not
 
 	discardedPreload string // why the program skips its optional startup work; "" = it does not
+	utf8Headers      bool   // the program's header values are UTF-8
 	primed           bool   // see wasip2.Call.Prime
 	startupWarning   string // a warning for the function's author, or ""
 	runsCommand      bool   // the program has accepted the command

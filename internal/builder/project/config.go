@@ -24,6 +24,8 @@ type runtimeConfig struct {
 	ServiceStubs       bool           `json:"serviceStubs,omitempty"`
 	CallerHeaders      bool           `json:"callerHeaders,omitempty"`
 	Lambda             lambdaConfig   `json:"lambda"`
+	ShortStacks        bool           `json:"shortStacks,omitempty"`
+	UTF8Headers        bool           `json:"utf8Headers,omitempty"`
 	Vercel             map[string]any `json:"vercel,omitzero"`
 
 	Namespaces          map[string]string `json:"namespaces,omitempty"`
@@ -199,6 +201,11 @@ func (p *Project) finalRuntimeConfig() runtimeConfig {
 	config.Name = m.Name
 	config.ServiceStubs, config.CallerHeaders = defaults.ServiceStubs.AppliesTo(m), defaults.CallerHeaders.AppliesTo(m)
 	config.SessionTransactions = len(m.SQL) > 0 && defaults.SessionTransactions.AppliesTo(m)
+	config.UTF8Headers = p.platform.HasWranglerConfig && defaults.UTF8Headers.AppliesTo(m)
+	config.ShortStacks = !p.options.Dev && defaults.ShortStacks.AppliesTo(m)
+	if m.AsyncStacks != nil {
+		config.ShortStacks = !*m.AsyncStacks
+	}
 	if len(m.Routes) > 0 && !m.Routes[0].StripPrefix {
 		config.RoutePrefix = strings.TrimSuffix(m.Routes[0].Path, "/")
 	}

@@ -44,6 +44,7 @@ type Config struct {
 	Lingers     bool            // the guest may keep running after its client disconnects
 	SkipWarmUp  bool            // tells a JavaScript program not to serve its warm-up request
 	Shared      bool            // the instance of a program serves further requests without a reset; see Call.Resume
+	UTF8Headers bool            // the program has reported Startup.UTF8Headers
 	Primed      bool            // Call.Prime has run in the guest's memory snapshot
 	Command     []string        // the one-off command that a program runs instead of serving requests; nil = none
 

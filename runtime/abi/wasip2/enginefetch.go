@@ -54,7 +54,16 @@ func startFetch(c *Call, call *hostcall.Call) (any, error) {
 // message consists of a line with the URL, and the body.
 func postText(c *Call, call *hostcall.Call) (any, error) {
 	target, body, _ := bytes.Cut(call.Bytes(0), []byte("\n"))
-	f, r, err := c.newFetch(http.MethodPost, string(target), "")
+	return c.callService(call, http.MethodPost, string(target), body)
+}
+
+// getValue implements http.getValue(url), which is http.postText for a GET.
+func getValue(c *Call, call *hostcall.Call) (any, error) {
+	return c.callService(call, http.MethodGet, call.String(0), nil)
+}
+
+func (c *Call) callService(call *hostcall.Call, method, target string, body []byte) (any, error) {
+	f, r, err := c.newFetch(method, target, "")
 	if err != nil {
 		return nil, err
 	}
@@ -78,7 +87,7 @@ func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request
 		return nil, nil, err
 	}
 	header := abi.NewFields(nil, c.Limits)
-	if err := addHeaders(&header, headers); err != nil {
+	if err := c.addHeaders(&header, headers); err != nil {
 		return nil, nil, err
 	}
 	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
@@ -167,6 +176,29 @@ func takeResponseText(c *Call, call *hostcall.Call) (any, error) {
 	return string(body), nil
 }
 
+// takeValue implements http.takeValue(handle), whose argument is a string. If a short body has arrived, it closes the
+// exchange and returns the body for status 200, or null for 404. Otherwise it is http.response.
+func takeValue(c *Call, call *hostcall.Call) (any, error) {
+	handle, err := strconv.ParseUint(call.String(0), 10, 32)
+	if err != nil {
+		return nil, err
+	}
+	f := getResource[*jsFetch](c, handle)
+	head, err := f.openResponse(c)
+	if err != nil || head.Status != http.StatusOK && head.Status != http.StatusNotFound {
+		return head, err
+	}
+	text, err := c.readSmallText(f.body, head.Length)
+	if err != nil || text == nil {
+		return head, err
+	}
+	takeResource[*jsFetch](c, handle).release(c)
+	if head.Status == http.StatusNotFound {
+		return nil, nil
+	}
+	return text, nil
+}
+
 // responseHead is the result of http.response.
 type responseHead struct {
 	Status     int         `json:"status"`
@@ -177,12 +209,15 @@ type responseHead struct {
 
 // fetchResponse implements http.response(handle). A compressed body is decoded.
 func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
-	f := c.fetchByHandle(call)
+	return c.fetchByHandle(call).openResponse(c)
+}
+
+func (f *jsFetch) openResponse(c *Call) (*responseHead, error) {
 	resp, err := f.response(c)
 	if err != nil {
 		return nil, err
 	}
-	head := responseHead{Status: resp.StatusCode, StatusText: http.StatusText(resp.StatusCode), Length: -1}
+	head := &responseHead{Status: resp.StatusCode, StatusText: http.StatusText(resp.StatusCode), Length: -1}
 	if _, text, ok := strings.Cut(resp.Status, " "); ok {
 		head.StatusText = text
 	}
@@ -207,13 +242,17 @@ func fetchResponse(c *Call, call *hostcall.Call) (any, error) {
 		c.Pay(n * fuelPerByte * bytesPerFuel)
 		return c.config.Outbound.Count(n)
 	})
-	head.Headers = headerList(header)
+	head.Headers = c.headerList(header)
 	return head, nil
 }
 
 // closeFetch implements http.close(handle). It cancels the request if that is still in progress.
 func closeFetch(c *Call, call *hostcall.Call) (any, error) {
-	f := takeResource[*jsFetch](c, uint64(call.Int(0)))
+	takeResource[*jsFetch](c, uint64(call.Int(0))).release(c)
+	return nil, nil
+}
+
+func (f *jsFetch) release(c *Call) {
 	c.Await(func() {
 		f.request.Close()
 		if f.body != nil && f.body.readDone != nil {
@@ -224,5 +263,4 @@ func closeFetch(c *Call, call *hostcall.Call) (any, error) {
 		*f.body = asyncBodyReader{err: http.ErrBodyReadAfterClose} // frees the buffer and the decoder
 	}
 	c.hostCalls.session.Release(f.reservedBytes)
-	return nil, nil
 }

@@ -2,14 +2,11 @@ package wasip2
 
 import (
 	"bytes"
-	"fmt"
 	"io"
-	"maps"
 	"net/http"
 	"strconv"
 	"strings"
 	"time"
-	"unicode"
 
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/runtime/abi"
@@ -29,97 +26,12 @@ type jsClientExchange struct {
 	flushHeadersOnWait bool             // the headers are to be sent as soon as the program waits
 }
 
-// requestHeaders implements http.headers().
-func requestHeaders(c *Call, _ *hostcall.Call) (any, error) { return c.requestHeaderList(), nil }
-
-func (c *Call) requestHeaderList() [][2]string {
-	h := requestHeader(c.Request)
-	h["Host"] = []string{c.Request.Host}
-	return headerList(h)
-}
-
-// requestHeaderFields implements http.headerFields(), which returns the headers as an object. If the request has a client,
-// it leaves out the location headers that gateways of earlier releases pass on from there. The program sets its own.
-func requestHeaderFields(c *Call, _ *hostcall.Call) (any, error) {
-	fields := map[string]string{}
-	for _, field := range c.requestHeaderList() {
-		fields[field[0]] = field[1]
-	}
-	if fields["x-forwarded-for"] != "" {
-		maps.DeleteFunc(fields, func(name, _ string) bool { return strings.HasPrefix(name, "x-vercel-ip-") })
-	}
-	return fields, nil
-}
-
-// hasRequestHeader implements http.hasHeader(name), which spares a program the loading of all headers.
-func hasRequestHeader(c *Call, call *hostcall.Call) (any, error) {
-	wanted := call.String(0)
-	for name := range c.Request.Header {
-		if strings.EqualFold(name, wanted) {
-			return true, nil
-		}
-	}
-	return false, nil
-}
-
 // requestBodyLength implements http.length(). It returns null if the length of the request body is unknown.
 func requestBodyLength(c *Call, _ *hostcall.Call) (any, error) {
 	if n := c.Request.ContentLength; n >= 0 {
 		return int(n), nil
 	}
 	return nil, nil
-}
-
-// headerList returns each lowercase name with its combined value, as HeaderList in js/web/headers.ts stores them. As
-// in the Fetch standard, each byte of a value is one character.
-func headerList(h http.Header) [][2]string {
-	list := make([][2]string, 0, len(h))
-	for name, values := range h {
-		name, separator := strings.ToLower(name), ", "
-		switch name {
-		case "set-cookie":
-			separator = "\n"
-		case "cookie":
-			separator = "; "
-		}
-		var characters []rune
-		for i, value := range values {
-			if i > 0 {
-				characters = append(characters, []rune(separator)...)
-			}
-			for _, b := range []byte(strings.ReplaceAll(value, "\n", " ")) {
-				characters = append(characters, rune(b))
-			}
-		}
-		if len(values) > 0 {
-			list = append(list, [2]string{name, string(characters)})
-		}
-	}
-	return list
-}
-
-// addHeaders adds lines of the form name:value. A value is sent as Latin-1 if possible, and otherwise as UTF-8.
-func addHeaders(to *abi.Fields, lines string) error {
-	for line := range strings.Lines(lines) {
-		name, value, _ := strings.Cut(strings.TrimSuffix(line, "\n"), ":")
-		if !abi.Token(name) || strings.ContainsAny(value, "\r\x00") {
-			return &abi.GuestError{Kind: abi.BadResponse, Detail: fmt.Sprintf("invalid header %.40q", name)}
-		}
-		if isConnectionHeader(name) {
-			continue
-		}
-		if !strings.ContainsFunc(value, func(r rune) bool { return r > unicode.MaxLatin1 }) {
-			b := make([]byte, 0, len(value))
-			for _, r := range value {
-				b = append(b, byte(r))
-			}
-			value = string(b)
-		}
-		if err := to.Add(name, value); err != nil {
-			return err
-		}
-	}
-	return nil
 }
 
 // respond implements http.respond(status, headers, body). If body is null, http.write and http.end follow.
@@ -151,7 +63,7 @@ func (c *Call) beginResponse(status int, headers string, body []byte, streams bo
 	}
 	c.Must(c.Answer.SetStatus(status))
 	header := c.Answer.Header()
-	c.Must(addHeaders(header, headers))
+	c.Must(c.addHeaders(header, headers))
 	c.responseSet, c.jsClientExchange.responded = true, true
 	if streams {
 		c.responseBody = &outgoingBody{wroteBytes: true}
@@ -227,10 +139,17 @@ func (c *Call) requestBody() *asyncBodyReader {
 // smallBodyReadTimeout is how long http.text blocks the program. A small body usually arrives together with its headers.
 const smallBodyReadTimeout = time.Millisecond
 
-// readSmallRequestBody implements http.text(), a shortcut for small bodies. It returns the whole request body if one read yields
-// it. Otherwise it consumes nothing and returns null.
+// readSmallRequestBody implements http.text(), a shortcut for small bodies.
 func readSmallRequestBody(c *Call, _ *hostcall.Call) (any, error) {
-	s, length := c.requestBody(), c.Request.ContentLength
+	body, err := c.readSmallText(c.requestBody(), c.Request.ContentLength)
+	if text, ok := body.(string); ok {
+		body = strings.TrimPrefix(text, "\ufeff")
+	}
+	return body, err
+}
+
+// readSmallText returns a whole body as a string if one read yields it. Otherwise it consumes nothing and returns nil.
+func (c *Call) readSmallText(s *asyncBodyReader, length int64) (any, error) {
 	if length <= 0 || length > maxChunkBytes {
 		return nil, nil
 	}
@@ -239,7 +158,7 @@ func readSmallRequestBody(c *Call, _ *hostcall.Call) (any, error) {
 		return nil, nil
 	}
 	b, err := s.read(c, maxChunkBytes)
-	return strings.TrimPrefix(string(b), "\ufeff"), err
+	return string(b), err
 }
 
 // waitReadable waits until a body has data to read or the deadline passes. Unlike waitUntilReady, it does not flush the

@@ -18,6 +18,7 @@ type Startup struct {
 	TakesEvents    bool // the program can run as a resident instance
 	Deferred       bool // top-level code has opened a connection, so it may continue in each request
 	RunsCommand    bool // the program runs Config.Command when it gets a request
+	UTF8Headers    bool // the program's header values are UTF-8
 	TakesWarmPaths bool // the program has asked for Config.WarmPaths
 
 	DiscardedPreload string // why the program has to be started again without its optional startup work
@@ -101,7 +102,8 @@ func startSettings(c *Call, _ *hostcall.Call) (any, error) {
 		Watch   bool     `json:"watch"` // the node has start.outlives, http.gone and http.watch
 		Single  bool     `json:"single,omitempty"`
 		Peek    bool     `json:"peek"` // the node has http.hasHeader and http.headerFields
-	}{c.config.Shared, c.config.Command, true, c.config.Single, true}, nil
+		Text    bool     `json:"text"` // the node has http.headerText, http.getValue, http.takeValue and start.utf8Headers
+	}{c.config.Shared, c.config.Command, true, c.config.Single, true, true}, nil
 }
 
 // requestPriming implements start.prime(), after which the first fetch event that the program gets is that of Prime.

@@ -52,7 +52,7 @@ func readStaticFile(c *Call, call *hostcall.Call) (any, error) {
 		return nil, errors.New("only a warm-up request can read static files in this way")
 	}
 	header := abi.NewFields(nil, c.Limits)
-	if err := addHeaders(&header, call.String(2)); err != nil {
+	if err := c.addHeaders(&header, call.String(2)); err != nil {
 		return nil, err
 	}
 	r, err := http.NewRequestWithContext(c.ctx, call.String(0), u.String(), nil)
@@ -73,6 +73,6 @@ func readStaticFile(c *Call, call *hostcall.Call) (any, error) {
 	if len(body) > maxWarmUpFileBytes {
 		return nil, errors.New("a warm-up request cannot read a static file of more than 16 MiB")
 	}
-	head, err := json.Marshal(responseHead{resp.StatusCode, http.StatusText(resp.StatusCode), headerList(resp.Header), int64(len(body))})
+	head, err := json.Marshal(responseHead{resp.StatusCode, http.StatusText(resp.StatusCode), c.headerList(resp.Header), int64(len(body))})
 	return append(append(head, '\n'), body...), err
 }

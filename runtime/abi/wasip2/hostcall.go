@@ -21,6 +21,7 @@ var hostOpTables = []hostcall.Ops{adaptRequestOps(requestOps), hostcall.Standard
 // requestOps are the operations that act on the HTTP exchange or on the bundle.
 var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.headers":      requestHeaders,
+	"http.headerText":   requestHeaderText,
 	"http.hasHeader":    hasRequestHeader,
 	"http.headerFields": requestHeaderFields,
 	"http.text":         readSmallRequestBody,
@@ -40,8 +41,11 @@ var requestOps = map[string]func(*Call, *hostcall.Call) (any, error){
 	"http.response":     fetchResponse,
 	"http.postText":     postText,
 	"http.takeText":     takeResponseText,
+	"http.getValue":     getValue,
+	"http.takeValue":    takeValue,
 	"http.close":        closeFetch,
 	"start.lingers":     declareBackgroundWork,
+	"start.utf8Headers": declareUTF8Headers,
 	"start.phase":       endStartPhase,
 	"start.module":      beginModule,
 	"start.deferred":    deferStartup,

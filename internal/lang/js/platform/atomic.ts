@@ -1,6 +1,6 @@
 // Atomic batches of checks, writes and queue messages (docs/data/state.md).
 import { isBytes, viewOf } from '../host.ts';
-import { runtimeFetch } from '../web/fetch.ts';
+import { refusal, runtimeFetch } from '../web/fetch.ts';
 import { toBase64 } from './bytes.ts';
 import { encodeAttributes, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
 
@@ -58,7 +58,7 @@ export class AtomicBatch implements Perigee.AtomicBatch {
     const response = await runtimeFetch(`${this.#origin}?batch`, { method: 'POST', headers: { 'content-type': 'application/json' }, body });
     const text = await response.text();
     if (response.status === 412) return { ok: false };
-    if (!response.ok) throw new Error(`KV batch failed: ${response.status} ${text.trim()}`);
+    if (!response.ok) throw refusal(response, `KV batch failed: ${response.status} ${text.trim()}`);
     const { results }: BatchResponse = JSON.parse(text);
     return { ok: true, results: results.map(({ value, ...rest }) => (value === undefined ? rest : { ...rest, sum: Number(value) })) };
   }

@@ -29,6 +29,10 @@ export interface Config {
     routes?: LambdaRoute[];
   };
   vercel?: unknown;
+  /** Promises record no stacks (runtime/untraced.ts). */
+  shortStacks?: boolean;
+  /** Header values are UTF-8 (runtime/header-text.ts). */
+  utf8Headers?: boolean;
   /** The namespace of each class of Durable Objects that the program implements. */
   namespaces?: Record<string, string>;
   /** A request without content has no body, unless its method calls for one. */

@@ -49,6 +49,11 @@ const onlyBegins = /^\s*(begin|savepoint)\b[^;]*;?\s*$/i;
 const endsTransaction = /^\s*(commit|end|rollback)(\s+transaction)?\s*;?\s*$/i;
 const temporary = /\btemp(orary)?\b/i;
 
+/** The regular expression costs more than the rest of the call if the statement is long. */
+function isPlainRead(sql: string): boolean {
+  return ((sql.startsWith('SELECT ') || sql.startsWith('select ')) && !sql.includes(';')) || plainRead.test(sql);
+}
+
 /** The milliseconds for which a transaction may be idle after its event. Until then, it may be unannounced background work. */
 const abandonedAfter = 1000;
 
@@ -80,7 +85,8 @@ export class Connection {
       if (instance.warming) instance.missed = 'a database';
       throw new TypeError('a database cannot be used while the function starts: use it in a request handler');
     }
-    const isRead = statements.every((s) => plainRead.test(s.sql));
+    let isRead = true;
+    for (let i = 0; i < statements.length; i++) isRead &&= isPlainRead(statements[i].sql);
     const event = currentEvent();
     // Other events share a session as they share the binding. During its transaction, nothing says whether they mean to join.
     const inSession = session !== undefined && session.event === event;
@@ -92,14 +98,19 @@ export class Connection {
     // The async context says who started a promise, not who waits for it, so it cannot tell whose writes a rollback undoes.
     const isShared = config.sessionTransactions && eventScopes.concurrent && !inSession;
     if (isShared && statements.length === 1 && onlyBegins.test(statements[0].sql)) throw sharedTransactionError();
-    const call = async (request: object): Promise<Answer> => JSON.parse(await transport.callService(this.#url, JSON.stringify(own ? own.describe(request) : request)));
-    const post = async (): Promise<Answer> => {
-      const answer = await call(body());
-      if (isShared && answer.transaction) { // a script has left it open, and no other call has had its turn since
-        await call({ statements: [{ sql: 'ROLLBACK' }] });
-        if (!answer.error) throw sharedTransactionError();
-        answer.transaction = false;
-      }
+    const call = (request: object): Promise<string> => transport.callService(this.#url, JSON.stringify(own ? own.describe(request) : request));
+    const rollBack = async (answer: Answer): Promise<Answer> => {
+      await call({ statements: [{ sql: 'ROLLBACK' }] });
+      if (!answer.error) throw sharedTransactionError();
+      answer.transaction = false;
+      return finish(answer);
+    };
+    const post = (): Promise<Answer> => call(body()).then((text) => {
+      const answer: Answer = JSON.parse(text);
+      // A script has left the transaction open, and no other call has had its turn since.
+      return isShared && answer.transaction ? rollBack(answer) : finish(answer);
+    });
+    const finish = (answer: Answer): Answer => {
       own?.update(statements, answer);
       if (answer.transaction && !answer.snapshot) this.#holder = own;
       else if (this.#holder === own || (!own?.queue && answer.results[0]?.changed)) this.#holder = undefined;
@@ -209,8 +220,8 @@ class Queue {
   /** The unfinished reads that were added after the last write. */
   readonly #reads = new Set<Promise<unknown>>();
 
-  async add<T>(isRead: boolean, run: () => Promise<T>, overtakes = false): Promise<T> {
-    const earlier = isRead ? [] : [...this.#reads];
+  add<T>(isRead: boolean, run: () => Promise<T>, overtakes = false): Promise<T> {
+    const earlier = isRead || this.#reads.size === 0 ? [] : [...this.#reads];
     if (this.#lastWrite && !overtakes) earlier.push(this.#lastWrite);
     const call = earlier.length > 0 ? runAfter(earlier, run) : run();
     if (isRead) {
@@ -219,12 +230,12 @@ class Queue {
       this.#reads.clear();
       this.#lastWrite = call;
     }
-    try {
-      return await call;
-    } finally {
+    const forget = (): void => {
       this.#reads.delete(call);
       if (this.#lastWrite === call) this.#lastWrite = undefined;
-    }
+    };
+    call.then(forget, forget);
+    return call;
   }
 }
 

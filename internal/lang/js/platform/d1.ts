@@ -1,5 +1,7 @@
 // D1 on a replicated database. docs/reference/sql-api.md describes the requests. The host converts values and builds the rows, so a
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
+import { preparations } from '../runtime/rehearsal.ts';
+import { currentCaller, namingCaller, withCaller } from '../web/stack-trace.ts';
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';
 import { Connection, d1Error, type Answer, type Failure, type NamedConnection, type Parameter, type Result, type Statement } from './d1-connection.ts';
@@ -23,16 +25,19 @@ class D1DatabaseSession {
   }
 
   prepare(sql: string): D1PreparedStatement {
-    return new D1PreparedStatement(this, sql, []);
+    return newStatement(this, sql, []);
   }
 
   async batch(statements: D1PreparedStatement[]): Promise<Perigee.D1Result[]> {
-    const answer = await this._query(statements.map((s) => ({ sql: s.statement, params: s.params })), true);
-    return answer.results.map((result) => toD1Result(result, answer));
+    return await this._query(statements.map((s) => ({ sql: s.statement, params: s.params })), true, (answer) => answer.results.map((result) => toD1Result(result, answer)));
+  }
+
+  exec(script: string): Promise<Perigee.D1ExecResult> {
+    return namingCaller(this.#exec(script));
   }
 
   /** D1 takes each line for a statement. This accepts statements of several lines too. */
-  async exec(script: string): Promise<Perigee.D1ExecResult> {
+  async #exec(script: string): Promise<Perigee.D1ExecResult> {
     const lines = script.trim().split('\n');
     const asWhole = (): Promise<Answer> => this._send([{ sql: script }], false);
     // Such a script is not atomic, so it must not be tried twice.
@@ -54,23 +59,30 @@ class D1DatabaseSession {
     return this.#position === undefined || this.#position === firstPrimary || this.#position === firstUnconstrained ? null : this.#position;
   }
 
-  async _query(statements: Statement[], objects: boolean): Promise<Answer> {
-    const answer = await this._send(statements, objects);
-    if (answer.error) throw d1Error('D1_ERROR', describe(answer.error));
-    return answer;
+  async _query<T>(statements: Statement[], objects: boolean, convert: (answer: Answer) => T): Promise<T> {
+    const caller = currentCaller();
+    try {
+      const answer = await this._send(statements, objects);
+      if (answer.error) throw d1Error('D1_ERROR', describe(answer.error));
+      return convert(answer);
+    } catch (error) {
+      throw withCaller(error, caller);
+    }
   }
 
   _send(all: Statement[], objects: boolean): Promise<Answer> {
-    const statements = all.filter((s) => !blank.test(s.sql));
+    const statements = all.length === 1 && all[0].sql >= 'A' && all[0].sql < '{' ? all : all.filter((s) => !blank.test(s.sql)); // most begin with a letter
     if (statements.length === 0) throw d1Error('D1_ERROR', 'No SQL statements detected.');
     const body = (): object => {
-      const replica = this.#position === undefined ? undefined : this.#position !== firstPrimary;
+      if (this.#position === undefined) return { statements, d1: true, atomic: true, objects };
+      const replica = this.#position !== firstPrimary;
       return { statements, d1: true, atomic: true, objects, replica, bookmark: this.getBookmark() ?? undefined };
     };
     return this.#connection.send(this.#own, statements, body, ({ bookmark, primary }) => {
+      if (this.#position === undefined) return;
       // The primary's bookmark also replaces one that it did not issue, such as D1's own in an old cookie.
       const known = this.getBookmark();
-      if (bookmark && this.#position !== undefined && (known === null || known < bookmark || (primary && known.length !== bookmark.length))) this.#position = bookmark;
+      if (bookmark && (known === null || known < bookmark || (primary && known.length !== bookmark.length))) this.#position = bookmark;
     });
   }
 }
@@ -106,42 +118,45 @@ class D1Database {
 }
 
 class D1PreparedStatement {
-  constructor(
-    readonly dbSession: D1DatabaseSession,
-    readonly statement: string,
-    readonly params: Parameter[],
-  ) {}
+  declare readonly dbSession: D1DatabaseSession;
+  declare readonly statement: string;
+  declare readonly params: Parameter[];
 
   bind(...values: unknown[]): D1PreparedStatement {
-    return new D1PreparedStatement(this.dbSession, this.statement, values.map(toParameter));
+    for (let i = 0; i < values.length; i++) values[i] = toParameter(values[i]);
+    return newStatement(this.dbSession, this.statement, values as Parameter[]);
   }
 
-  async first(column?: string): Promise<unknown> {
-    const row = (await this.#query(true)).results[0].rows[0] as Row | undefined;
-    if (row === undefined) return null;
-    if (column === undefined) return row;
-    if (row[column] === undefined) throw new Error(`D1_COLUMN_NOTFOUND: Column not found (${column})`, { cause: new Error('Column not found') });
-    return row[column];
+  first(column?: string): Promise<unknown> {
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], true, (answer) => {
+      const row = answer.results[0].rows[0] as Row | undefined;
+      if (row === undefined) return null;
+      if (column === undefined) return row;
+      if (row[column] === undefined) throw new Error(`D1_COLUMN_NOTFOUND: Column not found (${column})`, { cause: new Error('Column not found') });
+      return row[column];
+    });
   }
 
   run(): Promise<Perigee.D1Result> {
     return this.all();
   }
 
-  async all(): Promise<Perigee.D1Result> {
-    const answer = await this.#query(true);
-    return toD1Result(answer.results[0], answer);
+  all(): Promise<Perigee.D1Result> {
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], true, (answer) => toD1Result(answer.results[0], answer));
   }
 
-  async raw(options?: { columnNames?: boolean }): Promise<unknown[]> {
-    const { columns, rows } = (await this.#query(false)).results[0];
-    if (options?.columnNames) rows.unshift(columns);
-    return rows;
+  raw(options?: { columnNames?: boolean }): Promise<unknown[]> {
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], false, (answer) => {
+      const { columns, rows } = answer.results[0];
+      if (options?.columnNames) rows.unshift(columns);
+      return rows;
+    });
   }
+}
 
-  #query(objects: boolean): Promise<Answer> {
-    return this.dbSession._query([{ sql: this.statement, params: this.params }], objects);
-  }
+/** A literal costs a fraction of a constructor. */
+function newStatement(dbSession: D1DatabaseSession, statement: string, params: Parameter[]): D1PreparedStatement {
+  return { __proto__: D1PreparedStatement.prototype, dbSession, statement, params } as unknown as D1PreparedStatement;
 }
 
 function toParameter(value: unknown): Parameter {
@@ -181,10 +196,16 @@ function describe({ message, name, extended_name: extended, offset }: Failure): 
   return `${message}${offset >= 0 ? ` at offset ${offset}` : ''}: ${name}${extended === name ? '' : ` (extended: ${extended})`}`;
 }
 
+// The engine would otherwise build the names and the shapes of an answer's objects in each request.
+preparations.push(() => JSON.parse('{"results":[{"rows":[{"id":0}],"columns":[0],"changes":0,"total_changes":0,"last_row_id":0,"rows_read":0,"changed":0,"duration_ms":0}],'
+  + '"transaction":0,"bookmark":0,"size":0,"primary":0,"region":0}'));
+
 // Two bindings of one database share its connection, and so an event's open transaction.
 const connections = new Map<string, Connection>();
 
 bind('d1', ({ resource }) => {
   if (!connections.has(resource)) connections.set(resource, new Connection(resource));
-  return new D1Database(connections.get(resource)!);
+  const database = new D1Database(connections.get(resource)!);
+  preparations.push(() => database.prepare(''));
+  return database;
 });

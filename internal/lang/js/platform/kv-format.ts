@@ -13,7 +13,7 @@ export function validateKey(method: string, key: unknown): string {
   const name = String(key);
   if (name === '') throw new TypeError('Key name cannot be empty.');
   if (name === '.' || name === '..') throw new TypeError(`"${name}" is not allowed as a key name.`);
-  const { length } = utf8(name);
+  const { length } = name.length * 3 > maxKeyBytes ? utf8(name) : name;
   if (length > maxKeyBytes) throw new Error(`KV ${method} failed: 414 UTF-8 encoded length of ${length} exceeds key length limit of ${maxKeyBytes}.`);
   encodeURIComponent(name); // throws on a lone surrogate, which JSON would turn into another key
   return name;

@@ -1,6 +1,10 @@
 // Workers KV on a bucket. Values are stored as they are, so other languages and `perigee state` can read them.
 // getEntry(), add(), atomic(), bookmark() and useBookmark() are extensions that Workers KV does not have.
-import { runtimeFetch } from '../web/fetch.ts';
+import { instance } from '../runtime/engine.ts';
+import { transport, type Incoming } from '../runtime/transport.ts';
+import { refusal, runtimeFetch } from '../web/fetch.ts';
+import { decoder, readAll } from '../web/source.ts';
+import { currentCaller, namingCaller, withCaller } from '../web/stack-trace.ts';
 import { AtomicBatch, bucketNames } from './atomic.ts';
 import { bind, config } from './config.ts';
 import { decodeAttributes, encodePutOptions, encodeValue, formatTTL, validateAmount, validateKey } from './kv-format.ts';
@@ -26,7 +30,19 @@ class KvNamespace {
 
   async get(key: string | string[], type?: Perigee.KVType): Promise<unknown> {
     if (Array.isArray(key)) return bulk(key, (one) => this.get(one, type));
-    return (await this.#read(key, type))?.value ?? null; // Unlike Response.text() and http.text, this keeps a byte order mark: see textDecoder.
+    const format = (typeof type === 'string' ? type : type?.type) ?? 'text';
+    if (!transport.getValue || !instance.event || (format !== 'text' && format !== 'json')) return (await this.#read(key, type))?.value ?? null;
+    // A text without its attributes needs no Request and no Response, which are most of the cost.
+    const caller = currentCaller();
+    try {
+      let value = await transport.getValue(this.#origin + pathOf('GET', key));
+      const decoding = format === 'text' ? textDecoder : decoder;
+      if (value !== null && typeof value !== 'string') value = await readValue(value, decoding);
+      else if (value?.[0] === '\ufeff' && !(format === 'text' && config.kvByteOrderMark)) value = value.slice(1);
+      return value !== null && format === 'json' ? JSON.parse(value) : value;
+    } catch (error) {
+      throw withCaller(error, caller);
+    }
   }
 
   async getWithMetadata(key: string | string[], type?: Perigee.KVType): Promise<unknown> {
@@ -44,7 +60,7 @@ class KvNamespace {
 
   async put(key: string, value: unknown, options?: Perigee.KVPutOptions): Promise<void> {
     const path = pathOf('PUT', key);
-    if (value instanceof ReadableStream) value = await new Response(value).arrayBuffer();
+    if (value instanceof ReadableStream) return namingCaller(new Response(value).arrayBuffer().then((bytes) => this.put(key, bytes, options)));
     const [body, type] = encodeValue(value);
     const { query, attributes } = encodePutOptions(options ?? {});
     await this.#send(path + query, { method: 'PUT', body, headers: { 'content-type': type + attributes } });
@@ -99,8 +115,15 @@ class KvNamespace {
     if (response.ok) return response;
     const reason = (await response.text()).trim();
     if (response.status === 404 && init.method === 'GET') return null;
-    throw new Error(`KV ${init.method} failed: ${response.status} ${reason}`);
+    throw refusal(response, `KV ${init.method} failed: ${response.status} ${reason}`);
   }
+}
+
+async function readValue({ status, body }: Incoming, decoding: typeof decoder): Promise<string | null> {
+  const text = decoding.decode(await readAll(body ?? ''));
+  if (status === 404) return null;
+  if (status >= 300) throw new Error(`KV GET failed: ${status} ${text.trim()}`);
+  return text;
 }
 
 async function bulk(keys: string[], read: (key: string) => Promise<unknown>): Promise<Map<string, unknown>> {

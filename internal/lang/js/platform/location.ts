@@ -1,5 +1,6 @@
 // request.cf, from the location headers that the gateway adds.
 import data from 'perigee:data/locations';
+import type { HeaderList } from '../web/headers.ts';
 
 interface Locations {
   regions?: { code: string; city: string; country: string; point: { lat: number; lon: number } }[];
@@ -7,24 +8,30 @@ interface Locations {
   countries?: Record<string, string[] | undefined>;
 }
 
-const { regions = [], countries } = data as Locations;
-const regionsByCode = new Map(regions.map((region) => [region.code, region]));
+const { regions = [], countries = {} } = data as Locations;
 const continents = ['af', 'an', 'as', 'eu', 'na', 'oc', 'sa'];
 
-/** Returns a new object. Its argument holds the values of a HeaderList. */
-export function locate(headers: Pick<Map<string, string>, 'get'>): Perigee.Location {
-  const country = headers.get('perigee-client-country');
-  const groups = countries?.[country ?? ''];
-  const nearest = regionsByCode.get(headers.get('perigee-client-region') ?? '');
+// These are formatted during startup, because that costs more than a short request.
+const regionsByCode = new Map(regions.map(({ code, city, country, point }) => [code, { city, country, latitude: point.lat.toFixed(5), longitude: point.lon.toFixed(5) }]));
+const countriesByCode = new Map(Object.keys(countries).map((code) => [code, {
+  continent: countries[code]?.find((group) => continents.includes(group))?.toUpperCase(),
+  isEU: countries[code]?.includes('eu27'),
+}]));
+
+/** Returns a new object. */
+export function locate(headers: Pick<HeaderList, 'find'>): Perigee.Location {
+  const country = headers.find('perigee-client-country');
+  const details = countriesByCode.get(country ?? '');
+  const nearest = country ? regionsByCode.get(headers.find('perigee-client-region') ?? '') : undefined;
   // The city of a region in another country would contradict the country.
-  const region = country && nearest?.country === country ? nearest : undefined;
+  const region = nearest?.country === country ? nearest : undefined;
   return {
-    colo: headers.get('perigee-entry-region')?.toUpperCase(),
+    colo: headers.find('perigee-entry-region')?.toUpperCase(),
     country,
-    continent: groups?.find((group) => continents.includes(group))?.toUpperCase(),
-    isEUCountry: groups?.includes('eu27') ? '1' : undefined,
+    continent: details?.continent,
+    isEUCountry: details?.isEU ? '1' : undefined,
     city: region?.city,
-    latitude: region?.point.lat.toFixed(5),
-    longitude: region?.point.lon.toFixed(5),
+    latitude: region?.latitude,
+    longitude: region?.longitude,
   };
 }

@@ -1,6 +1,6 @@
 // Queue messages as CloudEvents in the JSON format (docs/write/triggers.md).
 import { isBytes, viewOf } from '../host.ts';
-import { runtimeFetch } from '../web/fetch.ts';
+import { refusal, runtimeFetch } from '../web/fetch.ts';
 import { fromBase64, fromUTF8, toBase64 } from './bytes.ts';
 import { deserialize, serialize } from './clone.ts';
 
@@ -54,7 +54,7 @@ export async function sendMessages(address: string, messages: Payload[], delaySe
   const body = JSON.stringify(messages.map((message) => ({ id: crypto.randomUUID(), ...message })));
   const response = await runtimeFetch(`http://${address}.queue.internal/?delay=${delaySeconds}s`, { method: 'POST', headers: { 'content-type': batchType }, body });
   const reason = (await response.text()).trim();
-  if (!response.ok) throw new Error(`Queue send failed: ${response.status} ${reason}`);
+  if (!response.ok) throw refusal(response, `Queue send failed: ${response.status} ${reason}`);
 }
 
 /** Returns the messages of a queue's request. */

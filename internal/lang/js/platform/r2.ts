@@ -1,6 +1,6 @@
 // R2 on a blob store (docs/data/blobs.md). A body that the program passes on unread never becomes a JavaScript stream.
 import { isBytes, viewOf } from '../host.ts';
-import { runtimeFetch } from '../web/fetch.ts';
+import { refusal, runtimeFetch } from '../web/fetch.ts';
 import { bind } from './config.ts';
 import { checksumNames, httpFields, R2Object, R2ObjectBody, type Description } from './r2-object.ts';
 
@@ -110,7 +110,7 @@ async function send(origin: string, action: string, query: Query, init: Init, ex
   if (response.ok) return response;
   const reason = (await response.text()).trim() || decodeURIComponent(response.headers.get(`${errorHeader}-text`) ?? '');
   if (expected.includes(response.status)) return response;
-  throw new Error(`${action}: ${reason} (${response.headers.get(errorHeader) ?? 10001})`);
+  throw refusal(response, `${action}: ${reason} (${response.headers.get(errorHeader) ?? 10001})`);
 }
 
 function descriptionOf(response: Response): Description {

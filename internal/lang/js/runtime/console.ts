@@ -32,9 +32,11 @@ function printable(value: unknown): unknown {
 
 /** Applies the format specifiers in the first argument (https://console.spec.whatwg.org/#formatter). */
 function format(args: unknown[]): unknown[] {
-  const [first, ...rest] = args.map(printable);
-  if (typeof args[0] !== 'string' || rest.length === 0 || !args[0].includes('%')) return args.length > 0 ? [first, ...rest] : [];
-  const text = args[0].replace(/%([%sdifjoOc])/g, (specifier, kind: string) => {
+  const first = args[0];
+  for (let i = 0; i < args.length; i++) if (typeof args[i] === 'object') args[i] = printable(args[i]);
+  if (typeof first !== 'string' || args.length === 1 || !first.includes('%')) return args;
+  const rest = args.slice(1);
+  const text = first.replace(/%([%sdifjoOc])/g, (specifier, kind: string) => {
     if (kind === '%') return kind;
     if (rest.length === 0) return specifier;
     const value = describe(rest.shift());

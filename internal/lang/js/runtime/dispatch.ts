@@ -102,7 +102,8 @@ function serveShared(event: FetchEvent): void {
   if (method === 'OPTIONS' && residency.serve?.(event)) return;
   const fields = transport.requestHeaders(); // The program may keep the request, and later the host only knows another.
   const serve = (): Response | Promise<Response> => dispatch(handler, url, method, () => clientHeaders(fields));
-  event.waitUntil((catchUp(unread)?.then(serve) ?? serve()) as Promise<unknown>);
+  const response = catchUp(unread)?.then(serve) ?? serve();
+  if (response !== placeholder || instance.lingers) untraced(extendEvent, response);
 }
 
 function begin(event: FetchEvent, method: string): void {

@@ -4,6 +4,7 @@ import { state } from '../web/define.ts';
 import { HeaderList, Headers } from '../web/headers.ts';
 import { isSource, readAll, readText, streamSource, toStream, type Source } from '../web/source.ts';
 import { engineFetch, EngineResponse, EngineStream, instance } from './engine.ts';
+import { decodeHeader, encodeHeader } from './header-text.ts';
 import type { Incoming, Outgoing, Transport } from './transport.ts';
 
 const EngineDecompression = DecompressionStream;
@@ -11,7 +12,7 @@ const EngineDecompression = DecompressionStream;
 export const engineTransport: Transport = {
   requestHeaders() {
     const { headers, url } = instance.event!.request;
-    return new Headers(headers)[state].values.set('host', new URL(url).host);
+    return receivedFields(headers).set('host', new URL(url).host);
   },
 
   requestBody: () => streamSource(instance.event!.request.body!),
@@ -32,13 +33,19 @@ export const engineTransport: Transport = {
 
 function entries(headers: HeaderList): [string, string][] {
   headers.sorted = undefined;
-  return headers.entries().filter(([name]) => name !== 'host' && name !== 'content-length');
+  return headers.entries().filter(([name]) => name !== 'host' && name !== 'content-length').map(([name, value]) => [name, encodeHeader(value)]);
+}
+
+function receivedFields(headers: unknown): Map<string, string> {
+  const { values } = new Headers(headers)[state];
+  values.forEach((value, name) => values.set(name, decodeHeader(value)));
+  return values;
 }
 
 async function send({ method, url, headers, payload, signal, raw }: Outgoing): Promise<Incoming> {
   if (!raw && headers.values.get('accept-encoding')?.includes('gzip')) headers.values.set('accept-encoding', 'gzip');
   const response = await engineFetch(url, { method, headers: entries(headers), body: payload === null ? null : await readAll(payload) });
-  const fields = new Headers(response.headers)[state].values;
+  const fields = receivedFields(response.headers);
   let source = response.body && streamSource(response.body);
   if (source && !raw && response.headers.get('content-encoding') === 'gzip' && response.status !== 206) {
     const compressed = source;

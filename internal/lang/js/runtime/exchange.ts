@@ -17,7 +17,7 @@ let maxOpen = 16;
  */
 const maxBuffered = 4 << 20;
 
-const open = new Set<Exchange>();
+const open: Exchange[] = [];
 /** The RPC sessions that have places of their own, from the least recently used. The host allows this many for each of maxOpen. */
 const sessions = new Set<Exchange>();
 const sessionsPerPlace = 2;
@@ -25,15 +25,19 @@ const queue = new Map<Exchange, () => void>();
 
 const postText = prepare<number>('http.postText');
 const takeText = prepare<string | null>('http.takeText');
+const getValue = prepare<number>('http.getValue');
+const takeValue = prepare<string | null | Head>('http.takeValue');
+
+type Head = Incoming & { length: number };
 
 /** The limit of a resident instance grows with its clients. */
 function hasPlace(): boolean {
   try {
-    if (open.size + sessions.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
+    if (open.length + sessions.size >= maxOpen && instance.resident) maxOpen = host<number>('mailbox.places');
   } catch {
     // Earlier releases have a fixed limit.
   }
-  return open.size < maxOpen;
+  return open.length < maxOpen;
 }
 
 export function fitsOneChunk(payload: Payload): payload is string | Bytes {
@@ -45,38 +49,49 @@ export function networkError(action: string, cause: unknown): TypeError {
   return new TypeError(`${action} failed: ${(cause as Error).message}`, { cause });
 }
 
-/** An exchange is also the source of its response body. */
-export class Exchange implements Source {
-  length: number | undefined;
-  private phase: 'sending' | 'unread' | 'buffering' | 'full' | 'reading' = 'sending';
-  private handle: number | undefined;
-  private closed = false;
-  private failure: { reason: unknown } | undefined;
-  private upload: Source | undefined;
-  private buffering: Promise<void> | undefined;
-  private readonly buffered: Bytes[] = [];
-  /** Functions that end the pending waits. */
-  private readonly waits = new Set<() => void>();
-  private readonly abort = (): void => this.fail(this.signal?.reason);
+/** A literal costs a fraction of a constructor. */
+export function newExchange(signal: AbortSignal | undefined): Exchange {
+  return { __proto__: Exchange.prototype, signal, phase: 'sending', handle: undefined, closed: false, buffered: [], waits: [] } as unknown as Exchange;
+}
 
-  constructor(private readonly signal: AbortSignal | undefined) {}
+/** Reports whether the list had the item. */
+function remove<T>(list: T[], item: T): boolean {
+  const at = list.indexOf(item);
+  if (at >= 0) list.splice(at, 1);
+  return at >= 0;
+}
+
+/** An exchange is also the source of its response body. */
+export abstract class Exchange implements Source {
+  declare length: number | undefined;
+  declare private readonly signal: AbortSignal | undefined;
+  declare private phase: 'sending' | 'unread' | 'buffering' | 'full' | 'reading';
+  declare private handle: number | undefined;
+  declare private closed: boolean;
+  declare private failure: { reason: unknown } | undefined;
+  declare private upload: Source | undefined;
+  declare private buffering: Promise<void> | undefined;
+  declare private readonly buffered: Bytes[];
+  /** Functions that end the pending waits. */
+  declare private waits: (() => void)[];
+  declare private abort: () => void;
 
   /** Reports whether the program is waiting for any server. */
   static anyActive(): boolean {
-    return open.size > 0 && [...open].some((exchange) => exchange.waits.size > 0);
+    return open.length > 0 && open.some((exchange) => exchange.waits.length > 0);
   }
 
   /** Fails the exchanges of an earlier request, which the host has canceled. */
   static failAll(): void {
-    if (open.size + sessions.size === 0) return;
+    if (open.length + sessions.size === 0) return;
     const reason = new TypeError('fetch failed: the request that started it has ended; await it, or pass it to ctx.waitUntil');
     for (const exchange of [...queue.keys(), ...open, ...sessions]) exchange.fail(reason);
   }
 
   async send({ method, url, headers, payload, raw }: Outgoing): Promise<Incoming> {
     if (this.signal?.aborted) throw this.signal.reason;
-    this.signal?.addEventListener('abort', this.abort);
-    if (hasPlace()) open.add(this);
+    this.signal?.addEventListener('abort', (this.abort = () => this.fail(this.signal?.reason)));
+    if (hasPlace()) open.push(this);
     else await this.waitInQueue();
 
     payload ??= '';
@@ -89,26 +104,53 @@ export class Exchange implements Source {
     return this.receiveHead();
   }
 
-  /** Implements Transport.callService. Short messages take two prepared operations and one turn of the event loop. */
-  async callService(url: string, body: string): Promise<string> {
+  /** Implements Transport.callService. */
+  callService(url: string, body: string): Promise<string> {
     const message = url + '\n' + body;
-    if (!fitsOneChunk(message)) {
-      return readText((await this.send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true })).body);
+    if (message.length * 3 > chunkSize) {
+      return this.send({ method: 'POST', url, headers: new HeaderList(), payload: body, signal: undefined, raw: true }).then((head) => readText(head.body));
     }
-    if (hasPlace()) open.add(this);
-    else await this.waitInQueue();
-
-    this.handle = this.call(postText, message);
-    await this.wait('http.answered', whenAnnounced);
-    const text = this.call(takeText, `${this.handle}`);
-    if (text === null) return readText(this.receiveHead().body);
-    this.handle = undefined; // The host has closed it.
-    this.cancel();
-    return text;
+    return this.sendShort(postText, message, () => {
+      const text = this.call(takeText, '' + this.handle);
+      return text === null ? readText(this.receiveHead().body) : this.closedWith(text);
+    });
   }
 
-  private receiveHead(): Incoming {
-    const head = this.call(host<Incoming & { length: number }>, 'http.response', this.handle);
+  /** Implements Transport.getValue. */
+  getValue(url: string): Promise<string | null | Incoming> {
+    return this.sendShort(getValue, url, () => {
+      const value = this.call(takeValue, '' + this.handle);
+      return value === null || typeof value === 'string' ? this.closedWith(value) : this.receiveHead(value);
+    });
+  }
+
+  /** Is send with two prepared operations, one promise and one turn of the event loop. */
+  private sendShort<T>(start: (message: string) => number, message: string, take: () => T | Promise<T>): Promise<T> {
+    const run = (resolve: (result: T | Promise<T>) => void, reject: (error: unknown) => void): void => {
+      this.handle = this.call(start, message);
+      const stop = whenAnnounced(() => {
+        this.waits = [];
+        try {
+          resolve(take());
+        } catch (error) {
+          reject(error);
+        }
+      }, 'http.answered', this.handle);
+      this.waits = [() => (stop(), reject(this.failure?.reason))];
+    };
+    if (!hasPlace()) return this.waitInQueue().then(() => new Promise(run));
+    open.push(this);
+    return new Promise(run);
+  }
+
+  /** Ends an exchange that the host has closed. */
+  private closedWith<T>(result: T): T {
+    this.closed = true;
+    this.leavePlace();
+    return result;
+  }
+
+  private receiveHead(head = this.call(host<Head>, 'http.response', this.handle)): Incoming {
     if (head.length >= 0) this.length = head.length;
     head.body = head.length === 0 ? null : this;
     this.phase = 'unread';
@@ -130,7 +172,7 @@ export class Exchange implements Source {
     if (this.closed) return;
     this.closed = true;
     this.signal?.removeEventListener('abort', this.abort);
-    this.waits.forEach((end) => end());
+    for (let i = 0; i < this.waits.length; i++) this.waits[i]();
     this.upload?.cancel(reason);
     if (this.handle !== undefined) host('http.close', this.handle);
     queue.get(this)?.();
@@ -152,10 +194,10 @@ export class Exchange implements Source {
   }
 
   private leavePlace(): void {
-    if (open.delete(this) && queue.size > 0) {
+    if (remove(open, this) && queue.size > 0) {
       const [[next, admit]] = queue;
       queue.delete(next);
-      open.add(next);
+      open.push(next);
       admit();
     }
   }
@@ -184,10 +226,10 @@ export class Exchange implements Source {
         resolve();
       };
       const stop = when(() => {
-        this.waits.delete(end);
+        remove(this.waits, end);
         resolve();
       }, event, this.handle);
-      this.waits.add(end);
+      this.waits.push(end);
     });
   }
 
@@ -223,7 +265,7 @@ export class Exchange implements Source {
   private static makeRoom(): void {
     if (queue.size === 0) return;
     let full = 0;
-    for (const exchange of open) {
+    for (const exchange of open.slice()) { // one may close meanwhile
       if (exchange.phase === 'unread') exchange.buffering = exchange.buffer().catch(ignore); // read reports the failure
       if (exchange.phase === 'full') full++;
     }

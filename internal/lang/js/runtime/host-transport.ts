@@ -1,12 +1,13 @@
 // The transport on Perigee. The host's side is runtime/abi/wasip2/enginehttp.go.
 import { host, prepare, whenReady } from '../host.ts';
+import { config } from '../platform/config.ts';
 import { textType } from '../web/content.ts';
 import { HeaderList, receivedLengths, type Entry } from '../web/headers.ts';
 import { toSource, type Bytes, type Source } from '../web/source.ts';
 import { responseSent } from './background.ts';
 import { logException } from './console.ts';
-import { EngineResponse, instance } from './engine.ts';
-import { chunkSize, Exchange, fitsOneChunk, networkError } from './exchange.ts';
+import { EngineResponse, instance, nodeSettings } from './engine.ts';
+import { chunkSize, Exchange, fitsOneChunk, networkError, newExchange } from './exchange.ts';
 import type { Transport } from './transport.ts';
 
 /** The handle of the exchange with the client. */
@@ -15,7 +16,9 @@ const client = 0;
 /** An engine that is not primed must be given a response too. The host ignores it. */
 export const placeholder = new EngineResponse(null);
 
-const requestHeaders = prepare<Entry[]>('http.headers');
+if (config.utf8Headers && nodeSettings?.text) host('start.utf8Headers');
+
+const requestHeaders = prepare<Bytes | Entry[]>(nodeSettings?.text ? 'http.headerText' : 'http.headers');
 const requestText = prepare<string | null>('http.text');
 const respondText = prepare('http.respondText', false);
 const textHeaders = `content-type:${textType}\n`;
@@ -68,8 +71,9 @@ export const hostTransport: Transport = {
     return placeholder;
   },
 
-  send: (request) => new Exchange(request.signal).send(request),
-  callService: (url, body) => new Exchange(undefined).callService(url, body),
+  send: (request) => newExchange(request.signal).send(request),
+  callService: (url, body) => newExchange(undefined).callService(url, body),
+  getValue: nodeSettings?.text ? (url) => newExchange(undefined).getValue(url) : undefined,
 };
 
 async function respondInChunks(status: number, given: HeaderList | undefined, source: Source): Promise<Response> {

@@ -7,6 +7,7 @@ import { Headers } from '../web/headers.ts';
 import { now } from '../web/performance.ts';
 import { dispatch, type Handler } from './dispatch.ts';
 import { nodeSettings } from './engine.ts';
+import { newExchange } from './exchange.ts';
 
 /** The source and the flags of the regular expressions in the bundle (internal/builder/source/patterns.go). */
 declare function perigeePatterns(): [source: string, flags: string][];
@@ -62,6 +63,9 @@ function describeClient(): void {
   clientHeaders(Object.entries(fields)).get('cf-ray');
 }
 
+/** The first object with a prototype builds its shapes. */
+const createExchange = (): unknown => newExchange(undefined);
+
 /** The engine shares compiled code among equal regular expressions for as long as one of them is alive. */
 const compiledPatterns: RegExp[] = [];
 
@@ -94,7 +98,7 @@ function emptyNursery(): void {
 }
 
 export async function rehearse(): Promise<void> {
-  for (const step of [compilePatterns, ...preparations, callBuiltins, describeClient]) {
+  for (const step of [compilePatterns, ...preparations, callBuiltins, describeClient, createExchange]) {
     try {
       await step();
     } catch {

@@ -4,13 +4,14 @@ import { host } from '../host.ts';
 import { clientHeaders } from '../platform/client-headers.ts';
 import { textType } from '../web/content.ts';
 import { HeaderList, receivedLengths } from '../web/headers.ts';
-import { decoder, encoder, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
+import { decoder, toSource, type Bytes, type Payload, type Source } from '../web/source.ts';
 import { asyncContext } from './async-context.ts';
 import { logException } from './console.ts';
 import { callHandler, dispatch, residency, type Handler, type Responder } from './dispatch.ts';
 import { instance } from './engine.ts';
 import { eventScopes, holdEvent, withNewEvent } from './event-scope.ts';
 import { chunkSize, fitsOneChunk, networkError } from './exchange.ts';
+import { binaryString, decodeHeader, encodeHeader, isASCII } from './header-text.ts';
 import { placeholder } from './host-transport.ts';
 import { keepAliveUntilIdle } from './idle.ts';
 import { abnormalClose, forget, Kind, listen, listenToRest, readNext, Written } from './mailbox.ts';
@@ -91,7 +92,7 @@ export class ResidentRequest implements Responder, Source {
   constructor(readonly handle: number) {}
 
   serve(head: Bytes): void {
-    const lines = latin1(head).split('\n');
+    const lines = headLines(head);
     const [method, scheme, authority, target, , , length] = lines;
     const fields = new Map([['host', authority]]);
     for (let i = 7; i < lines.length; i += 2) {
@@ -211,16 +212,12 @@ export class ResidentRequest implements Responder, Source {
 
 const bodyGone = (): TypeError => networkError('reading the request body', new Error('its request has ended'));
 
-/** As in the Fetch standard, each byte of a header is one character. */
-function latin1(bytes: Bytes): string {
+function headLines(bytes: Bytes): string[] {
   const text = decoder.decode(bytes);
-  return /[^\0-\x7f]/.test(text) ? Array.from(bytes, (byte) => String.fromCharCode(byte)).join('') : text;
+  return isASCII(text) ? text.split('\n') : binaryString(bytes).split('\n').map(decodeHeader);
 }
 
-/** A header is sent as Latin-1 if possible, and otherwise as UTF-8. */
 function headerBytes(headers: HeaderList): string | Bytes {
   const lines = headers.serialize();
-  if (!/[^\0-\x7f]/.test(lines)) return lines;
-  const encode = (line: string): number[] => (/[^\0-\xff]/.test(line) ? [...encoder.encode(line)] : Array.from(line, (c) => c.charCodeAt(0)));
-  return Uint8Array.from(lines.split(/(?<=\n)/).flatMap(encode));
+  return isASCII(lines) ? lines : Uint8Array.from(lines.split('\n').map(encodeHeader).join('\n'), (c) => c.charCodeAt(0));
 }

@@ -1,7 +1,7 @@
 // A transport moves HTTP messages between the program and the outside.
 import { hasHost } from '../host.ts';
 import type { Entry, HeaderList } from '../web/headers.ts';
-import type { Payload, Source } from '../web/source.ts';
+import type { Bytes, Payload, Source } from '../web/source.ts';
 import { engineTransport } from './engine-transport.ts';
 import { hostTransport } from './host-transport.ts';
 
@@ -24,8 +24,8 @@ export interface Incoming {
 }
 
 export interface Transport {
-  /** Returns the headers of the client's request as the values of a HeaderList. */
-  requestHeaders(): Iterable<Entry>;
+  /** Returns the headers of the client's request as the values of a HeaderList, or as the result of http.headerText. */
+  requestHeaders(): Iterable<Entry> | Bytes;
   requestBody(): Source;
   /** Sends the response, and returns the value for the engine's respondWith. Undefined headers stand for plain text. */
   respond(status: number, headers: HeaderList | undefined, payload: Payload): Response | Promise<Response>;
@@ -33,6 +33,8 @@ export interface Transport {
   send(request: Outgoing): Promise<Incoming>;
   /** Posts a text to a service of the node, and returns the text of its response, whatever the status is. */
   callService(url: string, body: string): Promise<string>;
+  /** Sends a GET to a service of the node. A short response may arrive as its text for status 200, or as null for 404. */
+  getValue?(url: string): Promise<string | null | Incoming>;
 }
 
 export const transport: Transport = hasHost ? hostTransport : engineTransport;

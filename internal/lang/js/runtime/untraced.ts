@@ -1,7 +1,8 @@
 // The engine records the call stack whenever a promise is created or settled, which costs up to 300,000 fuel below a
-// framework's middleware. Error.stack gets the callers of an async function from that, so it stays on for the program. The
-// runtime turns it off for its own promises, whose stacks nothing reads.
+// framework's middleware. Error.stack gets the callers of an async function from that. With config.shortStacks it is
+// always off. Otherwise the runtime turns it off for its own promises, whose stacks nothing reads.
 import { memory } from '../host.ts';
+import { config } from '../platform/config.ts';
 
 // The engine has no API for this. These are addresses in the engine of componentize-js 0.23.0. After an update,
 // TestMicrotaskCostsTheSameAtAnyStackDepth in package runtime fails until they are read again from its code.
@@ -18,10 +19,12 @@ function findOption(): Uint8Array {
 }
 
 const option = findOption();
+if (config.shortStacks) option[0] &= ~asyncStackBit;
 
 /** Calls a function that creates or settles promises. It should not run the program's code. */
 export function untraced<A, R>(run: (argument: A) => R, argument?: A): R {
   const before = option[0];
+  if (!(before & asyncStackBit)) return run(argument as A);
   option[0] = before & ~asyncStackBit;
   try {
     return run(argument as A);

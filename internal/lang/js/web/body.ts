@@ -3,10 +3,11 @@ import type { Content } from './content.ts';
 import { state } from './define.ts';
 import type { Headers } from './headers.ts';
 import { parseForm } from './multipart.ts';
-import { decoder, isSource, readAll, type Bytes } from './source.ts';
+import { decoder, isSource, readAll, type Bytes, type Payload } from './source.ts';
+import { currentCaller, withCaller, type Caller } from './stack-trace.ts';
 
 export abstract class Body {
-  declare [state]: { content: Content | null };
+  declare [state]: { content: Content | null; caller?: Caller };
   abstract get headers(): Headers;
 
   get body(): ReadableStream | null {
@@ -42,14 +43,20 @@ export abstract class Body {
   }
 }
 
-async function consume<T>(message: Body, convert: (bytes: Bytes) => T): Promise<T> {
-  return convert(await readAll(message[state].content?.take() ?? ''));
+async function consume<T>(message: Body, convert: (bytes: Bytes) => T, payload?: Payload): Promise<T> {
+  const caller = message[state].caller ?? currentCaller();
+  try {
+    return convert(await readAll(payload ?? message[state].content?.take() ?? ''));
+  } catch (error) {
+    throw withCaller(error, caller);
+  }
 }
 
 async function consumeText<T>(message: Body, convert: (text: string) => T): Promise<T> {
   const payload = message[state].content?.take() ?? '';
   if (typeof payload === 'string') return convert((payload[0] === '\ufeff' ? payload.slice(1) : payload).toWellFormed());
-  return convert((isSource(payload) ? payload.text?.() : null) ?? decoder.decode(await readAll(payload)));
+  const text = isSource(payload) ? payload.text?.() : null;
+  return typeof text === 'string' ? convert(text) : await consume(message, (bytes) => convert(decoder.decode(bytes)), payload);
 }
 
 /** Returns a copy of a message's content. The message keeps the other copy. */

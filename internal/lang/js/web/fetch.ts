@@ -1,5 +1,6 @@
 // fetch (https://fetch.spec.whatwg.org/#fetch-method): redirects, integrity and the options that become headers.
 import { hasHost } from '../host.ts';
+import { config } from '../platform/config.ts';
 import { engineTransport } from '../runtime/engine-transport.ts';
 import { instance } from '../runtime/engine.ts';
 import { sendDuringStartup } from '../runtime/startup-transport.ts';
@@ -10,6 +11,7 @@ import { receivedHeaders } from './headers.ts';
 import { Request, type Init } from './request.ts';
 import { immutableResponse, isBodyless, isRedirect, type Response } from './response.ts';
 import { isSource, readAll, type Bytes, type Payload } from './source.ts';
+import { currentCaller, namingCaller, withCaller, type Caller } from './stack-trace.ts';
 
 const maxRedirects = 20;
 const bodyHeaders = ['content-encoding', 'content-language', 'content-length', 'content-location', 'content-type'];
@@ -25,14 +27,24 @@ export const fetchHooks: { upgrade?(request: Outgoing): Promise<Response> | unde
 /** For bindings and Node.js modules, which must not call a wrapper that the program has put in place of the global. */
 export const runtimeFetch = fetch as unknown as typeof globalThis.fetch;
 
-export async function fetch(input: unknown, init: Init | null = null): Promise<Response> {
+export function fetch(input: unknown, init: Init | null = null): Promise<Response> {
+  const caller = currentCaller();
+  return namingCaller(send(input, init, caller), caller);
+}
+
+/** Returns the error of a binding whose service has refused a request. Its stack names the caller of runtimeFetch. */
+export function refusal(response: globalThis.Response, message: string): Error {
+  return withCaller(new Error(message), (response as unknown as Response)[state].caller);
+}
+
+async function send(input: unknown, init: Init | null, caller: Caller): Promise<Response> {
   const request = new Request(input, init);
   const { method, content, signal, options } = request[state];
   const url = request.url.split('#', 1)[0];
   if (signal?.aborted) throw signal.reason;
   if (url.startsWith('data:')) return dataResponse(url);
   if (!/^(https?|h2c|blob):/.test(url)) throw new TypeError(`fetch does not support the scheme of ${url}`);
-  checkCloudflareOptions(request.cf);
+  checkCloudflareOptions(request[state].cf);
 
   const outgoing: Outgoing = { method, url, headers: request.headers[state], payload: content && content.take(), signal, raw: options.encodeResponseBody === 'manual' };
   applyCacheMode(options.cache, outgoing.headers.values);
@@ -55,13 +67,13 @@ export async function fetch(input: unknown, init: Init | null = null): Promise<R
     if (options.integrity) payload = await verified(await readAll(payload), options.integrity);
     const bodyless = method === 'HEAD' || isBodyless(status);
     if (bodyless) body?.cancel();
-    return immutableResponse({ status, statusText, headers, content: bodyless ? null : new Content(payload), url: outgoing.url, redirected: redirects > 0 });
+    return immutableResponse({ status, statusText, headers, content: bodyless ? null : new Content(payload), url: outgoing.url, redirected: redirects > 0, caller });
   }
 }
 
 /** Changes a request into the one that a redirect asks for. The host applies the outbound policy to it again. */
 function redirect(request: Outgoing, status: number, location: string): void {
-  const target = new URL(location.replace(/[\x80-\xff]/g, (byte) => '%' + byte.charCodeAt(0).toString(16).toUpperCase()), request.url);
+  const target = new URL(config.utf8Headers ? location : location.replace(/[\x80-\xff]/g, (byte) => '%' + byte.charCodeAt(0).toString(16).toUpperCase()), request.url);
   const current = new URL(request.url);
   if (!/^https?:$/.test(target.protocol)) throw new TypeError(`fetch failed: redirect to the unsupported scheme ${target.protocol}`);
   const { values } = request.headers;
@@ -82,7 +94,7 @@ function redirect(request: Outgoing, status: number, location: string): void {
 }
 
 /** Sites behind Cloudflare reject requests with CF-Connecting-IP, so only other functions get the one that the runtime added. */
-function dropAddedAddress({ url, headers: { addedAddress, values } }: Outgoing): void {
+function dropAddedAddress({ url, headers: { values, addedAddress } }: Outgoing): void {
   if (addedAddress && values.get('cf-connecting-ip') === addedAddress && !new URL(url).hostname.endsWith('.internal')) values.delete('cf-connecting-ip');
 }
 

@@ -18,9 +18,13 @@ export class HeaderList {
     this.sorted = this.addedAddress = undefined;
   }
 
-  /** Returns a map in which to look up one name. platform/client-headers.ts overrides this. */
-  valuesFor(_name: string): Map<string, string> {
-    return this.values;
+  /** platform/client-headers.ts overrides this and copy, which then leave the other headers unparsed. */
+  find(name: string): string | undefined {
+    return this.values.get(name);
+  }
+
+  copy(): HeaderList {
+    return listOf(new Map(this.values), this.addedAddress);
   }
 
   append(name: string, value: string): void {
@@ -33,7 +37,9 @@ export class HeaderList {
     if (this.sorted) return this.sorted;
     const entries: Entry[] = [];
     const { values } = this;
-    const names = [...values.keys()].sort();
+    const names: string[] = [];
+    values.forEach((_, name) => (names[names.length] = name));
+    names.sort();
     for (let i = 0, count = 0; i < names.length; i++) { // Iterators and calls are slow in the engine.
       const name = names[i];
       if (name !== 'set-cookie') entries[count++] = [name, values.get(name)!];
@@ -44,12 +50,24 @@ export class HeaderList {
 
   /** Returns one line of the form name:value for each field. */
   serialize(): string {
+    const { values } = this;
+    const type = values.size === 1 && values.get('content-type');
+    if (type) return 'content-type:' + type + '\n';
     let lines = '';
-    this.values.forEach((value, name) => {
-      lines += `${name}:${name === 'set-cookie' ? value.replaceAll('\n', '\nset-cookie:') : value}\n`;
+    values.forEach((value, name) => {
+      lines += name + ':' + (name === 'set-cookie' ? value.replaceAll('\n', '\nset-cookie:') : value) + '\n';
     });
     return lines;
   }
+}
+
+/** A literal costs a fraction of a constructor. */
+function listOf(values: Map<string, string>, addedAddress?: string): HeaderList {
+  return { __proto__: HeaderList.prototype, values, immutable: false, sorted: undefined, addedAddress } as unknown as HeaderList;
+}
+
+export function headersWithType(type: string): Headers {
+  return { __proto__: Headers.prototype, [state]: listOf(new Map().set('content-type', type)) } as unknown as Headers;
 }
 
 export class Headers {
@@ -58,18 +76,17 @@ export class Headers {
 
   constructor(init: unknown = undefined) {
     // A subclass may override the iterator, as the read-only headers of Next.js do.
-    if (init instanceof Headers && init[state] && init[Symbol.iterator] === Headers.prototype.entries) {
-      this[state] = new HeaderList(init[state].values);
-      this[state].addedAddress = init[state].addedAddress;
+    if (init !== undefined && init instanceof Headers && init[state] && init[Symbol.iterator] === Headers.prototype.entries) {
+      this[state] = init[state].copy();
       return;
     }
-    const list = (this[state] = new HeaderList());
+    const list = (this[state] = listOf(new Map()));
     if (init === undefined) return;
-    if (Object(init) !== init) throw new TypeError('headers must be an object or a list of [name, value] pairs');
+    if (init === null || (typeof init !== 'object' && typeof init !== 'function')) throw new TypeError('headers must be an object or a list of [name, value] pairs');
     const source = init as Record<string, unknown> & Iterable<Iterable<unknown>>;
     if (typeof source[Symbol.iterator] !== 'function') {
       const names = Object.keys(source);
-      for (let i = 0; i < names.length; i++) list.append(validName(names[i]), validValue(source[names[i]]));
+      for (let i = 0; i < names.length; i++) list.append(knownNames[names[i]] ?? validName(names[i]), validValue(source[names[i]]));
       return;
     }
     for (const item of source) {
@@ -80,8 +97,8 @@ export class Headers {
   }
 
   get(name: string): string | null {
-    const key = validName(name);
-    const value = this[state].valuesFor(key).get(key);
+    const key = knownNames[name] ?? validName(name);
+    const value = this[state].find(key);
     return (key === 'set-cookie' ? value?.replaceAll('\n', ', ') : value) ?? null;
   }
 
@@ -96,13 +113,13 @@ export class Headers {
   }
 
   has(name: string): boolean {
-    const key = validName(name);
-    return this[state].valuesFor(key).has(key);
+    return this[state].find(knownNames[name] ?? validName(name)) !== undefined;
   }
 
   set(name: string, value: string): void {
-    const list = mutable(this);
-    const key = validName(name);
+    const list = this[state];
+    if (list.immutable || list.sorted) mutable(this);
+    const key = knownNames[name] ?? validName(name);
     list.values.set(key, validValue(value));
     if (key === 'cf-connecting-ip') list.addedAddress = undefined;
   }
@@ -122,19 +139,37 @@ export class Headers {
   }
 
   entries(): IterableIterator<Entry> {
-    return this[state].entries().map((entry): Entry => [entry[0], entry[1]]).values();
+    return iterate(this);
   }
 
   keys(): IterableIterator<string> {
-    return this[state].entries().map((entry) => entry[0]).values();
+    return iterate(this, 0);
   }
 
   values(): IterableIterator<string> {
-    return this[state].entries().map((entry) => entry[1]).values();
+    return iterate(this, 1);
   }
 }
 
 Object.defineProperty(Headers.prototype, Symbol.iterator, { value: Headers.prototype.entries, writable: true, configurable: true });
+
+/** The engine's iterator of an array costs several times as much. */
+const iteratorPrototype = {
+  __proto__: Object.getPrototypeOf(Object.getPrototypeOf([].values())) as object,
+  [Symbol.toStringTag]: 'Headers Iterator',
+
+  next(this: { [state]: { entries: Entry[]; at: number; part?: 0 | 1 } }): IteratorResult<Entry | string> {
+    const position = this[state];
+    const entry = position.entries[position.at++];
+    if (!entry) return { value: undefined, done: true };
+    return { value: position.part === undefined ? [entry[0], entry[1]] : entry[position.part], done: false };
+  },
+};
+
+/** Iterates over the entries, or over one part of each. */
+function iterate<T>(headers: Headers, part?: 0 | 1): IterableIterator<T> {
+  return { __proto__: iteratorPrototype, [state]: { entries: headers[state].entries(), at: 0, part } } as unknown as IterableIterator<T>;
+}
 
 /** The Content-Length values of all received messages. See respondInChunks in runtime/host-transport.ts. */
 export const receivedLengths = new Set<string | undefined>();
@@ -157,19 +192,23 @@ function mutable(headers: Headers): HeaderList {
 export const token = /^[\w!#$%&'*+.^`|~-]+$/;
 
 /** Maps names that were validated before to their lowercase form. Regular expressions are slow in the engine. */
-const knownNames = new Map<unknown, string>();
+const knownNames = Object.create(null) as Record<string, string | undefined>;
 
-for (const name of ['Accept', 'Authorization', 'Cache-Control', 'Content-Length', 'Content-Type', 'Cookie', 'ETag', 'Host', 'Location', 'Origin', 'Set-Cookie', 'X-Forwarded-For', 'X-Powered-By']) {
-  validName(validName(name));
-}
+const commonNames = `Accept Accept-Encoding Accept-Language Access-Control-Allow-Credentials Access-Control-Allow-Headers Access-Control-Allow-Methods
+Access-Control-Allow-Origin Authorization Cache-Control CF-Connecting-IP Content-Encoding Content-Length Content-Security-Policy Content-Type Cookie
+Cross-Origin-Opener-Policy Cross-Origin-Resource-Policy ETag Host If-None-Match Last-Modified Location Origin Origin-Agent-Cluster Perigee-Trigger Referer
+Referrer-Policy Set-Cookie Strict-Transport-Security Upgrade User-Agent Vary X-Content-Type-Options X-DNS-Prefetch-Control X-Download-Options X-Forwarded-For
+X-Frame-Options X-Permitted-Cross-Domain-Policies X-Powered-By X-Request-Id X-XSS-Protection`;
+
+for (const name of commonNames.split(/\s/)) validName(validName(name));
 
 function validName(name: unknown): string {
-  const known = knownNames.get(name);
+  const known = knownNames[name as string];
   if (known !== undefined) return known;
   const text = `${name}`;
   if (!token.test(text)) throw new TypeError(`invalid header name ${JSON.stringify(text)}`);
   const lower = text.toLowerCase();
-  knownNames.set(text, lower);
+  knownNames[text] = lower;
   return lower;
 }
 

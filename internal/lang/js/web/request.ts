@@ -48,18 +48,20 @@ interface RequestState {
   content: Content | null;
   signal: AbortSignal | undefined;
   options: Options;
-  /** The platform properties of Workers. Those of the incoming request are created when they are first used. */
+  /** The platform properties of Workers. */
   cf: unknown;
+  /** The incoming request, whose cf this one shares. That is created when it is first used. */
+  incoming: RequestState | undefined;
 }
 
-const unlocated = Symbol('cf');
+const noInit: Init = {};
 
 export class Request extends Body {
   declare [state]: RequestState;
 
   constructor(input: unknown, init: Init | null = null) {
     super();
-    init ??= {};
+    init ??= noInit;
     if (Object(init) !== init) throw new TypeError('the options of a request must be an object');
     const base = input instanceof Request ? input : undefined;
     const url = base ? base.url : absoluteURL(input);
@@ -73,7 +75,9 @@ export class Request extends Body {
     const bodyless = method === 'GET' || method === 'HEAD';
     const inherited = supplied || !base || (bodyless && init.body === null) ? null : contentOf(base, headers);
     if (bodyless && (supplied || inherited)) throw new TypeError('Request with a GET or HEAD method cannot have a body');
-    this[state] = { url, method, headers, content: inherited ? new Content(inherited.take()) : supplied, signal, options, cf: init.cf ?? base?.cf };
+    const content = inherited ? new Content(inherited.take()) : supplied;
+    const incoming = unlocatedOrigin(init) ?? (base && (init.cf ?? null) === null ? unlocatedOrigin(base) : undefined);
+    this[state] = { url, method, headers, content, signal, options, cf: incoming ? undefined : (init.cf ?? base?.cf), incoming };
   }
 
   get url(): string {
@@ -94,7 +98,8 @@ export class Request extends Body {
 
   get cf(): unknown {
     const fields = this[state];
-    return fields?.cf === unlocated ? (fields.cf = locate(headersOf(fields)[state].values)) : fields?.cf;
+    const incoming = fields?.incoming;
+    return incoming ? (incoming.cf ??= locate(headersOf(incoming)[state])) : fields?.cf;
   }
 
   set cf(value: unknown) {
@@ -110,7 +115,8 @@ export class Request extends Body {
   }
 
   clone(): Request {
-    return fromState({ ...this[state], headers: new Headers(headersOf(this[state])), content: cloneContent(this), cf: this.cf });
+    const incoming = unlocatedOrigin(this);
+    return fromState({ ...this[state], headers: new Headers(headersOf(this[state])), content: cloneContent(this), cf: incoming ? undefined : this.cf, incoming });
   }
 }
 
@@ -125,7 +131,8 @@ for (const name of optionNames) {
 }
 
 export function incomingRequest(url: string, method: string, headers: () => Headers, body: Source | null): Request {
-  const fields: RequestState = { url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions, cf: unlocated };
+  const fields: RequestState = { url, method, headers, content: body && new Content(body), signal: undefined, options: incomingOptions, cf: undefined, incoming: undefined };
+  fields.incoming = fields;
   return { __proto__: Request.prototype, [state]: fields } as unknown as Request; // cheaper than fromState
 }
 
@@ -133,6 +140,12 @@ function fromState(fields: RequestState): Request {
   const request = Object.create(Request.prototype) as Request;
   request[state] = fields;
   return request;
+}
+
+/** Returns the incoming request if the value's cf is that request's, and nothing has used or replaced it yet. */
+function unlocatedOrigin(value: object): RequestState | undefined {
+  const incoming = (value as Partial<Request>)[state]?.incoming;
+  return incoming && !incoming.cf && Object.getPrototypeOf(value) === Request.prototype && !Object.hasOwn(value, 'cf') ? incoming : undefined;
 }
 
 function headersOf(fields: RequestState): Headers {
@@ -150,6 +163,7 @@ function contentOf(from: Init, headers: Headers): Content | null {
 }
 
 function mergeOptions(options: Options, init: Init): Options {
+  if (init === noInit) return options;
   for (let i = 0; i < optionNames.length; i++) {
     const name = optionNames[i];
     const value = init[name];

@@ -2,8 +2,9 @@
 import { Body, cloneContent, includeBody } from './body.ts';
 import { Content, extractContent, textType } from './content.ts';
 import { state } from './define.ts';
-import { Headers } from './headers.ts';
+import { Headers, headersWithType } from './headers.ts';
 import { absoluteURL } from './request.ts';
+import type { Caller } from './stack-trace.ts';
 
 interface Init {
   status?: number;
@@ -21,6 +22,8 @@ export interface ResponseState {
   type?: ResponseType;
   url?: string;
   redirected?: boolean;
+  /** The call of fetch that has returned the response. */
+  caller?: Caller;
   webSocket?: unknown;
 }
 
@@ -40,7 +43,8 @@ export class Response extends Body {
   static json(value: unknown, init: Init | null = null): Response {
     const text = JSON.stringify(value);
     if (text === undefined) throw new TypeError('the value cannot be serialized as JSON');
-    return fromState(initialize(text, init ?? {}, 'application/json'));
+    if (init === null) return fromState({ status: 200, statusText: '', headers: headersWithType('application/json'), content: new Content(text) });
+    return fromState(initialize(text, init, 'application/json'));
   }
 
   static redirect(url: unknown, status = 302): Response {
@@ -65,7 +69,7 @@ export class Response extends Body {
   }
 
   get headers(): Headers {
-    return (this[state].headers ??= new Headers({ 'content-type': textType }));
+    return (this[state].headers ??= headersWithType(textType));
   }
 
   get type(): ResponseType {
@@ -95,9 +99,7 @@ export function immutableResponse(fields: ResponseState): Response {
 }
 
 export function fromState(fields: ResponseState): Response {
-  const response = Object.create(Response.prototype) as Response;
-  response[state] = fields;
-  return response;
+  return { __proto__: Response.prototype, [state]: fields } as unknown as Response;
 }
 
 function initialize(body: unknown, init: Init, type?: string): ResponseState {
@@ -110,7 +112,7 @@ function initialize(body: unknown, init: Init, type?: string): ResponseState {
   if (!(status >= 200 && status <= 599)) throw new RangeError(`invalid response status ${init.status}: expected 200 to 599`);
   const statusText = init.statusText === undefined ? '' : `${init.statusText}`;
   if (statusText && /[^\t -~\x80-\uffff]/.test(statusText)) throw new TypeError('invalid statusText: it contains a control character');
-  if (body !== null && isBodyless(status)) {
+  if (status !== 200 && body !== null && isBodyless(status)) {
     if (body !== '') throw new TypeError(`a response with status ${status} cannot have a body`);
     body = null; // Workers accept an empty string
   }

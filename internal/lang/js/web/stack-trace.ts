@@ -1,5 +1,6 @@
 // Stack traces in the format and with the API of V8 (https://v8.dev/docs/stack-trace-api), which packages rely on. The
 // engine's own traces lack the message, so a framework that logs error.stack would not say what went wrong.
+import { config } from '../platform/config.ts';
 import { define } from './define.ts';
 
 const engineStack = Object.getOwnPropertyDescriptor(Error.prototype, 'stack')!.get! as (this: object) => string;
@@ -32,10 +33,12 @@ function callSite(frame: string): object {
   };
 }
 
+const callSites = (trace: string, limit: number): object[] => trace.split('\n').filter(Boolean).slice(0, limit).map(callSite);
+
 let preparing = false;
 
 function format(error: object, trace: string, limit: number): unknown {
-  const sites = trace.split('\n').filter(Boolean).slice(0, limit).map(callSite);
+  const sites = callSites(trace, limit);
   if (typeof Error.prepareStackTrace !== 'function' || preparing) return [Error.prototype.toString.call(error), ...sites].join('\n    at ');
   preparing = true;
   try {
@@ -62,7 +65,39 @@ function defineLazyStack(target: object, compute: (error: object) => unknown): v
   });
 }
 
-defineLazyStack(Error.prototype, (error) => format(error, engineStack.call(error), Error.stackTraceLimit));
+/** Holds the stack of a call into the runtime. It is undefined if promises record their callers themselves. */
+export type Caller = Error | undefined;
+
+const callers = new WeakMap<object, Error>();
+const EngineError = Error;
+
+/** An asynchronous API calls this before its first await, and passes the result to withCaller if it fails. */
+export const currentCaller: () => Caller = config.shortStacks ? EngineError : () => undefined;
+
+/** Appends the frames of a caller to an error's stack, and returns the error. */
+export function withCaller<T>(error: T, caller: Caller): T {
+  if (!caller || !(error instanceof EngineError)) return error;
+  const { value: formatted, configurable } = Object.getOwnPropertyDescriptor(error, 'stack') ?? {}; // as in an error from another instance
+  if (typeof formatted === 'string' && configurable && !callers.has(error)) {
+    defineLazyStack(error, () => [formatted, ...callSites(engineStack.call(caller), Error.stackTraceLimit)].join('\n    at '));
+  }
+  callers.set(error, caller);
+  return error;
+}
+
+/** Is withCaller for the rejection of a promise, at the cost of another promise. */
+export function namingCaller<T>(promise: Promise<T>, caller = currentCaller()): Promise<T> {
+  return caller ? promise.then(undefined, (error: unknown) => Promise.reject(withCaller(error, caller))) : promise;
+}
+
+function traceOf(error: object): string {
+  const trace = engineStack.call(error);
+  const caller = callers.get(error);
+  // An error from before the first await has the caller's frames already.
+  return caller ? [...new Set((trace + engineStack.call(caller)).split('\n'))].join('\n') : trace;
+}
+
+defineLazyStack(Error.prototype, (error) => format(error, traceOf(error), Error.stackTraceLimit));
 
 function captureStackTrace(target: object, above?: () => void): void {
   const limit = Error.stackTraceLimit;
