@@ -104,6 +104,7 @@ func TestCommonAPIsStayWithinTheirFuel(t *testing.T) {
 		{"log", `(r) => (console.log('served', r.method, 200), new Response('a'))`, "a", 170},
 		{"json", `() => Response.json({ a: 1 })`, `{"a":1}`, 180},
 		{"parse", `async (r) => Response.json(await r.json())`, `{"a":1}`, 320},
+		{"encode", `() => Response.json(new TextEncoder().encode('a'.repeat(1e5)).length)`, "100000", 2600},
 		{"d1", `async (_, { DB }) => Response.json(await DB.prepare('SELECT * FROM users WHERE id = ?').bind(1).first())`, `{"name":"Ann"}`, 675},
 		{"kv", `async (_, { KV }) => Response.json((await KV.get('a', 'json')).results.length)`, "1", 505},
 		{"fetch", `async () => Response.json((await (await fetch('http://origin/')).json()).results.length)`, "1", 1800},
@@ -178,7 +179,13 @@ func TestShortcutsAgreeWithTheGeneralPaths(t *testing.T) {
 		copy.headers.set('cf-connecting-ip', 'changed');
 		if (copy.headers.get('cf-connecting-ip') !== 'changed' || request.headers.get('cf-connecting-ip') !== '192.0.2.1') wrong.push('copy');
 		if (new Request(request, { cf: 1 }).cf !== 1 || new Request('http://a/', copy).clone().cf !== request.cf || copy.cf.colo !== 'FRA') wrong.push('cf');
-		for (const key of ['short', 'missing', 'empty', 'large', 'refused', 'unreachable']) {
+		for (const piece of ['a', 'é', 'aaaaaaa李', '😀', 'a😀', '\ud800', '\udc00a\0']) {
+			for (let count = 600; count < 604; count++) {
+				const bytes = new TextEncoder().encode(piece.repeat(count));
+				if (new TextDecoder().decode(bytes.buffer) !== piece.repeat(count).toWellFormed()) wrong.push(escape(piece));
+			}
+		}
+		for (const key of ['short', 'missing', 'empty', 'marked', 'large', 'refused', 'unreachable']) {
 			const want = await KV.getWithMetadata(key).then((entry) => entry.value, String);
 			// This is more than the limit of open requests.
 			const values = await Promise.all(Array.from({ length: 20 }, () => KV.get(key).catch(String)));

@@ -7,6 +7,7 @@ import { residency } from '../runtime/dispatch.ts';
 import { chunkSize } from '../runtime/exchange.ts';
 import { Written } from '../runtime/mailbox.ts';
 import { Content } from '../web/content.ts';
+import { currentCaller, withCaller } from '../web/stack-trace.ts';
 import { state } from '../web/define.ts';
 import { HeaderList, Headers, type Entry } from '../web/headers.ts';
 import { incomingRequest, type Request as WebRequest } from '../web/request.ts';
@@ -103,6 +104,7 @@ const entriesOf = (headers: Headers): Entry[] => [...headers[state].values];
 
 /** Sends a request to an object. It follows no redirects. */
 export function fetchObject(target: Target, given: Request): Promise<Response> {
+  const caller = currentCaller();
   return new Promise((resolve, reject) => {
     const request = given as unknown as WebRequest;
     const { method, url, content, signal } = request[state];
@@ -117,7 +119,7 @@ export function fetchObject(target: Target, given: Request): Promise<Response> {
       channel.close();
       finish();
       body?.fail(reason);
-      reject(reason);
+      reject(withCaller(reason, caller));
     };
     const abort = (): void => fail(signal?.reason);
     const receiver: Receiver = {
@@ -126,7 +128,7 @@ export function fetchObject(target: Target, given: Request): Promise<Response> {
         if (last) finish();
         if (body) return body.push(data);
         const head = JSON.parse(data as string) as ResponseHead;
-        if (head.length === 3) return reject(remoteError(head[1], head[2]));
+        if (head.length === 3) return reject(withCaller(remoteError(head[1], head[2]), caller));
         const [status, statusText, entries, size] = head;
         if (typeof size === 'number') body = new IncomingBody(channel, size, () => fail(undefined));
         const payload = body ?? (size as string | null);
@@ -165,6 +167,7 @@ export async function serveFetch(server: FetchServer, first: string, channel: Ch
   const request = incomingRequest(url, method, () => headersFrom(entries), null);
   if (field !== null) request[state].content = new Content(body ?? (field as string));
   request[state].cf = cf ?? undefined;
+  request[state].incoming = undefined;
   let download: Source | undefined;
   channel.receiver = {
     message: (data) => body?.push(data),

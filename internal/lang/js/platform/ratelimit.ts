@@ -1,6 +1,7 @@
 // The rate limit binding of Workers. The host's side is internal/host/guestlimit.
 import { instance } from '../runtime/engine.ts';
 import { transport } from '../runtime/transport.ts';
+import { currentCaller, namingCaller, withCaller } from '../web/stack-trace.ts';
 import { bind } from './config.ts';
 
 bind('ratelimit', ({ name, resource }): Perigee.RateLimit => ({
@@ -14,8 +15,9 @@ bind('ratelimit', ({ name, resource }): Perigee.RateLimit => ({
       if (instance.warming) instance.missed = 'a rate limit';
       throw new TypeError(`${name}.limit() cannot be used while the function starts or warms up: call it in a client's request`);
     }
-    const result = await transport.callService(resource, key);
-    if (result !== 'true' && result !== 'false') throw new Error(`${name}.limit() failed: ${result.trim()}`);
+    const caller = currentCaller();
+    const result = await namingCaller(transport.callService(resource, key), caller);
+    if (result !== 'true' && result !== 'false') throw withCaller(new Error(`${name}.limit() failed: ${result.trim()}`), caller);
     return { success: result === 'true' };
   },
 }));

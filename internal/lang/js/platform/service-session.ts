@@ -7,7 +7,7 @@ import type { Main } from '../rpc/session.ts';
 import { waitUntil } from '../runtime/background.ts';
 import type { Message, Receiver } from '../runtime/channel.ts';
 import { instance } from '../runtime/engine.ts';
-import { Exchange } from '../runtime/exchange.ts';
+import { newExchange, type Exchange } from '../runtime/exchange.ts';
 import { Content } from '../web/content.ts';
 import { state } from '../web/define.ts';
 import { Headers, receivedHeaders } from '../web/headers.ts';
@@ -52,7 +52,7 @@ class CallerLink implements Link {
 
   async run(): Promise<void> {
     const { binding } = this;
-    const exchange = new Exchange(undefined);
+    const exchange = newExchange(undefined);
     try {
       const headers = new Headers({ 'content-type': sessionType, [serviceHeader]: describeCall(binding, { session: true }) })[state];
       const response = await exchange.send({ method: 'POST', url: `http://${binding.resource}.internal/`, headers, payload: this.outbox, signal: undefined, raw: true });

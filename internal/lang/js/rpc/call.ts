@@ -7,6 +7,7 @@ import type { Message, Receiver } from '../runtime/channel.ts';
 import { holdEventUntil } from '../runtime/event-scope.ts';
 import { untraced } from '../runtime/untraced.ts';
 import { ignore } from '../web/source.ts';
+import { currentCaller } from '../web/stack-trace.ts';
 import { maxInlineBytes } from './attachments.ts';
 import type { Link } from './link.ts';
 import { callMain, Session, type Main } from './session.ts';
@@ -52,7 +53,7 @@ class RemoteMember extends Member {
     const { name } = this;
     const text = name.includes('\n') ? '' : args.length === 0 ? noArguments : encodeData(args);
     if (!text) return this.invoke([], args).proxy();
-    const call = { __proto__: DataCall.prototype } as unknown as DataCall;
+    const call = { __proto__: DataCall.prototype, caller: currentCaller() } as unknown as DataCall;
     try {
       call.link = this.open(this.target, `.${name}\n${text}`, call);
     } catch (error) {

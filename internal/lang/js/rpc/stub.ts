@@ -1,5 +1,6 @@
 // What a program sees of remote objects: stubs, their members, and the promises of calls. All three are proxies of a
 // function, whose handlers are the classes in this file.
+import { currentCaller, withCaller, type Caller } from '../web/stack-trace.ts';
 import { newResolvers, untraced } from '../runtime/untraced.ts';
 import { DurableObject, isExposed, notImplemented, RpcPromise, RpcProperty, RpcStub, RpcTarget, ServiceStub, WorkerEntrypoint } from './classes.ts';
 
@@ -119,6 +120,7 @@ export class Member extends Handler {
 export class Result extends Handler {
   /** Sends calls on the result before it has arrived. */
   declare pipeline: ((path: string[], args: unknown[]) => Result) | undefined;
+  caller: Caller = currentCaller();
   declare protected state: 'resolved' | 'rejected' | undefined;
   declare private value: unknown;
   declare private waiting: PromiseWithResolvers<unknown> | undefined;
@@ -145,7 +147,7 @@ export class Result extends Handler {
 
   reject(error: unknown): this {
     this.state = 'rejected';
-    this.value = error;
+    this.value = withCaller(error, this.caller);
     this.waiting?.reject(error);
     return this;
   }

@@ -4,6 +4,7 @@ import './abort.ts';
 import './corrections.ts';
 import './json.ts';
 import './stack-trace.ts';
+import './text-encoder.ts';
 import { logException } from '../runtime/console.ts';
 import { define, defineInterfaces } from './define.ts';
 import { fetch } from './fetch.ts';

@@ -33,16 +33,25 @@ function callSite(frame: string): object {
   };
 }
 
-const callSites = (trace: string, limit: number): object[] => trace.split('\n').filter(Boolean).slice(0, limit).map(callSite);
+const framesOf = (trace: string, limit: number): string[] => trace.split('\n').filter(Boolean).slice(0, limit);
+
+/** Is the text of a frame's callSite, at a fraction of the cost. Libraries such as Effect read many stacks. */
+function frameText(frame: string): string {
+  const { 0: name, 1: position, length } = frame.split('@');
+  if (length !== 2 || name.includes('*')) return String(callSite(frame));
+  return name ? name + ' (' + position + ')' : position;
+}
+
+const appendFrames = (head: string, frames: string[]): string => frames.reduce((text, frame) => text + '\n    at ' + frameText(frame), head);
 
 let preparing = false;
 
 function format(error: object, trace: string, limit: number): unknown {
-  const sites = callSites(trace, limit);
-  if (typeof Error.prepareStackTrace !== 'function' || preparing) return [Error.prototype.toString.call(error), ...sites].join('\n    at ');
+  const frames = framesOf(trace, limit);
+  if (typeof Error.prepareStackTrace !== 'function' || preparing) return appendFrames(Error.prototype.toString.call(error), frames);
   preparing = true;
   try {
-    return Error.prepareStackTrace(error as Error, sites as NodeJS.CallSite[]);
+    return Error.prepareStackTrace(error as Error, frames.map(callSite) as NodeJS.CallSite[]);
   } finally {
     preparing = false;
   }
@@ -79,7 +88,7 @@ export function withCaller<T>(error: T, caller: Caller): T {
   if (!caller || !(error instanceof EngineError)) return error;
   const { value: formatted, configurable } = Object.getOwnPropertyDescriptor(error, 'stack') ?? {}; // as in an error from another instance
   if (typeof formatted === 'string' && configurable && !callers.has(error)) {
-    defineLazyStack(error, () => [formatted, ...callSites(engineStack.call(caller), Error.stackTraceLimit)].join('\n    at '));
+    defineLazyStack(error, () => appendFrames(formatted, framesOf(engineStack.call(caller), Error.stackTraceLimit)));
   }
   callers.set(error, caller);
   return error;
