@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"slices"
+	"strings"
 	"sync/atomic"
 	"time"
 )
@@ -18,7 +20,7 @@ var engineCompileAnnounced atomic.Bool
 const progressInterval = 5 * time.Second
 
 // ReportCompileProgress shows how long the user has been waiting. If mayCompileEngine is set, it also explains the first long
-// wait. It does not write to w after stop has returned.
+// wait for the compiler. It does not write to w after stop has returned.
 func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 	var clearLine string // a terminal may show a pending step
 	if f, ok := w.(*os.File); ok {
@@ -29,13 +31,13 @@ func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 	quit, done := make(chan struct{}), make(chan struct{})
 	go func() {
 		defer close(done)
-		start, notice, tick := time.Now(), time.After(engineCompileNoticeDelay), time.Tick(progressInterval)
+		start, notice, tick := time.Now(), time.Tick(engineCompileNoticeDelay), time.Tick(progressInterval)
 		for {
 			select {
 			case <-quit:
 				return
 			case <-notice:
-				if mayCompileEngine && !engineCompileAnnounced.Swap(true) {
+				if mayCompileEngine && isCompilerRunning() && !engineCompileAnnounced.Swap(true) {
 					fmt.Fprintln(w, clearLine+"compiling the language engine, which happens once on each machine and takes 10 to 25 seconds")
 				}
 			case <-tick:
@@ -47,4 +49,14 @@ func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 		close(quit)
 		<-done
 	}
+}
+
+// isCompilerRunning looks for the staging directory of a compiler process, which the runtime's package comment describes.
+func isCompilerRunning() bool {
+	dir, err := CodeCacheDir()
+	if err != nil {
+		return false
+	}
+	entries, _ := os.ReadDir(dir) // the runtime reports an unreadable cache
+	return slices.ContainsFunc(entries, func(e os.DirEntry) bool { return strings.HasPrefix(e.Name(), "admit-") })
 }

@@ -1,6 +1,8 @@
 package pipeline
 
 import (
+	"os"
+	"path/filepath"
 	"strings"
 	"testing"
 	"testing/synctest"
@@ -9,11 +11,22 @@ import (
 
 func TestUserIsToldOnceThatInterpreterIsStillCompiling(t *testing.T) {
 	engineCompileAnnounced.Store(false)
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CACHE_HOME", t.TempDir())
+	cache, err := CodeCacheDir()
+	if err != nil {
+		t.Fatal(err)
+	}
 	synctest.Test(t, func(t *testing.T) {
 		for _, tt := range []struct {
-			wait   time.Duration
-			notice bool
-		}{{time.Second, false}, {time.Minute, true}, {time.Minute, false}} {
+			wait              time.Duration
+			compiling, notice bool
+		}{{time.Minute, false, false}, {time.Second, true, false}, {time.Minute, true, true}, {time.Minute, true, false}} {
+			if tt.compiling {
+				if err := os.MkdirAll(filepath.Join(cache, "admit-1"), 0o700); err != nil {
+					t.Fatal(err)
+				}
+			}
 			var out strings.Builder
 			stop := ReportCompileProgress(&out, true)
 			time.Sleep(tt.wait)
