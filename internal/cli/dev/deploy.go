@@ -52,6 +52,7 @@ func (d *session) tryDeploy(ctx context.Context) error {
 		return err
 	}
 	m := p.Manifest
+	d.skipForeignPlacement(m)
 	if err := d.variables.apply(ctx, d.cluster.Operator(), p, d.Stderr); err != nil {
 		if unset := d.unsetSecrets(m); d.Command != nil && len(unset) > 0 {
 			return fmt.Errorf("%s needs a value for the secret %s: write it into .env or .dev.vars in %s", m.Name, strings.Join(unset, ", "), p.Dir)

@@ -90,6 +90,9 @@ func Run(ctx context.Context, cfg Config) error {
 			return err
 		}
 		d.functionName, d.project = p.Manifest.Name, p
+		if d.DefaultRegions && !d.Tour {
+			d.Regions = withRequiredRegions(d.Regions, &p.Manifest.Placement)
+		}
 	}
 	if err := d.Address.checkHTTPSPorts(d.Port, len(d.Regions)); err != nil {
 		return err
