@@ -37,7 +37,8 @@ func newDev(t *clusterTarget) *cobra.Command {
 			"the command and exits with its status. The command finds the function at $PERIGEE_URL, and its perigee\n" +
 			"commands reach this cluster. Each run has its own ports and data. It has one node, unless you pass --regions\n" +
 			"or the manifest has placement rules.",
-		Example: "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
+		Example:    "  perigee dev examples/hello\n  perigee dev app.ts\n  perigee dev -- node --test           # or pytest, or go test\n  perigee dev --regions fra,ams,nrt --port 0\n  perigee --context dev show hello     # in another terminal",
+		SuggestFor: []string{"test", "serve"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			d.Stdout, d.Stderr = cmd.OutOrStdout(), cmd.ErrOrStderr()
 			d.Environment, d.DefaultRegions = t.environment, !cmd.Flags().Changed("regions")

@@ -151,7 +151,8 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			"removed earlier. Backups, and data in S3 or NATS, are not deleted. Each environment and preview is a\n" +
 			"function of its own, which `perigee ls` lists.\n\n" +
 			"To remove Perigee itself, run `perigee context rm` where you have logged in. On each server, run\n" +
-			"`apt purge perigee`, and delete /var/lib/perigee and /etc/perigee.",
+			"`apt purge perigee`, and delete /var/lib/perigee and /etc/perigee. Your own machine keeps compiled code and\n" +
+			"the data of `perigee dev`, on Linux in ~/.cache/perigee and ~/.config/perigee.",
 		Example: "  perigee rm shop --env staging\n  perigee rm shop --data",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.signingClient(cmd.Context())

@@ -64,7 +64,8 @@ func newNewCommand(t *clusterTarget) *cobra.Command {
 		Long: "New creates the directory NAME with a working function, its manifest, types and tests, and prints the next\n" +
 			"steps. It does not need a cluster. Go projects include a copy of Perigee's guest module, so they build\n" +
 			"offline.",
-		Example: "  perigee new shop\n  perigee new docs --lang site",
+		Example:    "  perigee new shop\n  perigee new docs --lang site",
+		SuggestFor: []string{"init", "create"},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if templateRequirements[lang] == "" {
 				return usageErrorf("--lang %s: use %s", lang, strings.Join(slices.Sorted(maps.Keys(templateRequirements)), ", "))
