@@ -35,9 +35,9 @@ func newTail(t *clusterTarget) *cobra.Command {
 		Long: "Tail prints a line for each request as it finishes, until you press Ctrl-C. A line has the time, the request\n" +
 			"ID, the function and its revision, the entry and execution regions, the status, the duration, the method and\n" +
 			"the path. For a request that was refused or failed, it ends with the reason.\n\n" +
-			"Nodes keep recent requests in memory, and slow or failed ones longer. --last begins with those requests, and --id\n" +
-			"explains one of them: where its time went, and what the function printed. The ID is in the Perigee-Receipt\n" +
-			"response header.\n\n" +
+			"Nodes keep recent requests in memory, and slow or failed ones longer. --last begins with those requests,\n" +
+			"and --id explains one of them: where its time went, and what the function printed. The ID is in the\n" +
+			"Perigee-Receipt response header.\n\n" +
 			"You see only the functions that your key may deploy. With --json, each request is one line of JSON, and\n" +
 			"notices go to standard error.",
 		Example: "  perigee tail\n  perigee tail shop --status 5xx,429 --region syd\n  perigee tail shop --path '/api/*/orders' --min-duration 500ms\n" +
