@@ -15,9 +15,9 @@ import (
 type event struct {
 	name     string
 	do       func(*run)
-	minNodes int  // a smaller cluster grows first
-	disrupts bool // requests may fail
-	recovers bool // false if the latency may change for good
+	minNodes int        // a smaller cluster grows first
+	disrupts bool       // requests may fail
+	recovery comparison // nil if the latency may change for good
 }
 
 var (
@@ -32,8 +32,8 @@ var (
 		moveRooms,
 		{name: "remove", do: (*run).removeOne, minNodes: 2},
 		{name: "shrink", do: (*run).shrink, minNodes: 2},
-		{name: "reboot", do: (*run).reboot, minNodes: 2, recovers: true},
-		{name: "upgrade", do: (*run).upgrade, recovers: true},
+		{name: "reboot", do: (*run).reboot, minNodes: 2, recovery: inEachRegion},
+		{name: "upgrade", do: (*run).upgrade, recovery: inEachRegion},
 		{name: "deploy", do: (*run).deploy},
 		{name: "rollback", do: (*run).rollBack},
 		{name: "split", do: (*run).split},
@@ -43,18 +43,18 @@ var (
 		{name: "residency", do: func(r *run) { r.restrict("--residency") }, minNodes: 2},
 		{name: "buggy-route", do: (*run).callBuggyRoute, minNodes: 3},
 
-		{name: "reboot-all", do: (*run).rebootAll, disrupts: true, recovers: true},
-		{name: "power-cut", do: (*run).cutPower, disrupts: true, recovers: true},
-		{name: "new-address", do: (*run).changeAddress, disrupts: true, recovers: true},
-		{name: "full-disk", do: (*run).fillDisk, disrupts: true, recovers: true},
-		{name: "packet-loss", do: (*run).losePackets, minNodes: 2, disrupts: true, recovers: true},
-		{name: "isolate", do: (*run).isolate, minNodes: 2, disrupts: true, recovers: true},
-		{name: "wrong-clock", do: (*run).offsetClock, minNodes: 3, disrupts: true, recovers: true},
-		{name: "lose-node", do: (*run).loseNode, minNodes: 2, disrupts: true, recovers: true},
-		{name: "lose-majority", do: (*run).loseMajority, minNodes: 3, disrupts: true, recovers: true},
-		{name: "lose-region", do: (*run).loseRegion, minNodes: maxNodes, disrupts: true, recovers: true},
-		{name: "restore", do: (*run).restoreFunction, disrupts: true, recovers: true},
-		{name: "restore-cluster", do: (*run).restoreCluster, disrupts: true, recovers: true},
+		{name: "reboot-all", do: (*run).rebootAll, disrupts: true, recovery: inEachRegion},
+		{name: "power-cut", do: (*run).cutPower, disrupts: true, recovery: inEachRegion},
+		{name: "new-address", do: (*run).changeAddress, disrupts: true, recovery: inEachRegion},
+		{name: "full-disk", do: (*run).fillDisk, disrupts: true, recovery: inEachRegion},
+		{name: "packet-loss", do: (*run).losePackets, minNodes: 2, disrupts: true, recovery: inEachRegion},
+		{name: "isolate", do: (*run).isolate, minNodes: 2, disrupts: true, recovery: inEachRegion},
+		{name: "wrong-clock", do: (*run).offsetClock, minNodes: 3, disrupts: true, recovery: inEachRegion},
+		{name: "lose-node", do: (*run).loseNode, minNodes: 2, disrupts: true, recovery: overAllRegions},
+		{name: "lose-majority", do: (*run).loseMajority, minNodes: 3, disrupts: true, recovery: overAllRegions},
+		{name: "lose-region", do: (*run).loseRegion, minNodes: maxNodes, disrupts: true, recovery: overAllRegions},
+		{name: "restore", do: (*run).restoreFunction, disrupts: true, recovery: overAllRegions},
+		{name: "restore-cluster", do: (*run).restoreCluster, disrupts: true, recovery: overAllRegions},
 	}
 )
 

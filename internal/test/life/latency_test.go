@@ -48,8 +48,20 @@ func recentLatencies(requests []request, samples int) (latencies, error) {
 	return visits, nil
 }
 
-func hasRecovered(before, after latencies) bool {
+// A comparison reports whether the latency has recovered.
+type comparison func(before, after latencies) bool
+
+func inEachRegion(before, after latencies) bool {
 	return !slices.ContainsFunc(userRegions, func(region perigee.Region) bool { return !isNear(before[region], after[region]) })
+}
+
+// overAllRegions applies after machines were replaced, when another region may be as good a place for the data.
+func overAllRegions(before, after latencies) bool {
+	var old, now time.Duration
+	for _, region := range userRegions {
+		old, now = old+before[region], now+after[region]
+	}
+	return isNear(old, now)
 }
 
 func isNear(before, after time.Duration) bool {
@@ -57,12 +69,12 @@ func isNear(before, after time.Duration) bool {
 }
 
 // checkRecovery is called when a fault has ended. Its result includes the 16 seconds in which it collects samples.
-func (r *run) checkRecovery(before latencies) {
+func (r *run) checkRecovery(before latencies, recovered comparison) {
 	ended := time.Now()
 	var after latencies
 	err := r.retry(recoveryTarget, func() (err error) {
 		after, err = recentLatencies(r.journal.since(ended), latencySamples)
-		return cmp.Or(err, errorIf(!hasRecovered(before, after), "visits are still slow"))
+		return cmp.Or(err, errorIf(!recovered(before, after), "visits are still slow"))
 	})
 	took := time.Since(ended).Round(time.Second)
 	r.logf("a visit took %v, and %v later takes %v with %s", before, took, after, r.layout())

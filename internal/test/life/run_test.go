@@ -130,7 +130,7 @@ func (r *run) perform(e event) {
 // observe checks the targets that apply to all events, and returns the requests that began during this one.
 func (r *run) observe(e event) []request {
 	var before latencies
-	if e.recovers && !testing.Short() {
+	if e.recovery != nil && !testing.Short() {
 		r.await("a steady latency", func() (err error) {
 			before, err = recentLatencies(r.journal.since(r.judged), latencySamples)
 			return err
@@ -139,7 +139,7 @@ func (r *run) observe(e event) []request {
 	r.logf("starting with %s", r.layout())
 	e.do(r)
 	if before != nil {
-		r.checkRecovery(before)
+		r.checkRecovery(before, e.recovery)
 	}
 	r.settle()
 	r.awaitService()
