@@ -24,7 +24,7 @@ func TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch(t *testing.T) {
 	script := filepath.Join(dir, "test.js")
 	result := esbuild.Build(esbuild.BuildOptions{
 		EntryPoints: []string{"testdata/buckets.test.js"}, Outfile: script, Bundle: true, Write: true,
-		Format: esbuild.FormatESModule, Platform: esbuild.PlatformNode, Define: map[string]string{},
+		Format: esbuild.FormatESModule, Platform: esbuild.PlatformNode, Define: map[string]string{"PERIGEE_ENGINE_CONTEXT": "0"},
 		Plugins: []esbuild.Plugin{{Name: "perigee", Setup: func(b esbuild.PluginBuild) {
 			b.OnLoad(esbuild.OnLoadOptions{Filter: `^js/web/fetch\.ts$`}, func(esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
 				return esbuild.OnLoadResult{Contents: new("export const runtimeFetch = (...args) => globalThis.fetch(...args);")}, nil

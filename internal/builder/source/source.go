@@ -17,6 +17,7 @@ import (
 	esbuild "github.com/evanw/esbuild/pkg/api"
 
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/lang/engine"
 )
 
 // Program is the input of an engine.
@@ -220,6 +221,7 @@ func bundleScript(p *resolver, entry string) (_ *Program, err error) {
 // defaultDefines returns the expressions that the bundler replaces in every program.
 func defaultDefines() map[string]string {
 	defines := map[string]string{"process.env.NODE_ENV": `"production"`, "Bun.serve": "perigeeServe", "import.meta": "perigeeImportMeta"}
+	defines["PERIGEE_ENGINE_CONTEXT"] = fmt.Sprint(engine.JavaScriptAddresses[engine.JavaScript.Version].Context)
 	for member := range strings.FieldsSeq("compile compileStreaming instantiate instantiateStreaming validate Module Instance Memory Table Global CompileError LinkError RuntimeError") {
 		defines["WebAssembly."+member] = "perigeeWebAssembly." + member // see js/web/webassembly.ts
 	}

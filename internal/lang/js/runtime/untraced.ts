@@ -4,9 +4,10 @@
 import { memory } from '../host.ts';
 import { config } from '../platform/config.ts';
 
-// The engine has no API for this. These are addresses in the engine of componentize-js 0.23.0. After an update,
-// TestMicrotaskCostsTheSameAtAnyStackDepth in package runtime fails until they are read again from its code.
-const contextPointer = 2391244; // holds the JSContext
+// The engine has no API for this. The bundler defines the address, from engine.JavaScriptAddresses. If an update changes the
+// layout, TestMicrotaskCostsTheSameAtAnyStackDepth in package runtime fails.
+declare const PERIGEE_ENGINE_CONTEXT: number;
+const contextPointer = PERIGEE_ENGINE_CONTEXT;
 const optionsOffset = 112; // JS::IsAsyncStackCaptureEnabledForRealm: the bits of JS::ContextOptions
 const defaultOptions = 0x050f;
 const asyncStackBit = 1; // in the second byte
