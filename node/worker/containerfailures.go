@@ -12,16 +12,21 @@ type ContainerFailure = process.Failure
 
 // ContainerFailures returns the recent failures of the revisions that serve clients, including failures to load them.
 func (r *Replicator) ContainerFailures() []ContainerFailure {
+	view := r.gossip.View()
+	plans := r.plans.At(view)
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	failures := slices.DeleteFunc(r.containers.Failures(), func(f ContainerFailure) bool {
 		h := r.lookup(f.Revision)
 		return h == nil || h.rollbackOnly
 	})
-	for name, fn := range r.gossip.View().Desired.Functions {
+	for name, fn := range view.Desired.Functions {
 		err := r.backoffs[fn.Live.ID].err
 		if err == nil || fn.Live.Manifest.Container == nil {
 			continue
+		}
+		if Wanted(plans.Plan(fn), r.self().ID) == perigee.Absent && !r.store.HasRevision(fn.Live) {
+			continue // the download is no longer needed, so no retry will clear its error
 		}
 		f := ContainerFailure{Function: name, Revision: fn.Live.ID, Reason: process.Reason(err), Down: true}
 		if r.replicaState(f.Revision) == perigee.Warm {
