@@ -108,6 +108,7 @@ var adminRoutes = []struct {
 	{route: "GET /v1/state-replication/{function}", request: "GET /v1/state-replication/shop", needs: deployKey},
 	{route: "POST /v1/state-move/{function}", request: "POST /v1/state-move/shop?to=wdc-1", needs: deployKey, status: 409},
 	{route: "POST /v1/state-auto/{function}", request: "POST /v1/state-auto/shop", needs: deployKey},
+	{route: "POST /v1/state-drop/{function}", request: "POST /v1/state-drop/shop?kind=sql&name=main", needs: deployKey, status: 409},
 	{route: "POST /v1/state-promote/{function}", request: "POST /v1/state-promote/shop?at=wdc-1&force=1", needs: deployKey, status: 409},
 	{route: "GET /v1/state-promote/{function}", request: "GET /v1/state-promote/shop?at=nowhere", needs: deployKey, status: 409},
 	{route: "POST /v1/state-reinstate/{function}/{node}/{id}", request: "POST /v1/state-reinstate/shop/wdc-1/none", needs: deployKey, status: 409},
