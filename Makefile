@@ -221,8 +221,8 @@ test-systemd: release ## check both units and the limits of containers in a virt
 	packaging/systemd.sh
 
 .PHONY: bench bench-help
-bench: bin/perigee ## measure a whole cluster; docs/internals/bench.md explains the results
-	$(call benchmark,cluster)
+bench: bin/perigee ## measure a whole cluster; bench/README.md explains the results
+	$(call benchmark,cluster) $(BENCH)
 bench-help: ## list the other benchmarks
 	@$(targets) bench/bench.mk
 

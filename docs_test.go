@@ -14,7 +14,7 @@ var (
 	linkOf    = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	headingOf = regexp.MustCompile(`(?m)^#+ (.+)$`)
 	notInID   = regexp.MustCompile("[^a-z0-9 _-]")
-	pageName  = regexp.MustCompile(`(?:^|[^/\w])(docs/[a-z/-]+\.md(?:#[a-z0-9_-]+)?)`)
+	pageName  = regexp.MustCompile(`(?:^|[^/\w])((?:docs|bench)/[A-Za-z/-]+\.md(?:#[a-z0-9_-]+)?)`)
 )
 
 // manual holds the text of each page, by its path.
@@ -22,7 +22,7 @@ type manual map[string]string
 
 func readManual(t *testing.T) manual {
 	m := manual{}
-	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md"} {
+	for _, pattern := range []string{"*.md", "docs/*.md", "docs/*/*.md", "bench/*.md", "bench/*/*.md"} {
 		pages, _ := filepath.Glob(pattern)
 		for _, page := range pages {
 			b, err := os.ReadFile(page)
@@ -91,7 +91,7 @@ func TestPagesThatTheCodeNamesExist(t *testing.T) {
 		}
 		b, err := os.ReadFile(path)
 		for line := range strings.Lines(string(b)) {
-			if !strings.Contains(line, "docs/") {
+			if !strings.Contains(line, ".md") {
 				continue
 			}
 			for _, name := range pageName.FindAllStringSubmatch(line, -1) {

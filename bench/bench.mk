@@ -1,4 +1,4 @@
-# Benchmark targets, included by the Makefile. Each prints "name value" lines, which docs/internals/bench.md explains.
+# Benchmark targets, included by the Makefile. Each prints "name value" lines, which bench/README.md explains.
 
 WASMTIME    := github.com/bytecodealliance/wasmtime-go/v39
 WIZER       := @bytecodealliance/wizer@11.0.3
@@ -25,10 +25,16 @@ bin/front: bin/perigee bin/pebble bin/caddy
 	GOBIN=$(CURDIR)/bin go install $(H2SPEC)
 
 .PHONY: bench-readme
-bench-readme: ## the figures of the README, in one run (needs what bench-http, bench-front and bench-python-pages need)
-	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,react,express -skip shared,wasmtime"
-	@$(call benchmark,cluster) -hop
-	@$(MAKE) -s -j1 bench-front bench-python-pages
+bench-readme: ## the figures of the README and the manual, in one run (Debian, root; needs wrk, etcd, runc, tini, npm, pip and micromamba)
+	@$(MAKE) -s -j1 bench-http BENCH="-only go,hello,hono,react,flask,express,django -skip warm,shared,wasmtime"
+	@$(MAKE) -s -j1 bench BENCH=-hop
+	@$(MAKE) -s -j1 bench-containers BENCH="-only express,react,django,start"
+	@$(MAKE) -s -j1 bench-journeys ONLY=defaults,local,five
+	@$(MAKE) -s -j1 bench-sql ONLY=latency,query
+	@$(MAKE) -s -j1 bench-state ONLY=throughput
+	@$(MAKE) -s -j1 bench-realtime ONLY=calls,memory
+	@$(MAKE) -s -j1 bench-source
+	@$(MAKE) -s -j1 bench-python-engine
 
 .PHONY: bench-front
 bench-front: bin/front ## gateway throughput compared with Caddy and a bare server (needs wrk and h2load)
@@ -238,7 +244,7 @@ bench-runtime: ## the runtime compared with other engines (Linux; needs a C comp
 
 .PHONY: bench-http
 bench-http: bin/perigee node24 ## real programs compared with workerd, Node.js, gunicorn, native Go and wasmtime serve (needs wrk, Node.js 24 or micromamba, pip and cargo); BENCH="-only NAME -rounds 3" selects
-	-$(if $(findstring -baseline,$(BENCH)),,$(MAKE) bin/wasmtime)
+	-$(if $(findstring -baseline,$(BENCH))$(findstring wasmtime,$(BENCH)),,$(MAKE) bin/wasmtime)
 	mkdir -p bin/http && echo '{}' >bin/http/package.json
 	npm install --prefix bin/http --no-audit --no-fund $(WORKERD) $(HTTPAPPS)
 	cd bench && go build -trimpath -o ../bin/benchmarks/http ./http && PATH="$(REFERENCE_PATH)" ../bin/benchmarks/http $(BENCH)

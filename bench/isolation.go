@@ -127,7 +127,7 @@ func measureVariants(variants []*engineVariant, request []byte, rounds, requests
 	return nil
 }
 
-// printIsolationResults prints all medians, and the ratios that have a target in docs/internals/bench.md.
+// printIsolationResults prints all medians, and the ratios that have a target in bench/README.md.
 func printIsolationResults(out io.Writer, guest string, variants []*engineVariant) {
 	us := func(names ...string) float64 { // the fastest of the named configurations
 		best := math.Inf(1)

@@ -1,6 +1,6 @@
 // Command bench measures the runtime. It compares Perigee with plain wazero and wasmtime, metered guests with
 // unmetered ones, and a node with a bare HTTP server. Competitors alternate within one run so that background
-// load affects them equally; compare the ratios of medians. It prints "name value" lines; see docs/internals/bench.md.
+// load affects them equally; compare the ratios of medians. It prints "name value" lines; see bench/README.md.
 //
 // It is in a separate module because it needs cgo, wasmtime's library, Wizer and wrk. `make bench-runtime` sets
 // up all but wrk and runs it.

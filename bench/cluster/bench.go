@@ -1,4 +1,4 @@
-// Command cluster benchmarks an in-process cluster and prints "name value" lines; see docs/internals/bench.md. It needs
+// Command cluster benchmarks an in-process cluster and prints "name value" lines; see bench/README.md. It needs
 // bin/perigee to compile modules and a Go toolchain to build the example.
 package main
 

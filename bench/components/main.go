@@ -1,6 +1,6 @@
 // Command components compares Perigee with `wasmtime serve` on the components in examples/. It counts differing
 // responses, measures throughput with wrk, and times a second deploy with the same toolchain. Run it with `make
-// bench-components`; docs/internals/bench.md explains the output.
+// bench-components`; bench/README.md explains the output.
 //
 // A JavaScript request takes 0.6 to 0.8 ms of CPU time in Perigee and 1.0 ms in wasmtime, which spends half of
 // that allocating memory. Python takes 1.5 to 2 ms and 4.4 ms. Guest code accounts for more than half of

@@ -1,5 +1,5 @@
 // Command containers measures functions that run from container images. Run it with `make bench-containers`;
-// docs/internals/bench.md explains the output.
+// bench/containers/README.md explains the output.
 package main
 
 import (

@@ -1,5 +1,5 @@
 // Command front compares the gateway with Caddy and a bare net/http server in alternating rounds on this
-// machine. It prints "name value" lines; see docs/internals/bench.md.
+// machine. It prints "name value" lines; see bench/front/README.md.
 //
 //	front BIN                  compare throughput; BIN contains caddy, h2spec, perigee and pebble/ (make bench-front)
 //	front -acme BIN            measure certificate issuance with Pebble and separate node processes

@@ -1,5 +1,5 @@
 // Command fuel measures the slowdown that fuel metering causes, by running the original and the instrumented form of
-// each module in turns. It prints "name value" lines, which docs/internals/bench.md explains. Run it with `make bench-fuel`.
+// each module in turns. It prints "name value" lines, which bench/README.md explains. Run it with `make bench-fuel`.
 package main
 
 import (

@@ -24,7 +24,7 @@ var browser = []string{
 
 var signedIn = append(slices.Clip(browser), "Cookie: theme=dark; session="+strings.Repeat("c0ffee42", 12))
 
-// ordinaryRequests have targets relative to an earlier release (docs/internals/bench.md).
+// ordinaryRequests have targets relative to an earlier release (bench/http/README.md).
 var ordinaryRequests = []program{
 	ordinary("file_300k", "/app.js", browser, function{withScript("hello.js", "public/app.js", 300_000), "source = 'hello.js'\nfiles = 'public/'"}),
 	ordinary("hit_60k", "/", browser, function{withScript("cached.js", "page.txt", 60_000), "source = 'cached.js'\n[cache]\nenabled = true"}),

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Command journeys measures whole visits to a site on a cluster, beside the same visits to one node in Frankfurt. It prints
-// "name value" lines, and a table of all steps on standard error; see docs/internals/bench.md.
+// "name value" lines, and a table of all steps on standard error; see bench/journeys/README.md.
 //
 // Each scenario has its own lab, so that none teaches or warms the nodes of another. All are set up first, and are then
 // measured side by side.

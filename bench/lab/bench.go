@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command lab benchmarks real clusters in network namespaces and prints "name value" lines; see docs/internals/bench.md.
+// Command lab benchmarks real clusters in network namespaces and prints "name value" lines; see bench/README.md.
 // It needs bin/perigee and the privileges described in package lab. Use -only to select benchmarks.
 package main
 

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command neighbours measures how an overloaded function affects the others on its node; see docs/internals/bench.md.
+// Command neighbours measures how an overloaded function affects the others on its node; see bench/neighbours/README.md.
 //
 // ONLY lists the rows and languages to run, as in ONLY=fetch-loop,render,python. DURATION is the length of each load,
 // 10s by default. PROGRAM is the binary to measure, and HOST_IP the loopback address for all servers.

@@ -1,7 +1,7 @@
 //go:build linux
 
 // Command paths measures requests between real nodes with network delays, each beside the direct path in the same run.
-// It prints "name value" lines; see docs/internals/bench.md. It needs bin/perigee and the privileges described in package lab.
+// It prints "name value" lines; see bench/paths/README.md. It needs bin/perigee and the privileges described in package lab.
 //
 // Each row is a file that calls register. Most take less than a minute, and none more than four. Package paths has the
 // shared setup.

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command realtime measures Durable Objects and their WebSockets, beside workerd; see docs/internals/bench.md.
+// Command realtime measures Durable Objects and their WebSockets, beside workerd; see bench/realtime/README.md.
 //
 // Its argument names the part to run. SCALE multiplies the number of kills, sockets, objects and rounds, so SCALE=0.1
 // gives a quick run. SEED repeats a run. HOST_IP is the loopback address for all servers.

@@ -1,4 +1,4 @@
-// Command source measures JavaScript and Python functions and prints "name value" lines, which docs/internals/bench.md explains.
+// Command source measures JavaScript and Python functions and prints "name value" lines, which bench/README.md explains.
 // Run it with `make bench-source`, which installs its dependencies.
 package main
 

@@ -1,6 +1,6 @@
 //go:build linux
 
-// Command state measures the durability and speed of functions' state, including SQL and blobs; see docs/internals/bench.md.
+// Command state measures the durability and speed of functions' state, including SQL and blobs; see bench/state/README.md.
 //
 // Its argument names the part to run. SEED repeats a run. SCALE multiplies the number of faults, keys, functions and
 // messages, so SCALE=0.1 gives a quick run. HOST_IP is the loopback address for all servers. With PAUSE=1, a part with

@@ -1,4 +1,4 @@
-// Command cluster benchmarks a simulated cluster; see docs/internals/bench.md. SEED sets the random seed, which is
+// Command cluster benchmarks a simulated cluster; see bench/README.md. SEED sets the random seed, which is
 // printed to standard error.
 package main
 

@@ -1,4 +1,4 @@
-// Command placement benchmarks the planner; see docs/internals/bench.md. SEED sets the random seed, which is printed to
+// Command placement benchmarks the planner; see bench/README.md. SEED sets the random seed, which is printed to
 // standard error.
 package main
 

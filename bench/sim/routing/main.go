@@ -1,5 +1,5 @@
 // Command routing benchmarks request routing and prints "name value" lines, with details after #; see
-// docs/internals/bench.md. SEED sets the random seed. With -svg DIR, it plots the runs instead.
+// bench/README.md. SEED sets the random seed. With -svg DIR, it plots the runs instead.
 package main
 
 import (
