@@ -133,7 +133,7 @@ func New(conf Config) (*Gossip, error) {
 		coreDriver: coreDriver{nextTickChanged: make(chan struct{}, 1), replyChans: map[uint64]chan<- Reply{}, outcomeChans: map[uint64]chan<- Outcome{}},
 	}
 	g.seeds.Store(&[]netip.AddrPort{})
-	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*memberLiveness{}, onChange: g.membersChanged}
+	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*memberLiveness{}, onChange: g.membersChanged, lost: make(chan netip.AddrPort, joinConcurrency)}
 	g.localStatus.node, g.localStatus.status, g.localStatus.wake = conf.Identity, conf.Row, make(chan struct{}, 1)
 	g.localStatus.publishingSuspended = conf.Hushed
 	g.localStatus.status.Revisions, g.localStatus.status.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion

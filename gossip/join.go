@@ -40,6 +40,26 @@ func (g *Gossip) joinLoop(ctx context.Context, list *memberlist.Memberlist) {
 	}
 }
 
+// recheckLoop contacts each member that was declared dead, within deathGracePeriod. Its refutation travels in datagrams, and
+// may miss this node.
+func (g *Gossip) recheckLoop(ctx context.Context, list *memberlist.Memberlist) {
+	var wg sync.WaitGroup
+	defer wg.Wait()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case addr := <-g.members.lost:
+			wg.Go(func() {
+				backoff.Sleep(ctx, deathGracePeriod/4) // most refutations arrive by themselves
+				if ctx.Err() == nil && !g.localStatus.hasLeft() && slices.Contains(g.unconnectedAddrs(), addr) {
+					_, _ = list.Join([]string{addr.String()}) // it fails if the member is really dead
+				}
+			})
+		}
+	}
+}
+
 // joinPeers contacts a random selection of lost addresses concurrently and reports whether any responded.
 func (g *Gossip) joinPeers(ctx context.Context, list *memberlist.Memberlist, alone bool) bool {
 	if g.localStatus.hasLeft() {

@@ -25,7 +25,8 @@ const (
 // identities and addresses come from signed node status.
 type memberTable struct {
 	self     perigee.NodeID
-	onChange func(joined bool) // called after a change, without a lock; must not block
+	onChange func(joined bool)   // called after a change, without a lock; must not block
+	lost     chan netip.AddrPort // gets the addresses of members that died or left, unless it is full
 
 	mu   sync.Mutex // guards byID
 	byID map[perigee.NodeID]*memberLiveness
@@ -160,6 +161,10 @@ func (t *memberTable) NotifyJoin(n *memberlist.Node) {
 func (t *memberTable) NotifyLeave(n *memberlist.Node) {
 	t.setAlive(n, false)
 	t.onChange(false)
+	select {
+	case t.lost <- t.get(perigee.NodeID(n.Name)).addr:
+	default:
+	}
 }
 
 // NotifyUpdate records a member's new address.

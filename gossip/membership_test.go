@@ -77,7 +77,7 @@ func TestNodeThatReceivesNothingCannotGetPeersDeclaredDead(t *testing.T) {
 		within(t, 120*time.Second, "all see all", func() bool { return allAlive(nodes...) })
 		deaf, others := nodes[len(nodes)-1], nodes[:len(nodes)-1]
 		w.net.mu.Lock()
-		w.net.loss, w.net.deaf = 0.05, deaf.self
+		w.net.loss, w.net.deaf = 0.15, deaf.self
 		w.net.mu.Unlock()
 		falseDeaths := map[[2]perigee.NodeID]bool{}
 		for start := time.Now(); time.Since(start) < time.Minute; backoff.Sleep(t.Context(), 50*time.Millisecond) {

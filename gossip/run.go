@@ -44,6 +44,7 @@ func (g *Gossip) Run(ctx context.Context) error {
 	spawn := func(f func(context.Context)) { wg.Go(func() { f(ctx) }) }
 	for _, loop := range []func(context.Context){
 		g.observeLoop, g.statusLoop, g.tickLoop, g.peersLoop, func(ctx context.Context) { g.joinLoop(ctx, list) },
+		func(ctx context.Context) { g.recheckLoop(ctx, list) },
 	} {
 		spawn(loop)
 	}
