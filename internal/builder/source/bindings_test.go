@@ -21,14 +21,22 @@ func TestJavaScriptBucketBindingsReadAndWriteThroughFakeFetch(t *testing.T) {
 		{"name": "JOBS", "type": "queue", "resource": "jobs"},
 		{"name": "LEGACY", "type": "queue", "resource": "legacy", "delay": 5, "props": map[string]any{"contentType": "v8"}},
 	}}}}
+	fakes := map[string]string{ // these modules need the engine
+		"web/fetch":         "export const runtimeFetch = (...args) => globalThis.fetch(...args), refusal = (response, message) => new Error(message);",
+		"web/source":        "export const decoder = new TextDecoder(), readAll = undefined;",
+		"web/stack-trace":   "export const currentCaller = () => {}, namingCaller = (promise) => promise, withCaller = (error) => error;",
+		"runtime/transport": "export const transport = {};",
+	}
 	script := filepath.Join(dir, "test.js")
 	result := esbuild.Build(esbuild.BuildOptions{
 		EntryPoints: []string{"testdata/buckets.test.js"}, Outfile: script, Bundle: true, Write: true,
 		Format: esbuild.FormatESModule, Platform: esbuild.PlatformNode, Define: map[string]string{"PERIGEE_ENGINE_CONTEXT": "0"},
 		Plugins: []esbuild.Plugin{{Name: "perigee", Setup: func(b esbuild.PluginBuild) {
-			b.OnLoad(esbuild.OnLoadOptions{Filter: `^js/web/fetch\.ts$`}, func(esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
-				return esbuild.OnLoadResult{Contents: new("export const runtimeFetch = (...args) => globalThis.fetch(...args);")}, nil
-			})
+			for module, fake := range fakes {
+				b.OnLoad(esbuild.OnLoadOptions{Filter: `^js/` + module + `\.ts$`}, func(esbuild.OnLoadArgs) (esbuild.OnLoadResult, error) {
+					return esbuild.OnLoadResult{Contents: &fake}, nil
+				})
+			}
 			platform.setup(b, dir)
 			setupEmbedded(b)
 		}}},
