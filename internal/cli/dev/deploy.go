@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -63,7 +64,7 @@ func (d *session) tryDeploy(ctx context.Context) error {
 	if notice := p.IsolationNotice(); notice != "" && !d.examplePrinted {
 		fmt.Fprintf(d.Stderr, "note: %s\n", notice)
 	}
-	if d.Command == nil || len(m.SQL) == 0 { // tests need their empty databases migrated, but an external one is not ours to change
+	if d.Command == nil || !hasOnlyOwnDatabases(m) { // tests need their empty databases migrated, but an external one is not ours to change
 		skipRelease(d.Stderr, m, !d.examplePrinted)
 	}
 	keepsStores := d.Command == nil
@@ -112,4 +113,9 @@ func skipRelease(w io.Writer, m *perigee.Manifest, announce bool) {
 			m.Name, strings.ReplaceAll(m.Release, " && ", " && perigee --context dev run "+m.Name+" "))
 	}
 	m.Release = ""
+}
+
+// hasOnlyOwnDatabases reports whether a function has a SQL database, and cannot connect to a database server.
+func hasOnlyOwnDatabases(m *perigee.Manifest) bool {
+	return len(m.SQL) > 0 && !slices.ContainsFunc(m.Outbound, func(rule string) bool { return strings.HasPrefix(strings.ToLower(rule), "tcp://") })
 }
