@@ -145,6 +145,9 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 	if err := reportDeploy(d.target, cmd, deployed, status, d.awaitState(ctx, p, status, stderr), d.wait); err != nil {
 		return err
 	}
+	if status.RulesChanged && d.wait.Timeout > 0 {
+		warnOfLeftovers(ctx, stderr, p, m.Name, status.Plan.Verdicts)
+	}
 	if m.Source != "" && m.Warm == "" && status.Live.ID == deployed.Revision {
 		if startup, _ := p.Startup(ctx, m.Name, false); startup.Advice != "" { // earlier releases give no advice
 			fmt.Fprintf(stderr, "hint: %s\n", startup.Advice)

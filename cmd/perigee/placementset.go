@@ -276,6 +276,7 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: the state of %s would move to the allowed nodes, and its replicas on %s would be deleted\n", name, display.List(ids))
 			}
 		}
+		warnOfLeftovers(ctx, cmd.ErrOrStderr(), p, name, plan.Verdicts)
 		return checkSatisfiable(&plan)
 	}
 	d, err := p.SetPlacement(ctx, name, policy, perigee.RevisionID(ch.expectedRevision))
@@ -296,6 +297,9 @@ func (ch *placementChange) run(t *clusterTarget, cmd *cobra.Command, p *admin.Pe
 	err = reportPlacement(t, cmd, d, s, planTable(&plan, live), wait)
 	if d.Changed {
 		t.reportReplication(cmd, p, name, "", min(wait.Timeout, settleTimeout))
+	}
+	if wait.Timeout > 0 {
+		warnOfLeftovers(ctx, cmd.ErrOrStderr(), p, name, plan.Verdicts)
 	}
 	return err
 }

@@ -137,6 +137,9 @@ func awaitServing(cmd *cobra.Command, p *admin.Person, name string, id perigee.R
 	if err != nil {
 		return err
 	}
+	if s.RulesChanged && timeout > 0 {
+		warnOfLeftovers(cmd.Context(), cmd.ErrOrStderr(), p, name, s.Plan.Verdicts)
+	}
 	return checkServing(s, id, wait)
 }
 

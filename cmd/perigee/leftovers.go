@@ -1,0 +1,62 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/state"
+)
+
+// warnOfLeftovers names the data that stays on the nodes which a plan's hard rules exclude. Nodes delete their replicas, but
+// never a set-aside copy, which may have the only copy of some writes.
+func warnOfLeftovers(ctx context.Context, w io.Writer, p *admin.Person, function string, verdicts []placement.Verdict) {
+	excluded := excludedNodes(verdicts)
+	if len(excluded) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*settleTimeout)
+	defer cancel()
+	s, err := p.State(ctx, function)
+	if err != nil {
+		fmt.Fprintf(w, "warning: cannot check the excluded nodes for data of %s: %v; an operator can run `perigee state ls %[1]s`\n", function, err)
+		return
+	}
+	for _, warning := range leftoverWarnings(function, s, excluded) {
+		fmt.Fprintf(w, "warning: %s\n", warning)
+	}
+}
+
+// leftoverWarnings returns one warning for each set-aside copy on an excluded node, and for each such node that did not answer.
+func leftoverWarnings(function string, s admin.State, excluded []perigee.NodeID) (warnings []string) {
+	for _, k := range slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) {
+		if k.Role == state.KeptAside && slices.Contains(excluded, k.Node) {
+			warnings = append(warnings, fmt.Sprintf("%s keeps set-aside state of %s, although the hard rules exclude that node: "+
+				"save what you need with `perigee state export --id`, then delete it with `perigee state discard %[2]s %[1]s/%[3]s`", k.Node, k.Group(), k.Copy))
+		}
+	}
+	_, hasState := s.Homes[function]
+	for _, id := range excluded {
+		if hasState && s.Missing[id] != "" {
+			warnings = append(warnings, fmt.Sprintf("the excluded node %s did not answer, and keeps any data of %s until it is back: start it, or erase its disk", id, function))
+		}
+	}
+	slices.Sort(warnings)
+	return slices.Compact(warnings) // a copy has an entry for each store
+}
+
+// excludedNodes lists the nodes that a plan's hard rules exclude. A node that only cannot run a container may store its data.
+func excludedNodes(verdicts []placement.Verdict) (ids []perigee.NodeID) {
+	for _, v := range verdicts {
+		key, _, _ := strings.Cut(v.Rule, " ")
+		if v.Reason == placement.ReasonNotAllowed && slices.Contains([]string{"residency", "pin", "forbid", "callers"}, key) {
+			ids = append(ids, v.Node)
+		}
+	}
+	return ids
+}

@@ -1,0 +1,41 @@
+package main
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+	"github.com/perigee-edge/perigee/state"
+)
+
+func TestNewHardRuleNamesDataOnExcludedNodes(t *testing.T) {
+	aside := func(node perigee.NodeID, cell uint16) state.Kept {
+		return state.Kept{Function: "shop", Cell: cell, Node: node, Role: state.KeptAside, Copy: "x"}
+	}
+	s := admin.State{
+		Buckets:   []state.Kept{aside("fra-1", 0), aside("ams-1", 0), aside("wdc-1", 0), {Function: "shop", Node: "wdc-1", Role: state.KeptCopy}},
+		Databases: []state.Kept{aside("wdc-1", 0)},
+		Objects:   []state.Kept{aside("wdc-1", 2)},
+		Homes:     map[string]admin.StateHome{"shop": {}},
+		Missing:   map[perigee.NodeID]string{"syd-1": "dead", "fra-2": "dead"},
+	}
+	excluded := excludedNodes([]placement.Verdict{
+		{Node: "fra-1", Reason: placement.ReasonPinned, Rule: `pin = ["eu"]`},
+		{Node: "fra-2", Reason: placement.ReasonDown},
+		{Node: "ams-1", Reason: placement.ReasonNotAllowed, Rule: "[container]: no sandbox service"},
+		{Node: "wdc-1", Reason: placement.ReasonNotAllowed, Rule: `pin = ["eu"]`},
+		{Node: "syd-1", Reason: placement.ReasonNotAllowed, Rule: `pin = ["eu"]`},
+	})
+	got := leftoverWarnings("shop", s, excluded)
+	want := []string{"syd-1 did not answer", "`perigee state discard shop wdc-1/x`", "`perigee state discard shop@2 wdc-1/x`"}
+	for i, text := range want {
+		if len(got) != len(want) || !strings.Contains(got[i], text) {
+			t.Fatalf("got %q, want %q", got, want)
+		}
+	}
+	if got := leftoverWarnings("site", admin.State{Missing: s.Missing}, excluded); got != nil {
+		t.Errorf("a function without data: %q", got)
+	}
+}
