@@ -207,6 +207,7 @@ func (d *deployCommand) checkBeforeBuild(ctx context.Context, p *admin.Person, s
 	if err := checkSatisfiable(plan); err != nil {
 		return nil, err
 	}
+	printDeployNotes(ctx, stderr, p, live, m, plan.Verdicts)
 	if m.Container != nil {
 		printHints(stderr, fileWarnings(ctx, p, m.Name)) // this deploy is about to erase them
 		d.project.ContainerNodes, err = containerNodes(ctx, p, plan.Verdicts)

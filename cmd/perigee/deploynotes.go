@@ -1,0 +1,117 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// manifestChange finds the risks that a deploy introduces and that the nodes cannot prevent. Each may be intended, so later
+// deploys do not repeat its note.
+type manifestChange struct {
+	live, next *perigee.Manifest                       // live is empty for a new function
+	verdicts   []placement.Verdict                     // the plan for next
+	lookup     func(name string) *admin.FunctionStatus // returns nil for an unknown function
+}
+
+// printDeployNotes prints the notes for a deploy of next. live may be nil.
+func printDeployNotes(ctx context.Context, w io.Writer, p *admin.Person, live *admin.FunctionStatus, next *perigee.Manifest, verdicts []placement.Verdict) {
+	c := manifestChange{live: &perigee.Manifest{}, next: next, verdicts: verdicts}
+	if live != nil {
+		c.live = &live.Live.Manifest
+	}
+	c.lookup = func(name string) *admin.FunctionStatus {
+		s, _, err := p.Function(ctx, name)
+		if err != nil { // it may not be deployed yet, or belong to another team
+			return nil
+		}
+		return s
+	}
+	for _, note := range c.notes() {
+		fmt.Fprintf(w, "note: %s\n", note)
+	}
+}
+
+func (c manifestChange) notes() (notes []string) {
+	for _, name := range slices.Sorted(maps.Keys(c.next.SQL)) {
+		if queriesLocally(c.next, name) && !queriesLocally(c.live, name) {
+			notes = append(notes, fmt.Sprintf("local reads of the database %s can be 5 s old, so a GET request that saves a row which it has read "+
+				"can undo another user's change: read and write such a row in one transaction", name))
+		}
+	}
+	for _, callee := range callgraph.Requested(c.next) {
+		isNew := !slices.Contains(callgraph.Requested(c.live), callee)
+		if isNew && c.mayRunOutsideResidencyOf(callee) {
+			notes = append(notes, fmt.Sprintf("%s refuses calls from outside its residency, and a GET route that has never called it may run there, "+
+				"so its first calls can fail for ten seconds: give a rare call its own path, or use POST", callee))
+		}
+		if !isNew && losesCallDepth(c.next) == losesCallDepth(c.live) {
+			continue
+		}
+		if loop := c.uncountedLoop(callStep{callee, losesCallDepth(c.next)}, map[callStep]bool{}); loop != nil {
+			notes = append(notes, fmt.Sprintf("the calls %s -> %s can form a loop, which Perigee cannot detect in an HTTP container: "+
+				"make sure that your code ends it", c.next.Name, strings.Join(loop, " -> ")))
+		}
+	}
+	return notes
+}
+
+func queriesLocally(m *perigee.Manifest, database string) bool {
+	d, ok := m.SQL[database]
+	if d.Reads == "" && slices.Contains(defaults.Between(m, m.Compatibility, defaults.Current), defaults.LocalD1Reads) {
+		return false
+	}
+	return ok && d.Function == "" && m.Container == nil && defaults.ReadsLocally(m, d.Reads)
+}
+
+func (c manifestChange) mayRunOutsideResidencyOf(callee string) bool {
+	s := c.lookup(callee)
+	if s == nil || callee == c.next.Name {
+		return false
+	}
+	return slices.ContainsFunc(s.Plan.Verdicts, func(v placement.Verdict) bool {
+		return v.Reason == placement.ReasonNotAllowed && strings.HasPrefix(v.Rule, "residency") && !slices.Contains(excludedNodes(c.verdicts), v.Node)
+	})
+}
+
+// losesCallDepth reports whether a node cannot tell for which request a function makes a call.
+func losesCallDepth(m *perigee.Manifest) bool {
+	return m.Container != nil && m.Container.Protocol != perigee.ProtocolLambda
+}
+
+// callStep is a function in a chain of calls.
+type callStep struct {
+	function  string
+	uncounted bool // an earlier function has lost the depth
+}
+
+// uncountedLoop returns a chain of calls from a step back to the deployed function that the limit on depth does not end, or nil.
+func (c manifestChange) uncountedLoop(from callStep, seen map[callStep]bool) []string {
+	if from.function == c.next.Name && from.uncounted {
+		return []string{from.function}
+	}
+	if from.function == c.next.Name || seen[from] {
+		return nil
+	}
+	seen[from] = true
+	s := c.lookup(from.function)
+	if s == nil {
+		return nil
+	}
+	m := &s.Live.Manifest
+	for _, callee := range callgraph.Requested(m) {
+		if rest := c.uncountedLoop(callStep{callee, from.uncounted || losesCallDepth(m)}, seen); rest != nil {
+			return append([]string{from.function}, rest...)
+		}
+	}
+	return nil
+}
