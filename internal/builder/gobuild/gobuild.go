@@ -40,6 +40,7 @@ type Config struct {
 	LambdaHTTP string
 
 	SendsURLHost bool // HTTP clients ignore Request.Host
+	KeepsMemory  bool // an instance serves many requests without a reset
 }
 
 // Module is a compiled program.

@@ -114,6 +114,7 @@ func (p *Project) packModule(ctx context.Context, progress io.Writer) (*bundle.A
 func (p *Project) packGo(ctx context.Context, progress io.Writer, config gobuild.Config) (*bundle.Archive, error) {
 	m := p.Manifest
 	config.Dir, config.Function, config.LambdaHTTP, config.Queues = p.realDir, m.Name, m.Lambda.HTTP, map[string]string{}
+	config.KeepsMemory = m.Isolation == "shared" || m.Isolation == "single"
 	config.SendsURLHost = !defaults.RequestHost.AppliesTo(m)
 	for _, t := range m.On {
 		if t.Queue != "" {

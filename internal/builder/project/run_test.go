@@ -45,6 +45,7 @@ func TestMain(m *testing.M) {
 //	run WORD… => TEXT [| TEXT…]
 //	append FILE LINE
 //	startup => warning: TEXT [| TEXT…]
+//	log => TEXT [| TEXT…]
 //	VARIES PATH
 //	LEAVE PATH [PATH]
 //	METHOD PATH [Header:value…] [body:TEXT] => TEXT [| TEXT…]
@@ -90,6 +91,8 @@ func TestSampleProjectsRunOnCluster(t *testing.T) {
 					s.appendLine(words)
 				} else if step == "rollback" {
 					s.rollBack(want)
+				} else if step == "log" {
+					s.contains(step, s.log(), want)
 				} else if step == "startup" {
 					startup, err := cluster.Operator().Startup(t.Context(), s.function, false)
 					s.check(err)
@@ -276,11 +279,15 @@ func (s *session) request(method, path string, fields []string) string {
 	return fmt.Sprintf("%d %s %v", resp.StatusCode, body, resp.Header)
 }
 
-func (s *session) printLog() {
+func (s *session) printLog() { s.t.Log(s.log()) }
+
+func (s *session) log() string {
+	var text strings.Builder
 	s.check(s.cluster.Operator().Logs(s.t.Context(), s.function, node.LogsQuery{}, func(e node.LogEvent) error {
 		if e.Line != nil {
-			s.t.Log(e.Line.Text)
+			fmt.Fprintln(&text, e.Line.Text)
 		}
 		return nil
 	}))
+	return text.String()
 }
