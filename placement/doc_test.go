@@ -20,9 +20,11 @@ import (
 // obeyed lists the policy's keys in the order of the manual.
 var obeyed = []string{"residency", "pin", "pin_exempt", "forbid", "callers", "prefer", "near", "warm", "survive", "max", "on_unsatisfiable"}
 
-func manual(t *testing.T) string {
+const guide, reasonsPage = "docs/deploy/placement.md", "docs/reference/routing-reasons.md"
+
+func manual(t *testing.T, page string) string {
 	t.Helper()
-	b, err := os.ReadFile("../docs/deploy/placement.md")
+	b, err := os.ReadFile("../" + page)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -34,7 +36,7 @@ func section(t *testing.T, doc, heading string) string {
 	t.Helper()
 	_, rest, ok := strings.Cut(doc, "\n"+heading)
 	if !ok {
-		t.Fatalf("docs/deploy/placement.md has no heading %q", heading)
+		t.Fatalf("the page has no heading %q", heading)
 	}
 	level := strings.IndexByte(heading, ' ')
 	for i, line := range strings.Split(rest, "\n") {
@@ -93,7 +95,7 @@ func constants(t *testing.T, typ string) (out []string) {
 }
 
 func TestPlacementDocListsEveryRoutingReasonAndErrorCause(t *testing.T) {
-	doc := manual(t)
+	doc := manual(t, reasonsPage)
 	for _, tt := range []struct{ typ, heading string }{
 		{"Reason", "## Reasons"},
 		{"Cause", "## Placement errors"},
@@ -101,12 +103,12 @@ func TestPlacementDocListsEveryRoutingReasonAndErrorCause(t *testing.T) {
 		text, known := section(t, doc, tt.heading), constants(t, tt.typ)
 		for _, word := range known {
 			if !strings.Contains(text, "`"+word+"`") {
-				t.Errorf("%q of docs/deploy/placement.md lacks %s", tt.heading, word)
+				t.Errorf("%q of docs/reference/routing-reasons.md lacks %s", tt.heading, word)
 			}
 		}
 		for _, row := range rows(text) {
 			if !slices.Contains(known, row) {
-				t.Errorf("%q of docs/deploy/placement.md explains %s, which the code does not have", tt.heading, row)
+				t.Errorf("%q of docs/reference/routing-reasons.md explains %s, which the code does not have", tt.heading, row)
 			}
 		}
 	}
@@ -121,7 +123,7 @@ func TestPlacementDocListsEveryRoutingReasonAndErrorCause(t *testing.T) {
 }
 
 func TestPlacementDocExplainsEveryPolicyKey(t *testing.T) {
-	keys := section(t, manual(t), "## The keys")
+	keys := section(t, manual(t, guide), "## The keys")
 	policy := reflect.TypeFor[perigee.Policy]()
 	seen := 0
 	for i := range policy.NumField() {
@@ -153,7 +155,7 @@ func decode(t *testing.T, name string, b []byte) perigee.Manifest {
 }
 
 func TestPlacementDocExamplesAreValidPolicies(t *testing.T) {
-	blocks := strings.Split(manual(t), "```toml\n")[1:]
+	blocks := strings.Split(manual(t, guide), "```toml\n")[1:]
 	if len(blocks) != len(obeyed)+1 { // one for each key, and the opening example
 		t.Errorf("%d examples, %d keys", len(blocks), len(obeyed))
 	}
@@ -189,7 +191,7 @@ func TestEveryPolicyKeyHasExampleManifest(t *testing.T) {
 
 // The messages that the manual quotes must be the ones that users see.
 func TestPlacementDocQuotesActualMessages(t *testing.T) {
-	doc := manual(t)
+	doc := manual(t, guide)
 	causes, said := map[Cause]bool{}, map[string]bool{}
 	for _, tt := range []struct {
 		nodes  []string
@@ -226,13 +228,13 @@ func TestPlacementDocQuotesActualMessages(t *testing.T) {
 	} {
 		said[p.Unsatisfied[0]] = true
 	}
-	quotes := regexp.MustCompile("(?s)```text\n(.*?)\n```").FindAllStringSubmatch(section(t, doc, "## Placement errors"), -1)
+	quotes := regexp.MustCompile("(?s)```text\n(.*?)\n```").FindAllStringSubmatch(section(t, manual(t, reasonsPage), "## Placement errors"), -1)
 	if len(quotes) == 0 {
-		t.Error("docs/deploy/placement.md quotes no refusal")
+		t.Error("docs/reference/routing-reasons.md quotes no refusal")
 	}
 	for _, q := range quotes {
 		if !said[q[1]] {
-			t.Errorf("docs/deploy/placement.md quotes what nobody says: %s", q[1])
+			t.Errorf("docs/reference/routing-reasons.md quotes what nobody says: %s", q[1])
 		}
 	}
 }

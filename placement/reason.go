@@ -1,7 +1,7 @@
 package placement
 
 // Reason explains why a node serves a request (Candidate), or why it is or is not a replica (Verdict). The values
-// appear in receipts and are a stable interface. docs/deploy/placement.md describes each one.
+// appear in receipts and are a stable interface. docs/reference/routing-reasons.md describes each one.
 type Reason string
 
 // Reasons why Route chose a node, as shown in receipts.

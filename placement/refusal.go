@@ -13,7 +13,7 @@ import (
 // Refusal explains why no node can serve a request. Its text is sent to the client and contains no network addresses.
 type Refusal struct {
 	Status  int      `json:"status"`            // 503 if no node is available, 403 if a forced location is not allowed
-	Cause   Cause    `json:"cause"`             // category of the refusal; docs/deploy/placement.md describes each one
+	Cause   Cause    `json:"cause"`             // category of the refusal; docs/reference/routing-reasons.md describes each one
 	Rule    string   `json:"rule,omitempty"`    // the excluding rule in manifest syntax, such as `pin = ["fra"]`, if any
 	Nearest *Nearest `json:"nearest,omitempty"` // the nearest routable node that Rule excludes, if any
 	Detail  string   `json:"detail"`            // the full explanation in one sentence
