@@ -29,6 +29,7 @@ type resolver struct {
 	// Earlier builds of the program fill these in.
 	missingModules  map[missingModule]bool
 	computedModules map[string]computedModule // by the absolute path or the built-in name that the program may require
+	computedImports []string                  // the built-in modules that it may pass to import()
 	foundFiles      []string                  // files that the program can read although Options.Include lacks them
 	foundBytes      int64
 }
@@ -51,6 +52,7 @@ func (p *resolver) setup(b esbuild.PluginBuild) {
 		preferNodePostgres(b)
 	}
 	p.setupMissingModules(b)
+	p.setupComputedImports(b)
 	p.setupNodeProject(b)
 }
 

@@ -147,6 +147,9 @@ func (p *resolver) bundleUntilComplete(name string, o Options) (*Program, error)
 			continue
 		}
 		needed := neededModules(program.Files[scriptName], program.withEventTracking(optional, o))
+		if !p.preferNodePackageBuilds && len(p.computedImports) == 0 && p.addComputedImports(program) {
+			needed = append(needed, computedImportModule)
+		}
 		hasGrown := p.preferNodePackageBuilds && p.addComputedModules(program)
 		if len(needed) == len(optional) && !hasGrown {
 			return program, nil
@@ -235,6 +238,9 @@ func (p *Program) adaptToEngine(r *resolver, entryFile string) error {
 	script, err := restoreNames(r.linkCommonJS(p.unadaptedScript, p.moduleSizes), p.Files[sourceMapName])
 	if err != nil {
 		return err
+	}
+	if p.hasModule(computedImportModule) {
+		script = linkComputedImports(script)
 	}
 	script, places, err := lowerAwait(p.announceModules(script, entryFile), p.Files[sourceMapName])
 	if err != nil {

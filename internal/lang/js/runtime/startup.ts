@@ -36,7 +36,7 @@ export function noteLoading(file: string): void {
 define(globalThis, { perigeeLoading: noteLoading });
 
 /** Reports a problem of the startup to the person who deploys. Other hosts and earlier releases only log it. */
-function warn(message: string): void {
+export function warn(message: string): void {
   try {
     host('start.warn', message);
   } catch {

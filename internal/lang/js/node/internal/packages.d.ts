@@ -49,3 +49,9 @@ declare module 'perigee-modules:' {
   const modules: [path: string, filename: string, load: (() => unknown) | string][];
   export default modules;
 }
+
+/** The built-in modules that the program may import by a computed name (see computedimport.go). */
+declare module 'perigee-imports:' {
+  const loaders: Map<string, () => Promise<unknown>>;
+  export default loaders;
+}
