@@ -382,7 +382,9 @@ func (q *invocation) classifyError(ctx context.Context, err error, when string) 
 	var exit *sys.ExitError
 	switch {
 	case errors.As(err, &abiErr):
-		if abiErr.Kind != GuestTrap || denied == "" {
+		// The JavaScript engine abandons a handler without an exception if a Blob does not fit.
+		stopped := abiErr.Kind == GuestTrap || abiErr.Kind == GuestNoResponse || abiErr.Kind == GuestBadResponse
+		if !stopped || denied == "" {
 			return abiErr
 		}
 		guest.Detail = abiErr.Detail

@@ -58,6 +58,7 @@ Object.assign(console, { profile() {}, profileEnd() {}, timeStamp() {} });
 
 /** Writes an uncaught exception to the log, in a form that the host recognizes even if the program has replaced the console. */
 export function logException(thrown: unknown): void {
+  if (thrown === 'out of memory') thrown += ': raise limits.memory, or stream large bodies instead of buffering them'; // the engine throws this string
   const text = thrown instanceof Error ? formatError(thrown) : describe(printable(thrown));
   printError(/^\w*Error:/.test(text) ? text : `thrown: ${text}`);
 }
