@@ -1,6 +1,9 @@
 // The Cache API, with the rules of Cloudflare Workers. Each node stores responses in memory (internal/host/guestcache).
+import { concatBytes } from '../host.ts';
+import { extractContent } from '../web/content.ts';
 import { runtimeFetch } from '../web/fetch.ts';
-import { splitHead } from './bytes.ts';
+import { isSource, toSource, type Bytes, type Source } from '../web/source.ts';
+import { splitHead, utf8 } from './bytes.ts';
 
 /** Precedes the body in a stored entry. */
 interface Head {
@@ -12,6 +15,8 @@ interface Head {
 }
 
 const maxLifetime = 365 * 24 * 60 * 60;
+/** The node stores no larger entry (maxEntryBytes in internal/host/guestcache). */
+const maxEntryBytes = 8 << 20;
 
 class NamedCache {
   readonly #name: string | null;
@@ -40,13 +45,19 @@ class NamedCache {
     if (request.method !== 'GET') throw new TypeError('Cannot cache response to non-GET request.');
     if (response.status === 206) throw new TypeError('Cannot cache response to a range request (206 Partial Content).');
     if (vary.includes('*')) throw new TypeError("Cannot cache response with 'Vary: *' header.");
-    const body = await response.arrayBuffer();
+    const payload = extractContent(response.body ?? '', new Map()).take();
     if (privateCookie.test(headers.get('cache-control') ?? '')) headers.delete('set-cookie');
     const ttl = Math.min(lifetime(headers), maxLifetime);
-    if (!(ttl > 0) || response.status === 304) return;
+    if (!(ttl > 0) || response.status === 304) {
+      if (isSource(payload)) payload.cancel();
+      return;
+    }
+    const chunks = await readStorable(toSource(payload));
+    if (!chunks) return void (await this.delete(request)); // An earlier response is out of date.
     const head: Head = { status: response.status, headers: [...headers], varied: vary.map((name) => [name, request.headers.get(name)]), stored: Date.now() };
+    const body = concatBytes([utf8(JSON.stringify(head) + '\n')].concat(chunks)) as Bytes;
     // A cache may decline to store a response, so the status does not matter.
-    const stored = await runtimeFetch(`${this.#address(request)}&ttl=${ttl}`, { method: 'PUT', body: new Blob([JSON.stringify(head), '\n', body]) });
+    const stored = await runtimeFetch(`${this.#address(request)}&ttl=${ttl}`, { method: 'PUT', body });
     await stored.arrayBuffer();
   }
 
@@ -65,6 +76,20 @@ class NamedCache {
   #address(request: Request): string {
     return `http://local.cache.internal/?key=${encodeURIComponent(JSON.stringify([this.#name, request.url.split('#')[0]]))}`;
   }
+}
+
+/** Returns the chunks of a body, or cancels one that is too large to store. It may be the clone of a download of any size. */
+async function readStorable(source: Source): Promise<Bytes[] | undefined> {
+  const chunks: Bytes[] = [];
+  const declared = source.length ?? 0;
+  for (let size = 0; Math.max(size, declared) <= maxEntryBytes; ) {
+    const chunk = await source.read();
+    if (!chunk) return chunks;
+    chunks.push(chunk);
+    size += chunk.length;
+  }
+  source.cancel();
+  return undefined;
 }
 
 const toRequest = (input: RequestInfo | URL) => (input instanceof Request ? input : new Request(new URL(input)));

@@ -159,6 +159,10 @@ export abstract class Exchange implements Source {
     return head;
   }
 
+  get givesChunks(): boolean {
+    return true;
+  }
+
   /** With relay, the host sends the chunks that are not yet buffered straight to the client. */
   async read(relay = false): Promise<Bytes | null> {
     this.phase = 'reading';

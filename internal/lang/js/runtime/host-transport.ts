@@ -35,6 +35,10 @@ class RequestBody implements Source {
     return this.request === instance.requests ? (host<number | null>('http.length') ?? undefined) : undefined;
   }
 
+  get givesChunks(): boolean {
+    return true;
+  }
+
   async read(): Promise<Bytes | null> {
     try {
       while (this.request === instance.requests) {

@@ -3,7 +3,7 @@ import type { Content } from './content.ts';
 import { state } from './define.ts';
 import type { Headers } from './headers.ts';
 import { parseForm } from './multipart.ts';
-import { decoder, isSource, readAll, type Bytes, type Payload } from './source.ts';
+import { decoder, free, isSource, largeBody, readAll, type Bytes, type Payload } from './source.ts';
 import { currentCaller, withCaller, type Caller } from './stack-trace.ts';
 
 export abstract class Body {
@@ -46,7 +46,10 @@ export abstract class Body {
 async function consume<T>(message: Body, convert: (bytes: Bytes) => T, payload?: Payload): Promise<T> {
   const caller = message[state].caller ?? currentCaller();
   try {
-    return convert(await readAll(payload ?? message[state].content?.take() ?? ''));
+    const bytes = await readAll(payload ?? message[state].content?.take() ?? '');
+    const result = convert(bytes);
+    if (bytes.length > largeBody && result !== bytes && result !== bytes.buffer) free(bytes);
+    return result;
   } catch (error) {
     throw withCaller(error, caller);
   }

@@ -8,7 +8,9 @@ export type Bytes = Uint8Array<ArrayBuffer>;
 export interface Source {
   /** The total number of bytes, if it is known. */
   readonly length?: number;
-  /** Returns the next chunk, which the caller must not modify, or null at the end. Calls must not overlap. */
+  /** Whether each chunk is a new buffer that the reader may detach. Otherwise the reader must not modify it. */
+  readonly givesChunks?: boolean;
+  /** Returns the next chunk, or null at the end. Calls must not overlap. */
   read(): Promise<Bytes | null>;
   cancel(reason?: unknown): void;
   /** Returns the whole content as text if it is available at once, and otherwise null. */
@@ -31,6 +33,7 @@ export function toSource(payload: Payload): Source {
   let rest: Bytes | Blob | null = typeof payload === 'string' ? encoder.encode(payload) : payload;
   return {
     length: rest instanceof Blob ? rest.size : rest.length,
+    givesChunks: rest instanceof Blob,
     async read() {
       const all = rest;
       rest = null;
@@ -79,7 +82,7 @@ export function toStream(open: () => Source, Stream = ReadableStream): ReadableS
       let chunk = await source.read();
       while (chunk?.length === 0) chunk = await source.read();
       if (canceled) return;
-      if (chunk) return controller.enqueue(new Uint8Array(chunk)); // a byte stream detaches the buffer that it is given
+      if (chunk) return controller.enqueue(source.givesChunks ? chunk : new Uint8Array(chunk)); // a byte stream detaches the buffer that it is given
       controller.close();
       controller.byobRequest?.respond(0);
     },
@@ -112,6 +115,13 @@ export function tee(source: Source): [Source, Source] {
   return [branch(first), branch(first)];
 }
 
+/** The engine runs out of memory before it collects large buffers, so the copies of a body above this size are freed explicitly. */
+export const largeBody = 1 << 20;
+
+export function free(bytes: Bytes): void {
+  bytes.buffer.transfer(0);
+}
+
 /** Returns the whole content in a new buffer. */
 export async function readAll(payload: Payload): Promise<Bytes> {
   if (typeof payload === 'string') return encoder.encode(payload);
@@ -121,10 +131,32 @@ export async function readAll(payload: Payload): Promise<Bytes> {
   for (let chunk = await source.read(); chunk; chunk = await source.read()) {
     chunks.push(chunk);
     size += chunk.length;
+    const length = size > largeBody ? source.length : undefined;
+    // A sender must deliver an eighth of the length that it declares before that much memory is reserved.
+    if (length && length > size && length <= size * 8) return await readRest(source, join(source, chunks, size, length), size);
   }
-  const all = new Uint8Array(size);
-  for (let chunk = chunks.pop(); chunk; chunk = chunks.pop()) all.set(chunk, (size -= chunk.length));
+  return join(source, chunks, size, size);
+}
+
+/** Moves chunks with a total of size bytes to the start of a new buffer. */
+function join(source: Source, chunks: Bytes[], size: number, capacity: number): Bytes {
+  const all = new Uint8Array(capacity);
+  for (let chunk = chunks.pop(); chunk; chunk = chunks.pop()) {
+    all.set(chunk, (size -= chunk.length));
+    if (capacity > largeBody && source.givesChunks) free(chunk);
+  }
   return all;
+}
+
+/** Continues to fill a buffer that has size bytes already. The result is complete even if the declared length was wrong. */
+async function readRest(source: Source, all: Bytes, size: number): Promise<Bytes> {
+  for (let chunk = await source.read(); chunk; chunk = await source.read()) {
+    if (size + chunk.length > all.length) all = new Uint8Array(all.buffer.transfer(2 * size + chunk.length));
+    all.set(chunk, size);
+    size += chunk.length;
+    if (source.givesChunks) free(chunk);
+  }
+  return size === all.length ? all : new Uint8Array(all.buffer.transfer(size));
 }
 
 export async function readText(payload: Payload | null): Promise<string> {
