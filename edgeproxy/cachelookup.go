@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -213,6 +214,8 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 		return "bookmark"
 	case v.outRequest.Header[HeaderService] != nil && defaults.CallerHeaders.AppliesTo(&v.fn.Live.Manifest): // the caller chooses the host and the entry point
 		return "service"
+	case rpcsession.CallOf(v.outRequest.Header).NamesEntrypoint():
+		return "service"
 	case len(in["Authorization"]) > 0 && len(q.header["Authorization"]) == 0:
 		return "authorization"
 	case len(in["Cookie"]) > 0 && q.rules.Cookies == perigee.CookiesBypass && !slices.Contains(q.rules.Keyed, "Cookie"):
@@ -228,7 +231,7 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 func (v *requestState) bypassCache(ctx context.Context, q *cacheLookup, result string, s cache.Status) error {
 	v.setCacheStatus(result, s)
 	err := v.forward(ctx)
-	if err == nil && !isSafeMethod(v.clientRequest.Method) && v.response.status < 400 {
+	if err == nil && !isSafeMethod(v.clientRequest.Method) && v.response.status < 400 && !rpcsession.CallOf(v.outRequest.Header).IsRPC() {
 		v.invalidateCache(q)
 	}
 	return err

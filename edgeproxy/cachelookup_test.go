@@ -105,6 +105,27 @@ func TestServiceBindingCannotFillTheCacheOfClients(t *testing.T) {
 	})
 }
 
+func TestCallsOfMethodsAndNamedEntrypointsLeaveTheCacheAlone(t *testing.T) {
+	for _, release := range []string{"0.5", "0.6"} {
+		synctest.Test(t, func(t *testing.T) {
+			p, _, w := cachedProxy(t, perigee.Cache{Headers: []string{"*"}}, "Cache-Control", "max-age=60")
+			w.change(func(m *perigee.Manifest) { m.Compatibility = release })
+			for _, step := range []struct{ method, call, want string }{
+				{"GET", `{"entrypoint":"Admin"}`, "answer 2"},
+				{"POST", `%7B%22session%22%3Atrue%7D`, "answer 2"},
+				{"POST", `{"member":"price"}`, "answer 2"},
+				{"POST", `{}`, "answer 6"},
+			} {
+				r := request(step.method, "/", nil)
+				r.Header.Set(HeaderService, step.call)
+				send(p, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
+				time.Sleep(time.Second)
+				equal(t, release+": a client's response after "+step.call, fetched(p, "GET", "/").Body.String(), step.want)
+			}
+		})
+	}
+}
+
 func TestCacheServesFreshResponses(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p, guest, _ := cachedProxy(t, perigee.Cache{}, "Cache-Control", "max-age=60", "Etag", `"v1"`, "Cache-Tag", "a")

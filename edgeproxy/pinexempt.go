@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -56,6 +57,8 @@ func (v *requestState) lookUpPublicFile() (key cache.Key, plan cache.Plan, ok bo
 	case !slices.Contains(v.fn.Policy().PinExempt, perigee.ExemptFiles), v.proxy.responseCache == nil:
 		return key, plan, false
 	case r.Method != http.MethodGet && r.Method != http.MethodHead, v.body != nil, v.upgrade != nil, v.isTrigger():
+		return key, plan, false
+	case rpcsession.CallOf(v.outRequest.Header).NamesEntrypoint():
 		return key, plan, false
 	case v.regionSteering.Mode == placement.SteerForce, !v.mayServeHere(perigee.ExemptFiles):
 		return key, plan, false

@@ -112,3 +112,16 @@ func TestGatewayServesPublicFileAsTheWorkerWould(t *testing.T) {
 		equal(t, "a response of the code is kept", stayed, false)
 	})
 }
+
+func TestKeptFileDoesNotAnswerForANamedEntrypoint(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := newPinnedSite(t, func(m *perigee.Manifest) { m.Placement.PinExempt = []string{perigee.ExemptFiles} })
+		s.get("/site.css")
+		for call, stays := range map[string]bool{`{}`: true, `{"entrypoint":"Admin"}`: false} {
+			r, before := request("GET", "/site.css", nil), s.local.runs.Load()
+			r.Header.Set(HeaderService, call)
+			send(s.gateway, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
+			equal(t, call, s.local.runs.Load() == before, stays)
+		}
+	})
+}

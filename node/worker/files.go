@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 	"github.com/perigee-edge/perigee/internal/host/assets"
 )
 
@@ -43,10 +44,13 @@ func newStaticSite(rev *perigee.Revision, b *bundle.Bundle) *staticSite {
 
 // hasFile reports whether a request matches a static file. A source program handles all other requests.
 func (s *staticSite) hasFile(r *http.Request) bool {
-	if s != nil && s.router != nil {
+	if s == nil || rpcsession.CallOf(r.Header).NamesEntrypoint() {
+		return false
+	}
+	if s.router != nil {
 		return s.hasAsset(r)
 	}
-	if s == nil || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	if r.Method != http.MethodGet && r.Method != http.MethodHead {
 		return false
 	}
 	name := strings.TrimPrefix(path.Clean("/"+r.URL.Path), "/")

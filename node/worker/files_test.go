@@ -238,3 +238,14 @@ func TestFallbackForNavigationsIsNotAFileForEveryClient(t *testing.T) {
 		}
 	}
 }
+
+func TestFilesDoNotHideANamedEntrypoint(t *testing.T) {
+	site := packedSite(t, perigee.Manifest{}, map[string]string{"index.html": "home"})
+	for call, want := range map[string]bool{`{}`: true, `{"entrypoint":"default"}`: true, `%7B%22entrypoint%22%3A%22Admin%22%7D`: false} {
+		r := httptest.NewRequest("GET", "/", nil)
+		r.Header.Set("X-Perigee-Service", call)
+		if got := site.hasFile(r); got != want {
+			t.Errorf("%s is answered with a file: %v", call, got)
+		}
+	}
+}

@@ -1,0 +1,32 @@
+package rpcsession
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/url"
+)
+
+// Call has the fields of a ServiceCall (internal/lang/js/platform/service-call.ts) that nodes need.
+type Call struct {
+	Entrypoint string  `json:"entrypoint"`
+	Session    bool    `json:"session"`
+	Member     *string `json:"member"`
+}
+
+// CallOf describes the request of a service binding. For any other request, it returns the zero Call.
+func CallOf(h http.Header) Call {
+	if len(h[serviceHeader]) == 0 {
+		return Call{}
+	}
+	var c Call
+	text, _ := url.PathUnescape(h[serviceHeader][0])
+	_ = json.Unmarshal([]byte(text), &c) // the callee rejects a malformed header
+	return c
+}
+
+// IsRPC reports whether the request calls a method, with or without a session. Its URL then has no meaning.
+func (c Call) IsRPC() bool { return c.Session || c.Member != nil }
+
+// NamesEntrypoint reports whether the request is for an entry point that clients cannot reach. The function's files and cached
+// responses belong to the default one.
+func (c Call) NamesEntrypoint() bool { return c.Entrypoint != "" && c.Entrypoint != "default" }
