@@ -61,7 +61,9 @@ type Call struct {
 
 // NewCall returns a Call that sends through s. If s is nil, every request is denied with advice on how to allow it.
 func NewCall(x *abi.Exchange, s Sender) *Call {
-	return &Call{Exchange: x, Limits: defaultLimits(), sender: s}
+	limits := defaultLimits()
+	limits.Bytes = max(limits.Bytes, x.Limits.Response) // the guest may pass a response on
+	return &Call{Exchange: x, Limits: limits, sender: s}
 }
 
 type callContextKey struct{}
@@ -201,7 +203,7 @@ func Code(err error) int32 {
 // Count adds n to the body bytes transferred and fails if they exceed Limits.Bytes.
 func (c *Call) Count(n int) error {
 	if c.bodyBytes += int64(n); c.bodyBytes > c.Limits.Bytes {
-		return limitError(fmt.Sprintf("transferred more than %d body bytes in one invocation", c.Limits.Bytes))
+		return limitError(fmt.Sprintf(`transferred more than %d body bytes in one invocation: raise max_response in node.toml above that, or set it to "0B" for no limit`, c.Limits.Bytes))
 	}
 	return nil
 }

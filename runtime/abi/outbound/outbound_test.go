@@ -269,6 +269,18 @@ func TestOutboundRequestsAboveCountOrByteLimitFail(t *testing.T) {
 	}
 }
 
+func TestGuestMayFetchAsMuchAsItMayReturn(t *testing.T) {
+	for response, want := range map[int64]int{64 << 20: 1, 3 << 30: 3} {
+		c, got := NewCall(&abi.Exchange{Limits: abi.Limits{Response: response}}, nil), 0
+		for got < 10 && c.Count(1<<30) == nil {
+			got++
+		}
+		if got != want {
+			t.Errorf("with responses of up to %d bytes: fetched %d GiB, want %d", response, got, want)
+		}
+	}
+}
+
 func TestRPCSessionsHaveBoundedPlacesOfTheirOwn(t *testing.T) {
 	g := newGuest(t, t.Context(), sender(func(*http.Request) (*http.Response, error) { return response(""), nil }))
 	g.Limits.Open = 1
