@@ -19,6 +19,7 @@ import (
 type jsFetch struct {
 	request       *outbound.Sent
 	method        string
+	host          string
 	skipDecoding  bool // pass a compressed response to the program without decoding it
 	upload        *requestBodyPipe
 	body          *asyncBodyReader // the response body; nil until the response has arrived
@@ -91,7 +92,7 @@ func (c *Call) newFetch(method, target, headers string) (*jsFetch, *http.Request
 		return nil, nil, err
 	}
 	r := &http.Request{Method: method, URL: u, Header: header.Map(), Proto: "HTTP/1.1", ProtoMajor: 1, ProtoMinor: 1}
-	return &jsFetch{method: method, upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}, r, nil
+	return &jsFetch{method: method, host: u.Host, upload: &requestBodyPipe{body: &outgoingBody{}, changed: make(chan struct{})}}, r, nil
 }
 
 func (c *Call) sendFetch(f *jsFetch, r *http.Request) (handle int, err error) {
@@ -242,6 +243,7 @@ func (f *jsFetch) openResponse(c *Call) (*responseHead, error) {
 		c.Pay(n * fuelPerByte * bytesPerFuel)
 		return c.config.Outbound.Count(n)
 	})
+	f.body.flushDelay = relayFlushDelay(f.host, resp)
 	head.Headers = c.headerList(header)
 	return head, nil
 }

@@ -24,6 +24,7 @@ type jsClientExchange struct {
 	requestBody        *asyncBodyReader // the request body, once the program has asked for it
 	responded          bool             // the response was set by http.respond, so the one that the engine sets is a placeholder
 	flushHeadersOnWait bool             // the headers are to be sent as soon as the program waits
+	flushAt            time.Time        // see enginerelay.go
 }
 
 // requestBodyLength implements http.length(). It returns null if the length of the request body is unknown.
@@ -207,7 +208,6 @@ func readBody(c *Call, call *hostcall.Call) (any, error) {
 	case c.responseBody.isComplete() || c.Answer.Left():
 		return nil, nil
 	}
-	c.Pay(len(b))
-	c.writeResponse(b)
+	c.relayChunk(s, b)
 	return false, nil
 }

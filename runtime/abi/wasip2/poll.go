@@ -113,7 +113,11 @@ func (c *Call) waitForEvents(events []pollEvent) {
 			first = e.deadline
 		}
 	}
-	c.flushResponse()
+	if !c.flushIsDelayed() {
+		c.flushResponse()
+	} else if at := c.jsClientExchange.flushAt; first.IsZero() || at.Before(first) {
+		first = at
+	}
 	c.pollsOneSource = len(cases) == 2 && events[0].recheck != nil && (first.IsZero() || time.Until(first) > endlessTimeout)
 	c.Await(func() {
 		if !first.IsZero() {

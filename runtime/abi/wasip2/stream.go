@@ -5,6 +5,7 @@ import (
 	"io"
 	"log/slog"
 	"math"
+	"time"
 )
 
 var ioErrorFunctions = []hostFunction{
@@ -187,6 +188,7 @@ type asyncBodyReader struct {
 	onEOF        func()            // is called when the guest has read to the end; may be nil
 	buf          []byte            // data that the guest has not consumed yet
 	err          error             // returned once buf is drained
+	flushDelay   time.Duration     // see enginerelay.go
 	nextReadSize int               // buffer size for the next read
 	readDone     chan struct{}     // closed once the background read has set buf and err; nil if idle
 }

@@ -1,0 +1,40 @@
+package wasip2
+
+import (
+	"net/http"
+	"strings"
+	"time"
+)
+
+// A program that returns a fetched response waits for each chunk, and waiting normally flushes. A gateway takes a flushed body for
+// a stream, which it compresses again for every client. So the chunks of a file are flushed only if the next one is this late.
+const (
+	ownFileFlushDelay      = 10 * time.Second // the node reads it from the bundle
+	internalFileFlushDelay = 10 * time.Millisecond
+)
+
+// relayFlushDelay returns the delay for a response from a host, which is 0 unless it is a file from within the cluster.
+func relayFlushDelay(host string, resp *http.Response) time.Duration {
+	switch {
+	case !strings.HasSuffix(host, ".internal") || resp.ContentLength <= 0 || resp.Header["Etag"] == nil || resp.Header["Last-Modified"] == nil:
+		return 0
+	case host == "files.assets.internal":
+		return ownFileFlushDelay
+	}
+	return internalFileFlushDelay
+}
+
+// relayChunk sends the client a chunk that was read from s.
+func (c *Call) relayChunk(s *asyncBodyReader, chunk []byte) {
+	c.Pay(len(chunk))
+	c.writeResponse(chunk)
+	if s.flushDelay > 0 {
+		c.jsClientExchange.flushAt = time.Now().Add(s.flushDelay)
+	}
+}
+
+// flushIsDelayed reports whether the next chunk of a relayed file is still expected in time.
+func (c *Call) flushIsDelayed() bool {
+	at := c.jsClientExchange.flushAt
+	return !at.IsZero() && !c.responseBody.isComplete() && time.Now().Before(at)
+}
