@@ -34,6 +34,7 @@ function callerRequest(request: Request, { origin, addresses, cf }: ServiceCall)
   if (!config.callerHeaders || !addresses) return restored;
   headers.delete('x-forwarded-host');
   headers.delete('x-forwarded-proto');
+  if (headers.get('user-agent') === '') headers.delete('user-agent'); // see fetchDefaults
   headers.set('host', new URL(restored.url).host);
   for (const [name, value] of addresses) if (isAddressHeader(name)) headers.set(name, value);
   return cf ? Object.assign(restored, { cf }) : restored;

@@ -2,8 +2,9 @@
 import { Content } from '../web/content.ts';
 import { state } from '../web/define.ts';
 import type { Request as WebRequest } from '../web/request.ts';
-import { isRedirect } from '../web/response.ts';
+import { isRedirect, type Response as WebResponse } from '../web/response.ts';
 import { isSource } from '../web/source.ts';
+import { config } from './config.ts';
 
 const maxRedirects = 20;
 
@@ -16,10 +17,16 @@ export async function followRedirects(request: Request, send: (request: Request)
     const response = await send(keepsStreams && request.redirect === 'follow' && isSource(payload ?? null) ? request.clone() : request);
     if (payload !== undefined && !isSource(payload)) fields.content = new Content(payload);
     const next = redirectOf(request, response, redirects);
-    if (!next) return response;
+    if (!next) return config.serviceStubs ? withURL(response, request.url, redirects > 0) : response;
     await response.arrayBuffer();
     request = next;
   }
+}
+
+/** Gives a response the URL that the program asked for, in place of an internal one. */
+function withURL(response: Response, url: string, redirected: boolean): Response {
+  Object.assign((response as unknown as WebResponse)[state], { url: url.split('#', 1)[0], redirected });
+  return response;
 }
 
 /** Returns the next request, or undefined if the response is final. The request's body must be unused, if it is needed again. */

@@ -66,7 +66,7 @@ const withMethods = (Base) => class extends Base {
     if (pathname === '/500') return new Response('chosen', { status: 500 });
     if (pathname === '/moved') return Response.redirect('https://b.example/', 307);
     if (pathname === '/refuse') return new Response('sign in', { status: 401, headers: { 'www-authenticate': 'Bearer' } });
-    if (pathname !== '/socket') return Response.json([request.url, Object.keys(addresses).map((name) => request.headers.get(name)), request.cf?.tenant, await request.text()]);
+    if (pathname !== '/socket') return Response.json([request.url, [...Object.keys(addresses), 'user-agent'].map((name) => request.headers.get(name)), request.cf?.tenant, await request.text()]);
     const [webSocket, server] = Object.values(new WebSocketPair());
     server.accept();
     server.addEventListener('message', ({ data }) => (data === 'bye' ? server.close(4001, 'done') : server.send(`${request.url} ${data}`)));
@@ -211,6 +211,10 @@ const table = (callee, lasting = () => callee().lasting()) => ({
     const send = async (url, init) => (await callee().fetch(url, { method: 'POST', body: 'text', headers: addresses, ...init })).json();
     return [await send('https://a.example/p?q', { cf: { tenant: 7 } }), await send('https://a.example/moved')];
   },
+  'the URL of a response': () => Promise.all(['p?q', 'moved'].map(async (path) => {
+    const { url, redirected } = await callee().fetch(`https://a.example/${path}`);
+    return [url, redirected];
+  })),
   'exceptions of fetch': () => Promise.all(['throw', '500'].map((path) => outcome(async () => (await callee().fetch(`http://x/${path}`)).status, (e) => [e.name, e.message]))),
   async WebSockets() {
     const open = (path) => callee().fetch(`http://x/${path}`, { headers: { upgrade: 'websocket' } });
