@@ -2,6 +2,8 @@ package project
 
 import (
 	"cmp"
+	"crypto/sha256"
+	"fmt"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
@@ -25,6 +27,8 @@ func (p *Project) applyWranglerBuckets(c *wrangler.Config) {
 			byID[kv.ID] = name
 			if p.hasOwnResourceIDs() {
 				b.ID = cmp.Or(b.ID, kv.ID)
+			} else if b.Function != "" || b.AllowedFunctions != nil {
+				b.ID = cmp.Or(b.ID, environmentBucketID(kv.ID, p.options.Environment))
 			}
 		case first != name && b.ID == "":
 			p.warn("kv_namespaces: the buckets %s and %s are separate, although both have the ID %q: give them different IDs, or the same 32 hexadecimal digits to share the data", first, name, kv.ID)
@@ -36,4 +40,11 @@ func (p *Project) applyWranglerBuckets(c *wrangler.Config) {
 		p.workersKVBuckets = append(p.workersKVBuckets, name)
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: kv.Binding, Type: bindKV, Resource: name})
 	}
+}
+
+// environmentBucketID returns the ID of an environment's copy of a shared namespace. Workers may bind it under different names, so
+// they find the owner's bucket by its ID, as in production.
+func environmentBucketID(production string, e perigee.Environment) string {
+	sum := sha256.Sum256([]byte(production + "\n" + e.Branch))
+	return fmt.Sprintf("%s-%x", e.Name, sum[:8])
 }

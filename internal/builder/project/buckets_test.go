@@ -11,6 +11,7 @@ import (
 func TestBucketsOfWranglerAndOfTheManifest(t *testing.T) {
 	const id = "0f2ac74b498b48028cb68387c421e279"
 	const one, shared = `{"binding": "KV", "id": "` + id + `"}`, "[state.results]\nbinding = 'KV'\nfunction = 'monitor'\n"
+	const copyID = `"id":"staging-12b7403b27c114b1"` // deployed functions compare it, so it must not change
 	for _, tt := range []struct {
 		namespaces, manifest, environment string
 		want                              string // the buckets and the resource of KV, or a part of a warning or of the error
@@ -19,8 +20,9 @@ func TestBucketsOfWranglerAndOfTheManifest(t *testing.T) {
 		{one, "state.kv.id = 'mine'", "", `{"kv":{"id":"mine"}} kv`},
 		{`{"binding": "A", "id": "` + id + `"},` + one, "", "", `{"a":{"id":"` + id + `"}} a`},
 		{`{"binding": "A", "id": "<ID>"}, {"binding": "KV", "id": "<ID>"}`, "", "", "the buckets a and kv are separate"},
-		{one, shared + "[environments.staging]", "staging", `{"results":{"binding":"KV","function":"monitor-staging"}} results`},
-		{one, "state.kv.allowed_functions = ['web']\n[environments.staging]", "staging", `{"kv":{"allowed_functions":["web-staging"]}}`},
+		{one, shared + "[environments.staging]", "staging", `{"results":{"binding":"KV",` + copyID + `,"function":"monitor-staging"}} results`},
+		{one, "state.kv.allowed_functions = ['web']\n[environments.staging]", "staging", `{"kv":{` + copyID + `,"allowed_functions":["web-staging"]}}`},
+		{one, "[environments.staging]", "staging", `{"kv":{}}`},
 		{one, shared + "ttl = '1h'", "", "only the owner sets"},
 		{one, shared + "reads = 'local'", "", "only the owner of a bucket"},
 		{one, shared + "[[on]]\nstate = 'results'", "", "move the trigger there"},

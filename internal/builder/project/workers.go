@@ -43,7 +43,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 		p.warn("%s: workers_dev is false and there are no routes, so only triggers and service bindings reach the Worker's code: add [[route]] to perigee.toml to publish it", c.File)
 		if p.staticDir != "" && !m.Private {
 			m.Assets.RunWorkerFirst = []string{"/*"} // otherwise nodes would serve the files without asking the program
-			p.warn("%s: workers_dev is false, so the static assets are only available through their binding", c.File)
+			p.warn("%s: workers_dev is false, so the static assets are only available through their binding: to serve them to service bindings too, set private = true and allowed_callers in perigee.toml", c.File)
 		}
 	}
 	return nil
