@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -61,6 +62,7 @@ func (d *session) tryDeploy(ctx context.Context) error {
 		return err
 	}
 	servePrivateLocally(d.Stderr, m, !d.examplePrinted)
+	standInForOwners(d.Stderr, m, d.cluster.Members()[0].View().Desired, !d.examplePrinted)
 	if notice := p.IsolationNotice(); notice != "" && !d.examplePrinted {
 		fmt.Fprintf(d.Stderr, "note: %s\n", notice)
 	}
@@ -103,6 +105,20 @@ func servePrivateLocally(w io.Writer, m *perigee.Manifest, announce bool) {
 		fmt.Fprintf(w, "note: %s is private; `perigee dev` serves it anyway, but a deployed copy has no URL\n", m.Name)
 	}
 	m.Private, m.AllowedCallers = false, nil
+}
+
+// standInForOwners gives a function its own store in place of each one whose owner is not in the local cluster. Durable Objects
+// need their owner's code, so they are left alone. It prints a note if announce is set.
+func standInForOwners(w io.Writer, m *perigee.Manifest, deployed *perigee.Desired, announce bool) {
+	storekind.Relink(m, func(s *storekind.Store) {
+		if s.Owner == "" || s.Kind == storekind.Objects || deployed.Functions[s.Owner] != nil {
+			return
+		}
+		if announce {
+			fmt.Fprintf(w, "note: %s is not deployed here, so %s gets a separate %s; to share it, run `perigee --context dev deploy` in the directory of %[1]s, and save a file of %[2]s\n", s.Owner, m.Name, s)
+		}
+		s.Owner, s.ID = "", "" // the ID would keep the owner from being deployed
+	})
 }
 
 // skipRelease removes the release command. Every save is a deploy here, and a half-written migration must not reach a
