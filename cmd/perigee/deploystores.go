@@ -28,6 +28,7 @@ func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Mani
 		return err
 	}
 	warnings := storechange.Warnings(cmd.Context(), p, &fn.Live.Manifest, next, time.Now())
+	warnings = append(warnings, storechange.LostAccess(cmd.Context(), p, &fn.Live.Manifest, next)...)
 	for _, earlier := range fn.Kept {
 		if r := fn.Rollout; r != nil && r.Stage != placement.StageAll && r.Before == earlier.ID { // it still serves
 			warnings = append(warnings, storechange.Warnings(cmd.Context(), p, &earlier.Manifest, next, time.Now())...)
@@ -38,6 +39,13 @@ func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Mani
 		return nil
 	}
 	return confirmOutage(cmd, strings.Join(slices.Compact(warnings), "\nwarning: "))
+}
+
+// warnAboutStoreUsers names the functions that use a store of one that is about to be removed.
+func warnAboutStoreUsers(cmd *cobra.Command, p *admin.Person, live *perigee.Manifest) {
+	for _, warning := range storechange.LostAccess(cmd.Context(), p, live, &perigee.Manifest{}) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", warning)
+	}
 }
 
 // checkWranglerStores compares a Worker's R2 buckets and KV namespaces with those of the deployed functions.

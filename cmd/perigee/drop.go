@@ -80,10 +80,13 @@ func (t *clusterTarget) removeWithData(cmd *cobra.Command, p *admin.Person, func
 	if err := errors.Join(err, checkCanDrop(ctx, p)); err != nil {
 		return err
 	}
-	_, _, err = p.Function(ctx, function)
+	fn, _, err := p.Function(ctx, function)
 	deployed := err == nil
 	if !deployed && (!errors.Is(err, admin.ErrNotFound) || len(s.Homes) == 0) {
 		return err
+	}
+	if deployed {
+		warnAboutStoreUsers(cmd, p, &fn.Live.Manifest)
 	}
 	warning := "removing " + function + " with --data deletes its code, its secrets and all of its stored data, and cannot be undone"
 	for _, k := range s.All() {

@@ -166,6 +166,7 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			warnAboutStoreUsers(cmd, p, &fn.Live.Manifest)
 			warning := "removing " + args[0] + " stops it from serving, and deletes its code and secrets" + storechange.Removal(&fn.Live.Manifest, time.Now())
 			if err := confirmOutage(cmd, warning); err != nil {
 				return err

@@ -115,6 +115,7 @@ const (
 	ProblemCertificateMissing  ProblemKind = "certificate_missing"  // a host's certificate could not be ordered or has expired
 	ProblemReplicaEjected      ProblemKind = "replica_ejected"      // a replica fails more often than its peers, so gateways avoid it
 	ProblemCallsRefused        ProblemKind = "calls_refused"        // the hard rules of a function and of its callees conflict
+	ProblemStoreRefused        ProblemKind = "store_refused"        // the owner of a shared store is gone, or no longer shares it
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
 	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
 	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed
@@ -206,6 +207,7 @@ var headlines = []struct {
 	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
 	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},
 	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},
+	{ProblemStoreRefused, "function %s cannot use a shared store", "%d functions cannot use shared stores"},
 	{ProblemSplitErrors, "the traffic split of %s is failing", "%d traffic splits are failing"},
 	{ProblemSplitRolledBack, "the traffic split of %s was rolled back", "%d traffic splits were rolled back"},
 }

@@ -121,7 +121,7 @@ func (s *Snapshot) deployProblems() (out []admin.Problem) {
 				fmt.Sprintf("the traffic split of %s is paused because %s", fn.Name, split.Reason)))
 		}
 	}
-	return slices.Concat(out, privateFunctionProblems(s.View), unsupportedManifestProblems(s.View), s.queueExemptionProblems())
+	return slices.Concat(out, refusedStoreProblems(s.View), privateFunctionProblems(s.View), unsupportedManifestProblems(s.View), s.queueExemptionProblems())
 }
 
 // unsupportedManifestProblems reports the running nodes that have joined, or were downgraded, after the deploy of a function that
