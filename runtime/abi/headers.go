@@ -113,7 +113,7 @@ func (a *Answer) sanitizeHeaders(h http.Header, forbidden func(string) bool) htt
 	for name, values := range h {
 		key := http.CanonicalHeaderKey(name)
 		if !Token(key) || forbidden(key) || slices.Contains(listed, key) {
-			if key != "Content-Length" {
+			if key != "Content-Length" && key != "Perigee-Receipt" { // a response from another function has both
 				a.droppedHeaders = append(a.droppedHeaders, key)
 			}
 			continue

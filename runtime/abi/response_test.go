@@ -269,3 +269,13 @@ func TestContentTypeIsSniffedOnlyIfUnset(t *testing.T) {
 		}
 	}
 }
+
+func TestReceiptOfAnotherFunctionIsDroppedWithoutAWarning(t *testing.T) {
+	a := abi.NewAnswer(httptest.NewRecorder(), "GET", limits)
+	must(t, a.Header().Add("perigee-receipt", "entry=fra"))
+	must(t, a.Header().Add("perigee-hop-entry", "fra"))
+	must(t, a.Finish())
+	if got := strings.Join(a.Dropped(), ","); got != "Perigee-Hop-Entry" {
+		t.Errorf("reported as dropped: %s", got)
+	}
+}
