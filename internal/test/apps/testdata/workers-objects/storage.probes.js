@@ -9,11 +9,6 @@ const cases = {
     const put = await storage.put({ b: 2, a: 1, c: 3 });
     return show([put, await storage.get('a'), await storage.get('x'), await storage.get(['c', 'x', 'a']), await storage.delete('a'), await storage.delete('a'), await storage.delete(['b', 'x']), await storage.list()]);
   },
-  async blob(storage) {
-    await storage.put('b', { file: new Blob(['é'], { type: 'text/x' }) });
-    const { file } = await storage.get('b');
-    return [file.type, await file.text()];
-  },
   async values(storage) {
     const values = [null, -0, NaN, 2n ** 70n, 'a\0😀\ud800', new Date(5), /a/g, new Map([[1, new Set([2])]]), Uint16Array.of(258), new RangeError('r'), { a: undefined }, new (class { x = 1; })()];
     for (const [i, value] of values.entries()) await storage.put(`${i}`, value);

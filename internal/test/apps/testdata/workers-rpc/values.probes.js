@@ -12,6 +12,11 @@ export class Thing extends DurableObject {
   other(name) { return this.env.THINGS.getByName(name); }
   /** @param {{ who(): Promise<string> }} stub */
   async ask(stub) { return await stub.who(); }
+  async storeBlob() {
+    await this.ctx.storage.put('b', { file: new Blob(['é'], { type: 'text/x' }) });
+    const { file } = await this.ctx.storage.get('b');
+    return [file.type, await file.text()];
+  }
   who() { return this.ctx.id.name; }
   /** @param {Request} request */
   async fetch(request) { return new Response(`${this.who()} ${await request.text()}`); }
@@ -33,6 +38,7 @@ export default {
     const large = await thing().same(new Blob([marked(10 * MiB)]));
     return [blob instanceof Blob, blob === again, blob.type, await blob.text(), empty.size, summary(new Uint8Array(await large.arrayBuffer()))];
   },
+  'a stored blob': () => thing().storeBlob(),
   async 'stubs of objects'() {
     const stub = await thing().other('a');
     const response = await stub.fetch('http://a.test/', { method: 'POST', body: 'text' });
