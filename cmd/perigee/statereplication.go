@@ -247,9 +247,11 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 	}
 }
 
-// canHandOver reports whether a node is a primary whose drain makes its standby take over. r may be nil.
+// canHandOver reports whether a node is a primary whose drain makes its standby take over. If the operator has
+// chosen the primary, the operator chooses its successor too. r may be nil.
 func canHandOver(r *state.Replication, id perigee.NodeID) bool {
-	return r != nil && r.Primary == id && !r.Changing && len(r.Replicas) == 2 && r.Replicas[0].Current && r.Replicas[1].Current
+	return r != nil && r.Primary == id && r.Chooser != "operator" && !r.Changing &&
+		len(r.Replicas) == 2 && r.Replicas[0].Current && r.Replicas[1].Current
 }
 
 // removalObstacle explains why a function's state needs a node, and what to do first. It returns "" if the node can go.

@@ -28,6 +28,7 @@ func TestNodeRemovalIsBlockedIfStateNeedsItsReplica(t *testing.T) {
 		"standby":             {group("a", voter("a", true), standby), "a"},
 		"standby, no primary": {group("", voter("a", false), standby), "ab"},
 		"standby is behind":   {group("a", voter("a", true), state.Replica{Node: "b"}), "a"},
+		"fixed primary":       {&state.Replication{Primary: "a", Chooser: "operator", Replicas: []state.Replica{voter("a", true), standby}}, "a"},
 		"only copy":           {group("a", voter("a", true)), "a"},
 		"earlier release":     {nil, "a"},
 	} {
