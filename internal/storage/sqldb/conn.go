@@ -309,6 +309,10 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 		return nil, unansweredError{err}
 	}
 	defer resp.Body.Close()
+	if local, ok := resp.Body.(localBody); ok {
+		local.reply.status = http.StatusOK
+		return local.reply, nil
+	}
 	if message.MayCommit && resp.ContentLength < 0 { // the response to a slow call gets its bookmark before the commit
 		defer group.NoteWrite(ctx, c.key.Function, bookmark.Unknown)
 	}

@@ -78,12 +78,12 @@ func (s *Service) watch(c *call, ses *session) {
 	}
 }
 
-func (s *Service) receiveHeartbeat(key sqlrun.Key, token string) []byte {
+func (s *Service) receiveHeartbeat(key sqlrun.Key, token string) *reply {
 	s.mu.Lock()
 	ses := s.watched[token]
 	s.mu.Unlock()
 	if ses != nil && ses.key == key {
 		ses.file.KeepAlive()
 	}
-	return encodeHead(replyHead{})
+	return &reply{}
 }

@@ -81,32 +81,33 @@ func (s *session) allowHandover() {
 func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Call) (*http.Response, error) {
 	c, r, key := callOf(gc), gc.Request, sqlrun.Key{Function: gc.Function, Database: gc.Name}
 	if !c.forwarded {
-		body, err := s.runOnPrimary(r.Context(), g, key, c)
+		answer, err := s.runOnPrimary(r.Context(), g, key, c)
 		gc.Confirmed(c.confirmation)
-		return respond(r, body, err)
+		return respond(gc, answer, err)
 	}
-	var body []byte
+	var answer *reply
 	var err error
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		body, err = s.runOnPrimary(r.Context(), g, key, c)
+		answer, err = s.runOnPrimary(r.Context(), g, key, c)
 	}()
 	slow := time.NewTimer(slowCall)
 	defer slow.Stop()
 	select {
 	case <-done:
 		gc.Confirmed(c.confirmation)
-		return respond(r, body, err)
+		return respond(gc, answer, err)
 	case <-slow.C:
 	}
 	in, out := io.Pipe()
 	go func() {
 		_, _ = out.Write([]byte{' '}) // flushes the head of the response; a failure shows in the next write
 		if <-done; err != nil {
-			body = encodeHead(replyHead{Refused: err.Error()})
+			answer = &reply{replyHead: replyHead{Refused: err.Error()}}
 		}
-		_, err := out.Write(body)
+		message, _ := answer.encode()
+		_, err := io.Copy(out, message)
 		out.CloseWithError(err)
 	}()
 	resp := group.Respond(r, http.StatusOK, http.Header{}, nil)
@@ -115,15 +116,8 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	return resp, nil
 }
 
-func respond(r *http.Request, body []byte, err error) (*http.Response, error) {
-	if err != nil {
-		return nil, err
-	}
-	return group.Respond(r, http.StatusOK, http.Header{}, body), nil
-}
-
-// runOnPrimary runs a call, waits until its answer may leave, and returns the encoded reply.
-func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) ([]byte, error) {
+// runOnPrimary runs a call, waits until its answer may leave, and returns the reply.
+func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (*reply, error) {
 	switch {
 	case c.Heartbeat != "":
 		return s.receiveHeartbeat(key, c.Heartbeat), nil
@@ -143,12 +137,12 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 	case ses == nil && (c.Close || c.Resume) && !g.Reads():
 		return nil, replica.ErrNotLeader // a node that has just started may wrongly take itself for the primary
 	case c.Close:
-		return encodeHead(replyHead{}), nil
+		return &reply{}, nil
 	case c.receiptExpired(s.cfg.Groups.Clock().Now()):
 		if ses != nil {
 			ses.close()
 		}
-		return s.encodeReply(replyHead{RolledBack: c.Resume}, &sqlrun.Outcome{Error: s.errReceiptExpired(), State: c.State}, "", true), nil
+		return s.replyOf(replyHead{RolledBack: c.Resume}, &sqlrun.Outcome{Error: s.errReceiptExpired(), State: c.State}, "", true), nil
 	case ses == nil && c.Resume && c.Repeated:
 		return s.findCommit(ctx, g, key, c)
 	case ses == nil && c.Resume:
@@ -218,7 +212,7 @@ func (s *Service) runOnPrimary(ctx context.Context, g *replica.Group, key sqlrun
 		head.RolledBack = head.RolledBack || ses.InTransaction()
 		ses.close()
 	}
-	return s.encodeReply(head, out, bookmark, true), nil
+	return s.replyOf(head, out, bookmark, true), nil
 }
 
 // fence returns the only term in which a call may commit, or 0 for any.
@@ -283,9 +277,9 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 }
 
 // transactionLost is the reply to a call whose session no longer exists.
-func (s *Service) transactionLost(c *call) []byte {
+func (s *Service) transactionLost(c *call) *reply {
 	e := sqlapi.Errorf(sqlapi.CodeAbort, sqlapi.TransactionLost, "the transaction was rolled back, because it was open for too long or the primary has changed")
-	return s.encodeReply(replyHead{RolledBack: true}, &sqlrun.Outcome{Error: e, State: c.State}, "", true)
+	return s.replyOf(replyHead{RolledBack: true}, &sqlrun.Outcome{Error: e, State: c.State}, "", true)
 }
 
 func errUnknownOutcome(cause error) *sqlapi.Error {
@@ -320,19 +314,19 @@ func runWithTimeout(ctx context.Context, ses *sqlrun.Session, c *call) *sqlrun.O
 	return ses.Run(ctx, &sqlrun.Call{Request: c.request, State: c.State, Write: c.Write, Admin: c.Admin, Fuel: c.Fuel, Snapshots: c.Snapshots})
 }
 
-func (s *Service) encodeReply(head replyHead, out *sqlrun.Outcome, bookmark string, primary bool) []byte {
+func (s *Service) replyOf(head replyHead, out *sqlrun.Outcome, bookmark string, primary bool) *reply {
 	head.State, head.Fuel, head.Computed = out.State, out.Fuel, out.Computed
 	if head.Failed = out.Error != nil; head.Failed {
 		head.Reason = out.Error.Reason
 	}
 	if head.NeedsWrite {
-		return encodeHead(head)
+		return &reply{replyHead: head}
 	}
 	resp := sqlapi.Response{
 		Results: out.Results, Error: out.Error, Transaction: head.Transaction, Snapshot: head.Snapshot, Pragmas: out.State.Pragmas,
 		Bookmark: bookmark, Size: out.Size, Primary: primary, Region: string(s.cfg.Self.Region),
 	}
-	return resp.AppendJSON(encodeHead(head))
+	return &reply{replyHead: head, body: resp.AppendJSON(make([]byte, 0, 512))}
 }
 
 // hold keeps a session for the caller's next call. The timer only covers a caller that has vanished: the file ends an idle
@@ -384,5 +378,5 @@ func (s *Service) serveReplica(db group.Copy, gc *group.Call) (*http.Response, e
 	if out.Cause != nil || out.Error != nil && out.Error.Reason != sqlapi.Limit {
 		return nil, errAskPrimary
 	}
-	return respond(gc.Request, s.encodeReply(replyHead{NeedsWrite: out.NeedsWrite, Replica: true}, out, file.Bookmark().String(), false), nil)
+	return respond(gc, s.replyOf(replyHead{NeedsWrite: out.NeedsWrite, Replica: true}, out, file.Bookmark().String(), false), nil)
 }

@@ -54,7 +54,7 @@ func (s *Service) errReceiptExpired() *sqlapi.Error {
 }
 
 // findCommit answers a repeated COMMIT whose session no longer exists.
-func (s *Service) findCommit(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) ([]byte, error) {
+func (s *Service) findCommit(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (*reply, error) {
 	file := s.cfg.Files.Open(g, key.Database, fileOptions(c))
 	file.SetReceipt(c.Receipt)
 	err := file.Begin(ctx, true)
@@ -70,5 +70,5 @@ func (s *Service) findCommit(ctx context.Context, g *replica.Group, key sqlrun.K
 		return s.transactionLost(c), nil
 	}
 	out := &sqlrun.Outcome{Results: []sqlapi.Result{{Columns: []string{}, LastRowID: c.State.LastRowID}}, State: c.State}
-	return s.encodeReply(replyHead{}, out, file.Bookmark().String(), true), nil
+	return s.replyOf(replyHead{}, out, file.Bookmark().String(), true), nil
 }

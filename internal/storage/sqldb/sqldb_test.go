@@ -97,7 +97,7 @@ func TestOnlyThePrimaryDeclaresATransactionLost(t *testing.T) {
 	for _, head := range []callHead{{Token: "a", Resume: true}, {Token: "a", Close: true}} {
 		reply, err := follower.runOnPrimary(t.Context(), g, sqlrun.Key{Function: "shop", Database: "main"}, &call{callHead: head})
 		if !errors.Is(err, replica.ErrNotLeader) {
-			t.Errorf("%+v: %s, %v", head, reply, err)
+			t.Errorf("%+v: %+v, %v", head, reply, err)
 		}
 	}
 }

@@ -173,10 +173,10 @@ func (c *Conn) verify(reading pagedb.Reading) error {
 }
 
 // verify answers a call with Verify.
-func (s *Service) verify(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) ([]byte, error) {
+func (s *Service) verify(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (*reply, error) {
 	err := s.cfg.Files.Open(g, key.Database, fileOptions(c)).ConfirmReading(ctx, *c.Verify)
 	if err != nil && !errors.Is(err, pagedb.ErrReadingLost) {
 		return nil, err
 	}
-	return encodeHead(replyHead{Settled: err == nil}), nil
+	return &reply{replyHead: replyHead{Settled: err == nil}}, nil
 }

@@ -9,6 +9,7 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -140,6 +141,34 @@ type reply struct {
 	replyHead
 	status int    // for a guest
 	body   []byte // a sqlapi.Response
+}
+
+// encode returns the message for another node, and its length. It does not copy the body, which may be large.
+func (r *reply) encode() (io.Reader, int) {
+	head := encodeHead(r.replyHead)
+	return io.MultiReader(bytes.NewReader(head), bytes.NewReader(r.body)), len(head) + len(r.body)
+}
+
+// localBody is the empty body of a response to a caller in this process, which takes the reply without decoding it.
+type localBody struct {
+	io.ReadCloser
+	reply *reply
+}
+
+// respond wraps a reply for package group.
+func respond(gc *group.Call, r *reply, err error) (*http.Response, error) {
+	if err != nil {
+		return nil, err
+	}
+	resp := group.Respond(gc.Request, http.StatusOK, http.Header{}, nil)
+	if !callOf(gc).forwarded {
+		resp.Body = localBody{http.NoBody, r}
+		return resp, nil
+	}
+	message, length := r.encode()
+	resp.Header.Set("Content-Length", strconv.Itoa(length))
+	resp.Body, resp.ContentLength = io.NopCloser(message), int64(length)
+	return resp, nil
 }
 
 // failure returns the reply to a call that did not reach SQLite.
