@@ -102,10 +102,10 @@ func TestCommonAPIsStayWithinTheirFuel(t *testing.T) {
 		{"request", `(r) => new Response(new Request(r).method)`, "GET", 345},
 		{"cf", `(r) => new Response(r.cf.country)`, "DE", 345},
 		{"log", `(r) => (console.log('served', r.method, 200), new Response('a'))`, "a", 170},
-		{"json", `() => Response.json({ a: 1 })`, `{"a":1}`, 180},
+		{"json", `() => Response.json({ a: 1 })`, `{"a":1}`, 160},
 		{"parse", `async (r) => Response.json(await r.json())`, `{"a":1}`, 320},
 		{"encode", `() => Response.json(new TextEncoder().encode('a'.repeat(1e5)).length)`, "100000", 2600},
-		{"d1", `async (_, { DB }) => Response.json(await DB.prepare('SELECT * FROM users WHERE id = ?').bind(1).first())`, `{"name":"Ann"}`, 675},
+		{"d1", `async (_, { DB }) => Response.json(await DB.prepare('SELECT * FROM users WHERE id = ?').bind(1).first())`, `{"name":"Ann"}`, 580},
 		{"kv", `async (_, { KV }) => Response.json((await KV.get('a', 'json')).results.length)`, "1", 505},
 		{"fetch", `async () => Response.json((await (await fetch('http://origin/')).json()).results.length)`, "1", 1800},
 	}
@@ -175,6 +175,7 @@ func TestShortcutsAgreeWithTheGeneralPaths(t *testing.T) {
 		for (const name of [...all.keys(), 'accep', 'x-forged', 'x-vercel-ip-city', '__proto__']) {
 			if (new Headers(request.headers).get(name) !== (all.get(name) ?? null)) wrong.push(name);
 		}
+		if (Response.json(1).clone().headers.get('content-type') !== 'application/json') wrong.push('json');
 		const copy = new Request(request);
 		copy.headers.set('cf-connecting-ip', 'changed');
 		if (copy.headers.get('cf-connecting-ip') !== 'changed' || request.headers.get('cf-connecting-ip') !== '192.0.2.1') wrong.push('copy');

@@ -52,3 +52,39 @@ func TestCallsOfD1FreeTheirPlacesHoweverTheyEnd(t *testing.T) {
 		}
 	}
 }
+
+func TestReadsAndWritesOfD1KeepTheirOrder(t *testing.T) {
+	t.Parallel()
+	spec := productionSpec(t, `export default async (request, { DB, KV }) => {
+		const calls = ['SELECT @1', 'UPDATE @2', 'SELECT @3'].map((sql) => DB.prepare(sql).first());
+		await KV.get('delay');
+		await KV.get('release');
+		return Response.json(await Promise.all(calls));
+	}`)
+	released, answered := make(chan struct{}), make(chan byte, 3)
+	spec.Outbound = roundTripperFunc(func(req *http.Request) (*http.Response, error) {
+		if strings.Contains(req.URL.String(), "release") {
+			close(released)
+		}
+		if req.Method == http.MethodPost {
+			body, _ := io.ReadAll(req.Body)
+			_, number, _ := strings.Cut(string(body), "@")
+			if number[0] == '1' {
+				<-released
+			}
+			answered <- number[0]
+		}
+		return serveFakeStores(req)
+	})
+	r := open(t, runtime.Config{Dir: enginetest.CodeDir(t)})
+	if err := r.Load(t.Context(), "js", spec); err != nil {
+		t.Fatal(err)
+	}
+	w, _, err := invoke(t, r, "js", get("/"))
+	if err != nil || len(answered) != 3 || w.Header().Get("Content-Type") != "application/json" {
+		t.Fatalf("got %v and %q after %d calls, %v", w.Header(), w.Body, len(answered), err)
+	}
+	if order := string([]byte{<-answered, <-answered, <-answered}); order != "123" {
+		t.Errorf("the calls were answered in the order %s", order)
+	}
+}

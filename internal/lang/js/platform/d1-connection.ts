@@ -79,6 +79,22 @@ export class Connection {
     return config.sessionTransactions && instance.event ? new NamedConnection(this.#url, `d1-session-${++lastSession}`, currentEvent()) : undefined;
   }
 
+  /**
+   * Is send for the commonest call: a read outside a session, in an instance with one event, with no write to wait for. It returns
+   * undefined for any other. The caller passes the result to endRead when it has settled.
+   */
+  beginRead(statements: Statement[], objects: boolean): Promise<string> | undefined {
+    const queue = this.#queue;
+    if (statements.length !== 1 || eventScopes.several || !instance.event || queue.lastWrite || !isPlainRead(statements[0].sql)) return undefined;
+    const read = transport.callService(this.#url, JSON.stringify({ statements, d1: true, atomic: true, objects }));
+    queue.reads.add(read);
+    return read;
+  }
+
+  endRead(read: Promise<string>): void {
+    this.#queue.reads.delete(read);
+  }
+
   /** body is called when it is the call's turn. */
   send(session: NamedConnection | undefined, statements: Statement[], body: () => object, done: (answer: Answer) => void): Promise<Answer> {
     if (!instance.event) {
@@ -216,23 +232,23 @@ export class NamedConnection {
 
 /** Runs calls in the order in which they were added. Consecutive reads overlap. */
 class Queue {
-  #lastWrite: Promise<unknown> | undefined;
+  lastWrite: Promise<unknown> | undefined;
   /** The unfinished reads that were added after the last write. */
-  readonly #reads = new Set<Promise<unknown>>();
+  readonly reads = new Set<Promise<unknown>>();
 
   add<T>(isRead: boolean, run: () => Promise<T>, overtakes = false): Promise<T> {
-    const earlier = isRead || this.#reads.size === 0 ? [] : [...this.#reads];
-    if (this.#lastWrite && !overtakes) earlier.push(this.#lastWrite);
+    const earlier = isRead || this.reads.size === 0 ? [] : [...this.reads];
+    if (this.lastWrite && !overtakes) earlier.push(this.lastWrite);
     const call = earlier.length > 0 ? runAfter(earlier, run) : run();
     if (isRead) {
-      this.#reads.add(call);
+      this.reads.add(call);
     } else {
-      this.#reads.clear();
-      this.#lastWrite = call;
+      this.reads.clear();
+      this.lastWrite = call;
     }
     const forget = (): void => {
-      this.#reads.delete(call);
-      if (this.#lastWrite === call) this.#lastWrite = undefined;
+      this.reads.delete(call);
+      if (this.lastWrite === call) this.lastWrite = undefined;
     };
     call.then(forget, forget);
     return call;

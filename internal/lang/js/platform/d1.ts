@@ -1,7 +1,7 @@
 // D1 on a replicated database. docs/reference/sql-api.md describes the requests. The host converts values and builds the rows, so a
 // result costs one JSON.parse. The texts of errors are those of workerd, because libraries match them.
 import { preparations } from '../runtime/rehearsal.ts';
-import { currentCaller, namingCaller, withCaller } from '../web/stack-trace.ts';
+import { currentCaller, namingCaller, withCaller, type Caller } from '../web/stack-trace.ts';
 import { toBase64 } from './bytes.ts';
 import { bind } from './config.ts';
 import { Connection, d1Error, type Answer, type Failure, type NamedConnection, type Parameter, type Result, type Statement } from './d1-connection.ts';
@@ -29,7 +29,8 @@ class D1DatabaseSession {
   }
 
   async batch(statements: D1PreparedStatement[]): Promise<Perigee.D1Result[]> {
-    return await this._query(statements.map((s) => ({ sql: s.statement, params: s.params })), true, (answer) => answer.results.map((result) => toD1Result(result, answer)));
+    const list = statements.map((s) => ({ sql: s.statement, params: s.params }));
+    return await this._query(list, true, currentCaller(), (answer) => answer.results.map((result) => toD1Result(result, answer)));
   }
 
   exec(script: string): Promise<Perigee.D1ExecResult> {
@@ -59,14 +60,17 @@ class D1DatabaseSession {
     return this.#position === undefined || this.#position === firstPrimary || this.#position === firstUnconstrained ? null : this.#position;
   }
 
-  async _query<T>(statements: Statement[], objects: boolean, convert: (answer: Answer) => T): Promise<T> {
-    const caller = currentCaller();
+  async _query<T>(statements: Statement[], objects: boolean, caller: Caller, convert: (answer: Answer) => T): Promise<T> {
+    let read: Promise<string> | undefined;
     try {
-      const answer = await this._send(statements, objects);
+      if (this.#position === undefined) read = this.#connection.beginRead(statements, objects);
+      const answer: Answer = read ? JSON.parse(await read) : await this._send(statements, objects);
       if (answer.error) throw d1Error('D1_ERROR', describe(answer.error));
       return convert(answer);
     } catch (error) {
       throw withCaller(error, caller);
+    } finally {
+      if (read) this.#connection.endRead(read);
     }
   }
 
@@ -97,7 +101,7 @@ class D1Database {
   }
 
   prepare(sql: string): D1PreparedStatement {
-    return this.#primary.prepare(sql);
+    return newStatement(this.#primary, sql, []);
   }
 
   batch(statements: D1PreparedStatement[]): Promise<Perigee.D1Result[]> {
@@ -128,7 +132,7 @@ class D1PreparedStatement {
   }
 
   first(column?: string): Promise<unknown> {
-    return this.dbSession._query([{ sql: this.statement, params: this.params }], true, (answer) => {
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], true, currentCaller(), (answer) => {
       const row = answer.results[0].rows[0] as Row | undefined;
       if (row === undefined) return null;
       if (column === undefined) return row;
@@ -142,11 +146,11 @@ class D1PreparedStatement {
   }
 
   all(): Promise<Perigee.D1Result> {
-    return this.dbSession._query([{ sql: this.statement, params: this.params }], true, (answer) => toD1Result(answer.results[0], answer));
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], true, currentCaller(), (answer) => toD1Result(answer.results[0], answer));
   }
 
   raw(options?: { columnNames?: boolean }): Promise<unknown[]> {
-    return this.dbSession._query([{ sql: this.statement, params: this.params }], false, (answer) => {
+    return this.dbSession._query([{ sql: this.statement, params: this.params }], false, currentCaller(), (answer) => {
       const { columns, rows } = answer.results[0];
       if (options?.columnNames) rows.unshift(columns);
       return rows;

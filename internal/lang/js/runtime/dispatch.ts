@@ -168,8 +168,11 @@ function sendLater(result: unknown, to: Responder): Promise<Response> {
   return untraced(() => Promise.resolve(result).then(settled, failed));
 }
 
+/** No Responder changes the headers that it is given. */
+const jsonHeaders = new HeaderList([['content-type', 'application/json']]);
+
 function send(result: unknown, to: Responder): Response | Promise<Response> {
-  const { status, headers, content, webSocket } = (result as WebResponse | null)?.[state] ?? convert(result)[state];
+  const { status, headers, content, webSocket, isJSON } = (result as WebResponse | null)?.[state] ?? convert(result)[state];
   if (!status) throw new TypeError('the handler returned Response.error() or a value that is not a Response');
   if (webSocket) {
     if (!to.upgrade || !residency.connectorFor) throw new TypeError('the response has a WebSocket, but the request did not ask for one: check its Upgrade header first');
@@ -181,7 +184,7 @@ function send(result: unknown, to: Responder): Response | Promise<Response> {
   if (headers && payload && typeof payload === 'string' && headers[state].values.get('content-encoding') !== 'identity') {
     headers[state].values.delete('content-encoding');
   }
-  return to.respond(status, headers?.[state], payload);
+  return to.respond(status, headers ? headers[state] : isJSON ? jsonHeaders : undefined, payload);
 }
 
 /** Accepts the imitations of Response that server adapters and fetch polyfills make. */

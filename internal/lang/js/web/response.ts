@@ -16,9 +16,10 @@ interface Init {
 export interface ResponseState {
   status: number;
   statusText: string;
-  /** Undefined stands for the headers of a plain text response, which are created when they are first used. */
+  /** Undefined stands for the headers of a plain text or JSON response, which are created when they are first used. */
   headers: Headers | undefined;
   content: Content | null;
+  isJSON?: boolean;
   type?: ResponseType;
   url?: string;
   redirected?: boolean;
@@ -43,7 +44,7 @@ export class Response extends Body {
   static json(value: unknown, init: Init | null = null): Response {
     const text = JSON.stringify(value);
     if (text === undefined) throw new TypeError('the value cannot be serialized as JSON');
-    if (init === null) return fromState({ status: 200, statusText: '', headers: headersWithType('application/json'), content: new Content(text) });
+    if (init === null) return fromState({ status: 200, statusText: '', headers: undefined, content: new Content(text), isJSON: true });
     return fromState(initialize(text, init, 'application/json'));
   }
 
@@ -69,7 +70,7 @@ export class Response extends Body {
   }
 
   get headers(): Headers {
-    return (this[state].headers ??= headersWithType(textType));
+    return (this[state].headers ??= headersWithType(this[state].isJSON ? 'application/json' : textType));
   }
 
   get type(): ResponseType {
