@@ -1,6 +1,7 @@
 package apps
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -8,6 +9,7 @@ import (
 	"os"
 	"os/exec"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"syscall"
@@ -64,6 +66,11 @@ func startServer(t *testing.T, addr string, cmd *exec.Cmd) *server {
 	p, err := launch.Start(cmd)
 	check(t, err)
 	s := &server{log: log.Name(), stop: sync.OnceFunc(func() {
+		select {
+		case <-p.Exited():
+			t.Logf("%v ended early with %v:\n%s", cmd.Args, cmd.ProcessState, lastWords(readFile(t, log.Name())))
+		default:
+		}
 		_ = syscall.Kill(-cmd.Process.Pid, syscall.SIGTERM)
 		select {
 		case <-p.Exited():
@@ -105,3 +112,8 @@ func freeAddrs(t *testing.T, n int) (addrs []string) {
 
 // tail shortens the output of a program for a test log.
 func tail(text string) string { return text[max(0, len(text)-4000):] }
+
+var crashReport = regexp.MustCompile(`(?m)^(panic|fatal error|runtime|SIG[A-Z]+):.*(\n.*){0,80}`)
+
+// lastWords returns the start of a Go program's crash report, or else the end of its output.
+func lastWords(output string) string { return cmp.Or(crashReport.FindString(output), tail(output)) }
