@@ -7,7 +7,6 @@ import (
 	"compress/zlib"
 	"errors"
 	"io"
-	"iter"
 	"math"
 	"slices"
 
@@ -55,7 +54,7 @@ func codecDecompress(c *Call) (any, error) {
 	if err := d.reserveMemory(decoderMemoryBytes); err != nil {
 		return nil, err
 	}
-	d.resumeDecoder, d.stopDecoder = iter.Pull(func(yield func([]byte) bool) {
+	d.resumeDecoder, d.stopDecoder = pull(func(yield func([]byte) bool) {
 		d.yieldOutput = yield
 		d.err, d.done = toZlibError(d.decode(bufio.NewReader(d))), true
 	})

@@ -5,7 +5,6 @@ import (
 	"crypto/tls"
 	"errors"
 	"io"
-	"iter"
 	"net"
 	"time"
 )
@@ -58,7 +57,7 @@ func tlsOpen(c *Call) (any, error) {
 		return nil, err
 	}
 	t.conn = tls.Client(&t.transport, config)
-	t.resumeReceiveLoop, t.stopReceiveLoop = iter.Pull(t.receiveLoop)
+	t.resumeReceiveLoop, t.stopReceiveLoop = pull(t.receiveLoop)
 	t.resumeReceiveLoop()
 	return c.session.addResource(t)
 }
