@@ -167,7 +167,7 @@ def patch_anyio(module: Any) -> None:
                 self.items.append(item)
                 scheduler.pending.append(scheduler.Job(self, self.run))
 
-        def get(self) -> object:
+        def get(self, timeout: float | None = None) -> object:
             return self.items.pop(0) if self.items else None
 
         def task_done(self) -> None:
