@@ -10,8 +10,8 @@ type coroutine[V any] struct {
 	done     bool
 }
 
-// pull is like iter.Pull, which ends the process if its caller locks or unlocks its thread between two calls. The runtime does
-// that to a guest's goroutine, in order to measure its CPU time.
+// pull is like iter.Pull, but its caller may lock or unlock its thread between two calls, which is fatal with iter.Pull.
+// The CPU limit locks a guest's goroutine in the middle of a request.
 func pull[V any](seq iter.Seq[V]) (next func() (V, bool), stop func()) {
 	c := &coroutine[V]{resume: make(chan bool), values: make(chan V)}
 	go c.run(seq)
