@@ -66,16 +66,27 @@ func (p *pool) invoke(ctx context.Context, w http.ResponseWriter, r *http.Reques
 	default:
 		err = x.proxy(r)
 	}
-	if err != nil && ctx.Err() != nil {
-		err = context.Cause(ctx)
-		if errors.Is(err, context.DeadlineExceeded) {
-			err = &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the container did not respond within limits.timeout"}
-		}
-	}
+	err = rootCause(ctx, err)
 	if _, failed := errors.AsType[*runtime.GuestError](err); failed {
 		x.meter()
 	}
 	return x.usage(), err
+}
+
+// rootCause attributes the error of a canceled request to the cancellation. The exception is the timeout of a Lambda handler,
+// which runs on after its client has left.
+func rootCause(ctx context.Context, err error) error {
+	if err == nil || ctx.Err() == nil {
+		return err
+	}
+	cause := context.Cause(ctx)
+	if errors.Is(cause, context.DeadlineExceeded) {
+		return &runtime.GuestError{Kind: runtime.GuestDeadline, Detail: "the container did not respond within limits.timeout"}
+	}
+	if guest, ok := errors.AsType[*runtime.GuestError](err); ok && guest.Kind == runtime.GuestDeadline {
+		return err
+	}
+	return cause
 }
 
 func (p *pool) requestLimit() int {
