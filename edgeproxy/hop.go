@@ -33,6 +33,12 @@ type hopResponder interface {
 // minRemainingTimeToStart is the minimum remaining time for which starting a guest is worthwhile.
 const minRemainingTimeToStart = 2 * time.Millisecond
 
+// timeoutLead returns how long before the gateway a worker times out. If both expired together, the gateway's cancellation could
+// come first. That looks like a client that has left, so the timeout would be missing from the function's logs.
+func timeoutLead(timeout time.Duration) time.Duration {
+	return min(timeout/20, 50*time.Millisecond)
+}
+
 // HopHandler serves requests that other nodes send here. Its response writers must have the methods
 // Accept, Refuse and SetLoad of package peerlink's Responder.
 func (p *Proxy) HopHandler() http.Handler { return http.HandlerFunc(p.serveHop) }
@@ -140,13 +146,14 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 	w := &hopResponseWriter{w: hw, startedAt: time.Now(), currentLoad: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, isLastCandidateNode: m.isLastCandidateNode, tunnels: &p.tunnels}
 	switch {
 	case m.upgradeProtocol != "":
-		ctx, w.stopHandshakeTimer, w.tunnel.cancel = withHandshakeTimeout(ctx, cmp.Or(m.timeout, defaultUpgradeTimeout))
+		ctx, w.stopHandshakeTimer, w.tunnel.cancel = withHandshakeTimeout(ctx, cmp.Or(m.timeout-timeoutLead(m.timeout), defaultUpgradeTimeout))
 		defer w.tunnel.cancel(nil)
 		defer p.tunnels.remove(&w.tunnel)
 	case m.timeout > 0:
 		var cancel func()
 		w.idleCtx, cancel = withIdleTimeout(ctx, m.timeout, max(m.timeout, time.Duration(fn.Live.Manifest.Limits.Timeout)))
 		defer cancel()
+		w.idleCtx.expireEarly(timeoutLead(m.timeout))
 		ctx = w.idleCtx
 		if r.Body != nil && r.Body != http.NoBody {
 			r.Body = activityTrackingBody{r.Body, w.idleCtx}
@@ -316,6 +323,7 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 	}
 	a.Accept()
 	a.wroteHeader = true
+	a.idleCtx.expireOnTime() // the gateway would blame this node for a response that breaks off early
 	h := a.w.Header()
 	lifetime, replay, replayRule := h[cache.TargetedField], h[headerReplay], h[headerReplayCache]
 	dropInternalHeaders(h)

@@ -12,6 +12,7 @@ import (
 	"regexp"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -308,4 +309,41 @@ func TestHopHeadersAreDocumented(t *testing.T) {
 		}
 	}
 	equal(t, "there are some", len(fields) > 20, true)
+}
+
+func TestWorkerTimesOutBeforeGateway(t *testing.T) {
+	for name, c := range map[string]struct {
+		timeout, want time.Duration
+		body, upgrade string
+		responds      bool
+	}{
+		"long":            {timeout: 10 * time.Second, want: 9950 * time.Millisecond},
+		"short":           {timeout: 100 * time.Millisecond, want: 95 * time.Millisecond},
+		"after an upload": {timeout: 10 * time.Second, want: 9950 * time.Millisecond, body: "x"},
+		"in the response": {timeout: 10 * time.Second, want: 10 * time.Second, responds: true},
+		"handshake":       {timeout: 10 * time.Second, want: 9950 * time.Millisecond, upgrade: protocolWebSocket},
+	} {
+		w, local := newWorld("fra-1", "wdc-1"), newLocal(nil)
+		w.change(func(m *perigee.Manifest) { m.Limits.Timeout = perigee.Duration(c.timeout) })
+		local.handler = func(ctx context.Context, w http.ResponseWriter, r *http.Request) (Result, error) {
+			_, _ = io.Copy(io.Discard, r.Body)
+			if c.responds {
+				w.WriteHeader(http.StatusOK)
+			}
+			<-ctx.Done()
+			return Result{}, context.Cause(ctx)
+		}
+		p := newProxy(t, w, "fra-1", local, newHops())
+		synctest.Test(t, func(t *testing.T) {
+			r, began := hopRequest(), time.Now()
+			r.Body = io.NopCloser(strings.NewReader(c.body))
+			r.Header.Set(headerHopTimeout, fmt.Sprint(c.timeout.Milliseconds()))
+			if c.upgrade != "" {
+				r.Header.Set(headerHopUpgrade, c.upgrade)
+			}
+			rec, _ := sendHop(p, r)
+			equal(t, name+": fault", rec.Header().Get(headerHopFault) == string(FaultDeadline), !c.responds)
+			equal(t, name+": time", time.Since(began), c.want)
+		})
+	}
 }

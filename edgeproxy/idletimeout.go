@@ -15,6 +15,7 @@ type idleContext struct {
 	timeout       time.Duration
 	startedAt     time.Time
 	deadlineNanos atomic.Int64 // the deadline, in nanoseconds after startedAt
+	leadNanos     atomic.Int64 // how long before that deadline the context expires
 	timer         *time.Timer
 	cancel        context.CancelCauseFunc
 	excused       func() bool // reports whether the request may go on after its deadline; nil unless it is patient
@@ -71,8 +72,21 @@ func (s *idleContext) markWaiting() {
 	}
 }
 
+// expireEarly brings this deadline and all later ones forward.
+func (s *idleContext) expireEarly(lead time.Duration) {
+	s.leadNanos.Store(int64(lead))
+	s.timer.Reset(time.Until(s.deadline()))
+}
+
+// expireOnTime undoes expireEarly. It may be called on a nil receiver.
+func (s *idleContext) expireOnTime() {
+	if s != nil {
+		s.leadNanos.Store(0)
+	}
+}
+
 func (s *idleContext) deadline() time.Time {
-	return s.startedAt.Add(time.Duration(s.deadlineNanos.Load()))
+	return s.startedAt.Add(time.Duration(s.deadlineNanos.Load() - s.leadNanos.Load()))
 }
 
 // Deadline returns the time at which the context expires if there is no further activity. A patient request has none.

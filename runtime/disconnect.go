@@ -64,7 +64,7 @@ func isDeadline(err error) bool {
 }
 
 // deadlineIsNear reports whether a canceled request has all but timed out. A gateway cancels a hop at its own deadline,
-// which is a moment before the worker's, and that must not grant a hung handler a second timeout.
+// which may still precede the worker's, and that must not grant a hung handler a second timeout.
 func (l *backgroundWork) deadlineIsNear() bool {
 	deadline, ok := l.request.Deadline()
 	return ok && !l.delivered.Load() && time.Until(deadline) < min(l.timeout/20, 500*time.Millisecond)
