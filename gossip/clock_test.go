@@ -181,6 +181,12 @@ func TestFirstWriteAfterStartWaitsForClockCheckAgainstPeer(t *testing.T) {
 		if took := time.Since(began); took > 2*clockSampleTimeout {
 			t.Errorf("with a peer that does not answer it took %s", took)
 		}
+		alone.mu.Lock()
+		uptime := time.Since(alone.core.startedAt)
+		alone.mu.Unlock()
+		if uptime < clockSampleTimeout {
+			t.Errorf("without a peer's clock, it was taken %s after the start", uptime)
+		}
 		stopAll(t, alone)
 	})
 }
