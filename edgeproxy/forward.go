@@ -229,6 +229,9 @@ func (v *requestState) prepareReceipt(c *placement.Candidate) {
 }
 
 // resetReceipt clears the values that prepareReceipt set, for an attempt that did not start the guest.
+// See serveClient for why it is not inlined.
+//
+//go:noinline
 func (v *requestState) resetReceipt() {
 	v.timing = serverTiming{}
 	v.receipt = Receipt{Entry: v.receipt.Entry, Reason: ReasonRefused, ID: v.receipt.ID}

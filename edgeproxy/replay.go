@@ -51,6 +51,17 @@ func (v *requestState) tryWithReplays(ctx context.Context, d *routingDecision) (
 	default:
 		err = v.tryCandidates(ctx)
 	}
+	if err != errReplay {
+		return err
+	}
+	return v.followReplays(ctx, mayRemember)
+}
+
+// followReplays runs a request again for as long as the function asks for a replay. See serveClient for why it is not inlined.
+//
+//go:noinline
+func (v *requestState) followReplays(ctx context.Context, mayRemember bool) error {
+	err := errReplay
 	for replays := 0; err == errReplay; replays++ {
 		target, ruleText := strings.Join(v.response.Header()[headerReplay], ", "), strings.Join(v.response.Header()[headerReplayCache], ", ")
 		// Only the decision of a first run says where requests belong that arrive at this gateway.

@@ -94,7 +94,24 @@ func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.serveClient(w, r, p.cfg.RedirectHTTP, nil)
 }
 
+// serveClient serves one request.
+//
+// The frames from here to Local.Invoke stay on the stack for the life of a WebSocket, and Go halves a stack only while less than
+// a quarter of it is in use. A few bytes too many thus cost 16 KiB for each idle socket. Steps with large temporaries belong in
+// functions that are not inlined and that are off the stack during the wait.
 func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) *requestState {
+	v, client := p.newRequestState(w, r, toTLS, target)
+	p.metrics.inFlight.Inc()
+	defer v.cleanUpAndLog()
+	v.handle(w, client)
+	v.discardUnreadBody(w)
+	return v
+}
+
+// newRequestState returns the state of a new request and the address of its client.
+//
+//go:noinline
+func (p *Proxy) newRequestState(w http.ResponseWriter, r *http.Request, toTLS bool, target *Target) (*requestState, netip.Addr) {
 	r, up := parseWebSocketUpgrade(w, r)
 	v := &requestState{proxy: p, startedAt: time.Now(), clientRequest: r, upgrade: up, receiptLevel: p.cfg.Receipt, view: p.cfg.View(), redirectToHTTPS: toTLS, targetFunction: target}
 	session := conn.SessionOf(r.Context())
@@ -140,11 +157,7 @@ func (p *Proxy) serveClient(w http.ResponseWriter, r *http.Request, toTLS bool, 
 		up.frameBudget = v.clientSession.BudgetOf(r)
 		v.response.upgrade, v.response.tunnels = up, &p.tunnels
 	}
-	p.metrics.inFlight.Inc()
-	defer v.cleanUpAndLog()
-	v.handle(w, client.IP)
-	v.discardUnreadBody(w)
-	return v
+	return v, client.IP
 }
 
 // handle dispatches the request or responds with an error.
@@ -383,6 +396,32 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 		v.writeError(pr)
 		return
 	}
+	ctx = v.prepareOutRequest(ctx, w, query)
+	for again := true; again; again = v.split != nil && v.fallBackToLive() {
+		switch d := v.decide(firstStep); d.step {
+		case stepSignedURL:
+			v.err = v.tryCandidates(ctx)
+		case stepPublicFile:
+			v.servePublicFile(d.file)
+			v.err = nil
+		case stepCache:
+			v.err = v.serveWithCache(ctx)
+		default:
+			v.err = v.forwardAs(ctx, &d)
+		}
+	}
+	if v.err == nil {
+		v.finishResponse()
+		return
+	}
+	v.reportFailure()
+}
+
+// prepareOutRequest sets outRequest and returns its context.
+//
+//go:noinline
+func (v *requestState) prepareOutRequest(ctx context.Context, w http.ResponseWriter, query string) context.Context {
+	r := v.clientRequest
 	header := forwardableHeaders(r.Header)
 	ctx = v.takeBookmarkCookies(ctx, header)
 	if v.outRequestStorage = *r; ctx != r.Context() {
@@ -409,23 +448,13 @@ func (v *requestState) runFunction(w http.ResponseWriter) {
 			v.response.w, v.body.beforeFirstRead = e, e.sendContinue
 		}
 	}
-	for again := true; again; again = v.split != nil && v.fallBackToLive() {
-		switch d := v.decide(firstStep); d.step {
-		case stepSignedURL:
-			v.err = v.tryCandidates(ctx)
-		case stepPublicFile:
-			v.servePublicFile(d.file)
-			v.err = nil
-		case stepCache:
-			v.err = v.serveWithCache(ctx)
-		default:
-			v.err = v.forwardAs(ctx, &d)
-		}
-	}
-	if v.err == nil {
-		v.finishResponse()
-		return
-	}
+	return ctx
+}
+
+// reportFailure responds with v.err, or aborts a response that has begun.
+//
+//go:noinline
+func (v *requestState) reportFailure() {
 	if v.response.headerWritten() {
 		v.abortResponse()
 	}
