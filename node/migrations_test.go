@@ -2,6 +2,7 @@ package node_test
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -48,5 +49,37 @@ func TestDeployAppliesPendingMigrationsAndRollbackNone(t *testing.T) {
 	}
 	if _, err := f.Operator().Rollback(t.Context(), "shop", admin.DeployOptions{}); err != nil {
 		t.Errorf("rollback: %v", err)
+	}
+}
+
+func TestDeployWithMigrationsMovesFunctionToExcludedNodes(t *testing.T) {
+	t.Parallel()
+	f := cluster(t, "fra", "ams")
+	files := map[string][]byte{"main/1.sql": []byte("CREATE TABLE t(n)")}
+	pinned := func(region, storedAs string) function {
+		fn := pack(t, "shop", nil, perigee.Policy{Pin: []string{region}})
+		fn.SQL = map[string]perigee.Database{"main": {Migrations: "migrations", StoredAs: storedAs}}
+		var err error
+		if fn.Archive, err = fn.WithMigrations(files); err != nil {
+			t.Fatal(err)
+		}
+		return fn
+	}
+	first, moved, otherDatabase := pinned("fra", ""), pinned("ams", ""), pinned("ams", "other")
+	files["main/2.sql"] = []byte("INSERT INTO t VALUES (1)")
+	changed := pinned("ams", "")
+
+	deploy(t, f, first)
+	for _, fn := range []function{changed, otherDatabase} {
+		if _, _, err := deployAs(t.Context(), f.Operator(), fn); !strings.Contains(fmt.Sprint(err), "`perigee placement set shop`") {
+			t.Fatalf("move with pending migrations: %v", err)
+		}
+	}
+	deploy(t, f, moved)
+	_, events, err := deployAs(t.Context(), f.Operator(), changed)
+	if err != nil || !slices.ContainsFunc(events, func(e admin.DeployEvent) bool {
+		return strings.HasPrefix(string(e.Data), "migrated the database main: 2.sql")
+	}) {
+		t.Fatalf("migration after the move: %v, %v", events, err)
 	}
 }

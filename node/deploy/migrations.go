@@ -43,6 +43,14 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		if errors.Is(err, fs.ErrNotExist) || m.SQL[name].Function != "" {
 			continue
 		}
+		v := d.gossip.View()
+		if rule, ok := group.MayHandle(v, fn.Name, d.selfClaims); !ok && err == nil { // the current rules hold until the deploy is recorded
+			if hasSameMigrations(v.Desired.Functions[fn.Name], fn.Live, name) {
+				continue
+			}
+			return report, fmt.Errorf("migrate the database %s: the current placement excludes %s (%s): first move the function with "+
+				"`perigee placement set %s` and --file perigee.toml or flags like --pin, then deploy with --placement manifest", name, d.self, rule, fn.Name)
+		}
 		var done sqlapi.MigrationReport
 		if err == nil {
 			err = d.assignStatePrimary(ctx, fn, d.self)
@@ -63,6 +71,17 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 		}
 	}
 	return report, nil
+}
+
+// hasSameMigrations reports whether the deploy of the live revision has applied next's migrations to the same database. It
+// compares whole bundles, because a node that the current rules exclude may not fetch the live one. live may be nil.
+func hasSameMigrations(live *perigee.Function, next *perigee.Revision, database string) bool {
+	if live == nil || live.Live.Bundle != next.Bundle {
+		return false
+	}
+	was, declared := live.Live.Manifest.SQL[database]
+	is := next.Manifest.SQL[database]
+	return declared && was.Function == is.Function && was.StoredAs == is.StoredAs && was.MigrationsTable == is.MigrationsTable
 }
 
 // keepUndoPoints makes it possible to undo what a release command does to the function's databases.
