@@ -2,8 +2,11 @@ package main
 
 import (
 	"cmp"
+	"context"
 	"fmt"
+	"io"
 	"math"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -13,6 +16,8 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/placement"
 )
 
 func newRegion(t *clusterTarget) *cobra.Command {
@@ -53,7 +58,9 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "add REGION --at LAT,LON", Short: "Add or replace a region",
 		Long: "Perigee uses a region's coordinates to estimate latency until it has measurements. Groups let a\n" +
-			"manifest refer to several regions by one name.",
+			"manifest refer to several regions by one name.\n\n" +
+			"A replaced region keeps only the groups that --group lists. The command warns if the hard rules of a\n" +
+			"function then exclude the region's nodes.",
 		Example: "  perigee region add hel --at 60.17,24.94 --city Helsinki --country FI --group eu,eu27",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			info := perigee.RegionInfo{Code: perigee.Region(args[0]), City: city, Country: country, Groups: groups}
@@ -73,6 +80,9 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if err := warnOfExcludedFunctions(cmd.Context(), cmd.ErrOrStderr(), p, info); err != nil {
+				return fmt.Errorf("check the hard rules that depend on region %s: %w", info.Code, err)
+			}
 			ack, err := p.AddRegion(cmd.Context(), info)
 			if err != nil {
 				return err
@@ -86,6 +96,47 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 	f.StringVar(&country, "country", "", "ISO 3166-1 alpha-2 country `CODE`")
 	f.StringSliceVar(&groups, "group", nil, "add the region to this `GROUP`, such as eu")
 	return c
+}
+
+// warnOfExcludedFunctions names the functions that must leave a region's nodes when next replaces the region.
+func warnOfExcludedFunctions(ctx context.Context, w io.Writer, p *admin.Person, next perigee.RegionInfo) error {
+	all, err := p.Regions(ctx)
+	if err != nil {
+		return err
+	}
+	nodes, err := p.Nodes(ctx)
+	if err != nil {
+		return err
+	}
+	functions, err := p.BriefFunctions(ctx)
+	if err != nil {
+		return err
+	}
+	regions := perigee.NewRegions(all)
+	if names := newlyExcludedFunctions(functions, nodes, regions, regions.With(next)); len(names) > 0 {
+		fmt.Fprintf(w, "warning: the hard rules of %s exclude nodes in %s after this change, so those nodes stop serving them and delete their replicas: "+
+			"to restore the region's groups, run the command again with --group=%s\n", strings.Join(names, ", "), next.Code, strings.Join(regions.Groups(next.Code), ","))
+	}
+	return nil
+}
+
+// newlyExcludedFunctions lists the functions whose hard rules allow a node before a change of regions, but not after it.
+func newlyExcludedFunctions(functions []admin.FunctionStatus, nodes []admin.NodeStatus, before, after *perigee.Regions) (names []string) {
+	for _, fn := range functions {
+		allowed := placement.Allowed
+		if fn.Live.Manifest.RunsAtPrimary() { // caller rules restrict its replicas too
+			allowed = placement.AllowedForAllCallers
+		}
+		isNewlyExcluded := func(n admin.NodeStatus) bool {
+			_, was := allowed(fn.Policy(), n.NodeClaims, before)
+			_, is := allowed(fn.Policy(), n.NodeClaims, after)
+			return was && !is
+		}
+		if slices.ContainsFunc(nodes, isNewlyExcluded) {
+			names = append(names, fn.Name)
+		}
+	}
+	return names
 }
 
 // firstRegionFlags define the region of a cluster's first node, if it is not built in.
