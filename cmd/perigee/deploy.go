@@ -120,6 +120,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 			return err
 		}
 	}
+	printSharedHosts(ctx, stderr, p, m)
 	if err := confirmStoreChanges(cmd, p, m); err != nil {
 		return err
 	}

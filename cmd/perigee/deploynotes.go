@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -114,4 +115,46 @@ func (c manifestChange) uncountedLoop(from callStep, seen map[callStep]bool) []s
 		}
 	}
 	return nil
+}
+
+// printSharedHosts names the other functions on the hosts that a deploy adds. A restricted key can claim a path on a host
+// that nobody serves yet, and that route keeps serving.
+func printSharedHosts(ctx context.Context, w io.Writer, p *admin.Person, next *perigee.Manifest) {
+	functions, errFunctions := p.BriefFunctions(ctx)
+	status, errStatus := p.Status(ctx)
+	if err := cmp.Or(errFunctions, errStatus); err != nil {
+		fmt.Fprintf(w, "warning: cannot check for other functions on the hosts of %s: %v\n", next.Name, err)
+		return
+	}
+	for _, note := range sharedHostNotes(next, functions, status.Domain) {
+		fmt.Fprintf(w, "note: %s\n", note)
+	}
+}
+
+func sharedHostNotes(next *perigee.Manifest, functions []admin.FunctionStatus, domain string) (notes []string) {
+	if next.Private {
+		return nil
+	}
+	added := map[string]bool{}
+	for _, r := range next.FullRoutes(domain) {
+		added[r.Host] = true
+	}
+	if i := slices.IndexFunc(functions, func(fn admin.FunctionStatus) bool { return fn.Name == next.Name }); i >= 0 {
+		for _, r := range functions[i].Routes(domain) {
+			delete(added, r.Host)
+		}
+	}
+	for _, fn := range functions {
+		var routes []string
+		for _, r := range fn.Routes(domain) {
+			if added[r.Host] {
+				routes = append(routes, r.Host+r.Path)
+			}
+		}
+		if len(routes) > 0 {
+			notes = append(notes, fmt.Sprintf("%s shares a host with function %s, which gets the requests and cookies for %s: "+
+				"if that is not intended, see who deployed it with `perigee show %[2]s`", next.Name, fn.Name, strings.Join(routes, ", ")))
+		}
+	}
+	return notes
 }

@@ -66,3 +66,26 @@ func TestDeployNotesEachNewRiskOnce(t *testing.T) {
 		}
 	}
 }
+
+func TestDeployNotesOtherFunctionsOnNewHost(t *testing.T) {
+	function := func(name, host, path string) admin.FunctionStatus {
+		m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host, Path: path}}}
+		return admin.FunctionStatus{Function: &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}}
+	}
+	shop, staging := function("shop", "example.com", ""), function("shop-staging", "example.com", "/login")
+	const note = "shop-staging, which gets the requests and cookies for example.com/login"
+	for name, tt := range map[string]struct {
+		deployed []admin.FunctionStatus
+		want     string
+	}{
+		"first deploy": {[]admin.FunctionStatus{staging}, note},
+		"changed host": {[]admin.FunctionStatus{function("shop", "", ""), staging}, note},
+		"next deploy":  {[]admin.FunctionStatus{shop, staging}, ""},
+		"another host": {[]admin.FunctionStatus{function("blog", "", "/login")}, ""},
+	} {
+		got := strings.Join(sharedHostNotes(&shop.Live.Manifest, tt.deployed, "edge.test"), "\n")
+		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+			t.Errorf("%s: got %q, want %q", name, got, tt.want)
+		}
+	}
+}

@@ -38,7 +38,7 @@ func newKeyCreate(t *clusterTarget) *cobra.Command {
 			"With --placements, every revision must list only those places in placement.residency, or only those\n" +
 			"in placement.pin. Names are compared literally, so include both the groups and the regions that you\n" +
 			"allow.",
-		Example: "  perigee key create --name ci --functions 'shop-staging,shop-preview-*' --ci\n" +
+		Example: "  perigee key create --name ci --functions 'shop-staging,shop-preview-*' --hosts staging.example.com --ci\n" +
 			"  perigee key create --name shop-team --functions 'shop-*' --hosts '*.shop.example.com' --placements eu,fra,ams\n" +
 			"  perigee key create --functions 'shop-*' --accounts sales\n" +
 			"  perigee key create --functions 'shop-*' --placements eu --placement-only    # for on-call staff",
