@@ -43,7 +43,8 @@ func leftoverWarnings(function string, s admin.State, excluded []perigee.NodeID)
 	_, hasState := s.Homes[function]
 	for _, id := range excluded {
 		if hasState && s.Missing[id] != "" {
-			warnings = append(warnings, fmt.Sprintf("the excluded node %s did not answer, and keeps any data of %s until it is back: start it, or erase its disk", id, function))
+			warnings = append(warnings, fmt.Sprintf("the excluded node %s did not answer, and keeps any data of %s until it is back: start it; "+
+				"it may have the only copy, so erase its disk only if `perigee state ls %[2]s` shows a primary on an allowed node", id, function))
 		}
 	}
 	slices.Sort(warnings)

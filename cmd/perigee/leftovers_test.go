@@ -35,6 +35,9 @@ func TestNewHardRuleNamesDataOnExcludedNodes(t *testing.T) {
 			t.Fatalf("got %q, want %q", got, want)
 		}
 	}
+	if !strings.Contains(got[0], "may have the only copy") {
+		t.Errorf("the advice to erase a disk omits the risk: %q", got[0])
+	}
 	if got := leftoverWarnings("site", admin.State{Missing: s.Missing}, excluded); got != nil {
 		t.Errorf("a function without data: %q", got)
 	}
