@@ -12,7 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Limits that can abort or reject a request. They are the values of the limit key in receipts; see docs/deploy/placement.md.
+// Limits that can abort or reject a request. They are the values of the limit key in receipts; see docs/reference/limits.md.
 const (
 	LimitTimeout     = "timeout"     // limits.timeout
 	LimitFuel        = "fuel"        // limits.fuel

@@ -12,7 +12,7 @@ import (
 	"sync/atomic"
 )
 
-// request is the body of POST /run. docs/data/sql.md describes the API.
+// request is the body of POST /run. docs/reference/sql-api.md describes the API.
 type request struct {
 	Statements  []boundStatement `json:"statements"`
 	Connection  string           `json:"connection"`

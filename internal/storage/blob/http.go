@@ -16,7 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
-// docs/data/blobs.md describes the HTTP API. Released clients depend on it.
+// docs/reference/state-api.md describes the HTTP API. Released clients depend on it.
 
 const (
 	// HostSuffix follows the name of a store in the URL of a guest's request.

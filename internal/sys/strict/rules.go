@@ -34,7 +34,7 @@ func (Table) isRule()    {}
 func (Choice) isRule()   {}
 
 // unknownKey applies to the keys that a Table does not list.
-const unknownKey Ignored = "docs/start/migrate.md lists the supported keys"
+const unknownKey Ignored = "docs/reference/platforms.md lists the supported keys"
 
 // With returns a table with the entries of both tables, which must not list the same key.
 func (t Table) With(other Table) Table {

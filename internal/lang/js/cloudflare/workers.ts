@@ -10,7 +10,7 @@ export { env, waitUntil };
 // Frameworks export subclasses of these even if no binding uses them, so only creating an instance fails.
 function unsupported(feature: string): () => never {
   return function () {
-    throw new TypeError(`Perigee does not support ${feature}: see docs/start/migrate.md`);
+    throw new TypeError(`Perigee does not support ${feature}: see docs/reference/javascript-compat.md`);
   };
 }
 

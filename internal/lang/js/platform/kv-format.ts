@@ -1,5 +1,5 @@
 // Validation and encoding of keys and values, shared by the KV binding and its batches.
-// Expiry and metadata are parameters of the value's media type (docs/data/state.md).
+// Expiry and metadata are parameters of the value's media type (docs/reference/state-api.md).
 import { isBytes } from '../host.ts';
 import { utf8 } from './bytes.ts';
 

@@ -37,7 +37,7 @@ def explain_native(error: ImportError) -> str | None:
         name += f'.{getattr(error, "name_from", "")}'
     if package in UNSUPPORTED and (name in native or name == package):
         return f'{UNSUPPORTED[package]} {CONTAINER}'
-    return f'{name} is a native module, which cannot run as WebAssembly. Use a pure Python alternative (docs/write/python.md). {CONTAINER}' if name in native else None
+    return f'{name} is a native module, which cannot run as WebAssembly. Use a pure Python alternative (docs/reference/python-library.md). {CONTAINER}' if name in native else None
 
 
 def explain_absent(name: str) -> str:
@@ -46,6 +46,6 @@ def explain_absent(name: str) -> str:
         if f'/{file}'.endswith(f'/{name.replace(".", "/")}.py'):
             return f'{file} was left out of the bundle: {reason}'
     if name.partition('.')[0] in sys.stdlib_module_names:
-        return f'{name} is a part of the standard library that is not available in a function (docs/write/python.md).'
+        return f'{name} is a part of the standard library that is not available in a function (docs/reference/python-library.md).'
     return (f'{name} is not in the bundle. If it is your own module, check .gitignore and .perigeeignore. If it belongs to a dependency, '
             'declare that dependency in requirements.txt or pyproject.toml. `perigee deploy --dry-run` lists the bundled files.')

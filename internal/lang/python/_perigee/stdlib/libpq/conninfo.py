@@ -109,7 +109,7 @@ def check(options: Options) -> None:
             raise OperationalError(f'invalid {name} value: "{options[name]}"')
     for name, value in UNSUPPORTED.items():
         if options.get(name) and value in (None, options[name]):
-            raise OperationalError(f'{name}={options[name]} is not supported in a function: remove the option (docs/write/databases.md)')
+            raise OperationalError(f'{name}={options[name]} is not supported in a function: remove the option (docs/reference/python-library.md)')
     mode = options['sslmode']
     if options.get('sslrootcert') == 'system' and mode != 'verify-full':
         raise OperationalError(f'weak sslmode "{mode}" may not be used with sslrootcert=system (use "verify-full")')
