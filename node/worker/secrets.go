@@ -239,8 +239,8 @@ func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secr
 			rest = append(rest, p.ID)
 		}
 	}
-	errs := []error{errors.New("the secret is encrypted for other nodes, and none of them responds: set it again, or " +
-		"start one of them")}
+	errs := []error{errors.New("the secret is encrypted for other nodes, and none of them provided it: set it again, or " +
+		"start any of them that is down")}
 	for _, id := range append(first, rest...) {
 		wrap, err := s.fetchKeyFrom(ctx, id, function, e)
 		if err == nil {
