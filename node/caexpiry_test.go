@@ -5,6 +5,7 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"encoding/pem"
+	"errors"
 	"os"
 	"path/filepath"
 	"slices"
@@ -52,7 +53,7 @@ func ofFirstRelease(t *testing.T, made time.Time) *single {
 	if m.Identity, err = identity.NewNode(g.Cluster, root.Cert(), m.Identity.Key(), chain); err != nil {
 		t.Fatal(err)
 	}
-	if err := os.Remove(dir.Path("genesis.rec")); err != nil {
+	if err := errors.Join(os.Remove(dir.Path("genesis.rec")), os.RemoveAll(dir.Path("copies"))); err != nil {
 		t.Fatal(err)
 	}
 	if err := dir.Fill(m); err != nil {

@@ -78,3 +78,21 @@ func TestCorruptIdentityFilesAreRestoredFromLocalCopies(t *testing.T) {
 		t.Errorf("bad seeds: %+v, %v, %v", seeds, m.Rotten, err)
 	}
 }
+
+func TestMemberWithoutGenesisFileKeepsItsIdentity(t *testing.T) {
+	s := first(t)
+	s.Close()
+	if _, _, err := s.dir.Load(); err != nil { // loading creates the copies
+		t.Fatal(err)
+	}
+	if err := os.Remove(s.dir.Path(genesisFile)); err != nil {
+		t.Fatal(err)
+	}
+	if !s.dir.Member() {
+		t.Error("a new cluster could overwrite the node's keys")
+	}
+	m, _, err := s.dir.Load()
+	if err != nil || m.GenesisDigest != s.m.GenesisDigest || m.Rotten[genesisFile] == "" {
+		t.Fatalf("the file was not restored and reported: %+v, %v", m, err)
+	}
+}

@@ -74,10 +74,11 @@ func (d Dir) Path(name string) string { return filepath.Join(string(d), name) }
 func (d Dir) Socket() string { return d.Path(adminSocketFile) }
 
 // Member reports whether the directory belongs to a cluster member. It also returns true for an unreadable directory,
-// so that Load can report the error.
+// so that Load can report the error, and for one that has only the copy of its genesis record, which Load restores.
 func (d Dir) Member() bool {
 	_, err := os.Stat(d.Path(genesisFile))
-	return !errors.Is(err, fs.ErrNotExist)
+	_, hasCopy := d.readBackupCopy(genesisFile)
+	return hasCopy || !errors.Is(err, fs.ErrNotExist)
 }
 
 // Usable returns an error if the directory exists but this process cannot read or write it.
