@@ -2,9 +2,7 @@ package main
 
 import (
 	"cmp"
-	"context"
 	"fmt"
-	"io"
 	"math"
 	"slices"
 	"strconv"
@@ -59,9 +57,11 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 		Use: "add REGION --at LAT,LON", Short: "Add or replace a region",
 		Long: "Perigee uses a region's coordinates to estimate latency until it has measurements. Groups let a\n" +
 			"manifest refer to several regions by one name.\n\n" +
-			"A replaced region keeps only the groups that --group lists. The command warns if the hard rules of a\n" +
-			"function then exclude the region's nodes.",
-		Example: "  perigee region add hel --at 60.17,24.94 --city Helsinki --country FI --group eu,eu27",
+			"The country decides the groups, unless --group lists all of them. A replaced region keeps the city,\n" +
+			"country and groups that you leave out. On a terminal, the command asks before it changes which nodes\n" +
+			"the hard rules of a function allow.",
+		Example: "  perigee region add hel --at 60.17,24.94 --city Helsinki --country FI\n" +
+			"  perigee region add hel --at 60.17,24.94 --group eu,eu27,nordics",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			info := perigee.RegionInfo{Code: perigee.Region(args[0]), City: city, Country: country, Groups: groups}
 			if err := perigee.CheckLabel(args[0]); err != nil {
@@ -80,12 +80,24 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if err := warnOfExcludedFunctions(cmd.Context(), cmd.ErrOrStderr(), p, info); err != nil {
-				return fmt.Errorf("check the hard rules that depend on region %s: %w", info.Code, err)
+			all, err := p.Regions(cmd.Context())
+			if err != nil {
+				return err
+			}
+			regions := perigee.NewRegions(all)
+			old, _ := regions.Lookup(info.Code)
+			info = completeRegion(info, old, cmd.Flags().Changed("group"))
+			if err := confirmRegionChange(cmd, p, regions, info); err != nil {
+				return err
 			}
 			ack, err := p.AddRegion(cmd.Context(), info)
 			if err != nil {
 				return err
+			}
+			if len(info.Groups) == 0 {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is in no group, so a rule like forbid = [\"na\"] does not cover it: set --country or --group\n", info.Code)
+			} else {
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: the groups of %s are %s\n", info.Code, strings.Join(info.Groups, ", "))
 			}
 			return t.printResult(cmd, ack, "region %s added; recorded on %s\n", info.Code, display.List(ack.Stored))
 		},
@@ -94,30 +106,47 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 	f.StringVar(&at, "at", "", "coordinates in degrees, given as `LAT,LON` (required)")
 	f.StringVar(&city, "city", "", "`NAME` of the city")
 	f.StringVar(&country, "country", "", "ISO 3166-1 alpha-2 country `CODE`")
-	f.StringSliceVar(&groups, "group", nil, "add the region to this `GROUP`, such as eu")
+	f.StringSliceVar(&groups, "group", nil, "put the region in this `GROUP`, such as eu, instead of those of its country")
 	return c
 }
 
-// warnOfExcludedFunctions names the functions that must leave a region's nodes when next replaces the region.
-func warnOfExcludedFunctions(ctx context.Context, w io.Writer, p *admin.Person, next perigee.RegionInfo) error {
-	all, err := p.Regions(ctx)
-	if err != nil {
-		return err
+// completeRegion fills in what `region add` was not given from the region that it replaces, which is zero for a new one.
+// Hard rules name groups, so a correction of the coordinates or the city must not change them.
+func completeRegion(next, old perigee.RegionInfo, hasGroups bool) perigee.RegionInfo {
+	next.City, next.Country = cmp.Or(next.City, old.City), cmp.Or(next.Country, old.Country)
+	if hasGroups {
+		return next
 	}
-	nodes, err := p.Nodes(ctx)
-	if err != nil {
-		return err
+	next.Groups = slices.Clone(old.Groups)
+	if was, is := strings.ToUpper(old.Country), strings.ToUpper(next.Country); was != is {
+		byCountry := geo.CountryGroups()
+		next.Groups = slices.DeleteFunc(next.Groups, func(g string) bool {
+			return slices.Contains(byCountry[was], g) || slices.Contains(byCountry[is], g)
+		})
+		next.Groups = append(next.Groups, byCountry[is]...)
 	}
-	functions, err := p.BriefFunctions(ctx)
-	if err != nil {
-		return err
+	return next
+}
+
+// confirmRegionChange asks before a replaced region changes the nodes that a function's hard rules allow.
+func confirmRegionChange(cmd *cobra.Command, p *admin.Person, regions *perigee.Regions, next perigee.RegionInfo) error {
+	nodes, errNodes := p.Nodes(cmd.Context())
+	functions, errFunctions := p.BriefFunctions(cmd.Context())
+	if err := cmp.Or(errNodes, errFunctions); err != nil {
+		return fmt.Errorf("check the hard rules that depend on region %s: %w", next.Code, err)
 	}
-	regions := perigee.NewRegions(all)
+	var effects []string
 	if names := newlyExcludedFunctions(functions, nodes, regions, regions.With(next)); len(names) > 0 {
-		fmt.Fprintf(w, "warning: the hard rules of %s exclude nodes in %s after this change, so those nodes stop serving them and delete their replicas: "+
-			"to restore the region's groups, run the command again with --group=%s\n", strings.Join(names, ", "), next.Code, strings.Join(regions.Groups(next.Code), ","))
+		effects = append(effects, "exclude its nodes from "+display.List(names)+", so they stop serving and delete the code and their replicas")
 	}
-	return nil
+	if names := newlyExcludedFunctions(functions, nodes, regions.With(next), regions); len(names) > 0 {
+		effects = append(effects, "allow its nodes for "+display.List(names)+", so the code and data can be copied there")
+	}
+	if len(effects) == 0 {
+		return nil
+	}
+	return confirmOutage(cmd, fmt.Sprintf("after this change to %s, the hard rules %s; its present groups are --group=%s",
+		next.Code, strings.Join(effects, ", and "), strings.Join(regions.Groups(next.Code), ",")))
 }
 
 // newlyExcludedFunctions lists the functions whose hard rules allow a node before a change of regions, but not after it.

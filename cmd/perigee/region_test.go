@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"strings"
 	"testing"
 
@@ -26,6 +27,27 @@ func TestReplacedRegionNamesExcludedFunctions(t *testing.T) {
 		after := before.With(perigee.RegionInfo{Code: "fra", Groups: strings.Fields(groups)})
 		if got := strings.Join(newlyExcludedFunctions(functions, nodes, before, after), " "); got != want {
 			t.Errorf("groups %q: got %q, want %q", groups, got, want)
+		}
+	}
+}
+
+func TestAddedRegionHasGroupsOfItsCountryOrPredecessor(t *testing.T) {
+	helsinki := perigee.RegionInfo{City: "Helsinki", Country: "FI", Groups: []string{"eu", "eu27", "cheap"}}
+	for name, tt := range map[string]struct {
+		old, next perigee.RegionInfo
+		want      string
+	}{
+		"new":               {next: perigee.RegionInfo{Country: "us"}, want: "na us"},
+		"new, no country":   {},
+		"listed groups":     {next: perigee.RegionInfo{Country: "US", Groups: []string{"west"}}, want: "west"},
+		"only a city":       {helsinki, perigee.RegionInfo{City: "Espoo"}, "eu eu27 cheap"},
+		"same country":      {helsinki, perigee.RegionInfo{Country: "fi"}, "eu eu27 cheap"},
+		"corrected country": {helsinki, perigee.RegionInfo{Country: "US"}, "cheap na us"},
+		"cleared groups":    {helsinki, perigee.RegionInfo{Groups: []string{}}, ""},
+	} {
+		got := completeRegion(tt.next, tt.old, tt.next.Groups != nil)
+		if strings.Join(got.Groups, " ") != tt.want || got.Country != cmp.Or(tt.next.Country, tt.old.Country) {
+			t.Errorf("%s: got %+v, want the groups %q", name, got, tt.want)
 		}
 	}
 }

@@ -127,7 +127,7 @@ func completeNodeTokenSpec(cmd *cobra.Command, p *admin.Person, spec *admin.Toke
 	}
 	if !known {
 		return fmt.Errorf("this cluster has no region %q: `perigee region ls` lists its regions, `perigee region add "+
-			"%s --at LAT,LON` adds it", spec.Region, spec.Region)
+			"%s --at LAT,LON --country CODE` adds it", spec.Region, spec.Region)
 	}
 	if signer == "auto" {
 		if signer, err = resolveAutoSignerFlag(cmd.Context(), p); err != nil {

@@ -174,7 +174,7 @@ func checkRegion(r perigee.Region, regions *perigee.Regions) error {
 		return fmt.Errorf("region: %w", err)
 	}
 	if _, ok := regions.Lookup(r); !ok {
-		return fmt.Errorf("region %q is not in the catalogue: use one that `perigee region ls` lists, or add it with `perigee region add %s --at LAT,LON`", r, r)
+		return fmt.Errorf("region %q is not in the catalogue: use one that `perigee region ls` lists, or add it with `perigee region add %s --at LAT,LON --country CODE`", r, r)
 	}
 	return nil
 }
