@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -30,6 +31,47 @@ func warnOfLeftovers(ctx context.Context, w io.Writer, p *admin.Person, function
 	for _, warning := range leftoverWarnings(function, s, excluded) {
 		fmt.Fprintf(w, "warning: %s\n", warning)
 	}
+	if _, hasState := s.Homes[function]; !hasState {
+		return
+	}
+	previews, err := previewsWithDataOn(ctx, p, function, excluded)
+	if err != nil {
+		fmt.Fprintf(w, "warning: cannot check the excluded nodes for previews with a copy of the data of %s: %v\n", function, err)
+	} else if len(previews) > 0 {
+		fmt.Fprintf(w, "warning: previews keep their own rules, and these have data on excluded nodes: %s; if one started with --copy-data, "+
+			"which `perigee history %s` shows, delete it with `perigee preview rm`\n", strings.Join(previews, ", "), function)
+	}
+}
+
+// previewsWithDataOn lists the previews of a function's project that have state on any of the nodes.
+func previewsWithDataOn(ctx context.Context, p *admin.Person, function string, nodes []perigee.NodeID) (names []string, err error) {
+	functions, err := p.BriefFunctions(ctx)
+	if err != nil {
+		return nil, err
+	}
+	project := function
+	for _, fn := range functions {
+		if fn.Name == function {
+			project = cmp.Or(fn.Live.Manifest.Environment.Of, function)
+		}
+	}
+	for _, fn := range functions {
+		if e := fn.Live.Manifest.Environment; e.IsPreview() && e.Of == project && fn.Name != function {
+			names = append(names, fn.Name)
+		}
+	}
+	if len(names) == 0 {
+		return nil, nil
+	}
+	s, err := p.State(ctx, "")
+	if err != nil {
+		return nil, err
+	}
+	hasData := map[string]bool{}
+	for _, k := range slices.Concat(s.Buckets, s.Databases, s.Blobs, s.Objects) {
+		hasData[k.Function] = hasData[k.Function] || slices.Contains(nodes, k.Node)
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !hasData[name] }), nil
 }
 
 // leftoverWarnings returns one warning for each set-aside copy on an excluded node, and for each such node that did not answer.
