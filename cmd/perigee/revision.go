@@ -107,6 +107,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 		if next.Container != nil {
 			printHints(cmd.ErrOrStderr(), fileWarnings(cmd.Context(), p, name)) // the switch is about to erase them
 		}
+		printSharedHosts(cmd.Context(), cmd.ErrOrStderr(), p, next)
 		return confirmStoreChanges(cmd, p, next)
 	}
 	d, err := change(p)
