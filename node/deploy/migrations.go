@@ -44,12 +44,11 @@ func (d *Deployer) applyMigrations(ctx context.Context, fn *perigee.Function) (r
 			continue
 		}
 		v := d.gossip.View()
-		if rule, ok := group.MayHandle(v, fn.Name, d.selfClaims); !ok && err == nil { // the current rules hold until the deploy is recorded
+		if obstacle := d.stateObstacle(v, fn.Name); obstacle != nil && err == nil {
 			if hasSameMigrations(v.Desired.Functions[fn.Name], fn.Live, name) {
 				continue
 			}
-			return report, fmt.Errorf("migrate the database %s: the current placement excludes %s (%s): first move the function with "+
-				"`perigee placement set %s` and --file perigee.toml or flags like --pin, then deploy with --placement manifest", name, d.self, rule, fn.Name)
+			return report, fmt.Errorf("migrate the database %s: %w", name, obstacle)
 		}
 		var done sqlapi.MigrationReport
 		if err == nil {

@@ -116,7 +116,13 @@ func (d *Deployer) awaitProbe(ctx context.Context, fn *perigee.Function) (*admin
 	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	answer, bad, asked, err := d.replicator.Answered(ctx, fn.Live.ID)
+	var obstacle error
+	if v := d.gossip.View(); len(v.Desired.Homes[fn.Name]) > 0 {
+		obstacle = d.stateObstacle(v, fn.Name)
+	}
 	switch {
+	case err != nil && obstacle != nil:
+		return nil, fmt.Errorf("the probe on %s failed: %w; it cannot use the function's data, because %w", d.self, err, obstacle)
 	case err != nil:
 		return nil, fmt.Errorf("the probe on %s failed: %w: fix the function, set `health` in its manifest to a path "+
 			"that it can serve, or deploy it anyway with --rollout all", d.self, err)

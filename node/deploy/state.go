@@ -2,6 +2,7 @@ package deploy
 
 import (
 	"context"
+	"fmt"
 	"maps"
 	"slices"
 	"strings"
@@ -49,6 +50,20 @@ func (d *Deployer) prepareStateForProbe(ctx context.Context, fn *perigee.Functio
 		return nil // the current placement rules hold until the deploy is recorded
 	}
 	return d.assignStatePrimary(ctx, fn, d.self)
+}
+
+// stateObstacle explains why this node cannot reach a function's state during a deploy, and returns nil if it can. The current
+// rules hold until the deploy is recorded.
+func (d *Deployer) stateObstacle(v *perigee.View, function string) error {
+	if rule, ok := group.MayHandle(v, function, d.selfClaims); !ok {
+		return fmt.Errorf("the current placement excludes %s (%s): first move the function with `perigee placement set %s` "+
+			"and --file perigee.toml or flags like --pin, then deploy with --placement manifest", d.self, rule, function)
+	}
+	if h, _ := state.Home(v, function); h != nil && state.Allows(v, function, d.selfClaims) != nil {
+		return fmt.Errorf("the data of an earlier deploy of %s is on %s: deploy with a placement that allows that node, "+
+			"then move the function with `perigee placement set %[1]s`", function, h.Node)
+	}
+	return nil
 }
 
 // startsWithDatabase reports whether a function's startup may need its state: Python's top-level code can open a database,
