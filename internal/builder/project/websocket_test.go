@@ -168,18 +168,21 @@ func TestWebSocketServersRunOnCluster(t *testing.T) {
 		a, b := s.connect(others[0]), s.connect(others[1])
 		a.send("again").expect("again")
 		b.expect("again")
+
+		// The primary returns to its preferred region, which closes the sockets again.
 		cluster.SetPartitioned(first.Region(), false)
-		c := s.connect(first)
-		c.send("healed").expect("healed")
-		a.expect("healed")
+		a.expect("closed 1012")
+		b.expect("closed 1012")
+		poll.Until(s.t, "the primary's return", func() bool { return primary() == first })
+		a, b = s.connect(first), s.connect(others[1])
+		a.send("healed").expect("healed")
 		b.expect("healed")
 
-		poll.Until(s.t, "the new primary to be known", func() bool { return primary() != first })
 		stopped := make(chan error)
-		go func() { stopped <- primary().Stop() }()
-		c.expect("closed 1012")
+		go func() { stopped <- first.Stop() }()
+		b.expect("closed 1012")
 		s.check(<-stopped)
-		s.connect(first).send("moved").expect("moved")
+		s.connect(others[0]).send("moved").expect("moved")
 	})
 }
 
