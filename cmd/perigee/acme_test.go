@@ -37,12 +37,14 @@ import (
 //	missing PROGRAM         reports that a part is skipped because a program is not installed
 //	skewed DIR SECONDS      copies the program to DIR/perigee, with a wall clock that is ahead by that many seconds
 func TestClusterObtainsCertificatesFromPebbleACMEServer(t *testing.T) {
+	t.Parallel()
 	runWithPebble(t, "testdata/acme")
 }
 
 // TestThirdPartyHTTPClientsGetResponsesFromCluster runs testdata/clients against Pebble, with the third-party clients
 // that are installed.
 func TestThirdPartyHTTPClientsGetResponsesFromCluster(t *testing.T) {
+	t.Parallel()
 	runWithPebble(t, "testdata/clients")
 }
 

@@ -15,6 +15,7 @@ import (
 // In the script, `s3 down` and `s3 up` start and end an outage.
 func TestStatusShowsAgeAndOmissionsOfContinuousBackup(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	proxy := s3test.Start(t).Proxy()
 	t.Cleanup(proxy.Close)
 	commands := storyCommands()

@@ -20,6 +20,7 @@ import (
 
 func TestBackupFileRestoresObjectsThatWereMoving(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	runCellBackup(t, "files.txt", "", storyCommands())
 }
 

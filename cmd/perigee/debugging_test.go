@@ -13,6 +13,7 @@ import (
 // does. ID stands for the request that the last `perigee tail` has listed.
 func TestDebuggingGuideCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/write/testing-and-debugging.md")
 	if err != nil {
 		t.Fatal(err)

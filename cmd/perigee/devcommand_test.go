@@ -12,6 +12,7 @@ import (
 func TestTestingGuideCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "node")
+	t.Parallel()
 	page, err := os.ReadFile("../../docs/write/testing-and-debugging.md")
 	if err != nil {
 		t.Fatal(err)

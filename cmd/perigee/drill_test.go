@@ -29,6 +29,7 @@ import (
 // The nodes use the server directly. Restores use $ENDPOINT, which fails the test if they write.
 func TestRecoveryDrill(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	blocks, server := drillBlocks(t), s3test.Start(t)
 	proxy := server.Proxy()
 	t.Cleanup(proxy.Close)

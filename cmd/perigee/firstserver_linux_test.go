@@ -40,6 +40,7 @@ await curl -sf --cacert $PEBBLE/minica.pem -o root.pem https://127.0.0.1:15000/r
 func TestFirstServerGuideGivesDocumentedOutput(t *testing.T) {
 	need.Tool(t, "ip")
 	need.Tool(t, "curl")
+	t.Parallel()
 	pebble := os.Getenv("PERIGEE_PEBBLE")
 	if pebble == "" || os.Geteuid() != 0 {
 		t.Skip("needs the Pebble ACME server and namespaces: run `make test-all` as root")

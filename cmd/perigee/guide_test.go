@@ -38,6 +38,7 @@ var guideFilePattern = regexp.MustCompile("`([\\w.]+)`:$")
 func TestDeploymentGuideCommandsGiveDocumentedOutput(t *testing.T) {
 	need.Long(t)
 	need.Tool(t, "git")
+	t.Parallel()
 	text, err := os.ReadFile("../../docs/deploy/deploying.md")
 	if err != nil {
 		t.Fatal(err)

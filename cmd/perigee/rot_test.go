@@ -14,6 +14,7 @@ import (
 // covers many more places.
 func TestNodeWithBitFlipsInItsFilesNeverServesCorruptData(t *testing.T) {
 	need.Long(t)
+	t.Parallel()
 	program, err := exec.LookPath("perigee") // testscript's copy of the test binary
 	if err != nil {
 		t.Fatal(err)

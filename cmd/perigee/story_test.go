@@ -76,6 +76,7 @@ func (w withoutLeaks) Run() int {
 // Each script has its own home directory, and the ports $MESH, $HTTPS, $HTTP and $ADMIN, which are free on 127.0.0.1
 // to 127.0.0.4. $ENGINE_CODE is the directory in which tests share compiled engines.
 func TestStory(t *testing.T) {
+	t.Parallel()
 	if testing.Short() {
 		t.Skip("stories start real clusters; not in -short")
 	}
