@@ -12,9 +12,10 @@ PYTHONLINT  := ruff==0.17.8 mypy==2.5.0
 
 PORT      ?= 8443
 FUZZTIME  ?= 10s
-PACKAGES  ?= ./...
 SYSTEMS   ?= linux/amd64 linux/arm64 darwin/arm64
 VULNDB    ?= https://vuln.go.dev
+# Packages start in this order. Package node takes the longest and mostly waits, so it must not be among the last.
+PACKAGES  ?= ./node ./...
 # Most slow tests wait for timers or other processes, so more of them run in parallel than there are cores.
 TESTFLAGS ?= -timeout 30m -p 4 -parallel 4
 
@@ -144,6 +145,9 @@ uninstrumented = ./internal/wasm/wasmbin crypto/internal/fips140/edwards25519/..
 # SQLite stays instrumented, or two goroutines could share a connection unnoticed. It checks its own bounds.
 raceflags = -race $(foreach pattern,$(uninstrumented),-gcflags=$(pattern)=-race=false) \
 	-gcflags=github.com/ncruces/go-sqlite3-wasm/...=-d=checkptr=0
+
+# By default, each instrumented process sleeps for a second before it exits, and nodes start one to compile each guest.
+race race-guests: export GORACE ?= atexit_sleep_ms=0
 
 .PHONY: race-build
 race-build: ## compile what the target race needs, without running it

@@ -18,6 +18,9 @@ import (
 )
 
 func TestRecordsThatExceedALimitWriteNothing(t *testing.T) {
+	if testing.Short() {
+		t.Skip("skipped with -short because parsing the largest record is slow under the race detector")
+	}
 	record := func(key string, size int) string {
 		return fmt.Sprintf(`{"key":%q,"value":%q}`, key, strings.Repeat("v", size))
 	}

@@ -3,12 +3,13 @@
 # own loopback addresses. A failed check is never retried. docs/internals/testing.md describes the checks.
 . "$(dirname "$0")/lib.sh"
 cd "$HERE/../../.."
-old_program "$PWD" > /dev/null
-for release in $SECOND $THIRD $FOURTH $FIFTH; do release_program "$release" "$PWD" > /dev/null; done
 
 # A node compiles at nice level 10. Checks with a higher priority would starve the compilers of the others, and old releases
 # abandon an upgrade that takes too long.
 [ "$(nice)" -ge 10 ] || renice 10 -p $$ > /dev/null
+
+old_program "$PWD" > /dev/null
+for release in $SECOND $THIRD $FOURTH $FIFTH; do release_program "$release" "$PWD" > /dev/null; done
 
 # check NETWORK NAME… runs the named checks one after another.
 check() {
@@ -24,10 +25,10 @@ check 127.0.35 cluster-kept cells-kept &
 cluster=$!
 RELEASE=$FIFTH check 127.0.36 stores-kept behaviour-kept &
 stores=$!
-check 127.0.38 backup-kept &
+check 127.0.38 backup-kept calls-kept &
 backup=$!
 { RELEASE=$THIRD check 127.0.37 behaviour-kept && RELEASE=$FOURTH check 127.0.37 behaviour-kept; } &
 behaviour=$!
-check 127.0.34 usage-upgrade mixed api-kept old-data-opens calls-kept || FAILED=1
+check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
 for pid in $state $cluster $stores $backup $behaviour; do wait "$pid" || FAILED=1; done
 exit $FAILED
