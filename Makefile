@@ -62,7 +62,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-moves release test-systemd
+	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves release test-systemd
 
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
