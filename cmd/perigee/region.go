@@ -94,6 +94,11 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
+			// Scripts written for earlier releases may give any text as the country, so this is not an error.
+			if _, known := geo.CountryGroups()[strings.ToUpper(country)]; country != "" && !known {
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --country %q is not an ISO 3166-1 code like FI, so it adds no groups: "+
+					"run the command again with the code\n", country)
+			}
 			if len(info.Groups) == 0 {
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s is in no group, so a rule like forbid = [\"na\"] does not cover it: set --country or --group\n", info.Code)
 			} else {
