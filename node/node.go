@@ -201,7 +201,7 @@ func New(cfg Config) (_ *Node, err error) {
 	}
 	for name, done := range n.membership.Rotten {
 		n.corruptFiles.Add(1)
-		n.log.Warn("found a corrupt file on disk", "file", name, "done", done)
+		n.log.Warn("found a missing or corrupt file on disk", "file", name, "done", done)
 	}
 	n.disk = worker.NewDisk(vfs.OS{}, string(n.cfg.Dir), n.cfg.DiskReserve, n.log)
 	if err := n.listen(); err != nil {

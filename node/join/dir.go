@@ -258,7 +258,7 @@ func (d Dir) Load() (*Membership, SeedFile, error) {
 		path := d.Path(f.names[0])
 		restored, err := d.readOrRestore(f.names, func() error { return f.read(path) })
 		for _, name := range restored {
-			m.Rotten[name] = "the corrupt file was restored from its backup copy"
+			m.Rotten[name] = "the file was restored from its backup copy"
 		}
 		if err != nil && f.names[0] == seedsFile { // the file is optional
 			m.Rotten[seedsFile], err = "quarantined: "+adviceMissingSeeds, os.Rename(path, path+corruptFileSuffix)
