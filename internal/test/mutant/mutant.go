@@ -6,10 +6,8 @@
 package mutant
 
 import (
-	"encoding/json"
 	"os"
 	"os/exec"
-	"path/filepath"
 	"strings"
 	"testing"
 )
@@ -49,24 +47,14 @@ func Run(t *testing.T, list string) {
 
 func checkMutantFails(t *testing.T, file, src, test string) {
 	t.Parallel()
-	dir := t.TempDir()
-	path, err := filepath.Abs(file)
-	if err != nil {
-		t.Fatal(err)
-	}
-	overlay, err := json.Marshal(map[string]map[string]string{"Replace": {path: filepath.Join(dir, filepath.Base(file))}})
-	if err != nil {
-		t.Fatal(err)
-	}
-	for name, b := range map[string]string{filepath.Base(file): src, "overlay.json": string(overlay)} {
-		if err := os.WriteFile(filepath.Join(dir, name), []byte(b), 0o600); err != nil {
-			t.Fatal(err)
-		}
-	}
+	top, _, _ := strings.Cut(test, "/")
+	files := withoutOtherTests(readTestFiles(t), top)
+	files[file] = src
+	overlay := writeOverlay(t, files)
 	// A mutated test may wait a minute for a condition before it fails. Most of the CPU time goes to the compiler, which is
 	// faster without inlining and with fewer garbage collections.
 	c := exec.CommandContext(t.Context(), "go", "test", "-trimpath", "-vet=off", "-count=1", "-timeout=3m", "-failfast",
-		"-gcflags=-l -dwarf=false", "-exec=env -u GOGC", "-overlay", filepath.Join(dir, "overlay.json"), "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
+		"-gcflags=-l -dwarf=false", "-exec=env -u GOGC", "-overlay", overlay, "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
 	c.Env = append(os.Environ(), "PERIGEE_MUTANTS=", "GOGC=800")
 	out, err := c.CombinedOutput()
 	switch {
