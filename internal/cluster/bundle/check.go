@@ -130,7 +130,7 @@ func (c *manifestChecker) checkTopLevelKeys(m *perigee.Manifest) {
 	} else if m.Wasm == "" && m.Files != "" {
 		c.addProblem("wasm", "static files need a program that serves them: start with `perigee new NAME --lang site`, or set source or wasm")
 	} else if m.Wasm == "" {
-		c.addProblem("wasm", "the function has no program: set source to its entry file, set wasm to its module, or add [container]")
+		c.addProblem("wasm", "the program is missing: set source to its entry file, set wasm to its module, or add [container]")
 	} else if err := checkPath(m.Wasm); err != nil {
 		c.addProblem("wasm", "%v", err)
 	}
