@@ -61,8 +61,8 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 5b61081) $(MAKE) test
 
 .PHONY: test-rest
-test-rest: ## run what CI leaves out: all apps, lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves release test-systemd
+test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
+	$(MAKE) -k race test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves release test-systemd
 
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
@@ -136,7 +136,10 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed ## take a cluster
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
-racepackages = go list $(PACKAGES) | grep -Ev '/perigee/($(sequential))$$'
+# QUICK=1 selects the path of a request, and whole nodes, which also run the storage and cluster code.
+quickrace = ./node ./state ./edgeproxy/... ./runtime/... ./gossip ./usage $(addprefix ./node/,join webcert worker) \
+	./internal/container/... $(addprefix ./internal/host/,egress hostcall mailbox socket) ./internal/cli/devcluster
+racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
 # These packages start no goroutines and only compute, and instrumenting them costs more than the tests themselves.
 # List none whose object file has generic code of package sync: the linker may keep that copy, which causes false reports.
 uninstrumented = ./internal/wasm/wasmbin crypto/internal/fips140/edwards25519/... \
@@ -154,7 +157,7 @@ race-build: ## compile what the target race needs, without running it
 	CGO_ENABLED=1 go list -trimpath $(raceflags) -export -test $$($(racepackages)) >/dev/null
 
 .PHONY: race
-race: ## run the short tests under the race detector (needs a C compiler)
+race: ## run the short tests under the race detector (needs a C compiler); QUICK=1 runs a subset
 	@# Package devcluster runs alone, because its cluster of ten nodes needs most of a core under the race detector.
 	go list $(PACKAGES) >/dev/null
 	for only in -v ''; do \
