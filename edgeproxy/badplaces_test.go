@@ -54,7 +54,7 @@ func placeScenarios() []placeScenario {
 	return []placeScenario{
 		{"silent_peer", 10, true, ocean, 0, []placePhase{{20, slow, away}, {60, slow, b{750, statusSilent}}}, 1250, 60},
 		{"errors_everywhere", 10, false, 0, 0.2, []placePhase{{60, quick, away}}, 10, 200},
-		{"bad_client", 10, false, 0, oneBadClient, []placePhase{{60, quick, away}}, 10, 50},
+		{"bad_client", 10, false, 0, oneBadClient, []placePhase{{60, quick, away}}, 10, 35},
 		{"failing_replica", 10, false, 0, 0, []placePhase{{10, quick, away}, {60, b{10, 500}, away}}, 300, 35},
 		{"wrong_prediction", 10, true, ocean, 0, []placePhase{{60, slow, b{5000, 0}}}, 1250, 50},
 		{"hidden_gain", 10, true, 0, 0, []placePhase{{60, slow, away}}, 300, 200},
