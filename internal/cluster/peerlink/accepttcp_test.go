@@ -153,7 +153,11 @@ func TestNonMemberTunnelsAreLimitedInNumberAndCloseWhenIdle(t *testing.T) {
 	}
 
 	idle, _, _ := m.fenced("idle", func(c *Config) { c.Join, c.UnusedTimeout = http.NotFoundHandler(), time.Second })
+	began := time.Now()
 	ends(t, "unused", bareTunnel(t, idle, joinerTLS(), true))
+	if time.Since(began) >= maxJoinDuration {
+		t.Error("the idle tunnel stayed for as long as a join may take")
+	}
 }
 
 // Each node may have a few tunnels. The total is limited like the number of connections.
