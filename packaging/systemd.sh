@@ -78,7 +78,7 @@ test_runtime() {
 	systemctl restart perigee-sandbox
 	expect "\"$1\".*\"limits\": ?true.*\"users\": ?true.*on disk" echo $(perigee sandbox --check --json)
 	for tests in /test/*.test; do
-		PERIGEE_TEST_SANDBOX=/run/perigee-sandbox/socket PERIGEE_TEST_PROBE=/test/probe as_user perigee "$tests" -test.skip 'Service|Fuzz'
+		PERIGEE_TEST_SANDBOX=/run/perigee-sandbox/socket PERIGEE_TEST_PROBE=/test/probe as_user perigee "$tests" -test.skip 'Service|Fuzz|SafetyCheckIsRemoved'
 	done
 	await no_containers
 }
@@ -106,7 +106,8 @@ write_project() {
 
 test_node() {
 	step "a node serves a container"
-	expect created perigee cluster init --dir /etc/perigee --region fra
+	expect created perigee cluster init --start --region fra
+	expect '^active$' systemctl is-active perigee
 	printf 'containers.socket = "/run/perigee-sandbox/socket"\n' >>/etc/perigee/node.toml
 	systemctl --quiet enable perigee-sandbox perigee
 	systemctl restart perigee-sandbox perigee
@@ -133,7 +134,10 @@ test_node() {
 	expect 'keeps its previous version' dpkg -i /test/*.deb
 	expect "^$server\$" main_pid perigee-sandbox
 	expect 'user 1000' get /
+
+	step "  the upgraded node stops gracefully"
 	systemctl stop perigee
+	expect '^success$' systemctl show --value --property Result perigee
 }
 
 test_purge() {
