@@ -54,6 +54,13 @@ func (c *container) mountBundle(hostname string) error {
 			return err
 		}
 	}
+	if spec.Disk > 0 && c.server.Runtime.hasOwnKernel() {
+		// gVisor mounts a tmpfs over an empty /tmp. Its files would count as memory, and escape the limit on the disk.
+		err := cmp.Or(makeDir(emptyDir+"/tmp", fs.ModeSticky|0o777, owner), makeDir(emptyDir+"/tmp/.on-disk", 0o755, owner))
+		if err != nil {
+			return err
+		}
+	}
 	var lower []string
 	for _, l := range slices.Backward(spec.Layers) {
 		if name := layerName(l.Digest); !slices.Contains(lower, name) {
