@@ -49,20 +49,36 @@ func checkMutantFails(t *testing.T, file, src, test string) {
 	t.Parallel()
 	top, _, _ := strings.Cut(test, "/")
 	files := withoutOtherTests(readTestFiles(t), top)
+	original := writeOverlay(t, files)
 	files[file] = src
-	overlay := writeOverlay(t, files)
+	mutated := writeOverlay(t, files)
+
+	out, err := runTest(t, mutated, test)
+	if timedOut(out) { // the cause may be a busy machine, or an engine that was not compiled yet
+		if out, err := runTest(t, original, test); err != nil {
+			t.Fatalf("%s also fails with the safeguard in place: %v\n%s", test, err, out)
+		}
+		out, err = runTest(t, mutated, test)
+	}
+	switch {
+	case err == nil:
+		t.Errorf("%s still passes with this safeguard removed", test)
+	case timedOut(out), strings.Contains(out, "runtime: out of memory") && !strings.Contains(out, "[build failed]"):
+		t.Logf("%s hangs or exhausts the memory with this safeguard removed", test)
+	case !strings.Contains(out, "--- FAIL: "+test): // subtest results are indented
+		t.Errorf("the mutated test did not run: %v\n%s", err, out)
+	}
+}
+
+func timedOut(output string) bool { return strings.Contains(output, "panic: test timed out") }
+
+// runTest runs one test with the files of an overlay, and returns the output.
+func runTest(t *testing.T, overlay, test string) (string, error) {
 	// A mutated test may wait a minute for a condition before it fails. Most of the CPU time goes to the compiler, which is
 	// faster without inlining and with fewer garbage collections.
 	c := exec.CommandContext(t.Context(), "go", "test", "-trimpath", "-vet=off", "-count=1", "-timeout=3m", "-failfast",
 		"-gcflags=-l -dwarf=false", "-exec=env -u GOGC", "-overlay", overlay, "-run", "^"+strings.ReplaceAll(test, "/", "$/^")+"$", ".")
 	c.Env = append(os.Environ(), "PERIGEE_MUTANTS=", "GOGC=800")
 	out, err := c.CombinedOutput()
-	switch {
-	case err == nil:
-		t.Errorf("%s still passes with this safeguard removed", test)
-	case strings.Contains(string(out), "panic: test timed out"), strings.Contains(string(out), "runtime: out of memory") && !strings.Contains(string(out), "[build failed]"):
-		t.Logf("%s hangs or exhausts the memory with this safeguard removed", test)
-	case !strings.Contains(string(out), "--- FAIL: "+test): // subtest results are indented
-		t.Errorf("the mutated test did not run: %v\n%s", err, out)
-	}
+	return string(out), err
 }
