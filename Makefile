@@ -136,7 +136,7 @@ test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed ## take a cluster
 
 # These packages are slow under the race detector, and have no concurrent code.
 sequential = internal/test/sim/.*|internal/wasm/(wasmbin|component)|internal/builder/(project|pyproject)|placement|schedule
-# QUICK=1 selects the path of a request, and whole nodes, which also run the storage and cluster code.
+# QUICK=1 selects the gateway, the runtimes and whole nodes, which also run the storage and cluster code.
 quickrace = ./node ./state ./edgeproxy/... ./runtime/... ./gossip ./usage $(addprefix ./node/,join webcert worker) \
 	./internal/container/... $(addprefix ./internal/host/,egress hostcall mailbox socket) ./internal/cli/devcluster
 racepackages = go list $(if $(QUICK),$(quickrace),$(PACKAGES)) | grep -Ev '/perigee/($(sequential))$$'
@@ -159,7 +159,7 @@ race-build: ## compile what the target race needs, without running it
 .PHONY: race
 race: ## run the short tests under the race detector (needs a C compiler); QUICK=1 runs a subset
 	@# Package devcluster runs alone, because its cluster of ten nodes needs most of a core under the race detector.
-	go list $(PACKAGES) >/dev/null
+	$(racepackages) >/dev/null
 	for only in -v ''; do \
 		packages=$$($(racepackages) | grep $$only /internal/cli/devcluster) || continue; \
 		CGO_ENABLED=1 $(call gotest,$(raceflags) -short) $$packages || exit 1; \
