@@ -188,6 +188,9 @@ func TestSystemdUnitAgreesWithDefaultDataDirAndTimeouts(t *testing.T) {
 	if got := "/var/lib/" + setting("StateDirectory"); got != Default().DataDir {
 		t.Errorf("the unit keeps state in %s, the settings in %s", got, Default().DataDir)
 	}
+	if got := setting("ExecStop"); !strings.Contains(got, "while kill -0 $$MAINPID") {
+		t.Errorf("ExecStop=%s does not wait for the main process, so systemd kills a node that was upgraded", got)
+	}
 	stop, err := time.ParseDuration(setting("TimeoutStopSec"))
 	if err != nil || stop <= time.Duration(Default().DrainTimeout) {
 		t.Errorf("systemd waits %v (%v), the node drains for %v", stop, err, Default().DrainTimeout)
