@@ -96,7 +96,7 @@ func newRegionAdd(t *clusterTarget) *cobra.Command {
 			}
 			// Scripts written for earlier releases may give any text as the country, so this is not an error.
 			if _, known := geo.CountryGroups()[strings.ToUpper(country)]; country != "" && !known {
-				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --country %q is not an ISO 3166-1 code like FI, so the region has no groups of a country: "+
+				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --country %q is not an ISO 3166-1 code like FI, so no groups are derived from it: "+
 					"run the command again with the code\n", country)
 			}
 			if len(info.Groups) == 0 {
