@@ -30,6 +30,8 @@ type Trigger struct {
 
 	Retry int `toml:"retry" json:"retry,omitempty"` // retries of a failed message; 0 means DefaultRetry, NoRetry means none
 	Batch int `toml:"batch" json:"batch,omitempty"` // maximum messages per request; 0 disables batching
+
+	Concurrency int `toml:"concurrency" json:"concurrency,omitempty"` // maximum deliveries in flight; default 16
 }
 
 // Trigger kinds, as they appear in the Perigee-Trigger header.

@@ -1,10 +1,12 @@
 package queue
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -16,7 +18,7 @@ import (
 )
 
 const (
-	maxInFlightDeliveries         = 16                     // concurrent requests per queue, so that a slow message does not block others
+	defaultConcurrency            = 16                     // concurrent requests per queue, so that a slow message does not block others
 	maxConsumerSleep              = time.Minute            // limits each sleep, because the clock may be adjusted or the machine suspended
 	pollInterval                  = 200 * time.Millisecond // used while another process owns the storage and cannot signal writes
 	missingTriggerRecheckInterval = time.Second            // how often undeliverable messages are checked against the current triggers
@@ -35,9 +37,10 @@ type consumer struct {
 	declaredTriggers        []triggerset.Trigger // the active and the paused triggers
 	batch                   deliveryRequest      // the request being filled
 
-	inFlightSemaphore chan struct{}                        // holds a token for each request in flight
-	deliveryOutcomes  chan *engine.Entry                   // closed by run once no request is in flight
-	sendAsync         func(r deliveryRequest, done func()) // delivers in a new goroutine
+	inFlight         atomic.Int64                         // requests; each one subtracts itself when it ends
+	slotFreed        chan struct{}                        // signals that inFlight has fallen
+	deliveryOutcomes chan *engine.Entry                   // closed by run once no request is in flight
+	sendAsync        func(r deliveryRequest, done func()) // delivers in a new goroutine
 }
 
 // deliveryRequest is the content of one delivery.
@@ -56,7 +59,7 @@ type storedMessage struct {
 func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 	return &consumer{
 		Runner: r, queueID: j, functionQueues: f, messagesAwaitingUpgrade: map[string]time.Time{}, messagesAwaitingTrigger: map[string]time.Time{},
-		inFlightSemaphore: make(chan struct{}, maxInFlightDeliveries), deliveryOutcomes: make(chan *engine.Entry, maxInFlightDeliveries),
+		slotFreed: make(chan struct{}, 1), deliveryOutcomes: make(chan *engine.Entry, defaultConcurrency),
 	}
 }
 
@@ -241,7 +244,7 @@ func (c *consumer) flushBatch(ctx context.Context) {
 
 // startDelivery waits for capacity and then delivers a request in the background.
 func (c *consumer) startDelivery(ctx context.Context, r deliveryRequest) {
-	done, ok := c.acquireDeliverySlot(ctx)
+	done, ok := c.acquireDeliverySlot(ctx, r.Trigger)
 	if !ok {
 		return
 	}
@@ -258,15 +261,19 @@ func (c *consumer) startDelivery(ctx context.Context, r deliveryRequest) {
 
 // acquireDeliverySlot takes one of the queue's slots and, if the function sets limits.concurrency, one of the slots
 // that all its queues share. It fails if ctx is canceled.
-func (c *consumer) acquireDeliverySlot(ctx context.Context) (release func(), ok bool) {
-	select {
-	case c.inFlightSemaphore <- struct{}{}:
-	case <-ctx.Done():
-		return nil, false
+func (c *consumer) acquireDeliverySlot(ctx context.Context, t triggerset.Trigger) (release func(), ok bool) {
+	for c.inFlight.Load() >= int64(cmp.Or(t.Concurrency, defaultConcurrency)) {
+		select {
+		case <-c.slotFreed:
+		case <-ctx.Done():
+			return nil, false
+		}
 	}
+	c.inFlight.Add(1)
+
 	serving := c.triggers(c.function).ServingRevision
 	if serving == nil || serving.Manifest.Limits.Concurrency <= 0 {
-		return func() { <-c.inFlightSemaphore }, true
+		return c.releaseQueueSlot, true
 	}
 	c.mu.Lock()
 	if limit := serving.Manifest.Limits.Concurrency; cap(c.functionQueues.concurrencySemaphore) != limit {
@@ -276,9 +283,17 @@ func (c *consumer) acquireDeliverySlot(ctx context.Context) (release func(), ok 
 	c.mu.Unlock()
 	select {
 	case shared <- struct{}{}:
-		return func() { <-shared; <-c.inFlightSemaphore }, true
+		return func() { <-shared; c.releaseQueueSlot() }, true
 	case <-ctx.Done():
-		<-c.inFlightSemaphore
+		c.releaseQueueSlot()
 		return nil, false
+	}
+}
+
+func (c *consumer) releaseQueueSlot() {
+	c.inFlight.Add(-1)
+	select {
+	case c.slotFreed <- struct{}{}:
+	default:
 	}
 }

@@ -314,7 +314,7 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	if err := r.Send(t.Context(), "digest", "mail", list...); err != nil {
 		t.Fatal(err)
 	}
-	for range maxInFlightDeliveries {
+	for range defaultConcurrency {
 		<-begun
 	}
 	old.resting.Store(true)
@@ -333,7 +333,7 @@ func TestUpgradeDeliversEachMessageOnce(t *testing.T) {
 	until(t, "what was under way is done", func() bool {
 		mu.Lock()
 		defer mu.Unlock()
-		return len(took) == maxInFlightDeliveries+1 && r.List(t.Context(), fn)[0].Waiting == 100-maxInFlightDeliveries
+		return len(took) == defaultConcurrency+1 && r.List(t.Context(), fn)[0].Waiting == 100-defaultConcurrency
 	})
 	stop()
 	old.state.Close()
@@ -373,20 +373,20 @@ func TestRedeployDoesNotDuplicateMessages(t *testing.T) {
 			t.Fatal(err)
 		}
 	}
-	send(0, maxInFlightDeliveries)
-	for range maxInFlightDeliveries {
+	send(0, defaultConcurrency)
+	for range defaultConcurrency {
 		<-sent
 	}
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new", Retry: 3})
 	w.deploy(perigee.Trigger{Queue: "other"})
 	w.deploy(perigee.Trigger{Queue: "other"}) // shows that the previous deploy was seen
-	send(maxInFlightDeliveries, 2*maxInFlightDeliveries)
+	send(defaultConcurrency, 2*defaultConcurrency)
 	w.deploy(perigee.Trigger{Queue: "mail", Path: "/new"})
 	close(slow)
 	until(t, "all is done", func() bool { return r.List(t.Context(), w.View().Desired.Functions["digest"])[0].Waiting == 0 })
 	mu.Lock()
 	defer mu.Unlock()
-	if len(took["/old"]) != maxInFlightDeliveries || len(took["/new"]) != maxInFlightDeliveries || len(took) != 2 {
+	if len(took["/old"]) != defaultConcurrency || len(took["/new"]) != defaultConcurrency || len(took) != 2 {
 		t.Errorf("took %v", took)
 	}
 }

@@ -133,6 +133,7 @@ func (p *Project) addTrigger(t perigee.Trigger, details trigger) {
 		if declared.Queue == t.Queue && declared.Cron == t.Cron && p.triggerAt(i) == nil {
 			details.manifestIndex = i
 			m.On[i].Retry, m.On[i].Batch = cmp.Or(declared.Retry, t.Retry), cmp.Or(declared.Batch, t.Batch)
+			m.On[i].Concurrency = cmp.Or(declared.Concurrency, t.Concurrency)
 			m.On[i].Path = cmp.Or(declared.Path, t.Path)
 			break
 		}

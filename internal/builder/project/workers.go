@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/dotenv"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/builder/wrangler"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
 
@@ -255,8 +256,10 @@ func (p *Project) applyWranglerTriggers(c *wrangler.Config) error {
 		if q.DeadLetterQueue != "" && details.DeadLetterQueue == "" {
 			p.warn("%s: the dead-letter queue %q has no known consumer, so failed messages stay with %q: see them with `perigee queue peek --dead`", c.File, q.DeadLetterQueue, t.Queue)
 		}
-		if q.MaxConcurrency > 0 {
-			p.warn("%s: max_concurrency of queue %q is ignored: several batches may be delivered at the same time", c.File, q.Queue)
+		if defaults.ConsumerConcurrency.AppliesTo(p.Manifest) {
+			t.Concurrency = q.MaxConcurrency
+		} else if q.MaxConcurrency > 0 {
+			p.warn("%s: max_concurrency of queue %q is ignored before compatibility = %q: several batches may be delivered at the same time", c.File, q.Queue, defaults.ConsumerConcurrency.Release)
 		}
 		p.addTrigger(t, details)
 	}

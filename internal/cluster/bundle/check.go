@@ -31,6 +31,7 @@ const (
 const (
 	wasmPageSize            = 64 * perigee.KiB
 	maxMemory               = 4 * perigee.GiB
+	maxTriggerConcurrency   = 250 // as on Cloudflare; the primary holds each delivery in memory
 	maxConcurrency          = 100_000
 	maxRateLimitRequests    = 1_000_000
 	minRateWindow           = perigee.Duration(time.Second)
@@ -453,6 +454,9 @@ func (c *manifestChecker) checkCronTrigger(key string, t *perigee.Trigger) (id s
 	if t.CatchUp != 0 && (t.CatchUp < minCronCatchUp || t.CatchUp > maxCronCatchUp) {
 		c.addProblem(key+".catch_up", "%s is out of range: use %s to %s", t.CatchUp, minCronCatchUp, maxCronCatchUp)
 	}
+	if t.Concurrency != 0 {
+		c.addProblem(key+".concurrency", "a schedule has no messages to deliver concurrently: remove the key")
+	}
 	if t.Retry != 0 || t.Batch != 0 || t.Key != "" {
 		c.addProblem(key, "retry, batch and key do not apply to cron triggers: remove them; use catch_up to limit how late a run may start")
 	}
@@ -485,6 +489,9 @@ func (c *manifestChecker) checkDeliveryOptions(key string, t *perigee.Trigger) {
 	}
 	if t.Retry < perigee.NoRetry || t.Retry > maxTriggerRetries {
 		c.addProblem(key+".retry", "%d is out of range: use 0 to %d, or leave it out for %d", t.Retry, maxTriggerRetries, perigee.DefaultRetry)
+	}
+	if t.Concurrency < 0 || t.Concurrency > maxTriggerConcurrency {
+		c.addProblem(key+".concurrency", "%d is out of range: use 1 to %d, or leave it out for the default", t.Concurrency, maxTriggerConcurrency)
 	}
 	if t.Batch < 0 || t.Batch > maxTriggerBatchSize {
 		c.addProblem(key+".batch", "%d is out of range: use 1 to %d, or leave it out to disable batching", t.Batch, maxTriggerBatchSize)

@@ -111,6 +111,9 @@ var manifestKeyLevels = []struct {
 		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }
 		return m.Source != "" && !strings.HasSuffix(m.Source, ".py") && slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), isLocal)
 	}},
+	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Concurrency != 0 })
+	}},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

@@ -74,6 +74,8 @@ var (
 	LocalD1Reads            = add("0.6", readsD1Locally, "`reads = \"local\"` also applies to D1 queries outside a session, in `GET` and `HEAD` requests", "They read at the primary")
 
 	PrimaryReturns = add("0.6", (*perigee.Manifest).KeepsState, "After a fault, the primary stays as near to its preferred region as it can and returns there, even if that closes WebSockets", "It stays on the elected node until the preferred one is back and no WebSocket is open")
+
+	ConsumerConcurrency = add("0.7", consumesQueue, "Wrangler's `max_concurrency` sets how many batches of a queue are delivered at once", "It is ignored, and the limit is 16")
 )
 
 // Change is a default that a release has changed.
@@ -139,6 +141,10 @@ func sendsStatements(m *perigee.Manifest) bool { return hasDatabases(m) && !isPy
 func hasDefaultStacks(m *perigee.Manifest) bool { return isJavaScript(m) && m.AsyncStacks == nil }
 
 func usesD1(m *perigee.Manifest) bool { return hasDatabases(m) && isJavaScript(m) }
+
+func consumesQueue(m *perigee.Manifest) bool {
+	return isJavaScript(m) && slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Queue != "" })
+}
 
 func usesKV(m *perigee.Manifest) bool { return len(m.State) > 0 && isJavaScript(m) }
 
