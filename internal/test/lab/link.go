@@ -9,6 +9,14 @@ type LinkConfig struct {
 	Jitter    time.Duration // maximum extra delay, uniformly distributed; packets stay in order
 	Loss      float64       // packet loss rate, from 0 to 1
 	Bandwidth int64         // bit/s; 0 = only the nodes' own limits apply
+	Bursts    LossBursts    // periods of higher loss
+}
+
+// LossBursts describes the recurring periods in which a link is congested. The first begins when the link is configured.
+type LossBursts struct {
+	Every  time.Duration // from the start of one burst to that of the next; 0 = no bursts
+	Length time.Duration
+	Loss   float64 // replaces LinkConfig.Loss during a burst
 }
 
 // link is a one-way connection between two nodes. It is guarded by network.mu.
@@ -19,6 +27,7 @@ type link struct {
 	blocked     bool
 	flapPeriod  time.Duration // length of each up and down period; 0 = no flapping
 	flapStart   time.Time     // when the flapping began
+	configured  time.Time     // when the first burst began
 	lastArrival time.Time     // arrival time of the previous packet
 }
 
@@ -28,6 +37,14 @@ func (l *link) isUp(now time.Time) bool {
 		return false
 	}
 	return l.flapPeriod == 0 || now.Sub(l.flapStart)/l.flapPeriod%2 == 1 // the link starts down
+}
+
+// lossAt returns the probability that a packet which is sent at the given time is lost.
+func (l *link) lossAt(now time.Time) float64 {
+	if b := l.Bursts; b.Every > 0 && now.Sub(l.configured)%b.Every < b.Length {
+		return b.Loss
+	}
+	return l.Loss
 }
 
 // trafficShaper limits bandwidth by queueing packets. It is guarded by network.mu.

@@ -112,7 +112,7 @@ func (n *network) route(from *switchPort, p packet, now time.Time) (inFlightPack
 		return inFlightPacket{}, false
 	}
 	l := n.linkLocked(from, to)
-	if !l.isUp(now) || l.Loss > 0 && n.rng.Float64() < l.Loss {
+	if loss := l.lossAt(now); !l.isUp(now) || (loss > 0 && n.rng.Float64() < loss) {
 		return inFlightPacket{}, false
 	}
 	at, ok := from.uplink.enqueue(now, len(p))
@@ -145,7 +145,7 @@ func (n *network) linkLocked(from, to *switchPort) *link {
 
 func (n *network) configureLocked(from, to *switchPort, c LinkConfig) {
 	l := n.linkLocked(from, to)
-	l.LinkConfig = c
+	l.LinkConfig, l.configured = c, time.Now()
 	l.delay = n.rtt(from.region, to.region) / 2
 	if c.RTT > 0 {
 		l.delay = c.RTT / 2
