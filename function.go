@@ -58,6 +58,7 @@ type Manifest struct {
 
 	Private        bool     `toml:"private" json:"private,omitempty"`                 // no public URL: reachable only by triggers, AllowedCallers and authorized users
 	AllowedCallers []string `toml:"allowed_callers" json:"allowed_callers,omitempty"` // names of the functions that may call a private function; * is a wildcard
+	Unpublished    bool     `toml:"-" json:"unpublished,omitempty"`                   // set by the build for workers_dev = false, which the program enforces; only commands read it
 
 	AllowedSenders  map[string][]string `toml:"allowed_senders" json:"allowed_senders,omitempty"` // by queue: functions that may send although their key's scope does not cover this function; * is a wildcard
 	QueueExemptions *QueueExemptions    `toml:"-" json:"queue_exemptions,omitempty"`              // set by the deploy; nil in revisions of earlier releases

@@ -40,7 +40,7 @@ func (p *Project) applyWrangler(c *wrangler.Config, file string) error {
 	case c.Route != nil || len(c.Routes) > 0:
 		p.warn("%s: routes are ignored, and the function is served under the cluster's domain: add [[route]] to perigee.toml when you move the DNS records", c.File)
 	case c.WorkersDev != nil && !*c.WorkersDev:
-		p.jsRuntimeConfig.Private = true
+		p.jsRuntimeConfig.Private, m.Unpublished = true, true
 		p.warn("%s: workers_dev is false and there are no routes, so only triggers and service bindings reach the Worker's code: add [[route]] to perigee.toml to publish it", c.File)
 		if p.staticDir != "" && !m.Private {
 			m.Assets.RunWorkerFirst = []string{"/*"} // otherwise nodes would serve the files without asking the program
