@@ -120,6 +120,10 @@ const (
 	CommandInput Feature = 9
 	// ContainerStarts starts a container ahead of a change of its secrets, its revision or its node, and reports the result.
 	ContainerStarts Feature = 9
+	// SecretChecks tries changed secrets in every runtime, and reports whether its instances use them.
+	SecretChecks Feature = 10
+	// RemovedRestrictions reports the restrictions that a function had when it was removed.
+	RemovedRestrictions Feature = 10
 	// RateLimitBindings counts the keys that programs pass to a rate limit binding.
 	RateLimitBindings Feature = 9
 	// Relays forwards packets between members whose direct path is broken, and accepts such packets.

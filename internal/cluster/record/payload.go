@@ -260,6 +260,33 @@ type Pointer struct {
 	Split *Split `json:"split,omitempty"`
 	// EndsPreview marks the removal of a preview, whose state is deleted at once instead of being retained.
 	EndsPreview bool `json:"ends_preview,omitempty"`
+	// Removed is set only in a removal. The function's data outlives its revisions, so its restrictions must too.
+	Removed *Restrictions `json:"removed,omitempty"`
+}
+
+// Restrictions are the placement and the privacy that a function had when it was removed.
+type Restrictions struct {
+	Placement   perigee.Policy  `json:"placement"` // from the manifest
+	Override    *perigee.Policy `json:"override,omitempty"`
+	Private     bool            `json:"private,omitempty"`
+	Unpublished bool            `json:"unpublished,omitempty"`
+}
+
+// RestrictionsOf returns the restrictions of a function, or nil if it has none.
+func RestrictionsOf(fn *perigee.Function) *Restrictions {
+	m := &fn.Live.Manifest
+	p := &m.Placement
+	hasHardRules := len(p.Residency)+len(p.Pin)+len(p.Forbid)+len(p.Callers) > 0
+	if fn.Placement == nil && !hasHardRules && !m.Private && !m.Unpublished {
+		return nil
+	}
+	return &Restrictions{Placement: *p, Override: fn.Placement, Private: m.Private, Unpublished: m.Unpublished}
+}
+
+// Function returns a function that has nothing but a name and the restrictions.
+func (r *Restrictions) Function(name string) *perigee.Function {
+	m := perigee.Manifest{Name: name, Placement: r.Placement, Private: r.Private, Unpublished: r.Unpublished}
+	return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}, Placement: r.Override}
 }
 
 // MaxPast is the maximum number of earlier deployments that Pointer.Past may list.
