@@ -76,6 +76,9 @@ var (
 	PrimaryReturns = add("0.6", (*perigee.Manifest).KeepsState, "After a fault, the primary stays as near to its preferred region as it can and returns there, even if that closes WebSockets", "It stays on the elected node until the preferred one is back and no WebSocket is open")
 
 	ConsumerConcurrency = add("0.7", consumesQueue, "Wrangler's `max_concurrency` sets how many batches of a queue are delivered at once", "It is ignored, and the limit is 16")
+
+	RefusedSecrets  = add("0.7", hasWasmSecrets, "`perigee secret set` and `import` refuse a value with which the function does not start or fails its probe", "They store it with a warning")
+	ScopedWildcards = add("0.7", hasWildcardConsent, "A `*` in `allowed_callers`, `allowed_senders` or `allowed_functions` matches only functions in the same environment", "It also matches their other environments and previews")
 )
 
 // Change is a default that a release has changed.
