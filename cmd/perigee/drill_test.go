@@ -19,7 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/test/s3test"
 )
 
-// TestRecoveryDrill runs three scripts against SeaweedFS. Each gets the commands of the drill in docs/operate/backup.md as
+// TestRecoveryDrill runs three scripts against SeaweedFS. Each gets the commands of the drill in docs/operate/restore.md as
 // enable.sh and recover.sh, and has these commands besides those of TestStory:
 //
 //	now NAME        stores the time in $NAME
@@ -74,7 +74,7 @@ func TestRecoveryDrill(t *testing.T) {
 
 // drillBlocks returns the shell blocks of the manual's first section. The second one sets the reader's own values.
 func drillBlocks(t *testing.T) (blocks []string) {
-	page, err := os.ReadFile("../../docs/operate/backup.md")
+	page, err := os.ReadFile("../../docs/operate/restore.md")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -84,7 +84,7 @@ func drillBlocks(t *testing.T) (blocks []string) {
 	}
 	variables := regexp.MustCompile(`^\s*BACKUP=.*\s*ENDPOINT=.*\s*REGION=.*\s*LISTEN=.*\s*$`)
 	if !strings.HasPrefix(section, "Recovery drill") || len(blocks) < 3 || !variables.MatchString(blocks[1]) {
-		t.Fatalf("docs/operate/backup.md does not open with the expected drill: %q", blocks)
+		t.Fatalf("docs/operate/restore.md does not open with the expected drill: %q", blocks)
 	}
 	return blocks
 }

@@ -14,7 +14,7 @@ import (
 )
 
 // pages document the keys of those manifest tables that docs/reference/manifest.md only mentions.
-var pages = map[string]string{"container": "reference/manifest.md", "placement": "deploy/placement.md", "budget": "operate/bill.md", "cache": "write/cache.md", "on[]": "write/triggers.md", "assets": "start/migrate.md", "lambda": "start/migrate.md", "wrangler": "start/migrate.md"}
+var pages = map[string]string{"container": "reference/manifest.md", "placement": "deploy/placement.md", "budget": "operate/bill.md", "cache": "write/cache.md", "on[]": "write/triggers.md", "assets": "write/static-sites.md", "lambda": "start/migrate.md", "wrangler": "start/migrate.md"}
 
 // Each key must appear once with its default, in docs/reference/manifest.md or on the page for its table.
 func TestDocListsEveryManifestKey(t *testing.T) {
@@ -90,7 +90,7 @@ func fieldIndex(t reflect.Type, tag string) []int {
 // TestDocExampleManifestsAreValid validates the manifests in the reference and the guides.
 func TestDocExampleManifestsAreValid(t *testing.T) {
 	var doc []byte
-	for _, page := range []string{"reference/manifest", "deploy/deploying", "deploy/environments", "write/outbound", "write/static-sites"} {
+	for _, page := range []string{"reference/manifest", "deploy/deploying", "deploy/environments", "write/outbound", "write/static-sites", "write/websites"} {
 		text, err := os.ReadFile("../../../docs/" + page + ".md")
 		if err != nil {
 			t.Fatal(err)
