@@ -76,12 +76,25 @@ type Row struct {
 	Wildcard   bool              `json:"wildcard,omitempty"`   // the name server asks for a wildcard certificate for the cluster's domain
 	Challenges map[string]string `json:"challenges,omitempty"` // by domain: the TXT value of this issuer's pending dns-01 challenge
 
+	Gateway GatewayStatus     `json:"gateway,omitzero"`
+	Probes  map[string]string `json:"probes,omitempty"` // like Checks, by service of a node; DNS answers do not depend on them
+
 	// Stopped lists the warm revisions of container functions that have no running instance. Each value is the expected
 	// duration of a start, in milliseconds.
 	Stopped map[RevisionID]uint32 `json:"stopped,omitempty"`
 
 	// Objects has what other nodes need to know to place Durable Objects. A key is FUNCTION or FUNCTION/NAMESPACE.
 	Objects map[string]ObjectFlags `json:"objects,omitempty"`
+}
+
+// GatewayStatus describes how clients reach a node. Releases before 0.7 report the zero value.
+type GatewayStatus struct {
+	Leaving    bool `json:"leaving,omitempty"`    // it is about to drain, and waits for its address to expire from DNS caches
+	Unlisted   bool `json:"unlisted,omitempty"`   // it joined behind NAT and has no public address, so DNS never names it
+	Translated bool `json:"translated,omitempty"` // a public address belongs to a router or a load balancer
+	Proxied    bool `json:"proxied,omitempty"`    // its settings name a proxy in front of it
+	HTTP3      bool `json:"http3,omitempty"`      // it advertises HTTP/3
+	Port80     bool `json:"port80,omitempty"`     // it serves plain HTTP on port 80
 }
 
 // ObjectFlags describes the Durable Objects of a function or a class on one node.

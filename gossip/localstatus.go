@@ -77,10 +77,10 @@ func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	return true
 }
 
-// sameIngress reports whether two statuses agree in the fields that DNS answers depend on.
+// sameIngress reports whether two statuses agree in the fields that describe how clients reach the cluster.
 func sameIngress(a, b *perigee.Row) bool {
 	return slices.Equal(a.Public, b.Public) && maps.Equal(a.Checks, b.Checks) && a.DNS == b.DNS && maps.Equal(a.Zones, b.Zones) &&
-		a.Wildcard == b.Wildcard && maps.Equal(a.Challenges, b.Challenges)
+		a.Wildcard == b.Wildcard && maps.Equal(a.Challenges, b.Challenges) && a.Gateway == b.Gateway && maps.Equal(a.Probes, b.Probes)
 }
 
 // sameReplicas reports whether two lists of replicas name the same nodes, regardless of their estimated benefit (Gain).

@@ -198,7 +198,7 @@ func validateIngress(r *perigee.Row) error {
 			return fmt.Errorf("invalid public address %s", a)
 		}
 	}
-	for _, texts := range []map[string]string{r.Checks, r.Challenges} {
+	for _, texts := range []map[string]string{r.Checks, r.Probes, r.Challenges} {
 		for key, text := range texts {
 			if len(key) > 2*maxTextFieldBytes || len(text) > maxTextFieldBytes {
 				return fmt.Errorf("node status has an invalid gateway check or DNS challenge for %.40q", key)
