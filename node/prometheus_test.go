@@ -146,7 +146,7 @@ budget = { amount = "1", price = { requests = "1" } }
 	}
 	noError(t, p.get("rules", nil, &rules))
 	selector := regexp.MustCompile(`\b(perigee_\w+|up)(\{[^}]*\})?`)
-	kinds, err := os.ReadFile("../docs/operate/troubleshooting.md")
+	kinds, err := os.ReadFile("../docs/reference/problems.md")
 	noError(t, err)
 	reference, err := os.ReadFile("../docs/reference/metrics.md") // generated from the registry
 	noError(t, err)

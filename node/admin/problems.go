@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/ops/problemkind"
 )
 
 // Health is the verdict of `perigee status` with the problems that led to it.
@@ -81,7 +82,7 @@ func (s Subject) String() string {
 // ProblemKind identifies a type of problem. The values are stable, and later releases may add more.
 type ProblemKind string
 
-// The kinds of problem. docs/operate/troubleshooting.md describes each one.
+// The kinds of problem. docs/reference/problems.md describes each one.
 const (
 	ProblemRegionDown         ProblemKind = "region_down"         // no node of a region is running
 	ProblemNodeDown           ProblemKind = "node_down"           // a node is dead or stopped
@@ -181,37 +182,6 @@ func NewHealth(problems []Problem) Health {
 	return h
 }
 
-// headlines lists the kinds that the summary names, in order, with the wording for one subject and for several.
-var headlines = []struct {
-	kind      ProblemKind
-	one, many string
-}{
-	{ProblemNodeIsolated, "node %s reaches no other node", "%d nodes reach no other node"},
-	{ProblemRegionDown, "region %s is down", "%d regions are down"},
-	{ProblemNodeDown, "node %s is down", "%d nodes are down"},
-	{ProblemNodeUnresponsive, "node %s does not respond", "%d nodes do not respond"},
-	{ProblemNodeNotReady, "node %s is not ready", "%d nodes are not ready"},
-	{ProblemCPUSaturated, "node %s is short of CPU time", "%d nodes are short of CPU time"},
-	{ProblemMemorySaturated, "node %s is short of memory", "%d nodes are short of memory"},
-	{ProblemOutboundSaturated, "node %s is short of outbound connections", "%d nodes are short of outbound connections"},
-	{ProblemConnectionsRefused, "node %s refuses connections", "%d nodes refuse connections"},
-	{ProblemFunctionUnavailable, "function %s is unavailable", "%d functions are unavailable"},
-	{ProblemFunctionErrors, "function %s is failing", "%d functions are failing"},
-	{ProblemBudgetSpent, "the budget of %s is spent", "the budgets of %d functions are spent"},
-	{ProblemCertificateMissing, "function %s lacks a certificate", "%d functions lack certificates"},
-	{ProblemStateUnavailable, "the state of %s is unavailable", "the state of %d functions is unavailable"},
-	{ProblemStateTwoPrimaries, "the state of %s has two primaries", "the state of %d functions has two primaries"},
-	{ProblemStateFull, "a store of %s is nearly full", "%d functions have nearly full stores"},
-	{ProblemStateRemoved, "a store of %s is no longer declared", "%d functions have stores that are no longer declared"},
-	{ProblemDetour, "node %s needs a relay", "%d nodes need a relay"},
-	{ProblemRolloutFailed, "the rollout of %s failed", "%d rollouts failed"},
-	{ProblemReplicaEjected, "a replica of %s is failing", "%d functions have failing replicas"},
-	{ProblemSecretMissing, "function %s lacks a secret", "%d functions lack secrets"},
-	{ProblemStoreRefused, "function %s cannot use a shared store", "%d functions cannot use shared stores"},
-	{ProblemSplitErrors, "the traffic split of %s is failing", "%d traffic splits are failing"},
-	{ProblemSplitRolledBack, "the traffic split of %s was rolled back", "%d traffic splits were rolled back"},
-}
-
 // summarize names the outages and counts the other problems. It omits informational entries.
 func summarize(problems []Problem) (summary string) {
 	problems = slices.DeleteFunc(slices.Clone(problems), func(p Problem) bool { return p.Severity == SeverityInfo })
@@ -220,10 +190,14 @@ func summarize(problems []Problem) (summary string) {
 		regionDown[p.Subject.Region] = regionDown[p.Subject.Region] || p.Kind == ProblemRegionDown
 	}
 	others := len(problems)
-	for _, headline := range headlines {
+	for _, kind := range problemkind.All {
+		if kind.Headline.One == "" {
+			continue
+		}
+
 		var names []string
 		for _, p := range problems {
-			if p.Kind != headline.kind {
+			if p.Kind != ProblemKind(kind.Name) {
 				continue
 			}
 			others--
@@ -238,9 +212,9 @@ func summarize(problems []Problem) (summary string) {
 		slices.Sort(names)
 		names = slices.Compact(names)
 		if len(names) == 1 {
-			summary += "; " + fmt.Sprintf(headline.one, names[0])
+			summary += "; " + fmt.Sprintf(kind.Headline.One, names[0])
 		} else if len(names) > 1 {
-			summary += "; " + fmt.Sprintf(headline.many, len(names))
+			summary += "; " + fmt.Sprintf(kind.Headline.Many, len(names))
 		}
 	}
 	count := fmt.Sprintf("; %d ", others)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/ops/failures"
+	"github.com/perigee-edge/perigee/internal/ops/problemkind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -109,23 +110,29 @@ func environmentOf(f *admin.FunctionStatus) string {
 	return cmp.Or(f.Live.Manifest.Environment.Name, productionEnvironment)
 }
 
-// problemLabels has the kinds of problem that become a function's badge.
-var problemLabels = map[admin.ProblemKind]string{
-	admin.ProblemFunctionUnavailable: "Unavailable", admin.ProblemFunctionErrors: "Failing", admin.ProblemBudgetSpent: "Budget spent",
-	admin.ProblemSecretMissing: "Secret missing", admin.ProblemCertificateMissing: "No certificate", admin.ProblemRestore: "Restore pending",
-	admin.ProblemStateUnavailable: "State unavailable", admin.ProblemStateTwoPrimaries: "Two primaries", admin.ProblemRolloutFailed: "Rollout failed",
-	admin.ProblemSplitErrors: "Split failing", admin.ProblemSplitRolledBack: "Split rolled back", admin.ProblemReplicaEjected: "Replica ejected",
-	admin.ProblemCPUSaturated: "High CPU use", admin.ProblemMemorySaturated: "High memory use", admin.ProblemOutboundSaturated: "Many outbound calls",
-}
-
-// problemBadge returns the badge for a function's worst problem, or the zero badge.
+// problemBadge returns the badge for a function's worst problem among the kinds that have one, or the zero badge.
 func problemBadge(status *admin.Status, function string) badge {
 	for _, p := range status.Problems {
-		if label := problemLabels[p.Kind]; label != "" && slices.Contains(p.Functions, function) {
-			return badge{cmp.Or(map[admin.Severity]health{admin.SeverityCritical: bad, admin.SeverityWarning: warning}[p.Severity], neutral), label}
+		if label := problemkind.Named(string(p.Kind)).Badge; label != "" && slices.Contains(p.Functions, function) {
+			return badge{severityHealth(p.Severity), label}
 		}
 	}
 	return badge{}
+}
+
+// attentionBadge returns a general badge if a function has any problem of its own, or the zero badge.
+func attentionBadge(status *admin.Status, function string) badge {
+	for _, p := range status.Problems {
+		isOwn := p.Subject.Node == "" && p.Subject.Region == "" && slices.Contains(p.Functions, function)
+		if isOwn && p.Severity != admin.SeverityInfo {
+			return badge{severityHealth(p.Severity), "Needs attention"}
+		}
+	}
+	return badge{}
+}
+
+func severityHealth(s admin.Severity) health {
+	return cmp.Or(map[admin.Severity]health{admin.SeverityCritical: bad, admin.SeverityWarning: warning}[s], neutral)
 }
 
 // newFunctionRow takes the badge from the status where it can, so that the dashboard agrees with `perigee status`.
@@ -162,9 +169,9 @@ func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats, status *a
 	case r.Ready < r.Wanted || len(f.Plan.Unsatisfied) > 0:
 		r.Badge = badge{warning, "Replicas missing"}
 	case f.SplitStatus != nil:
-		r.Badge = splitBadge(f.SplitStatus)
+		r.Badge = cmp.Or(attentionBadge(status, f.Name), splitBadge(f.SplitStatus))
 	default:
-		r.Badge = badge{good, "Serving"}
+		r.Badge = cmp.Or(attentionBadge(status, f.Name), badge{good, "Serving"})
 	}
 	if r.Environment == perigee.PreviewEnvironment && r.Badge.Health != good {
 		r.Badge.Health = neutral

@@ -1,0 +1,36 @@
+// Package problemkind describes each kind of problem once. The summary of `perigee status`, the dashboard's badges and
+// the manual's reference read its table, and a test compares the table with the alert rules.
+//
+// To add a kind, declare its constant in package admin, add an entry to All, and report it from package diagnosis. Metrics,
+// the alert PerigeeProblem and problem events need no change.
+package problemkind
+
+import "slices"
+
+// Kind describes a kind of problem.
+type Kind struct {
+	Name        string // the value of its admin.ProblemKind
+	Severity    string // the severities that it can have, in words
+	Description string // sentences in Markdown, without links
+
+	// Headline names the problem in the summary of the status. Without one, the summary only counts it.
+	Headline Headline
+	// Badge labels the affected functions in the dashboard. Without one, a function's own problem gets a general label.
+	Badge string
+
+	// Alerts lists the rules that report every case of this kind, in place of PerigeeProblem.
+	Alerts []string
+	// AlsoAlerts lists the rules that report some cases from other metrics, in addition to PerigeeProblem.
+	AlsoAlerts []string
+}
+
+// Headline has the formats for the name of one subject, and for the number of several.
+type Headline struct{ One, Many string }
+
+// Named returns a kind, or the zero Kind for one that only a later release knows.
+func Named(name string) Kind {
+	if i := slices.IndexFunc(All, func(k Kind) bool { return k.Name == name }); i >= 0 {
+		return All[i]
+	}
+	return Kind{}
+}
