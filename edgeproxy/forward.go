@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/rand/v2"
 	"net/http"
 	"net/url"
 	"strconv"
@@ -28,40 +27,23 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 	v.functionRouting.countRequest()
 	v.findRouteCost(v.clientRequest)
 	v.beginMeasurement()
-	demand := v.placementInput()
-	excluded := false // a node rejected the request under a hard placement rule
-	awaitedReplica := false
-	var lost error
+
+	search := candidateSearch{demand: v.placementInput()}
 	for {
 		now := time.Now()
-		random := rand.Float64()
-		candidates := v.candidateStorage[:0]
-		if demand.Tried == nil && !demand.CallFree {
-			room := v.candidateStorage[:]
-			if n := min(len(v.view.Observed.Nodes), placement.MaxCandidates); n > len(room) && (v.routeCost.Sequential() || v.routeCost.StaysAt() != "" || v.routeCost.TrialRegion() != "") {
-				room = make([]placement.Candidate, n) // chooseRegion may pick any of them
-			}
-			candidates = room[:v.pickCachedCandidates(now, random, room)]
-		}
-		if len(candidates) == 0 {
-			d := v.rank(&demand, now, random)
-			if d.Refusal != nil && excluded && lost == nil && v.awaitViewUpdate(ctx) {
-				demand, excluded = v.placementInput(), false
+		candidates, refusal := v.findCandidates(&search.demand, now)
+		if refusal != nil {
+			if v.awaitCandidates(ctx, &search, refusal) {
 				continue
 			}
-			if d.Refusal != nil && d.Refusal.Cause == placement.CauseNoCopy && lost == nil && !awaitedReplica && v.awaitReplica(ctx, demand) {
-				demand, awaitedReplica = v.placementInput(), true
-				continue
-			}
-			if d.Refusal != nil {
-				v.measurement.cancel()
-				return cmp.Or(lost, error(&placementRefusalError{d.Refusal}))
-			}
-			candidates = d.Candidates
+			v.measurement.cancel()
+			return cmp.Or(search.lost, error(&placementRefusalError{refusal}))
 		}
+
 		v.warmUpLocally(candidates)
 		v.wakeNearer(candidates)
-		candidates, stays := v.orderCandidates(candidates, demand, now)
+		candidates, v.staysAtPrimary = v.orderCandidates(candidates, search.demand, now)
+
 		node, err := v.tryFirstCandidate(ctx, candidates, now)
 		if err == nil && v.response.replaying.Load() {
 			err = errReplay
@@ -69,42 +51,43 @@ func (v *requestState) tryCandidates(ctx context.Context) error {
 		if err != nil {
 			err = v.rootCause(ctx, err)
 		}
-		if v.endMeasurement(&candidates[0], node, err); err == nil {
-			return nil
-		}
-		if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
+		v.endMeasurement(&candidates[0], node, err)
+		if err == nil || !v.allowFailover(err) {
 			return err
 		}
-		if !isExplicitRejection(err) && !v.functionRouting.allowRetry() {
-			v.proxy.metrics.retryBudgetExhausted.Inc()
-			return err
-		}
-		if errors.Is(err, errNodeLost) {
-			lost = err // the function may have run, so report this rather than a later refusal
-		}
-		if hop := (*perigee.HopError)(nil); errors.As(err, &hop) {
-			switch hop.Code {
-			case perigee.RefusedOverloaded:
-				v.lastOverload = hop
-				if stays { // on another node, the request would only keep the lock for longer
-					return err
-				}
-				if hop.Limit == LimitConcurrency && defaults.HasOneInstance(v.fn) { // a second instance would lack the sessions
-					return err
-				}
-			case perigee.RefusedNotAllowed:
-				excluded = true
-			}
-		}
+
+		search.noteFailure(node, err)
 		v.response.discardHeaders()
 		v.resetReceipt()
 		v.proxy.metrics.retries.Inc()
-		if demand.Tried == nil {
-			demand.Tried = map[perigee.NodeID]bool{}
-		}
-		demand.Tried[node] = true
 	}
 }
+
+// allowFailover reports whether another node may be tried after a failed attempt, and charges the retry budget for it.
+func (v *requestState) allowFailover(err error) bool {
+	if !mayRetry(failedAttempt{err, v.attempts, v.response.headerWritten(), idempotent.Request(v.clientRequest), v.body.state()}) {
+		return false
+	}
+	if !isExplicitRejection(err) && !v.functionRouting.allowRetry() {
+		v.proxy.metrics.retryBudgetExhausted.Inc()
+		return false
+	}
+
+	hop, refused := errors.AsType[*perigee.HopError](err)
+	if !refused || hop.Code != perigee.RefusedOverloaded {
+		return true
+	}
+	v.lastOverload = hop
+
+	// On another node, a transaction would only hold the write lock for longer, and a second instance would lack the sessions.
+	onlyInstanceIsFull := hop.Limit == LimitConcurrency && defaults.HasOneInstance(v.fn)
+	return !v.staysAtPrimary && !onlyInstanceIsFull
+}
+
+// mustQueue reports whether a refusal for overload would be final, so that a busy node should queue the request as if it
+// were the only node. The node accepts such a request before queueing it. Unless it is also the last candidate, the
+// accept timeout therefore still applies, and a dead node is passed over as quickly as for any other request.
+func (v *requestState) mustQueue() bool { return v.isLastCandidate || v.staysAtPrimary }
 
 // placementInput returns the input for placement.Route.
 func (v *requestState) placementInput() placement.Demand {
@@ -339,7 +322,7 @@ func (v *requestState) newHopAttempt(ctx context.Context, c *placement.Candidate
 	ctx, f.cancel = context.WithCancelCause(ctx)
 	meta := hopMeta{
 		requestMeta: v.meta, function: v.fn.Name, revision: v.revisionOn(c.Node), entryNode: cfg.Self,
-		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, isLastCandidateNode: v.isLastCandidate, callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
+		visitedNodes: []perigee.NodeID{cfg.Self}, allowColdStart: cold, isLastCandidateNode: v.mustQueue(), callDepth: perigee.DepthFrom(ctx), callingFunction: perigee.CallerFrom(ctx),
 	}
 	meta.vote = v.voteFor(ctx, c.Node)
 	if related := bookmark.From(ctx); related != nil {

@@ -81,7 +81,7 @@ type hopMeta struct {
 	timeout             time.Duration // time left for the request; 0 means no timeout
 	visitedNodes        []perigee.NodeID
 	allowColdStart      bool
-	isLastCandidateNode bool   // no other node is left to try after this worker
+	isLastCandidateNode bool   // the gateway tries no other node if this worker is overloaded
 	callDepth           int    // depth of nested function-to-function calls; 0 for a client request
 	callingFunction     string // name of the function that made the request; "" for a client request
 	upgradeProtocol     string // protocolWebSocket, or "" = none

@@ -289,7 +289,7 @@ func isPast(t time.Time) bool { return !t.IsZero() && !t.After(time.Now()) }
 func (a *responseWriter) Report(r Result) { a.request.recordResult(r) }
 
 // Alone implements Lone.
-func (a *responseWriter) Alone() bool { return a.request.isLastCandidate }
+func (a *responseWriter) Alone() bool { return a.request.mustQueue() }
 
 // headerWritten reports whether the response header has been written.
 func (a *responseWriter) headerWritten() bool { return a.status != 0 }

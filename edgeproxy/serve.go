@@ -70,6 +70,7 @@ type requestState struct {
 	runLocation         int
 	attempts            int
 	isLastCandidate     bool                                       // no other node is left to try after the current one
+	staysAtPrimary      bool                                       // the route has write transactions, so overload causes no failover
 	candidateStorage    [maxAttemptsPerRequest]placement.Candidate // storage for the candidates in forward
 	lastOverload        *perigee.HopError                          // the last rejection by an overloaded node
 	receiptNeedsTrailer bool                                       // the Perigee-Receipt header has preliminary values, which a trailer must update

@@ -1,6 +1,7 @@
 package edgeproxy
 
 import (
+	"context"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -50,4 +51,31 @@ func TestRouteWithWriteTransactionsStaysAtThePrimary(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWriteQueuesAtBusyPrimaryButPassesDeadOne(t *testing.T) {
+	var queuesLocally bool
+	local := newLocal(func(w http.ResponseWriter, _ *http.Request) { queuesLocally = w.(Lone).Alone() })
+	w := newWorld("syd-1", "fra-1", "lhr-1")
+
+	send(newProxy(t, w, "fra-1", local, newHops(), withTransactions(w)), request("POST", "/", nil))
+	equal(t, "the gateway is the primary, and queues", queuesLocally, true)
+
+	var queuesRemotely, lostAcceptTimeout bool
+	hops := newHops().on("lhr-1", answers("ok")).on("fra-1", func(r *http.Request) (*http.Response, perigee.Load, error) {
+		m, _ := parseHopMeta(r.Header)
+		queuesRemotely = m.isLastCandidateNode
+		return refuses("fra-1", perigee.RefusedUnreachable)(r)
+	})
+	p := newProxy(t, w, "syd-1", local, hops, withTransactions(w), func(c *Config) {
+		c.WithPatience = func(ctx context.Context) context.Context {
+			lostAcceptTimeout = true
+			return ctx
+		}
+	})
+
+	response, _ := send(p, request("POST", "/", nil))
+	equal(t, "a remote primary is asked to queue", queuesRemotely, true)
+	equal(t, "the gateway waits longer for a dead primary", lostAcceptTimeout, false)
+	equal(t, "status after the failover", response.Code, http.StatusOK)
 }
