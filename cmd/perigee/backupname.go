@@ -6,6 +6,8 @@ import (
 	"strings"
 
 	"github.com/spf13/cobra"
+
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // guessedSubcommands are words that users try after `perigee backup`, because other commands and tools have them.
@@ -21,7 +23,7 @@ func backupArgs(cmd *cobra.Command, args []string) error {
 		word := strings.ToLower(args[0])
 		isMistyped := slices.ContainsFunc(cmd.Commands(), func(sub *cobra.Command) bool { return withinOneTypo(word, sub.Name()) })
 		if isMistyped || slices.Contains(guessedSubcommands, word) {
-			return fmt.Errorf("%w; to write a file of that name, run `perigee backup create %s`", unknownCommandError(cmd, args[0]), args[0])
+			return fmt.Errorf("%w; to write a file of that name, run `perigee backup create %s`", unknownCommandError(cmd, args[0]), suggest.Quote(args[0]))
 		}
 	}
 	return checkArguments(cmd, args)

@@ -82,6 +82,9 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			m.createContext(cmd.ErrOrStderr())
+			if !m.ContextSelected {
+				t.suggestNewCluster(m.Config)
+			}
 			if start {
 				if err = startService(cmd.Context(), adminSocketPath(m.Config, cfg)); err == nil {
 					m.Started, m.NextCommand = true, "sudo perigee token create --role operator"

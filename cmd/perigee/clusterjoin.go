@@ -11,6 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // joinedNode is the output of `perigee cluster join --json`.
@@ -93,7 +94,7 @@ func startCommand(config string) string {
 	case isSystemConfig(config):
 		return "sudo systemctl enable --now perigee"
 	case config != localConfigFile:
-		return "perigee node run --config " + config
+		return "perigee node run --config " + suggest.Quote(config)
 	}
 	return "perigee node run"
 }

@@ -42,7 +42,7 @@ func newDashboard(t *clusterTarget) *cobra.Command {
 					fmt.Fprintf(cmd.OutOrStdout(), "open: %s\n", link)
 				}
 			}
-			server, err := dashboard.New(l, dashboard.Config{Connect: t.connectDashboard, Command: t.commandPrefix(), OnNewLink: printLink})
+			server, err := dashboard.New(l, dashboard.Config{Connect: t.connectDashboard, Flags: t.suggestedFlags, OnNewLink: printLink})
 			if err != nil {
 				return err
 			}
@@ -71,17 +71,6 @@ func (t *clusterTarget) connectDashboard(ctx context.Context, id perigee.NodeID)
 		return nil, nil, err
 	}
 	return via, func() { hangUpVia(); hangUp() }, nil
-}
-
-// commandPrefix returns "perigee" with the global flags that selected the cluster and the key.
-func (t *clusterTarget) commandPrefix() string {
-	command := "perigee"
-	for _, flag := range [][2]string{{"config", t.configFile}, {"context", t.contextName}, {"key", t.keyFile}} {
-		if flag[1] != "" {
-			command += " --" + flag[0] + " " + dashboard.ShellQuote(flag[1])
-		}
-	}
-	return command
 }
 
 // openBrowser tries to open a URL on the desktop. Failures are ignored, because the URL has been printed.

@@ -248,7 +248,7 @@ func printProductionOverride(ctx context.Context, stderr io.Writer, p *admin.Per
 		return fmt.Sprint(p.Residency, p.Pin, p.PinExempt, p.Forbid, p.Callers)
 	}
 	if rules := hardRules(production.Placement); rules != hardRules(&production.Live.Manifest.Placement) && rules != hardRules(&m.Placement) {
-		fmt.Fprintf(stderr, "warning: %s has hard rules from `perigee placement set`, which do not apply to %s: "+
+		fmt.Fprintf(stderr, "warning: %s has hard rules from a placement override, which do not apply to %s: "+
 			"to keep its code and data there too, copy them from `perigee placement show %[1]s` to perigee.toml\n", production.Name, m.Name)
 	}
 }

@@ -31,6 +31,7 @@ const contextsHelpText = `A command selects its cluster from the first of these 
   5. ` + systemConfigFile + `.
 
 If it is present but empty or unusable, the command fails and does not try the next one.
+With --cluster ID, it also fails if that leads to another cluster. Printed undo commands have this flag.
 
 A context is a saved login: a cluster's addresses and your key. Contexts are stored in PERIGEE_HOME,
 which defaults to "perigee" in your user configuration directory. Changes to a cluster are signed

@@ -17,6 +17,7 @@ func (t *clusterTarget) printTable(cmd *cobra.Command, v any, out *display.Table
 	if t.jsonOutput {
 		return printJSON(cmd.OutOrStdout(), v)
 	}
+	out.EmptyMessage = t.complete(out.EmptyMessage)
 	return out.Write(cmd.OutOrStdout())
 }
 

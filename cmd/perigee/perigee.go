@@ -60,19 +60,19 @@ func run(ctx context.Context, args []string, stdin io.Reader, stdout, stderr io.
 	case errors.As(err, &status):
 		return int(status)
 	case errors.As(err, &usage):
-		fmt.Fprintf(stderr, "%s\nusage: %s\n", formatError(cmd, err), cmd.UseLine())
+		fmt.Fprintf(stderr, "%s\nusage: %s\n", t.formatError(cmd, err), cmd.UseLine())
 		return 2
 	case ctx.Err() != nil && errors.Is(err, context.Canceled):
 		err = errors.New("interrupted")
 	}
-	fmt.Fprintln(stderr, formatError(cmd, err))
+	fmt.Fprintln(stderr, t.formatError(cmd, err))
 	return 1
 }
 
 // formatError prefixes an error with the command path. It does not repeat the command's name if the error starts with
 // it.
-func formatError(cmd *cobra.Command, err error) string {
-	text := err.Error()
+func (t *clusterTarget) formatError(cmd *cobra.Command, err error) string {
+	text := t.complete(err.Error())
 	if p := cmd.Parent(); p == cmd.Root() && (strings.HasPrefix(text, cmd.Name()+" ") || strings.HasPrefix(text, cmd.Name()+":")) {
 		return p.CommandPath() + " " + text
 	}
@@ -84,10 +84,14 @@ func newRoot(t *clusterTarget) *cobra.Command {
 	root.Long, root.Version = rootHelpText, versionText()
 	root.SilenceErrors, root.SilenceUsage = true, true
 	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
-	root.PersistentPreRunE = checkSelectors
+	root.PersistentPreRunE = func(cmd *cobra.Command, args []string) error {
+		t.completeSuggestions(cmd)
+		return checkSelectors(cmd, args)
+	}
 	f := root.PersistentFlags()
 	f.StringVar(&t.configFile, "config", "", "connect to the local node configured by this node.toml `FILE`")
 	f.StringVar(&t.contextName, "context", "", "connect to the cluster of the context with this `NAME`")
+	f.StringVar(&t.expectedCluster, "cluster", "", "connect only if the selected cluster has this `ID`")
 	f.StringVar(&t.keyFile, "key", "", "sign with the key in this `FILE`")
 	f.BoolVar(&t.jsonOutput, "json", false, "print JSON output")
 	add := func(id string, commands ...*cobra.Command) {

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -73,7 +74,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		cfg.Later = append(cfg.Later, older.Backup)
 	}
 	if r.drill { // the commands that are printed must not reach the context of production
-		m.selectFlag = " --config " + m.Config
+		m.selectFlag = " --config " + suggest.Quote(m.Config)
 		r.repeatFlags += m.selectFlag
 	}
 	if source.Offsite != nil {
@@ -91,6 +92,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 	if err != nil {
 		return err
 	}
+	r.target.suggestNewCluster(m.Config)
 	if err := m.saveOldSettings(cmd.Context(), source); err != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the settings of the old nodes were not saved: %v\n", err)
 	}
@@ -281,7 +283,7 @@ func (m *restoredCluster) printRestoreSummary(t *clusterTarget, cmd *cobra.Comma
 	}
 	keyFlag := ""
 	if key, err := filepath.Abs(t.keyFile); err == nil && t.keyFile != "" && !exists(m.OperatorKey) {
-		keyFlag = " --key " + key // later commands look for a key only next to node.toml
+		keyFlag = " --key " + suggest.Quote(key) // later commands look for a key only next to node.toml
 	}
 	if len(m.SecretsToSet) > 0 && m.Backup.WithSecrets {
 		fmt.Fprintln(w, "before you set a secret again, try `perigee restore --resume SOURCE --secrets"+m.selectFlag+"` on a machine that its function allows")

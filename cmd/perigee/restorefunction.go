@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 )
@@ -62,6 +63,9 @@ func (r *restoreCommand) restoreFunction(cmd *cobra.Command, c restoreTarget, so
 	c.show.ClearPending()
 	if f == nil {
 		return err
+	}
+	for i, command := range f.Undo { // the JSON output has them too
+		f.Undo[i] = suggest.Complete(command, func(suggest.Command) []string { return r.target.explicitSelection() })
 	}
 	err = errors.Join(err, r.target.printResult(cmd, f, "%s", describeRestored(f, source.Moment())))
 	if err == nil && f.State != nil {

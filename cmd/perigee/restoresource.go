@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/blob"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -258,10 +259,10 @@ func (b *backupFlags) repeat(s *restore.Source) string {
 
 // repeatFor is like repeat for any epoch at the destination.
 func (b *backupFlags) repeatFor(s *restore.Source, fingerprint string) string {
-	text := s.Path
+	text := suggest.Quote(s.Path)
 	for _, flag := range [][2]string{{"endpoint", b.s3.Endpoint}, {"credentials", b.s3.Credentials}, {"signing-region", b.s3.SigningRegion}, {"at", b.at}} {
 		if flag[1] != "" {
-			text += " --" + flag[0] + " " + flag[1]
+			text += " --" + flag[0] + " " + suggest.Quote(flag[1])
 		}
 	}
 	return text + " --fingerprint " + fingerprint + b.repeatFlags

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -14,6 +13,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/sqltool"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/state"
 )
 
@@ -75,11 +75,11 @@ func (r *restoreCommand) restoreItems(cmd *cobra.Command, c restoreTarget, sourc
 	if o.Kind == state.KindBlob {
 		name = blobPrefix + name
 	}
-	undo, confirm := fmt.Sprintf("perigee state import %s %s < '%s'", r.function, name, strings.ReplaceAll(o.UndoPath, "'", `'\''`)), c.Confirm
+	undo, confirm := fmt.Sprintf("perigee state import %s %s < %s", r.function, suggest.Quote(name), suggest.Quote(absolutePath(o.UndoPath))), c.Confirm
 	c.Confirm = func(effect string) error {
 		err := confirm(effect)
 		if err == nil && o.UndoPath != "" && !exists(o.UndoPath) { // a command that is killed cannot say it afterwards
-			fmt.Fprintln(cmd.ErrOrStderr(), "if the restore is interrupted, this takes back its changes:", undo)
+			fmt.Fprintln(cmd.ErrOrStderr(), "if the restore is interrupted, undo it with:", undo)
 		}
 		return err
 	}

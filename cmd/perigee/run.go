@@ -107,7 +107,7 @@ func (r *runCommand) run(cmd *cobra.Command, args []string) error {
 	case err == nil:
 		err = fmt.Errorf("the command did not finish: %s", info.Error)
 	}
-	fmt.Fprintln(cmd.ErrOrStderr(), formatError(cmd, err))
+	fmt.Fprintln(cmd.ErrOrStderr(), r.target.formatError(cmd, err))
 	if cmd.Context().Err() != nil {
 		return statusInterrupted
 	}

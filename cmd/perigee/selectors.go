@@ -18,7 +18,7 @@ import (
 
 // selectorFlags are the flags that must not be empty, in every command that has them.
 var selectorFlags = []string{
-	"config", "context", "key", "by", // the cluster and keys
+	"config", "context", "cluster", "key", "by", // the cluster and keys
 	"function", "dir", "file", "spec", "if-revision", "host", "tag", // functions and their data
 	"node", "at",
 	"functions", "hosts", "placements", "accounts", // the scope of a new key

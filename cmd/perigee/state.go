@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cli/storechange"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -48,6 +49,7 @@ func newStateLs(t *clusterTarget) *cobra.Command {
 		Example: "  perigee state ls\n  perigee state ls shop carts users/",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 1 {
+				cmd.SetOut(suggest.Verbatim(cmd.OutOrStdout()))
 				return t.listKeys(cmd, args)
 			}
 			p, err := t.adminClient(cmd.Context())

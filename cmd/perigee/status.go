@@ -46,7 +46,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 			if !isDrill(s.Problems) { // its hosts must keep pointing at production
 				s.Problems = append(s.Problems, checkDNSRecords(cmd.Context(), p, s.Domain)...)
 			}
-			t.keepAdviceInDrill(s.Problems)
+			t.completeAdvice(s.Problems)
 			if !t.jsonOutput {
 				printHealth(cmd.OutOrStdout(), s.Health)
 			}
@@ -63,15 +63,10 @@ func newStatus(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// keepAdviceInDrill adds the flags that selected a drill to the advised commands, which could otherwise reach production.
-func (t *clusterTarget) keepAdviceInDrill(problems []admin.Problem) {
-	if !isDrill(problems) {
-		return
-	}
-	prefix := t.commandPrefix() + " "
+// completeAdvice completes the commands of problems, because scripts run them from the JSON output too.
+func (t *clusterTarget) completeAdvice(problems []admin.Problem) {
 	for i, p := range problems {
-		problems[i].Command = strings.ReplaceAll(p.Command, "perigee ", prefix)
-		problems[i].Message = strings.ReplaceAll(p.Message, "`perigee ", "`"+prefix)
+		problems[i].Command, problems[i].Message = t.complete(p.Command), t.complete(p.Message)
 	}
 }
 

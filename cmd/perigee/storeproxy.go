@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/storeproxy"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/protocolenv"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -170,7 +171,7 @@ func (t *clusterTarget) serveProxy(cmd *cobra.Command, args []string, handler ht
 
 func runWithVariables(cmd *cobra.Command, command, env []string) error {
 	child := exec.CommandContext(cmd.Context(), command[0], command[1:]...)
-	child.Stdin, child.Stdout, child.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), cmd.ErrOrStderr()
+	child.Stdin, child.Stdout, child.Stderr = cmd.InOrStdin(), cmd.OutOrStdout(), suggest.Verbatim(cmd.ErrOrStderr())
 	child.Env = slices.Concat(os.Environ(), env, bypassWebProxy())
 	child.Cancel = func() error { return child.Process.Signal(syscall.SIGTERM) }
 	child.WaitDelay = 10 * time.Second

@@ -11,6 +11,8 @@ import (
 	"slices"
 	"syscall"
 
+	"github.com/spf13/cobra"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cli/dev"
@@ -31,6 +33,7 @@ const (
 // clusterTarget holds the global flags, which select the cluster and the key.
 type clusterTarget struct {
 	configFile, contextName, keyFile string
+	expectedCluster                  string
 	jsonOutput                       bool
 
 	environment perigee.Environment // from --env or --preview; see addEnvironmentFlags
@@ -38,8 +41,10 @@ type clusterTarget struct {
 
 	noFailover bool // the command acts on the node that it connects to, so no other node may take the local one's place
 
-	description string // the connected cluster and what selected it; "" before adminClient
-	closeConn   func() // closes the connection; nil if there is none
+	running        *cobra.Command // nil until its arguments are accepted
+	connectedFlags []string       // name the connected cluster; nil before adminClient
+	description    string         // the connected cluster and what selected it; "" before adminClient
+	closeConn      func()         // closes the connection; nil if there is none
 }
 
 // adminClient connects to the cluster for the duration of the command. The client's key is nil if it can only read.
@@ -48,9 +53,10 @@ func (t *clusterTarget) adminClient(ctx context.Context) (p *admin.Person, err e
 	if err != nil {
 		return nil, err
 	}
-	if p, t.closeConn, err = s.connect(ctx, s.name); err != nil {
+	if p, t.closeConn, err = t.connectTo(ctx, s); err != nil {
 		return nil, err
 	}
+	t.connectedFlags = s.flags(p.Cluster)
 	t.description = fmt.Sprintf("cluster %s (%s %s)", p.Cluster, s.kind, s.name)
 	return p, t.checkSelectedFunction(ctx, p)
 }
@@ -102,7 +108,19 @@ func (t *clusterTarget) connect(ctx context.Context) (*admin.Person, func(), err
 	if err != nil {
 		return nil, nil, err
 	}
-	return s.connect(ctx, s.name)
+	return t.connectTo(ctx, s)
+}
+
+// connectTo connects to a cluster, unless --cluster names another one.
+func (t *clusterTarget) connectTo(ctx context.Context, s clusterSelection) (*admin.Person, func(), error) {
+	p, done, err := s.connect(ctx, s.name)
+	if err != nil || t.expectedCluster == "" || t.expectedCluster == string(p.Cluster) {
+		return p, done, err
+	}
+
+	done()
+	return nil, nil, fmt.Errorf("this command is for cluster %s, but cluster %s is selected (%s %s): select the other with --context, --config or %s",
+		t.expectedCluster, p.Cluster, s.kind, s.name, credentialEnvVar)
 }
 
 // clusterSelection is the context, file or credential that selects a command's cluster.
@@ -111,32 +129,51 @@ type clusterSelection struct {
 	connect    func(ctx context.Context, name string) (*admin.Person, func(), error)
 }
 
+// The kinds of clusterSelection, as messages put them before the name.
+const (
+	selectedByFile       = "configured in"
+	selectedByContext    = "context"
+	selectedByCredential = "credential in"
+)
+
+// flags returns the flags with which another command reaches this cluster or fails. The ID is among them because no flag
+// selects a credential, and because a name such as "dev" can stand for another cluster later.
+func (s clusterSelection) flags(id perigee.ClusterID) []string {
+	switch s.kind {
+	case selectedByFile:
+		return []string{"--config", absolutePath(s.name), "--cluster", string(id)}
+	case selectedByContext:
+		return []string{"--context", s.name, "--cluster", string(id)}
+	}
+	return []string{"--cluster", string(id)}
+}
+
 // selectCluster applies the order of contextsHelpText.
 func (t *clusterTarget) selectCluster() (clusterSelection, error) {
 	switch env, errVariables := os.Getenv(contextEnvVar), checkClusterVariables(); {
 	case t.configFile != "" && t.contextName != "":
 		return clusterSelection{}, usageErrorf("--config and --context both name a cluster: give one of them")
 	case t.configFile != "":
-		return clusterSelection{"configured in", t.configFile, t.connectViaSocket}, nil
+		return clusterSelection{selectedByFile, t.configFile, t.connectViaSocket}, nil
 	case t.contextName != "":
-		return clusterSelection{"context", t.contextName, t.connectViaContext}, nil
+		return clusterSelection{selectedByContext, t.contextName, t.connectViaContext}, nil
 	case errVariables != nil:
 		return clusterSelection{}, errVariables
 	case usesCredential():
 		connect := func(ctx context.Context, _ string) (*admin.Person, func(), error) { return t.connectViaCredential(ctx) }
-		return clusterSelection{"credential in", credentialEnvVar, connect}, nil
+		return clusterSelection{selectedByCredential, credentialEnvVar, connect}, nil
 	case env != "":
-		return clusterSelection{"context", env, t.connectViaContext}, nil
+		return clusterSelection{selectedByContext, env, t.connectViaContext}, nil
 	case isPresent(localConfigFile):
-		return clusterSelection{"configured in", localConfigFile, t.connectViaSocket}, nil
+		return clusterSelection{selectedByFile, localConfigFile, t.connectViaSocket}, nil
 	}
 	switch name, err := currentContext(); {
 	case err == nil:
-		return clusterSelection{"context", name, t.connectViaContext}, nil
+		return clusterSelection{selectedByContext, name, t.connectViaContext}, nil
 	case !errors.Is(err, errNoCurrentContext):
 		return clusterSelection{}, err
 	case isPresent(systemConfigFile):
-		return clusterSelection{"configured in", systemConfigFile, t.connectLocally}, nil
+		return clusterSelection{selectedByFile, systemConfigFile, t.connectLocally}, nil
 	}
 	if _, err := loadContext(dev.ContextName); err == nil {
 		return clusterSelection{}, fmt.Errorf("no cluster is selected: to use the cluster of `perigee dev`, add --context %s or set %s=%[1]s", dev.ContextName, contextEnvVar)

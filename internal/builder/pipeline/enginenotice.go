@@ -8,6 +8,8 @@ import (
 	"strings"
 	"sync/atomic"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // engineCompileNoticeDelay is how long the start of a language engine may take before the user is told why.
@@ -23,7 +25,7 @@ const progressInterval = 5 * time.Second
 // wait for the compiler. It does not write to w after stop has returned.
 func ReportCompileProgress(w io.Writer, mayCompileEngine bool) (stop func()) {
 	var clearLine string // a terminal may show a pending step
-	if f, ok := w.(*os.File); ok {
+	if f, ok := suggest.Verbatim(w).(*os.File); ok {
 		if info, err := f.Stat(); err == nil && info.Mode()&os.ModeCharDevice != 0 {
 			clearLine = "\r\x1b[K"
 		}

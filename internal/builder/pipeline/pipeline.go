@@ -14,6 +14,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/project"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -55,7 +56,7 @@ func BuildWith(ctx context.Context, path string, o project.Options, build bool, 
 
 func runBuild(ctx context.Context, dir, command string, stderr io.Writer) error {
 	c := exec.CommandContext(ctx, "sh", "-c", command)
-	c.Dir, c.Stdout, c.Stderr = dir, stderr, stderr
+	c.Dir, c.Stdout, c.Stderr = dir, suggest.Verbatim(stderr), suggest.Verbatim(stderr)
 	c.WaitDelay = time.Second // child processes may keep the output pipes open
 	err := c.Run()
 	if ctx.Err() != nil {

@@ -25,6 +25,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/billing"
 	"github.com/perigee-edge/perigee/node/cron"
@@ -59,8 +60,8 @@ type Config struct {
 	// Connect connects to a node, or to any node if the ID is "". It is called again when that node stops responding,
 	// and for data that a function's residency rule keeps from it. It must be safe for concurrent use.
 	Connect func(context.Context, perigee.NodeID) (c Cluster, close func(), err error)
-	// Command starts the CLI commands that pages show, such as "perigee --context dev". The default is "perigee".
-	Command string
+	// Flags completes the CLI commands that pages show, for example with "--context dev". It may be nil.
+	Flags suggest.Flags
 	// OnNewLink is called with a new sign-in link when a browser without a session arrives after the last link was used.
 	OnNewLink func(url string)
 	// Faults adds switches that simulate outages; nil = none.
@@ -103,8 +104,8 @@ func Listen(addr string) (l net.Listener, err error) {
 
 // New returns a server for a listener from Listen.
 func New(l net.Listener, cfg Config) (*Server, error) {
-	if cfg.Command == "" {
-		cfg.Command = "perigee"
+	if cfg.Flags == nil {
+		cfg.Flags = func(suggest.Command) []string { return nil }
 	}
 	templates, err := parseTemplates()
 	if err != nil {

@@ -5,12 +5,12 @@ import (
 	"fmt"
 	"html/template"
 	"math"
-	"regexp"
 	"strconv"
 	"strings"
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -203,20 +203,10 @@ func errorHealth(fraction float64) health {
 	return good
 }
 
-var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
-
-// ShellQuote quotes an argument of a command that the user may paste into a shell.
-func ShellQuote(arg string) string {
-	if shellSafe.MatchString(arg) {
-		return arg
-	}
-	return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
-}
-
 // flag returns a command-line flag with a leading space, or "" if the value is empty.
 func flag(name, value string) string {
 	if value == "" {
 		return ""
 	}
-	return " --" + name + " " + ShellQuote(value)
+	return " --" + name + " " + suggest.Quote(value)
 }

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -99,17 +100,14 @@ func problemsOf(status result[admin.Status], match func(admin.Problem) bool) []a
 }
 
 // ProblemText returns a problem's message without the last change, which the pages show in their own way.
-func (*visit) ProblemText(p admin.Problem) string {
+func (v *visit) ProblemText(p admin.Problem) string {
 	text, _, _ := strings.Cut(p.Message, "; last change: ")
-	return text
+	return suggest.Complete(text, v.server.cfg.Flags)
 }
 
 // ProblemCommand returns a problem's command with the flags that select this cluster.
 func (v *visit) ProblemCommand(p admin.Problem) string {
-	if args, ok := strings.CutPrefix(p.Command, "perigee "); ok {
-		return v.Command() + " " + args
-	}
-	return p.Command
+	return suggest.Complete(p.Command, v.server.cfg.Flags)
 }
 
 // historyQuery has a long lifetime, because every change also changes the cluster's version.
@@ -124,7 +122,7 @@ func changesPage(v *visit) page {
 	function, author := strings.TrimSpace(v.Query.Get("function")), strings.TrimSpace(v.Query.Get("by"))
 	command := "history"
 	if function != "" {
-		command += " " + ShellQuote(function)
+		command += " " + suggest.Quote(function)
 	}
 	return page{
 		Template: "changes", Title: "Changes", Section: "changes", Commands: []string{command + flag("by", author)},

@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -83,7 +84,7 @@ func logsCommand(function, text string) string {
 	if text == "" {
 		return "logs " + function + " --follow"
 	}
-	return "logs " + function + " --json | grep -iF -e " + ShellQuote(text)
+	return "logs " + function + " --json | grep -iF -e " + suggest.Quote(text)
 }
 
 // followLogs returns the log lines whose request ID or text contains a lower-case text. The search covers all lines that

@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -140,8 +141,10 @@ func (v *visit) City(code perigee.Region) string {
 	return cmp.Or(info.City, string(code))
 }
 
-// Command returns the start of a CLI command for this cluster.
-func (v *visit) Command() string { return v.server.cfg.Command }
+// Command returns the CLI command with these arguments for this cluster.
+func (v *visit) Command(args string) string {
+	return suggest.Complete("perigee "+args, v.server.cfg.Flags)
+}
 
 // Path returns the page's URL without its query.
 func (v *visit) Path() string { return localURL(v.request.URL.EscapedPath(), nil) }

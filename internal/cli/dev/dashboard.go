@@ -8,6 +8,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/dashboard"
 	"github.com/perigee-edge/perigee/internal/cli/devcluster"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // startDashboard serves the dashboard of `perigee dev`, with switches for faults, until stop is called.
@@ -18,7 +19,8 @@ func (d *session) startDashboard(ctx context.Context) (stop func() error, err er
 	}
 	faults := devcluster.NewFaults(d.cluster)
 	server, err := dashboard.New(l, dashboard.Config{
-		Command: "perigee --context " + ContextName, Faults: faults,
+		Flags:     func(suggest.Command) []string { return []string{"--context", ContextName} },
+		Faults:    faults,
 		OnNewLink: func(link string) { fmt.Fprintf(d.Stderr, "dashboard: %s\n", link) },
 		Connect: func(_ context.Context, id perigee.NodeID) (dashboard.Cluster, func(), error) {
 			if m := d.cluster.Member(id); m != nil {

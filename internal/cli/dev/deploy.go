@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -30,7 +31,7 @@ func (d *session) deploy(ctx context.Context) {
 	d.proxy.setDeployResult(err)
 	if m := d.project.Manifest; d.project != previous && len(d.unsetSecrets(m)) > 0 {
 		d.awaitingSecrets = m
-		fmt.Fprintf(d.Stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unsetSecrets(m), ", "), m.Name, d.unsetSecrets(m)[0], d.Dir)
+		fmt.Fprintf(d.Stderr, "%s is waiting for the secret %s: perigee --context dev secret set %s %s --dir %s\n", m.Name, strings.Join(d.unsetSecrets(m), ", "), m.Name, d.unsetSecrets(m)[0], suggest.Quote(d.Dir))
 		return
 	}
 	stays := "nothing is live yet"

@@ -20,6 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pyproject"
 	"github.com/perigee-edge/perigee/internal/builder/source"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // debounceDelay is how long files must be unchanged before a deploy, because an editor or a checkout writes
@@ -133,7 +134,7 @@ func (d *session) isBuildOutput(path string) bool {
 func (d *session) isOwnOutput(path string) bool {
 	changed, err := os.Stat(path)
 	return err == nil && slices.ContainsFunc([]io.Writer{d.Stdout, d.Stderr, os.Stdout, os.Stderr}, func(w io.Writer) bool {
-		f, ok := w.(*os.File)
+		f, ok := suggest.Verbatim(w).(*os.File)
 		if !ok {
 			return false
 		}

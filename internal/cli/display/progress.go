@@ -6,6 +6,8 @@ import (
 	"os"
 
 	"golang.org/x/term"
+
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 )
 
 // Progress prints one line per step. On a terminal, it updates a pending step in place.
@@ -18,7 +20,7 @@ type Progress struct {
 
 // NewProgress returns a Progress that prints to w.
 func NewProgress(w io.Writer) *Progress {
-	f, ok := w.(*os.File)
+	f, ok := suggest.Verbatim(w).(*os.File)
 	return &Progress{w: w, IsTerminal: ok && term.IsTerminal(int(f.Fd()))}
 }
 
@@ -31,7 +33,7 @@ func (p *Progress) PrintStep(format string, args ...any) {
 // PrintOutput prints the output of a program as it is.
 func (p *Progress) PrintOutput(b []byte) {
 	if len(b) > 0 {
-		p.w.Write(b)
+		suggest.Verbatim(p.w).Write(b)
 		p.midLine = b[len(b)-1] != '\n'
 	}
 }

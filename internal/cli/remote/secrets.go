@@ -3,11 +3,11 @@ package remote
 import (
 	"context"
 	"fmt"
-	"regexp"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -25,7 +25,7 @@ func CheckSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest, pat
 		alternative = ", or with --all-previews in place of --preview"
 	}
 	for _, name := range names {
-		missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`%s", name, function, name, shellQuote(path), flags, alternative))
+		missing = append(missing, fmt.Sprintf("secret %s has no value: set it with `perigee secret set %s %s --dir %s%s`%s", name, function, name, suggest.Quote(path), flags, alternative))
 	}
 	if len(missing) > 0 {
 		return fmt.Errorf("deploy %s: nothing was changed: %s", m.Name, strings.Join(missing, "\n"))
@@ -82,18 +82,9 @@ func MissingSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) (
 func EnvironmentArgs(m *perigee.Manifest) (function, flags string) {
 	switch e := m.Environment; {
 	case e.IsPreview():
-		return e.Of, " --preview " + shellQuote(e.Branch)
+		return e.Of, " --preview " + suggest.Quote(e.Branch)
 	case e.Name != "":
 		return e.Of, " --env " + e.Name
 	}
 	return m.Name, ""
-}
-
-var shellSafePattern = regexp.MustCompile(`^[\w./-]+$`)
-
-func shellQuote(s string) string {
-	if shellSafePattern.MatchString(s) {
-		return s
-	}
-	return "'" + strings.ReplaceAll(s, "'", `'\''`) + "'"
 }

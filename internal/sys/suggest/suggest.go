@@ -1,0 +1,66 @@
+// Package suggest completes the commands that messages suggest, so that they act where the user was acting.
+//
+// Most messages come from nodes, possibly of another release, which cannot know how the user has selected the cluster. A
+// message therefore has the plain command, and the program that shows it adds the flags. A command is recognized in
+// backquotes, in parentheses, at the start of the text, and after a colon, a comma, "&&", "see" or "with". It is an undo
+// command if the words "undo it" precede it on its line.
+package suggest
+
+import (
+	"regexp"
+	"slices"
+	"strings"
+)
+
+// Command is a command that a message suggests.
+type Command struct {
+	Args   []string // the words after "perigee"; without backquotes, prose may follow the arguments
+	Undoes bool
+}
+
+// Has reports whether the command has one of the flags.
+func (c Command) Has(flags ...string) bool {
+	return slices.ContainsFunc(c.Args, func(arg string) bool {
+		name, _, _ := strings.Cut(arg, "=")
+		return slices.Contains(flags, name)
+	})
+}
+
+// Flags returns the flags and values that a command lacks.
+type Flags func(Command) []string
+
+var (
+	commandStart = regexp.MustCompile("(?:^|[`(]|[:,] |&& |see |with )perigee ")
+	commandEnd   = regexp.MustCompile("[`)\n]|[,;] | && |$")
+)
+
+// Complete adds flags to each command in a text.
+func Complete(text string, flags Flags) string {
+	var out strings.Builder
+	copied := 0
+	for _, match := range commandStart.FindAllStringIndex(text, -1) {
+		before, rest := text[:match[1]], text[match[1]:]
+		line := before[strings.LastIndexByte(before, '\n')+1:]
+		command := Command{
+			Args:   strings.Fields(rest[:commandEnd.FindStringIndex(rest)[0]]),
+			Undoes: strings.Contains(line, "undo it"),
+		}
+
+		out.WriteString(before[copied:])
+		copied = len(before)
+		for _, word := range flags(command) {
+			out.WriteString(Quote(word) + " ")
+		}
+	}
+	return out.String() + text[copied:]
+}
+
+var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
+
+// Quote quotes an argument of a command that the user may paste into a shell.
+func Quote(arg string) string {
+	if shellSafe.MatchString(arg) {
+		return arg
+	}
+	return "'" + strings.ReplaceAll(arg, "'", `'\''`) + "'"
+}
