@@ -3,11 +3,9 @@
 # continuous backup. It upgrades them to CHECKOUT/bin/perigee one at a time, during writes, and then restores the backup
 # that both versions have written. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-old=$(release_program "$FIFTH" "$SRC") || exit 2
+old=$(release_program "${COMMIT[0.5]}" "$SRC") || exit 2
 WEED=${WEED:-$SRC/bin/seaweedfs/bin/weed} FUNCTIONS=(shop chat) SHARE_CODE=1 SANDBOX=
 for tool in "$WEED" runc tini-static; do type -P "$tool" > /dev/null || die "$tool is not installed"; done
-
-compile() { HOME=$REAL_HOME XDG_CONFIG_HOME= go build -C "$SRC" -trimpath -ldflags='-s -w' -o "$WORK/$1" "$HERE/$2"; } # OUTPUT SOURCE
 
 # start_sandbox BINARY starts the service that all nodes share, and fails if it exits.
 start_sandbox() {
@@ -20,8 +18,8 @@ start_sandbox() {
 is_sandbox_ready_or_gone() { grep -q 'is ready' sandbox/log || has_exited "$(cat sandbox/pid)"; }
 
 make_box() {
-	mkdir -p box/app image; cp "$HERE/testdata/fn/$FIFTH/box/perigee.toml" box; echo added > box/app/file
-	compile image/box "testdata/fn/$FIFTH/box/main.go"
+	mkdir -p box/app image; cp "$HERE/testdata/fn/${COMMIT[0.5]}/box/perigee.toml" box; echo added > box/app/file
+	compile image/box "testdata/fn/${COMMIT[0.5]}/box/main.go"
 	tar -C image -cf image/layer.tar box
 	jq -n --arg arch "$(go env GOARCH)" --arg id "sha256:$(sha256sum < image/layer.tar | cut -c-64)" \
 		'{os: "linux", architecture: $arch, rootfs: {type: "layers", diff_ids: [$id]}}' > image/config.json
@@ -146,7 +144,7 @@ elif grep -qE 'modprobe|need Linux' sandbox/log || ! unshare --map-root-user --n
 else
 	fail "the sandbox service does not start: $(tail -3 sandbox/log)"
 fi
-cp -r "$HERE/testdata/fn/$FOURTH/shop" .; cp -r "$HERE/testdata/fn/$FOURTH/cells" chat
+cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/shop" .; cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/cells" chat
 printf 'name = "chat"\nsource = "index.js"\n[objects.Room]\nbindings = ["ROOMS"]\n' > chat/perigee.toml
 for function in "${FUNCTIONS[@]}"; do printf '[placement]\nwarm = { fra = 1, ams = 1, lon = 1 }\n' >> "$function/perigee.toml"; done
 "$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"

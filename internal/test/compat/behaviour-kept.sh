@@ -3,16 +3,16 @@
 # answer the same after the node is upgraded to CHECKOUT/bin/perigee, and after each of two redeploys. RELEASE selects the
 # release, by default the last. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-RELEASE=${RELEASE:-$FIFTH} ORIGIN=${IP[ams]}:9000 SHARE_CODE=1
+RELEASE=${RELEASE:-$LATEST} ORIGIN=${IP[ams]}:9000 SHARE_CODE=1
 old=$(release_program "$RELEASE" "$SRC") || exit 2
 
 # These headers differ between requests, or depend on when a body is flushed. Programs echo request headers in the
 # same form.
 IGNORED='date|last-modified|perigee-receipt|perigee-request-id|cf-ray|traceparent|content-length|transfer-encoding|vary'
 # Release 0.4 withheld the client's address in this header from most languages, which was a fault.
-[ "$RELEASE" != "$FOURTH" ] || IGNORED+='|cf-connecting-ip'
+[ "$RELEASE" != "${COMMIT[0.4]}" ] || IGNORED+='|cf-connecting-ip'
 # A security fix of 0.4 gives JavaScript verified values in these headers, which its libraries trust.
-[ "$RELEASE" != "$THIRD" ] || IGNORED+='|cf-ipcountry|x-real-ip|x-vercel-forwarded-for'
+[ "$RELEASE" != "${COMMIT[0.3]}" ] || IGNORED+='|cf-ipcountry|x-real-ip|x-vercel-forwarded-for'
 
 # ask PROJECT PATH [CURL_FLAG…] prints the response that a client behind a trusted proxy gets. Only /error may fail.
 ask() {

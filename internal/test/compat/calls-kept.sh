@@ -2,12 +2,12 @@
 # calls-kept.sh [CHECKOUT] passes large RPC values between a function that release ddfab048 has built and one that
 # CHECKOUT/bin/perigee has built, on a node of each version. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-old=$(release_program "$FOURTH" "$SRC") || exit 2
+old=$(release_program "${COMMIT[0.4]}" "$SRC") || exit 2
 SHARE_CODE=1
 
 # deploy BINARY FUNCTION [OTHER] builds and deploys a function that calls the objects of OTHER, or else its own.
 deploy() {
-	mkdir -p "$2"; cp "$HERE/testdata/fn/$FOURTH/calls/index.js" "$2"
+	mkdir -p "$2"; cp "$HERE/testdata/fn/${COMMIT[0.4]}/calls/index.js" "$2"
 	printf '[limits]\nmemory = "256MiB"\n[objects.Thing]\nallowed_functions = ["*"]\n' > "$2/perigee.toml"
 	jq -n --arg name "$2" --arg other "${3:-}" '{
 		name: $name, main: "index.js", compatibility_date: "2026-04-01", migrations: [{tag: "v1", new_sqlite_classes: ["Thing"]}],
@@ -39,7 +39,7 @@ check_calls
 
 # deploy_service BINARY FUNCTION OTHER builds and deploys a function with a service binding to OTHER.
 deploy_service() {
-	mkdir -p "$2"; cp "$HERE/testdata/fn/$FOURTH/calls/service.js" "$2"
+	mkdir -p "$2"; cp "$HERE/testdata/fn/${COMMIT[0.4]}/calls/service.js" "$2"
 	jq -n --arg name "$2" --arg other "$3" '{name: $name, main: "service.js", services: [{binding: "OTHER", service: $other}]}' > "$2/wrangler.json"
 	retry run_program "$1" --config ams/node.toml --key operator.key deploy "$2" --rollout all --timeout 9m
 }

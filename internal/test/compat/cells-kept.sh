@@ -2,10 +2,10 @@
 # cells-kept.sh [CHECKOUT] upgrades a cluster with Durable Objects from release ddfab048 to CHECKOUT/bin/perigee, spreads the
 # objects over cells, and checks what operators do next. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-old=$(release_program "$FOURTH" "$SRC") || exit 2
+old=$(release_program "${COMMIT[0.4]}" "$SRC") || exit 2
 SHARE_CODE=1 IP[mad]=$NET.24
 
-mkdir chat; cp "$HERE/testdata/fn/$FOURTH/cells/index.js" chat
+mkdir chat; cp "$HERE/testdata/fn/${COMMIT[0.4]}/cells/index.js" chat
 jq -n '{
 	name: "chat", main: "index.js", compatibility_date: "2026-04-01", migrations: [{tag: "v1", new_sqlite_classes: ["Room"]}],
 	durable_objects: {bindings: [{name: "ROOMS", class_name: "Room"}]}

@@ -3,8 +3,8 @@
 # upgrades them to CHECKOUT/bin/perigee one at a time, during writes, and then restores the old release's backup.
 # It stops at the first fault. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-old=$(release_program "$THIRD" "$SRC") || exit 2
-FIXTURES=$HERE/testdata/fn/$THIRD/cluster BEGAN=$(date -u +%FT%TZ)
+old=$(release_program "${COMMIT[0.3]}" "$SRC") || exit 2
+FIXTURES=$HERE/testdata/fn/${COMMIT[0.3]}/cluster BEGAN=$(date -u +%FT%TZ)
 
 ci() { PERIGEE_CREDENTIAL=$CREDENTIAL timeout 600 "$@"; }
 

@@ -1,13 +1,12 @@
 # Shared helpers for building old releases, starting and stopping nodes, and reporting results.
-# Settings: NET=127.0.33 (first three bytes of the nodes' addresses), OLD=5b61081 (the release to compare with),
+# Settings: NET=127.0.33 (first three bytes of the nodes' addresses), OLD (the commit to compare with, by default the first release),
 # REPO (a clone that has that commit), WORK (a scratch directory), CACHE (where old binaries are cached).
 set -euo pipefail
 HERE=$(cd "$(dirname "${BASH_SOURCE[0]}")" && pwd)
-NET=${NET:-127.0.33} OLD=${OLD:-5b61081}
-SECOND=259d872 # the second release: the first with state, triggers and bills
-THIRD=380a7d85 # the third release: the first with Raft, environments, splits and private functions
-FOURTH=ddfab048 # the fourth release: the first with SQL, blobs, Durable Objects and commands
-FIFTH=4c325e3c # the fifth release: the first with containers, cells, signed URLs and continuous backup
+declare -A COMMIT # by version
+RELEASES=()       # the commits, oldest first
+while read -r version commit _; do COMMIT[$version]=$commit RELEASES+=("$commit"); done < <(grep -v '^#' "$HERE/releases.txt")
+NET=${NET:-127.0.33} OLD=${OLD:-${RELEASES[0]}} LATEST=${RELEASES[-1]}
 CACHE=${CACHE:-${XDG_CACHE_HOME:-$HOME/.cache}/perigee-compat}
 unset PERIGEE_CONTEXT PERIGEE_CREDENTIAL
 export REAL_HOME=${REAL_HOME:-$HOME} # for Go's build cache; HOME becomes a scratch directory

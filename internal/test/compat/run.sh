@@ -9,7 +9,7 @@ cd "$HERE/../../.."
 [ "$(nice)" -ge 10 ] || renice 10 -p $$ > /dev/null
 
 old_program "$PWD" > /dev/null
-for release in $SECOND $THIRD $FOURTH $FIFTH; do release_program "$release" "$PWD" > /dev/null; done
+for release in "${RELEASES[@]:1}"; do release_program "$release" "$PWD" > /dev/null; done
 
 # check NETWORK NAME… runs the named checks one after another.
 check() {
@@ -23,12 +23,14 @@ check 127.0.33 state-kept &
 state=$!
 check 127.0.35 cluster-kept cells-kept &
 cluster=$!
-RELEASE=$FIFTH check 127.0.36 stores-kept behaviour-kept &
+RELEASE=${COMMIT[0.5]} check 127.0.36 stores-kept behaviour-kept &
 stores=$!
 check 127.0.38 backup-kept calls-kept &
 backup=$!
-{ RELEASE=$THIRD check 127.0.37 behaviour-kept && RELEASE=$FOURTH check 127.0.37 behaviour-kept; } &
+{ RELEASE=${COMMIT[0.3]} check 127.0.37 behaviour-kept && RELEASE=${COMMIT[0.4]} check 127.0.37 behaviour-kept; } &
 behaviour=$!
+RELEASE=${COMMIT[0.6]} check 127.0.39 forks-kept behaviour-kept &
+forks=$!
 check 127.0.34 usage-upgrade mixed api-kept old-data-opens || FAILED=1
-for pid in $state $cluster $stores $backup $behaviour; do wait "$pid" || FAILED=1; done
+for pid in $state $cluster $stores $backup $behaviour $forks; do wait "$pid" || FAILED=1; done
 exit $FAILED

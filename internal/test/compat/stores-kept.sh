@@ -3,7 +3,7 @@
 # JavaScript and Python bundles that it built. It upgrades them to CHECKOUT/bin/perigee one at a time, during writes, and then
 # restores the old release's backup. Exit status: 0 compatible, 1 incompatible, 2 the check could not run.
 . "$(dirname "$0")/cluster.sh"
-old=$(release_program "$FOURTH" "$SRC") || exit 2
+old=$(release_program "${COMMIT[0.4]}" "$SRC") || exit 2
 FUNCTIONS=(shop ledger) SHARE_CODE=1
 
 # call NODE FUNCTION PATH runs the function on that node.
@@ -78,7 +78,7 @@ step "the old release creates three nodes and deploys the functions"
 "$old" cluster init --region ams --dir ams --domain fn.example.com $(flags ams) > /dev/null || fail "cluster init failed"
 cp ams/operator.key .; mkdir expected
 for function in "${FUNCTIONS[@]}"; do
-	cp -r "$HERE/testdata/fn/$FOURTH/$function" .
+	cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/$function" .
 	printf '[placement]\nwarm = { fra = 1, ams = 1, lon = 1 }\n' >> "$function/perigee.toml"
 done
 run_node ams "$old"; join_others "$old"

@@ -8,7 +8,7 @@ WORK=; scratch; trap 'end_all; rm -rf "$WORK"' EXIT
 unset "${!AWS_@}" "${!RCLONE_@}" "${!DATABASE_@}" "${!LIBSQL_@}" "${!TURSO_@}" # the proxies set these
 
 # These JSON keys depend on the moment. tags.go lists them from their types.
-INTERMITTENT=': (.*\.)?(calls|rates|trials?)(\.|$)|^state ls: objects.*history_bytes$|^objects .*memory_bytes$|^deploy --copy-data: (function\.|replication)'
+INTERMITTENT=': (.*\.)?(calls|parts|rates|trials?)(\.|$)|^state ls: objects.*history_bytes$|^objects .*memory_bytes$|^deploy --copy-data: (function\.|replication)'
 
 # complete_words prints the candidates of shell completion, which come directly from the command tree.
 complete_words() { "$P" __complete "$@" 2> /dev/null | awk -F '\t' 'NF > 1 { print $1 }'; }
@@ -38,7 +38,7 @@ j() { # NAME ARGUMENT…: prints the keys of a command's output, and keeps that 
 }
 last() { jq -r "$1" "$WORK/last" || true; }
 with_state() { # features added in 259d872
-	mkdir "$WORK/s"; cp "$HERE/testdata/fn/env.wasm" "$WORK/s/f.wasm"; cp "$HERE/testdata/fn/$SECOND/stateful.toml" "$WORK/s/perigee.toml"
+	mkdir "$WORK/s"; cp "$HERE/testdata/fn/env.wasm" "$WORK/s/f.wasm"; cp "$HERE/testdata/fn/${COMMIT[0.2]}/stateful.toml" "$WORK/s/perigee.toml"
 	printf x | q secret set s HOOK --dir "$WORK/s" >&2 || true
 	j deploy deploy "$WORK/s" --rollout all --timeout 9m
 	until_ok 300 q state put s carts text hello --type text/plain || true
@@ -51,12 +51,12 @@ with_state() { # features added in 259d872
 	until_ok 300 q invoke s || true
 	j "cron ls" cron ls; j "cron run" cron run s /nightly; j "trigger test" trigger test s /send; j show show s; j usage usage
 	listed() { q --json budget | jq -e 'length > 0'; }; until_ok 300 listed || true # a new budget is listed some seconds later
-	j "usage --hours" usage --hours 2; j budget budget; j bill bill --tariff "$HERE/testdata/fn/$SECOND/tariff.toml"
-	for format in csv focus; do q bill --tariff "$HERE/testdata/fn/$SECOND/tariff.toml" --format $format | sed -n 1p | tr -d '\r"' | tr , '\n' | sed "s/^/bill --format $format: /" || true; done
+	j "usage --hours" usage --hours 2; j budget budget; j bill bill --tariff "$HERE/testdata/fn/${COMMIT[0.2]}/tariff.toml"
+	for format in csv focus; do q bill --tariff "$HERE/testdata/fn/${COMMIT[0.2]}/tariff.toml" --format $format | sed -n 1p | tr -d '\r"' | tr , '\n' | sed "s/^/bill --format $format: /" || true; done
 	j "cert ca" cert ca; j "token ls" token ls; j new new "$WORK/made" --lang ts; j backup backup "$WORK/b2"
 }
 with_environments() { # features added in 380a7d85
-	mkdir "$WORK/w"; cp "$HERE/testdata/fn/env.wasm" "$WORK/w/f.wasm"; cp "$HERE/testdata/fn/$THIRD/private.toml" "$WORK/w/perigee.toml"
+	mkdir "$WORK/w"; cp "$HERE/testdata/fn/env.wasm" "$WORK/w/f.wasm"; cp "$HERE/testdata/fn/${COMMIT[0.3]}/private.toml" "$WORK/w/perigee.toml"
 	echo API_KEY=x | j "secret import" secret import w - --dir "$WORK/w"
 	j check check "$WORK/w"; j "deploy --dry-run" deploy "$WORK/w" --dry-run; j deploy deploy "$WORK/w" --rollout all --timeout 9m; j show show w
 	j "deploy --env" deploy "$WORK/w" --env staging --rollout all --timeout 9m; j show show w --env staging
@@ -68,7 +68,7 @@ with_environments() { # features added in 380a7d85
 	j history history; j tail tail s --no-follow
 }
 with_stores() { # features added in ddfab048
-	cp -r "$HERE/testdata/fn/$FOURTH/shop" "$WORK/shop"
+	cp -r "$HERE/testdata/fn/${COMMIT[0.4]}/shop" "$WORK/shop"
 	q deploy "$WORK/shop" --rollout all --timeout 9m >&2 || true
 	until_ok 300 curl -sf -m 20 -H 'Host: shop.perigee.internal' "http://$NET.5:8080/write?key=a" || true
 	until_ok 300 curl -sf -m 20 -H 'Host: shop.perigee.internal' "http://$NET.5:8080/remind?key=lobby&ms=86400000" || true
@@ -109,6 +109,14 @@ with_administration() { # older commands that were first recorded with 4c325e3c
 	j "key create" key create; j login login "$(last .token)"; key=$(last .key); j "context use" context use "$(last .context)"
 	j "key rename" key rename "$key" renamed; j "key revoke" key revoke "$key"
 }
+with_drops() { # features added in b8e0c7a2; forks-kept.sh covers those that need S3
+	j "backup create" backup create "$WORK/b4"; j version version
+	j "restore --drill" restore "$WORK/b4" --drill --region fra --key "$N/operator.key" --dir "$WORK/drill" --listen $NET.8:7443 --advertise $NET.8:7443
+	mkdir "$WORK/d"; cp "$HERE/testdata/fn/env.wasm" "$WORK/d/f.wasm"
+	printf 'name = "d"\nwasm = "f.wasm"\n[state.notes]\n' > "$WORK/d/perigee.toml"
+	q deploy "$WORK/d" --rollout all --timeout 9m >&2 || true
+	j "rm --data" rm d --data --yes
+}
 j "cluster init" cluster init --region fra --dir "$N" --http $NET.5:8080 --https $NET.5:8443 --admin-http $NET.5:9443 --listen $NET.5:7443 --advertise $NET.5:7443 > "$WORK/init"
 SOCKET=$(mktemp -u /tmp/compat.XXXXXX.sock) # the scratch directory's path may be too long for a socket
 trap 'end_all; rm -rf "$WORK" "$SOCKET"*' EXIT
@@ -128,6 +136,7 @@ start "$P" "$N" # not in the pipe below: its process id would be lost
 	with_environments
 	with_stores
 	with_restores
+	with_drops
 	with_administration
 } | sed -E 's/\.[0-9a-f]{12}(\.|$)/.REVISION\1/g; s/\.k[0-9a-f]{16}(\.|$)/.KEY\1/g' | grep -vE "$INTERMITTENT" | sort -u > "$T/json.txt"
 for r in /livez /readyz /metrics; do echo "$r $(curl -s -m 5 -o /dev/null -w '%{http_code} %{content_type}' "http://$NET.5:9443$r" | cut -d';' -f1)"; done > "$T/http.txt"
@@ -139,5 +148,5 @@ bucket=$(q --json state ls s | jq -r '.buckets[] | select(.bucket == "carts") | 
 while read -r method path; do
 	says=$(admin "$method" "${path/BUCKET-ID/$bucket}")
 	[[ $says = *405 || $says = *000 || $says = "$(admin "$method" /v1/never-was)" ]] || echo "$method $path"
-done < "$HERE/testdata/surface/$FIFTH/routes.txt" > "$T/routes.txt"
+done < "$HERE/testdata/surface/$LATEST/routes.txt" > "$T/routes.txt"
 wc -l "$T"/*.txt >&2
