@@ -39,7 +39,8 @@ type Desired struct {
 	// created before that time is deleted.
 	EndedPreviews map[string]time.Time
 
-	routes map[string][]routeEntry // by host, longest path first
+	routes    map[string][]routeEntry // by host or wildcard, longest path first
+	wildcards map[string]string       // the wildcards among the keys of routes, by their domain
 }
 
 // Observed is the cluster's current state, from node status reports and the membership protocol.
@@ -103,10 +104,13 @@ type routeEntry struct {
 // NewDesired returns a copy of d with an index of its functions' routes. Routes that a function lost to another
 // function (Function.Contested) are omitted. The maps are shared with d, not copied.
 func NewDesired(d Desired) *Desired {
-	d.routes = map[string][]routeEntry{}
+	d.routes, d.wildcards = map[string][]routeEntry{}, map[string]string{}
 	for _, fn := range d.Functions {
 		for _, r := range fn.Routes(d.Domain) {
 			d.routes[r.Host] = insertByPathLength(d.routes[r.Host], routeEntry{r.Path, fn})
+			if domain, ok := strings.CutPrefix(r.Host, "*."); ok {
+				d.wildcards[domain] = r.Host
+			}
 		}
 	}
 	return &d
@@ -166,7 +170,11 @@ func (m *Manifest) FullRoutes(domain string) []Route {
 // trailing dot) and path, or nil. The longest matching path prefix wins; a prefix matches whole
 // segments only, so "/api" matches "/api" and "/api/x" but not "/apis".
 func (d *Desired) Lookup(host, path string) *Function {
-	for _, e := range d.routes[host] {
+	if strings.HasPrefix(host, "*") {
+		return nil // a request cannot name the wildcard itself
+	}
+
+	for _, e := range d.routes[d.RouteHost(host)] {
 		rest, ok := strings.CutPrefix(path, e.path)
 		if ok && (rest == "" || rest[0] == '/' || e.path[len(e.path)-1] == '/') {
 			return e.fn
@@ -178,7 +186,7 @@ func (d *Desired) Lookup(host, path string) *Function {
 // At returns the function of each route on host. A function may appear more than once.
 func (d *Desired) At(host string) iter.Seq[*Function] {
 	return func(yield func(*Function) bool) {
-		for _, e := range d.routes[host] {
+		for _, e := range d.routes[d.RouteHost(host)] {
 			if !yield(e.fn) {
 				return
 			}
@@ -186,8 +194,22 @@ func (d *Desired) At(host string) iter.Seq[*Function] {
 	}
 }
 
-// Hosts returns all hosts that have a route, in unspecified order.
+// Hosts returns all hosts and wildcards that have a route, in unspecified order.
 func (d *Desired) Hosts() iter.Seq[string] { return maps.Keys(d.routes) }
 
 // HasHost reports whether host has a route. Certificates are issued only for such hosts.
-func (d *Desired) HasHost(host string) bool { return len(d.routes[host]) > 0 }
+func (d *Desired) HasHost(host string) bool { return len(d.routes[d.RouteHost(host)]) > 0 }
+
+// RouteHost returns the wildcard whose routes serve host, or else host itself. As in a certificate, a wildcard stands
+// for one label. A host that has a route of its own never uses a wildcard's, not even for other paths.
+func (d *Desired) RouteHost(host string) string {
+	if len(d.wildcards) == 0 || len(d.routes[host]) > 0 {
+		return host
+	}
+
+	label, domain, _ := strings.Cut(host, ".")
+	if wildcard, ok := d.wildcards[domain]; ok && CheckLabel(label) == nil {
+		return wildcard
+	}
+	return host
+}

@@ -38,7 +38,8 @@ type WebEntry struct {
 // CertificateFor returns the shared certificate for a lowercase host without a port. It prefers an exact match to a
 // wildcard, and returns nil if there is neither.
 func (d *Desired) CertificateFor(host string) *WebEntry {
-	if e := d.Web[WebName{WebCertificate, host}]; e != nil {
+	// A host that has passed to a wildcard route may have left a certificate behind, which is no longer renewed.
+	if e := d.Web[WebName{WebCertificate, d.RouteHost(host)}]; e != nil {
 		return e
 	}
 	if _, domain, ok := strings.Cut(host, "."); ok {
@@ -50,8 +51,15 @@ func (d *Desired) CertificateFor(host string) *WebEntry {
 // FunctionsAt returns the functions routed on a host or, for "*.domain", on any direct subdomain.
 func (d *Desired) FunctionsAt(name string) (list []*Function) {
 	domain, wild := strings.CutPrefix(name, "*.")
+	if !wild {
+		for _, r := range d.routes[name] {
+			list = append(list, r.fn)
+		}
+		return list
+	}
+
 	for host, routes := range d.routes {
-		if host != name && !(wild && DirectlyBelow(host, domain)) {
+		if !DirectlyBelow(host, domain) {
 			continue
 		}
 		for _, r := range routes {

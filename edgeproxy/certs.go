@@ -19,6 +19,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 )
 
 const (
@@ -51,6 +52,7 @@ type certManager struct {
 	challengeLimiter    *rate.Limiter      // limits ACME challenge lookups
 
 	defaultHostCache atomic.Pointer[cachedDefaultHost]
+	wildcardCerts    sync.Map // *tls.Certificate by wildcard route
 
 	mu           sync.Mutex           // guards backoffUntil
 	backoffUntil map[string]time.Time // earliest retry for each host whose issuance failed
@@ -128,6 +130,15 @@ func (c *certManager) getCertificate(hello *tls.ClientHelloInfo) (*tls.Certifica
 			return cert, nil
 		}
 	}
+
+	// QUIC cannot be passed through. Without a certificate, the client falls back to TCP, which can.
+	desired := c.cfg.View().Desired
+	if !c.mayTerminateTLS(routehost.CertificateName(desired, name)) {
+		c.cfg.Metrics.certRequests.WithLabelValues("outside").Inc()
+		return nil, nil
+	}
+
+	name = desired.RouteHost(name)
 	if c.inIssueBackoff(name, time.Now()) {
 		return nil, errIssueBackoff
 	}
@@ -155,10 +166,11 @@ func (c *certManager) defaultHost() string {
 		return last.name
 	}
 	name := c.cfg.DefaultHost
-	if !d.HasHost(name) || !c.mayTerminateTLS(name) {
+	mayHoldKey := func(host string) bool { return c.mayTerminateTLS(routehost.CertificateName(d, host)) }
+	if !d.HasHost(name) || !mayHoldKey(name) {
 		name = ""
 		for host := range d.Hosts() {
-			if (name == "" || host < name) && c.mayTerminateTLS(host) {
+			if (name == "" || host < name) && mayHoldKey(host) {
 				name = host
 			}
 		}
@@ -204,6 +216,9 @@ func (c *certManager) getOrIssue(name string, hello *tls.ClientHelloInfo) (*tls.
 	// Do not use the handshake's context, because other handshakes may wait for the same certificate.
 	ctx, cancel := context.WithTimeout(c.ctx, certIssueTimeout)
 	defer cancel()
+	if routehost.IsWildcard(name) {
+		return c.wildcardCert(ctx, name)
+	}
 	if !c.isCached(name) {
 		if _, err, _ := c.firstIssuanceByHost.Do(name, func() (any, error) { return nil, c.loadOrIssue(ctx, name) }); err != nil {
 			return nil, err
@@ -250,6 +265,7 @@ func (c *certManager) enforceResidency(ctx context.Context) error {
 		if now := c.cfg.View().Desired; now != seen {
 			seen = now
 			c.deleteCertsOutsideResidency(ctx)
+			c.dropUnusableWildcardCerts()
 		}
 		select {
 		case <-ctx.Done():

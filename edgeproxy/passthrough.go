@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -38,6 +39,31 @@ func (p *Proxy) mayTerminateTLS(v *perigee.View, host string) (rule string, ok b
 	return placement.Terminates(v.Desired, host, p.ownCertificateClaims(v))
 }
 
+// needsPassthrough reports whether another gateway must do the handshake for a host. That is so outside the host's
+// residency, and while the host depends on a wildcard certificate whose key another residency keeps from this node.
+func (p *Proxy) needsPassthrough(v *perigee.View, host string) bool {
+	if _, ok := p.mayTerminateTLS(v, host); !ok {
+		return true
+	}
+
+	// Checking the rules of a wildcard takes a pass over all hosts, so rule out the common cases first.
+	name := routehost.CertificateName(v.Desired, host)
+	if name == host || !v.Desired.HasHost(host) {
+		return false
+	}
+	if p.cfg.Shared != nil && p.cfg.Shared(host) != nil {
+		return false
+	}
+
+	_, mayHoldKey := p.mayTerminateTLS(v, name)
+	return !mayHoldKey && len(p.keyHolders(v, host)) > 0
+}
+
+// keyHolders returns the other gateways that may hold the key of a host's certificate, nearest first.
+func (p *Proxy) keyHolders(v *perigee.View, host string) []perigee.NodeID {
+	return placement.Terminators(v, p.ownCertificateClaims(v), routehost.CertificateName(v.Desired, host), p.cfg.Hops.RTT)
+}
+
 // ownCertificateClaims returns the claims in this node's certificate.
 func (p *Proxy) ownCertificateClaims(v *perigee.View) perigee.NodeClaims {
 	if self := v.Observed.Nodes[p.cfg.Self]; self != nil {
@@ -50,7 +76,7 @@ func (p *Proxy) ownCertificateClaims(v *perigee.View) perigee.NodeClaims {
 // case it returns true once the connection has closed. read holds the bytes already consumed, which are sent first.
 func (p *Proxy) passThroughIfExcluded(conn net.Conn, host string, read []byte) bool {
 	v := p.cfg.View()
-	if _, ok := p.mayTerminateTLS(v, host); ok {
+	if !p.needsPassthrough(v, host) {
 		return false
 	}
 	defer conn.Close()
@@ -72,7 +98,10 @@ func (p *Proxy) passThrough(v *perigee.View, conn net.Conn, host string, read []
 	defer context.AfterFunc(ctx, func() { conn.Close() })()
 	x := &passthroughBody{conn: conn}
 	x.markActive()
-	gateways := placement.Terminators(v, p.ownCertificateClaims(v), host, p.cfg.Hops.RTT)
+	gateways := p.keyHolders(v, host)
+	if len(gateways) == 0 { // the CA must still be able to validate the host, which then gets its own certificate
+		gateways = placement.Terminators(v, p.ownCertificateClaims(v), host, p.cfg.Hops.RTT)
+	}
 	gateways = gateways[:min(len(gateways), maxPassthroughAttempts)]
 	for i, id := range gateways {
 		ctx := ctx

@@ -243,7 +243,7 @@ func (p *recordParser) parseTLSRecord(e *recordEntry, w *record.SharedTLSData) e
 		}
 	case perigee.WebTickets:
 		if host != perigee.AllHosts {
-			if err := perigee.CheckHost(host); err != nil {
+			if err := perigee.CheckHost(strings.TrimPrefix(host, "*.")); err != nil {
 				return err
 			}
 		}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/ops/adminapi"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -46,7 +47,7 @@ func (n *Node) serveTarget(w http.ResponseWriter, r *http.Request, target edgepr
 		return false
 	}
 	out := r.Clone(r.Context())
-	out.TLS, out.Host = nil, routes[0].Host
+	out.TLS, out.Host = nil, routehost.RoutedSample(v.Desired, routes[0].Host)
 	out.URL.Host, out.URL.Scheme = "", ""
 	prefix := (&url.URL{Path: strings.TrimSuffix(routes[0].Path, "/")}).EscapedPath()
 	if err := admin.SetPath(out.URL, prefix+path); err != nil {

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/display"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -234,7 +235,7 @@ func routeURL(ctx context.Context, p *admin.Person, arg string) (string, error) 
 	case len(s.URLs) == 0:
 		return "", fmt.Errorf("%s has no route: see `perigee show %[1]s`", arg)
 	}
-	return s.URLs[0], nil
+	return strings.Replace(s.URLs[0], "//*", "//"+routehost.SampleLabel, 1), nil
 }
 
 func explainRoute(cmd *cobra.Command, e *admin.RouteExplanation) error {

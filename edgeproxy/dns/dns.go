@@ -22,6 +22,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -277,7 +278,8 @@ func (s *Server) hasHostInSubdomain(d *perigee.Desired, name string) bool {
 	a := s.parentDomains.Load()
 	if a == nil || a.builtFromState != d {
 		a = &parentDomainIndex{d, map[string]bool{}}
-		for host := range d.Hosts() {
+		targets := "*." + d.Domain // they exist even if all functions have custom hosts
+		for _, host := range append(slices.Collect(d.Hosts()), targets) {
 			for {
 				_, parent, ok := strings.Cut(host, ".")
 				if !ok || a.parentDomains[parent] {

@@ -92,11 +92,9 @@ func parseRecord(line string) (dns.RR, error) {
 // true for a name that only has records below it.
 func (s *Server) recordsAt(v *perigee.View, name string) (records []dns.RR, exists bool) {
 	records, exists = s.records[name]
-	if domain, ok := strings.CutPrefix(name, ingress.ChallengePrefix); ok {
-		for _, value := range ingress.Challenges(v, domain) {
-			head := dns.RR_Header{Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: uint32(challengeTTL / time.Second)}
-			records = append(slices.Clip(records), &dns.TXT{Hdr: head, Txt: []string{value}})
-		}
+	for _, value := range challengesAt(v, name) {
+		head := dns.RR_Header{Rrtype: dns.TypeTXT, Class: dns.ClassINET, Ttl: uint32(challengeTTL / time.Second)}
+		records = append(slices.Clip(records), &dns.TXT{Hdr: head, Txt: []string{value}})
 	}
 	return records, exists || len(records) > 0
 }

@@ -63,7 +63,8 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		}
 	}
 	view := s.conf.View()
-	host, server := view.Desired.HasHost(name), slices.Contains(s.conf.Servers, name)
+	routeHost := s.routeHostFor(view.Desired, name)
+	host, server := routeHost != "", slices.Contains(s.conf.Servers, name)
 	records, exists := s.recordsAt(view, name)
 	exists = exists || host || name == zone || s.hasHostInSubdomain(view.Desired, name) ||
 		slices.ContainsFunc(s.conf.Servers, func(server string) bool { return ingress.InZone(server, name) })
@@ -82,7 +83,7 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 			client, _ = netip.AddrFromSlice(subnet.Address)
 			subnet.SourceScope = min(subnet.SourceNetmask, clientSubnetBits(client))
 		}
-		list := s.conf.Choose(view, name, client.Unmap())
+		list := s.conf.Choose(view, routeHost, client.Unmap())
 		for _, a := range list {
 			address(a, addressTTL)
 		}

@@ -33,7 +33,7 @@ type ticketKeys struct {
 func ticketKeySetName(d *perigee.Desired, host string) string {
 	for fn := range d.At(host) {
 		if len(fn.Policy().Residency) > 0 {
-			return host
+			return d.RouteHost(host)
 		}
 	}
 	return perigee.AllHosts

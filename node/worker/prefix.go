@@ -8,6 +8,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 )
 
 // headerForwardedPrefix carries the stripped path prefix, which functions need to generate links.
@@ -39,13 +40,20 @@ func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (pr
 		return ""
 	}
 	host, longest := strings.ToLower(strings.TrimSuffix((&url.URL{Host: r.Host}).Hostname(), ".")), -1
+	isOnHost := func(route perigee.Route) bool {
+		return route.Host == host || (route.Host == "" && host == m.Name+"."+domain)
+	}
+	if !slices.ContainsFunc(m.Routes, isOnHost) {
+		host = routehost.WildcardOf(host)
+	}
+
 	for _, route := range m.Routes {
 		own := strings.TrimSuffix(route.Path, "/")
 		rest, ok := strings.CutPrefix(r.URL.Path, own)
 		if !ok || rest != "" && rest[0] != '/' || len(own) <= longest {
 			continue
 		}
-		if route.Host == host || route.Host == "" && host == m.Name+"."+domain {
+		if isOnHost(route) {
 			if longest, prefix = len(own), ""; route.StripPrefix {
 				prefix = own
 			}

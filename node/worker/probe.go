@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/runtime"
@@ -175,7 +176,7 @@ func probedRoute(m *perigee.Manifest, domain string) (route perigee.Route) {
 	if m.Private && defaults.ProbesAsClient(m) {
 		domain = "internal" // as in the calls of other functions
 	}
-	route.Host, route.Path = cmp.Or(route.Host, m.Name+"."+domain), cmp.Or(route.Path, "/")
+	route.Host, route.Path = cmp.Or(routehost.Sample(route.Host), m.Name+"."+domain), cmp.Or(route.Path, "/")
 	return route
 }
 

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/schedule"
 )
@@ -263,7 +264,7 @@ func (c *manifestChecker) checkRoutes(routes []perigee.Route) {
 	for i, r := range routes {
 		key := fmt.Sprintf("route[%d]", i)
 		if r.Host != "" {
-			if err := perigee.CheckHost(r.Host); err != nil {
+			if err := routehost.Check(r.Host); err != nil {
 				c.addProblem(key+".host", "%v", err)
 			}
 		}

@@ -12,6 +12,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 )
@@ -144,8 +145,16 @@ func Counterpart(function string, e perigee.Environment) string {
 // IsOwnOrigin reports whether an entry of outbound is an HTTP origin on the host of one of the manifest's routes.
 func IsOwnOrigin(m *perigee.Manifest, entry string) bool {
 	r, err := origin.ParseRule(entry)
-	return err == nil && r.Scheme != origin.Function && r.Scheme != origin.TCP && !r.MatchSubdomains &&
-		slices.ContainsFunc(m.Routes, func(route perigee.Route) bool { return route.Host == r.Host })
+	if err != nil || r.Scheme == origin.Function || r.Scheme == origin.TCP {
+		return false
+	}
+
+	return slices.ContainsFunc(m.Routes, func(route perigee.Route) bool {
+		if r.MatchSubdomains {
+			return route.Host == "*."+r.Host
+		}
+		return route.Host == r.Host || route.Host == routehost.WildcardOf(r.Host)
+	})
 }
 
 // RoutesOnDefaultHost returns the paths of routes on the function's default host, without duplicates.

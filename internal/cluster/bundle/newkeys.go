@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/schedule"
@@ -113,6 +114,9 @@ var manifestKeyLevels = []struct {
 	}},
 	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Concurrency != 0 })
+	}},
+	{10, "route[].host with a wildcard", func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return routehost.IsWildcard(r.Host) })
 	}},
 }
 

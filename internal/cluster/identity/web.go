@@ -12,14 +12,14 @@ import (
 	"strconv"
 	"time"
 
-	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 )
 
 const maxCertDNSNames = 100
 
 // IssueWeb issues a certificate for the DNS names in a request, whose key must be ECDSA P-256. It returns the PEM chain
-// without the root. Wildcards and other name types are rejected. The caller must check that the cluster serves the
+// without the root. Other name types are rejected. The caller must check that the cluster serves the
 // names.
 func (a *Authority) IssueWeb(csr *x509.CertificateRequest, now time.Time) (pemChain []byte, err error) {
 	if err := a.checkCSR(csr); err != nil {
@@ -95,7 +95,7 @@ func (a *Authority) checkCSR(csr *x509.CertificateRequest) error {
 		return fmt.Errorf("the certificate request has %d DNS names, the limit is %d", len(csr.DNSNames), maxCertDNSNames)
 	}
 	for _, name := range csr.DNSNames {
-		if err := perigee.CheckHost(name); err != nil {
+		if err := routehost.Check(name); err != nil {
 			return err
 		}
 	}

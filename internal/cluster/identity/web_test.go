@@ -63,7 +63,7 @@ func TestIssueWebRejectsInvalidRequests(t *testing.T) {
 		"RSA":            {web, request(t, rsaKey(t), good), "request with an RSA 2048 bit key"},
 		"no name":        {web, request(t, key, x509.CertificateRequest{}), "no DNS name"},
 		"forged":         {web, forged, "not signed by its key"},
-		"wildcard":       {web, request(t, key, x509.CertificateRequest{DNSNames: []string{"*.example.com"}}), `host name "*.example.com"`},
+		"wildcard":       {web, request(t, key, x509.CertificateRequest{DNSNames: []string{"*.com"}}), `host name "*.com"`},
 		"upper case":     {web, request(t, key, x509.CertificateRequest{DNSNames: []string{"A.example.com"}}), "host name"},
 		"one bad of two": {web, request(t, key, x509.CertificateRequest{DNSNames: []string{"a.example.com", "b..c"}}), "host name"},
 		"IP address": {web, request(t, key, x509.CertificateRequest{

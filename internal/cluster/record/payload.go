@@ -3,6 +3,7 @@ package record
 import (
 	"crypto/ed25519"
 	"path"
+	"slices"
 	"strings"
 	"time"
 	"unicode"
@@ -172,7 +173,17 @@ func (s Scope) AllowsPlacement(p *perigee.Policy) bool {
 func (s Scope) AllowsFunction(name string) bool { return matchAny(s.Functions, name) }
 
 // AllowsHost reports whether the scope covers a host that a manifest names.
-func (s Scope) AllowsHost(host string) bool { return matchAny(s.Hosts, host) }
+func (s Scope) AllowsHost(host string) bool {
+	suffix, isWildcard := strings.CutPrefix(host, "*")
+	if !isWildcard {
+		return matchAny(s.Hosts, host)
+	}
+
+	// The pattern must cover every label. One such as ?.example.com would match the asterisk as a character.
+	return len(s.Hosts) == 0 || slices.ContainsFunc(s.Hosts, func(pattern string) bool {
+		return strings.HasPrefix(pattern, "*") && matchAny([]string{pattern}, suffix)
+	})
+}
 
 func matchAny(patterns []string, s string) bool {
 	for _, p := range patterns {

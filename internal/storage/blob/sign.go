@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/cluster/signedurl"
 	"github.com/perigee-edge/perigee/internal/cluster/storename"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -68,7 +69,8 @@ func (l *located) sign(ctx context.Context, m *perigee.Manifest, name string, in
 	}
 	grant.Store = storename.Of(m.Blobs, name)
 	path := signedurl.Sign(m.Name, routes[0].Path, grant, secret)
-	return &SignedURL{URL: "https://" + routes[0].Host + publicPort(v.Observed.Nodes[l.cfg.Self.ID]) + path, Path: path, Expires: grant.Expires * 1000}, nil
+	host := routehost.RoutedSample(v.Desired, routes[0].Host)
+	return &SignedURL{URL: "https://" + host + publicPort(v.Observed.Nodes[l.cfg.Self.ID]) + path, Path: path, Expires: grant.Expires * 1000}, nil
 }
 
 func parseGrant(key string, q url.Values, now time.Time) (signedurl.Grant, error) {
