@@ -62,6 +62,7 @@ type Node struct {
 	DNSZones     []string `toml:"dns_zones"`     // zones that the name server answers for; empty = the cluster's domain
 	DNSServers   []string `toml:"dns_servers"`   // names in the zones' NS records, each "NAME" or "NODE=NAME"; required with DNS
 	DNSRecords   []string `toml:"dns_records"`   // TXT and CAA records in zone file syntax
+	DNSWildcard  bool     `toml:"dns_wildcard"`  // ACMEDNS defaults to "builtin"
 
 	NearerGateway  string   `toml:"nearer_gateway"`  // "off", "hint" or "redirect"
 	GatewayDomains []string `toml:"gateway_domains"` // "NODE=DOMAIN"; required with "redirect"

@@ -249,6 +249,7 @@ func (n *Node) initComponents() error {
 	newMetrics(n.metricsRegistry, n.membership.Identity.Expires, func() float64 { return n.webCerts.Left(time.Now()) }, n.disk.State)
 	mux := http.NewServeMux()
 	server := join.NewServer(n.membership, join.NewMetrics(n.metricsRegistry), n.log)
+	server.Settings = n.settingsForNewNodes
 	n.initHistory(mux)
 	trials := make(chan error, 1)
 	go func() { // reads one file per revision, in parallel with loading the records

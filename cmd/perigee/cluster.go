@@ -63,6 +63,7 @@ func newClusterInit(t *clusterTarget) *cobra.Command {
 			if t.configFile != "" && filepath.Clean(t.configFile) != m.Config { // not an error, because earlier releases accepted it
 				fmt.Fprintf(cmd.ErrOrStderr(), "warning: --config is ignored, and the settings go to %s: choose their directory with --dir\n", m.Config)
 			}
+			set.inherited.DNSWildcard = true // otherwise each preview would count against the CA's weekly limit
 			cfg, err := set.parse(m.Config)
 			if err != nil {
 				return err

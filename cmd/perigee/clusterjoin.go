@@ -61,6 +61,9 @@ func newClusterJoin(t *clusterTarget) *cobra.Command {
 			if err != nil && fresh {
 				os.Remove(path) // a retry may use different flags
 			}
+			if err == nil && fresh {
+				err = r.inheritSettings(&set, cmd.ErrOrStderr())
+			}
 			if err := errors.Join(err, giveToDirOwner(string(r.dataDir()))); err != nil {
 				return err
 			}

@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/builder/pipeline"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
@@ -102,6 +103,11 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 				}
 				return err
 			}
+			if fresh {
+				if err := r.inheritSettings(&set, cmd.ErrOrStderr()); err != nil {
+					return err
+				}
+			}
 			if r.joined.ID != "" {
 				fmt.Fprintf(r.stdout, "joined as %s in %s\n", r.joined.ID, r.joined.Region)
 			}
@@ -142,6 +148,7 @@ type nodeRunner struct {
 	accessLog       accessLogWriter
 	socket          net.PacketConn
 	joined          perigee.NodeClaims    // set if listenAndJoin has joined a cluster
+	inherited       inherit.Settings      // set together with joined
 	predecessor     *handover.Predecessor // the process to take over from; nil = none
 }
 
@@ -231,7 +238,15 @@ func (r *nodeRunner) listenAndJoin(ctx context.Context, joinToken string) (err e
 	} else if tcp != nil {
 		defer tcp.Close() // the node reopens it according to its configuration
 	}
-	r.joined, err = join.Join(ctx, join.JoinConfig{Dir: r.dataDir(), Token: token, ID: perigee.NodeID(r.cfg.ID), Socket: r.socket, TCP: tcp, Advertise: r.cfg.Advertise})
+	r.joined, err = join.Join(ctx, join.JoinConfig{
+		Dir:       r.dataDir(),
+		Token:     token,
+		ID:        perigee.NodeID(r.cfg.ID),
+		Socket:    r.socket,
+		TCP:       tcp,
+		Advertise: r.cfg.Advertise,
+		Inherited: &r.inherited,
+	})
 	return err
 }
 
@@ -321,7 +336,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		AdminSocket: admin.SocketPath(adminSocketPath(r.configPath, r.cfg)), Admit: r.compilerCommand, MemoryBudget: r.cfg.Memory, MaxResponse: cmp.Or(r.cfg.MaxResponse, math.MaxInt64),
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
 		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
-		DNSRecords: r.cfg.DNSRecords, DNSWildcard: r.cfg.ACMEDNS == configs.BuiltinDNS, PublicAddrs: r.cfg.PublicAddrs(),
+		DNSRecords: r.cfg.DNSRecords, DNSWildcard: asksForWildcard(r.cfg), PublicAddrs: r.cfg.PublicAddrs(),
 		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),
 		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),
@@ -413,6 +428,14 @@ func acmeConfig(path string, cfg configs.Node) (ca acme.Config, err error) {
 		ca.DNS = &acme.DNS{Server: cfg.ACMEDNS, KeyName: key[0], Algorithm: key[1], Key: key[2], Resolvers: cfg.ACMEResolvers}
 	}
 	return ca, nil
+}
+
+// asksForWildcard reports whether this node's name server validates a wildcard certificate for the cluster's domain.
+func asksForWildcard(cfg configs.Node) bool {
+	if cfg.ACMEDNS != "" {
+		return cfg.ACMEDNS == configs.BuiltinDNS
+	}
+	return cfg.DNSWildcard && cfg.DNS != ""
 }
 
 // traceSampleRate returns the fraction of requests to trace.

@@ -13,6 +13,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"github.com/perigee-edge/perigee/configs"
+	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
 )
 
@@ -23,6 +24,8 @@ type nodeConfigFlags struct {
 
 	dnsServers   []string
 	redirectHTTP bool
+
+	inherited inherit.Settings // the cluster's defaults, which flags override
 }
 
 // nodeConfigFlagDefs maps flags to node.toml keys and configs.Node fields.
@@ -55,7 +58,7 @@ func (s *nodeConfigFlags) register(f *pflag.FlagSet) {
 		}
 		f.StringVar(&s.values[i], k.flag, "", usage)
 	}
-	f.BoolVar(&s.redirectHTTP, "redirect-http", false, "redirect plain HTTP to HTTPS, on port 80 unless you pass --http (default: on with --acme-email and the standard ports)")
+	f.BoolVar(&s.redirectHTTP, "redirect-http", false, "redirect plain HTTP to HTTPS, on port 80 unless you pass --http (default: on with the standard ports, if you pass --acme-email or the cluster redirects)")
 	f.StringSliceVar(&s.dnsServers, "dns-servers", nil, "comma-separated host `NAMES` of all nodes with --dns, as in the domain's NS records")
 }
 
@@ -87,6 +90,9 @@ func (s *nodeConfigFlags) renderTOML(path string) []byte {
 			quoted = append(quoted, strconv.Quote(name))
 		}
 		fmt.Fprintf(&b, "dns_servers = [%s]\n", strings.Join(quoted, ", "))
+		if s.inherited.DNSWildcard {
+			b.WriteString("dns_wildcard = true\n")
+		}
 	}
 	return []byte(b.String() + s.renderRedirect())
 }
@@ -96,7 +102,8 @@ func (s *nodeConfigFlags) renderTOML(path string) []byte {
 func (s *nodeConfigFlags) renderRedirect() string {
 	host, port, _ := net.SplitHostPort(s.flags.Lookup("https").Value.String()) // parse reports an invalid address
 	standardPorts := !s.flags.Changed("http") && (!s.flags.Changed("https") || port == "443")
-	implied := !s.flags.Changed("redirect-http") && s.flags.Lookup("acme-email").Value.String() != "" && standardPorts
+	expected := s.inherited.RedirectHTTP || s.flags.Lookup("acme-email").Value.String() != ""
+	implied := !s.flags.Changed("redirect-http") && expected && standardPorts
 	switch {
 	case !s.redirectHTTP && !implied:
 		return ""

@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/sys/atomicfile"
@@ -38,6 +39,8 @@ type JoinConfig struct {
 	Socket    net.PacketConn // the mesh socket: the cluster dials back to it
 	TCP       net.Listener   // fallback listener from ListenMeshTCP; nil = UDP only
 	Advertise string         // "IP:PORT" or ":PORT"; "" = the address that the cluster observes
+
+	Inherited *inherit.Settings // receives the cluster's settings; optional
 }
 
 // Join redeems a node token and writes the data directory. It does not start the node. The node's key is saved before
@@ -74,6 +77,9 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 	}
 	if err := cfg.Dir.Fill(m); err != nil {
 		return none, fmt.Errorf("join: %w", err)
+	}
+	if cfg.Inherited != nil {
+		*cfg.Inherited = reply.Settings
 	}
 	return m.Identity.Claims(), nil
 }

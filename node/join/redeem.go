@@ -99,6 +99,9 @@ func checkLevel(v *perigee.View, drill bool, header string) error {
 // newJoinReply builds the join response with the new node's certificate, shared keys and seed addresses.
 func (s *Server) newJoinReply(claims perigee.NodeClaims, public []byte, advertise netip.AddrPort) (reply joinReply, err error) {
 	reply = joinReply{GossipKey: s.membership.GossipKey, Advertise: advertise.String()}
+	if s.Settings != nil {
+		reply.Settings = s.Settings()
+	}
 	if reply.Chain, err = s.membership.Signer.IssueNode(s.membership.Genesis.Cluster, claims, public, s.gossip.IssueTime(s.membership.Signer)); err != nil {
 		return reply, err
 	}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/node/control"
@@ -24,6 +25,9 @@ import (
 // request must prove possession of a token and the new key, or of a certificate's key. A token is consumed only after
 // all checks pass. Package gossip ensures that each token and node ID is used only once.
 type Server struct {
+	// Settings returns what joining nodes inherit. It is optional, and must be set before Connect.
+	Settings func() inherit.Settings
+
 	self         perigee.NodeID
 	membership   *Membership
 	gossip       *gossip.Gossip

@@ -2,6 +2,7 @@ package join
 
 import (
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/inherit"
 )
 
 // The join protocol uses CBOR bodies over ALPN perigee-join/1. Only the server presents a certificate. The client
@@ -47,6 +48,8 @@ type joinReply struct {
 	Seeds          []seedPeer `json:"seeds"`
 	IntermediateCA []byte     `json:"signer,omitempty"` // the intermediate CA, for signers only
 	WebCA          []byte     `json:"web,omitempty"`
+
+	Settings inherit.Settings `json:"settings"`
 }
 
 type loginRequest struct {

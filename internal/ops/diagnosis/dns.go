@@ -92,7 +92,7 @@ func (s *Snapshot) ownDNSProblems() []admin.Problem {
 		}
 		domain := s.View.Desired.Domain
 		if s.DNS.Wildcard && !slices.ContainsFunc(s.DNS.Zones, func(zone string) bool { return ingress.InZone(domain, zone) }) {
-			settings = append(settings, fmt.Sprintf(`acme_dns = "builtin" has no effect on %s, which does not serve %s: add that domain to dns_zones in node.toml`, s.Self.ID, domain))
+			settings = append(settings, fmt.Sprintf(`dns_wildcard or acme_dns = "builtin" has no effect on %s, which does not serve %s: add that domain to dns_zones in node.toml`, s.Self.ID, domain))
 		}
 	}
 	return append(

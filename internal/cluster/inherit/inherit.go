@@ -1,0 +1,9 @@
+// Package inherit defines the settings that a joining node takes from the node that admits it. They live in each
+// node.toml, but clients expect the same from every gateway.
+package inherit
+
+// Settings is part of the reply to a join. Earlier releases send none.
+type Settings struct {
+	RedirectHTTP bool `json:"redirect_http,omitempty"` // port 80 redirects to HTTPS
+	DNSWildcard  bool `json:"dns_wildcard,omitempty"`  // the name servers ask for a wildcard certificate
+}

@@ -1,0 +1,17 @@
+package node
+
+import (
+	"strings"
+
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/internal/cluster/inherit"
+)
+
+// settingsForNewNodes returns the settings that a node inherits when it joins through this one.
+func (n *Node) settingsForNewNodes() inherit.Settings {
+	wildcard, _ := ingress.WildcardRequested(n.View())
+	return inherit.Settings{
+		RedirectHTTP: n.cfg.RedirectHTTP && strings.HasSuffix(n.cfg.HTTP, ":80"), // another port is specific to this machine
+		DNSWildcard:  wildcard,
+	}
+}
