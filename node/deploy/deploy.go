@@ -174,6 +174,9 @@ func (d *Deployer) validateAndPlan(ctx context.Context, revision, pointer []byte
 	if err := checkSplit(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}
+	if err := checkWildcardKeys(view, fn); err != nil {
+		return fn, plan, err
+	}
 	if err := checkKeepsGoodRevision(view, fn, revision, pointer); err != nil {
 		return fn, plan, err
 	}

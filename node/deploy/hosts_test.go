@@ -36,3 +36,54 @@ func TestScopedKeyCannotTakePathOnAnotherFunctionsHost(t *testing.T) {
 		}
 	}
 }
+
+func routedAt(name, host string, residency ...string) *perigee.Function {
+	m := perigee.Manifest{Name: name, Routes: []perigee.Route{{Host: host}}, Placement: perigee.Policy{Residency: residency}}
+	return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: m}}
+}
+
+func TestScopedKeyCannotTakeHostFromWildcardRoute(t *testing.T) {
+	d := perigee.NewDesired(perigee.Desired{Domain: "fn.test", Functions: map[string]*perigee.Function{
+		"tenants": routedAt("tenants", "*.tenants.test"),
+		"shop":    routedAt("shop", "www.shop.test"),
+		"blogs":   routedAt("blogs", "*.blogs.test"),
+	}})
+	for _, tt := range []struct {
+		host     string
+		patterns []string
+		allowed  bool
+	}{
+		{"a.tenants.test", nil, false},
+		{"a.tenants.test", []string{"*.tenants.test"}, false},
+		{"*.tenants.test", []string{"*.tenants.test"}, false},
+		{"*.fn.test", nil, false},
+		{"*.shop.test", nil, false},
+		{"*.shop.test", []string{"*.shop.test"}, true},
+		{"*.new.test", []string{"?.new.test"}, false},
+		{"*.new.test", nil, true},
+		{"a.blogs.test", nil, true},
+	} {
+		scope := record.Scope{Functions: []string{"blog*"}, Hosts: tt.patterns}
+		violation := hostScopeViolation("key", scope, &routedAt("blog", tt.host).Live.Manifest, d)
+		if allowed := violation == "" && scope.AllowsHost(tt.host); allowed != tt.allowed {
+			t.Errorf("%s with --hosts %v: allowed = %t (%s)", tt.host, tt.patterns, allowed, violation)
+		}
+	}
+}
+
+func TestResidencyCannotLeaveWildcardWithoutGateway(t *testing.T) {
+	v := &perigee.View{Observed: &perigee.Observed{Nodes: map[perigee.NodeID]*perigee.Peer{}}}
+	for _, region := range []perigee.Region{"fra", "wdc"} {
+		v.Observed.Nodes[perigee.NodeID(region)] = &perigee.Peer{NodeClaims: perigee.NodeClaims{Region: region}, Row: perigee.Row{HTTPS: ":443"}}
+	}
+	v.Desired = perigee.NewDesired(perigee.Desired{Regions: perigee.BuiltinRegions(), Functions: map[string]*perigee.Function{
+		"tenants": routedAt("tenants", "*.tenants.test", "fra"),
+		"shop":    routedAt("shop", "a.shop.test", "fra"),
+	}})
+
+	for host, allowed := range map[string]bool{"us.tenants.test": false, "us.shop.test": true} {
+		if err := checkWildcardKeys(v, routedAt("us", host, "wdc")); (err == nil) != allowed {
+			t.Errorf("%s: %v", host, err)
+		}
+	}
+}
