@@ -155,7 +155,7 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 	printHints(stderr, shapeHints(ctx, p, m.Name))
-	printMissingDNSRecords(ctx, stderr, p, functionHosts(status))
+	printMissingDNSRecords(ctx, stderr, p, status)
 	return nil
 }
 

@@ -13,6 +13,7 @@ import (
 
 	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
@@ -24,23 +25,32 @@ const dnsLookupTimeout = 3 * time.Second
 
 // printMissingDNSRecords prints the DNS records needed for hosts that do not resolve to the cluster. It skips private host names
 // and clusters without public addresses.
-func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.Person, hosts []string) {
+func printMissingDNSRecords(ctx context.Context, w io.Writer, p *admin.Person, fn *admin.FunctionStatus) {
 	nodes, err := p.Nodes(ctx)
 	if err != nil {
 		return // the advice is optional
 	}
-	gateways := publicGatewayAddrs(nodes)
-	if len(gateways) == 0 {
+	if len(publicGatewayAddrs(nodes)) == 0 {
 		return
 	}
+	status, err := p.Status(ctx)
+	if err != nil {
+		return
+	}
+
 	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
 	defer cancel()
-	for _, host := range hosts {
-		if webcert.IsPublicHost(host) {
-			if text := formatMissingDNSRecords(host, gateways, resolveHost(ctx, host)); text != "" {
-				fmt.Fprint(w, preferGeoDNS(text, host, nodes))
-			}
+	target := routehost.Target(fn.Name, status.Domain)
+	for _, host := range functionHosts(fn) {
+		if !webcert.IsPublicHost(host) {
+			continue
 		}
+
+		advice := adviseOnRecords(host, target, resolveHost(ctx, routehost.Sample(host)), nodes)
+		if advice != "" && routehost.IsWildcard(host) && len(nameServersOf(target, nodes)) == 0 {
+			advice += "a public certificate for a wildcard needs acme_dns in node.toml, or `perigee cert import`\n"
+		}
+		fmt.Fprint(w, advice)
 	}
 }
 

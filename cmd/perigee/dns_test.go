@@ -103,7 +103,7 @@ func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
 		"slow.example":    "could not be checked",
 		"*.fn.example":    "*.fn.example.  A     203.0.113.7",
 	} {
-		got := dnsRecordProblems(t.Context(), resolver, nodes, map[string][]string{host: nil})
+		got := dnsRecordProblems(t.Context(), resolver, nodes, "fn.example", map[string][]string{host: nil})
 		if (len(got) == 0) != (want == "") || want != "" && !strings.Contains(got[0].Message, want) {
 			t.Errorf("%s: got %+v, want %q", host, got, want)
 		}

@@ -11,6 +11,7 @@ import (
 
 	"golang.org/x/sync/errgroup"
 
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/webcert"
 )
@@ -44,23 +45,29 @@ func checkDNSRecords(ctx context.Context, p *admin.Person, domain string) []admi
 	if len(functions) == 0 {
 		hosts["*."+domain] = nil
 	}
-	return dnsRecordProblems(ctx, net.DefaultResolver, nodes, hosts)
+	return dnsRecordProblems(ctx, net.DefaultResolver, nodes, domain, hosts)
 }
 
 // dnsRecordProblems reports the hosts that do not resolve to a node. hosts has the functions of each. The problems leave the
 // verdict alone, because a CDN, a load balancer or this machine's resolver can explain them.
-func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, hosts map[string][]string) []admin.Problem {
+func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, domain string, hosts map[string][]string) []admin.Problem {
 	names := slices.Sorted(maps.Keys(hosts))
 	problems := make([]admin.Problem, len(names))
 	var lookups errgroup.Group
 	lookups.SetLimit(concurrentLookups)
 	for i, host := range names {
 		// The built-in name servers answer only for the hosts of functions.
-		if !webcert.IsPublicHost(host) || strings.HasPrefix(host, "*") && slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return len(n.Zones) > 0 }) {
+		hasFunction := len(hosts[host]) > 0
+		if !webcert.IsPublicHost(host) || (!hasFunction && len(nameServersOf(host, nodes)) > 0) {
 			continue
 		}
+
+		target := ""
+		if hasFunction {
+			target = routehost.Target(hosts[host][0], domain)
+		}
 		lookups.Go(func() error {
-			message := adviseOnHost(ctx, resolver, nodes, host)
+			message := adviseOnHost(ctx, resolver, nodes, host, target)
 			problems[i] = admin.Problem{Kind: admin.ProblemDNS, Severity: admin.SeverityInfo, Message: message, Functions: hosts[host]}
 			return nil
 		})
@@ -70,8 +77,8 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 }
 
 // adviseOnHost returns "" if a host resolves to a node, even a stopped one, which is a problem of its own.
-func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, host string) string {
-	found, err := resolver.LookupNetIP(ctx, "ip", strings.Replace(host, "*", "wildcard-check", 1))
+func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, host, target string) string {
+	found, err := resolver.LookupNetIP(ctx, "ip", routehost.Sample(host))
 	if failure, ok := errors.AsType[*net.DNSError](err); err != nil && !(ok && failure.IsNotFound) {
 		return "the DNS records of " + host + " could not be checked from this machine: " + err.Error()
 	}
@@ -82,7 +89,7 @@ func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.Node
 	if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return isFound(n.Addr) || slices.ContainsFunc(n.Public, isFound) }) {
 		return ""
 	}
-	advice := preferGeoDNS(formatMissingDNSRecords(host, publicGatewayAddrs(nodes), found), host, nodes)
+	advice := adviseOnRecords(host, target, found, nodes)
 	if len(found) > 0 {
 		advice += "ignore this if that address is your CDN or load balancer"
 	}

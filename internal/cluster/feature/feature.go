@@ -114,6 +114,8 @@ const (
 	GatewayChecks Feature = 7
 	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.
 	DNSChallenges Feature = 7
+	// AliasTargets resolves NAME.DOMAIN for a function that has only custom hosts.
+	AliasTargets Feature = 10
 	// Commands runs one-off commands and release commands.
 	Commands Feature = 7
 	// CommandInput passes standard input and another entry point to a container's command.
