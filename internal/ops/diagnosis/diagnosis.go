@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/peerlink"
 	"github.com/perigee-edge/perigee/internal/cluster/queueaccess"
+	"github.com/perigee-edge/perigee/internal/ops/certfault"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
@@ -93,6 +94,8 @@ type Local struct {
 
 	// Certificates
 	CertificateWarnings []string
+	CertificateFaults   []certfault.Fault
+	BehindProxy         bool // the node has trusted proxies
 	MeshCAExpires       time.Time
 	WebCAExpires        time.Time // zero if unknown
 	IssuerFailure       string    // why the public CA is unreachable
@@ -129,6 +132,7 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		s.ownDNSProblems(),
 		s.ejectionProblems(),
 		s.issuerProblems(),
+		s.presentedCertificateProblems(),
 		fewStateNodesProblems(s.View),
 		refusedCallProblems(s.View),
 		s.detourProblems(),
@@ -149,6 +153,7 @@ func (s *Snapshot) FunctionProblems() []admin.Problem {
 // Functions nor State.
 func (s *Snapshot) LocalProblems() []admin.Problem {
 	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.expiryProblems(), s.distantGatewayHints())
+	problems = append(problems, s.presentedCertificateProblems()...)
 	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
 			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),

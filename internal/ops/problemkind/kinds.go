@@ -90,7 +90,7 @@ var All = []Kind{
 	{
 		Name:        "certificate_missing",
 		Severity:    "critical",
-		Description: "The first order of a host's public certificate failed, or the certificate has expired.",
+		Description: "A gateway has no valid public certificate for a host, or the first order failed.",
 		Headline:    Headline{"function %s lacks a certificate", "%d functions lack certificates"},
 		Badge:       "No certificate",
 		Alerts:      []string{"PerigeeCertificateMissing"},
@@ -216,7 +216,7 @@ var All = []Kind{
 	{
 		Name:        "certificate",
 		Severity:    "warning",
-		Description: "A certificate must be replaced soon, or an issuer cannot reach the CA.",
+		Description: "A certificate must be replaced soon, its renewal is a day overdue, or an issuer cannot reach the CA.",
 		AlsoAlerts:  []string{"PerigeeNodeCertificateExpires", "PerigeeWebCertificateExpires"},
 	},
 	{

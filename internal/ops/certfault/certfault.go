@@ -1,0 +1,25 @@
+// Package certfault describes what a gateway finds wrong with its own web certificates. Package webcert produces the
+// findings, and package diagnosis reports them.
+package certfault
+
+import "time"
+
+// Fault is a finding about the certificate that a gateway presents for one host.
+type Fault struct {
+	Host  string // a route's host, which may be a wildcard
+	Kind  Kind
+	Cause string // with the next step; equal for all hosts that have the same cause
+	Since time.Time
+}
+
+// Kind says how a fault affects clients.
+type Kind int
+
+// The kinds of fault.
+const (
+	None           Kind = iota
+	Untrusted           // they get no valid public certificate
+	RenewalOverdue      // they will get none after the certificate expires
+	Doubtful            // they need a root that browsers do not have
+	PassedThrough       // their handshake takes place on another gateway
+)
