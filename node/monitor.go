@@ -72,6 +72,9 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 	facts.OutboundRefusedAt, facts.OutboundCalls = n.egress.LastRefusal()
 	facts.ConnectionsFullAt, facts.ClientCrowdedAt = n.proxy.RefusedConnections()
 	facts.IssuerFailure, facts.IssuerFailingSince = n.certIssuer.CAProblem(now)
+	if n.HTTPSAddr() != "" && !facts.Drill { // a drill orders no certificates
+		facts.CertificateFaults, facts.BehindProxy = n.certIssuer.Check(n.webCerts, now), len(n.cfg.Trusted) > 0
+	}
 	if root, err := n.membership.WebRoot(); err == nil {
 		facts.WebCAExpires = root.NotAfter
 	}

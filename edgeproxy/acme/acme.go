@@ -243,6 +243,21 @@ func (c *Client) Order(ctx context.Context, a *Account, name string, replaces *x
 	})
 }
 
+// OrderWithChallenge is like Order, but tries only one challenge type: "http-01", "tls-alpn-01" or "dns-01". It causes
+// at most one failed validation, so that the caller can stay within the CA's limit on those.
+func (c *Client) OrderWithChallenge(ctx context.Context, a *Account, name string, replaces *x509.Certificate, challengeType string) (*Certificate, error) {
+	if challengeType == rfc8555.ChallengeTypeDNS01 && c.dns01Client != nil {
+		return c.order(ctx, a, name, replaces, c.dns01Client.ObtainCertificate)
+	}
+
+	solver, ok := c.httpALPNClient.ChallengeSolvers[challengeType]
+	if !ok {
+		return nil, fmt.Errorf("order a certificate for %s: the challenge type %q is not configured", name, challengeType)
+	}
+	client := acmez.Client{Client: c.httpALPNClient.Client, ChallengeSolvers: map[string]acmez.Solver{challengeType: solver}}
+	return c.order(ctx, a, name, replaces, client.ObtainCertificate)
+}
+
 func (c *Client) order(ctx context.Context, a *Account, name string, replaces *x509.Certificate, obtain func(context.Context, acmez.OrderParameters) ([]rfc8555.Certificate, error)) (*Certificate, error) {
 	account, err := a.toLibraryAccount(a.Key)
 	if err != nil {

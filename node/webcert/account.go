@@ -51,7 +51,7 @@ func (s *Issuer) registerAccount(ctx context.Context) error {
 		return err
 	}
 	s.log.Info("ACME account created", "url", a.URL)
-	return s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, a)
+	return s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, s.withSettings(a))
 }
 
 // accountKeyRotationDue reports whether this issuer should rotate the account key, because a removed node knows it or an earlier
@@ -96,14 +96,14 @@ func (s *Issuer) rotateAccountKey(ctx context.Context) error {
 		if a, err = a.WithNext(); err != nil {
 			return err
 		}
-		if err := s.publishEncrypted(ctx, s.accountEntryName(), time.Time{}, a); err != nil {
+		if err := s.publishEncrypted(ctx, s.accountEntryName(), time.Time{}, s.withSettings(a)); err != nil {
 			return err
 		}
 		if a, err = s.changeAccountKey(ctx, a); err != nil {
 			return err
 		}
 	}
-	if err := s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, a); err != nil {
+	if err := s.publishAndWait(ctx, s.accountEntryName(), time.Time{}, s.withSettings(a)); err != nil {
 		return err
 	}
 	s.log.Info("ACME account key rotated", "url", a.URL)
@@ -118,35 +118,6 @@ func (s *Issuer) changeAccountKey(ctx context.Context, a *acme.Account) (*acme.A
 		return s.acmeClient.Load().Register(ctx)
 	}
 	return changed, err
-}
-
-// adoptSharedACMESettings uses the ACME settings of a shared account if this node has none, so that only one node needs
-// to be configured.
-func (s *Issuer) adoptSharedACMESettings(view *perigee.View) {
-	if s.caConfiguredLocally {
-		return
-	}
-	var latest *perigee.WebEntry
-	for name, e := range view.Desired.Web {
-		if name.Item == perigee.WebAccount && (latest == nil || e.Created.After(latest.Created)) {
-			latest = e
-		}
-	}
-	if has := s.acmeClient.Load(); latest == nil || has != nil && has.Config().Directory == latest.Name {
-		return
-	}
-	var a acme.Account
-	ok, err := decryptEntry(s.identity, latest, &a)
-	if err == nil && ok {
-		a.CA.Logger, a.CA.Agent = s.log, "perigee/"+perigee.Version
-		var client *acme.Client
-		if client, err = acme.New(a.CA); err == nil {
-			s.acmeClient.Store(client)
-		}
-	}
-	if err != nil {
-		s.log.Warn("failed to adopt another issuer's ACME settings", "err", err)
-	}
 }
 
 // acmeDirectoryURL returns the ACME directory URL, or "" if no CA is configured.

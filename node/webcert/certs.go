@@ -6,28 +6,37 @@ import (
 	"log/slog"
 	"math"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// Certs holds the shared certificates that this node can decrypt. A single goroutine calls Update when the View
-// changes. The other methods are safe for concurrent use.
+// Certs holds the shared certificates that this node can decrypt. Update must be called when the View changes. All
+// methods are safe for concurrent use.
 type Certs struct {
 	identity  *identity.Node
 	view      func() *perigee.View
 	log       *slog.Logger
 	decrypted atomic.Pointer[map[perigee.WebName]*decryptedCert]
+
+	updating     sync.Mutex
+	caughtUpWith atomic.Pointer[perigee.Desired] // the state for which ForHost has called Update
+
+	checking    sync.Mutex           // guards faultySince
+	faultySince map[string]time.Time // by host
 }
 
 type decryptedCert struct {
 	entry    *perigee.WebEntry
 	cert     *tls.Certificate // nil if invalid or not encrypted for this node
 	imported bool             // imported by an operator
+	distrust func() string    // see whyUntrusted
 }
 
 // NewCerts returns an empty certificate set.
@@ -39,6 +48,10 @@ func NewCerts(cfg Config) *Certs {
 
 // Update decrypts new and changed certificates.
 func (w *Certs) Update(all map[perigee.WebName]*perigee.WebEntry) {
+	w.updating.Lock()
+	defer w.updating.Unlock()
+	w.caughtUpWith.Store(nil)
+
 	before := *w.decrypted.Load()
 	now := make(map[perigee.WebName]*decryptedCert, len(all))
 	for name, e := range all {
@@ -52,31 +65,46 @@ func (w *Certs) Update(all map[perigee.WebName]*perigee.WebEntry) {
 			now[name] = old
 			continue
 		}
-		cert, imported, err := w.decrypt(e)
+		cert, from, err := w.decrypt(e)
 		if err != nil {
 			w.log.Warn("failed to decrypt a shared certificate", "host", name.Name, "err", err)
 		}
-		now[name] = &decryptedCert{e, cert, imported}
+		now[name] = &decryptedCert{
+			entry:    e,
+			cert:     cert,
+			imported: from == "",
+			distrust: sync.OnceValue(func() string { return whyUntrusted(cert, from) }),
+		}
 	}
 	w.decrypted.Store(&now)
 }
 
-func (w *Certs) decrypt(e *perigee.WebEntry) (cert *tls.Certificate, imported bool, err error) {
+// decrypt returns a certificate and the directory URL of its CA, which is empty if it was imported.
+func (w *Certs) decrypt(e *perigee.WebEntry) (cert *tls.Certificate, from string, err error) {
 	var c acme.Certificate
 	if ok, err := decryptEntry(w.identity, e, &c); !ok || err != nil {
-		return nil, false, err
+		return nil, "", err
 	}
 	cert, err = c.Parse(e.Name)
-	return cert, c.From == "", err
+	return cert, c.From, err
 }
 
 // ForHost returns the shared certificate for a host, if there is one that this node can use.
 func (w *Certs) ForHost(host string) *tls.Certificate {
-	e := w.view().Desired.CertificateFor(host)
+	d := w.view().Desired
+	e := d.CertificateFor(host)
 	if e == nil {
 		return nil
 	}
 	o := (*w.decrypted.Load())[e.WebName]
+
+	// The View is ahead of Update for a moment, in which a host that leaves the wildcard would have no certificate.
+	if (o == nil || o.cert == nil) && w.caughtUpWith.Load() != d {
+		w.Update(d.Web)
+		w.caughtUpWith.Store(d)
+		o = (*w.decrypted.Load())[e.WebName]
+	}
+
 	if o == nil || o.cert == nil || !time.Now().Before(o.cert.Leaf.NotAfter) {
 		return nil
 	}
@@ -117,11 +145,26 @@ func IsPublicHost(host string) bool {
 	return true
 }
 
+// isPresented reports whether any host uses the certificate with this name. The hosts below a wildcard may all have
+// their own.
+func isPresented(d *perigee.Desired, name string) bool {
+	if !routehost.IsWildcard(name) {
+		return len(d.FunctionsAt(name)) > 0
+	}
+
+	for host := range d.Hosts() {
+		if routehost.CertificateName(d, host) == name {
+			return true
+		}
+	}
+	return false
+}
+
 // Left returns the seconds until the first certificate expires.
 func (w *Certs) Left(now time.Time) float64 {
 	least := math.Inf(1)
 	for name, o := range *w.decrypted.Load() {
-		if o.cert != nil && len(w.view().Desired.FunctionsAt(name.Name)) > 0 {
+		if o.cert != nil && isPresented(w.view().Desired, name.Name) {
 			least = min(least, o.cert.Leaf.NotAfter.Sub(now).Seconds())
 		}
 	}
@@ -138,7 +181,7 @@ const importedExpiryWarningThreshold = 3 * expiryWarningThreshold
 // Worries returns warnings about shared certificates that are expiring, expired or known to an excluded node.
 func (w *Certs) Worries(now time.Time) (out []string) {
 	for name, o := range *w.decrypted.Load() {
-		if len(w.view().Desired.FunctionsAt(name.Name)) == 0 {
+		if !isPresented(w.view().Desired, name.Name) {
 			continue
 		}
 		if ids := noLongerAllowedRecipients(w.view(), o.entry); len(ids) > 0 {

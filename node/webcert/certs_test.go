@@ -18,7 +18,7 @@ func TestStatusWarnsBeforeImportedCertificateExpires(t *testing.T) {
 	leaf := &x509.Certificate{NotBefore: now.AddDate(0, 0, -75), NotAfter: now.AddDate(0, 0, 15)}
 	name := certificateOf("site.localhost")
 	for _, imported := range []bool{true, false} {
-		s.webCerts.decrypted.Store(&map[perigee.WebName]*decryptedCert{name: {&perigee.WebEntry{WebName: name}, &tls.Certificate{Leaf: leaf}, imported}})
+		s.webCerts.decrypted.Store(&map[perigee.WebName]*decryptedCert{name: {entry: &perigee.WebEntry{WebName: name}, cert: &tls.Certificate{Leaf: leaf}, imported: imported}})
 		if got := strings.Join(s.webCerts.Worries(now), "\n"); strings.Contains(got, "site.localhost expires in 360h0m0s: import a new one") != imported {
 			t.Errorf("imported %v: %q", imported, got)
 		}

@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"net/url"
 	"slices"
@@ -19,7 +20,7 @@ import (
 	"github.com/perigee-edge/perigee/node/control"
 )
 
-// This file orders the domain's wildcard certificate through the built-in name servers. The issuer puts the challenge
+// This file orders wildcard certificates through the built-in name servers. The issuer puts the challenge
 // in its node status, so a name server that restarts during the order learns it again.
 
 const (
@@ -27,24 +28,27 @@ const (
 	nameServerPollInterval = 250 * time.Millisecond
 )
 
-// usesWildcard reports whether the functions directly below the domain share a wildcard certificate.
-func usesWildcard(client *acme.Client, view *perigee.View) bool {
-	requested, waitingFor := ingress.WildcardRequested(view)
-	return client.Config().DNS != nil || requested && len(waitingFor) == 0
+// orderWithBuiltinDNS orders a wildcard certificate, and has the cluster's name servers answer its challenge.
+func (s *Issuer) orderWithBuiltinDNS(ctx context.Context, account *acme.Account, name string, replaces *x509.Certificate) (*acme.Certificate, error) {
+	domain := strings.TrimPrefix(name, "*.")
+	defer s.setChallenge(domain, "")
+
+	return s.acmeClient.Load().OrderWithTXT(ctx, account, name, replaces, func(ctx context.Context, value string) error {
+		s.setChallenge(domain, value)
+		return s.awaitNameServers(ctx, domain, value)
+	})
 }
 
-// placeOrder orders a certificate with the challenge type that the name and the settings call for.
-func (s *Issuer) placeOrder(ctx context.Context, account *acme.Account, name string, replaces *x509.Certificate) (*acme.Certificate, error) {
-	client := s.acmeClient.Load()
-	domain, wildcard := strings.CutPrefix(name, "*.")
-	if requested, _ := ingress.WildcardRequested(s.gossip.View()); !wildcard || !requested {
-		return client.Order(ctx, account, name, replaces)
-	}
-	// There is only one wildcard name, so no other order shares the map.
-	defer s.gossip.SetRow(func(r *perigee.Row) { r.Challenges = nil })
-	return client.OrderWithTXT(ctx, account, name, replaces, func(ctx context.Context, value string) error {
-		s.gossip.SetRow(func(r *perigee.Row) { r.Challenges = map[string]string{domain: value} })
-		return s.awaitNameServers(ctx, domain, value)
+// setChallenge puts a challenge in this node's status. An empty value removes it.
+func (s *Issuer) setChallenge(domain, value string) {
+	s.gossip.SetRow(func(r *perigee.Row) {
+		challenges := map[string]string{} // Views share the previous map
+		maps.Copy(challenges, r.Challenges)
+		challenges[domain] = value
+		if value == "" {
+			delete(challenges, domain)
+		}
+		r.Challenges = challenges
 	})
 }
 
@@ -54,7 +58,12 @@ func (s *Issuer) awaitNameServers(ctx context.Context, domain, value string) err
 	defer cancel()
 	for {
 		err := errors.New("none is running: start a node that has dns in its node.toml")
-		for _, p := range ingress.NameServers(s.gossip.View(), domain) {
+		view := s.gossip.View()
+		servers := ingress.NameServers(view, domain)
+		if len(servers) == 0 { // the wildcard is an alias for a name in the cluster's domain
+			servers = ingress.NameServers(view, view.Desired.Domain)
+		}
+		for _, p := range servers {
 			if control.Askable(p) != nil {
 				continue
 			}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"hash/fnv"
 	"log/slog"
+	"maps"
 	"net/http"
 	"slices"
 	"sync"
@@ -16,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -43,22 +45,29 @@ type Issuer struct {
 	fetchFromPeer              func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error)
 	log                        *slog.Logger
 	acmeClient                 atomic.Pointer[acme.Client] // nil if no CA is known; existing certificates are still shared
-	caConfiguredLocally        bool                        // the CA is configured in this node's own settings
-	rejectedACMEAccountVersion atomic.Uint64               // account version that the CA no longer recognizes; 0 = none
+	previousClient             atomic.Pointer[acme.Client] // orders that began before the settings changed still use it
+	ownSettings                *acme.Config                // from this node's node.toml; nil if it has none
+	directoryDeclared          atomic.Bool                 // this process has seen its own CA as the cluster's
+	resolve                    func(ctx context.Context, host string) (freshdns.Answer, error)
+	rejectedACMEAccountVersion atomic.Uint64 // account version that the CA no longer recognizes; 0 = none
 
 	// Used only by the goroutine that calls Run:
+	settingsCheckedFor        *perigee.Desired
+	settingsUnshared          bool                 // this node's own settings have changed
 	lastDecryptedAccount      *perigee.WebEntry    // the most recently decrypted account
 	accountKeyRotationPending bool                 // lastDecryptedAccount has an unfinished key rotation
 	accountMissingSince       time.Time            // since when a required account has been missing
 	lastTicketKeyRotation     map[string]time.Time // time of the last session ticket key rotation, keyed by ticketKeySetName
 
-	orderSemaphore chan struct{} // semaphore for concurrent orders
-	wg             sync.WaitGroup
-	wake           chan struct{} // triggers an immediate check
+	orderSemaphore  chan struct{} // semaphore for concurrent orders
+	lookupSemaphore chan struct{}
+	wg              sync.WaitGroup
+	wake            chan struct{} // triggers an immediate check
 
-	mu        sync.Mutex // guards the fields below and the values of orders
-	orders    map[string]*certOrder
-	caFailure caFailure
+	mu            sync.Mutex // guards the fields below and the values of orders
+	orders        map[string]*certOrder
+	caFailure     caFailure
+	accountOrders []time.Time // this issuer's orders within accountOrderWindow
 }
 
 const (
@@ -67,7 +76,7 @@ const (
 	clockCheckTimeout             = time.Minute      // maximum wait for clock offset measurements
 	orderTimeout                  = 4 * time.Minute  // timeout per order, including challenges
 	maxConcurrentOrders           = 4
-	maxOrdersPerDay               = 10 // certificates per name in orderLimitWindow, close to typical CA rate limits
+	maxOrdersPerDay               = 10 // certificates per name in orderLimitWindow, which stops a renewal loop
 	orderLimitWindow              = 24 * time.Hour
 	busyRetryDelay                = time.Second
 	accountCreationDelayPerIssuer = 3 * time.Second // delay before the next issuer in line tries to create the account
@@ -80,13 +89,26 @@ const (
 // NewIssuer returns an Issuer. client is nil if this node has no CA configured.
 func NewIssuer(cfg Config, client *acme.Client) *Issuer {
 	s := &Issuer{
-		identity: cfg.Identity, epoch: cfg.Epoch, gossip: cfg.Gossip, controlTransport: cfg.Control, caConfiguredLocally: client != nil, log: cfg.Logger,
+		identity:         cfg.Identity,
+		epoch:            cfg.Epoch,
+		gossip:           cfg.Gossip,
+		controlTransport: cfg.Control,
+		log:              cfg.Logger,
 		fetchFromPeer: func(ctx context.Context, from perigee.NodeID, path string) ([]byte, error) {
 			return control.Fetch(ctx, cfg.Control(from), path)
 		},
-		orders: map[string]*certOrder{}, lastTicketKeyRotation: map[string]time.Time{}, orderSemaphore: make(chan struct{}, maxConcurrentOrders), wake: make(chan struct{}, 1),
+		resolve:               resolvePublicHost,
+		orders:                map[string]*certOrder{},
+		lastTicketKeyRotation: map[string]time.Time{},
+		orderSemaphore:        make(chan struct{}, maxConcurrentOrders),
+		lookupSemaphore:       make(chan struct{}, maxConcurrentLookups),
+		wake:                  make(chan struct{}, 1),
 	}
-	s.acmeClient.Store(client)
+	if client != nil {
+		settings := client.Config()
+		s.ownSettings = &settings
+		s.acmeClient.Store(client)
+	}
 	return s
 }
 
@@ -133,7 +155,7 @@ func (s *Issuer) awaitClockCheck(ctx context.Context) {
 func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) time.Duration {
 	again := issuerCheckInterval
 	view := s.gossip.View()
-	s.adoptSharedACMESettings(view)
+	s.followSharedSettings(view)
 	begin := func(name string, e *perigee.WebEntry, f func(ctx context.Context, o *certOrder) error) {
 		s.mu.Lock()
 		o := s.orders[name]
@@ -156,6 +178,8 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 	switch {
 	case s.accountKeyRotationDue(view):
 		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.rotateAccountKey(ctx) })
+	case s.settingsUnshared && s.hasAccount(view):
+		begin(s.acmeDirectoryURL(), nil, func(ctx context.Context, _ *certOrder) error { return s.shareOwnSettings(ctx) })
 	case len(names) == 0 || s.hasAccount(view):
 		s.accountMissingSince = time.Time{}
 	case s.accountMissingSince.IsZero():
@@ -165,45 +189,40 @@ func (s *Issuer) startDueOrdersAndRotations(ctx context.Context, now time.Time) 
 	default:
 		again = accountCreationDelayPerIssuer
 	}
+
+	inCharge := map[string]bool{}
 	for _, name := range names {
 		if !s.isInCharge(view, name) {
 			continue
 		}
 		e := view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: name}]
 		begin(name, e, func(ctx context.Context, o *certOrder) error { return s.orderIfDue(ctx, name, o, e) })
+		s.watchDNS(ctx, name, now)
+		inCharge[name] = true
 	}
+	s.forgetOrders(inCharge, now)
+
 	again = min(again, s.rotateTicketKeys(ctx, view, time.Now()))
 	s.reencryptForNewNodes(ctx, view)
 	return max(again, 50*time.Millisecond)
 }
 
-// namesNeedingCerts returns the names that need a certificate from the public CA.
-func (s *Issuer) namesNeedingCerts(view *perigee.View) (names []string) {
-	client := s.acmeClient.Load()
-	if client == nil {
-		return nil
+// forgetOrders drops the state of the names that this issuer no longer orders, whose errors would hide the real state.
+func (s *Issuer) forgetOrders(inCharge map[string]bool, now time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	maps.DeleteFunc(s.orders, func(name string, o *certOrder) bool {
+		isActive := o.Running || now.Before(o.takenOverUntil) || now.Sub(o.publishedAt) < certSpreadTime
+		return !inCharge[name] && name != s.acmeDirectoryURL() && !isActive
+	})
+}
+
+// checkSoon makes Run look for due work without delay.
+func (s *Issuer) checkSoon() {
+	select {
+	case s.wake <- struct{}{}:
+	default:
 	}
-	domain := ""
-	if usesWildcard(client, view) {
-		domain = view.Desired.Domain
-	}
-	for host := range view.Desired.Hosts() {
-		if !IsPublicHost(host) {
-			continue
-		}
-		name := host
-		if domain != "" && perigee.DirectlyBelow(host, domain) {
-			name = "*." + domain
-			if view.Desired.Web[perigee.WebName{Item: perigee.WebCertificate, Name: host}] != nil {
-				names = append(names, host) // an earlier certificate takes precedence over the wildcard, so it must not expire
-			}
-		}
-		if !slices.Contains(names, name) {
-			names = append(names, name)
-		}
-	}
-	slices.Sort(names)
-	return names
 }
 
 // availableIssuers returns the running issuers whose clocks are correct. An issuer with a wrong clock would renew valid

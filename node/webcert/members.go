@@ -14,6 +14,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 )
@@ -68,6 +69,7 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 			merge(theirs)
 		}
 	}
+	isPending := func(name string) bool { return orders[name].Running || orders[name].Error != "" }
 	byName := map[string]*admin.CertStatus{}
 	for host := range view.Desired.Hosts() {
 		c := &admin.CertStatus{Host: host, From: "cluster"}
@@ -75,8 +77,11 @@ func (s *Issuer) Status(ctx context.Context, certs *Certs) []admin.CertStatus {
 		if e := view.Desired.CertificateFor(host); e != nil {
 			name = e.Name
 			c = &admin.CertStatus{Host: name, From: "public", Expires: e.Expires, Created: e.Created, By: e.By, Here: certs.ForHost(host) != nil}
-		} else if wildcard := "*." + view.Desired.Domain; perigee.DirectlyBelow(host, view.Desired.Domain) && (orders[wildcard].Running || orders[wildcard].Error != "") {
+		} else if wildcard := routehost.WildcardOf(host); isPending(wildcard) {
 			name, c.Host = wildcard, wildcard // show the state of the first order
+		}
+		if isPending(host) { // it uses the wildcard only until it has its own certificate
+			name, c.Host = host, host
 		}
 		if o, ok := orders[name]; ok {
 			c.Issuer, c.Running, c.Error, c.Next = cmp.Or(takers[name], s.responsibleIssuer(view, name)), o.Running, o.Error, o.NextAttempt
@@ -138,11 +143,13 @@ func (s *Issuer) Challenges(ctx context.Context, host string) []acme.Challenge {
 	return nil
 }
 
-func (s *Issuer) localChallenges(host string) []acme.Challenge {
-	if c := s.acmeClient.Load(); c != nil {
-		return c.Challenges(host)
+func (s *Issuer) localChallenges(host string) (list []acme.Challenge) {
+	for _, c := range []*acme.Client{s.acmeClient.Load(), s.previousClient.Load()} {
+		if c != nil {
+			list = append(list, c.Challenges(host)...)
+		}
 	}
-	return nil
+	return list
 }
 
 // orderSnapshot returns a snapshot of this node's orders.
@@ -170,11 +177,8 @@ func (s *Issuer) renewNow(name string) error {
 	if o == nil {
 		return fmt.Errorf("renew %s: no function serves a public host with this name: `perigee cert ls` lists the hosts", name)
 	}
-	o.renewalRequested, o.NextAttempt = true, time.Time{}
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	o.renewalRequested, o.operatorWaits, o.NextAttempt = true, true, time.Time{}
+	s.checkSoon()
 	return nil
 }
 
@@ -188,8 +192,21 @@ func (s *Issuer) importCert(ctx context.Context, in *admin.CertImport) error {
 	if !time.Now().Before(cert.Leaf.NotAfter) {
 		return fmt.Errorf("import a certificate for %s: it expired at %v", in.Host, cert.Leaf.NotAfter)
 	}
+	if route := s.gossip.View().Desired.RouteHost(in.Host); route != in.Host {
+		return fmt.Errorf("import a certificate for %s: it uses the certificate of the route %s: import that, or add a route for this host", in.Host, route)
+	}
 	if len(s.gossip.View().Desired.FunctionsAt(in.Host)) == 0 {
 		return fmt.Errorf("import a certificate for %s: no function serves this host: deploy one first", in.Host)
 	}
-	return s.publishEncrypted(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c)
+	if err := s.publishAndWait(ctx, perigee.WebName{Item: perigee.WebCertificate, Name: in.Host}, cert.Leaf.NotAfter, c); err != nil {
+		return err
+	}
+
+	// The import settles an order that has failed or was postponed.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if o := s.orders[in.Host]; o != nil {
+		o.NextAttempt, o.renewalRequested = time.Time{}, false
+	}
+	return nil
 }

@@ -26,11 +26,18 @@ type certOrder struct {
 	publishedAt      time.Time // when this node last published a certificate
 	takenOverUntil   time.Time // until when this node orders the name for another issuer
 	failures         int
-	recentOrders     []time.Time // times of the orders in the last day, excluding failures
+	recentOrders     []time.Time // times of the orders in the last week, excluding failures
 	renewalRequested bool        // an operator requested a renewal that has not succeeded yet
 	certVersion      uint64      // certificate version that renewAt applies to
 	renewAt          time.Time   // when to renew the certificate
 	recheckRenewalAt time.Time   // when to refresh the CA's renewal information
+
+	operatorWaits     bool        // the next attempt is the first since an operator's request
+	lastFailedOrder   time.Time   // the shared history may still count it
+	failingSince      time.Time   // zero if the last attempt succeeded
+	retryAfter        time.Time   // the CA's Retry-After
+	failedValidations []time.Time // in the last hour
+	validation        validationState
 }
 
 // timeUntilDueLocked returns the time until an order is due. If it returns 0, it has marked the order as running.
@@ -43,9 +50,9 @@ func (s *Issuer) timeUntilDueLocked(o *certOrder, e *perigee.WebEntry, now time.
 	case e != nil && !o.renewalRequested && o.certVersion == e.Version && now.Before(o.renewAt) && now.Before(o.recheckRenewalAt):
 		return min(o.renewAt.Sub(now), o.recheckRenewalAt.Sub(now))
 	}
-	if o.recentOrders = timesWithinLastDay(o.recentOrders, now); len(o.recentOrders) >= maxOrdersPerDay {
-		o.Error = fmt.Sprintf("reached the limit of %d certificate orders in a day: waiting", len(o.recentOrders))
-		o.NextAttempt, o.renewalRequested = o.recentOrders[0].Add(orderLimitWindow), false
+	if until := belowLimitAt(o.recentOrders, maxOrdersPerDay, orderLimitWindow); now.Before(until) {
+		o.Error = fmt.Sprintf("reached the limit of %d certificate orders in a day: waiting", maxOrdersPerDay)
+		o.NextAttempt, o.renewalRequested = until, false
 		return o.NextAttempt.Sub(now)
 	}
 	o.Running = true
@@ -62,9 +69,16 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	if !errors.Is(err, errCAUnreachable) {
 		o.TakenOverBy = ""
 	}
+	postponed, isPostponed := errors.AsType[*postponedError](err)
 	switch {
 	case err == nil:
 		o.Error, o.failures, o.NextAttempt = "", 0, time.Time{}
+		o.failingSince, o.validation = time.Time{}, validationState{}
+	case isPostponed:
+		o.NextAttempt = postponed.until
+		if o.failures == 0 { // otherwise the CA's error says more
+			o.Error = err.Error()
+		}
 	case errors.Is(err, errWaitingForIssuer):
 		o.NextAttempt = time.Now().Add(busyRetryDelay)
 		if account := s.orders[s.acmeDirectoryURL()]; account != nil && account.Error != "" {
@@ -73,19 +87,22 @@ func (s *Issuer) runOrderAttempt(ctx context.Context, name string, o *certOrder,
 	case ctx.Err() == nil || errors.Is(ctx.Err(), context.DeadlineExceeded):
 		o.failures++
 		o.Error, o.NextAttempt = err.Error(), time.Now().Add(backoff.After(o.failures, initialOrderBackoff, maxOrderBackoff))
+		if o.failingSince.IsZero() {
+			o.failingSince = time.Now()
+		}
+		if isFailedValidation(err) {
+			o.NextAttempt = maxTime(time.Now().Add(o.validation.nextDelay()), o.nextValidation())
+		}
 		if errors.Is(err, errCAUnreachable) {
 			o.NextAttempt = time.Now().Add(min(maxUnreachableBackoff, time.Until(o.NextAttempt)))
 		}
 		if wait := (*acme.Later)(nil); errors.As(err, &wait) {
-			o.NextAttempt = maxTime(o.NextAttempt, wait.At)
+			o.NextAttempt, o.retryAfter = maxTime(o.NextAttempt, wait.At), wait.At
 		}
 		s.log.Warn("ACME request failed; the cluster's own CA remains the fallback", "host", name, "err", err, "dur", time.Until(o.NextAttempt).Round(time.Second))
 	}
 	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	s.checkSoon()
 }
 
 // errWaitingForIssuer means that another issuer is ordering the certificate or that the account is not ready.
@@ -111,13 +128,26 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		}
 		return err
 	}
+	if err := s.loadHistory(name, o); err != nil {
+		return err
+	}
+
 	s.mu.Lock()
+	orders := slices.Clone(o.recentOrders)
 	asked := o.renewalRequested
 	forced := asked || e != nil && keyKnownToExcludedNode(s.gossip.View(), e)
 	s.mu.Unlock()
+
+	if old != nil && forced && c.From == s.acmeDirectoryURL() {
+		until := minTime(nextEarlyReplacement(orders, old), latestRenewal(e.Created, old))
+		if time.Now().Before(until) {
+			return &postponedError{until, fmt.Sprintf("the name has had %d certificates in a week", maxCertsPerWeek)}
+		}
+	}
 	if old != nil && !forced {
 		renew, again := s.acmeClient.Load().RenewAt(ctx, old)
 		renew = maxTime(renew, earliestRenewal(e.Created, old))
+		renew = minTime(renew, latestRenewal(e.Created, old))
 		s.mu.Lock()
 		o.certVersion, o.renewAt, o.recheckRenewalAt = e.Version, renew, again
 		s.mu.Unlock()
@@ -147,7 +177,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 		return errWaitingForIssuer // the account key may be rotated at any moment
 	}
 	s.mu.Unlock()
-	counted, err := s.recordOrder(ctx, name, o)
+	counted, err := s.recordOrder(ctx, name, o, old != nil)
 	if err != nil {
 		return err
 	}
@@ -155,7 +185,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	if c.From != s.acmeDirectoryURL() {
 		replaces = nil
 	}
-	cert, err := s.placeOrder(ctx, account, name, replaces)
+	cert, err := s.placeOrder(ctx, account, name, replaces, o)
 	if err != nil {
 		s.uncountFailedOrder(ctx, name, o, counted, asked)
 		now := s.gossip.View().Desired.Web[s.accountEntryName()]
@@ -183,53 +213,10 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	return nil
 }
 
-// orderHistory is a name's order history for the last day. It is shared so that the daily limit applies across issuers.
-type orderHistory struct {
-	OrderTimes []time.Time `json:"made"`
-}
-
-// recordOrder records an order before it is placed. If the daily limit is reached, the order waits until
-// timeUntilDueLocked allows it.
-func (s *Issuer) recordOrder(ctx context.Context, name string, o *certOrder) (at time.Time, err error) {
-	item := perigee.WebName{Item: perigee.WebOrders, Name: name}
-	var shared orderHistory
-	if e := s.gossip.View().Desired.Web[item]; e != nil {
-		if _, err := decryptEntry(s.identity, e, &shared); err != nil {
-			return at, fmt.Errorf("read the order history of %s: %w", name, err)
-		}
-	}
-	now := time.Now()
-	s.mu.Lock()
-	o.recentOrders = timesWithinLastDay(append(o.recentOrders, shared.OrderTimes...), now) // the View may lag behind this node's last write
-	if len(o.recentOrders) >= maxOrdersPerDay {
-		s.mu.Unlock()
-		return at, errWaitingForIssuer
-	}
-	o.recentOrders, o.renewalRequested = append(o.recentOrders, now), false
-	made := slices.Clone(o.recentOrders)
-	s.mu.Unlock()
-	return now, s.publishEncrypted(ctx, item, now.Add(orderLimitWindow), &orderHistory{made})
-}
-
-// uncountFailedOrder removes a failed order from the daily count, because no certificate was issued and backoff already limits
-// retries. A requested renewal stays pending.
-func (s *Issuer) uncountFailedOrder(ctx context.Context, name string, o *certOrder, at time.Time, renewalRequested bool) {
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), issuerQueryTimeout)
-	defer cancel()
-	s.mu.Lock()
-	o.recentOrders, o.renewalRequested = slices.DeleteFunc(o.recentOrders, at.Equal), o.renewalRequested || renewalRequested
-	made := slices.Clone(o.recentOrders)
-	s.mu.Unlock()
-	if err := s.publishEncrypted(ctx, perigee.WebName{Item: perigee.WebOrders, Name: name}, time.Now().Add(orderLimitWindow), &orderHistory{made}); err != nil {
-		s.log.Debug("failed to remove a failed certificate order from the count for the daily limit", "host", name, "err", err)
-	}
-}
-
-// timesWithinLastDay returns the times within the last day, sorted and deduplicated.
-func timesWithinLastDay(times []time.Time, now time.Time) []time.Time {
-	times = slices.DeleteFunc(times, func(at time.Time) bool { return now.Sub(at) > orderLimitWindow })
-	slices.SortFunc(times, time.Time.Compare)
-	return slices.CompactFunc(times, time.Time.Equal)
+// latestRenewal returns when a certificate is renewed at the latest, even if the CA suggests waiting longer. Every
+// gateway can compute it, and so notices a renewal that is overdue.
+func latestRenewal(shared time.Time, leaf *x509.Certificate) time.Time {
+	return maxTime(acme.LastThird(leaf), earliestRenewal(shared, leaf))
 }
 
 // earliestRenewal returns the earliest time at which a newly shared certificate may be renewed. This prevents a renewal
@@ -262,6 +249,14 @@ func (s *Issuer) knownExpiry(name string) time.Time {
 // maxTime returns the later of two times.
 func maxTime(a, b time.Time) time.Time {
 	if b.After(a) {
+		return b
+	}
+	return a
+}
+
+// minTime returns the earlier of two times.
+func minTime(a, b time.Time) time.Time {
+	if b.Before(a) {
 		return b
 	}
 	return a

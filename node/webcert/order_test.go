@@ -451,8 +451,8 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	for i := range maxOrdersPerDay - 1 {
 		made = append(made, time.Now().Add(-time.Duration(i+1)*time.Hour))
 	}
-	old := time.Now().Add(-25 * time.Hour)
-	if err := other.publishEncrypted(t.Context(), item, time.Now().Add(time.Hour), &orderHistory{append(made, old)}); err != nil {
+	old := time.Now().Add(-week - time.Hour)
+	if err := other.publishEncrypted(t.Context(), item, time.Now().Add(time.Hour), &orderHistory{OrderTimes: append(made, old)}); err != nil {
 		t.Fatal(err)
 	}
 	member.Wait(t, time.Minute, "it is known here", func() bool { return len(noted(s.issuer).OrderTimes) == maxOrdersPerDay })
@@ -465,7 +465,7 @@ func TestDailyOrderLimitIsClusterWide(t *testing.T) {
 	})
 	e, _ := s.shared(mine, 0, "fra-1", "wdc-1")
 	o := &certOrder{renewalRequested: true} // as if a new process had been asked to renew
-	if err := s.issuer.orderIfDue(t.Context(), mine, o, e); !errors.Is(err, errWaitingForIssuer) {
+	if err := s.issuer.orderIfDue(t.Context(), mine, o, e); !errors.As(err, new(*postponedError)) {
 		t.Errorf("one too many: %v", err)
 	}
 	if n := ca.Orders(mine); n != 1 {

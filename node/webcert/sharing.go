@@ -2,6 +2,8 @@ package webcert
 
 import (
 	"context"
+	"crypto/ecdh"
+	"crypto/rand"
 	"slices"
 	"time"
 
@@ -38,7 +40,7 @@ func (s *Issuer) publishAndWait(ctx context.Context, name perigee.WebName, expir
 }
 
 // writeEncryptedEntry implements publishEncrypted and returns the entry's version.
-func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, expires time.Time, v any) (version uint64, err error) {
+func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, expires time.Time, v any, removed ...identity.Recipient) (version uint64, err error) {
 	text, err := acme.Pack(v)
 	if err != nil {
 		return 0, err
@@ -47,7 +49,8 @@ func (s *Issuer) writeEncryptedEntry(ctx context.Context, name perigee.WebName, 
 	if !expires.IsZero() {
 		p.Expires = expires.Unix()
 	}
-	env, err := identity.Seal(text, s.encryptionRecipients(s.gossip.View(), name), encryptionContext(s.identity, name, p.Version))
+	recipients := append(s.encryptionRecipients(s.gossip.View(), name), removed...)
+	env, err := identity.Seal(text, recipients, encryptionContext(s.identity, name, p.Version))
 	if err != nil {
 		return 0, err
 	}
@@ -123,20 +126,57 @@ func chooseReencryptingIssuer(view *perigee.View, name string, env *identity.Env
 	return chooseIssuer(view, name, slices.DeleteFunc(availableIssuers(view), func(id perigee.NodeID) bool { return !env.SealedTo(id) }))
 }
 
-// entriesToReencrypt returns the entries that this issuer must re-encrypt for new nodes. If a CA is configured, leaked
-// entries are skipped until their key is replaced, because re-encrypting them would erase the evidence of the leak.
+// entriesToReencrypt returns the entries that this issuer must re-encrypt for new nodes.
 func (s *Issuer) entriesToReencrypt(view *perigee.View) (list []*perigee.WebEntry) {
 	for name, e := range view.Desired.Web {
-		if !e.Expires.IsZero() && time.Now().After(e.Expires) || s.acmeClient.Load() != nil && keyKnownToExcludedNode(view, e) {
+		if !e.Expires.IsZero() && time.Now().After(e.Expires) {
 			continue
 		}
 		env, err := identity.ParseEnvelope(e.Sealed)
 		if err != nil || chooseReencryptingIssuer(view, name.Name, env) != s.self() {
 			continue
 		}
-		if slices.ContainsFunc(s.encryptionRecipients(view, name), func(r identity.Recipient) bool { return !env.SealedTo(r.Node) }) {
+		lacksNodes := slices.ContainsFunc(s.encryptionRecipients(view, name), func(r identity.Recipient) bool { return !env.SealedTo(r.Node) })
+		if lacksNodes && !s.awaitsNewKey(view, e) {
 			list = append(list, e)
 		}
+	}
+	return list
+}
+
+// awaitsNewKey reports whether a leaked entry is left alone until its key is replaced. A certificate that only removed
+// nodes know is not left alone for long, because the CA's limits can postpone its replacement for days.
+func (s *Issuer) awaitsNewKey(view *perigee.View, e *perigee.WebEntry) bool {
+	excluded := noLongerAllowedRecipients(view, e)
+	if s.acmeClient.Load() == nil || len(excluded) == 0 {
+		return false
+	}
+
+	isMember := func(id perigee.NodeID) bool { return !view.Desired.Revoked[id] }
+	if e.Item != perigee.WebCertificate || slices.ContainsFunc(excluded, isMember) {
+		return true
+	}
+
+	// If this issuer is about to order, it must not overwrite the result. Otherwise the responsible issuer is one of the
+	// new nodes, and needs the certificate to replace it.
+	isResponsible := s.responsibleIssuer(view, e.Name) == s.self()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	o := s.orders[e.Name]
+	isDelayed := o != nil && !o.Running && o.Error != "" && o.TakenOverBy == ""
+	return isResponsible && !isDelayed
+}
+
+// removedRecipients keeps the removed nodes on the list of a certificate's recipients, which is the evidence that its
+// key must be replaced. They get a public key whose private half is discarded.
+func (s *Issuer) removedRecipients(view *perigee.View, e *perigee.WebEntry) (list []identity.Recipient) {
+	if s.acmeClient.Load() == nil {
+		return nil
+	}
+
+	for _, id := range noLongerAllowedRecipients(view, e) {
+		key, _ := ecdh.X25519().GenerateKey(rand.Reader) // never fails
+		list = append(list, identity.Recipient{Node: id, Key: key.PublicKey().Bytes()})
 	}
 	return list
 }
@@ -149,7 +189,7 @@ func (s *Issuer) reencryptForNewNodes(ctx context.Context, view *perigee.View) {
 		var v any = &acme.Certificate{}
 		switch name.Item {
 		case perigee.WebAccount:
-			v = &acme.Account{}
+			v = &sharedAccount{}
 		case perigee.WebTickets:
 			v = &ticketKeys{}
 		case perigee.WebOrders:
@@ -157,7 +197,7 @@ func (s *Issuer) reencryptForNewNodes(ctx context.Context, view *perigee.View) {
 		}
 		ok, err := decryptEntry(s.identity, e, v)
 		if err == nil && ok {
-			err = s.publishEncrypted(ctx, name, e.Expires, v)
+			_, err = s.writeEncryptedEntry(ctx, name, e.Expires, v, s.removedRecipients(view, e)...)
 			if err == nil {
 				s.log.Info("re-encrypted a certificate or key for new nodes", "item", string(name.Item), "host", name.Name)
 				continue

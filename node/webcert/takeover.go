@@ -130,10 +130,7 @@ func (s *Issuer) takeOver(name string, renew bool) error {
 		o.renewalRequested, o.NextAttempt = true, time.Time{}
 	}
 	s.mu.Unlock()
-	select {
-	case s.wake <- struct{}{}:
-	default:
-	}
+	s.checkSoon()
 	return nil
 }
 

@@ -10,6 +10,7 @@ import (
 func TestRoutePrefixIsStripped(t *testing.T) {
 	m := &perigee.Manifest{Name: "docs", Routes: []perigee.Route{
 		{Path: "/docs", StripPrefix: true}, {Path: "/docs/raw"}, {Host: "a.example", Path: "/größe/", StripPrefix: true}, {Host: "b.example"},
+		{Host: "*.fn.test", Path: "/app", StripPrefix: true},
 	}}
 	for _, tt := range []struct{ url, uri, path, prefix string }{
 		{"http://docs.fn.test/docs/a?b=c", "/a?b=c", "/a", "/docs"},
@@ -21,6 +22,8 @@ func TestRoutePrefixIsStripped(t *testing.T) {
 		{"http://docs.fn.test/docs/raw/a", "/docs/raw/a", "/docs/raw/a", ""},
 		{"http://docs.fn.test/docsier", "/docsier", "/docsier", ""},
 		{"http://a.example/gr%C3%B6%C3%9Fe/x", "/x", "/x", "/gr%C3%B6%C3%9Fe"},
+		{"http://tenant.fn.test/app/a", "/a", "/a", "/app"},
+		{"http://docs.fn.test/app/a", "/app/a", "/app/a", ""},
 		{"http://b.example/docs/a", "/docs/a", "/docs/a", ""},
 		{"http://docs.internal/docs/a", "/docs/a", "/docs/a", ""}, // a node's own health check
 	} {

@@ -1,0 +1,157 @@
+// Package freshdns looks a host up at its authoritative name servers, as a CA does. The machine's resolver would hide a
+// new record until its cached answer expires, which often takes an hour. Answers are not authenticated, so they may
+// only decide when to try something.
+package freshdns
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/miekg/dns"
+	"golang.org/x/net/publicsuffix"
+)
+
+// Resolver looks hosts up. The zero value is ready to use.
+type Resolver struct {
+	system *net.Resolver // finds the name servers; nil = the default
+	port   string        // of the name servers; "" = 53
+}
+
+// Answer describes where a host points.
+type Answer struct {
+	Addrs []netip.Addr // sorted; empty if the host does not exist
+	Via   string       // the aliases and delegations that led there; "" if there are none, or they are unknown
+}
+
+const (
+	queryTimeout = 2 * time.Second
+	maxSteps     = 10 // aliases and delegations
+	maxServers   = 3  // tried per step
+)
+
+// Lookup returns the addresses of a host. It uses the machine's resolver if the name servers cannot be reached.
+func (r Resolver) Lookup(ctx context.Context, host string) (Answer, error) {
+	name := dns.Fqdn(host)
+	answer, err := r.follow(ctx, name)
+	if err != nil {
+		answer.Addrs, err = r.system.LookupNetIP(ctx, "ip", name)
+	}
+	if failure, ok := errors.AsType[*net.DNSError](err); ok && failure.IsNotFound {
+		err = nil
+	}
+
+	for i, a := range answer.Addrs {
+		answer.Addrs[i] = a.Unmap()
+	}
+	slices.SortFunc(answer.Addrs, netip.Addr.Compare)
+	return answer, err
+}
+
+// follow walks from the name servers of a name's registered domain to its addresses.
+func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err error) {
+	servers := r.serversOfDomain(ctx, name)
+	for range maxSteps {
+		reply, err := r.ask(ctx, servers, name, dns.TypeA)
+		if err != nil {
+			return answer, err
+		}
+
+		if alias := aliasIn(reply); alias != "" {
+			answer.Via += " " + alias
+			name, servers = alias, r.serversOfDomain(ctx, alias)
+			continue
+		}
+		if !reply.Authoritative {
+			answer.Via += " NS"
+			servers = delegationIn(reply)
+			continue
+		}
+
+		answer.Addrs = addrsIn(reply.Answer)
+		if reply.Rcode == dns.RcodeNameError {
+			return answer, nil
+		}
+
+		// A CA prefers IPv6, so a forgotten AAAA record matters too.
+		if reply, err = r.ask(ctx, servers, name, dns.TypeAAAA); err == nil {
+			answer.Addrs = append(answer.Addrs, addrsIn(reply.Answer)...)
+		}
+		return answer, err
+	}
+	return answer, errors.New("too many aliases and delegations")
+}
+
+func (r Resolver) serversOfDomain(ctx context.Context, name string) (servers []string) {
+	domain, err := publicsuffix.EffectiveTLDPlusOne(strings.TrimSuffix(name, "."))
+	if err != nil {
+		return nil
+	}
+
+	found, _ := r.system.LookupNS(ctx, domain+".") // ask reports an empty list
+	for _, ns := range found {
+		servers = append(servers, ns.Host)
+	}
+	return servers
+}
+
+// ask returns the first usable reply from the servers, which are names or addresses.
+func (r Resolver) ask(ctx context.Context, servers []string, name string, kind uint16) (*dns.Msg, error) {
+	query := new(dns.Msg).SetQuestion(name, kind).SetEdns0(dns.DefaultMsgSize, false)
+	query.RecursionDesired = false
+	client := dns.Client{Dialer: &net.Dialer{Resolver: r.system, Timeout: queryTimeout}}
+
+	for _, server := range servers[:min(len(servers), maxServers)] {
+		reply, _, err := client.ExchangeContext(ctx, query, net.JoinHostPort(server, cmp.Or(r.port, "53")))
+		if err != nil || reply.Truncated {
+			continue
+		}
+		if reply.Rcode == dns.RcodeSuccess || reply.Rcode == dns.RcodeNameError {
+			return reply, nil
+		}
+	}
+	return nil, errors.New("no name server answers")
+}
+
+func aliasIn(reply *dns.Msg) string {
+	for _, rr := range reply.Answer {
+		if alias, ok := rr.(*dns.CNAME); ok {
+			return strings.ToLower(alias.Target)
+		}
+	}
+	return ""
+}
+
+// delegationIn returns the servers of a referral. Glue comes first, because their names may be as new as the delegation.
+func delegationIn(reply *dns.Msg) (servers []string) {
+	for _, a := range addrsIn(reply.Extra) {
+		servers = append(servers, a.String())
+	}
+	for _, rr := range reply.Ns {
+		if ns, ok := rr.(*dns.NS); ok {
+			servers = append(servers, ns.Ns)
+		}
+	}
+	return servers
+}
+
+func addrsIn(records []dns.RR) (addrs []netip.Addr) {
+	for _, rr := range records {
+		var ip net.IP
+		switch rr := rr.(type) {
+		case *dns.A:
+			ip = rr.A
+		case *dns.AAAA:
+			ip = rr.AAAA
+		}
+		if a, ok := netip.AddrFromSlice(ip); ok {
+			addrs = append(addrs, a.Unmap())
+		}
+	}
+	return addrs
+}
