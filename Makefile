@@ -62,7 +62,7 @@ test-all: bin/pebble ## also run the long tests, and those that need optional to
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
-	$(MAKE) -k race test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves release test-systemd
+	$(MAKE) -k race test-site test-apps test-languages test-protocols test-cell-backups lab test-life fuzz mutants bombs test-object-calls test-releases test-leases test-moves release test-systemd
 
 .PHONY: test-cell-backups
 test-cell-backups: bin/seaweedfs/bin/weed ## restore Durable Objects in cells after S3 outages and lost nodes (needs micromamba)
@@ -276,4 +276,4 @@ new-python-engine: ## build a Python engine from source in bin/engine/python (ne
 clean: ## remove build outputs
 	rm -rf bin dist examples/*/*.wasm
 
--include bench/bench.mk internal/lang/js.mk internal/cli/dashboard/dashboard.mk
+-include bench/bench.mk internal/lang/js.mk internal/cli/dashboard/dashboard.mk packaging/site/site.mk

@@ -1,0 +1,20 @@
+# Targets for the manual as a website, included by the Makefile.
+
+MDBOOK ?= bin/mdbook/bin/mdbook
+
+# Links to source files and examples lead here.
+SOURCE_URL ?= https://github.com/perigee-edge/perigee/blob/main
+
+bin/mdbook/bin/mdbook:
+	micromamba create -y -q -p $(CURDIR)/bin/mdbook -c conda-forge mdbook=0.5.2
+
+.PHONY: site
+site: $(MDBOOK) ## build the manual with navigation and search into bin/site (needs micromamba, or MDBOOK=PATH)
+	rm -rf bin/book
+	go run -C packaging -trimpath ./site -root $(CURDIR) -out $(CURDIR)/bin/book/src -source-url $(SOURCE_URL)
+	cp packaging/site/book.toml bin/book
+	$(MDBOOK) build --dest-dir $(CURDIR)/bin/site bin/book
+
+.PHONY: test-site
+test-site: site $(DASHBOARDTOOLS) ## search the manual's site and check its links in a browser (needs chromium and npm)
+	CHROMIUM=$$(command -v chromium) node internal/cli/dashboard/browser/site.mjs bin/site
