@@ -157,7 +157,7 @@ func linkComponent(wasm []byte) ([]byte, error) {
 		}
 	}
 	if len(missing) > 0 {
-		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and related WASI interfaces (docs/reference/wasi.md)", summarizeList(missing))}
+		return nil, &ErrRefused{Rule: "imports", Detail: fmt.Sprintf("the component needs %s, which this release does not provide; components may import wasi:http 0.2 and related WASI interfaces (docs/write/languages.md)", summarizeList(missing))}
 	}
 	return linked.Module, nil
 }

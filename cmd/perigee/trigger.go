@@ -19,7 +19,7 @@ func newTriggerTest(t *clusterTarget) *cobra.Command {
 		Use: "test FUNCTION PATH", Short: "Send a sample event to a trigger's handler",
 		Long: "Send a sample event for the trigger with the given path and print the response, as `perigee invoke` does.\n" +
 			"The event is neither queued nor retried. For a webhook, it is the request that the function receives after\n" +
-			"the signature has been verified. See docs/reference/trigger-delivery.md for the event formats.",
+			"the signature has been verified. See docs/write/triggers.md for the event formats.",
 		Example: "  perigee trigger test digest /collect -d '{\"text\": \"hello\"}'\n  perigee trigger test shop /paid -d @invoice.json",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			p, err := t.clientInsideResidency(cmd.Context(), args[0])

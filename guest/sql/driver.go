@@ -4,7 +4,7 @@
 //
 //	db, err := sql.Open("perigee", "main") // [sql.main]
 //
-// The data source name is the name of a database or its file, optionally followed by options (see docs/reference/sql-clients.md).
+// The data source name is the name of a database or its file, optionally followed by options (see docs/data/sql.md).
 // Statements run in the node's SQLite, so the module contains none. A transaction ends with the request that began it.
 //
 // The package sends its requests through http.DefaultTransport, which tests can replace. It imports no internal

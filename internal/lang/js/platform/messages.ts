@@ -1,4 +1,4 @@
-// Queue messages as CloudEvents in the JSON format (docs/reference/trigger-delivery.md).
+// Queue messages as CloudEvents in the JSON format (docs/write/triggers.md).
 import { isBytes, viewOf } from '../host.ts';
 import { refusal, runtimeFetch } from '../web/fetch.ts';
 import { fromBase64, fromUTF8, toBase64 } from './bytes.ts';
