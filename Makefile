@@ -31,9 +31,14 @@ gotest = PERIGEE_SHARED_CODE=1 $(runner) -flags '-trimpath -vet=off $(wazeroflag
 benchmark = go build -C bench -trimpath -o ../bin/benchmarks/$(1) ./$(1) && bin/benchmarks/$(1)
 targets = awk -F ':.*\#\# ' '/^[a-z-]+:.*\#\# / { printf "  %-17s %s\n", $$1, $$2 }'
 
+daily = build|demo|test|race|lint|clean
+
 .PHONY: help
 help: ## list the targets
-	@$(targets) $(filter-out bench/bench.mk,$(MAKEFILE_LIST))
+	@echo 'Daily work:'
+	@$(targets) Makefile | grep -E '^  ($(daily)) '
+	@printf '\nOther targets:\n'
+	@$(targets) $(filter-out bench/bench.mk,$(MAKEFILE_LIST)) | grep -Ev '^  ($(daily)) '
 
 .PHONY: build
 build: bin/perigee ## build bin/perigee
