@@ -23,6 +23,8 @@ type stateMetrics struct {
 	node  *Node
 	descs []*prometheus.Desc
 
+	walBytes *prometheus.Desc // exported by every replica
+
 	bucketKeys, bucketBytes, bucketLimit     *prometheus.Desc
 	sqlBytes, sqlLimit, sqlHistory           *prometheus.Desc
 	blobObjects, blobBytes, blobLimit        *prometheus.Desc
@@ -48,6 +50,7 @@ func newStateMetrics(n *Node) *stateMetrics {
 		m.descs = append(m.descs, d)
 		return d
 	}
+	m.walBytes = desc("state_wal_bytes", "Size of the write-ahead logs of a function's replicas on this node; absent while they are empty.", "function")
 	m.bucketKeys = desc("bucket_keys", "Keys in a bucket whose primary is this node.", "function", "bucket")
 	m.bucketBytes = desc("bucket_bytes", "Size of a bucket whose primary is this node.", "function", "bucket")
 	m.bucketLimit = desc("bucket_limit_bytes", "Size at which the bucket rejects writes.", "function", "bucket")
@@ -96,6 +99,12 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 		then := cmp.Or(b.Terms.Then, perigee.BudgetStop)
 		gauge(m.budgetSpent, b.Spent, b.Budget, then)
 		gauge(m.budgetAmount, b.Terms.Amount.Float(), b.Budget, then)
+	}
+
+	for function, size := range n.state.Groups().WALBytes() {
+		if size > 0 {
+			gauge(m.walBytes, float64(size), function)
+		}
 	}
 
 	buckets, err := n.state.KeptOfAllKinds("")

@@ -1,6 +1,7 @@
 package state
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -30,7 +31,12 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 
 func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, err error) {
 	function, bucket, r := c.Function, c.Name, c.Request
-	err = db.View(func(tx *store.Tx) error {
+	view := db.View
+	if key, _ := keyOf(r.URL); key == "" && bucket != Messages {
+		view = func(f func(*store.Tx) error) error { return viewListing(db, f) }
+	}
+
+	err = view(func(tx *store.Tx) error {
 		keys := localKeyspace{tx, tx.Bucket(bucket), s.cfg.Clock}
 		if keys.bucket == nil { // a bucket does not exist in the database until its first write
 			if _, err := s.limitsForNewBucket(r.Context(), function, bucket); err != nil {
@@ -45,6 +51,18 @@ func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, 
 		return err
 	})
 	return resp, err
+}
+
+// viewListing is View for a read that may scan a whole bucket. With Begin, overlapping scans cannot make the write-ahead log grow.
+func viewListing(db group.Copy, f func(*store.Tx) error) error {
+	tx, end, err := db.Begin()
+	if err != nil {
+		return err
+	}
+	defer end()
+
+	err = f(tx)
+	return cmp.Or(tx.Err(), err)
 }
 
 func (s *Service) serveWrite(ctx context.Context, g *replica.Group, call *group.Call) (*http.Response, error) {

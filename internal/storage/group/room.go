@@ -62,3 +62,14 @@ func (s *Service) room() int64 {
 func (s *Service) serveRoom(r *http.Request, _ perigee.NodeClaims) (*http.Response, error) {
 	return RespondJSON(r, s.room())
 }
+
+// WALBytes returns the size of the write-ahead logs of this node's replicas, by function.
+func (s *Service) WALBytes() map[string]int64 {
+	sizes := map[string]int64{}
+	if st := s.storage.Load(); st != nil {
+		for _, g := range st.Replicas.Groups() {
+			sizes[KeyOf(g).Function] += g.WALBytes()
+		}
+	}
+	return sizes
+}

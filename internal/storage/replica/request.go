@@ -182,6 +182,9 @@ func begin(db *store.DB, reportDamage func(*store.DB, error)) (*store.Tx, func()
 	return tx, func() { end(); check(tx.Err()) }, nil
 }
 
+// WALBytes returns the size of the write-ahead log of this node's copy.
+func (g *Group) WALBytes() int64 { return g.db.Load().WALBytes() }
+
 // Verify checks the whole database for corruption. A damaged replica is replaced if the group has another member.
 func (g *Group) Verify() error {
 	db := g.db.Load()

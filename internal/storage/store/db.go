@@ -5,8 +5,8 @@
 // so one transaction appends new entries and applies committed ones, and a crash cannot separate the two.
 //
 // A database is a directory that holds state.db and its write-ahead log, which allows both to be renamed atomically.
-// Every page has a checksum, and the loss of a synced commit is detected (commits.go). No goroutine outlives a
-// call; a timer closes idle connections.
+// Every page has a checksum, and the loss of a synced commit is detected (commits.go). A timer closes idle
+// connections, and a short-lived goroutine empties a write-ahead log that has grown (wallimit.go).
 package store
 
 import (
@@ -14,6 +14,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"sync"
 	"time"
 
@@ -29,8 +30,9 @@ const (
 	undoFormatVersion = 3
 
 	// A connection takes about 0.5 MiB and 0.5 ms to open, so an idle database keeps none.
-	idleTimeout    = 5 * time.Second
-	maxIdleReaders = 4
+	idleTimeout = 5 * time.Second
+	// Until then it keeps a reader for each core, and at least this many, because readers also wait for the disk.
+	minIdleReaders = 4
 )
 
 // An entry's position is its bucket's ID in the high bits and a per-bucket counter in the low bits, so the table is
@@ -64,17 +66,20 @@ var (
 
 // DB is one function's database. Its methods are safe for concurrent use.
 type DB struct {
-	dir     string
-	commits commits
+	dir            string
+	commits        commits
+	wal            walLimiter
+	maxIdleReaders int
 
 	// writing has a value during Update, and is taken before mu. It is not a mutex because SQLite sleeps while the file is
 	// locked, and testing/synctest stops its clock while a goroutine waits for a mutex.
 	writing chan struct{}
 	writer  *conn
 
-	mu      sync.Mutex // guards the fields below
-	readers []*conn    // idle connections
-	used    bool       // a transaction has run since the timer was set
+	mu      sync.Mutex          // guards the fields below
+	readers []*conn             // idle connections
+	reading map[*conn]time.Time // the other readers, and when their transactions began
+	used    bool                // a transaction has run since the timer was set
 	timer   *time.Timer
 	closed  bool
 }
@@ -118,7 +123,14 @@ func syncPath(path string) error {
 }
 
 // Open returns the database in dir. It opens no file, so errors surface in the first transaction.
-func Open(dir string) *DB { return &DB{dir: dir, writing: make(chan struct{}, 1)} }
+func Open(dir string) *DB {
+	return &DB{
+		dir:            dir,
+		maxIdleReaders: max(minIdleReaders, runtime.GOMAXPROCS(0)),
+		writing:        make(chan struct{}, 1),
+		reading:        map[*conn]time.Time{},
+	}
+}
 
 // Dir returns the database's directory.
 func (db *DB) Dir() string { return db.dir }
@@ -148,7 +160,14 @@ func (db *DB) Update(durable bool, f func(*Tx) error) (err error) {
 	if err := db.writer.setDurable(durable); err != nil {
 		return err
 	}
-	return db.commits.write(db.writer, db.dir, f)
+	if err := db.commits.write(db.writer, db.dir, f); err != nil {
+		return err
+	}
+
+	if log := db.writer.log; log != nil {
+		db.limitWAL(log.length.Load())
+	}
+	return nil
 }
 
 // View runs f in a read transaction, which sees one consistent state and does not block Update.
@@ -162,8 +181,11 @@ func (db *DB) View(f func(*Tx) error) error {
 }
 
 // Begin is View for a caller that cannot use a callback. The caller checks Tx.Err after each read, and must call end soon,
-// because an open transaction keeps the write-ahead log from being emptied.
+// because an open transaction keeps the write-ahead log from being emptied. Begin waits while that is being done, so slow
+// reads that clients can repeat belong here and not in View.
 func (db *DB) Begin() (tx *Tx, end func(), err error) {
+	db.wal.awaitGap()
+
 	c, err := db.reader()
 	if err != nil {
 		return nil, nil, err
@@ -181,7 +203,8 @@ func (db *DB) Begin() (tx *Tx, end func(), err error) {
 
 func (db *DB) releaseReader(c *conn) {
 	db.mu.Lock()
-	keep := !c.broken && len(db.readers) < maxIdleReaders && db.markUsed() == nil
+	delete(db.reading, c)
+	keep := !c.broken && len(db.readers) < db.maxIdleReaders && db.markUsed() == nil
 	if keep {
 		db.readers = append(db.readers, c)
 	}
@@ -196,6 +219,7 @@ func (db *DB) reader() (*conn, error) {
 	if n := len(db.readers); n > 0 && !db.closed {
 		c := db.readers[n-1]
 		db.readers = db.readers[:n-1]
+		db.reading[c] = time.Now()
 		db.mu.Unlock()
 		return c, nil
 	}
@@ -211,7 +235,14 @@ func (db *DB) newReader() (*conn, error) {
 	if err != nil && db.isClosed() { // the directory may have been moved, which is not damage
 		return nil, ErrClosed
 	}
-	return c, err
+	if err != nil {
+		return nil, err
+	}
+
+	db.mu.Lock()
+	defer db.mu.Unlock()
+	db.reading[c] = time.Now()
+	return c, nil
 }
 
 func (db *DB) isClosed() bool {
@@ -278,7 +309,10 @@ func (db *DB) Verify() error {
 	if err != nil {
 		return err
 	}
-	defer c.close()
+	defer func() {
+		c.broken = true // so that verifying every database leaves no connections open
+		db.releaseReader(c)
+	}()
 	return c.transact("BEGIN", func(tx *Tx) error {
 		for row := range tx.query("PRAGMA quick_check(1)") {
 			if text := row.ColumnText(0); text != "ok" {

@@ -23,8 +23,9 @@ const (
 
 // walChecksums is shared by all connections to one write-ahead log.
 type walChecksums struct {
-	users   int         // guarded by openLogs.mu
-	damaged atomic.Bool // a read has failed; SQLite does not report that if it happens in a checkpoint
+	users   int          // guarded by openLogs.mu
+	damaged atomic.Bool  // a read has failed; SQLite does not report that if it happens in a checkpoint
+	length  atomic.Int64 // the end of the page written last; the file may be longer, because it is reused
 
 	mu    sync.Mutex       // guards pages
 	pages map[int64]uint32 // by offset
@@ -87,6 +88,7 @@ func (f *walFile) remember(page []byte, offset int64) {
 func (f *walFile) WriteAt(p []byte, offset int64) (int, error) {
 	if isPage(p, offset) {
 		f.remember(p, offset)
+		f.sums.length.Store(offset + pageBytes)
 	}
 	rewritten := f.lastRead == offset // SQLite corrects a checksum by reading the frame and writing only its header
 	f.lastRead = 0
@@ -148,6 +150,7 @@ func (f *walFile) Truncate(size int64) error {
 	if err := f.File.Truncate(size); err != nil || size > 0 {
 		return err
 	}
+	f.sums.length.Store(0)
 	return f.Sync(vfs.SYNC_NORMAL)
 }
 
