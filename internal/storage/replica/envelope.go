@@ -21,7 +21,7 @@ type envelope struct {
 	applied, appliedTerm uint64 // the sender's last applied entry
 	payload              []byte
 
-	bulk bool // use the stream for entries, so that heartbeats do not wait behind large values; not sent
+	bulk bool // use the group's stream for entries, so that heartbeats do not wait behind large values; not sent
 	// mayWait lets the envelope wait up to batchDelay for the next one; not sent.
 	mayWait bool
 	// sent is the receiver's estimate of when the envelope left its sender. It is not transmitted.

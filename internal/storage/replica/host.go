@@ -3,8 +3,8 @@
 //
 // A Host holds one node's replicas. Each replica has one goroutine, which owns its Raft state and is the only writer of
 // its database. The Host owns those goroutines and the ones that talk to peers, and Close ends them all. All groups share
-// two message streams per peer. A group without work stops its timers and its goroutine, and relies on the Hosts' pings
-// to notice a failed leader and to renew its lease (lease.go).
+// one control stream per peer, and each has its own stream for entries while it writes. A group without work stops its
+// timers and its goroutine, and relies on the Hosts' pings to notice a failed leader and to renew its lease (lease.go).
 //
 // A replica chooses a random member ID when it is created and stores it with its log. A node that loses its files
 // therefore rejoins as a new member, and cannot vote twice in one term. A node that starts from an old copy of its files

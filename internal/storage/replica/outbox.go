@@ -5,20 +5,29 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
 const (
-	maxQueuedBytes = 64 << 20 // beyond this, messages are dropped and Raft sends them again
+	// Beyond a backlog of maxQueuedBytes, messages are dropped and Raft sends them again. Each outbox may still fill
+	// reservedBytes, so that the uploads of other groups cannot crowd out its small writes.
+	maxQueuedBytes = 64 << 20
+	reservedBytes  = 64 << 10
+
 	reconnectDelay = 100 * time.Millisecond
 	batchDelay     = 3 * time.Millisecond
 	// A stream ends after streamLifetime, so that it does not keep a retired connection open.
 	streamLifetime = time.Minute
+	// A group's stream also ends if it has carried nothing between two checks. A new one costs no round trip.
+	streamCheckInterval = 2 * silenceTimeout
 )
 
 // outbox sends envelopes to a peer in order, over one stream at a time. Its goroutine runs only while there is traffic.
 type outbox struct {
-	peer *peer
+	peer    *peer
+	group   string        // its key in peer.entries; unused for the control stream
+	backlog *atomic.Int64 // bytes queued here and in the outboxes that share the limit
 
 	mu      sync.Mutex // guards the fields below
 	queued  queue
@@ -29,8 +38,10 @@ type outbox struct {
 
 func (o *outbox) add(e envelope) {
 	o.mu.Lock()
-	if o.queued.size < maxQueuedBytes {
+	before := o.queued.size
+	if o.backlog.Load() < maxQueuedBytes || before+len(e.payload) <= reservedBytes {
 		o.queued.add(&e)
+		o.backlog.Add(int64(o.queued.size - before))
 	}
 	if e.mayWait && o.running {
 		if o.delay == nil {
@@ -69,14 +80,27 @@ func (o *outbox) flush() {
 	}
 }
 
+// take empties the queue and returns its contents.
+func (o *outbox) take() net.Buffers {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+
+	taken := o.queued
+	o.queued = queue{}
+	o.backlog.Add(-int64(taken.size))
+	return taken.parts
+}
+
+func (o *outbox) isControl() bool { return o == &o.peer.control }
+
 func (o *outbox) run() {
+	defer o.peer.entries.forget(o)
+
 	host := o.peer.host
 	for host.ctx.Err() == nil {
 		if err := o.stream(); err != nil {
-			o.mu.Lock()
-			o.queued = queue{}
-			o.mu.Unlock()
-			if o == &o.peer.control {
+			o.take()
+			if o.isControl() {
 				o.peer.failures.Add(1)
 			}
 			select {
@@ -94,8 +118,7 @@ func (o *outbox) run() {
 	}
 }
 
-// stream sends envelopes until the stream fails or reaches its lifetime. It gives up a stream to a silent peer early,
-// because a new one may find the peer restarted or reachable by another path.
+// stream sends envelopes until the stream fails or ends.
 func (o *outbox) stream() error {
 	host := o.peer.host
 	ctx, cancel := context.WithCancel(host.ctx)
@@ -106,21 +129,7 @@ func (o *outbox) stream() error {
 	o.mu.Unlock()
 	host.spawn(func() {
 		defer cancel()
-		ticker := time.NewTicker(2 * silenceTimeout)
-		defer ticker.Stop()
-		for age := time.Duration(0); age < 2*streamLifetime; {
-			select {
-			case <-ctx.Done():
-				return
-			case <-ticker.C:
-			}
-			if age += 2 * silenceTimeout; age == streamLifetime {
-				close(body.expired)
-			}
-			if !o.peer.responsive() {
-				return
-			}
-		}
+		body.watch()
 	})
 	_, err := host.cfg.Call(ctx, o.peer.node, CallMessages, "", body)
 	return err
@@ -133,6 +142,38 @@ type outboxReader struct {
 	signal  chan struct{}
 	expired chan struct{}
 	unread  net.Buffers
+
+	used    atomic.Bool // Read has returned data since the last check
+	waiting atomic.Bool // Read has nothing to send, as opposed to being held up by the link
+}
+
+// watch ends the stream when it is old or idle, and returns when it must be aborted. It gives up a stream to a silent
+// peer early, because a new one may find the peer restarted or reachable by another path.
+func (r *outboxReader) watch() {
+	ticker := time.NewTicker(streamCheckInterval)
+	defer ticker.Stop()
+	expire := sync.OnceFunc(func() { close(r.expired) })
+
+	for age := streamCheckInterval; age <= 2*streamLifetime; age += streamCheckInterval {
+		select {
+		case <-r.ctx.Done():
+			return
+		case <-ticker.C:
+		}
+
+		idle := !r.used.Swap(false) && r.waiting.Load()
+		if idle && !r.isControl() {
+			// The next write must not wait until the peer has confirmed the end of this stream.
+			r.peer.entries.forget(r.outbox)
+			expire()
+		}
+		if age >= streamLifetime {
+			expire()
+		}
+		if !r.peer.responsive() {
+			return
+		}
+	}
 }
 
 // Read blocks until there are envelopes.
@@ -145,17 +186,18 @@ func (r *outboxReader) Read(p []byte) (int, error) {
 			return 0, r.ctx.Err()
 		default:
 		}
-		r.mu.Lock()
-		r.unread, r.queued = r.queued.parts, queue{}
-		r.mu.Unlock()
+		r.unread = r.take()
 		if len(r.unread) == 0 {
+			r.waiting.Store(true)
 			select {
 			case <-r.signal:
 			case <-r.expired:
 			case <-r.ctx.Done():
 			}
+			r.waiting.Store(false)
 		}
 	}
+	r.used.Store(true)
 	n, _ := r.unread.Read(p) // its io.EOF is not the end of the stream
 	return n, nil
 }

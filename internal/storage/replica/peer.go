@@ -19,10 +19,11 @@ const (
 
 // peer is another node with which this one shares a group.
 type peer struct {
-	host          *Host
-	node          perigee.NodeID
-	control, bulk outbox
-	lease         *leaseLink
+	host    *Host
+	node    perigee.NodeID
+	control outbox
+	entries entryStreams
+	lease   *leaseLink
 	// failures counts the control streams that broke. Pings add it to the incarnation, so that the peer's groups do not
 	// sleep through a lost message.
 	failures atomic.Uint64
@@ -44,7 +45,8 @@ func (h *Host) peer(node perigee.NodeID) *peer {
 	p := h.peers[node]
 	if p == nil {
 		p = &peer{host: h, node: node, heard: time.Now(), pinged: time.Now(), echo: newEcho(), lease: newLeaseLink(h.leaseClock)}
-		p.control.peer, p.bulk.peer = p, p
+		p.control.peer, p.control.backlog = p, new(atomic.Int64)
+		p.entries.byGroup = map[string]*outbox{}
 		h.peers[node] = p
 	}
 	return p
@@ -56,7 +58,7 @@ func (p *peer) send(e envelope) {
 	case !e.bulk:
 		p.control.add(e)
 	case p.responsive():
-		p.bulk.add(e)
+		p.entries.outboxFor(p, e.name).add(e)
 	}
 }
 
