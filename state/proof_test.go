@@ -2,6 +2,7 @@ package state
 
 import (
 	"testing"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -62,6 +63,23 @@ func TestOneProofServesARequestUntilItsNextInput(t *testing.T) {
 			if got := session.QuorumRounds(); got != c.rounds {
 				w.t.Errorf("%s: %d quorum rounds, want %d", c.name, got, c.rounds)
 			}
+		}
+	})
+}
+
+func TestLoopReadsWithoutAQuorumForOnlyASecond(t *testing.T) {
+	simulateLocalReads(t, func(w *world) {
+		primary := w.home().Node
+		loop := visit{w, group.WithLoopProof(w.t.Context()), primary}
+		loop.reads("one", false)
+		w.want(primary, "PUT", key, "two", 204, "")
+
+		w.cutOff(primary, true)
+		loop.reads("two", false)
+
+		time.Sleep(time.Second)
+		if status, text, _ := loop.send("GET", key, ""); status != 503 {
+			w.t.Errorf("a second later, the isolated primary answers %d %s", status, text)
 		}
 	})
 }

@@ -9,9 +9,12 @@ import (
 	"sync/atomic"
 	"time"
 
+	"golang.org/x/sync/semaphore"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/trigger"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state/engine"
@@ -40,6 +43,7 @@ type consumer struct {
 	inFlight         atomic.Int64                         // requests; each one subtracts itself when it ends
 	slotFreed        chan struct{}                        // signals that inFlight has fallen
 	deliveryOutcomes chan *engine.Entry                   // closed by run once no request is in flight
+	outcomeBytes     *semaphore.Weighted                  // held for each rewritten message until it is stored
 	sendAsync        func(r deliveryRequest, done func()) // delivers in a new goroutine
 }
 
@@ -58,15 +62,22 @@ type storedMessage struct {
 
 func newConsumer(r *Runner, j queueID, f *functionQueues) *consumer {
 	return &consumer{
-		Runner: r, queueID: j, functionQueues: f, messagesAwaitingUpgrade: map[string]time.Time{}, messagesAwaitingTrigger: map[string]time.Time{},
-		slotFreed: make(chan struct{}, 1), deliveryOutcomes: make(chan *engine.Entry, defaultConcurrency),
+		Runner:                  r,
+		queueID:                 j,
+		functionQueues:          f,
+		messagesAwaitingUpgrade: map[string]time.Time{},
+		messagesAwaitingTrigger: map[string]time.Time{},
+		slotFreed:               make(chan struct{}, 1),
+		deliveryOutcomes:        make(chan *engine.Entry, maxDeliveryResultsPerWrite),
+		outcomeBytes:            semaphore.NewWeighted(maxPendingResultBytes),
 	}
 }
 
 // run delivers messages until ctx is canceled. Requests in flight continue until runnerCtx is canceled.
 // The next consumer of the queue, in any process, reads all remaining messages again.
 func (c *consumer) run(ctx, runnerCtx context.Context) {
-	ctx, stop := context.WithCancel(ctx)
+	// A stale read can at worst repeat a delivery, which any failover may do.
+	ctx, stop := context.WithCancel(group.WithLoopProof(ctx))
 	var sending, writing sync.WaitGroup
 	defer writing.Wait()
 	defer close(c.deliveryOutcomes)
@@ -108,12 +119,12 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 			case strings.HasPrefix(e.Key, dead):
 				c.trackUndeliveredMessage(c.deadLetterKeys, c.queueID, e.Key)
 			}
-			c.sendDueMessages(ctx)
+			c.sendDueMessage(ctx) // new and due messages take turns
 		}
 		if written != nil && !more { // every write of the previous process has been read
 			c.rescheduleMessages(c.messagesAwaitingUpgrade)
 		}
-		c.sendDueMessages(ctx)
+		c.sendDueMessages(ctx, func() bool { return more || mayHaveChanged(written) })
 		c.flushBatch(ctx)
 		if from, lastErr = next, ""; !more {
 			firstScan, readUpTo = false, written
@@ -181,28 +192,58 @@ func (c *consumer) scheduleMessage(ctx context.Context, e *engine.Entry, hold bo
 	}
 }
 
-// sendDueMessages sends the delayed messages whose time has come.
-func (c *consumer) sendDueMessages(ctx context.Context) {
-	for ctx.Err() == nil && !c.cfg.Resting() {
-		now := time.Now()
-		key, ok := c.delayedMessages.Take(now)
-		if !ok {
+// sendDueMessages sends the delayed messages whose time has come. It stops early if there may be new messages, so that
+// those do not wait behind a backlog.
+func (c *consumer) sendDueMessages(ctx context.Context, hasUnreadWrites func() bool) {
+	for {
+		batched := len(c.batch.messages)
+		if !c.sendDueMessage(ctx) {
 			return
 		}
-		e, err := c.cfg.State.Message(ctx, c.function, key)
-		if err != nil {
-			c.log.Warn("cannot read message; retrying", "function", c.function, "queue", c.queueName, "err", err)
-			c.delayedMessages.Add(key, now.Add(retryInterval))
+
+		isFillingBatch := len(c.batch.messages) > batched
+		if !isFillingBatch && hasUnreadWrites() {
 			return
-		}
-		if e == nil { // the message has been purged or delivered in the meantime
-			continue
-		}
-		// A message that is not due was rewritten, and its new log entry schedules it.
-		if m, err := queue.Decode(e.Value); err == nil && m.Due.UnixMilli() <= now.UnixMilli() {
-			c.addToBatch(ctx, storedMessage{key, m})
 		}
 	}
+}
+
+// mayHaveChanged interprets a channel from State.News.
+func mayHaveChanged(written <-chan struct{}) bool {
+	select {
+	case <-written:
+		return true
+	default:
+		return written == nil
+	}
+}
+
+// sendDueMessage sends the earliest delayed message if it is due, and reports whether it is worth trying the next one.
+func (c *consumer) sendDueMessage(ctx context.Context) bool {
+	if ctx.Err() != nil || c.cfg.Resting() {
+		return false
+	}
+	now := time.Now()
+	key, ok := c.delayedMessages.Take(now)
+	if !ok {
+		return false
+	}
+
+	e, err := c.cfg.State.Message(ctx, c.function, key)
+	if err != nil {
+		c.log.Warn("cannot read message; retrying", "function", c.function, "queue", c.queueName, "err", err)
+		c.delayedMessages.Add(key, now.Add(retryInterval))
+		return false
+	}
+	if e == nil { // the message has been purged or delivered in the meantime
+		return true
+	}
+
+	// A message that is not due was rewritten, and its new log entry schedules it.
+	if m, err := queue.Decode(e.Value); err == nil && m.Due.UnixMilli() <= now.UnixMilli() {
+		c.addToBatch(ctx, storedMessage{key, m})
+	}
+	return true
 }
 
 // addToBatch puts a due message into a request. A message that has failed before is sent alone, because it may be

@@ -32,6 +32,10 @@ const (
 	deliveryResultFlushDelay   = 20 * time.Millisecond
 	maxDeliveryResultsPerWrite = 1000
 	writeTimeout               = 5 * time.Second
+	// Deliveries continue during a write. The result of a failed one contains its message, so bytes are limited too: in
+	// one write, which must finish on a slow link, and in memory.
+	maxResultBytesPerWrite = queue.MaxMessage
+	maxPendingResultBytes  = 16 * queue.MaxMessage
 )
 
 // deliver sends one request to the function and records the outcome of each message.
@@ -161,6 +165,7 @@ func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.
 		c.log.Error("cannot encode message", "function", c.function, "queue", c.queueName, "err", err)
 		return
 	}
+	_ = c.outcomeBytes.Acquire(context.Background(), int64(len(value))) // the writer runs until all deliveries have ended
 	if fate == queue.Again {
 		c.deliveryOutcomes <- &engine.Entry{Key: m.key, Value: value}
 		return
@@ -175,17 +180,7 @@ func (c *consumer) recordDeliveryResult(m storedMessage, status int, after time.
 // writes until ctx is canceled.
 func (c *consumer) runDeliveryResultWriter(ctx, runnerCtx context.Context) {
 	for e := range c.deliveryOutcomes {
-		list, full := []*engine.Entry{e}, time.After(deliveryResultFlushDelay)
-		for more := true; more && len(list) < maxDeliveryResultsPerWrite; {
-			select {
-			case e, ok := <-c.deliveryOutcomes:
-				if more = ok; ok {
-					list = append(list, e)
-				}
-			case <-full:
-				more = false
-			}
-		}
+		list, size := c.collectResults(e)
 		for {
 			last := ctx.Err() != nil
 			err := c.storeDeliveryResults(runnerCtx, list)
@@ -198,7 +193,27 @@ func (c *consumer) runDeliveryResultWriter(ctx, runnerCtx context.Context) {
 			}
 			trigger.Wait(ctx, nil, retryInterval)
 		}
+		c.outcomeBytes.Release(int64(size))
 	}
+}
+
+// collectResults returns the results for one write, and the size of their values.
+func (c *consumer) collectResults(first *engine.Entry) (list []*engine.Entry, size int) {
+	list, size = []*engine.Entry{first}, len(first.Value)
+	flush := time.After(deliveryResultFlushDelay)
+
+	for len(list) < maxDeliveryResultsPerWrite && size < maxResultBytesPerWrite {
+		select {
+		case e, ok := <-c.deliveryOutcomes:
+			if !ok {
+				return list, size
+			}
+			list, size = append(list, e), size+len(e.Value)
+		case <-flush:
+			return list, size
+		}
+	}
+	return list, size
 }
 
 func (c *consumer) storeDeliveryResults(runnerCtx context.Context, list []*engine.Entry) error {

@@ -7,6 +7,8 @@ import (
 	"maps"
 	"slices"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
 )
 
 const (
@@ -47,7 +49,7 @@ func (r *Runner) Worries() (out []string) {
 // Warnings returns a warning for each queue on this node that has dead letters, or messages that no trigger
 // receives.
 func (r *Runner) Warnings() (out []Warning) {
-	ctx, cancel := context.WithTimeout(context.Background(), warningCheckTimeout)
+	ctx, cancel := context.WithTimeout(group.WithLoopProof(context.Background()), warningCheckTimeout)
 	defer cancel()
 	for _, j := range r.queuesWithUndeliveredMessages(ctx, r.deadLetterKeys) {
 		out = append(out, Warning{j.function, fmt.Sprintf("queue %[2]s of %[1]s has dead letters: inspect them with `perigee queue peek %[1]s %[2]s --dead`, and redeliver them with `perigee queue retry %[1]s %[2]s`", j.function, j.queueName)})

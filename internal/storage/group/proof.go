@@ -165,6 +165,9 @@ func (s *Service) routeWithProof(c *Call, session *Session) (*http.Response, err
 		takeConfirmation(resp)
 		return resp, err
 	}
+	if proofs, ok := ctx.Value(loopProofKey{}).(*replica.ProofCache); ok && scope.From(ctx) == nil {
+		return s.routeWithLoopProof(c, proofs)
+	}
 	use := s.BeginProof(ctx, c.Function, c.ReadOnly)
 	if shares {
 		c.offer.Proof = use.Proof
@@ -174,15 +177,20 @@ func (s *Service) routeWithProof(c *Call, session *Session) (*http.Response, err
 		c.offer.Proof.Leases = nil
 	}
 	resp, err := s.routeToPrimary(c)
-	confirmation := c.confirmation
-	if remote, ok := takeConfirmation(resp); ok {
-		confirmation = remote
-	}
+	confirmation := c.confirmationIn(resp)
 	if !shares {
 		confirmation.Leader = replica.Leadership{}
 	}
 	use.End(confirmation)
 	return resp, err
+}
+
+// confirmationIn returns the confirmation of a call that has ended, whether this node or another has served it.
+func (c *Call) confirmationIn(resp *http.Response) replica.Confirmation {
+	if remote, ok := takeConfirmation(resp); ok {
+		return remote
+	}
+	return c.confirmation
 }
 
 // takeConfirmation removes the confirmation from a response, which may be nil.
