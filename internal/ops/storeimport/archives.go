@@ -34,22 +34,11 @@ func Blobs(send Sender, space Space, undo *os.File, archive io.Reader) (written 
 		}
 		passes, err := space.plan(writes, func(w write) (int64, error) { return live.Size(w.key) })
 		for ; err == nil && len(passes) > 0; passes = passes[1:] {
-			index := -1
-			_, err = blob.ReadArchive(open(), func(r *http.Request) error {
-				index++
-				if !passes[0](index) {
-					return nil
-				}
-				if err := live.Change(r.URL.Query().Get("key"), r); err != nil {
-					return err
-				}
-				written++
-				return nil
-			})
+			err = live.Import(open(), passes[0])
 		}
 		return err
 	})
-	return written, err
+	return live.Written + live.Deleted, err
 }
 
 // Objects is one import into a class of Durable Objects.

@@ -15,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
+	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -117,14 +118,14 @@ func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) (
 
 // run is like each, but concurrent.
 func (b *Bucket) run(from io.Reader, selects pass, f func(importRecord) error) (invalid, err error) {
-	var requests batch
+	var requests keyedbatch.Batch
 	invalid, err = b.each(from, func(i int, e importRecord) error {
 		if !selects(i) {
 			return nil
 		}
-		return requests.start(e.Key, func() error { return f(e) })
+		return requests.Start(e.Key, func() error { return f(e) })
 	})
-	return invalid, cmp.Or(err, requests.wait())
+	return invalid, cmp.Or(err, requests.Wait())
 }
 
 func (b *Bucket) apply(e importRecord) error {

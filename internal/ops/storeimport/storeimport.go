@@ -6,11 +6,11 @@
 package storeimport
 
 import (
-	"cmp"
 	"fmt"
 	"net/http"
-	"slices"
 	"sync"
+
+	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 )
 
 // Sender sends a request in the guest protocol to a store. An unsuccessful status is an error, and 404 is fs.ErrNotExist.
@@ -50,11 +50,11 @@ func (s Space) plan(writes []write, freed func(write) (int64, error)) ([]pass, e
 		return []pass{func(int) bool { return true }}, nil
 	}
 	var mu sync.Mutex // guards size and the sets
-	var reads batch
+	var reads keyedbatch.Batch
 	size = s.Used
 	shrinking, growing := map[int]bool{}, map[int]bool{}
 	for key, i := range last {
-		err := reads.start(key, func() error {
+		err := reads.Start(key, func() error {
 			before, err := freed(writes[i])
 			mu.Lock()
 			defer mu.Unlock()
@@ -70,43 +70,11 @@ func (s Space) plan(writes []write, freed func(write) (int64, error)) ([]pass, e
 			return nil, err
 		}
 	}
-	if err := reads.wait(); err != nil {
+	if err := reads.Wait(); err != nil {
 		return nil, err
 	}
 	if err := s.Check(size); err != nil && len(growing) > 0 {
 		return nil, err
 	}
 	return []pass{func(i int) bool { return shrinking[i] }, func(i int) bool { return growing[i] }}, nil
-}
-
-// batchSize is the number of concurrent requests, which hide the network latency.
-const batchSize = 32
-
-// batch runs the requests for different keys concurrently, and those for one key in order. The zero value is ready to use.
-type batch struct {
-	keys    []string
-	results chan error
-}
-
-// start returns the error of an earlier request, in which case none is running.
-func (b *batch) start(key string, request func() error) error {
-	if len(b.keys) == batchSize || slices.Contains(b.keys, key) {
-		if err := b.wait(); err != nil {
-			return err
-		}
-	}
-	if b.results == nil {
-		b.results = make(chan error, batchSize)
-	}
-	b.keys = append(b.keys, key)
-	go func() { b.results <- request() }()
-	return nil
-}
-
-func (b *batch) wait() (err error) {
-	for range b.keys {
-		err = cmp.Or(err, <-b.results)
-	}
-	b.keys = nil
-	return err
 }

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math"
 	"net/http"
 	"slices"
 	"strings"
@@ -13,6 +14,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/errgroup"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
@@ -30,7 +32,9 @@ type MoveOptions struct {
 }
 
 const (
-	parallelCopies = 4
+	parallelCopies      = 32 // see maxSmallBytes
+	parallelLargeCopies = 4
+
 	// Writes are paused once fewChanges are left, or after maxCatchUpRounds.
 	fewChanges       = 16
 	maxCatchUpRounds = 10
@@ -38,6 +42,7 @@ const (
 
 var (
 	errMoveConflict = &Error{http.StatusConflict, codeUnavailable, "another move of this store has taken over"}
+	errLargeObject  = errors.New("the object is large")
 	errChangesLeft  = errors.New("keys have changed")
 )
 
@@ -279,9 +284,11 @@ func (m *mover) catchUp(ctx context.Context) error {
 func (m *mover) copyKeys(ctx context.Context, keys []string, skipEqual bool) error {
 	copies, ctx := errgroup.WithContext(ctx)
 	copies.SetLimit(parallelCopies)
+	largeSlots := semaphore.NewWeighted(parallelLargeCopies)
+
 	for _, key := range keys {
 		copies.Go(func() error {
-			if err := m.copyKey(ctx, key, skipEqual); err != nil {
+			if err := m.copyKeyInTurn(ctx, key, skipEqual, largeSlots); err != nil {
 				return fmt.Errorf("copy %.80q: %w", key, err)
 			}
 			return nil
@@ -290,8 +297,21 @@ func (m *mover) copyKeys(ctx context.Context, keys []string, skipEqual bool) err
 	return copies.Wait()
 }
 
-// copyKey makes a key in the destination equal to that in the source.
-func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool) error {
+// copyKeyInTurn copies a small object at once. A large one first waits for a slot, without keeping its download open.
+func (m *mover) copyKeyInTurn(ctx context.Context, key string, skipEqual bool, largeSlots *semaphore.Weighted) error {
+	if err := m.copyKey(ctx, key, skipEqual, maxSmallBytes); !errors.Is(err, errLargeObject) {
+		return err
+	}
+
+	if err := largeSlots.Acquire(ctx, 1); err != nil {
+		return err
+	}
+	defer largeSlots.Release(1)
+	return m.copyKey(ctx, key, skipEqual, math.MaxInt64)
+}
+
+// copyKey makes a key in the destination equal to that in the source. It returns errLargeObject beyond maxSize.
+func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize int64) error {
 	// The embedded store itself refuses the writes of a mover that was replaced.
 	stillMoving := func() error {
 		if _, ok := m.dest.(embedded); ok {
@@ -320,6 +340,9 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool) error {
 		if c, err := headOrNil(ctx, m.dest, key); err != nil || c != nil && c.ETag == o.ETag && c.HTTP == o.HTTP && maps.Equal(c.Custom, o.Custom) {
 			return err
 		}
+	}
+	if o.Size > maxSize {
+		return errLargeObject
 	}
 	verified, err := verify(body, o.Size, o.Checksums)
 	if err != nil {

@@ -13,23 +13,35 @@ import (
 	"net/http"
 	"net/url"
 	"os"
+	"sync"
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/keyedbatch"
 )
 
-// Reverter returns the objects of a running store to those of an earlier copy, one at a time.
+// maxSmallBytes is the size up to which the time to copy an object is mostly that of its quorum rounds. Such objects are
+// copied many at a time, so that they share those rounds.
+const maxSmallBytes = maxWholeBytes
+
+// Reverter returns the objects of a running store to those of an earlier copy or of an archive.
 type Reverter struct {
 	// Send makes a request to the running store. It returns an unsuccessful status as an error, and 404 as fs.ErrNotExist.
+	// It is called concurrently.
 	Send func(*http.Request) (*http.Response, error)
 	// Undo, unless it is nil, receives an archive that undoes the changes. Each entry is on disk before its change is made.
 	Undo *os.File
 
+	changes keyedbatch.Batch
+
+	mu               sync.Mutex // guards Undo and the fields below while changes are running
 	Written, Deleted int
 	saved            map[string]bool
 }
 
 // Revert reverts the object with a key, or the whole store if key is "". It leaves equal objects alone.
-func (r *Reverter) Revert(tx *store.Tx, s *store.BlobStore, key string) error {
+func (r *Reverter) Revert(tx *store.Tx, s *store.BlobStore, key string) (err error) {
+	defer func() { err = cmp.Or(err, r.changes.Wait()) }()
+
 	if key != "" {
 		b := tx.Blob(s, key)
 		if b == nil {
@@ -41,12 +53,16 @@ func (r *Reverter) Revert(tx *store.Tx, s *store.BlobStore, key string) error {
 	if err := r.makeRoom(tx, s, reverted); err != nil {
 		return err
 	}
+	if err := r.changes.Wait(); err != nil {
+		return err
+	}
+
 	for b := range allBlobs(tx, s) {
 		if reverted[b.Key] {
 			continue
 		}
 		if err := r.put(tx, b); err != nil {
-			return fmt.Errorf("restore %.80q: %w", b.Key, err)
+			return err
 		}
 	}
 	return tx.Err()
@@ -68,16 +84,16 @@ func (r *Reverter) makeRoom(tx *store.Tx, s *store.BlobStore, reverted map[strin
 			if b != nil && b.Size < o.Size {
 				reverted[b.Key] = true
 				if err := r.put(tx, b); err != nil {
-					return fmt.Errorf("restore %.80q: %w", b.Key, err)
+					return err
 				}
 			}
 			if b != nil || tx.Err() != nil {
 				continue
 			}
-			if err := r.Change(o.Key, objectRequest(http.MethodDelete, o.Key)); err != nil {
-				return fmt.Errorf("delete %.80q: %w", o.Key, err)
+			remove := func() error { return r.change(o.Key, objectRequest(http.MethodDelete, o.Key)) }
+			if err := r.start("delete", o.Key, remove); err != nil {
+				return err
 			}
-			r.Deleted++
 		}
 		if page.Cursor == "" {
 			return tx.Err()
@@ -86,7 +102,38 @@ func (r *Reverter) makeRoom(tx *store.Tx, s *store.BlobStore, reverted map[strin
 	}
 }
 
+// start runs a change in the background. The error is that of an earlier one.
+func (r *Reverter) start(verb, key string, change func() error) error {
+	return r.changes.Start(key, func() error {
+		if err := change(); err != nil {
+			return fmt.Errorf("%s %.80q: %w", verb, key, err)
+		}
+		return nil
+	})
+}
+
+// put starts to restore an object. Only the calling goroutine reads the transaction.
 func (r *Reverter) put(tx *store.Tx, b *store.Blob) error {
+	if b.Size <= maxSmallBytes {
+		var content bytes.Buffer
+		if err := writeContent(&content, tx, b); err != nil {
+			return fmt.Errorf("restore %.80q: %w", b.Key, cmp.Or(tx.Err(), err))
+		}
+		return r.start("restore", b.Key, func() error { return r.putUnlessEqual(b, &content) })
+	}
+
+	content, w := io.Pipe()
+	err := r.start("restore", b.Key, func() error {
+		defer content.Close()
+		return r.putUnlessEqual(b, content)
+	})
+	if err == nil {
+		w.CloseWithError(writeContent(w, tx, b))
+	}
+	return cmp.Or(err, r.changes.Wait())
+}
+
+func (r *Reverter) putUnlessEqual(b *store.Blob, content io.Reader) error {
 	var saved Metadata
 	metadata := cmp.Or(string(b.Metadata), "{}")
 	if err := json.Unmarshal([]byte(metadata), &saved); err != nil {
@@ -100,18 +147,39 @@ func (r *Reverter) put(tx *store.Tx, b *store.Blob) error {
 	if present != nil && present.ETag == b.ETag && present.HTTP == saved.HTTP && maps.Equal(present.Custom, saved.Custom) {
 		return nil
 	}
-	content, w := io.Pipe() // a transport may still read after it has returned, when the transaction is in other use
-	done := make(chan error, 1)
-	go func() {
-		defer content.Close()
-		done <- r.Change(b.Key, uploadRequest(b.Key, metadata, b.Size, content))
-	}()
-	w.CloseWithError(writeContent(w, tx, b))
-	if err := <-done; err != nil {
-		return err
+	return r.change(b.Key, uploadRequest(b.Key, metadata, b.Size, content))
+}
+
+// Import writes the entries of an archive whose indexes are selected. If a key is repeated, the later entry wins.
+func (r *Reverter) Import(archive io.Reader, selects func(index int) bool) error {
+	var failed error // it may concern an earlier entry than the one that ReadArchive would name
+	index := -1
+	_, err := ReadArchive(archive, func(request *http.Request) error {
+		index++
+		if selects(index) {
+			failed = r.importEntry(request)
+		}
+		return failed
+	})
+	return cmp.Or(failed, err, r.changes.Wait())
+}
+
+// importEntry returns once the archive may advance to its next entry.
+func (r *Reverter) importEntry(request *http.Request) error {
+	key := request.URL.Query().Get("key")
+	upload := func() error { return r.change(key, request) }
+	if request.ContentLength > maxSmallBytes {
+		return cmp.Or(r.start("upload", key, upload), r.changes.Wait())
 	}
-	r.Written++
-	return nil
+
+	if request.ContentLength > 0 {
+		content, err := io.ReadAll(request.Body)
+		if err != nil {
+			return fmt.Errorf("read %.80q from the archive: %w", key, err)
+		}
+		request.Body = io.NopCloser(bytes.NewReader(content))
+	}
+	return r.start("upload", key, upload)
 }
 
 // get returns a nil Object and an empty body for a key without an object.
@@ -139,42 +207,88 @@ func (r *Reverter) Size(key string) (int64, error) {
 	return o.Size, body.Close()
 }
 
-// Change sends a request that replaces or deletes an object. Only the first change of each key is saved.
-func (r *Reverter) Change(key string, request *http.Request) error {
-	if r.Undo != nil && !r.saved[key] {
-		end, err := r.Undo.Seek(0, io.SeekCurrent)
-		if err != nil {
-			return err
-		}
-		if err := r.save(key, end); err != nil {
-			return errors.Join(fmt.Errorf("save the present object: %w", err), r.Undo.Truncate(end))
-		}
-		if r.saved == nil {
-			r.saved = map[string]bool{}
-		}
-		r.saved[key] = true
+// change sends a request that replaces or deletes an object, and counts it.
+func (r *Reverter) change(key string, request *http.Request) error {
+	if err := r.save(key); err != nil {
+		return fmt.Errorf("save the present object: %w", err)
 	}
 	resp, err := r.Send(request)
 	if err != nil {
 		return err
 	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if request.Method == http.MethodDelete {
+		r.Deleted++
+	} else {
+		r.Written++
+	}
 	return resp.Body.Close()
 }
 
-// save appends an entry to Undo. The archive gets no end marker, so it is complete after each entry.
-func (r *Reverter) save(key string, end int64) error {
+// save records an object in Undo before its first change.
+func (r *Reverter) save(key string) error {
+	if r.Undo == nil {
+		return nil
+	}
+
+	// An open download could time out while it waits for its turn at the file. So a small object is read beforehand, and a
+	// large one is requested again.
 	o, body, err := r.get(http.MethodGet, key)
 	if err != nil {
 		return err
 	}
+	var content bytes.Buffer
+	isSmall := o == nil || o.Size <= maxSmallBytes
+	if isSmall {
+		_, err = content.ReadFrom(body)
+	}
+	body.Close()
+	if err != nil {
+		return err
+	}
+
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.saved[key] {
+		return nil
+	}
+	if isSmall {
+		return r.appendUndo(key, o, &content)
+	}
+
+	o, body, err = r.get(http.MethodGet, key)
+	if err != nil {
+		return err
+	}
 	defer body.Close()
+	return r.appendUndo(key, o, body)
+}
+
+// appendUndo records an object, or its absence if o is nil. It requires mu. The archive gets no end marker, so it is complete
+// after each entry.
+func (r *Reverter) appendUndo(key string, o *Object, content io.Reader) error {
 	h := entryHeader(&store.Blob{Key: key})
 	h.PAXRecords[recordDeleted] = "1"
 	if o != nil {
 		metadata, _ := json.Marshal(o.Metadata) // only strings and numbers
 		h = entryHeader(&store.Blob{Key: key, Size: o.Size, Uploaded: o.Uploaded, Metadata: metadata})
 	}
-	return appendEntry(r.Undo, end, h, body)
+
+	end, err := r.Undo.Seek(0, io.SeekEnd) // a failed entry may have left the offset beyond the end
+	if err != nil {
+		return err
+	}
+	if err := appendEntry(r.Undo, end, h, content); err != nil {
+		return errors.Join(err, r.Undo.Truncate(end))
+	}
+
+	if r.saved == nil {
+		r.saved = map[string]bool{}
+	}
+	r.saved[key] = true
+	return nil
 }
 
 // appendEntry writes the header last. If the process is killed before that, the zeros in its place end the archive, whereas an
