@@ -99,6 +99,13 @@ func TestPythonSQLiteUsesTheHostsDatabases(t *testing.T) {
 			t.Errorf("got %q", got)
 		}
 	})
+	t.Run("a new connection takes the write lock once", func(t *testing.T) {
+		before := store.writeLocks.Load()
+		connections := call(t, "request", "first_writes")
+		if locks := store.writeLocks.Load() - before; strconv.FormatInt(locks, 10) != connections {
+			t.Errorf("%s connections took the lock %d times", connections, locks)
+		}
+	})
 	for _, check := range []string{"pragmas", "large", "connections", "refusals"} {
 		t.Run(check, func(t *testing.T) { call(t, "request", check) })
 	}
@@ -217,6 +224,7 @@ type memoryDatabases struct {
 	failing string
 
 	invalidations atomic.Int64
+	writeLocks    atomic.Int64 // each would cost a quorum round
 }
 
 type memoryDatabase struct {
@@ -282,6 +290,7 @@ func (f *memoryFile) Begin(write bool) (uint32, error) {
 		select {
 		case f.db.lock <- struct{}{}:
 			f.writer = true
+			f.store.writeLocks.Add(1)
 		case <-time.After(time.Second):
 			return 0, errLocked
 		}

@@ -69,6 +69,22 @@ def increment():
     return n
 
 
+def first_writes() -> int:
+    query, insert = 'select count(*) from c', 'insert into c values (0)'
+    cases = [
+        ({}, [insert]),
+        ({}, ['pragma foreign_keys = on', 'select 1', insert]),
+        ({'isolation_level': None}, ['begin', query, insert]),
+        ({'autocommit': False}, [insert]),
+        ({'autocommit': False}, [query, insert]),
+    ]
+    for options, statements in cases:
+        with sqlite3.connect('counter.db', **options) as db:
+            for sql in statements:
+                db.execute(sql).fetchall()
+    return len(cases)
+
+
 def pragmas():
     db = sqlite3.connect(FILE, isolation_level=None)
     for sql, want in {'journal_mode=WAL': 'delete', '/**/ main."journal_mode"(off)': 'delete', "LOCKING_MODE = 'exclusive'": 'normal', 'page_size=512': 4096}.items():

@@ -112,11 +112,15 @@ class Cursor(BaseCursor):  # type: ignore[misc]
         if is_script or not connection.in_transaction:
             connection._deferred = bool(BEGIN_DEFERRED.match(sql))
         if is_script or not READING.match(sql):
+            connection._load_schema()
             announce(WRITE, connection._timeout)
         elif connection._deferred:
             announce(SNAPSHOT, connection._timeout)
+        elif connection.in_transaction:
+            connection._load_schema()
+            announce(DEFERRED, connection._timeout)
         else:
-            announce(DEFERRED if connection.in_transaction else READ, connection._timeout)
+            announce(READ, connection._timeout)
         if 'pragma' in sql.lower() if is_script else PRAGMA.match(sql):
             if match := re.search(r'busy_timeout\s*[=(]\s*(\d+)', sql, FLAGS):
                 connection._timeout = seconds(int(match[1]) / 1000)
@@ -157,6 +161,7 @@ def seconds(timeout: float) -> int:
 class Connection(sqlite.Connection):
     __module__ = 'sqlite3'
     _replicated = False
+    _has_schema = False
     _timeout = 5
     _deferred = False  # the transaction began with an explicit BEGIN DEFERRED
     # The requests of a resident instance may share a connection, but a transaction belongs to the one that began it.
@@ -207,6 +212,20 @@ class Connection(sqlite.Connection):
         result = explained(super().__exit__, *exception)
         self._release()
         return result
+
+    def _load_schema(self) -> None:
+        """SQLite loads the schema in a transaction of its own. Under the write lock, that would cost a quorum round."""
+        if self._has_schema:
+            return
+
+        announce(READ, self._timeout)
+        try:
+            # Unlike the query itself, EXPLAIN leaves no read lock in an open transaction.
+            explained(BaseCursor(self).execute, 'EXPLAIN SELECT 1 FROM sqlite_master').close()
+        except _sqlite3.DatabaseError as error:
+            if getattr(error, 'sqlite_errorcode', 0) != _sqlite3.SQLITE_AUTH:  # The program's authorizer may forbid queries.
+                raise
+        self._has_schema = True
 
     def _is_taken(self) -> bool:
         return self._claimed and self._event is not events.current.get() and bool(self.in_transaction)
