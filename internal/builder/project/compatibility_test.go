@@ -85,3 +85,16 @@ func TestConditionIsAcceptedOnlyIfItAlwaysHolds(t *testing.T) {
 		}
 	}
 }
+
+func TestMaxConcurrencyAppliesOnlyWithNewDefaults(t *testing.T) {
+	project := files{"a.js": worker, "wrangler.json": `{"main": "a.js", "queues": {"consumers": [{"queue": "jobs", "max_concurrency": 3}]}}`}
+	for release, want := range map[string]int{"0.6": 0, "0.7": 3} {
+		p, err := Load(project.write(t), Options{Compatibility: release})
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got := p.Manifest.On[0].Concurrency; got != want {
+			t.Errorf("with the defaults of %s, the concurrency is %d, want %d", release, got, want)
+		}
+	}
+}

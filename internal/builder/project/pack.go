@@ -33,6 +33,7 @@ func (p *Project) PackContext(ctx context.Context, progress io.Writer, finish fu
 		return nil, err
 	}
 	archive.Notes = append(archive.Notes, p.compatibilityWarnings()...)
+	p.Manifest.FeatureLevel = max(p.Manifest.FeatureLevel, archive.FeatureLevel)
 	return p.addMigrations(archive)
 }
 

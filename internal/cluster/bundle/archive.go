@@ -19,14 +19,18 @@ const (
 type Limits struct {
 	Wasm    perigee.Bytes // size of the module; default MaxWasm
 	Files   perigee.Bytes // size of all files together; default MaxFiles
-	Entries int           // number of files and directories; default MaxEntries, or MaxProgramEntries for a program
+	Entries int           // number of files and directories; default MaxEntries, and more for a program or for static files
 }
 
 // Default limits. Pack always uses these.
 const (
 	MaxWasm    = 64 * perigee.MiB
 	MaxFiles   = 256 * perigee.MiB
-	MaxEntries = 10_000
+	MaxEntries = 10_000 // nodes without feature.LargeSites apply it to static files too
+
+	MaxStaticFiles = 50_000
+	// maxStaticEntries leaves room for a site that puts each page into a directory of its own.
+	maxStaticEntries = 3 * MaxStaticFiles
 )
 
 func (l Limits) withDefaults() Limits {

@@ -125,5 +125,9 @@ func (a *Archive) WithMigrations(files map[string][]byte) (*Archive, error) {
 		return nil, fmt.Errorf("with its migrations, the bundle has %d MiB, and the limit is %d MiB: load large data with `perigee sql import`", size>>20, maxArchiveBytes>>20)
 	}
 	end := tarBlockSize + len(a.Wasm)
-	return &Archive{Digest: digest.Sum(content), Size: int64(len(content)), Wasm: content[tarBlockSize:end:end], Notes: a.Notes, Added: a.Added, content: content, layerFiles: a.layerFiles}, nil
+
+	extended := *a
+	extended.Digest, extended.Size = digest.Sum(content), int64(len(content))
+	extended.Wasm, extended.content = content[tarBlockSize:end:end], content
+	return &extended, nil
 }

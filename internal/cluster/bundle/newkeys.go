@@ -112,6 +112,7 @@ var manifestKeyLevels = []struct {
 		isLocal := func(d perigee.Database) bool { return d.Reads == "local" }
 		return m.Source != "" && !strings.HasSuffix(m.Source, ".py") && slices.ContainsFunc(slices.Collect(maps.Values(m.SQL)), isLocal)
 	}},
+	{uint32(feature.LargeSites), largeSiteManifestKey, func(m *perigee.Manifest) bool { return m.FeatureLevel >= uint32(feature.LargeSites) }},
 	{10, "on[].concurrency", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Concurrency != 0 })
 	}},
@@ -128,7 +129,10 @@ const (
 	embeddedPythonEngineDigest  = "b3:7976241ed7b495a06eb71d2ddffe2d3507dcf25d1d3c9d1ef6c0a116f509b406"
 )
 
-const hostCallsManifestKey = "feature_level"
+const (
+	hostCallsManifestKey = "feature_level"
+	largeSiteManifestKey = "files with more than 10,000 entries"
+)
 
 // UnsupportedManifestKey returns a key in m that a node at the given level does not support, or "" if there is none.
 func UnsupportedManifestKey(m *perigee.Manifest, level uint32) string {
@@ -171,6 +175,9 @@ func UnsupportedStorageKey(m *perigee.Manifest, level uint32) string {
 func ErrUnknownKey(key string, nodes ...string) error {
 	if key == engineManifestKey {
 		return fmt.Errorf("this release's JavaScript or Python engine cannot run on the earlier release on %s: upgrade there first, or deploy with the earlier release's perigee command", strings.Join(nodes, ", "))
+	}
+	if key == largeSiteManifestKey {
+		return fmt.Errorf("the earlier release on %s accepts at most %d static files and directories: upgrade there first", strings.Join(nodes, ", "), MaxEntries)
 	}
 	if key == hostCallsManifestKey {
 		return fmt.Errorf("the program uses a host service, such as a rate limit binding, Argon2 or D1 for concurrent requests in one instance, that the earlier release on %s lacks: upgrade there first", strings.Join(nodes, ", "))

@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backupscan"
 	"github.com/perigee-edge/perigee/internal/cluster/digest"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
 // Archive is a packed bundle, in memory.
@@ -24,6 +25,8 @@ type Archive struct {
 	Size   int64    // size of the archive in bytes
 	Wasm   []byte   // the Wasm module; it aliases the archive and must not be modified
 	Notes  []string // user-facing notes about excluded files
+
+	FeatureLevel uint32 // the level that nodes need to read the archive, for Manifest.FeatureLevel; 0 = any
 
 	Added map[string]perigee.Bytes // the sizes of the files of container.add, by their paths in the image
 
@@ -76,11 +79,12 @@ func (p *packer) buildArchive(dir string, m *perigee.Manifest) (*Archive, error)
 		notes = append(notes, l.String())
 	}
 	return &Archive{
-		Notes:   notes,
-		Digest:  digest.Sum(content),
-		Size:    int64(len(content)),
-		Wasm:    content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
-		content: content,
+		Notes:        notes,
+		Digest:       digest.Sum(content),
+		Size:         int64(len(content)),
+		Wasm:         content[tarBlockSize : tarBlockSize+p.wasmSize : tarBlockSize+p.wasmSize],
+		FeatureLevel: p.featureLevel,
+		content:      content,
 	}, nil
 }
 
@@ -91,6 +95,7 @@ type packer struct {
 	extraIgnoreRules string
 	out              bytes.Buffer
 	wasmSize         int64 // size of the module
+	featureLevel     uint32
 	exclusions       []exclusion
 }
 
@@ -225,7 +230,11 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		return nil, err
 	}
 	slices.SortFunc(list, func(a, b sourceFile) int { return strings.Compare(a.name, b.name) })
-	t := newFileTree(Limits{})
+	if len(list) > MaxStaticFiles {
+		return nil, fmt.Errorf("%s has %d files, and the limit is %d: list unused ones in .assetsignore, or serve them from a blob store", dir, len(list), MaxStaticFiles)
+	}
+
+	t := newStaticTree(Limits{})
 	for i, s := range list {
 		if i > 0 && s.name == list[i-1].name {
 			return nil, fmt.Errorf("%s and %s are the same name after Unicode normalization: remove one", quote(list[i-1].path), quote(s.path))
@@ -233,6 +242,9 @@ func (p *packer) listStaticFiles(dir string, assets bool) ([]sourceFile, error) 
 		if err := t.add(s.name[len(filesPrefix):], 0, s.size); err != nil {
 			return nil, fmt.Errorf("%s: %w", quote(s.path), err)
 		}
+	}
+	if t.entryCount > MaxEntries {
+		p.featureLevel = uint32(feature.LargeSites)
 	}
 	return list, nil
 }

@@ -52,7 +52,7 @@ type archiveScanner struct {
 }
 
 func newScanner(r io.Reader, l Limits) *archiveScanner {
-	return &archiveScanner{r: r, sourceTree: newProgramTree(l), staticTree: newFileTree(l), migrations: newFileTree(l)}
+	return &archiveScanner{r: r, sourceTree: newProgramTree(l), staticTree: newStaticTree(l), migrations: newFileTree(l)}
 }
 
 // toBundle returns the scanned archive as a Bundle.

@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"cmp"
 	"fmt"
 	"io/fs"
 	"slices"
@@ -39,6 +40,11 @@ func newFileTree(l Limits) *fileTree {
 		nodes:             map[string]*treeNode{".": {name: ".", dir: true}},
 		pathsByFoldedCase: map[string]string{},
 	}
+}
+
+func newStaticTree(l Limits) *fileTree {
+	l.Entries = cmp.Or(l.Entries, maxStaticEntries)
+	return newFileTree(l)
 }
 
 // add inserts a file. Paths must be added in bytewise order.

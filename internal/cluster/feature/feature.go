@@ -20,6 +20,8 @@ type Feature uint32
 const (
 	// LargePrograms raises the limit on the number of files in a source program.
 	LargePrograms Feature = 4
+	// LargeSites raises the limit on the number of static files.
+	LargeSites Feature = 10
 	// AccountScopes restricts a deploy key to certain billing accounts.
 	AccountScopes Feature = 4
 
