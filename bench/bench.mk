@@ -66,11 +66,8 @@ state_test     = PERIGEE_FIGURES=1 PERIGEE_LONG=1 PERIGEE_LAB=$(CURDIR)/bin/peri
 bench-state: bin/perigee ## durability, failover and speed of state (Linux, root, etcd); ONLY=part,part selects parts
 	@$(MAKE) -s -k -j1 $(addprefix state-part-,$(STATE_PARTS))
 
-$(addprefix state-part-,$(STATE_PROGRAM) cost): state-part-%:
+$(addprefix state-part-,$(STATE_PROGRAM) cost far groups idle-cost): state-part-%:
 	$(call benchmark,state) $*
-state-part-idle-cost:
-	go build -C bench -trimpath -o ../bin/benchmarks/state ./state
-	unshare -n sh -c 'ip link set lo up && bin/benchmarks/state idle-cost'
 state-part-linearizable:
 	$(call state_test,TestMeasuresHowOftenRandomFaultsBreakLinearizability,./internal/storage/replica)
 state-part-requests:

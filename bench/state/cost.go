@@ -4,79 +4,90 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
-	"maps"
-	"os"
-	"path/filepath"
-	"slices"
-	"strconv"
-	"strings"
-	"sync/atomic"
+	"math/rand/v2"
+	"time"
 
-	"github.com/perigee-edge/perigee/internal/test/stats"
-	"github.com/perigee-edge/perigee/internal/test/survive"
+	"golang.org/x/sync/errgroup"
+
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
-// measureCost compares puts with those of the program in BASELINE. Each runs three nodes, and they take turns.
+const (
+	costTurns      = 7
+	photosFunction = "photos"
+	photosManifest = "[blob.files]\n"
+)
+
+// write makes one write through a client of the primary.
+type write func(c client, ctx context.Context, key string) error
+
+func putToShop(c client, ctx context.Context, key string) error { return c.put(ctx, function, key) }
+
+// measureCost compares the CPU time and the disk traffic of writes with the baseline's.
 func (b *bench) measureCost(ctx context.Context, dir string) error {
-	baseline := *b
-	if baseline.program = os.Getenv("BASELINE"); !filepath.IsAbs(baseline.program) {
-		return errors.New("set BASELINE to the absolute path of another perigee binary")
-	}
-	if err := os.Setenv("XDG_CACHE_HOME", filepath.Join(dir, "cache")); err != nil { // releases evict each other's compiled code
-		return err
-	}
-	return b.withReplicatedState(ctx, filepath.Join(dir, "new"), manifest, func(ours *survive.Cluster, ourClient client) error {
-		return baseline.withReplicatedState(ctx, filepath.Join(dir, "baseline"), manifest, func(theirs *survive.Cluster, theirClient client) error {
-			for _, n := range []int{1, writers} {
-				figures := map[string][]float64{}
-				for range b.scaled(throughputTurns) {
-					our, errOur := putCost(ctx, ours, ourClient, n)
-					their, errTheir := putCost(ctx, theirs, theirClient, n)
-					if err := errors.Join(errOur, errTheir); err != nil {
-						return err
-					}
-					for name := range our {
-						for suffix, x := range map[string]float64{"": our[name], "_baseline": their[name], "_vs_baseline": our[name] / their[name]} {
-							figures[name+suffix] = append(figures[name+suffix], x)
-						}
-					}
-				}
-				for _, name := range slices.Sorted(maps.Keys(figures)) {
-					printFigure(fmt.Sprintf("state_cost_%d_%s", n, name), stats.Median(figures[name]))
-				}
-			}
-			return nil
-		})
+	return b.withShops(ctx, dir, func(both comparison) error {
+		turns := b.scaled(costTurns)
+		return both.measure(
+			row{"put_one", turns, writeCost(ctx, putToShop, 1, 300)},
+			row{"put_many", turns, writeCost(ctx, putToShop, writers, 2000)},
+			row{"sql_one", turns, writeCost(ctx, client.insert, 1, 300)},
+			row{"sql_many", turns, writeCost(ctx, client.insert, writers, 2000)},
+			row{"queue", turns, messageCost(ctx)},
+		)
 	})
 }
 
-// putCost runs one turn. The costs are per put, for all three nodes together.
-func putCost(ctx context.Context, c *survive.Cluster, client client, writers int) (map[string]float64, error) {
-	var puts atomic.Int64
-	cpuBefore, writesBefore, errBefore := clusterUsage(c)
-	rate, err := putRate(writers, func(key string) error { puts.Add(1); return client.put(ctx, function, key) })
-	cpu, writes, errAfter := clusterUsage(c)
-	n := float64(puts.Load())
-	return map[string]float64{"puts_per_s": rate, "cpu_us": (cpu - cpuBefore) / n, "write_calls": (writes - writesBefore) / n}, errors.Join(errBefore, err, errAfter)
+// withShops compares clusters with two functions: one has a bucket, a table and a queue, and the other a blob store.
+func (b *bench) withShops(ctx context.Context, dir string, use func(comparison) error) error {
+	functions := map[string]string{
+		function:       fmt.Sprintf("%s[[on]]\nqueue = %q", sqlManifest, queueName),
+		photosFunction: photosManifest,
+	}
+	return b.withComparison(ctx, dir, functions, func(both comparison) error {
+		for _, c := range both {
+			if err := c.primary.run(ctx, sqlapi.Statement{SQL: sqlSchema}); err != nil {
+				return err
+			}
+		}
+		return use(both)
+	})
 }
 
-// clusterUsage returns the CPU time of three nodes in microseconds, and the number of their write system calls.
-func clusterUsage(c *survive.Cluster) (cpu, writes float64, err error) {
-	const tickMicroseconds = 10_000
-	for i := range 3 {
-		stat, errStat := os.ReadFile(fmt.Sprintf("/proc/%d/stat", c.PID(i)))
-		io, errIO := os.ReadFile(fmt.Sprintf("/proc/%d/io", c.PID(i)))
-		if err := errors.Join(errStat, errIO); err != nil {
-			return 0, 0, err
-		}
-		fields := strings.Fields(string(stat[strings.LastIndexByte(string(stat), ')'):]))
-		_, calls, _ := strings.Cut(string(io), "syscw:")
-		user, errUser := strconv.ParseFloat(fields[12], 64)
-		system, errSystem := strconv.ParseFloat(fields[13], 64)
-		count, errCount := strconv.ParseFloat(strings.Fields(calls)[0], 64)
-		cpu, writes, err = cpu+(user+system)*tickMicroseconds, writes+count, errors.Join(err, errUser, errSystem, errCount)
+func writeCost(ctx context.Context, w write, writers, count int) func(*labCluster) (figures, error) {
+	return func(c *labCluster) (figures, error) {
+		used, err := c.consumption(func() error {
+			_, err := c.timeWrites(ctx, w, writers, count)
+			return err
+		})
+		return figures{"cpu_us": used.cpuSeconds * 1e6 / float64(count), "disk_kb": used.diskBytes / 1e3 / float64(count)}, err
 	}
-	return cpu, writes, err
+}
+
+func messageCost(ctx context.Context) func(*labCluster) (figures, error) {
+	return func(c *labCluster) (figures, error) {
+		var delivered float64
+		used, err := c.consumption(func() (err error) {
+			delivered, err = c.deliver(ctx, 0)
+			return err
+		})
+		return figures{"cpu_us": used.cpuSeconds * 1e6 / delivered}, err
+	}
+}
+
+// timeWrites returns the durations of concurrent writes to random keys.
+func (c *labCluster) timeWrites(ctx context.Context, w write, writers, count int) ([]time.Duration, error) {
+	all, ctx := errgroup.WithContext(ctx)
+	all.SetLimit(writers)
+
+	took := make([]time.Duration, count)
+	for i := range took {
+		all.Go(func() error {
+			began := time.Now()
+			err := w(c.primary, ctx, fmt.Sprint("key-", rand.IntN(throughputKeys)))
+			took[i] = time.Since(began)
+			return err
+		})
+	}
+	return took, all.Wait()
 }

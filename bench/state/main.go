@@ -5,7 +5,7 @@
 // Its argument names the part to run. SEED repeats a run. SCALE multiplies the number of faults, keys, functions and
 // messages, so SCALE=0.1 gives a quick run. HOST_IP is the loopback address for all servers. With PAUSE=1, a part with
 // a long preparation waits for Enter before it measures, so that the machine needs to be idle only from then on.
-// BINARY replaces bin/perigee.
+// BINARY replaces bin/perigee, and BASELINE names the binary with which some parts compare it.
 package main
 
 import (
@@ -48,7 +48,7 @@ func run(ctx context.Context) (err error) {
 	parts := map[string]func(ctx context.Context, dir string) error{
 		"kills": b.measureKills, "power": b.measurePowerCuts, "upgrades": b.measureUpgrades, "latency": b.measureLatency,
 		"throughput": b.measureThroughput, "keys": b.measureManyKeys, "idle": b.measureIdle, "drain": b.measureDrain,
-		"flips": b.measureFlips, "cost": b.measureCost, "idle-cost": b.measureIdleCost,
+		"flips": b.measureFlips, "cost": b.measureCost, "idle-cost": b.measureIdleCost, "far": b.measureFar, "groups": b.measureGroups,
 		"sql-kills": b.measureSQLKills, "sql-power": b.measureSQLPowerCuts, "sql-upgrades": b.measureSQLUpgrades, "sql-latency": b.measureCommitLatency,
 		"sql-throughput": b.measureInserts, "sql-query": b.measureQueries, "sql-runaway": b.measureRunaways, "sql-blobs": b.measureBlobs,
 		"sql-backup-loss": withS3(b.backupLoss("backup")), "sql-backup-rate": withS3(b.measureBackupRate), "sql-backup-idle": withS3(b.measureBackupIdle),
