@@ -129,7 +129,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hashicorp/golang-lru/v2":   {"edgeproxy", "internal/container/network", "internal/host", "internal/storage/blob"},
 	"github.com/clipperhouse/uax29/v2":     {"internal/host/intl"},
 	"github.com/caddyserver/certmagic":     {"edgeproxy"},
-	"github.com/klauspost/compress":        {"edgeproxy", "internal/container/sandbox", "internal/lang/engine", "internal/host", "internal/ops/offsite", "internal/builder/image", "internal/cluster/backupscan"},
+	"github.com/klauspost/compress":        {"edgeproxy", "internal/container/sandbox", "internal/lang/engine", "internal/host", "internal/ops/offsite", "internal/builder/image", "internal/cluster/backupscan", "internal/cluster/peerlink"},
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},

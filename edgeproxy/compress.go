@@ -78,7 +78,7 @@ func (e *encoderPool) release(c contentCoding, enc compressor) {
 }
 
 // negotiateCompression chooses a content coding for the response and updates the headers. Only the entry gateway
-// compresses; nodes do not compress traffic between each other.
+// does so; see compressHop for the way between nodes.
 func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 	if a.encoders == nil || status == http.StatusNoContent || status == http.StatusPartialContent {
 		return
@@ -90,7 +90,7 @@ func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 	if a.contentLength >= 0 && a.contentLength < minCompressBytes {
 		return
 	}
-	if kind := h["Content-Type"]; len(kind) != 1 || !compressible(kind[0]) || !mayTransform(h) {
+	if !shouldCompress(h) {
 		return
 	}
 	addVaryAcceptEncoding(h)
@@ -115,6 +115,20 @@ func (a *responseWriter) negotiateCompression(status int, h http.Header) {
 	delete(h, "Content-Length")
 	delete(h, "Accept-Ranges") // the function cannot serve ranges of the compressed bytes
 	weakenETag(h)
+}
+
+// shouldCompress reports whether a response with these headers benefits from compression and permits it.
+func shouldCompress(h http.Header) bool {
+	kind := h["Content-Type"]
+	return len(kind) == 1 && compressible(kind[0]) && mayTransform(h)
+}
+
+// compressHop has the mesh compress a response on its way to the gateway, which receives the original bytes. It leaves out
+// the same responses as the gateway does, because a function may forbid compression so that lengths reveal no secrets.
+func compressHop(w hopResponder, h http.Header) {
+	if link, ok := w.(interface{ Compress() }); ok && shouldCompress(h) {
+		link.Compress()
+	}
 }
 
 func (a *responseWriter) startCompressor(w io.Writer) compressor {

@@ -144,6 +144,7 @@ const (
 func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee.Function) string {
 	ctx := r.Context()
 	w := &hopResponseWriter{w: hw, startedAt: time.Now(), currentLoad: func() perigee.Load { return p.cfg.Local.Load(m.revision) }, isLastCandidateNode: m.isLastCandidateNode, tunnels: &p.tunnels}
+	w.mayCompress = !p.cfg.DisableCompression
 	switch {
 	case m.upgradeProtocol != "":
 		ctx, w.stopHandshakeTimer, w.tunnel.cancel = withHandshakeTimeout(ctx, cmp.Or(m.timeout-timeoutLead(m.timeout), defaultUpgradeTimeout))
@@ -265,6 +266,7 @@ type hopResponseWriter struct {
 	earlyHintsSent   int   // number of Early Hints responses sent
 	wroteHeader      bool
 	hasContentLength bool
+	mayCompress      bool // compression is enabled on this node
 	fuelNeedsTrailer bool // the fuel in the header is not final
 
 	timeline  *timeline.Timeline
@@ -362,6 +364,9 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		delete(h, "Content-Length")
 	}
 	_, a.hasContentLength = h["Content-Length"]
+	if a.mayCompress && !a.upgraded {
+		compressHop(a.w, h)
+	}
 	a.w.WriteHeader(status)
 	if a.upgraded {
 		_ = a.flush() // if the flush fails, the next Write reports the error

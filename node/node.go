@@ -336,7 +336,7 @@ func (n *Node) initMesh(members http.Handler, server *join.Server) error {
 	}
 	n.meshLink, err = peerlink.New(peerlink.Config{
 		Socket: n.cfg.Socket, TCP: n.meshTCP, Identity: n.membership.Identity, Allow: n.checkPeerNotRemoved, AllowKey: n.checkPeerKey, Addr: n.peerAddr,
-		NodeAt: n.peerAt, Level: n.peerLevel, Members: n.relayMembers,
+		NodeAt: n.peerAt, Level: n.peerLevel, Members: n.relayMembers, DisableCompression: n.cfg.NoCompression,
 		Hops:    n.requireMember("", http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.proxy.HopHandler().ServeHTTP(w, r) })),
 		Control: n.rejectAfterHandover(n.requireMember("/gossip/", members)), Join: server.Handler(n.pendingWrites), ConnIDPrefix: n.connIDPrefix,
 		Admin:       n.rejectAfterHandover(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { n.meshAdmin.ServeHTTP(w, r) })),

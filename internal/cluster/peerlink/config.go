@@ -64,6 +64,9 @@ type Config struct {
 	Logger  *slog.Logger // nil = slog.Default()
 	Metrics *Metrics     // if nil, metrics are not exported
 
+	// DisableCompression keeps workers from compressing their responses to this node; see Responder.Compress.
+	DisableCompression bool
+
 	// MinAcceptTimeout is how long a worker has to accept a request before it fails over to the next node. The effective
 	// timeout is at least three round trips. The default is 300 ms. With all CPUs busy, a node's p99 accept latency is
 	// 120 ms with one guest per CPU and 250 ms with three (its queue decides after overload.Patience, 150 ms). A lower

@@ -98,6 +98,7 @@
 //	0x09 moved     number(varint) stream(varint)    the last frame here; the rest follows on that stream of that lane
 //	0x0a finished  (empty)                  replaces FIN on a lane; the receiver then stops the original stream
 //	0x0b prime     (empty)                  then data frames with padding, both ways; see prime.go
+//	0x0c compressed                         replaces a data frame of up to 16 KiB with one Zstandard frame
 //	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
 //	0x81 confirm   (empty)                  permits the worker to start
 //	0x82 backlog   (empty)                  the sender could use a new lane
@@ -107,6 +108,7 @@
 //	         2 = the request has no body
 //	         4 = the requester withholds the body until status 100; the worker signals support with holds = 1
 //	         8 = the worker starts only after another frame arrives; it signals support with confirms = 1
+//	         16 = the response may contain compressed frames
 //	timeout  microseconds that the requester will still wait; 0 = no limit
 //	size     length of the body plus one; 0 = not known
 //	string   length(varint) bytes           method, authority, target, names and values

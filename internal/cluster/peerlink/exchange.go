@@ -89,6 +89,7 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 		_ = st.Close() // fails only if the peer reset the stream, which the reader will see
 	}
 	x.frames = newFrameReader(st)
+	x.frames.acceptsCompressed = head.flags&flagAcceptCompressed != 0
 	return x, nil
 }
 

@@ -26,6 +26,8 @@ const (
 	frameFinished  frameType = 0x0a // replaces FIN on a lane
 	framePrime     frameType = 0x0b // padding follows in both directions
 
+	frameCompressed frameType = 0x0c // a data frame in Zstandard format; requires flagAcceptCompressed
+
 	firstSkippableFrameType frameType = 0x80
 
 	frameInterimResponse frameType = 0x80 // a 1xx response, which older releases skip
@@ -35,7 +37,8 @@ const (
 )
 
 const (
-	frameVersion = 1
+	frameVersion     = 1
+	frameHeaderBytes = 6 // as beginFrame writes it
 
 	maxHeaderBytes       = 64 << 10 // size limit for the payload of a request, response or end frame
 	maxControlFrameBytes = 1 << 10  // size limit for the payload of an accepted, refused or raw frame
@@ -84,6 +87,9 @@ type frameReader struct {
 	br            *bufio.Reader // from readerPool; nil after release
 	stream        *stream       // the source, if it can move to a lane
 	dataRemaining uint64        // unread bytes of the current data frame
+
+	acceptsCompressed bool    // the request had flagAcceptCompressed
+	decompressed      *[]byte // from bufferPool; nil unless the current data frame was compressed
 }
 
 var readerPool = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 4<<10) }}
@@ -100,7 +106,7 @@ func (r *frameReader) release() {
 	if r.br != nil {
 		r.br.Reset(nil)
 		readerPool.Put(r.br)
-		r.br, r.dataRemaining = nil, 0
+		r.br, r.dataRemaining, r.decompressed = nil, 0, nil
 	}
 }
 
@@ -123,6 +129,12 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			}
 			r.dataRemaining = size
 			return t, size, nil
+		case frameCompressed:
+			if !r.acceptsCompressed {
+				return 0, 0, newFormatError("compressed frame on a stream that did not ask for compression")
+			}
+			err := r.decompress(size)
+			return frameData, r.dataRemaining, err
 		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
 		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished, framePrime:
@@ -211,6 +223,9 @@ func (r *frameReader) readPayload(n uint64) (string, error) {
 
 // readData reads bytes of the current data frame.
 func (r *frameReader) readData(p []byte) (int, error) {
+	if r.decompressed != nil {
+		return r.readDecompressed(p), nil
+	}
 	if uint64(len(p)) > r.dataRemaining {
 		p = p[:r.dataRemaining]
 	}
@@ -237,6 +252,7 @@ type frameWriter struct {
 	err            error   // first write error; nothing is sent after it
 	buf            *[]byte // from bufferPool; nil when nothing is buffered
 	dataFrameStart int     // start of the payload of an unfinished data frame, which is the last frame in buf; 0 = none
+	compress       bool    // data frames are compressed
 }
 
 const bufferSize = maxDataFrameBytes + 1<<10 // room for a usual head before the first data frame
@@ -301,9 +317,12 @@ func (w *frameWriter) endDataFrame() {
 	}
 	b := *w.buf
 	if len(b) == w.dataFrameStart {
-		*w.buf = b[:w.dataFrameStart-6]
+		*w.buf = b[:w.dataFrameStart-frameHeaderBytes]
 	} else {
-		endFrame(b, w.dataFrameStart)
+		if w.compress {
+			*w.buf = compressDataFrame(b, w.dataFrameStart)
+		}
+		endFrame(*w.buf, w.dataFrameStart)
 	}
 	w.dataFrameStart = 0
 }

@@ -16,6 +16,8 @@ const (
 	flagNoBody         = 1 << 1
 	flagExpectContinue = 1 << 2 // the requester withholds the body until the worker asks for it
 	flagRequireConfirm = 1 << 3 // the worker starts only after the requester confirms the accepted frame
+
+	flagAcceptCompressed = 1 << 4 // the response may contain compressed frames
 )
 
 // requestHeader is the payload of a request frame.

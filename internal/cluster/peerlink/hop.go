@@ -107,6 +107,9 @@ func (l *Link) startForward(id perigee.NodeID, r *http.Request) (*clientStream, 
 	if hasBody(r) {
 		flags |= flagRequireConfirm
 	}
+	if !l.cfg.DisableCompression {
+		flags |= flagAcceptCompressed
+	}
 	head, err := newRequestHeader(r, flags)
 	if err != nil {
 		return nil, err

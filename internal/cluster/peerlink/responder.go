@@ -37,6 +37,10 @@ type Responder interface {
 
 	// SetLoad sets the load that is reported with the end of the response.
 	SetLoad(perigee.Load)
+
+	// Compress compresses the rest of the body on the network, if the requester allows that. The requester still reads the
+	// original header and body.
+	Compress()
 }
 
 // maxEarlyHints limits informational responses, because older clients skip at most 16 consecutive unknown frames.
@@ -53,6 +57,7 @@ type responder struct {
 	stream            *stream
 	requiresAccept    bool         // the requester expects an accepted or refused frame first
 	hasRequestBody    bool         // the requester sends a body after acceptance
+	mayCompress       bool         // the requester reads compressed frames
 	isHEAD            bool         // the method is HEAD
 	expectsContinue   bool         // the requester withholds the body until 100 Continue
 	processHandedOver *atomic.Bool // a replacement process handles new requests
@@ -84,6 +89,7 @@ func newResponder(st *stream, flags uint64, headOnly bool) *responder {
 	return &responder{
 		stream: st, w: frameWriter{w: st}, header: make(http.Header),
 		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, acceptOrRefusalSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
+		mayCompress: flags&flagAcceptCompressed != 0,
 	}
 }
 
@@ -206,6 +212,13 @@ func (w *responder) SetLoad(l perigee.Load) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	w.loadToReport = l
+}
+
+// Compress implements Responder.
+func (w *responder) Compress() {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.w.compress = w.mayCompress
 }
 
 // Header implements http.ResponseWriter.
