@@ -13,29 +13,34 @@ import (
 // minCompressedFrameBytes is the size below which a frame has too little repetition to be worth compressing.
 const minCompressedFrameBytes = 256
 
-// The constructors fail only for invalid options. QUIC authenticates the data, so it needs no checksum.
-var (
-	encoderPool = sync.Pool{New: func() any {
+// frameCodec holds a Link's idle encoders and decoders.
+type frameCodec struct{ encoders, decoders sync.Pool }
+
+func newFrameCodec() *frameCodec {
+	// The constructors fail only for invalid options. QUIC authenticates the data, so it needs no checksum.
+	c := &frameCodec{}
+	c.encoders.New = func() any {
 		e, _ := zstd.NewWriter(nil, zstd.WithEncoderLevel(zstd.SpeedFastest), zstd.WithEncoderConcurrency(1),
 			zstd.WithWindowSize(2*maxDataFrameBytes), zstd.WithLowerEncoderMem(true), zstd.WithEncoderCRC(false))
 		return e
-	}}
-	decoderPool = sync.Pool{New: func() any {
+	}
+	c.decoders.New = func() any {
 		d, _ := zstd.NewReader(nil, zstd.WithDecoderConcurrency(1), zstd.WithDecoderMaxMemory(2*maxDataFrameBytes))
 		return d
-	}}
-)
+	}
+	return c
+}
 
-// compressDataFrame replaces the unfinished data frame at the end of b with a compressed frame, if that is shorter.
+// compress replaces the unfinished data frame at the end of b with a compressed frame, if that is shorter.
 // payload is the offset that beginFrame returned.
-func compressDataFrame(b []byte, payload int) []byte {
+func (c *frameCodec) compress(b []byte, payload int) []byte {
 	plain := b[payload:]
 	if len(plain) < minCompressedFrameBytes {
 		return b
 	}
 
-	encoder, scratch := encoderPool.Get().(*zstd.Encoder), bufferPool.Get().(*[]byte)
-	defer encoderPool.Put(encoder)
+	encoder, scratch := c.encoders.Get().(*zstd.Encoder), bufferPool.Get().(*[]byte)
+	defer c.encoders.Put(encoder)
 	defer bufferPool.Put(scratch)
 
 	compressed := encoder.EncodeAll(plain, *scratch)
@@ -59,8 +64,8 @@ func (r *frameReader) decompress(size uint64) error {
 		return unexpectedEOF(err)
 	}
 
-	decoder := decoderPool.Get().(*zstd.Decoder)
-	defer decoderPool.Put(decoder)
+	decoder := r.codec.decoders.Get().(*zstd.Decoder)
+	defer r.codec.decoders.Put(decoder)
 	buffer := bufferPool.Get().(*[]byte)
 	plain, err := decoder.DecodeAll(compressed, *buffer)
 	if err != nil {

@@ -100,7 +100,9 @@ func FuzzCompressedFrameIsBoundedOrRejected(f *testing.F) {
 
 		for _, asked := range []bool{true, false} {
 			frames := newFrameReader(bytes.NewReader(b))
-			frames.acceptsCompressed = asked
+			if asked {
+				frames.codec = newFrameCodec()
+			}
 			_, size, err := frames.nextFrame()
 			valid := err == nil && asked && size > 0 && size <= maxDataFrameBytes
 			if !valid && !errors.As(err, new(*formatError)) {

@@ -67,6 +67,14 @@ type conn struct {
 	inDoubt              atomic.Bool  // the peer has missed an accept timeout, and has met none on this connection since
 	peerHasStreams       atomic.Bool  // the last pong had flagOpenStreams
 	supportsConfirmFrame atomic.Bool  // the peer supports flagRequireConfirm
+
+	gauge          windowGauge
+	responseWindow atomic.Uint64            // the congestion window in the last window frame
+	peerIsCrowded  atomic.Bool              // that frame had windowCrowded
+	pool           atomic.Pointer[connPool] // the pool that is keyed by the peer's ID; nil for inbound connections
+	spare          atomic.Bool              // gets new streams only during congestion
+
+	counters connCounters
 }
 
 func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
@@ -76,6 +84,7 @@ func newConn(q *quic.Conn, p protocol, outbound bool) *conn {
 	}
 	_, c.relayed = q.RemoteAddr().(relayAddr)
 	c.watchable = p.isShared() && !c.relayed && q.ConnectionState().SupportsDatagrams.Remote
+	c.responseWindow.Store(initialWindow)
 	c.lastUse.Store(c.openedAt.UnixNano())
 	return c
 }
@@ -113,9 +122,18 @@ func (c *conn) idleDuration(now time.Time) time.Duration {
 	return now.Sub(time.Unix(0, c.lastUse.Load()))
 }
 
-// retire stops new streams from using the connection and its tunnel. Existing streams continue. It returns false if the
-// connection was already retired.
+// retire stops new streams from using the connection, its tunnel and its spares. Existing streams continue. It returns false
+// if the connection was already retired.
 func (c *conn) retire() bool {
+	if !c.retireAlone() {
+		return false
+	}
+	c.retireSiblings()
+	return true
+}
+
+// retireAlone is like retire, but leaves the rest of the pool in use.
+func (c *conn) retireAlone() bool {
 	if t := tunnelOf(c.quicConn); t != nil {
 		t.retired.Store(true)
 	}

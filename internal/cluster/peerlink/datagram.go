@@ -28,7 +28,7 @@ const (
 )
 
 // relayedPacketSize is QUIC's minimum, and the size limit of membership packets. With its envelope, such a packet fits
-// into a datagram before path MTU discovery has run.
+// into a datagram; see packetSize.
 const relayedPacketSize = 1200
 
 // processID distinguishes the two processes of a node during an upgrade. It is their Config.ConnIDPrefix.

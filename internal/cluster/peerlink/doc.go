@@ -19,8 +19,8 @@
 //
 // Six protocols share the socket and are told apart by ALPN. Each connection carries one of them.
 //
-//	perigee-peer/1     mutual TLS between nodes; request hops; 1 to Config.DataConns per peer
-//	perigee-control/1  mutual TLS between nodes; control calls, raw streams; one per peer
+//	perigee-peer/1     mutual TLS between nodes; request hops; 1 to Config.DataConns per peer, plus spares
+//	perigee-control/1  mutual TLS between nodes; control calls, raw streams; one per peer, plus spares
 //	perigee-join/1     no client certificate; one call that proves a token
 //	perigee-admin/1    an admin client's self-signed certificate; administration
 //	perigee-lane/1     mutual TLS between nodes; large bodies of a peer or control connection
@@ -43,6 +43,17 @@
 //
 // The dialer of a lane opens one bidirectional stream and sends a lane frame. It ends that stream to ask for the lane to
 // be closed once it is idle. Older releases skip backlog frames and so never open a lane.
+//
+// # Congestion
+//
+// A sender compares the bytes of each round trip with its congestion window. While that window holds data back, traffic
+// spreads over spare connections, which close when they are idle:
+//
+//   - The dialer adds peer or control connections for new exchanges. Window frames tell it about the way back.
+//   - Open streams move between several common lanes. A congested frame asks the receiver for another.
+//   - The sender on a leg dials lanes for its envelopes, and sends a spare frame on each. The neighbor agrees with FIN.
+//
+// Older releases skip the first two frames and refuse the third.
 //
 // # TCP fallback
 //
@@ -99,10 +110,13 @@
 //	0x0a finished  (empty)                  replaces FIN on a lane; the receiver then stops the original stream
 //	0x0b prime     (empty)                  then data frames with padding, both ways; see prime.go
 //	0x0c compressed                         replaces a data frame of up to 16 KiB with one Zstandard frame
+//	0x0d spare     connection(string)       the lane carries envelopes for that leg
 //	0x80 interim   status(varint) fields    100: Continue; 103: Early Hints
 //	0x81 confirm   (empty)                  permits the worker to start
 //	0x82 backlog   (empty)                  the sender could use a new lane
 //	0x83 quiet     (empty)                  the sender would give up its lane for the common one
+//	0x84 window    bytes(varint) state(varint)      the responder's congestion window; 1 = congested, 2 = open no spares
+//	0x85 congested (empty)                  the sender could use another common lane
 //
 //	flags    1 = the worker must send accepted or refused first
 //	         2 = the request has no body
@@ -116,7 +130,7 @@
 //	load     0, or 1 in-flight(varint) slots(varint) service(varint): median in microseconds, 0 = not known
 //
 // A lane frame names the shared connection by 16 bytes of its TLS keying material, and the stream that needs the lane by
-// its ID plus one, or by 0 for the common lane. Backlog, quiet and moved frames may appear between any two other frames.
+// its ID plus one, or by 0 for the common lane. Moved frames and those from 0x82 up may appear between any two other frames.
 //
 // A request frame with its fields, like a response, end or interim frame, has at most 64 KiB and 256 fields;
 // other frames but data have at most 1 KiB. The request direction is

@@ -64,6 +64,7 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 	if err != nil {
 		return nil, err
 	}
+	c.counters.exchanges.Add(1)
 	st := &stream{Stream: opened, conn: c}
 	x := &clientStream{stream: st, ctx: ctx, conn: c, bodyRemaining: -1, stopContextWatch: func() bool { return true }}
 	if head.flags&flagRequireConfirm == 0 {
@@ -89,7 +90,6 @@ func startRequest(ctx context.Context, c *conn, head *requestHeader, deadline ti
 		_ = st.Close() // fails only if the peer reset the stream, which the reader will see
 	}
 	x.frames = newFrameReader(st)
-	x.frames.acceptsCompressed = head.flags&flagAcceptCompressed != 0
 	return x, nil
 }
 
@@ -103,6 +103,9 @@ type headWriter struct{ *stream }
 func (w headWriter) Write(p []byte) (int, error) {
 	if !w.conn.proto.isShared() || len(p) > unknownSourceWindow {
 		return w.stream.Write(p)
+	}
+	if w.conn.lanes != nil {
+		w.conn.countWrite(len(p), time.Now())
 	}
 	switch err := w.TryWriteAll(p); {
 	case errors.Is(err, quic.ErrWouldBlock):

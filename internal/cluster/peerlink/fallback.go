@@ -260,7 +260,7 @@ func (l *Link) dialPendingTunnel(o *tunnelDial, addr netip.AddrPort) {
 // tunnelQUICConfig returns a copy of q for tunneled connections, which always use the maximum packet size.
 func tunnelQUICConfig(q *quic.Config) *quic.Config {
 	q = q.Clone()
-	q.InitialPacketSize, q.DisablePathMTUDiscovery = MaxPacket, true
+	q.InitialPacketSize = MaxPacket
 	return q
 }
 
@@ -280,7 +280,7 @@ func (l *Link) switchPeerToTCP(addr netip.AddrPort, t *tunnel) {
 	l.spawn(func() { l.watchUDP(addr) })
 	l.log.Info("peer is unreachable over UDP, falling back to TCP", "addr", addr.String())
 	for _, c := range l.conns.snapshot() {
-		if c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil && c.retire() {
+		if c.outbound && c.remote == addr && tunnelOf(c.quicConn) == nil && c.retireAlone() {
 			l.closeIfSilent(c, c.packetsReceived(), l.cfg.KeepAlive+unresponsiveGracePeriod)
 		}
 	}

@@ -27,6 +27,7 @@ const (
 	framePrime     frameType = 0x0b // padding follows in both directions
 
 	frameCompressed frameType = 0x0c // a data frame in Zstandard format; requires flagAcceptCompressed
+	frameSpareLeg   frameType = 0x0d // attaches a lane to a leg
 
 	firstSkippableFrameType frameType = 0x80
 
@@ -34,6 +35,8 @@ const (
 	frameConfirm         frameType = 0x81 // skipped by the reader; only its arrival matters
 	frameBacklog         frameType = 0x82 // the sender could use a new lane
 	frameQuiet           frameType = 0x83 // the sender would give up its lane for the common one
+	frameWindow          frameType = 0x84 // the responder's congestion window
+	frameCongested       frameType = 0x85 // the sender could use another common lane
 )
 
 const (
@@ -88,8 +91,8 @@ type frameReader struct {
 	stream        *stream       // the source, if it can move to a lane
 	dataRemaining uint64        // unread bytes of the current data frame
 
-	acceptsCompressed bool    // the request had flagAcceptCompressed
-	decompressed      *[]byte // from bufferPool; nil unless the current data frame was compressed
+	codec        *frameCodec // nil unless the request had flagAcceptCompressed
+	decompressed *[]byte     // from bufferPool; nil unless the current data frame was compressed
 }
 
 var readerPool = sync.Pool{New: func() any { return bufio.NewReaderSize(nil, 4<<10) }}
@@ -130,14 +133,14 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			r.dataRemaining = size
 			return t, size, nil
 		case frameCompressed:
-			if !r.acceptsCompressed {
+			if r.codec == nil {
 				return 0, 0, newFormatError("compressed frame on a stream that did not ask for compression")
 			}
 			err := r.decompress(size)
 			return frameData, r.dataRemaining, err
 		case frameRequest, frameResponse, frameEnd, frameInterimResponse:
 			limit = maxHeaderBytes
-		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished, framePrime:
+		case frameAccepted, frameRefused, frameRawStream, frameLane, frameMoved, frameFinished, framePrime, frameSpareLeg, frameWindow:
 		default:
 			if t < firstSkippableFrameType {
 				return 0, 0, newFormatError("unknown frame type %#02x: upgrade this node", byte(t))
@@ -157,20 +160,36 @@ func (r *frameReader) nextFrame() (frameType, uint64, error) {
 			r.stream.finishReading()
 			return 0, 0, io.EOF
 		}
-		if t == frameBacklog && r.stream != nil {
-			r.stream.noteBacklog()
-		}
-		if t == frameQuiet && r.stream != nil && r.stream.conn.lanes != nil {
-			r.stream.conn.lanes.requestCommon()
-		}
 		if t < firstSkippableFrameType || t == frameInterimResponse {
 			return t, size, nil
 		}
-		if _, err := r.br.Discard(int(size)); err != nil {
-			return 0, 0, unexpectedEOF(err)
+		if err := r.readOptionalFrame(t, size); err != nil {
+			return 0, 0, err
 		}
 	}
 	return 0, 0, newFormatError("more than %d unknown frames in a row", maxSkippedFrames)
+}
+
+// readOptionalFrame acts on a frame about the state of the connection, and skips any other.
+func (r *frameReader) readOptionalFrame(t frameType, size uint64) error {
+	switch s := r.stream; {
+	case s == nil || s.conn.lanes == nil:
+	case t == frameBacklog:
+		s.noteBacklog()
+	case t == frameQuiet:
+		s.conn.lanes.requestCommon()
+	case t == frameCongested:
+		s.conn.lanes.requestSpare()
+	case t == frameWindow && s.conn.outbound:
+		payload, err := r.readPayload(size)
+		if err != nil {
+			return err
+		}
+		return s.conn.noteWindow(payload)
+	}
+
+	_, err := r.br.Discard(int(size))
+	return unexpectedEOF(err)
 }
 
 // followMove reads the payload of a moved frame, which is the last frame from the current source, and switches to the next.
@@ -249,10 +268,10 @@ func unexpectedEOF(err error) error {
 // frameWriter buffers frames so that a head and a short body are sent in one packet. It is not safe for concurrent use.
 type frameWriter struct {
 	w              io.Writer
-	err            error   // first write error; nothing is sent after it
-	buf            *[]byte // from bufferPool; nil when nothing is buffered
-	dataFrameStart int     // start of the payload of an unfinished data frame, which is the last frame in buf; 0 = none
-	compress       bool    // data frames are compressed
+	err            error       // first write error; nothing is sent after it
+	buf            *[]byte     // from bufferPool; nil when nothing is buffered
+	dataFrameStart int         // start of the payload of an unfinished data frame, which is the last frame in buf; 0 = none
+	codec          *frameCodec // nil unless data frames are compressed
 }
 
 const bufferSize = maxDataFrameBytes + 1<<10 // room for a usual head before the first data frame
@@ -319,8 +338,8 @@ func (w *frameWriter) endDataFrame() {
 	if len(b) == w.dataFrameStart {
 		*w.buf = b[:w.dataFrameStart-frameHeaderBytes]
 	} else {
-		if w.compress {
-			*w.buf = compressDataFrame(b, w.dataFrameStart)
+		if w.codec != nil {
+			*w.buf = w.codec.compress(b, w.dataFrameStart)
 		}
 		endFrame(*w.buf, w.dataFrameStart)
 	}

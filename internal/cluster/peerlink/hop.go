@@ -149,6 +149,9 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	if err != nil {
 		return nil, h.classifySendFailure(c, seen, err)
 	}
+	if head.flags&flagAcceptCompressed != 0 {
+		x.frames.codec = l.codec
+	}
 	var accepted chan struct{} // nil unless the body is sent early
 	if hasBody(r) && r.GetBody != nil && r.ContentLength <= earlyBodyLimit(r) && head.flags&flagExpectContinue == 0 && h.current && !inDoubt {
 		if h.idempotent {
@@ -167,14 +170,17 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 	}
 	late := x.awaitReply(sent.Add(wait), wait)
 	if late {
-		h.pool.doubt()
+		c.inDoubt.Store(true)
+		if !c.lossExplainsDelay() {
+			h.pool.doubt()
+		}
 		if ctx.Value(noAcceptTimeoutKey{}) != nil || !h.idempotent && !x.withdraw() {
 			l.retireIfSilent(c, seen)
 			_ = x.stream.SetDeadline(time.Time{}) // never fails
 		}
 	}
 	a, err := x.readDecision()
-	l.metrics.acceptLatency.Observe(time.Since(sent).Seconds())
+	h.recordWait(x, sent, seen, err)
 	if err != nil {
 		return nil, h.classifyAcceptFailure(x, seen, err)
 	}
@@ -205,6 +211,20 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		_ = x.stream.Close() // reading the response reports any error
 	}
 	return x, nil
+}
+
+// recordWait records how long the worker took to decide. err is the result of readDecision.
+func (h *hop) recordWait(x *clientStream, sent time.Time, seen uint64, err error) {
+	now := time.Now()
+	h.link.metrics.acceptLatency.Observe(now.Sub(sent).Seconds())
+	if err == nil {
+		h.pool.lastReply.Store(now.UnixNano())
+	}
+
+	slow := errors.Is(err, os.ErrDeadlineExceeded) || x.conn.isSlow(now.Sub(sent))
+	if slow && x.conn.packetsReceived() != seen {
+		x.stream.countSlow()
+	}
 }
 
 // classifySendFailure classifies an error that kept the head from being sent completely.
@@ -301,7 +321,7 @@ func (h *hop) classifyAcceptFailure(x *clientStream, seen uint64, cause error) e
 // If no packet arrives within unresponsiveGracePeriod, the connection is closed and its other requests fail well before
 // the idle timeout. A worker that is merely slow still acknowledges packets and keeps its connection.
 func (l *Link) retireIfSilent(c *conn, seen uint64) {
-	if c.packetsReceived() != seen || !c.retire() {
+	if c.packetsReceived() != seen || c.lossExplainsDelay() || !c.retire() {
 		return
 	}
 	l.log.Info("peer is unresponsive", "peer", string(c.claims.ID))

@@ -43,7 +43,7 @@ var errWindowBudget = errors.New("the memory for receive windows is used up")
 func (ls *laneSet) requestOwn(s *stream, needed bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.dialing >= warmLanes || !needed && ls.dialing+len(ls.receiving) >= warmLanes || time.Now().Before(ls.retryAt) {
+	if ls.dialing >= warmLanes || !needed && ls.dialing+len(ls.receiving)-ls.spares >= warmLanes || time.Now().Before(ls.retryAt) {
 		return
 	}
 	ls.dialing++
@@ -166,13 +166,10 @@ func (ls *laneSet) dial(common bool, account *flow.Account) (*receiveLane, error
 	}
 	key := poolKey{proto: protoLane, node: parent.claims.ID}
 	c, err := l.dialWith(key, parent.rtt(), false, func(ctx context.Context, _ netip.AddrPort, tlsConf *tls.Config) (*quic.Conn, error) {
-		if parent.relayed {
-			return l.relayTransport.Dial(ctx, parent.quicConn.RemoteAddr(), tlsConf, relayedQUICConfig(conf))
-		}
 		if t != nil {
 			return l.tcpTransport.Dial(ctx, t, tlsConf, tunnelQUICConfig(conf))
 		}
-		return l.udpTransport.Dial(ctx, parent.quicConn.RemoteAddr(), tlsConf, conf)
+		return l.connectBeside(ctx, parent, tlsConf, conf)
 	})
 	if err != nil {
 		return nil, err

@@ -23,7 +23,7 @@ const (
 	// unless many bodies have a backlog.
 	commonLaneBytes = 2 * streamWindow
 
-	spareLaneTimeout = 10 * time.Second // idle timeout of further lanes
+	spareTimeout = 10 * time.Second // idle timeout of further lanes, and of all spare connections
 
 	noStream quic.StreamID = -1 // stands for the stream that the common lane is opened for
 )
@@ -34,12 +34,15 @@ type laneSet struct {
 	parent *conn
 	primed atomic.Bool // one idle lane stays open as long as parent; see prime.go
 
+	congestion congestionMark // of the streams that this side sends
+
 	mu sync.Mutex // guards the rest
 
 	// Lanes on which this side sends.
 	idle    []*sendLane               // most recently used last
-	common  *sendLane                 // may be nil
-	senders map[quic.StreamID]*stream // streams that have had a backlog
+	common  []*sendLane               // oldest first; more than one only after congestion
+	senders map[quic.StreamID]*stream // streams that may use lanes
+	askedAt time.Time                 // when the last congested frame was sent
 
 	// Lanes on which this side receives.
 	receiving              map[uint64]*receiveLane
@@ -47,6 +50,8 @@ type laneSet struct {
 	dialing                int       // lanes for one body each
 	hasCommon              bool      // the common lane is open or being opened
 	retryAt, commonRetryAt time.Time // earliest times of the next dials
+	spares                 int       // further common lanes, open or being opened
+	spareRetryAt           time.Time
 }
 
 // sendLane is a lane that the peer has opened. Only this side knows whether a body is on its way, so only this side
@@ -75,6 +80,10 @@ func (l *Link) serveLane(c *conn) {
 	t, payload, err := readFirstFrame(&fr)
 	fr.release()
 	p := payloadReader{remaining: payload}
+	if err == nil && t == frameSpareLeg {
+		l.relays.serveSpare(c, st, p.readString())
+		return
+	}
 	parentID, number, wantedBy := p.readString(), p.readVarint(), quic.StreamID(p.readVarint())-1
 	conns := l.conns.connsToNode(c.claims.ID)
 	i := slices.IndexFunc(conns, func(o *conn) bool { return o.lanes != nil && o.sharedID() == parentID })
@@ -91,12 +100,15 @@ func (l *Link) serveLane(c *conn) {
 	<-c.quicConn.Context().Done()
 }
 
-// enlist registers a stream for the lanes that the receiver may open, until its sending direction ends. It returns the
-// fastest idle lane, or nil.
-func (ls *laneSet) enlist(s *stream) *sendLane {
-	ls.parent.trackStream() // the body may still be unread when the exchange is over for this side
+// register lets a stream use lanes, and releases them when its sending direction ends. It is idempotent.
+func (ls *laneSet) register(s *stream) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
+	if ls.senders[s.StreamID()] != nil {
+		return
+	}
+
+	ls.parent.trackStream() // the body may still be unread when the exchange is over for this side
 	if ls.senders == nil {
 		ls.senders = map[quic.StreamID]*stream{}
 	}
@@ -111,6 +123,13 @@ func (ls *laneSet) enlist(s *stream) *sendLane {
 		}
 		s.releaseLanes()
 	})
+}
+
+// enlist registers a stream that has a backlog. It returns the fastest idle lane, or nil.
+func (ls *laneSet) enlist(s *stream) *sendLane {
+	ls.register(s)
+	ls.mu.Lock()
+	defer ls.mu.Unlock()
 	if ls.idle = slices.DeleteFunc(ls.idle, func(o *sendLane) bool { return !o.alive() }); len(ls.idle) == 0 {
 		return nil
 	}
@@ -125,7 +144,7 @@ func (ls *laneSet) enlist(s *stream) *sendLane {
 func (ls *laneSet) offer(lane *sendLane, id quic.StreamID) {
 	ls.mu.Lock()
 	if lane.common {
-		ls.common = lane
+		ls.common = append(ls.common, lane)
 	}
 	s := ls.senders[id]
 	taken := lane.common || s != nil && s.offeredLane.CompareAndSwap(nil, lane)
@@ -140,11 +159,12 @@ func (ls *laneSet) offer(lane *sendLane, id quic.StreamID) {
 func (ls *laneSet) joinCommon(written int64) *sendLane {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.common == nil || !ls.common.alive() || written < commonLaneBytes && len(ls.senders) <= warmLanes {
+	i := slices.IndexFunc(ls.common, (*sendLane).alive)
+	if i < 0 || (written < commonLaneBytes && len(ls.senders) <= warmLanes) {
 		return nil
 	}
-	ls.common.trackStream()
-	return ls.common
+	ls.common[i].trackStream()
+	return ls.common[i]
 }
 
 // release ends a body's use of a lane.
@@ -187,7 +207,7 @@ func (ls *laneSet) closeIdle(now time.Time) {
 	for i, lane := range ls.idle {
 		limit := ls.link.cfg.UnusedTimeout
 		if len(ls.idle)-i > warmLanes {
-			limit = min(limit, spareLaneTimeout)
+			limit = min(limit, spareTimeout)
 		}
 		stays := ls.primed.Load() && i == len(ls.idle)-1
 		if lane.unwanted || !lane.alive() || !stays && now.Sub(lane.idleSince) >= limit {
@@ -197,9 +217,16 @@ func (ls *laneSet) closeIdle(now time.Time) {
 		}
 	}
 	ls.idle = kept
-	if ls.common != nil && ls.common.idleDuration(now) >= ls.link.cfg.UnusedTimeout {
-		expired, ls.common = append(expired, ls.common), nil
+	for i, lane := range ls.common {
+		limit := ls.link.cfg.UnusedTimeout
+		if i > 0 {
+			limit = min(limit, spareTimeout)
+		}
+		if !lane.alive() || lane.idleDuration(now) >= limit {
+			expired = append(expired, lane)
+		}
 	}
+	ls.common = slices.DeleteFunc(ls.common, func(lane *sendLane) bool { return slices.Contains(expired, lane) })
 	ls.mu.Unlock()
 	for _, lane := range expired {
 		lane.close(closeCodeUnused, "unused")

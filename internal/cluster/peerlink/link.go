@@ -36,6 +36,9 @@ type Link struct {
 	starvation         starvation
 	conns              *connRegistry
 	windows            *flow.Budget // memory for the receive windows of lanes
+	spares             atomic.Int64 // spare connections that this node has dialed or is dialing
+	codec              *frameCodec
+	quality            qualityLog
 	reclaims           rate.Sometimes
 	reachabilityProber *prober
 	membershipPackets  chan membershipPacket  // queue for ReadPacket; never closed
@@ -74,6 +77,8 @@ func New(cfg Config) (*Link, error) {
 		cfg: cfg, log: cfg.Logger, metrics: cfg.Metrics,
 		conns:             newConnRegistry(),
 		windows:           flow.NewBudget(int64(cfg.WindowBudget)),
+		codec:             newFrameCodec(),
+		quality:           qualityLog{byPeer: map[perigee.NodeID][2]Quality{}},
 		reclaims:          rate.Sometimes{Interval: time.Second},
 		membershipPackets: make(chan membershipPacket, cfg.PacketQueue),
 		rawStreams:        make(chan acceptedRawStream, cfg.RawQueue),
@@ -308,6 +313,7 @@ func (l *Link) checkPeerAllowed(c *conn) error {
 func (l *Link) unregister(c *conn) {
 	if l.conns.remove(c) {
 		l.metrics.addConnections(c, -1)
+		l.collectQuality(c)
 	}
 }
 
@@ -329,7 +335,9 @@ func (l *Link) closeIdleLoop() {
 		case now := <-tick.C:
 			conns := l.conns.snapshot()
 			standby := standbyConns(conns)
+			l.quality.rotate(now)
 			for _, c := range conns {
+				l.collectQuality(c)
 				l.closeConnIfIdle(c, standby[c], now, every)
 			}
 			l.evictEmptyPools()
@@ -360,6 +368,11 @@ func (l *Link) closeConnIfIdle(c *conn, standby bool, now time.Time, every time.
 	}
 	if c.idleDuration(now) >= limit || c.proto == protoJoin && now.Sub(c.openedAt) >= maxJoinDuration {
 		c.close(closeCodeUnused, reasonUnused)
+	}
+
+	// This comes last, so that a request that has just chosen the spare has until the next tick to open its stream.
+	if p := c.pool.Load(); p != nil && c.spare.Load() {
+		p.trimSpare(c, now)
 	}
 }
 

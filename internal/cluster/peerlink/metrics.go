@@ -29,6 +29,9 @@ type Metrics struct {
 	tcpFallbacks   prometheus.Counter
 
 	detours, relayForwarded, relayDropped, relayRefused prometheus.Counter
+
+	spares                                          prometheus.Gauge
+	slowExchanges, quicPacketsSent, quicPacketsLost prometheus.Counter
 }
 
 // Values of the outcome label for forwarded requests, in addition to the perigee.RefuseCode values.
@@ -67,6 +70,22 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			"dropped (a queue was full or the next node unreachable), refused (not between two members).",
 	}, []string{"result"})
 	m := &Metrics{
+		spares: prometheus.NewGauge(prometheus.GaugeOpts{
+			Name: space + "spare_connections",
+			Help: "Additional connections that this node has opened because paths to peers are congested or lose packets.",
+		}),
+		slowExchanges: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: space + "slow_requests_total",
+			Help: "Requests that timed out between this node and a reachable peer, or waited there for over a second plus five round trips.",
+		}),
+		quicPacketsSent: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: space + "quic_packets_sent_total",
+			Help: "QUIC packets sent to peers.",
+		}),
+		quicPacketsLost: prometheus.NewCounter(prometheus.CounterOpts{
+			Name: space + "quic_packets_lost_total",
+			Help: "QUIC packets with data that were lost on the way to peers.",
+		}),
 		detours: prometheus.NewCounter(prometheus.CounterOpts{
 			Name: space + "detours_total",
 			Help: "Switches to a relay because a peer was unreachable directly.",
@@ -132,6 +151,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 	}
 	if reg != nil {
 		reg.MustRegister(m.connections, dials, m.handshakeRetries, hops, m.acceptLatency, served, m.rawStreams, m.panics, packets, m.probesAnswered, m.tunnels, m.tunnelsRefused, m.tunnelDrops, m.tcpFallbacks, m.detours, relayed)
+		reg.MustRegister(m.spares, m.slowExchanges, m.quicPacketsSent, m.quicPacketsLost)
 	}
 	return m
 }

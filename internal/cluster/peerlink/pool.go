@@ -1,6 +1,7 @@
 package peerlink
 
 import (
+	"cmp"
 	"context"
 	"crypto/tls"
 	"errors"
@@ -8,6 +9,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -44,11 +46,14 @@ func (k poolKey) String() string {
 	return k.addr.String()
 }
 
-// connPool has the outbound connections of one protocol to one peer. Its fields are guarded by mu.
+// connPool has the outbound connections of one protocol to one peer.
 type connPool struct {
 	key            poolKey
-	maxConns       int   // maximum number of connections
+	maxConns       int   // maximum number of connections, not counting spares
 	streamsPerConn int64 // streams per connection before another is opened
+
+	congestion congestionMark
+	lastReply  atomic.Int64 // when the peer last accepted or refused a hop, in Unix nanoseconds
 
 	mu          sync.Mutex // guards the rest
 	conns       []*conn
@@ -57,6 +62,9 @@ type connPool struct {
 	backoff     time.Duration
 	retryAt     time.Time     // earliest time of the next dial
 	rtt         time.Duration // last known round-trip time; 0 if unknown
+
+	spareDials   int       // in progress
+	spareRetryAt time.Time // earliest time of the next one
 }
 
 // getConn returns a connection to the peer, dialing if needed. The dial runs in the background, so one canceled request
@@ -66,6 +74,9 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 		p.mu.Lock()
 		c, alive := p.leastLoadedConn()
 		more := c == nil || alive < p.maxConns && c.streams.Load() >= p.streamsPerConn
+		if c != nil && p.congestion.recent() && tunnelOf(c.quicConn) == nil {
+			c, more = cmp.Or(p.widestConn(), c), false // growPool dials instead
+		}
 		if more && p.dialDone == nil && !time.Now().Before(p.retryAt) {
 			p.dialDone = make(chan struct{})
 			if !l.spawn(func() { l.dialForPool(p) }) {
@@ -91,16 +102,26 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 }
 
 // leastLoadedConn returns the live connection with the fewest streams, nil if there is none, and the number of
-// live connections. The caller must hold mu.
+// live connections. It leaves spares out, but makes one a regular connection if no other is left. The caller must hold mu.
 func (p *connPool) leastLoadedConn() (best *conn, alive int) {
+	var spare *conn
 	for _, c := range p.conns {
 		if !c.alive() {
+			continue
+		}
+		if c.spare.Load() {
+			spare = c
 			continue
 		}
 		alive++
 		if best == nil || c.streams.Load() < best.streams.Load() {
 			best = c
 		}
+	}
+
+	if best == nil && spare != nil {
+		spare.spare.Store(false)
+		return spare, 1
 	}
 	return best, alive
 }
@@ -149,6 +170,9 @@ func (l *Link) addToPools(p *connPool, c *conn) []*connPool {
 		pools = append(pools, l.poolFor(p.alternatePoolKey(c)))
 	}
 	for _, p := range pools {
+		if p.key.node != "" {
+			c.pool.Store(p)
+		}
 		p.mu.Lock()
 		p.conns = append(p.conns, c)
 		p.mu.Unlock()
@@ -167,6 +191,10 @@ func (p *connPool) alternatePoolKey(c *conn) poolKey {
 func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
 	<-c.quicConn.Context().Done()
 	l.unregister(c)
+	peerRestarted := errors.As(context.Cause(c.quicConn.Context()), new(*quic.StatelessResetError))
+	if peerRestarted && !c.retired.Load() {
+		c.retireSiblings()
+	}
 	for _, p := range pools {
 		p.removeConn(c, context.Cause(c.quicConn.Context()), time.Since(c.openedAt))
 	}

@@ -70,7 +70,7 @@ func sendPadding(st *stream) error {
 	frame, at := beginFrame(nil, frameData)
 	frame = append(frame, make([]byte, maxDataFrameBytes)...)
 	endFrame(frame, at)
-	st.send.declared = primeBytes
+	st.send.declared, st.send.isPadding = primeBytes, true
 	for range primeBytes / maxDataFrameBytes {
 		if _, err := st.Write(frame); err != nil {
 			return err

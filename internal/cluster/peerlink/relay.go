@@ -136,6 +136,11 @@ func (r *relayNet) enqueue(to perigee.NodeID, process processID, e envelope) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	n, limit := r.neighbor(to), maxQueuedPackets
+	n.lastSent = time.Now()
+	if leg := n.legFor(process); leg != nil && r.sendOnSpare(leg, p.datagram, n.lastSent) {
+		return
+	}
+
 	if r.queued >= maxQueuedPacketsTotal {
 		limit = minQueuedPackets
 	}
@@ -144,7 +149,6 @@ func (r *relayNet) enqueue(to perigee.NodeID, process processID, e envelope) {
 	} else {
 		r.link.metrics.relayDropped.Inc()
 	}
-	n.lastSent = time.Now()
 	if !n.writing {
 		n.writing = r.link.spawn(func() { r.writeQueue(n) })
 	}

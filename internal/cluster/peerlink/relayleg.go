@@ -44,6 +44,8 @@ type leg struct {
 	// The peer reports these. They are guarded by relayNet.mu.
 	process processID
 	flags   byte
+
+	spares spareLegs
 }
 
 // neighbor returns the neighbor with an ID, creating it if necessary. The caller must hold mu.

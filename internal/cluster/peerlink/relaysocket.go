@@ -26,7 +26,7 @@ func (a relayAddr) String() string { return a.mesh.String() }
 // relayedQUICConfig returns a copy of q for relayed connections, whose packets must fit into an envelope.
 func relayedQUICConfig(q *quic.Config) *quic.Config {
 	q = q.Clone()
-	q.InitialPacketSize, q.DisablePathMTUDiscovery, q.EnableDatagrams = relayedPacketSize, true, false
+	q.InitialPacketSize, q.EnableDatagrams = relayedPacketSize, false
 	return q
 }
 

@@ -57,7 +57,7 @@ type responder struct {
 	stream            *stream
 	requiresAccept    bool         // the requester expects an accepted or refused frame first
 	hasRequestBody    bool         // the requester sends a body after acceptance
-	mayCompress       bool         // the requester reads compressed frames
+	codec             *frameCodec  // nil unless the requester reads compressed frames
 	isHEAD            bool         // the method is HEAD
 	expectsContinue   bool         // the requester withholds the body until 100 Continue
 	processHandedOver *atomic.Bool // a replacement process handles new requests
@@ -89,7 +89,6 @@ func newResponder(st *stream, flags uint64, headOnly bool) *responder {
 	return &responder{
 		stream: st, w: frameWriter{w: st}, header: make(http.Header),
 		requiresAccept: answerFirst, hasRequestBody: flags&flagNoBody == 0, acceptOrRefusalSent: !answerFirst, isHEAD: headOnly, declaredLength: -1,
-		mayCompress: flags&flagAcceptCompressed != 0,
 	}
 }
 
@@ -218,7 +217,7 @@ func (w *responder) SetLoad(l perigee.Load) {
 func (w *responder) Compress() {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	w.w.compress = w.mayCompress
+	w.w.codec = w.codec
 }
 
 // Header implements http.ResponseWriter.

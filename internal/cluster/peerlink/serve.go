@@ -92,6 +92,7 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 		fr.release()
 		return
 	}
+	in.counters.exchanges.Add(1)
 	l.metrics.requestsServed[in.proto].Inc()
 	// The stream's context is canceled when the requester resets the stream or the connection closes.
 	ctx := context.WithValue(st.Context(), inboundConnContextKey{}, in)
@@ -111,6 +112,9 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 	}).WithContext(ctx)
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
 	w.expectsContinue, w.processHandedOver = head.flags&flagExpectContinue != 0, &l.processHandedOver
+	if head.flags&flagAcceptCompressed != 0 {
+		w.codec = l.codec
+	}
 	body := &requestBody{stream: st, w: w, r: r, frames: fr, bodyRemaining: head.bodySize}
 	if head.flags&flagNoBody != 0 {
 		r.ContentLength, body.err = 0, io.EOF

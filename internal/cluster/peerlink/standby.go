@@ -28,7 +28,7 @@ func standbyConns(conns []*conn) map[*conn]bool {
 	var dialed []use
 	for _, c := range conns {
 		switch {
-		case c.proto != protoPeer || c.relayed || !c.alive():
+		case c.proto != protoPeer || c.relayed || !c.alive() || c.spare.Load():
 		case c.outbound:
 			dialed = append(dialed, use{c, c.lastUse.Load()})
 		default:

@@ -36,6 +36,7 @@ type stream struct {
 
 	offeredLane   atomic.Pointer[sendLane] // opened for this stream and not used yet
 	laneRequested atomic.Bool              // this side has opened a lane that the sender has not moved to yet
+	countedSlow   atomic.Bool              // see countSlow
 
 	mu                          sync.Mutex       // guards the rest; the writer may read out, and the reader in, without it
 	out                         *quic.SendStream // nil until the sending direction moves
@@ -63,7 +64,12 @@ type sendProgress struct {
 	blocked   time.Duration // time spent in Write since then
 	enlisted  bool          // a backlog has occurred, and laneSet.enlist was called
 	closed    bool
+	isPadding bool // nobody waits for the body; see prime.go
 	quiet     quietWatch
+
+	lane       *sendLane     // nil until the first move
+	arrivedAt  time.Time     // time of the first write, or of the last move
+	startDelay time.Duration // see noteWriteTime
 
 	growth         windowGrowth // of the current lane
 	replacedWindow uint64       // congestion window of the previous lane; 0 if there was none
@@ -85,13 +91,25 @@ func (s *stream) Write(p []byte) (n int, err error) {
 	defer s.writeMu.Unlock()
 	began := time.Now()
 	if s.send.written == 0 {
-		s.send.since, s.send.nextCheck = began, backlogCheckBytes
+		s.send.since, s.send.arrivedAt, s.send.nextCheck = began, began, backlogCheckBytes
 	} else if err := s.adaptToBacklog(began); err != nil {
 		return 0, err
 	}
+
+	report, err := s.avoidCongestion(len(p), began)
+	if err != nil {
+		return 0, err
+	}
+	if report != nil { // one write, because the requester takes the first byte as a sign that the reply has arrived
+		p = append(report, p...)
+	}
 	n, err = s.write(p)
+	n = max(0, n-len(report))
+
+	took := time.Since(began)
 	s.send.written += int64(n)
-	s.send.blocked += time.Since(began)
+	s.send.blocked += took
+	s.noteWriteTime(took)
 	return n, err
 }
 
@@ -153,13 +171,17 @@ func (s *stream) setUrgency(urgency int8) {
 
 // writeFrame sends a frame whose payload is a sequence of integers.
 func (s *stream) writeFrame(t frameType, values ...uint64) error {
-	b, at := beginFrame(nil, t)
+	_, err := s.write(appendIntegerFrame(nil, t, values...))
+	return err
+}
+
+func appendIntegerFrame(b []byte, t frameType, values ...uint64) []byte {
+	b, at := beginFrame(b, t)
 	for _, v := range values {
 		b = quicvarint.Append(b, v)
 	}
 	endFrame(b, at)
-	_, err := s.write(b)
-	return err
+	return b
 }
 
 // ownLane returns the lane that the sending direction has to itself, or nil.
@@ -204,6 +226,10 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 		go s.conn.lanes.release(lane, true)
 		return err
 	}
+	if last := len(s.moves) - 1; last >= 0 && s.moves[last].lane.common {
+		s.releaseWhenRead(s.moves[last])
+	}
+	s.send.lane, s.send.arrivedAt = lane, now
 	s.out, s.moves = out, append(s.moves, move{lane, out, stats.BytesSent})
 	if !lane.common {
 		s.watchForQuiet()
@@ -268,9 +294,6 @@ func (s *stream) finishReading() {
 // network for the reader. Finding that out takes several round trips, so the first few are opened without evidence.
 func (s *stream) noteBacklog() {
 	r, now := &s.receive, time.Now()
-	if s.conn.lanes == nil {
-		return
-	}
 	hasOwnLane, starved := s.inLane != nil && !s.inLane.common, false
 	if elapsed := now.Sub(r.since); hasOwnLane || r.read-r.readSince >= speedSampleBytes || elapsed >= time.Second {
 		starved = 2*r.waited > elapsed && (hasOwnLane || r.read >= bufferedByClientBytes)

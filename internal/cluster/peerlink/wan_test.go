@@ -29,6 +29,8 @@ type wan struct {
 	members map[perigee.NodeID]bool // what Config.Members reports
 	runs    map[string]int          // by request path
 	sent    time.Duration           // one nanosecond per packet
+
+	drop func(from perigee.NodeID, size int) bool // decides which packets are lost; may be nil
 }
 
 type wanHost struct {
@@ -235,6 +237,9 @@ func (s *wanSocket) WriteTo(b []byte, addr net.Addr) (int, error) {
 	defer w.mu.Unlock()
 	h := w.byAddr[netip.AddrPortFrom(to.Addr(), 7443)]
 	if h == nil || w.broken[[2]perigee.NodeID{s.host.id, h.id}] || h.behindNAT != (to.Port() == mappedPort) {
+		return len(b), nil
+	}
+	if w.drop != nil && w.drop(s.host.id, len(b)) {
 		return len(b), nil
 	}
 	if s.host.behindNAT {

@@ -34,10 +34,18 @@ const (
 	noConnWindow = quicvarint.Max / 2
 )
 
+// packetSize is quic-go's default for the UDP payload of a packet, and just fits a relayed packet with its envelope. Setting it
+// explicitly would disable the fallback to 1,200 bytes on an interface with a small MTU.
+//
+// Path MTU discovery is off, because quic-go never lowers a size that it has discovered. A new route with a
+// smaller MTU would hang the connection.
+const packetSize = 1280
+
 // clientQUICConfig configures outbound connections, on which the peer may not open streams. The stream windows grow on
 // demand, which suits a sender that cannot use lanes.
 func clientQUICConfig(idle, keepAlive time.Duration) *quic.Config {
 	return &quic.Config{
+		DisablePathMTUDiscovery:        true,
 		HandshakeIdleTimeout:           5 * time.Second,
 		MaxIdleTimeout:                 idle,
 		KeepAlivePeriod:                keepAlive,
