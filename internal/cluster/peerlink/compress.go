@@ -3,6 +3,7 @@ package peerlink
 import (
 	"io"
 	"sync"
+	"time"
 
 	"github.com/klauspost/compress/zstd"
 )
@@ -12,6 +13,9 @@ import (
 
 // minCompressedFrameBytes is the size below which a frame has too little repetition to be worth compressing.
 const minCompressedFrameBytes = 256
+
+// minCompressedRTT leaves out paths within a data center, where compressing takes longer than sending the original.
+const minCompressedRTT = time.Millisecond
 
 // frameCodec holds a Link's idle encoders and decoders.
 type frameCodec struct{ encoders, decoders sync.Pool }

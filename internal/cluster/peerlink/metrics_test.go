@@ -57,7 +57,7 @@ func TestMetricsCountHopsDialsAndConnections(t *testing.T) {
 			t.Errorf("metric %q", f.GetName())
 		}
 	}
-	if len(families) != 15 {
+	if len(families) != 19 {
 		t.Errorf("%d metrics are registered", len(families))
 	}
 }

@@ -38,8 +38,8 @@ type Responder interface {
 	// SetLoad sets the load that is reported with the end of the response.
 	SetLoad(perigee.Load)
 
-	// Compress compresses the rest of the body on the network, if the requester allows that. The requester still reads the
-	// original header and body.
+	// Compress compresses the rest of the body on the network, if the requester allows that and is not very near. The
+	// requester still reads the original header and body.
 	Compress()
 }
 
@@ -57,7 +57,7 @@ type responder struct {
 	stream            *stream
 	requiresAccept    bool         // the requester expects an accepted or refused frame first
 	hasRequestBody    bool         // the requester sends a body after acceptance
-	codec             *frameCodec  // nil unless the requester reads compressed frames
+	codec             *frameCodec  // nil unless the response may be compressed
 	isHEAD            bool         // the method is HEAD
 	expectsContinue   bool         // the requester withholds the body until 100 Continue
 	processHandedOver *atomic.Bool // a replacement process handles new requests

@@ -112,7 +112,7 @@ func (l *Link) serveRequest(in *inboundConn, st *stream, fr frameReader, payload
 	}).WithContext(ctx)
 	w := newResponder(st, head.flags, head.method == http.MethodHead)
 	w.expectsContinue, w.processHandedOver = head.flags&flagExpectContinue != 0, &l.processHandedOver
-	if head.flags&flagAcceptCompressed != 0 {
+	if head.flags&flagAcceptCompressed != 0 && in.quicConn.ConnectionStats().MinRTT >= minCompressedRTT {
 		w.codec = l.codec
 	}
 	body := &requestBody{stream: st, w: w, r: r, frames: fr, bodyRemaining: head.bodySize}
