@@ -11,7 +11,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"net"
 	"net/http"
 	"net/netip"
@@ -83,8 +82,7 @@ func (p *Path) start(ctx context.Context, l *lab.Lab, cfg Config) (err error) {
 	return p.serveDirect()
 }
 
-// serveDirect starts the reference server, which uses CUBIC. It discards the request body, and responds with as many
-// bytes as the query parameter "bytes" says.
+// serveDirect starts the reference server, which uses CUBIC.
 func (p *Path) serveDirect() error {
 	addr := netip.AddrPortFrom(p.Worker.Addr(), directPort).String()
 	ln, err := p.Worker.Listen(addr)
@@ -96,11 +94,7 @@ func (p *Path) serveDirect() error {
 	}); err != nil {
 		return errors.Join(fmt.Errorf("select CUBIC: %w", err), ln.Close())
 	}
-	p.direct = &http.Server{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		n, _ := strconv.ParseInt(r.URL.Query().Get("bytes"), 10, 64)
-		_, _ = io.Copy(io.Discard, r.Body) // the client reports errors
-		_, _ = io.Copy(w, Zeros(n))
-	})}
+	p.direct = &http.Server{Handler: referenceHandler()}
 	go func() { _ = p.direct.Serve(ln) }() // ends with Close
 	p.Direct = &http.Client{Transport: &http.Transport{
 		MaxIdleConnsPerHost: 100,
@@ -126,11 +120,16 @@ func (p *Path) SetLoss(rate float64) {
 
 // Deploy deploys a function that is pinned to the regions of the given nodes, and waits until it is warm.
 func (p *Path) Deploy(ctx context.Context, name string, wasm []byte, on ...*cluster.Member) error {
+	return p.deploy(ctx, name, wasm, "", on...)
+}
+
+// deploy is like Deploy, with further top-level keys for the manifest.
+func (p *Path) deploy(ctx context.Context, name string, wasm []byte, keys string, on ...*cluster.Member) error {
 	var pins []string
 	for _, m := range on {
 		pins = append(pins, strconv.Quote(string(m.Region)))
 	}
-	manifest := fmt.Sprintf("[limits]\nconcurrency = 1000\nmemory = \"1MiB\"\n[placement]\npin = [%s]", strings.Join(pins, ", "))
+	manifest := keys + fmt.Sprintf("[limits]\nconcurrency = 1000\nmemory = \"1MiB\"\n[placement]\npin = [%s]", strings.Join(pins, ", "))
 	f, err := cluster.NewFunction(filepath.Join(p.Gateway.Dir, "functions", name), name, wasm, manifest, nil)
 	if err != nil {
 		return err
@@ -159,6 +158,19 @@ func (p *Path) PeakMemory() (total int64, err error) {
 			return 0, fmt.Errorf("read the memory of node %s: %w", m.ID, err)
 		}
 		total += kib << 10
+	}
+	return total, nil
+}
+
+// CPUTime returns the CPU time that the nodes have used so far.
+func (p *Path) CPUTime() (total time.Duration, err error) {
+	for _, m := range p.Members() {
+		var used unix.Timespec
+		clock := int32(^m.PID()<<3 | 2) // as clock_getcpuclockid(3) computes it
+		if err := unix.ClockGettime(clock, &used); err != nil {
+			return 0, fmt.Errorf("read the CPU time of node %s: %w", m.ID, err)
+		}
+		total += time.Duration(used.Nano())
 	}
 	return total, nil
 }
