@@ -55,6 +55,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		MeshPort:            n.advertisedAddr.Port(),
 		TCPError:            n.meshTCPError,
 		Detours:             n.meshLink.Detours(),
+		Links:               n.meshLink.Quality(),
 		CertificateWarnings: n.webCerts.Worries(now),
 		MeshCAExpires:       n.membership.MeshEnd(),
 		Arrivals:            n.gatewayChooser.Arrivals(v, now),

@@ -99,6 +99,8 @@ const (
 	ProblemClock              ProblemKind = "clock"               // a clock is wrong
 	ProblemTransport          ProblemKind = "transport"           // UDP or the TCP fallback is unavailable
 	ProblemDetour             ProblemKind = "detour"              // a node cannot connect to a peer directly
+	ProblemSlowLink           ProblemKind = "slow_link"           // requests pile up or time out between two nodes
+	ProblemPacketLoss         ProblemKind = "packet_loss"         // the path to a peer loses packets
 	ProblemNoSigner           ProblemKind = "no_signer"           // no signer node is up
 	ProblemNoOperator         ProblemKind = "no_operator"         // all operator keys are revoked
 	ProblemCertificate        ProblemKind = "certificate"         // a certificate expires soon or must be replaced

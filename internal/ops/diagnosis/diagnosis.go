@@ -91,6 +91,7 @@ type Local struct {
 	OverTCP           []string // the peers that UDP does not reach
 	TCPError          string   // why the TCP fallback is unavailable
 	Detours           []peerlink.Detour
+	Links             []peerlink.Quality
 
 	// Certificates
 	CertificateWarnings []string
@@ -136,6 +137,7 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		fewStateNodesProblems(s.View),
 		refusedCallProblems(s.View),
 		s.detourProblems(),
+		s.linkProblems(),
 		s.State.placementHints(),
 		s.State.jurisdictionHints(),
 		RegionLossHints(s.View, s.View.Desired.ByName()...),
@@ -152,7 +154,7 @@ func (s *Snapshot) FunctionProblems() []admin.Problem {
 // LocalProblems returns the problems that only this node can see, for the status of another node. It uses neither
 // Functions nor State.
 func (s *Snapshot) LocalProblems() []admin.Problem {
-	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.expiryProblems(), s.distantGatewayHints())
+	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.linkProblems(), s.expiryProblems(), s.distantGatewayHints())
 	problems = append(problems, s.presentedCertificateProblems()...)
 	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{

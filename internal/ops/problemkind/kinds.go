@@ -130,6 +130,17 @@ var All = []Kind{
 		Headline:    Headline{"node %s needs a relay", "%d nodes need a relay"},
 	},
 	{
+		Name:        "slow_link",
+		Severity:    "warning",
+		Description: "In the last minute, at least 5 % of the requests between two running nodes timed out, or waited for the network or the other node for over a second plus five round trips.",
+		Headline:    Headline{"requests between %s and a peer are slow", "%d nodes have slow links"},
+	},
+	{
+		Name:        "packet_loss",
+		Severity:    "info",
+		Description: "In the last minute, a node lost at least 0.5 % of its packets to a peer.",
+	},
+	{
 		Name:        "rollout_failed",
 		Severity:    "warning",
 		Description: "The previous revision serves in place of the new one, everywhere or on the nodes that the message names.",
