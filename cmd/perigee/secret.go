@@ -37,8 +37,10 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			"newline. It encrypts the value on this machine for the nodes that the function's hard placement\n" +
 			"rules allow.\n\n" +
 			"The function receives the value as an environment variable if its manifest has secrets = [\"NAME\"].\n" +
-			"Running functions pick up a new value without a deploy. A container must first start with it and pass\n" +
-			"its probe, or else the old value remains. Change values that belong together with `perigee secret import`.\n\n" +
+			"A new value needs no deploy. One replica first starts the function with it and sends a probe. If that\n" +
+			"fails, the old value remains; a function with earlier defaults gets the new one with a warning. The\n" +
+			"command then waits until the replicas use the value, and names those that do not. Change values that\n" +
+			"belong together with `perigee secret import`.\n\n" +
 			"Before the first deploy, the placement rules come from the manifest in the current directory or in\n" +
 			"--dir. For a copy that you will deploy with --name, --dir is required.",
 		Example: "  perigee secret set shop DB_URL < db-url.txt\n  pass show db | perigee secret set shop DB_URL --dir .",
@@ -59,71 +61,38 @@ func newSecretSet(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if p, err = t.trySecrets(cmd, p, args[0], map[string][]byte{name: value}, policy); err != nil {
-				return err
-			}
-			ack, to, err := p.SetSecret(cmd.Context(), args[0], name, value, policy)
+			change, err := t.changeSecrets(cmd, p, args[0], map[string][]byte{name: value}, policy)
 			if err != nil {
 				return err
 			}
-			warnOfUnusedSecrets(cmd, p, args[0], []string{name})
-			return t.printResult(cmd, struct {
-				admin.Ack
-				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, to}, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], display.List(to), display.List(ack.Stored))
+			t.warnOfUnusedSecret(cmd, p, args[0], name, dir)
+			return t.printResult(cmd, change, "%s of %s is set, readable by %s; change recorded on %s\n", name, args[0], display.List(change.Sealed), display.List(change.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
-	addForceSecretsFlag(c)
+	addSecretChangeFlags(c)
 	return c
 }
 
-func addForceSecretsFlag(c *cobra.Command) {
-	c.Flags().Bool("force", false, "apply the change even if a container does not start with it")
-}
-
-// trySecrets checks new values for a container, unless the change is forced. It returns the connection to go on with.
-func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, function string, values map[string][]byte, policy *perigee.Policy) (*admin.Person, error) {
-	if isForAllPreviews(cmd) {
-		return p, nil
-	}
-	ctx := cmd.Context()
-	fn, _, err := p.Function(ctx, function)
-	if errors.Is(err, admin.ErrNotFound) {
-		return p, nil
-	} else if err != nil {
-		return nil, err
-	}
-	m := &fn.Live.Manifest
-	if m.Container == nil || !slices.ContainsFunc(m.Secrets, func(name string) bool { return values[name] != nil }) {
-		return p, nil
-	}
-	printHints(cmd.ErrOrStderr(), fileWarnings(ctx, p, function)) // the change is about to erase them
-	if force, _ := cmd.Flags().GetBool("force"); force || !defaults.ChecksSecrets(m) {
-		return p, nil
-	}
-	if p, err = t.viaResidency(ctx, p, function, nil); err != nil { // the container's output is subject to residency
-		return nil, err
-	}
-	fmt.Fprintf(cmd.ErrOrStderr(), "starting an instance of %s to check the change\n", function)
-	if err := p.TrySecrets(ctx, function, values, policy); err != nil {
-		return nil, fmt.Errorf("%w\nnothing was changed, and the old value remains: `perigee secret import` changes several secrets together, and --force skips the start", err)
-	}
-	return p, nil
-}
-
-// warnOfUnusedSecrets names the secrets that a deployed function does not receive. It would run without them silently.
-func warnOfUnusedSecrets(cmd *cobra.Command, p *admin.Person, function string, names []string) {
+// warnOfUnusedSecret says if a deployed function does not receive a secret. It would run without it silently.
+func (t *clusterTarget) warnOfUnusedSecret(cmd *cobra.Command, p *admin.Person, function, name, dir string) {
 	fn, _, err := p.Function(cmd.Context(), function)
-	if err != nil { // it is not deployed yet
+	if err != nil || slices.Contains(fn.Live.Manifest.SecretNames(), name) {
 		return
 	}
-	for _, name := range names {
-		if _, isVariable := fn.Live.Manifest.Env[name]; isVariable {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s gets %s as a plain variable, not this secret: remove the variable, list the name under secrets in perigee.toml, and deploy again\n", function, name)
-		} else if !slices.Contains(fn.Live.Manifest.SecretNames(), name) {
-			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s does not get %s yet: list it under secrets in perigee.toml, unless this is a Wrangler project that lists none, and deploy again\n", function, name)
-		}
+
+	// The project may be ahead of the live revision. Without --dir, the current directory may be any project.
+	local, err := loadProject(cmp.Or(dir, "."), t.projectOptions(""))
+	isOwnProject := err == nil && (dir != "" || local.Name == function)
+	_, isVariable := fn.Live.Manifest.Env[name]
+
+	switch stderr := cmd.ErrOrStderr(); {
+	case isOwnProject && slices.Contains(local.SecretNames(), name):
+		fmt.Fprintf(stderr, "note: %s gets %s with its next deploy\n", function, name)
+	case isVariable:
+		fmt.Fprintf(stderr, "warning: %s gets %s as a plain variable, not this secret: remove the variable, list the name under secrets in perigee.toml, and deploy again\n", function, name)
+	default:
+		fmt.Fprintf(stderr, "warning: %s does not get %s yet: list it under secrets in perigee.toml, unless this is a Wrangler project that lists none, and deploy again\n", function, name)
 	}
 }
 
@@ -276,16 +245,7 @@ func secretRemovalWarning(cmd *cobra.Command, p *admin.Person, function, name st
 	} else if err != nil {
 		return "", err
 	}
-	serving := []*perigee.Revision{fn.Live}
-	if fn.Split != nil {
-		serving = append(serving, fn.Split.Candidate)
-	}
-	for _, rev := range fn.Kept {
-		if fn.Rollout != nil && fn.Rollout.Before == rev.ID {
-			serving = append(serving, rev)
-		}
-	}
-	for _, rev := range serving {
+	for _, rev := range servingRevisions(fn) {
 		if defaults.ChecksSecrets(&rev.Manifest) && slices.Contains(rev.Manifest.Secrets, name) {
 			return fmt.Sprintf("revision %s of %s needs %s, and stops without it", rev.ID, function, name), nil
 		}

@@ -15,7 +15,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
-	"github.com/perigee-edge/perigee/node/admin"
 )
 
 // maxImportedSecrets is the number of secrets that a manifest may declare, and of records that a node accepts at once.
@@ -29,7 +28,7 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 			"standard input. Values may be quoted and may span several lines. Secrets that the file does not name stay\n" +
 			"as they are.\n\n" +
 			"If any entry is invalid or ambiguous, nothing is set. Otherwise all values change at the same time.\n" +
-			"They are encrypted as described for `perigee secret set`.",
+			"They are encrypted and checked as described for `perigee secret set`.",
 		Example: "  perigee secret import shop .env.production\n  perigee secret import shop .env.staging --env staging\n  sops -d secrets.env | perigee secret import shop -",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			function := args[0]
@@ -46,10 +45,7 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			if p, err = t.trySecrets(cmd, p, function, values, policy); err != nil {
-				return err
-			}
-			ack, to, err := p.SetSecrets(cmd.Context(), function, values, policy)
+			change, err := t.changeSecrets(cmd, p, function, values, policy)
 			if err != nil {
 				return err
 			}
@@ -57,14 +53,13 @@ func newSecretImport(t *clusterTarget) *cobra.Command {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s does not receive %s until you deploy a manifest that lists them under secrets\n", function, display.List(unused))
 			}
 			return t.printResult(cmd, struct {
-				admin.Ack
-				Names  []string         `json:"names"`
-				Sealed []perigee.NodeID `json:"sealed_to"`
-			}{ack, names, to}, "set %s of %s, readable by %s; change recorded on %s\n", display.List(names), function, display.List(to), display.List(ack.Stored))
+				secretChange
+				Names []string `json:"names"`
+			}{change, names}, "set %s of %s, readable by %s; change recorded on %s\n", display.List(names), function, display.List(change.Sealed), display.List(change.Stored))
 		},
 	}
 	c.Flags().StringVar(&dir, "dir", "", "read the placement rules from the manifest in this `DIR`")
-	addForceSecretsFlag(c)
+	addSecretChangeFlags(c)
 	return c
 }
 

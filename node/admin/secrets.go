@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -27,7 +28,7 @@ func (p *Person) SetSecrets(ctx context.Context, function string, values map[str
 	return p.sendSecrets(ctx, function, values, policy, p.Submit)
 }
 
-// TrySecrets returns an error unless a container starts and passes its probe with these values. It changes nothing.
+// TrySecrets returns an error unless the function starts and passes its probe with these values. It changes nothing.
 func (p *Person) TrySecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy) error {
 	_, _, err := p.sendSecrets(ctx, function, values, policy, func(ctx context.Context, records ...[]byte) (Ack, error) {
 		var body bytes.Buffer
@@ -37,6 +38,21 @@ func (p *Person) TrySecrets(ctx context.Context, function string, values map[str
 		return Ack{}, p.post(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/try", &body, nil)
 	})
 	return err
+}
+
+// LateReplica is a node that is not known to run a function with its current secrets.
+type LateReplica struct {
+	Node    perigee.NodeID `json:"node"`
+	Reason  string         `json:"reason"`
+	Pending bool           `json:"pending,omitempty"` // it may catch up without help
+}
+
+// LateReplicas lists the nodes that do not yet use the values which some secrets got after a time. since is Status.Now from
+// before the change. Nodes before release 0.7 return an error.
+func (c *Client) LateReplicas(ctx context.Context, function string, names []string, since record.HLC) (late []LateReplica, err error) {
+	query := url.Values{"name": names, "since": {strconv.FormatUint(uint64(since), 10)}}
+	err = c.get(ctx, "/v1/functions/"+url.PathEscape(function)+"/secrets/late?"+query.Encode(), &late)
+	return late, err
 }
 
 func (p *Person) sendSecrets(ctx context.Context, function string, values map[string][]byte, policy *perigee.Policy, send func(context.Context, ...[]byte) (Ack, error)) (Ack, []perigee.NodeID, error) {

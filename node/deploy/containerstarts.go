@@ -152,7 +152,12 @@ func (d *Deployer) ServeContainerStart(w http.ResponseWriter, r *http.Request) {
 
 // answerStart withholds the program's output from a node outside the function's residency.
 func (d *Deployer) answerStart(ctx context.Context, r startRequest, asker perigee.NodeClaims) startResult {
-	err := d.startHere(ctx, r)
+	var err error
+	if len(r.Secrets) > 0 {
+		r.Function, err = d.trySecretsHere(ctx, r.Function, r.Secrets)
+	} else {
+		err = d.startHere(ctx, r)
+	}
 	if err == nil {
 		return startResult{}
 	}
@@ -167,13 +172,6 @@ func (d *Deployer) startHere(ctx context.Context, r startRequest) error {
 	desired := d.gossip.View().Desired
 	if err := runner.CheckPlacement(desired, r.Function, d.selfClaims); err != nil {
 		return err
-	}
-	if len(r.Secrets) > 0 {
-		secrets, err := d.proposedSecrets(ctx, r.Function, r.Secrets)
-		if err != nil {
-			return err
-		}
-		return d.replicator.TrySecrets(ctx, desired.Functions[r.Function], secrets)
 	}
 	rev, _, known := d.gossip.RevisionByID(r.Function, r.Revision)
 	if !known || rev.Manifest.Container == nil {

@@ -105,6 +105,24 @@ func (e *containerExecutor) Reload(ctx context.Context, g *guestSpec) error {
 	return e.Executor.Reload(ctx, spec)
 }
 
+func (e *containerExecutor) Try(ctx context.Context, g *guestSpec) (trialInstance, error) {
+	spec, err := e.newSpec(ctx, g)
+	if err != nil {
+		return nil, err
+	}
+	trial, err := e.Executor.Try(ctx, spec)
+	if err != nil {
+		return nil, err
+	}
+	return containerTrial{trial}, nil
+}
+
+type containerTrial struct{ *process.Trial }
+
+func (t containerTrial) Invoke(ctx context.Context, w http.ResponseWriter, r *http.Request, _ http.Handler) (runtime.Usage, error) {
+	return t.Trial.Invoke(ctx, w, r)
+}
+
 func (e *containerExecutor) Invoke(ctx context.Context, id perigee.RevisionID, w http.ResponseWriter, r *http.Request, _ http.Handler) (runtime.Usage, error) {
 	return e.Executor.Invoke(ctx, id, w, r)
 }

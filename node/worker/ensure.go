@@ -73,7 +73,7 @@ func (r *Replicator) loadOnDemand(ctx context.Context, rev *perigee.Revision) er
 	r.mu.Lock()
 	f := r.backoffs[rev.ID]
 	r.mu.Unlock()
-	if time.Now().Before(f.retryAt) {
+	if time.Now().Before(f.retryAt) && f.secrets == secretVersions(view.Desired, &rev.Manifest) {
 		return f.err
 	}
 	if err := r.Ensure(ctx, rev, perigee.Warm, ""); err != nil {
@@ -187,7 +187,7 @@ func (r *Replicator) replicate(rev *perigee.Revision, to perigee.Warmth, from pe
 	if r.lifetimeCtx.Err() != nil {
 		return errStopping
 	}
-	r.recordAttempt(rev.ID, err)
+	r.recordAttempt(rev.ID, secretVersions(view.Desired, &rev.Manifest), err)
 	return err
 }
 
@@ -200,8 +200,9 @@ func (r *Replicator) fetchAndLoad(ctx context.Context, rev *perigee.Revision, to
 	return r.load(ctx, rev, to)
 }
 
-// recordAttempt records the result of an attempt and updates the backoff.
-func (r *Replicator) recordAttempt(id perigee.RevisionID, err error) {
+// recordAttempt records the result of an attempt and updates the backoff. secrets has the versions from before the attempt,
+// so that a correction which arrived meanwhile still ends the backoff.
+func (r *Replicator) recordAttempt(id perigee.RevisionID, secrets string, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if err == nil {
@@ -217,7 +218,7 @@ func (r *Replicator) recordAttempt(id perigee.RevisionID, err error) {
 	if errors.As(err, &refused) || errors.Is(err, runtime.ErrQuarantined) || errors.Is(err, errCanaryFailed) {
 		wait = rejectedModuleBackoff
 	}
-	r.backoffs[id] = retryBackoff{err: err, attempts: f.attempts + 1, retryAt: time.Now().Add(wait), secrets: f.secrets}
+	r.backoffs[id] = retryBackoff{err: err, attempts: f.attempts + 1, retryAt: time.Now().Add(wait), secrets: secrets}
 }
 
 // LastError returns the error of the last attempt to download or load a revision, or nil.

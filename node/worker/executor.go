@@ -2,6 +2,9 @@ package worker
 
 import (
 	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
 	"net/http"
 
 	"github.com/perigee-edge/perigee"
@@ -19,12 +22,20 @@ type executor interface {
 	// Load returns once the revision can serve requests.
 	Load(ctx context.Context, spec *guestSpec) error
 	Reload(ctx context.Context, spec *guestSpec) error
+	// Try is like Load, but leaves the loaded revision as it is. The caller closes the result.
+	Try(ctx context.Context, spec *guestSpec) (trialInstance, error)
 	// Unload and Stats are called with the Replicator's lock held, and also for revisions that are not loaded.
 	Unload(id perigee.RevisionID)
 	Stats(id perigee.RevisionID) (load perigee.Load, loaded bool)
 
 	Invoke(ctx context.Context, id perigee.RevisionID, w http.ResponseWriter, r *http.Request, next http.Handler) (runtime.Usage, error)
 	RunCommand(ctx context.Context, spec *guestSpec, c runtime.Command) (status int, _ runtime.Usage, _ error)
+}
+
+// trialInstance is a copy of a revision that gets only probes.
+type trialInstance interface {
+	Invoke(ctx context.Context, w http.ResponseWriter, r *http.Request, next http.Handler) (runtime.Usage, error)
+	Close()
 }
 
 // guestSpec describes a revision to an executor.
@@ -80,3 +91,27 @@ func (e wasmExecutor) Reload(ctx context.Context, spec *guestSpec) error {
 func (e wasmExecutor) RunCommand(ctx context.Context, spec *guestSpec, c runtime.Command) (int, runtime.Usage, error) {
 	return e.Runtime.RunCommand(ctx, spec.rev.ID, spec.Spec, c)
 }
+
+// Try loads the revision under an ID of its own, which also marks its output in the function's log.
+func (e wasmExecutor) Try(ctx context.Context, spec *guestSpec) (trialInstance, error) {
+	id := perigee.RevisionID(fmt.Sprintf("%s-try-%08x", spec.rev.ID, rand.Uint32()))
+	err := e.Runtime.Load(ctx, id, spec.Spec)
+	if refused, ok := errors.AsType[*runtime.ErrRefused](err); ok {
+		err = refused // without the ID, which the user does not know
+	}
+	if err != nil {
+		return nil, err
+	}
+	return wasmTrial{e.Runtime, id}, nil
+}
+
+type wasmTrial struct {
+	runtime *runtime.Runtime
+	id      perigee.RevisionID
+}
+
+func (t wasmTrial) Invoke(ctx context.Context, w http.ResponseWriter, r *http.Request, next http.Handler) (runtime.Usage, error) {
+	return t.runtime.Invoke(ctx, t.id, w, r, next)
+}
+
+func (t wasmTrial) Close() { t.runtime.Unload(t.id) }

@@ -9,7 +9,6 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/container/process"
 	"github.com/perigee-edge/perigee/runtime"
 )
 
@@ -22,7 +21,7 @@ type localRevision struct {
 	lastRequestUnixNanos atomic.Int64    // time of the last request, in Unix nanoseconds
 	shortIdlePeriodCount atomic.Uint32   // idle periods below shortIdleThreshold that are not yet in the statistics
 
-	trial *process.Trial // gets the probes instead of the loaded revision; set only by TrySecrets
+	trial trialInstance // gets the probes instead of the loaded revision; set only by TrySecrets
 
 	firstRequest atomic.Pointer[time.Time] // see firstRequestTime
 

@@ -218,11 +218,12 @@ func newProbe(host, path string) *http.Request {
 func (r *Replicator) sendProbe(ctx context.Context, rev *perigee.Revision, h *localRevision, path string, asked *http.Request, onResponseStart func()) (code int, err error) {
 	asked = asked.WithContext(ctx)
 	w := &statusRecorder{header: http.Header{}, onHeader: onResponseStart}
+	next := h.transports.nextHandlerFor(path, asked.URL.Path)
 	var used runtime.Usage
 	if h.trial != nil {
-		used, err = h.trial.Invoke(ctx, w, asked)
+		used, err = h.trial.Invoke(ctx, w, asked, next)
 	} else {
-		used, err = r.executorOf(rev).Invoke(ctx, rev.ID, w, asked, h.transports.nextHandlerFor(path, asked.URL.Path))
+		used, err = r.executorOf(rev).Invoke(ctx, rev.ID, w, asked, next)
 	}
 	if err == nil && used.Exception != "" {
 		return w.code, uncaughtException(used.Exception)

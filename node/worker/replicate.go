@@ -117,7 +117,7 @@ type retryBackoff struct {
 	err      error
 	attempts int
 	retryAt  time.Time
-	secrets  string // see followContainerSecrets
+	secrets  string // the result of secretVersions when the attempt began
 }
 
 const (
@@ -351,14 +351,6 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 	}
 	r.metrics.setRevisionGauges(r.revisions.all(), missing)
 	return nextCanaryResult
-}
-
-// reloadIfSecretsChanged reloads a loaded revision whose secrets have new values.
-func (r *Replicator) reloadIfSecretsChanged(view *perigee.View, rev *perigee.Revision, now time.Time) {
-	r.followContainerSecrets(view, rev)
-	if h := r.lookup(rev.ID); h != nil && h.replicaState == perigee.Warm && h.secretVersions != secretVersions(view.Desired, &rev.Manifest) && len(view.Desired.Unset(&rev.Manifest)) == 0 {
-		r.replicateInBackground(rev, perigee.Warm, now)
-	}
 }
 
 // desiredStateOfLiveRevision returns the target state of a function's live revision on this node.

@@ -439,12 +439,12 @@ func TestFailedLoadsBackOff(t *testing.T) {
 		t.Errorf("%d tries, want 2", got)
 	}
 	for i, want := range []time.Duration{1, 2, 4, 8, 16, 32, 60, 60} {
-		s.rep.recordAttempt("x", errors.New("no"))
+		s.rep.recordAttempt("x", "", errors.New("no"))
 		if got := time.Until(s.rep.backoffs["x"].retryAt).Round(time.Second); got != want*time.Second {
 			t.Errorf("after failure %d: %v, want %vs", i+1, got, int(want))
 		}
 	}
-	s.rep.recordAttempt("x", nil)
+	s.rep.recordAttempt("x", "", nil)
 	if s.rep.LastError("x") != nil {
 		t.Error("a success is not forgetting the failures")
 	}

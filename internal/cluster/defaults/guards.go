@@ -8,11 +8,6 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
 
-// RefusesBadSecrets reports whether a secret that fails its trial is refused, instead of being stored with a warning.
-func RefusesBadSecrets(m *perigee.Manifest) bool {
-	return ChecksSecrets(m) || RefusedSecrets.AppliesTo(m)
-}
-
 // HasUnscopedWildcards reports whether a function consents with a wildcard that matches in every environment.
 func HasUnscopedWildcards(m *perigee.Manifest) bool {
 	return hasWildcardConsent(m) && !ScopedWildcards.AppliesTo(m)

@@ -46,6 +46,7 @@ func (api *API) routes() []adminRoute {
 		{"POST /v1/what-if", anyKey, jsonHandler(api.Routing.serveWhatIf)},
 		{"GET /v1/engines/{digest}", anyKey, jsonHandler(api.Deploys.serveHasEngine)},
 		{"POST /v1/functions/{function}/secrets/try", api.functionInScope, jsonHandler(api.Deploys.serveTrySecrets)},
+		{"GET /v1/functions/{function}/secrets/late", api.functionInScope, jsonHandler(api.Deploys.serveLateReplicas)},
 		{"POST /v1/functions/{function}/commands", api.functionInScope, stream(api.Commands.serveCommand)},
 		{admin.InvokePath, scopeCheckedByHandler, stream(api.Invocations.serveInvoke)},
 
@@ -131,6 +132,7 @@ func (api *API) HandlePeers(mux *http.ServeMux) {
 	mux.Handle("GET /explain", control.MembersOnly(api.Routing.serveNodeExplain))
 	mux.Handle("GET /route-results", control.MembersOnly(api.Routing.serveNodeResults))
 	mux.Handle("GET /startup/{function}", control.MembersOnly(api.Startups.serveNodeStartup))
+	mux.Handle("GET /secret-use/{function}", control.MembersOnly(api.Deploys.serveNodeSecretUse))
 	mux.Handle("GET /obeyed/{function}", control.MembersOnly(api.Deploys.serveNodeObeyed))
 	mux.Handle("GET /usage", control.MembersOnly(api.Usage.serveNodeUsage))
 	api.Commands.handlePeers(mux)

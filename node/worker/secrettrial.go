@@ -5,21 +5,35 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/perigee-edge/perigee"
-	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/container/process"
+	"github.com/perigee-edge/perigee/runtime"
 )
 
-// TrySecrets starts and probes an instance of a container with secrets that are not stored yet, as a deploy would. The
-// caller has verified their author.
+// TrySecrets starts and probes an instance of a function with secrets that are not stored yet, as a deploy would. During a
+// traffic split, it tries both revisions. The caller has verified the author of the secrets.
 func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, changed []perigee.Secret) error {
-	rev := r.rollouts.Of(r.gossip.View(), fn).Function(fn).Live
-	if !defaults.ChecksSecrets(&rev.Manifest) {
-		return nil
+	view := r.gossip.View()
+	revisions := []*perigee.Revision{r.rollouts.Of(view, fn).Function(fn).Live}
+	if split := r.rollouts.SplitOf(view, fn); split.Running() {
+		revisions = append(revisions, split.CandidateFunction().Live)
 	}
+
+	for _, rev := range revisions {
+		isUsed := func(s perigee.Secret) bool { return slices.Contains(rev.Manifest.Secrets, s.Name) }
+		if !slices.ContainsFunc(changed, isUsed) {
+			continue
+		}
+		if err := r.tryRevision(ctx, rev, changed); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, changed []perigee.Secret) error {
 	defer r.UseRevision(rev)()
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return err
@@ -31,6 +45,7 @@ func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, chang
 	if err != nil {
 		return err
 	}
+
 	proposed, err := r.bindings.secrets.asVariables(rev, changed)
 	if err != nil {
 		return err
@@ -41,11 +56,9 @@ func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, chang
 	if err != nil {
 		return err
 	}
-	spec, err := r.containers.newSpec(ctx, guest)
+
+	h.trial, err = r.executorOf(rev).Try(ctx, guest)
 	if err != nil {
-		return err
-	}
-	if h.trial, err = r.containers.Try(ctx, spec); err != nil {
 		return err
 	}
 	defer h.trial.Close()
@@ -59,9 +72,10 @@ type probeFailure string
 
 func (e probeFailure) Error() string { return "the probe failed: " + string(e) }
 
-// IsContainerFault reports whether an error of TrySecrets or StartContainer is the program's, and not the node's.
+// IsContainerFault reports whether an error of TrySecrets or StartContainer is the program's, and not the node's. Despite
+// its name, it covers every runtime.
 func IsContainerFault(err error) bool {
-	return process.FailedToStart(err) || errors.As(err, new(probeFailure))
+	return process.FailedToStart(err) || errors.As(err, new(probeFailure)) || errors.As(err, new(*runtime.ErrRefused))
 }
 
 // asVariables returns a copy of a revision that has the given secrets as plain variables. Their values are not cached.
@@ -80,30 +94,14 @@ func (s *Secrets) asVariables(rev *perigee.Revision, secrets []perigee.Secret) (
 			return nil, err
 		}
 		value, err := s.self.Unseal(envelope, identity.SecretContext(s.self.Cluster(), m.Name, secret.Name, secret.Version))
+		if err != nil && m.Environment.IsPreview() { // the value may be meant for all previews
+			shared := perigee.PreviewSecretsOwner(m.Environment.Of)
+			value, err = s.self.Unseal(envelope, identity.SecretContext(s.self.Cluster(), shared, secret.Name, secret.Version))
+		}
 		if err != nil {
 			return nil, err
 		}
 		m.Env[secret.Name], m.Secrets = string(value), slices.Delete(m.Secrets, i, i+1)
 	}
 	return &out, nil
-}
-
-// followContainerSecrets stops a container whose secret was removed, which would otherwise get the value in every start. It
-// also ends the backoff of a failed load when a secret changes, because that may be the fix.
-func (r *Replicator) followContainerSecrets(view *perigee.View, rev *perigee.Revision) {
-	m := &rev.Manifest
-	if !defaults.ChecksSecrets(m) {
-		return
-	}
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	removed := slices.ContainsFunc(view.Desired.Unset(m), func(name string) bool { return slices.Contains(m.Secrets, name) })
-	if h := r.lookup(rev.ID); removed && h != nil && h.replicaState == perigee.Warm {
-		r.unloadLocked(rev.ID, h)
-	}
-	versions := secretVersions(view.Desired, m)
-	if b, failed := r.backoffs[rev.ID]; failed && b.secrets != versions {
-		b.secrets, b.retryAt = versions, time.Time{}
-		r.backoffs[rev.ID] = b
-	}
 }

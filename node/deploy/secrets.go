@@ -9,38 +9,89 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/ops/runner"
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// TrySecrets returns an error unless a container works with the secrets in some signed records. It stores nothing.
+// TrySecrets returns an error unless a function works with the secrets in some signed records. It stores nothing. function
+// may also name the secrets of all previews.
 func (d *Deployer) TrySecrets(ctx context.Context, function string, records [][]byte) error {
-	if _, err := d.proposedSecrets(ctx, function, records); err != nil {
+	secrets, err := d.proposedSecrets(ctx, function, records)
+	if err != nil {
 		return err
 	}
 	v := d.gossip.View()
-	fn := v.Desired.Functions[function]
-	if fn == nil || len(records) == 0 || !defaults.ChecksSecrets(&fn.Live.Manifest) {
+	fn, secrets := chooseTrial(v.Desired, function, secrets)
+	if len(secrets) == 0 {
 		return nil
 	}
+
 	plan := placement.NewPlanner(v).Plan(fn)
 	nodes := slices.Clone(plan.Holders)
 	if i := slices.IndexFunc(nodes, func(id perigee.NodeID) bool { return plan.Warm[id] }); i > 0 {
 		nodes = withFirst(nodes, nodes[i])
 	}
+
 	errs := []error{errors.New("no replica could try the change")}
 	for _, node := range nodes {
+		wouldSkipTrial := !defaults.ChecksSecrets(&fn.Live.Manifest) && !feature.Supports(v.Observed.Nodes[node], feature.SecretChecks)
+		if wouldSkipTrial {
+			errs = append(errs, fmt.Errorf("%s runs an earlier release", node))
+			continue
+		}
+
 		got := d.startOn(ctx, node, startRequest{Function: function, Secrets: records})
 		if got.Error == "" {
 			return nil
 		}
-		err := fmt.Errorf("%s on %s: %s", function, node, got.Error)
+		err := fmt.Errorf("%s on %s: %s", fn.Name, node, got.Error)
 		if got.Fault {
 			return err
 		}
 		errs = append(errs, err)
 	}
 	return errors.Join(errs...)
+}
+
+// chooseTrial returns the function on which to try the secrets that are to be stored under owner, and those that it would get.
+// For the secrets of all previews, that is the newest preview which gets any.
+func chooseTrial(d *perigee.Desired, owner string, secrets []perigee.Secret) (*perigee.Function, []perigee.Secret) {
+	if fn := d.Functions[owner]; fn != nil {
+		return fn, secrets
+	}
+
+	previews := d.SecretUsers(owner)
+	slices.SortFunc(previews, func(a, b *perigee.Function) int { return b.Live.Created.Compare(a.Live.Created) })
+	for _, fn := range previews {
+		received := slices.DeleteFunc(slices.Clone(secrets), func(s perigee.Secret) bool {
+			hasOwnValue := d.Secrets[fn.Name][s.Name] != nil
+			return hasOwnValue || !slices.Contains(fn.Live.Manifest.Secrets, s.Name)
+		})
+		if len(received) > 0 {
+			return fn, received
+		}
+	}
+	return nil, nil
+}
+
+// trySecretsHere runs a trial on this node, and returns the name of the function that it has tried.
+func (d *Deployer) trySecretsHere(ctx context.Context, owner string, records [][]byte) (function string, _ error) {
+	secrets, err := d.proposedSecrets(ctx, owner, records)
+	if err != nil {
+		return owner, err
+	}
+	desired := d.gossip.View().Desired
+	fn, secrets := chooseTrial(desired, owner, secrets)
+	if fn == nil {
+		return owner, errors.New("the node knows no function that uses the secrets")
+	}
+
+	if err := runner.CheckPlacement(desired, fn.Name, d.selfClaims); err != nil {
+		return fn.Name, err
+	}
+	return fn.Name, d.replicator.TrySecrets(ctx, fn, secrets)
 }
 
 // proposedSecrets verifies records as if they were to be stored, and returns the secrets that they set.

@@ -1,0 +1,111 @@
+package adminapi
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/gossip"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/control"
+)
+
+// serveLateReplicas lists the replicas that have not confirmed that they use changed secrets. It includes unreachable ones,
+// which may still serve their clients with the earlier values.
+func (api *Deploys) serveLateReplicas(r *http.Request) (any, error) {
+	owner, query := r.PathValue("function"), r.URL.Query()
+	if _, err := strconv.ParseUint(query.Get("since"), 10, 64); err != nil {
+		return nil, fmt.Errorf("invalid since: %w", err)
+	}
+
+	// The last status of an unreachable node shows whether it matters. Running nodes answer for themselves, because one
+	// that has failed to load a revision does not advertise it.
+	users := api.View().Desired.SecretUsers(owner)
+	holdsUser := func(p *perigee.Peer) bool {
+		isHeld := func(id perigee.RevisionID) bool { return p.Revisions[id] > perigee.Absent }
+		return slices.ContainsFunc(users, func(fn *perigee.Function) bool { return slices.ContainsFunc(fn.History, isHeld) })
+	}
+	members := slices.DeleteFunc(slices.Clone(api.Gossip.Members()), func(m gossip.Member) bool {
+		canAnswer := m.State == perigee.NodeAlive && feature.Supports(m.Peer, feature.SecretChecks)
+		return m.State == perigee.NodeLeft || (!canAnswer && !holdsUser(m.Peer))
+	})
+
+	var mu sync.Mutex // guards late
+	late := []admin.LateReplica{}
+	add := func(p *perigee.Peer, l admin.LateReplica) {
+		mu.Lock()
+		defer mu.Unlock()
+		l.Node = p.ID
+		late = append(late, l)
+	}
+	ask := func(ctx context.Context, p *perigee.Peer) error {
+		l, err := api.secretUseOn(ctx, p, owner, query)
+		if l.Reason != "" {
+			add(p, l)
+		}
+		return err
+	}
+	failed := func(p *perigee.Peer, _ error) {
+		if holdsUser(p) {
+			add(p, admin.LateReplica{Reason: "it does not respond", Pending: control.Askable(p) == nil})
+		}
+	}
+
+	err := control.AskAll(r.Context(), members, "", ask, failed)
+	slices.SortFunc(late, func(a, b admin.LateReplica) int { return cmp.Compare(a.Node, b.Node) })
+	return late, err
+}
+
+func (api *Deploys) secretUseOn(ctx context.Context, p *perigee.Peer, owner string, query url.Values) (l admin.LateReplica, err error) {
+	if p.ID == api.ID() {
+		return api.secretUseHere(owner, query), nil
+	}
+	if !feature.Supports(p, feature.SecretChecks) {
+		return admin.LateReplica{Reason: "its earlier release cannot confirm the change"}, nil
+	}
+
+	b, err := control.Fetch(ctx, api.Control(p.ID), "/secret-use/"+url.PathEscape(owner)+"?"+query.Encode())
+	if err == nil {
+		err = json.Unmarshal(b, &l)
+	}
+	return l, err
+}
+
+func (api *Deploys) serveNodeSecretUse(w http.ResponseWriter, r *http.Request) {
+	control.WriteJSON(w, http.StatusOK, api.secretUseHere(r.PathValue("function"), r.URL.Query()))
+}
+
+// secretUseHere says why this node is late. The result is zero if it is not.
+func (api *Deploys) secretUseHere(owner string, query url.Values) (l admin.LateReplica) {
+	v := api.View()
+	since, _ := strconv.ParseUint(query.Get("since"), 10, 64) // serveLateReplicas has checked it
+	for _, name := range query["name"] {
+		if s := v.Desired.Secrets[owner][name]; s == nil || s.Version < since {
+			return admin.LateReplica{Reason: "it has not received the change", Pending: true}
+		}
+	}
+
+	for _, s := range api.Replicator.StaleSecrets(v, v.Desired.SecretUsers(owner)) {
+		function := s.Revision.Manifest.Name
+		switch {
+		case len(s.Unset) > 0:
+			l.Reason = fmt.Sprintf("%s cannot be loaded without a value for %s", function, strings.Join(s.Unset, ", "))
+		case s.Refused:
+			l.Reason = fmt.Sprintf("%s does not start with it; `perigee logs %[1]s` has the error", function)
+		case s.Failed:
+			l.Reason = fmt.Sprintf("it failed to load %s and will retry; its log has the error", function)
+		default:
+			return admin.LateReplica{Reason: "it is still loading " + function, Pending: true}
+		}
+	}
+	return l
+}
