@@ -18,7 +18,7 @@ const module = "github.com/perigee-edge/perigee"
 // ARCHITECTURE.md describes the groups.
 var groups = map[string][]string{
 	// Pure packages make decisions and do no I/O.
-	"placement":                     {"internal/cluster/callgraph", "internal/cluster/defaults", "internal/cluster/feature"},
+	"placement":                     {"internal/cluster/callgraph", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature"},
 	"budget":                        nil,
 	"queue":                         nil,
 	"schedule":                      nil,
@@ -29,6 +29,8 @@ var groups = map[string][]string{
 	"internal/cluster/storekind":    nil,
 	"internal/cluster/defaults":     {"internal/cluster/storekind"},
 	"internal/cluster/callgraph":    {"internal/cluster/storekind"},
+	"internal/cluster/consent":      {"internal/cluster/defaults", "internal/cluster/storekind"},
+	"internal/cluster/opening":      {"internal/cluster/defaults", "internal/cluster/queueaccess", "internal/cluster/storekind", "placement"},
 	"internal/cluster/swarm":        nil,
 	"internal/cluster/replicastats": {"internal/sys/backoff", "placement"},
 	"internal/cluster/routestats":   {"placement"},
@@ -39,12 +41,12 @@ var groups = map[string][]string{
 	"internal/wasm":    nil,
 	"internal/cluster": {"internal/sys", "schedule", "webhook"},
 	"internal/lang":    {"internal/cluster/digest", "internal/test/need"},
-	"internal/host":    {"internal/sys", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
-	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
+	"internal/host":    {"internal/sys", "internal/cluster/consent", "internal/cluster/origin", "internal/storage/objectid", "queue", "runtime/abi/socket"},
+	"internal/storage": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/routehost", "internal/cluster/signedurl", "internal/cluster/storekind", "internal/cluster/storename", "placement", "state/engine"},
 
 	// The components of a node do not import each other. They meet in the View and in small interfaces.
 	"gossip":    {"internal/sys", "internal/cluster/digest", "internal/cluster/feature", "internal/cluster/identity", "internal/cluster/record"},
-	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/replicastats", "internal/cluster/routehost", "internal/cluster/routestats", "internal/cluster/rpcsession", "internal/cluster/signedurl", "placement"},
+	"edgeproxy": {"internal/sys", "internal/cluster/bookmark", "internal/cluster/callgraph", "internal/cluster/clientregion", "internal/cluster/consent", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/gatewayvote", "internal/cluster/ingress", "internal/cluster/replicastats", "internal/cluster/routehost", "internal/cluster/routestats", "internal/cluster/rpcsession", "internal/cluster/signedurl", "placement"},
 	"runtime":   {"internal/sys", "internal/wasm", "internal/host", "internal/cluster/digest", "internal/cluster/origin", "internal/cluster/rpcsession"},
 	"state":     {"internal/sys", "internal/storage", "internal/cluster/backup", "internal/cluster/defaults", "internal/cluster/feature", "internal/cluster/objectaccess", "internal/cluster/storekind", "internal/cluster/storename", "placement", "queue"},
 	"usage":     {"internal/sys", "internal/cluster/digest"},
@@ -81,7 +83,7 @@ var groups = map[string][]string{
 	"internal/container": {"internal/sys", "internal/cluster", "internal/host", "runtime"},
 
 	// A call to a Durable Object is checked against its ID.
-	"internal/cluster/objectaccess": {"internal/cluster/storekind", "internal/storage/objectid"},
+	"internal/cluster/objectaccess": {"internal/cluster/consent", "internal/cluster/storekind", "internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
 	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 )
 
 // A private function has no route, so clients cannot address it. The checks in this file cover the other ways to reach
@@ -25,7 +26,15 @@ func (meta *requestMeta) mayCall(m *perigee.Manifest, caller string) bool {
 
 // mayCall reports whether this request may run a revision with manifest m.
 func (v *requestState) mayCall(m *perigee.Manifest) bool {
-	return !m.Private || v.meta.mayCall(m, perigee.CallerFrom(v.clientRequest.Context()))
+	if !m.Private {
+		return true
+	}
+
+	// Only the caller's node knows its environment. The next node checks the name again.
+	if caller := consent.Caller(v.clientRequest.Context()); caller.Name != "" {
+		return caller.MayCall(m)
+	}
+	return v.meta.mayCall(m, "")
 }
 
 // privateTarget returns the function that the request addresses by name if that function is private, or else nil.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 )
 
@@ -32,9 +33,10 @@ func calleeRulesOf(fn *perigee.Function, d *perigee.Desired) (rules calleeRules)
 			rules = append(rules, calleeRule{compileHardRules(&perigee.Policy{Residency: of.Policy().Residency}, d.Regions, nil), of.Name, callee})
 		}
 	}
+	caller := consent.User{Name: fn.Name, Environment: fn.Live.Manifest.Environment}
 	for _, name := range callgraph.Requested(&fn.Live.Manifest) {
 		callee := d.Functions[name]
-		if callee == nil || !callee.Live.Manifest.AllowsCaller(fn.Name) {
+		if callee == nil || !caller.MayCall(&callee.Live.Manifest) {
 			continue
 		}
 		addResidency(callee, name)

@@ -34,6 +34,7 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		}
 	} else if o.originProxy, err = e.Next(m.Name, m.Next); err == nil {
 		o.nextHandler = o.originProxy
+		o.originProxy.Environment = m.Environment
 		o.originProxy.AllowWait(longestWait(m))
 	}
 	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" && m.Container == nil {

@@ -180,7 +180,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		return nil, err
 	}
 	environments := slices.Sorted(maps.Keys(top.Environments))
-	m, err := selectEnvironment(dir, top, doc, o)
+	m, err := selectEnvironment(dir, top, doc, o, release)
 	if err != nil {
 		return nil, err
 	}

@@ -32,10 +32,10 @@ func UnsharedNamespaces(m *perigee.Manifest, functions []admin.FunctionStatus) (
 			case fn.Name == m.Name:
 			case hasID && !s.NeedsUniqueID(live):
 				warnings = append(warnings, fmt.Sprintf("the KV namespace %s is not shared with %s: each function has a separate bucket; to use the data of %[2]s, %s; to keep them separate, set %s.id to another value",
-					s.ID, fn.Name, storekind.SharingAdvice(m.Name, s, fn.Name, sameID), s.Key()))
+					s.ID, fn.Name, storekind.SharingAdvice(m, s, other, sameID), s.KeyIn(m)))
 			case !deployed && hasName && sameName.IsOwn() && sameName.ID == "" && mayPredateIDs(other) && other.Environment.Name == m.Environment.Name:
 				warnings = append(warnings, fmt.Sprintf("%s has a separate %s, whose namespace ID is not recorded; if it is %s too, %s",
-					fn.Name, s, s.ID, storekind.SharingAdvice(m.Name, s, fn.Name, sameName)))
+					fn.Name, s, s.ID, storekind.SharingAdvice(m, s, other, sameName)))
 			}
 		}
 	}

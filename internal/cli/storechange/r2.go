@@ -28,7 +28,7 @@ func UnsharedBuckets(m *perigee.Manifest, r2 []string, functions []admin.Functio
 		if len(others) > 0 {
 			s, _ := storekind.Blob.Named(m, name)
 			warnings = append(warnings, fmt.Sprintf("the R2 bucket %s is not shared with %s: each function has a separate blob store of that name; to use the files of %s, %s",
-				name, strings.Join(others, ", "), others[0], storekind.SharingAdvice(m.Name, s, others[0], s)))
+				name, strings.Join(others, ", "), others[0], storekind.SharingAdvice(m, s, &perigee.Manifest{Name: others[0]}, s)))
 		}
 	}
 	return warnings

@@ -5,6 +5,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -31,8 +32,8 @@ func LostAccess(ctx context.Context, c Lister, live, next *perigee.Manifest) (wa
 			if s.Owner != live.Name {
 				continue
 			}
-			own, had := sharedBy(live, fn.Name, s)
-			if _, keeps := sharedBy(next, fn.Name, s); had && !keeps {
+			own, had := sharedBy(live, &fn.Live.Manifest, s)
+			if _, keeps := sharedBy(next, &fn.Live.Manifest, s); had && !keeps {
 				warnings = append(warnings, fmt.Sprintf("%s uses the %s of %s, and its requests to that store will fail", fn.Name, own, live.Name))
 			}
 		}
@@ -41,8 +42,8 @@ func LostAccess(ctx context.Context, c Lister, live, next *perigee.Manifest) (wa
 }
 
 // sharedBy returns the store that user would get for s if its owner had the given manifest.
-func sharedBy(owner *perigee.Manifest, user string, s storekind.Store) (storekind.Store, bool) {
+func sharedBy(owner, user *perigee.Manifest, s storekind.Store) (storekind.Store, bool) {
 	functions := map[string]*perigee.Function{s.Owner: {Live: &perigee.Revision{Manifest: *owner}}}
-	_, own, refusal := storekind.FindOwner(&perigee.View{Desired: &perigee.Desired{Functions: functions}}, user, s)
+	_, own, refusal := consent.FindOwner(&perigee.View{Desired: &perigee.Desired{Functions: functions}}, user, s)
 	return own, refusal == nil
 }

@@ -1,6 +1,7 @@
 package bundle
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"maps"
@@ -11,6 +12,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/defaults"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
@@ -52,10 +54,11 @@ func CheckBranch(branch string) error {
 
 // SelectEnvironment returns the manifest of an environment: the top level of a decoded manifest, without its
 // connections to production, and with the environment's table applied if it has one. It does not rename the function.
-func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, e perigee.Environment) (*perigee.Manifest, error) {
+// The defaults of release apply unless the manifest names another.
+func SelectEnvironment(top *perigee.Manifest, doc *strict.Doc, e perigee.Environment, release string) (*perigee.Manifest, error) {
 	name := e.Name
 	table, prefix := top.Environments[name], "environments."+name+"."
-	m := isolate(top, e, table.Inherit)
+	m := isolate(top, e, table.Inherit, cmp.Or(table.Compatibility, top.Compatibility, release))
 	if name == perigee.PreviewEnvironment {
 		m.Placement.Warm = nil
 	}
@@ -97,11 +100,12 @@ func applyTable(m *perigee.Manifest, table perigee.Manifest, doc *strict.Doc, pr
 
 // isolate returns a copy of a manifest without the settings that would connect the copy to production's traffic or
 // data, except those named in inherit.
-func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string) *perigee.Manifest {
+func isolate(top *perigee.Manifest, e perigee.Environment, inherit []string, release string) *perigee.Manifest {
 	m := *top
 	m.Environments, m.Wrangler.Environment, m.Routes = nil, "", RoutesOnDefaultHost(top.Routes)
 	m.Env, m.Secrets = maps.Clone(m.Env), slices.Clone(m.Secrets)
-	storekind.Relink(&m, func(s *storekind.Store) { isolateStore(s, e) })
+	keepsWildcards := defaults.ScopedWildcards.AppliesTo(&perigee.Manifest{Compatibility: release})
+	storekind.Relink(&m, func(s *storekind.Store) { isolateStore(s, e, keepsWildcards) })
 	m.Outbound, m.On = slices.Clone(m.Outbound), slices.Clone(m.On)
 	if !slices.Contains(inherit, InheritVariables) {
 		m.Env = nil

@@ -1,6 +1,8 @@
 package bundle
 
 import (
+	"strings"
+
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 )
@@ -78,11 +80,15 @@ func (c *manifestChecker) checkStoredNames(m *perigee.Manifest, stores []storeki
 }
 
 // isolateStore keeps an environment's store on the nodes, and shares it only with the same environment of other functions.
-func isolateStore(s *storekind.Store, e perigee.Environment) {
+func isolateStore(s *storekind.Store, e perigee.Environment, keepsWildcards bool) {
 	allowed := s.Allowed
 	s.ID, s.External, s.Allowed = "", "", nil
 	for _, pattern := range allowed {
-		if other := Counterpart(pattern, e); other != "" {
+		other := Counterpart(pattern, e)
+		if keepsWildcards && strings.Contains(pattern, "*") {
+			other = wildcardIn(pattern, e)
+		}
+		if other != "" && len(other) <= perigee.MaxLabel {
 			s.Allowed = append(s.Allowed, other)
 		}
 	}
@@ -93,4 +99,13 @@ func isolateStore(s *storekind.Store, e perigee.Environment) {
 	default:
 		s.Owner = Counterpart(s.Owner, e) // if that name is too long, the environment gets a store of its own
 	}
+}
+
+// wildcardIn returns a pattern for the counterparts in e of the functions that pattern matches.
+func wildcardIn(pattern string, e perigee.Environment) string {
+	if e.IsPreview() { // the branch may be shortened in a name, but the hash at its end is not
+		name := Counterpart("x", e)
+		return pattern + "-" + e.Name + "*" + name[strings.LastIndexByte(name, '-'):]
+	}
+	return pattern + "-" + e.Name
 }

@@ -25,7 +25,7 @@ func TestOnlyAnOmittedTimeoutIsPatient(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		environment, err := SelectEnvironment(top, doc, perigee.Environment{Of: "a", Name: "test"})
+		environment, err := SelectEnvironment(top, doc, perigee.Environment{Of: "a", Name: "test"}, tt.release)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -12,6 +12,7 @@ import (
 	"slices"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 )
@@ -58,7 +59,7 @@ func FindClass(v *perigee.View, caller *perigee.Manifest, key string) (Target, e
 	case declared.Owner == "":
 		return Target{Function: caller.Name, Class: key, Namespace: declared.Stored}, nil
 	}
-	_, own, refusal := storekind.FindOwner(v, caller.Name, declared)
+	_, own, refusal := consent.FindOwner(v, caller, declared)
 	if refusal != nil {
 		return Target{}, refusal
 	}

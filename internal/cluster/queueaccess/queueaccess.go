@@ -10,11 +10,11 @@ package queueaccess
 import (
 	"fmt"
 	"maps"
-	"path"
 	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
 )
@@ -40,15 +40,12 @@ type InScope func(key perigee.KeyID, function string) bool
 
 // Decide judges a message from a revision to a queue of another function, which the revision lists under outbound.
 func Decide(sender *perigee.Revision, receiver *perigee.Manifest, queue string, inScope InScope) Verdict {
-	name := sender.Manifest.Name
-	isListed := slices.ContainsFunc(receiver.AllowedSenders[queue], func(pattern string) bool {
-		ok, err := path.Match(pattern, name)
-		return ok && err == nil
-	})
+	user := consent.UserOf(&sender.Manifest)
+	isListed := user.IsListed(receiver, receiver.AllowedSenders[queue])
 	isEarlierSender := slices.Contains(exemptReceivers(&sender.Manifest), receiver.Name)
 	isExempt := isEarlierSender && slices.Contains(exemptQueues(receiver), queue)
 	switch {
-	case !receiver.AllowsCaller(name):
+	case !user.MayCall(receiver):
 		// private did not apply to messages at first, so the pairs from that time last until a list omits the sender.
 		switch {
 		case len(receiver.AllowedCallers) > 0:

@@ -1,9 +1,8 @@
 package storekind
 
 import (
+	"cmp"
 	"fmt"
-	"path"
-	"slices"
 	"strings"
 
 	"github.com/perigee-edge/perigee"
@@ -18,8 +17,9 @@ type Refusal struct {
 func (r *Refusal) Error() string { return r.Message }
 
 // FindOwner returns the manifest that owns a store which the function user binds, and the store's declaration there. It fails
-// unless the owner consents. The owner's live revision decides, so withdrawing the consent needs no deploy of user.
-func FindOwner(v *perigee.View, user string, s Store) (*perigee.Manifest, Store, *Refusal) {
+// unless isListed (see package consent) accepts the store's allowed_functions. The owner's live revision decides, so
+// withdrawing the consent needs no deploy of user.
+func FindOwner(v *perigee.View, user string, s Store, isListed func(owner *perigee.Manifest, patterns []string) bool) (*perigee.Manifest, Store, *Refusal) {
 	s.Name = s.Name[strings.LastIndexByte(s.Name, '.')+1:] // a class may be declared as FUNCTION.CLASS
 	fn := v.Desired.Functions[s.Owner]
 	if fn == nil {
@@ -29,11 +29,7 @@ func FindOwner(v *perigee.View, user string, s Store) (*perigee.Manifest, Store,
 	if !ok {
 		return nil, Store{}, &Refusal{Message: fmt.Sprintf("%s owns no %s: use the name from its manifest", s.Owner, s)}
 	}
-	allows := func(pattern string) bool {
-		ok, _ := path.Match(pattern, user) // an invalid pattern matches nothing
-		return ok
-	}
-	if !slices.ContainsFunc(own.Allowed, allows) {
+	if !isListed(&fn.Live.Manifest, own.Allowed) {
 		return nil, Store{}, &Refusal{Forbidden: true, Message: fmt.Sprintf(
 			"%s does not let %s use its %s: add %[2]q to %[4]s.allowed_functions in the perigee.toml of %[1]s", s.Owner, user, own, own.Key())}
 	}
@@ -53,9 +49,25 @@ func (s Store) declarationIn(owner *perigee.Manifest) (Store, bool) {
 }
 
 // SharingAdvice says how the function user can replace its store s with the store own of the function owner.
-func SharingAdvice(user string, s Store, owner string, own Store) string {
-	return fmt.Sprintf("set %s.allowed_functions = [%q] in the perigee.toml of %s, and %s.function = %[3]q in that of %[2]s", own.Key(), user, owner, s.Key())
+func SharingAdvice(user *perigee.Manifest, s Store, owner *perigee.Manifest, own Store) string {
+	allow := fmt.Sprintf("%s.allowed_functions = [%q]", own.KeyIn(owner), user.Name)
+	bind := fmt.Sprintf("%s.function = %q", s.KeyIn(user), owner.Name)
+	if projectOf(user) == projectOf(owner) {
+		return fmt.Sprintf("set %s and %s in perigee.toml, and deploy %s first", allow, bind, owner.Name)
+	}
+	return fmt.Sprintf("set %s in the perigee.toml of %s, and %s in that of %s", allow, projectOf(owner), bind, projectOf(user))
 }
+
+// KeyIn is like Key, but returns the place in perigee.toml that applies only to the environment of m.
+func (s Store) KeyIn(m *perigee.Manifest) string {
+	if m.Environment.Name == "" {
+		return s.Key()
+	}
+	return "environments." + m.Environment.Name + "." + s.Key()
+}
+
+// projectOf returns the function whose perigee.toml has the settings of m.
+func projectOf(m *perigee.Manifest) string { return cmp.Or(m.Environment.Of, m.Name) }
 
 // NeedsUniqueID reports whether a deploy is refused if another function owns a store with the ID of s. live is the function's
 // current manifest, or nil. Releases before 0.6 gave each Worker its own bucket, and such Workers must remain deployable.

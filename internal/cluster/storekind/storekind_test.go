@@ -1,6 +1,7 @@
 package storekind
 
 import (
+	"slices"
 	"strings"
 	"testing"
 
@@ -28,12 +29,15 @@ func TestEveryKindIsSharedOnlyWithItsOwnersConsent(t *testing.T) {
 	} {
 		v.Desired.Functions[m.Name] = &perigee.Function{Name: m.Name, Live: &perigee.Revision{Manifest: m}}
 	}
+	lists := func(pattern string) func(*perigee.Manifest, []string) bool {
+		return func(_ *perigee.Manifest, patterns []string) bool { return slices.Contains(patterns, pattern) }
+	}
 	for _, k := range Kinds {
-		if _, own, refusal := FindOwner(v, "web-1", Store{Kind: k, Name: "a", Owner: "shop"}); refusal != nil || own.Stored != "old" {
+		if _, own, refusal := FindOwner(v, "web-1", Store{Kind: k, Name: "a", Owner: "shop"}, lists("web-*")); refusal != nil || own.Stored != "old" {
 			t.Errorf("%s: stored as %q, %v", k.Noun, own.Stored, refusal)
 		}
 		for owner, want := range map[string]string{"shop": `add "blog" to ` + k.Table + ".a.allowed_functions", "web-1": "owns no " + k.Noun, "gone": "not deployed"} {
-			_, _, refusal := FindOwner(v, "blog", Store{Kind: k, Name: "a", Owner: owner})
+			_, _, refusal := FindOwner(v, "blog", Store{Kind: k, Name: "a", Owner: owner}, lists("blog"))
 			if refusal == nil || !strings.Contains(refusal.Message, want) || refusal.Forbidden != (owner == "shop") {
 				t.Errorf("%s of %s: %v, want %q", k.Noun, owner, refusal, want)
 			}
@@ -59,5 +63,18 @@ func TestLookupsOfEachRequestDoNotAllocate(t *testing.T) {
 	})
 	if n != 0 {
 		t.Errorf("%v allocations", n)
+	}
+}
+
+func TestSharingAdviceNamesTheTableOfAnEnvironment(t *testing.T) {
+	staging := &perigee.Manifest{Name: "shop-staging", Environment: perigee.Environment{Of: "shop", Name: "staging"}}
+	s := Store{Kind: Bucket, Name: "kv"}
+	for owner, want := range map[string]string{
+		"shop": `["shop-staging"] and environments.staging.state.kv.function = "shop" in perigee.toml`,
+		"blog": `in the perigee.toml of blog, and environments.staging.state.kv.function = "blog" in that of shop`,
+	} {
+		if got := SharingAdvice(staging, s, &perigee.Manifest{Name: owner}, s); !strings.Contains(got, want) {
+			t.Errorf("got %s, want %s", got, want)
+		}
 	}
 }

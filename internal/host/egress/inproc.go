@@ -17,12 +17,13 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
 // serveFunction serves a call from one function to another, limiting the call depth to stop loops.
-func (e *Egress) serveFunction(caller, name string, w http.ResponseWriter, r *http.Request) {
+func (e *Egress) serveFunction(caller string, environment *perigee.Environment, name string, w http.ResponseWriter, r *http.Request) {
 	depth := perigee.DepthFrom(r.Context())
 	switch {
 	case e.functions == nil:
@@ -32,6 +33,7 @@ func (e *Egress) serveFunction(caller, name string, w http.ResponseWriter, r *ht
 	default:
 		ctx := roundtrip.With(r.Context(), nil) // the called function's round trips are its own
 		ctx = timeline.With(ctx, nil)
+		ctx = consent.WithEnvironment(ctx, environment)
 		r = r.WithContext(perigee.WithCall(ctx, depth+1, caller))
 		e.functions.ServeFunction(name, w, r)
 	}
@@ -106,7 +108,7 @@ func (t *Transport) runFunction(name string, w http.ResponseWriter, r *http.Requ
 			}
 		}
 	}()
-	t.egress.serveFunction(t.function, name, w, r)
+	t.egress.serveFunction(t.function, &t.Environment, name, w, r)
 	return nil
 }
 

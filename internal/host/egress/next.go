@@ -21,6 +21,8 @@ const viaHeaderValue = "1.1 perigee"
 // Next is the handler for a function's upstream, which is an origin or another function.
 type Next struct {
 	http.Handler
+	Environment perigee.Environment // as in Transport
+
 	transport *Transport // nil if the upstream is a function
 }
 
@@ -40,7 +42,8 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 	case rule.MatchSubdomains:
 		return nil, fmt.Errorf("function %s: the setting next = %q must name one host, without a wildcard", function, next)
 	case rule.Scheme == origin.Function:
-		return &Next{Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		n := new(Next)
+		n.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if webSocketUpgradeOf(r) != nil { // stripping the upgrade headers would silently change the request
 				http.Error(w, fmt.Sprintf("Function %s cannot proxy WebSockets to %q: WebSockets can be proxied only to an origin. Set next to the origin, or give %s its own route.", function, next, rule.Host), http.StatusNotImplemented)
 				return
@@ -50,10 +53,11 @@ func (e *Egress) Next(function, next string) (*Next, error) {
 			fw := &upstreamResponseWriter{ResponseWriter: w}
 			defer beginSpan(r.Context(), rule.Origin).End()
 			call := roundtrip.From(r.Context()).Begin(destinationOf(rule.Origin))
-			e.serveFunction(function, rule.Host, fw, out)
+			e.serveFunction(function, &n.Environment, rule.Host, fw, out)
 			call.End(1)
 			fw.finishTrailers()
-		})}, nil
+		})
+		return n, nil
 	}
 	t := e.newTransport(function, []origin.Rule{rule})
 	return &Next{Handler: e.reverseProxy(t, rule.Origin), transport: t}, nil

@@ -29,7 +29,7 @@ func (*LimitError) Limited() bool { return true }
 
 // Transport is the http.RoundTripper and connection pool of one function.
 type Transport struct {
-	Environment perigee.Environment // selects the advice for denied requests; set it before the first request
+	Environment perigee.Environment // decides consent, and the advice for denied requests; set it before the first request
 
 	// SendsURLHost ignores the Host of a request. GuestFiltersAddress says that the guest's own library keeps the gateway's
 	// CF-Connecting-IP from origins. Set them before the first request.

@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
@@ -29,7 +30,7 @@ func refusedStoreProblems(v *perigee.View) (out []admin.Problem) {
 			if s.Owner == "" {
 				continue
 			}
-			if _, _, refusal := storekind.FindOwner(v, fn.Name, s); refusal != nil {
+			if _, _, refusal := consent.FindOwner(v, &fn.Live.Manifest, s); refusal != nil {
 				out = append(out, functionProblem(admin.ProblemStoreRefused, admin.SeverityWarning, fn.Name, "perigee show",
 					fmt.Sprintf("function %s cannot use [%s], because %v", fn.Name, s.Key(), refusal)))
 				break

@@ -6,6 +6,7 @@ import (
 	"fmt"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 )
@@ -16,7 +17,7 @@ func Resolve(v *perigee.View, m *perigee.Manifest, s storekind.Store, nodes ...p
 	if s.Owner == "" {
 		return m, s, nil
 	}
-	owner, own, refusal := storekind.FindOwner(v, m.Name, s)
+	owner, own, refusal := consent.FindOwner(v, m, s)
 	if refusal != nil {
 		return nil, own, refusal
 	}
@@ -45,14 +46,15 @@ func CheckDeploy(v *perigee.View, m *perigee.Manifest, ids []perigee.NodeID) err
 		if _, _, refusal := Resolve(v, m, s, nodes...); refusal != nil {
 			return refusal
 		}
-		if err := checkSoleOwner(v, m.Name, s); err != nil {
+		if err := checkSoleOwner(v, m, s); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func checkSoleOwner(v *perigee.View, function string, s storekind.Store) error {
+func checkSoleOwner(v *perigee.View, m *perigee.Manifest, s storekind.Store) error {
+	function := m.Name
 	var live *perigee.Manifest
 	if fn := v.Desired.Functions[function]; fn != nil {
 		live = &fn.Live.Manifest
@@ -65,7 +67,7 @@ func checkSoleOwner(v *perigee.View, function string, s storekind.Store) error {
 		case !ok:
 		case fn.Name != function:
 			return fmt.Errorf("the %s with the ID %s belongs to %s, and %s would get an empty one. To share it, %s. For a separate %[1]s, set %[6]s.id to another value",
-				s.Kind.Noun, s.ID, fn.Name, function, storekind.SharingAdvice(function, s, fn.Name, existing), s.Key())
+				s.Kind.Noun, s.ID, fn.Name, function, storekind.SharingAdvice(m, s, &fn.Live.Manifest, existing), s.KeyIn(m))
 		case s.Kind == storekind.SQL && existing.Stored != s.Stored: // for a bucket, the command asks as for any removed store
 			return fmt.Errorf("the database with the ID %s is stored as %s, and under the name %s it would be empty: keep its data by adding [sql.%[2]s] with binding = %[4]q to perigee.toml, or [sql.%[3]s] with stored_as = %[2]q",
 				s.ID, existing.Stored, s.Name, s.Binding)
