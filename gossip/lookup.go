@@ -138,6 +138,15 @@ func (g *Gossip) Heads(function string) []perigee.Digest {
 	return g.currentState.Load().latestDeployIDs(function)
 }
 
+// Removed returns the restrictions that a removed function had, or nil. The caller must not modify the result.
+func (g *Gossip) Removed(function string) *record.Restrictions {
+	l := g.currentState.Load().functions[function]
+	if l == nil || l.liveFunction != nil || l.history.winningDeploy() == nil {
+		return nil
+	}
+	return l.history.winningDeploy().body.(*record.Pointer).Removed
+}
+
 // PreviewExpired reports whether a function is a preview that has expired, as opposed to one that was removed.
 func (g *Gossip) PreviewExpired(function string) bool {
 	l := g.currentState.Load().functions[function]

@@ -17,8 +17,8 @@ import (
 // yesEnvVar is like --yes for all commands. Unlike the flag, it is harmless to releases that do not know it.
 const yesEnvVar = "PERIGEE_YES"
 
-// confirmOutage warns about a change that stops a function from serving or deletes data, and names the connected cluster.
-// On a terminal, it also asks whether to continue. The command must be in destructiveCommands.
+// confirmOutage warns about a change that stops a function from serving, deletes data or lifts a restriction, and names the
+// connected cluster. On a terminal, it also asks whether to continue. The command must be in destructiveCommands.
 func confirmOutage(cmd *cobra.Command, warning string) error {
 	fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s\n", warning)
 	printCluster(cmd)

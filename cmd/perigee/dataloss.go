@@ -88,8 +88,8 @@ func addYesFlags(c *cobra.Command) {
 
 func confirmationsHelpText() string {
 	var text strings.Builder
-	text.WriteString("Before a command destroys data, it names the loss and the cluster. If standard input and standard\n" +
-		"error are terminals, it then asks whether to continue. --yes or " + yesEnvVar + "=1 skips the question.\n\n" +
+	text.WriteString("Before a command destroys data or lifts a restriction, it names the effect and the cluster. If standard\n" +
+		"input and standard error are terminals, it then asks whether to continue.\n--yes or " + yesEnvVar + "=1 skips the question.\n\n" +
 		"These commands can destroy data:\n\n")
 	for _, name := range slices.Sorted(maps.Keys(destructiveCommands)) {
 		fmt.Fprintf(&text, "    %-22s%s\n", name, destructiveCommands[name])

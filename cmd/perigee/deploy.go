@@ -55,7 +55,7 @@ func newDeploy(t *clusterTarget) *cobra.Command {
 			"If the function has state, deploy waits up to five more seconds for the replicas of the state, then prints\n" +
 			"the guarantee that holds for writes and their latency.\n\n" +
 			"If the revision drops a store that has data, deploy prints its size and its deletion date. On a terminal, it\n" +
-			"asks for confirmation.\n\n" +
+			"asks for confirmation. It also does so if it loosens a hard placement rule or makes the function public.\n\n" +
 			"The exit status is 1 if the revision does not go live, fails its canary, is not ready in time, or\n" +
 			"claims a route that belongs to another function.\n\n" +
 			"With --env, deploy creates or updates an environment such as staging: the function NAME-ENV, with its own\n" +
@@ -121,7 +121,8 @@ func (d *deployCommand) run(cmd *cobra.Command, args []string) error {
 		}
 	}
 	printSharedHosts(ctx, stderr, p, m)
-	if err := confirmStoreChanges(cmd, p, m); err != nil {
+	printProductionReach(ctx, stderr, p, m)
+	if err := confirmDeploy(cmd, p, d.opt, m); err != nil {
 		return err
 	}
 	if d.copyData != "" {

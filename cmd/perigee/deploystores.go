@@ -2,11 +2,9 @@ package main
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -19,14 +17,8 @@ import (
 	"github.com/perigee-edge/perigee/placement"
 )
 
-// confirmStoreChanges calls confirmOutage if a function loses data when a manifest goes live.
-func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Manifest) error {
-	fn, _, err := p.Function(cmd.Context(), next.Name)
-	if errors.Is(err, admin.ErrNotFound) {
-		return nil
-	} else if err != nil {
-		return err
-	}
+// storeWarnings describes the data that a function loses when a manifest goes live.
+func storeWarnings(cmd *cobra.Command, p *admin.Person, fn *admin.FunctionStatus, next *perigee.Manifest) []string {
 	warnings := storechange.Warnings(cmd.Context(), p, &fn.Live.Manifest, next, time.Now())
 	warnings = append(warnings, storechange.LostAccess(cmd.Context(), p, &fn.Live.Manifest, next)...)
 	for _, earlier := range fn.Kept {
@@ -35,10 +27,7 @@ func confirmStoreChanges(cmd *cobra.Command, p *admin.Person, next *perigee.Mani
 		}
 	}
 	slices.Sort(warnings)
-	if len(warnings) == 0 {
-		return nil
-	}
-	return confirmOutage(cmd, strings.Join(slices.Compact(warnings), "\nwarning: "))
+	return slices.Compact(warnings)
 }
 
 // warnAboutStoreUsers names the functions that use a store of one that is about to be removed.

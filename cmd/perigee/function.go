@@ -2,7 +2,6 @@ package main
 
 import (
 	"fmt"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -169,7 +168,7 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 			}
 			warnAboutStoreUsers(cmd, p, &fn.Live.Manifest)
 			warning := "removing " + args[0] + " stops it from serving, and deletes its code and secrets" + storechange.Removal(&fn.Live.Manifest, time.Now())
-			if err := confirmOutage(cmd, warning+lostOverride(fn.Placement)); err != nil {
+			if err := confirmOutage(cmd, warning+fateOfOverride(cmd.Context(), p, fn.Function)); err != nil {
 				return err
 			}
 			saveRecentWrites(cmd, p, args[0])
@@ -182,14 +181,6 @@ func newRmCommand(t *clusterTarget) *cobra.Command {
 	}
 	c.Flags().BoolVar(&data, "data", false, "also delete the stored data now, instead of after 30 days")
 	return c
-}
-
-// lostOverride continues the warning of rm. The data outlives the override, so a later deploy could move it anywhere.
-func lostOverride(override *perigee.Policy) string {
-	if override == nil || len(formatPolicy(override)) == 0 {
-		return ""
-	}
-	return "; its placement override is deleted too, so put these rules in perigee.toml before you deploy it again: " + strings.Join(formatPolicy(override), ", ")
 }
 
 // describeImages returns a line for each architecture of a container, which may be nil.

@@ -116,7 +116,7 @@ func planDeploy(ctx context.Context, p *admin.Person, opt admin.DeployOptions, d
 		return nil, nil, nil, err
 	}
 	then := *m
-	apart, err := opt.Apart(m, live)
+	_, apart, err := p.Predecessor(ctx, opt, m, live)
 	if err != nil {
 		return nil, nil, nil, fmt.Errorf("%s: nothing was changed: %w", m.Name, err)
 	}

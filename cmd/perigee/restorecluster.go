@@ -16,6 +16,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
+	"github.com/perigee-edge/perigee/internal/cluster/opening"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/restore"
 	"github.com/perigee-edge/perigee/internal/sys/suggest"
@@ -122,7 +123,7 @@ func (r *restoreCommand) findEarlierParts(ctx context.Context, source *restore.S
 	return incomplete
 }
 
-// checkLaterChanges keeps a restore to an earlier time from silently reviving a key or lifting a hard rule.
+// checkLaterChanges keeps a restore to an earlier time from silently reviving a key or lifting a restriction.
 func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.Source, key perigee.KeyID) error {
 	var problem error
 	if source.LaterErr != nil {
@@ -135,9 +136,15 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 	} else if problem != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "warning: %v\n", problem)
 	}
+
+	var openings []string
 	for _, fn := range source.Backup.Desired().ByName() {
-		newest, regions := source.Rules(fn.Name)
-		if rule := placement.Loosens(fn.Policy(), newest, regions); rule != "" {
+		newest, regions := source.Newest(fn.Name)
+		restored := &perigee.Function{Live: source.Serving(fn), Placement: fn.Policy()}
+		change := opening.Change{Before: opening.InEffect(newest), After: opening.InEffect(restored), Regions: regions}
+		openings = append(openings, change.Opens(opening.All)...)
+
+		if rule := placement.Loosens(fn.Policy(), newest.Policy(), regions); rule != "" {
 			if _, allowed := placement.Allowed(fn.Policy(), source.Machine.Claims, regions); allowed {
 				if err := source.CheckMachine(fn.Name); err != nil {
 					return fmt.Errorf("by a rule from after %s, %w", cmp.Or(r.at, "the fork"), err)
@@ -146,7 +153,7 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s got the rule %s later: set it again with `perigee placement set` before other nodes join\n", fn.Name, rule)
 		}
 	}
-	return nil
+	return confirmWarnings(cmd, openings)
 }
 
 // pendingRestore is the code or the state of a function that is not on the first node.

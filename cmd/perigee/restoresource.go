@@ -227,6 +227,9 @@ func (b *backupFlags) openForCluster(cmd *cobra.Command, t *clusterTarget, p *ad
 	machine, err := describeMachine(cmd.Context(), p, sources[0].Machine.Claims)
 	for _, s := range sources {
 		s.Machine = machine
+		if err == nil {
+			err = s.AddRemovals(cmd.Context(), p.Client)
+		}
 	}
 	return sources, err
 }

@@ -21,6 +21,7 @@ func newPromote(t *clusterTarget) *cobra.Command {
 		Long: "Promote makes a revision listed by `perigee show` live, and resolves conflicts between concurrent\n" +
 			"deploys. The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
 			"--placement manifest to restore the rules that the revision was deployed with.\n\n" +
+			openingsHelp +
 			"Without REVISION, promote finishes a traffic split by making its candidate live.",
 		Example: "  perigee promote shop 3f9a1b2c4d5e\n  perigee promote shop",
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -42,6 +43,7 @@ func newRollback(t *clusterTarget) *cobra.Command {
 		Use: "rollback FUNCTION", Short: "Roll back to the previous revision, or abort a traffic split",
 		Long: "Rollback makes the previously serving revision live. Replicas keep two earlier revisions, and\n" +
 			"the last good one. Use `perigee promote` to choose a specific revision.\n\n" +
+			openingsHelp +
 			"If the function has a traffic split, rollback only ends the split, and the live revision stays live.\n\n" +
 			"The current hard placement rules (residency, pin, forbid and callers) stay in effect. Use\n" +
 			"--placement manifest to restore the rules that the revision was deployed with.",
@@ -108,7 +110,7 @@ func switchRevision(t *clusterTarget, cmd *cobra.Command, name string, opt *admi
 			printHints(cmd.ErrOrStderr(), fileWarnings(cmd.Context(), p, name)) // the switch is about to erase them
 		}
 		printSharedHosts(cmd.Context(), cmd.ErrOrStderr(), p, next)
-		return confirmStoreChanges(cmd, p, next)
+		return confirmSwitch(cmd, p, next)
 	}
 	d, err := change(p)
 	if err != nil {

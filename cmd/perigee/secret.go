@@ -121,7 +121,9 @@ func (t *clusterTarget) placementPolicyForSecrets(cmd *cobra.Command, p *admin.P
 		return live.Policy(), &live.Live.Manifest, nil
 	}
 	// Rules from `perigee placement set` outlast a deploy, so they take precedence here too.
-	override, err := admin.DeployOptions{Placement: admin.PlacementKeep}.Apart(m, live)
+	named := *m
+	named.Name = function
+	_, override, err := p.Predecessor(cmd.Context(), admin.DeployOptions{Placement: admin.PlacementKeep}, &named, live)
 	return cmp.Or(override, &m.Placement), m, err
 }
 

@@ -34,6 +34,9 @@ func newStateReinstate(t *clusterTarget) *cobra.Command {
 			}
 			node, id, _ := strings.Cut(args[1], "/")
 			warnOfShorterTTLs(cmd, p, args[0], id, perigee.RevisionID(revision))
+			if err := warnOfOpenings(cmd, p, args[0], perigee.RevisionID(revision)); err != nil {
+				return err
+			}
 			if err := confirmOutage(cmd, fmt.Sprintf("the copy %s replaces all data of %s, and the writes that it lacks are set aside", args[1], args[0])); err != nil {
 				return err
 			}

@@ -2,6 +2,7 @@ package admin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"crypto/x509"
@@ -211,8 +212,11 @@ type DeployOptions struct {
 	Commit, Message string
 	// Force creates a new revision even if the live one has the same manifest and bundle.
 	Force bool
-	// Confirm, if set, is called before a promotion or a rollback makes an earlier revision live. An error cancels that.
+	// Confirm, if set, is called before a promotion or a rollback changes the live revision or its placement. next has the
+	// placement that will apply. An error cancels the change.
 	Confirm func(next *perigee.Manifest) error
+	// Override, if set, becomes the placement override in a deploy.
+	Override *perigee.Policy
 }
 
 // NoRevision is the value of DeployOptions.If that requires the function not to exist.
@@ -239,7 +243,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	if m, err = p.withCompatibility(ctx, m); err != nil {
 		return Deployed{}, err
 	}
-	policy, err := opt.Apart(m, live)
+	_, policy, err := p.Predecessor(ctx, opt, m, live)
 	if err != nil {
 		return Deployed{}, fmt.Errorf("deploy %s: nothing was changed: %w", m.Name, err)
 	}
@@ -393,8 +397,11 @@ func (p *Person) Promote(ctx context.Context, name string, id perigee.RevisionID
 		return Deployed{}, fmt.Errorf("no running node has the bundle of revision %s any more: deploy it again from "+
 			"its sources", id)
 	}
-	if i := slices.IndexFunc(fn.Kept, func(r *perigee.Revision) bool { return r.ID == id }); i >= 0 && opt.Confirm != nil {
-		if err := opt.Confirm(&fn.Kept[i].Manifest); err != nil {
+	isChange := id != fn.Live.ID || !sameJSON(fn.Placement, ptr.Placement)
+	if m := fn.ManifestOf(id); m != nil && isChange && opt.Confirm != nil {
+		next := *m
+		next.Placement = *cmp.Or(ptr.Placement, &m.Placement)
+		if err := opt.Confirm(&next); err != nil {
 			return Deployed{}, err
 		}
 	}
@@ -447,7 +454,17 @@ func (p *Person) Remove(ctx context.Context, name string) (Ack, error) {
 	if err != nil {
 		return Ack{}, err
 	}
-	return p.signAndSubmit(ctx, old.Heads, &record.Pointer{Function: name, Past: old.Past, EndsPreview: fn.Live.Manifest.Environment.IsPreview()})
+	restrictions, err := p.restrictionsToKeep(ctx, fn.Function)
+	if err != nil {
+		return Ack{}, err
+	}
+
+	return p.signAndSubmit(ctx, old.Heads, &record.Pointer{
+		Function:    name,
+		Past:        old.Past,
+		EndsPreview: fn.Live.Manifest.Environment.IsPreview(),
+		Removed:     restrictions,
+	})
 }
 
 // Revoke permanently removes a node or revokes a key.

@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/gossip"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/cluster/opening"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
 	"github.com/perigee-edge/perigee/internal/ops/history"
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
@@ -142,8 +143,7 @@ func (cfg RestoreConfig) beginAttempt() error {
 
 // OpensAccess reports whether an earlier manifest admits callers that the live one refuses.
 func OpensAccess(live, earlier *perigee.Manifest) bool {
-	refused := func(caller string) bool { return !slices.Contains(live.AllowedCallers, caller) }
-	return live.Private && (!earlier.Private || slices.ContainsFunc(earlier.AllowedCallers, refused))
+	return len(opening.Change{Before: live, After: earlier}.Opens(opening.BlocksRestore)) > 0
 }
 
 // opensAccess is OpensAccess for a rollback to a kept revision. As a fallback, that revision was subject to the rules of both.

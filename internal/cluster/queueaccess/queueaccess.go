@@ -43,7 +43,7 @@ func Decide(sender *perigee.Revision, receiver *perigee.Manifest, queue string, 
 	user := consent.UserOf(&sender.Manifest)
 	isListed := user.IsListed(receiver, receiver.AllowedSenders[queue])
 	isEarlierSender := slices.Contains(exemptReceivers(&sender.Manifest), receiver.Name)
-	isExempt := isEarlierSender && slices.Contains(exemptQueues(receiver), queue)
+	isExempt := isEarlierSender && slices.Contains(ExemptQueues(receiver), queue)
 	switch {
 	case !user.MayCall(receiver):
 		// private did not apply to messages at first, so the pairs from that time last until a list omits the sender.
@@ -92,8 +92,8 @@ func exemptReceivers(m *perigee.Manifest) []string {
 	return Callees(m)
 }
 
-// exemptQueues returns the queues of m that existed before queues needed consent, and do not list their senders yet.
-func exemptQueues(m *perigee.Manifest) []string {
+// ExemptQueues returns the queues of m that existed before queues needed consent, and do not list their senders yet.
+func ExemptQueues(m *perigee.Manifest) []string {
 	names := queues(m)
 	if m.QueueExemptions != nil {
 		names = m.QueueExemptions.Queues
@@ -114,7 +114,7 @@ func withoutListed(queues []string, m *perigee.Manifest) []string {
 func Carry(live, m *perigee.Manifest) *perigee.QueueExemptions {
 	var e perigee.QueueExemptions
 	if live != nil {
-		e.Receivers, e.Queues = exemptReceivers(live), withoutListed(exemptQueues(live), m)
+		e.Receivers, e.Queues = exemptReceivers(live), withoutListed(ExemptQueues(live), m)
 		if ClosesQueues(live, m) {
 			e.Queues = nil
 		}
@@ -128,7 +128,7 @@ func Carry(live, m *perigee.Manifest) *perigee.QueueExemptions {
 // ClosesQueues reports whether m ends the exemptions of live's queues with allowed_callers = []. A record does not tell
 // that from a missing key.
 func ClosesQueues(live, m *perigee.Manifest) bool {
-	return m.Private && m.AllowedCallers != nil && len(m.AllowedCallers) == 0 && len(exemptQueues(live)) > 0
+	return m.Private && m.AllowedCallers != nil && len(m.AllowedCallers) == 0 && len(ExemptQueues(live)) > 0
 }
 
 // CheckDeploy returns an error if a new revision would gain an exemption that its function does not have. It ignores
@@ -146,7 +146,7 @@ func CheckDeploy(rev *perigee.Revision, d *perigee.Desired, inScope InScope) err
 		if m.QueueExemptions != nil {
 			return fmt.Errorf("key %s may not exempt %s from the consent of the queues of %s: list %[2]q under allowed_senders in the manifest of %[3]s", rev.Author, m.Name, name)
 		}
-		if fn := d.Functions[name]; fn != nil && len(exemptQueues(&fn.Live.Manifest)) > 0 {
+		if fn := d.Functions[name]; fn != nil && len(ExemptQueues(&fn.Live.Manifest)) > 0 {
 			return fmt.Errorf("key %s may not add fn:%s to outbound with an earlier release's perigee command, because %s could then send to that function's queues without consent: upgrade the command", rev.Author, name, m.Name)
 		}
 	}

@@ -80,6 +80,9 @@ func (api *Functions) revisionStatus(v *perigee.View, fn *perigee.Function) []ad
 				s.Nodes = append(s.Nodes, p.ID)
 			}
 		}
+		if s.State == admin.RevisionOld && len(s.Nodes) > 0 {
+			s.Manifest = &rev.Manifest
+		}
 		out = append(out, s)
 	}
 	return out

@@ -36,6 +36,7 @@ func (api *API) routes() []adminRoute {
 		{"GET /v1/functions", anyKey, jsonHandler(func(r *http.Request) (any, error) { return api.Functions.functionStatuses(r), nil })},
 		{"GET /v1/functions/{name}", anyKey, stream(api.Functions.serveFunction)},
 		{"GET /v1/functions/{name}/secrets", anyKey, jsonHandler(func(r *http.Request) (any, error) { return api.Functions.secretStatus(r.PathValue("name")), nil })},
+		{"GET /v1/functions/{name}/removed", anyKey, jsonHandler(func(r *http.Request) (any, error) { return api.Gossip.Removed(r.PathValue("name")), nil })},
 		{"GET /v1/functions/{name}/leaving", anyKey, jsonHandler(api.Deploys.serveLeaving)},
 		{"GET /v1/functions/{name}/compatibility", anyKey, jsonHandler(api.Deploys.serveCompatibility)},
 		{"GET /v1/functions/{function}/hints", api.functionInScope, jsonHandler(api.Cluster.serveHints)},

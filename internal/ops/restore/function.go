@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/opening"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/objectid"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -41,6 +42,7 @@ type functionRestore struct {
 	began    time.Time
 
 	live     *admin.FunctionStatus // live is nil if the function was removed.
+	newest   *perigee.Function     // live, or else what is known of the removed function
 	saved    *perigee.Revision
 	manifest perigee.Manifest   // the saved manifest with the placement that will apply
 	promote  perigee.RevisionID // the revision to make live, if the nodes still have it
@@ -65,6 +67,7 @@ func (c *Cluster) RestoreFunction(ctx context.Context, source *Source, function 
 	if err := f.readData(ctx); err != nil {
 		return nil, fmt.Errorf("nothing was changed: %w", err)
 	}
+	f.warnOfOpenings()
 	if err := f.Confirm(f.effect()); err != nil {
 		return nil, err
 	}
@@ -97,9 +100,12 @@ func (f *functionRestore) plan(ctx context.Context) error {
 		return err
 	}
 	f.live, f.saved = live, f.source.Serving(f.source.Backup.Desired().Functions[f.Function])
-	rules, _ := f.source.Rules(f.Function)
+	f.newest, _ = f.source.Newest(f.Function)
+	if live != nil {
+		f.newest = live.Function
+	}
 	f.manifest = f.saved.Manifest
-	f.manifest.Placement = *rules
+	f.manifest.Placement = *f.newest.Policy()
 	switch {
 	case slices.Contains(f.source.Backup.Unreached, f.Function):
 		return fmt.Errorf("%s lacks the state of %s: use another backup", f.source.Path, f.Function)
@@ -198,6 +204,21 @@ func (f *functionRestore) checkReleases(ctx context.Context) error {
 	return err
 }
 
+func (f *functionRestore) warnOfOpenings() {
+	if !f.changesCode() {
+		return
+	}
+	kinds := opening.All
+	if f.newest.Live.ID == "" { // the record of a removal has no revision, and only the strict restrictions
+		kinds = opening.Strict
+	}
+
+	change := opening.Change{Before: opening.InEffect(f.newest), After: &f.manifest, Regions: f.source.Backup.Desired().Regions}
+	for _, sentence := range change.Opens(kinds) {
+		f.Warn("%s", sentence)
+	}
+}
+
 func (f *functionRestore) effect() string {
 	var effects []string
 	if f.data != nil {
@@ -237,16 +258,22 @@ func (f *functionRestore) replaceData(ctx context.Context) error {
 
 // replaceCode skips the stages of a rollout, in which the newer code would go on serving.
 func (f *functionRestore) replaceCode(ctx context.Context) (err error) {
-	opt := admin.DeployOptions{If: admin.NoRevision, Rollout: placement.RolloutAll}
+	opt := admin.DeployOptions{If: admin.NoRevision, Placement: admin.PlacementKeep, Rollout: placement.RolloutAll}
 	if f.live != nil {
-		opt.If, opt.Placement = f.live.Live.ID, admin.PlacementKeep
+		opt.If = f.live.Live.ID
 	}
 	var deployed admin.Deployed
 	switch {
 	case f.promote != "":
 		deployed, err = f.Admin.Promote(ctx, f.Function, f.promote, opt)
 	case f.code != nil:
-		deployed, err = f.code.Deploy(ctx, f.Admin, &f.manifest, opt, func(e admin.DeployEvent) {
+		// An override must remain one. As a part of the manifest, it would end with the next deploy.
+		m := f.manifest
+		m.Placement = f.newest.Live.Manifest.Placement
+		if f.live == nil {
+			opt.Override = f.newest.Placement
+		}
+		deployed, err = f.code.Deploy(ctx, f.Admin, &m, opt, func(e admin.DeployEvent) {
 			if e.Step == admin.StepOutput {
 				f.Output(e.Data)
 			}

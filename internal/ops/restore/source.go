@@ -18,6 +18,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/ops/offsite"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/placement"
 	"github.com/perigee-edge/perigee/state"
@@ -46,6 +47,7 @@ type Source struct {
 type Machine struct {
 	Claims  perigee.NodeClaims // its region is "" if it is unknown
 	Cluster *perigee.Desired   // the functions and regions of the running cluster; optional
+	Removed *perigee.Desired   // the restrictions of its removed functions; see Source.AddRemovals
 }
 
 // Open reads and verifies a backup file.
@@ -66,18 +68,44 @@ func Open(path string) (*Source, error) {
 	return &Source{Path: abs, CreatedAt: b.Made, Backup: b}, nil
 }
 
+// AddRemovals asks the running cluster for the restrictions of the backup's functions that it has removed. They may be stricter
+// than those in any backup. Machine.Cluster must be set.
+func (s *Source) AddRemovals(ctx context.Context, c *admin.Client) (err error) {
+	removed := map[string]*perigee.Function{}
+	for name := range s.Backup.Desired().Functions {
+		if s.Machine.Cluster.Functions[name] != nil {
+			continue
+		}
+		removed[name], err = c.Removed(ctx, name)
+		if err != nil {
+			return err
+		}
+	}
+	s.Machine.Removed = &perigee.Desired{Functions: removed, Regions: s.Machine.Cluster.Regions}
+	return nil
+}
+
 // Rules returns the newest known placement of a function.
 func (s *Source) Rules(function string) (*perigee.Policy, *perigee.Regions) {
-	known := []*perigee.Desired{s.Machine.Cluster}
+	fn, regions := s.Newest(function)
+	if fn == nil {
+		return &perigee.Policy{}, regions
+	}
+	return fn.Policy(), regions
+}
+
+// Newest returns the newest known form of a function, or nil.
+func (s *Source) Newest(function string) (*perigee.Function, *perigee.Regions) {
+	known := []*perigee.Desired{s.Machine.Cluster, s.Machine.Removed}
 	for _, b := range s.Later {
 		known = append(known, b.Desired())
 	}
 	for _, d := range append(known, s.Backup.Desired()) {
 		if d != nil && d.Functions[function] != nil {
-			return d.Functions[function].Policy(), d.Regions
+			return d.Functions[function], d.Regions
 		}
 	}
-	return &perigee.Policy{}, s.Backup.Desired().Regions
+	return nil, s.Backup.Desired().Regions
 }
 
 // CheckMachine returns an error unless a function's Rules allow its code and data on the Machine. For the name of a cell, its
