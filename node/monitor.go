@@ -66,6 +66,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		ObjectFailures:      n.objects.Failures(),
 		InstanceFailures:    n.replicator.InstanceFailures(),
 		ContainerFailures:   n.replicator.ContainerFailures(),
+		StaleSecrets:        n.replicator.StaleSecrets(v, v.Desired.ByName()),
 		ContainerFiles:      n.replicator.ContainerFiles(),
 		SandboxError:        n.replicator.SandboxError(),
 	}

@@ -121,6 +121,7 @@ const (
 	ProblemStoreRefused        ProblemKind = "store_refused"        // the owner of a shared store is gone, or no longer shares it
 	ProblemRolloutFailed       ProblemKind = "rollout_failed"       // an earlier revision serves in place of the live one
 	ProblemSecretMissing       ProblemKind = "secret_missing"       // a function cannot start because a secret is not set
+	ProblemSecretFailing       ProblemKind = "secret_failing"       // a function could not be loaded with its current secrets
 	ProblemSplitRolledBack     ProblemKind = "split_rolled_back"    // the candidate of a traffic split has failed
 	ProblemSplitPaused         ProblemKind = "split_paused"         // the candidate of a traffic split cannot get traffic
 	ProblemPrivateUnsupported  ProblemKind = "private_unsupported"  // a node's release does not support private functions

@@ -115,6 +115,7 @@ type Local struct {
 	InstanceFailures []worker.InstanceFailure
 
 	ContainerFailures []worker.ContainerFailure
+	StaleSecrets      []worker.StaleSecrets
 	ContainerFiles    []worker.ContainerFiles
 	SandboxError      error // why the sandbox service does not respond
 }

@@ -48,6 +48,7 @@ func (s *Snapshot) localWarnings() (out []admin.Problem) {
 		s.ownProblems(admin.ProblemQuarantine, admin.SeverityWarning, "perigee node ls", s.quarantineWarnings()),
 		s.ownProblems(admin.ProblemNodeOverfull, admin.SeverityWarning, "perigee ls", s.OverfullWarnings),
 		s.containerFileWarnings(),
+		s.secretWarnings(),
 		s.saturationWarnings(),
 	)
 }

@@ -158,6 +158,13 @@ var All = []Kind{
 		Alerts:      []string{"PerigeeReplicaEjected"},
 	},
 	{
+		Name:        "secret_failing",
+		Severity:    "warning",
+		Description: "A node could not load a function with its current secrets. A running replica keeps the earlier values until it restarts. Containers report `container_failing` instead.",
+		Headline:    Headline{"function %s does not load with its secrets", "%d functions do not load with their secrets"},
+		Badge:       "Secret failing",
+	},
+	{
 		Name:        "secret_missing",
 		Severity:    "critical",
 		Description: "The live revision needs a secret that is not set.",
