@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cluster/callgraph"
 	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/cluster/origin"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/internal/cluster/storekind"
 	"github.com/perigee-edge/perigee/node/admin"
 )
@@ -71,7 +72,8 @@ func linksTo(fn *perigee.Function, from *perigee.Manifest, domain string) (links
 			continue
 		}
 		isAllowed := func(r perigee.Route) bool {
-			return rule.Allows(origin.Origin{Scheme: rule.Scheme, Host: r.Host, Port: rule.Port})
+			served := origin.Origin{Scheme: rule.Scheme, Host: routehost.Sample(r.Host), Port: rule.Port}
+			return rule.Allows(served) || r.Host == routehost.WildcardOf(rule.Host)
 		}
 		if slices.ContainsFunc(fn.Routes(domain), isAllowed) {
 			links = append(links, entry)
