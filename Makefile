@@ -269,6 +269,18 @@ engine: ## rebuild the JavaScript engine in internal/lang/engine from its locked
 	go run -trimpath ./internal/lang/engine/findaddresses bin/engine/javascript.wasm
 	go test -trimpath -count=1 ./internal/lang/engine/...
 
+GEOTABLE ?= https://github.com/sapics/ip-location-db/releases/download/latest/dbip-country.mmdb
+
+.PHONY: geo-table
+geo-table: ## refresh the embedded table of countries from the URL in GEOTABLE, before each release (needs curl)
+	mkdir -p bin && curl -fsSL $(GEOTABLE) | gzip -9n >bin/fallback.mmdb.gz
+	mv bin/fallback.mmdb.gz edgeproxy/geo/
+	go test -trimpath -vet=off ./edgeproxy/geo
+
+.PHONY: geo-accuracy
+geo-accuracy: ## count the EU networks that the embedded table sends overseas; REFERENCE is another provider's database
+	go test -trimpath -vet=off ./edgeproxy/geo -v -run '^TestEmbeddedTableKeepsEuropeansInEurope$$' -reference '$(abspath $(REFERENCE))'
+
 .PHONY: python-engine
 python-engine: ## copy the embedded Python engine to bin/perigee-python.wasm.zst, for use with PERIGEE_PYTHON
 	mkdir -p bin && cp internal/lang/engine/python.wasm.zst bin/perigee-python.wasm.zst

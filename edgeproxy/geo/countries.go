@@ -17,8 +17,9 @@ import (
 	"github.com/perigee-edge/perigee"
 )
 
-// embeddedCountryDBGzip is the IP-to-country table from IPtoASN (iptoasn.com) in MaxMind's format. It is in the
-// public domain (Open Data Commons PDDL 1.0) and lists the country in which each network is registered.
+// embeddedCountryDBGzip is DB-IP's IP to Country Lite (https://db-ip.com, CC BY 4.0), as converted by the
+// ip-location-db project. It lists the country in which each network is used, which for a cloud or a public resolver
+// is often not the one in which it is registered. `make geo-table` refreshes it.
 //
 //go:embed fallback.mmdb.gz
 var embeddedCountryDBGzip []byte
@@ -26,7 +27,7 @@ var embeddedCountryDBGzip []byte
 //go:embed countries.csv
 var countriesCSV string
 
-// embeddedCountryDB is the embedded table. It is opened when it is first needed, and takes 5 MB of memory from
+// embeddedCountryDB is the embedded table. It is opened when it is first needed, and takes 8 MB of memory from
 // then on.
 var embeddedCountryDB lazyDatabase
 

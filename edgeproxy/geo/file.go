@@ -58,7 +58,10 @@ func (f *databaseFile) locate(addr netip.Addr) Place {
 }
 
 // databaseValue lets different databases be stored in one atomic.Value.
-type databaseValue struct{ database }
+type databaseValue struct {
+	database
+	hasCoordinates bool
+}
 
 // reloadIfChanged reloads the file if it has changed, and reports whether it loaded a new database. A file that
 // changes during the read is reloaded on the next call.
@@ -87,23 +90,23 @@ func (f *databaseFile) reloadIfChanged() bool {
 		f.logger.Warn("geographic database not used: falling back to its previous version or the built-in country table", "path", f.path, "err", err)
 		return false
 	}
-	f.current.Store(databaseValue{db})
+	f.current.Store(db)
 	f.problem.Store(nil)
 	f.logger.Info("geographic database in use", "path", f.path, "built", built.UTC().Format(time.DateOnly))
 	return true
 }
 
-func readDatabase(path string, size int64) (database, time.Time, error) {
+func readDatabase(path string, size int64) (databaseValue, time.Time, error) {
 	if size > maxDatabaseBytes {
-		return nil, time.Time{}, fmt.Errorf("read database %s: size of %d MiB exceeds the limit of %d MiB", path, size>>20, maxDatabaseBytes>>20)
+		return databaseValue{}, time.Time{}, fmt.Errorf("read database %s: size of %d MiB exceeds the limit of %d MiB", path, size>>20, maxDatabaseBytes>>20)
 	}
 	raw, err := os.ReadFile(path)
 	if err != nil {
-		return nil, time.Time{}, fmt.Errorf("read database: %w", err)
+		return databaseValue{}, time.Time{}, fmt.Errorf("read database: %w", err)
 	}
 	db, built, err := openDatabase(raw)
 	if err != nil {
-		return nil, time.Time{}, fmt.Errorf("read database %s: %w", path, err)
+		return databaseValue{}, time.Time{}, fmt.Errorf("read database %s: %w", path, err)
 	}
 	return db, built, nil
 }
@@ -111,10 +114,10 @@ func readDatabase(path string, size int64) (database, time.Time, error) {
 // openDatabase detects a database's schema from its contents, regardless of its declared type. It also checks a sample
 // of records, because the reader does not validate them on opening. Truncation is always detected, since the metadata
 // is at the end of the file.
-func openDatabase(raw []byte) (database, time.Time, error) {
+func openDatabase(raw []byte) (databaseValue, time.Time, error) {
 	r, err := maxminddb.OpenBytes(raw)
 	if err != nil {
-		return nil, time.Time{}, err
+		return databaseValue{}, time.Time{}, err
 	}
 	kinds := []database{flatSchemaDatabase{r}}
 	if g, err := geoip2.OpenBytes(raw); err == nil { // succeeds only for known database types
@@ -126,38 +129,38 @@ func openDatabase(raw []byte) (database, time.Time, error) {
 		}
 	}
 	for _, db := range kinds {
-		known, err := validateSampleRecords(r, db)
+		sample, err := validateSampleRecords(r, db)
 		if err != nil {
-			return nil, time.Time{}, err
+			return databaseValue{}, time.Time{}, err
 		}
-		if known {
-			return db, r.Metadata.BuildTime(), nil
+		if sample.Country != "" {
+			return databaseValue{db, sample.Point != nil}, r.Metadata.BuildTime(), nil
 		}
 	}
-	return nil, time.Time{}, fmt.Errorf("unsupported database of type %q: expected a city or country database with MaxMind's fields or with country_code", r.Metadata.DatabaseType)
+	return databaseValue{}, time.Time{}, fmt.Errorf("unsupported database of type %q: expected a city or country database with MaxMind's fields or with country_code", r.Metadata.DatabaseType)
 }
 
 // maxSampledNetworks is the number of networks checked before a database is used.
 const maxSampledNetworks = 20_000
 
-// validateSampleRecords decodes the first networks of a database to detect corruption. It reports whether any of them
-// has a country.
-func validateSampleRecords(r *maxminddb.Reader, db database) (known bool, err error) {
+// validateSampleRecords decodes the first networks of a database to detect corruption. It returns the first country
+// and the first coordinates among them.
+func validateSampleRecords(r *maxminddb.Reader, db database) (sample Place, err error) {
 	n := 0
 	for res := range r.Networks() {
 		if err := res.Err(); err != nil {
-			return false, fmt.Errorf("the geolocation database is damaged: %w", err)
+			return Place{}, fmt.Errorf("the geolocation database is damaged: %w", err)
 		}
 		p, err := db.find(res.Prefix().Addr())
 		if err != nil {
-			return false, fmt.Errorf("the geolocation database is damaged: %w", err)
+			return Place{}, fmt.Errorf("the geolocation database is damaged: %w", err)
 		}
-		known = known || p.Country != ""
+		sample = sample.merge(p)
 		if n++; n == maxSampledNetworks {
 			break
 		}
 	}
-	return known, nil
+	return sample, nil
 }
 
 // cityDatabase reads databases with MaxMind's fields and coordinates.

@@ -5,8 +5,8 @@
 // are read into memory, because truncating a memory-mapped file would crash the process. A changed file is reloaded; if
 // it is invalid, the previous version stays in use.
 //
-// Geolocation is approximate. Databases are wrong for a few percent of addresses, and the embedded table, which lists
-// where addresses are registered, is wrong more often. The package makes no routing decisions and no network requests.
+// Geolocation is approximate. Databases are wrong for a few percent of addresses. The package makes no routing
+// decisions and no network requests.
 package geo
 
 import (
@@ -99,6 +99,16 @@ func (l *Locator) Problems() (out []string) {
 		}
 	}
 	return out
+}
+
+// LocatesCities reports whether a loaded database has coordinates.
+func (l *Locator) LocatesCities() bool {
+	for _, f := range l.files {
+		if db, ok := f.current.Load().(databaseValue); ok && db.hasCoordinates {
+			return true
+		}
+	}
+	return false
 }
 
 // Locate returns the location of an address. Private and other special addresses are unknown unless a configured
