@@ -47,7 +47,13 @@ func TestRealClientNetworksResolveToNearestRegion(t *testing.T) {
 	s := &Server{conf: Config{View: func() *perigee.View { return v }, Choose: choose(locator.Locate, nil), Zones: []string{"fn.example.com"}, Servers: []string{"ns1.example.com"}}}
 	asked, wrong := 0, 0
 	for _, p := range prefixes {
-		place := locator.Locate(p.Addr())
+		// The table has smaller networks than a resolver reveals.
+		bits := min(p.Bits(), 24)
+		if p.Addr().Is6() {
+			bits = min(p.Bits(), 48)
+		}
+		client := netip.PrefixFrom(p.Addr(), bits).Masked()
+		place := locator.Locate(client.Addr())
 		if place.Point == nil {
 			continue
 		}
@@ -55,11 +61,6 @@ func TestRealClientNetworksResolveToNearestRegion(t *testing.T) {
 		for _, info := range gateways {
 			near = min(near, place.Point.DistanceKm(info.Point))
 		}
-		bits := min(p.Bits(), 24)
-		if p.Addr().Is6() {
-			bits = min(p.Bits(), 48)
-		}
-		client := netip.PrefixFrom(p.Addr(), bits).Masked()
 		asked++
 		first := first(s.buildReply(question("hello.fn.example.com", dns.TypeA, client.String()), netip.MustParseAddr("127.0.0.1")))
 		if info, ok := gateways[first]; !ok || place.Point.DistanceKm(info.Point) > near+1 {

@@ -16,9 +16,6 @@ import (
 // buildReply builds the response to a query.
 func (s *Server) buildReply(req *dns.Msg, from netip.Addr) *dns.Msg {
 	m := new(dns.Msg)
-	if len(req.Question) != 1 {
-		return m.SetRcodeFormatError(req)
-	}
 	m.SetReply(req)
 	m.Authoritative = true
 	m.RecursionAvailable = false
@@ -26,11 +23,15 @@ func (s *Server) buildReply(req *dns.Msg, from netip.Addr) *dns.Msg {
 	if rcode != dns.RcodeSuccess {
 		return errorReply(m, rcode)
 	}
-	q := req.Question[0]
 	switch {
 	case req.Opcode != dns.OpcodeQuery:
 		return errorReply(m, dns.RcodeNotImplemented)
-	case q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR:
+	case len(req.Question) != 1:
+		return errorReply(m, dns.RcodeFormatError)
+	}
+
+	q := req.Question[0]
+	if q.Qclass != dns.ClassINET || q.Qtype == dns.TypeAXFR || q.Qtype == dns.TypeIXFR {
 		return errorReply(m, dns.RcodeRefused)
 	}
 	name := strings.ToLower(strings.TrimSuffix(q.Name, "."))
@@ -112,7 +113,10 @@ func (s *Server) addAnswerRecords(m *dns.Msg, q dns.Question, name, zone string,
 		}
 	}
 	if len(m.Answer) == 0 && m.Rcode != dns.RcodeServerFailure {
-		m.Ns = append(m.Ns, s.soa(zone, dns.Fqdn(zone)))
+		// BIND caches a negative answer for the TTL of this record (RFC 2308, section 3).
+		soa := s.soa(zone, dns.Fqdn(zone))
+		soa.Hdr.Ttl = soa.Minttl
+		m.Ns = append(m.Ns, soa)
 	}
 }
 
@@ -170,7 +174,7 @@ func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 	if opt == nil {
 		return nil, dns.RcodeSuccess
 	}
-	m.SetEdns0(maxUDPResponseBytes, false)
+	m.SetEdns0(maxUDPResponseBytes, opt.Do()) // RFC 3225, section 3
 	if opt.Version() != 0 {
 		return nil, dns.RcodeBadVers
 	}
@@ -182,11 +186,11 @@ func readEDNS(req, m *dns.Msg) (*dns.EDNS0_SUBNET, int) {
 		if !validSubnet(in) {
 			return nil, dns.RcodeFormatError
 		}
-		if in.SourceNetmask == 0 { // the client opted out of sharing its subnet
-			continue
-		}
 		out := &dns.EDNS0_SUBNET{Code: dns.EDNS0SUBNET, Family: in.Family, SourceNetmask: in.SourceNetmask, Address: in.Address}
 		m.IsEdns0().Option = append(m.IsEdns0().Option, out)
+		if in.SourceNetmask == 0 { // the client opted out of sharing its subnet
+			return nil, dns.RcodeSuccess
+		}
 		return out, dns.RcodeSuccess
 	}
 	return nil, dns.RcodeSuccess
