@@ -89,10 +89,26 @@ func localIP(local netip.AddrPort) netip.Addr {
 }
 
 // IsOwn reports whether an address is one of this machine's.
-func IsOwn(a netip.Addr) bool {
-	addrs, err := net.InterfaceAddrs()
-	return err == nil && slices.ContainsFunc(addrs, func(own net.Addr) bool {
-		p, err := netip.ParsePrefix(own.String())
-		return err == nil && p.Addr().Unmap() == a
-	})
+func IsOwn(a netip.Addr) bool { return slices.Contains(localAddrs(), a) }
+
+// localAddrs returns the addresses of this machine, or nothing if they cannot be listed.
+func localAddrs() (out []netip.Addr) {
+	addrs, _ := net.InterfaceAddrs()
+	for _, a := range addrs {
+		if p, err := netip.ParsePrefix(a.String()); err == nil {
+			out = append(out, p.Addr().Unmap())
+		}
+	}
+	return out
+}
+
+// lacksIPVersion reports whether a machine is connected only by the IP version that remote, an "IP:PORT", does not have.
+func lacksIPVersion(remote string, own []netip.Addr) bool {
+	to, err := netip.ParseAddrPort(remote)
+	if err != nil || !to.Addr().IsGlobalUnicast() {
+		return false
+	}
+
+	reaches := func(a netip.Addr) bool { return a.IsGlobalUnicast() && a.Is4() == to.Addr().Unmap().Is4() }
+	return slices.ContainsFunc(own, netip.Addr.IsGlobalUnicast) && !slices.ContainsFunc(own, reaches)
 }

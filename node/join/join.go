@@ -175,7 +175,15 @@ func (d Dir) saveSeeds(socket net.PacketConn, reply joinReply) error {
 	if err != nil {
 		return err
 	}
-	b, err := record.Marshal(SeedFile{Advertise: reply.Advertise, Local: local.Port(), Own: IsOwn(advertised.Addr()), Seeds: reply.Seeds})
+
+	own := IsOwn(advertised.Addr())
+	b, err := record.Marshal(SeedFile{
+		Advertise: reply.Advertise,
+		Local:     local.Port(),
+		Own:       own,
+		Seeds:     reply.Seeds,
+		BehindNAT: reply.Unreachable && !own,
+	})
 	if err != nil {
 		return err
 	}

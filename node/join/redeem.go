@@ -53,7 +53,8 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 		return nil, err
 	}
 	advertise, err := s.checkReachable(ctx, r.RemoteAddr, req.Advertise)
-	if err != nil {
+	unreachable := err != nil
+	if unreachable {
 		err = s.reachability.admitBehindNAT(err, req.ID, advertise, r.Header.Get(acceptsRelayHeader) != "")
 		if err == nil {
 			s.log.Info("a joining node accepts no connections, so its peers will use relays", "peer", req.ID, "addr", advertise)
@@ -67,6 +68,7 @@ func (s *Server) handleJoin(r *http.Request, raw []byte) (any, error) {
 	if err != nil {
 		return nil, err
 	}
+	reply.Unreachable = unreachable
 	if !again {
 		err := s.recordRedemption(ctx, &record.Redeem{Token: req.Token, Public: req.PublicKey, Node: req.ID, Proof: req.RedeemSignature})
 		if gossip.RuleOf(err) == gossip.RuleUsed {

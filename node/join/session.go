@@ -88,6 +88,10 @@ func (s *joinSession) connect(ctx context.Context, addr string) error {
 	ctx, cancel := context.WithTimeout(ctx, connectTimeout)
 	defer cancel()
 	c, err := s.dial(ctx, addr, identity.JoinClientTLS(peerlink.ALPNJoin, nil))
+	if err != nil && lacksIPVersion(addr, localAddrs()) {
+		return fmt.Errorf("this machine has no address of the same IP version as the node: give it one, or set advertise "+
+			"in the nodes' node.toml to addresses that it can reach and create a new token: %w", err)
+	}
 	if err != nil {
 		return fmt.Errorf("no response on the node's mesh port: check the address and that a firewall lets UDP "+
 			"through, or TCP on the same port: %w", err)

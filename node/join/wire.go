@@ -42,6 +42,8 @@ type seedPeer struct {
 }
 
 type joinReply struct {
+	Unreachable bool `json:"unreachable,omitempty"` // the cluster could not connect to Advertise
+
 	Chain          [][]byte   `json:"chain"`
 	GossipKey      []byte     `json:"gossip_key"`
 	Advertise      string     `json:"advertise"` // the address that the cluster reached
@@ -102,6 +104,9 @@ type SeedFile struct {
 	Local     uint16     `json:"local"` // UDP port that the node listened on when it joined; Advertise is valid only for this port
 	Own       bool       `json:"own"`   // Advertise was a local address, without NAT
 	Seeds     []seedPeer `json:"seeds"`
+
+	// BehindNAT is set if Advertise belonged to a router that did not forward the mesh port. Releases before 0.7 never set it.
+	BehindNAT bool `json:"behind_nat,omitempty"`
 }
 
 // Joined reports whether the node joined with a token rather than creating the cluster.
