@@ -63,7 +63,7 @@ var groups = map[string][]string{
 	"internal/ops/access": {"internal/cluster", "internal/storage/group", "gossip", "placement", "node/control", "node/deploy"},
 	"internal/ops/diagnosis": {
 		"internal/cluster", "internal/lang/engine", "internal/ops/certfault", "internal/ops/failures", "internal/storage", "internal/sys/clustertime", "internal/sys/timeslice", "edgeproxy/gateways", "gossip", "placement", "runtime", "state",
-		"node/admin", "node/billing", "node/control", "node/object", "node/queue", "node/worker",
+		"node/admin", "node/billing", "node/control", "node/object", "node/queue", "node/webcert", "node/worker",
 	},
 	"internal/ops/monitor": {"internal/cluster", "internal/ops", "internal/storage/group", "gossip", "node", "placement", "state"},
 	"internal/ops/adminapi": {
@@ -101,7 +101,7 @@ var groups = map[string][]string{
 	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},
 
 	// DNS challenges are subject to residency rules.
-	"internal/cluster/ingress": {"internal/cluster/feature", "placement"},
+	"internal/cluster/ingress": {"internal/cluster/feature", "internal/cluster/routehost", "placement"},
 
 	// The pipeline runs guest code to compile Python and to take snapshots.
 	"internal/builder/pipeline": {"internal/sys", "internal/builder", "internal/cluster", "internal/lang", "runtime"},
@@ -135,7 +135,7 @@ var libraryUsers = map[string][]string{
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
-	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "internal/container/network"},
+	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "internal/container/network", "internal/ops/probe"},
 	"github.com/moby":                      {"internal/container/sandbox", "internal/builder/image"},
 	"github.com/opencontainers":            {"internal/container/sandbox"},
 	"github.com/google/nftables":           {"internal/container/sandbox"},
@@ -149,7 +149,7 @@ var libraryUsers = map[string][]string{
 	"github.com/hanwen/go-fuse/v2":         {"internal/test"},
 	"go.uber.org/goleak":                   {"internal/test"},
 	"github.com/netresearch/go-cron":       {"schedule"},
-	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "edgeproxy", "internal/test"},
+	"github.com/quic-go/quic-go":           {"internal/cluster/peerlink", "internal/sys/handover", "internal/ops/probe", "edgeproxy", "internal/test"},
 	"github.com/pires/go-proxyproto":       {"edgeproxy/conn"},
 	"github.com/mholt/acmez":               {"node/webcert", "edgeproxy"},
 	"github.com/libdns":                    {"edgeproxy"},

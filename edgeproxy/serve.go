@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/conn"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/clientregion"
+	"github.com/perigee-edge/perigee/internal/cluster/ingress"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -83,7 +84,9 @@ type requestState struct {
 // as net/http expects.
 func (p *Proxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	heap.GrowStack() // must precede calls with large stack frames
-	p.serveClient(w, r, false, nil)
+	if !ingress.AnswerProbe(w, r, p.cfg.View) {
+		p.serveClient(w, r, false, nil)
+	}
 }
 
 // plainHTTPHandler serves the plain HTTP listener.
@@ -92,7 +95,9 @@ type plainHTTPHandler struct{ *Proxy }
 // ServeHTTP is like Proxy.ServeHTTP, but redirects to HTTPS if so configured.
 func (p plainHTTPHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	heap.GrowStack()
-	p.serveClient(w, r, p.cfg.RedirectHTTP, nil)
+	if !ingress.AnswerProbe(w, r, p.cfg.View) {
+		p.serveClient(w, r, p.cfg.RedirectHTTP, nil)
+	}
 }
 
 // serveClient serves one request.

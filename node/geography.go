@@ -12,6 +12,8 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/gateways"
 	"github.com/perigee-edge/perigee/edgeproxy/geo"
 	"github.com/perigee-edge/perigee/internal/cluster/ingress"
+	"github.com/perigee-edge/perigee/internal/ops/probe"
+	"github.com/perigee-edge/perigee/node/join"
 )
 
 // initGeoRouting sets up client geolocation, gateway selection and the DNS server.
@@ -48,11 +50,43 @@ func (n *Node) describeIngress(r *perigee.Row) (err error) {
 	for _, a := range n.cfg.PublicAddrs {
 		r.Public = append(r.Public, netip.AddrPortFrom(a.Addr().Unmap(), cmp.Or(a.Port(), https.Port(), ingress.HTTPSPort)))
 	}
+	r.Gateway = n.gatewayStatus()
 	if n.cfg.DNS != "" {
 		r.DNS, r.Wildcard = n.cfg.DNS, n.cfg.DNSWildcard
 		r.Zones, err = n.cfg.dnsZoneChecksums(n.membership.Genesis.Domain)
 	}
 	return err
+}
+
+func (n *Node) gatewayStatus() perigee.GatewayStatus {
+	translated := !join.IsOwn(n.advertisedAddr.Addr())
+	for _, a := range n.cfg.PublicAddrs {
+		translated = translated || !join.IsOwn(a.Addr().Unmap())
+	}
+
+	// The address from which a node joined may be a home router's, whose port 443 belongs to someone else.
+	addressIsGuessed := len(n.cfg.PublicAddrs) == 0 && n.cfg.Advertise == ""
+	plain, _ := netip.ParseAddrPort(n.HTTPAddr()) // invalid without that listener
+
+	return perigee.GatewayStatus{
+		Unlisted:   n.seedFile.BehindNAT && addressIsGuessed && n.HTTPSAddr() != "",
+		Translated: translated,
+		Proxied:    len(n.cfg.Trusted) > 0 || len(n.cfg.ProxyProtocol) > 0,
+		HTTP3:      n.cfg.OnHTTP3 != nil,
+		Port80:     plain.Port() == ingress.HTTPPort && !plain.Addr().IsLoopback(),
+	}
+}
+
+// probeAsVisitor probes other name servers and gateways until ctx is canceled.
+func (n *Node) probeAsVisitor(ctx context.Context) error {
+	p := ingress.Prober{
+		View:  n.View,
+		Probe: probe.Client{Cluster: n.View().Desired.Cluster}.Probe,
+		Publish: func(probes map[string]string) {
+			n.gossip.SetRow(func(r *perigee.Row) { r.Probes = probes })
+		},
+	}
+	return p.Run(ctx)
 }
 
 // checkGateways checks the public addresses of other gateways until ctx is canceled.

@@ -88,6 +88,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 	if n.cfg.DNS != "" {
 		facts.DNS = &diagnosis.DNSSettings{Zones: n.cfg.dnsZones(v.Desired.Domain), Wildcard: n.cfg.DNSWildcard}
 		facts.DNS.Servers, facts.DNS.ServerNodes = n.cfg.nameServers()
+		facts.DNS.LocatesCities = n.geoLocator.LocatesCities()
 	}
 	return facts
 }

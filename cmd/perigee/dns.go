@@ -87,7 +87,7 @@ func printWildcardRecord(w io.Writer, domain string, cfg configs.Node) {
 		return
 	}
 	fmt.Fprintln(w, "\nadd this record at your DNS provider, and check it with `perigee status`:")
-	if addr := ownAddr(cfg); isPublicAddr(addr) {
+	if addr := ownAddr(cfg); ingress.IsPublic(addr) {
 		printAddressRecords(w, "*."+domain, []netip.Addr{addr})
 		return
 	}
@@ -108,8 +108,6 @@ func ownAddr(cfg configs.Node) netip.Addr {
 	return addr.Addr()
 }
 
-func isPublicAddr(a netip.Addr) bool { return a.IsGlobalUnicast() && !a.IsPrivate() }
-
 // publicGatewayAddrs returns the public addresses of the nodes that serve HTTPS.
 func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 	for _, n := range nodes {
@@ -118,7 +116,7 @@ func publicGatewayAddrs(nodes []admin.NodeStatus) (out []netip.Addr) {
 			if len(n.Public) == 0 { // behind NAT, the listener's address is private
 				a = n.Addr.Addr().Unmap()
 			}
-			if n.Routable() && isPublicAddr(a) && !slices.Contains(out, a) {
+			if n.Routable() && ingress.IsPublic(a) && !slices.Contains(out, a) {
 				out = append(out, a)
 			}
 		}

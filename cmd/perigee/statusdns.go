@@ -45,7 +45,8 @@ func checkDNSRecords(ctx context.Context, p *admin.Person, domain string) []admi
 	if len(functions) == 0 {
 		hosts["*."+domain] = nil
 	}
-	return dnsRecordProblems(ctx, net.DefaultResolver, nodes, domain, hosts)
+	problems := dnsRecordProblems(ctx, net.DefaultResolver, nodes, domain, hosts)
+	return append(problems, delegationProblems(ctx, net.DefaultResolver, nodes)...)
 }
 
 // dnsRecordProblems reports the hosts that do not resolve to a node. hosts has the functions of each. The problems leave the

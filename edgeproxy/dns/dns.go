@@ -54,11 +54,11 @@ type Config struct {
 }
 
 const (
-	addressTTL   = 20 * time.Second // TTL of address records, which determines the failover time
-	negativeTTL  = 5 * time.Second  // short, because a missing name may be deployed at any moment
-	zoneTTL      = time.Hour        // TTL of SOA and NS records
-	recordTTL    = 5 * time.Minute  // default TTL of configured records
-	challengeTTL = time.Second      // a second attempt has a new value, which a cached one must not hide
+	addressTTL   = ingress.AddressTTL
+	negativeTTL  = 5 * time.Second // short, because a missing name may be deployed at any moment
+	zoneTTL      = time.Hour       // TTL of SOA and NS records
+	recordTTL    = 5 * time.Minute // default TTL of configured records
+	challengeTTL = time.Second     // a second attempt has a new value, which a cached one must not hide
 
 	defaultResponsesPerSecond = 200             // responses per second per network; resolvers cache each for addressTTL
 	maxUDPResponseBytes       = 1232            // maximum UDP response size (DNS Flag Day 2020)

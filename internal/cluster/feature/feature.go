@@ -114,6 +114,10 @@ const (
 	PlannedDrains Feature = 9
 	// GatewayChecks checks the public addresses of other gateways and reports the results in the node status.
 	GatewayChecks Feature = 7
+	// VisitorProbes probes name servers and gateways as a visitor would, and answers such probes.
+	VisitorProbes Feature = 10
+	// LeavingGateways omits a gateway from DNS answers before it begins to drain.
+	LeavingGateways Feature = 10
 	// DNSChallenges orders wildcard certificates through the built-in name servers, and answers their challenges.
 	DNSChallenges Feature = 7
 	// AliasTargets resolves NAME.DOMAIN for a function that has only custom hosts.

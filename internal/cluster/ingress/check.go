@@ -43,15 +43,17 @@ type verdict struct {
 }
 
 // Run checks the addresses until ctx is canceled.
-func (c *Checker) Run(ctx context.Context) error {
-	tick := time.NewTicker(checkInterval)
+func (c *Checker) Run(ctx context.Context) error { return repeat(ctx, checkInterval, c.checkAll) }
+
+func repeat(ctx context.Context, interval time.Duration, round func(context.Context)) error {
+	tick := time.NewTicker(interval)
 	defer tick.Stop()
 	for {
 		select {
 		case <-ctx.Done():
 			return nil
 		case <-tick.C:
-			c.checkAll(ctx)
+			round(ctx)
 		}
 	}
 }
@@ -100,6 +102,7 @@ func (d *verdict) record(err error) {
 func describeFailure(err error) string {
 	var netErr net.Error
 	var op *net.OpError
+	var wrong WrongResponse
 	switch {
 	case err == nil:
 		return ""
@@ -111,6 +114,8 @@ func describeFailure(err error) string {
 		return "timeout"
 	case errors.As(err, &op) && op.Op == "dial":
 		return "cannot connect"
+	case errors.As(err, &wrong):
+		return string(wrong)
 	}
 	return "no TLS response"
 }
@@ -134,10 +139,24 @@ func Probe(ctx context.Context, a netip.AddrPort) error {
 // assignedAddrs returns the addresses that a node must check. The checkers of an address follow its gateway on a hash
 // ring, so each node has a few addresses whatever the cluster's size.
 func assignedAddrs(v *perigee.View, self perigee.NodeID) (out []netip.AddrPort) {
-	var ring []ringNode
-	hasNameServer := false
+	if !HasNameServer(v) {
+		return nil
+	}
+
+	ring := checkerRing(v)
+	for i, gateway := range ring {
+		for _, addr := range GatewayAddrs(gateway.Peer) {
+			if slices.Contains(checkersOf(ring, i, addr, feature.GatewayChecks), self) && !slices.Contains(out, addr) {
+				out = append(out, addr)
+			}
+		}
+	}
+	return out
+}
+
+// checkerRing returns the running nodes in the order of the hash ring.
+func checkerRing(v *perigee.View) (ring []ringNode) {
 	for id, p := range v.Observed.Nodes {
-		hasNameServer = hasNameServer || p.DNS != ""
 		if !p.Routable() || v.Desired.Revoked[id] {
 			continue
 		}
@@ -149,18 +168,8 @@ func assignedAddrs(v *perigee.View, self perigee.NodeID) (out []netip.AddrPort) 
 		}
 		ring = append(ring, n)
 	}
-	if !hasNameServer {
-		return nil
-	}
 	slices.SortFunc(ring, func(a, b ringNode) int { return cmp.Or(cmp.Compare(a.position, b.position), cmp.Compare(a.ID, b.ID)) })
-	for i, gateway := range ring {
-		for _, addr := range GatewayAddrs(gateway.Peer) {
-			if slices.Contains(checkersOf(ring, i, addr), self) && !slices.Contains(out, addr) {
-				out = append(out, addr)
-			}
-		}
-	}
-	return out
+	return ring
 }
 
 type ringNode struct {
@@ -172,14 +181,14 @@ type ringNode struct {
 // checkersOf chooses the checkers for an address of ring[gateway]. It prefers nodes in other regions, which pass
 // through the same firewalls as clients do. Nodes that are not known to have IPv6 check an IPv6 address only if no
 // other node can, so that they cannot outvote one.
-func checkersOf(ring []ringNode, gateway int, addr netip.AddrPort) (ids []perigee.NodeID) {
+func checkersOf(ring []ringNode, gateway int, addr netip.AddrPort, needs feature.Feature) (ids []perigee.NodeID) {
 	for _, needsIPv6 := range []bool{addr.Addr().Is6(), false} {
 		for _, sameRegion := range []bool{false, true} {
 			for i := 1; i < len(ring) && len(ids) < checkersPerAddress; i++ {
 				n := ring[(gateway+i)%len(ring)]
 				// A loopback address means another machine to each node, unless the whole cluster runs on loopback.
 				reachable := (n.hasIPv6 || !needsIPv6) && (!addr.Addr().IsLoopback() || n.Addr.Addr().IsLoopback())
-				if reachable && (n.Region == ring[gateway].Region) == sameRegion && feature.Supports(n.Peer, feature.GatewayChecks) {
+				if reachable && (n.Region == ring[gateway].Region) == sameRegion && feature.Supports(n.Peer, needs) {
 					ids = append(ids, n.ID)
 				}
 			}

@@ -3,13 +3,15 @@
 // name servers give the same answers.
 //
 // A node cannot see a firewall in front of its own port. Other nodes therefore check each address, and gossip their
-// results in perigee.Row.Checks. Checker.Run owns the goroutines that do this. The rest of the package does no I/O.
+// results in perigee.Row.Checks. DNS omits an address that fails. The stricter probes in perigee.Row.Probes only feed
+// `perigee status`. Checker.Run and Prober.Run own the goroutines.
 package ingress
 
 import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
@@ -19,13 +21,16 @@ import (
 // HTTPSPort is the default HTTPS port.
 const HTTPSPort = 443
 
+// AddressTTL is the TTL of address records, which determines the failover time.
+const AddressTTL = 20 * time.Second
+
 // ChallengePrefix precedes a host in the name of its dns-01 record (RFC 8555, section 8.4).
 const ChallengePrefix = "_acme-challenge."
 
 // GatewayAddrs returns the addresses at which clients reach a node by HTTPS, or nil if it is not a gateway. The result
 // must not be changed.
 func GatewayAddrs(p *perigee.Peer) []netip.AddrPort {
-	if p.HTTPS == "" {
+	if p.HTTPS == "" || p.Gateway.Unlisted {
 		return nil
 	}
 	return publicAddrs(p, p.HTTPS)
@@ -55,6 +60,24 @@ func publicAddrs(p *perigee.Peer, listener string) []netip.AddrPort {
 		return nil
 	}
 	return []netip.AddrPort{netip.AddrPortFrom(addr.Unmap().WithZone(""), port)}
+}
+
+// sharedAddressSpace is used by carrier-grade NAT and by VPNs such as Tailscale (RFC 6598).
+var sharedAddressSpace = netip.MustParsePrefix("100.64.0.0/10")
+
+// IsPublic reports whether an address can be reached from the internet.
+func IsPublic(a netip.Addr) bool {
+	return a.IsGlobalUnicast() && !a.IsPrivate() && !sharedAddressSpace.Contains(a.Unmap())
+}
+
+// HasNameServer reports whether the cluster uses GeoDNS.
+func HasNameServer(v *perigee.View) bool {
+	for id, p := range v.Observed.Nodes {
+		if p.DNS != "" && !v.Desired.Revoked[id] {
+			return true
+		}
+	}
+	return false
 }
 
 // NameServers returns the nodes that answer for a name, sorted by ID. It includes those that are down. Nodes of earlier

@@ -17,6 +17,8 @@ type DNSSettings struct {
 	Servers     []string
 	ServerNodes map[string]perigee.NodeID // the servers that are assigned to a node
 	Wildcard    bool
+
+	LocatesCities bool
 }
 
 // ingressProblems reports gateways that clients cannot reach, name servers that disagree, and a postponed wildcard
@@ -28,6 +30,9 @@ func ingressProblems(v *perigee.View) []admin.Problem {
 	}
 	return slices.Concat(
 		unreachableGatewayProblems(v),
+		probeProblems(v),
+		gatewayAddressProblems(v),
+		hostsWithoutGatewayProblems(v),
 		clusterProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", differingRecordWarnings(v)),
 		clusterProblems(admin.ProblemDNS, admin.SeverityInfo, "perigee node ls", postponed),
 	)
@@ -95,8 +100,10 @@ func (s *Snapshot) ownDNSProblems() []admin.Problem {
 			settings = append(settings, fmt.Sprintf(`dns_wildcard or acme_dns = "builtin" has no effect on %s, which does not serve %s: add that domain to dns_zones in node.toml`, s.Self.ID, domain))
 		}
 	}
-	return append(
+	return slices.Concat(
 		s.ownProblems(admin.ProblemGeoDatabase, admin.SeverityWarning, "perigee node ls", databases),
-		s.ownProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", settings)...,
+		s.ownProblems(admin.ProblemDNS, admin.SeverityWarning, "perigee node ls", settings),
+		s.ownProblems(admin.ProblemDNS, admin.SeverityInfo, "", s.missingNameServerHints()),
+		s.ownProblems(admin.ProblemGeoDatabase, admin.SeverityInfo, "", s.cityDatabaseHints()),
 	)
 }

@@ -249,18 +249,18 @@ var All = []Kind{
 	},
 	{
 		Name:        "gateway_unreachable",
-		Severity:    "warning, or critical if all fail",
-		Description: "Other nodes cannot reach a gateway's public address.",
+		Severity:    "warning, critical if all fail, or info",
+		Description: "Other nodes cannot reach a gateway's public address, or another server responds there. For port 80, HTTP/3 and a proxy in front, this is only a hint.",
 	},
 	{
 		Name:        "dns",
 		Severity:    "warning or info",
-		Description: "Name servers have different records, a DNS setting cannot take effect, or a host does not resolve to the cluster from your machine.",
+		Description: "A name server does not answer, DNS has a private address or none for a host, name servers have different records, a DNS setting cannot take effect, or a host does not resolve to the cluster from your machine.",
 	},
 	{
 		Name:        "geo_database",
-		Severity:    "warning",
-		Description: "A file in `geo_databases` is missing, corrupt or of an unsupported type.",
+		Severity:    "warning or info",
+		Description: "A file in `geo_databases` is missing, corrupt or of an unsupported type, or a name server needs a city database to choose between the gateways of one country.",
 	},
 	{
 		Name:        "calls_refused",

@@ -77,7 +77,7 @@ func TestNodesBehindNATJoinAndServe(t *testing.T) {
 	wdc, err := s.Join(t.Context(), "wdc-1", "wdc", lab.NodeConfig{})
 	s.must(err)
 	s.settle(time.Minute, s.Members()...)
-	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{NAT: lab.NATSymmetric})
+	mad, err := s.Join(t.Context(), "mad-1", "mad", lab.NodeConfig{NAT: lab.NATSymmetric}, "--https", ":443")
 	s.must(err)
 	lon, err := s.Join(t.Context(), "lon-1", "lon", lab.NodeConfig{NAT: lab.NATCone})
 	s.must(err)
@@ -87,6 +87,7 @@ func TestNodesBehindNATJoinAndServe(t *testing.T) {
 	s.answersThrough(wdc, "hello", "")
 	s.answersThrough(lon, "hello", "fra")
 	s.prints(wdc, `mad-1 .* reverse`, "node", "ls")
+	s.prints(wdc, `"unlisted": ?true`, "node", "ls", "--json") // port 443 of its address is the router's
 	s.prints(fra, `(?m)^info .*lon-1 reaches mad-1 through the relay fra-1`, "status")
 
 	s.upgrade(mad)

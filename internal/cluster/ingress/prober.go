@@ -1,0 +1,147 @@
+package ingress
+
+import (
+	"cmp"
+	"context"
+	"net/netip"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+)
+
+const probeInterval = 10 * time.Second // also the timeout of a probe
+
+// Prober uses this node's share of the name servers and gateways as a visitor would. It demands more than the Checker,
+// and can therefore be wrong in more setups, so its results are only reported.
+type Prober struct {
+	View    func() *perigee.View
+	Publish func(probes map[string]string) // sets perigee.Row.Probes
+	// Probe asks the service at an address for a zone or a host.
+	Probe func(ctx context.Context, s Service, addr netip.AddrPort, name string) error
+
+	verdicts map[string]*verdict // by Target.key
+}
+
+// WrongResponse is the error of a probe that got a response, but not the expected one. Its text is gossiped, so it must
+// be short and must not vary from one attempt to the next.
+type WrongResponse string
+
+func (w WrongResponse) Error() string { return string(w) }
+
+// Run probes the targets until ctx is canceled.
+func (p *Prober) Run(ctx context.Context) error { return repeat(ctx, probeInterval, p.probeAll) }
+
+func (p *Prober) probeAll(ctx context.Context) {
+	v := p.View()
+	limited, cancel := context.WithTimeout(ctx, probeInterval)
+	defer cancel()
+
+	verdicts := map[string]*verdict{}
+	var wg sync.WaitGroup
+	for _, t := range assignedTargets(v) {
+		name := t.name(v)
+		if name == "" || verdicts[t.key()] != nil {
+			continue
+		}
+		d := cmp.Or(p.verdicts[t.key()], &verdict{})
+		verdicts[t.key()] = d
+		wg.Go(func() { d.record(p.probeAny(limited, t, name)) })
+	}
+	wg.Wait()
+	if ctx.Err() != nil {
+		return
+	}
+
+	p.verdicts = verdicts
+	probes := map[string]string{}
+	for key, d := range verdicts {
+		if d.known {
+			probes[key] = d.failure
+		}
+	}
+	p.Publish(probes)
+}
+
+// probeAny returns nil if any address of a target works, and otherwise the error of the first.
+func (p *Prober) probeAny(ctx context.Context, t Target, name string) error {
+	errs := make([]error, len(t.Addrs))
+	var wg sync.WaitGroup
+	for i, addr := range t.Addrs {
+		wg.Go(func() { errs[i] = p.Probe(ctx, t.Service, addr, name) })
+	}
+	wg.Wait()
+
+	if slices.Contains(errs, nil) {
+		return nil
+	}
+	return errs[0]
+}
+
+// assignedTargets returns the targets that this node must probe. A node probes itself only if no other node can.
+func assignedTargets(v *perigee.View) (out []Target) {
+	all := targets(v)
+	if len(all) == 0 {
+		return nil
+	}
+
+	ring := checkerRing(v)
+	positions := map[perigee.NodeID]int{}
+	for i, n := range ring {
+		positions[n.ID] = i
+	}
+
+	self := v.Observed.Self
+	for _, t := range all {
+		probers := checkersOf(ring, positions[t.Node.ID], t.Addrs[0], feature.VisitorProbes)
+		if slices.Contains(probers, self) || (len(probers) == 0 && t.Node.ID == self) {
+			out = append(out, t)
+		}
+	}
+	return out
+}
+
+// Failure is a target that fails for most of the nodes that probe it.
+type Failure struct {
+	Target
+	Reports []string // such as "fra-1: timeout"
+	// Doubtful is set if visitors may succeed anyway: a proxy may refuse the probe, and a router may not pass on
+	// connections from its own network.
+	Doubtful bool
+}
+
+// Failures returns the failing targets, ordered by node. Each node's HTTPS precedes its other web services, and its DNS
+// over UDP precedes that over TCP.
+func Failures(v *perigee.View) (out []Failure) {
+	probers := map[string][]*perigee.Peer{}
+	for _, p := range v.Observed.ByID() {
+		if p.Routable() && !v.Desired.Revoked[p.ID] {
+			for key := range p.Probes {
+				probers[key] = append(probers[key], p)
+			}
+		}
+	}
+
+	for _, t := range targets(v) {
+		f, key := Failure{Target: t}, t.key()
+		failsFromAfar := false
+		for _, p := range probers[key] {
+			if failure := p.Probes[key]; failure != "" {
+				f.Reports = append(f.Reports, string(p.ID)+": "+failure)
+				failsFromAfar = failsFromAfar || p.Region != t.Node.Region
+			}
+		}
+		if 2*len(f.Reports) <= len(probers[key]) {
+			continue
+		}
+
+		mayLackHairpinning := t.Node.Gateway.Translated && !failsFromAfar
+		// Resolvers may use a public address that the cluster does not know.
+		privateNameServer := t.Service.IsDNS() && !IsPublic(t.Addrs[0].Addr())
+		f.Doubtful = mayLackHairpinning || privateNameServer || (t.Node.Gateway.Proxied && !t.Service.IsDNS())
+		out = append(out, f)
+	}
+	return out
+}

@@ -1,0 +1,101 @@
+package ingress
+
+import (
+	"context"
+	"fmt"
+	"net/netip"
+	"strings"
+	"sync/atomic"
+	"testing"
+
+	"github.com/perigee-edge/perigee"
+)
+
+// probeTwice routes 1,000 hosts, and lets every node probe twice. The probes whose "SERVICE IP:PORT" starts with
+// broken fail. It returns the number of probes.
+func probeTwice(t *testing.T, v *perigee.View, broken string) int32 {
+	manifest := perigee.Manifest{Name: "shop"}
+	for i := range 1000 {
+		manifest.Routes = append(manifest.Routes, perigee.Route{Host: fmt.Sprintf("h%d.example", i)})
+	}
+	v.Desired = perigee.NewDesired(perigee.Desired{
+		Regions:   perigee.BuiltinRegions(),
+		Functions: map[string]*perigee.Function{"shop": {Name: "shop", Live: &perigee.Revision{Manifest: manifest}}},
+	})
+
+	var count atomic.Int32
+	for id, node := range v.Observed.Nodes {
+		v.Observed.Self = id
+		p := Prober{
+			View:    func() *perigee.View { return v },
+			Publish: func(probes map[string]string) { node.Probes = probes },
+			Probe: func(_ context.Context, s Service, addr netip.AddrPort, _ string) error {
+				count.Add(1)
+				if strings.HasPrefix(fmt.Sprint(s, " ", addr), broken) {
+					return WrongResponse("wrong")
+				}
+				return nil
+			},
+		}
+		p.probeAll(t.Context())
+		p.probeAll(t.Context())
+	}
+	return count.Load()
+}
+
+func TestNumberOfProbesDoesNotDependOnHosts(t *testing.T) {
+	const rounds, targets = 2, 5 + 2 // five gateways, and a name server over UDP and TCP
+	if got := probeTwice(t, viewOf("fra-1", "wdc-1", "syd-1", "tok-1", "sao-1"), "nothing"); got != rounds*targets*checkersPerAddress {
+		t.Errorf("%d probes", got)
+	}
+}
+
+func TestFailedProbesAreReportedWithoutChangingDNS(t *testing.T) {
+	type peer = *perigee.Peer
+	balancer := []netip.AddrPort{netip.MustParseAddrPort("192.0.2.9:443")}
+	for _, test := range []struct {
+		name, broken, want string
+		change             func(fra, wdc peer)
+	}{
+		{"closed name server", "dns 192.0.2.1:53", "fra-1 dns", func(_, _ peer) {}},
+		{"name server on another port", "dns 192.0.2.1:53", "fra-1 dns", func(fra, _ peer) { fra.DNS = ":5353" }},
+		{"name server behind 1:1 NAT", "dns 10.", "", func(fra, _ peer) { fra.DNS = "10.0.0.1:53" }},
+		{"load balancer without DNS", "dns 192.0.2.9", "", func(fra, _ peer) { fra.Public = balancer }},
+		{"another server", "https 192.0.2.2", "wdc-1 https", func(_, wdc peer) { wdc.Gateway.Translated = true }},
+		{"one gateway on another port", "https 192.0.2.2:443", "wdc-1 https", func(_, wdc peer) { wdc.HTTPS = "[::]:8443" }},
+		{"all on another port", "https 192.0.2.2:443", "", func(fra, wdc peer) { fra.HTTPS, wdc.HTTPS = "[::]:8443", "[::]:8443" }},
+		{"proxy", "https 192.0.2.2", "wdc-1 https?", func(_, wdc peer) { wdc.Gateway.Proxied = true }},
+		{"no hairpinning", "https 192.0.2.2", "wdc-1 https?", func(_, wdc peer) { wdc.Region, wdc.Gateway.Translated = "fra", true }},
+		{"earlier release", "https 192.0.2.2", "", func(_, wdc peer) { wdc.Manifests = 9 }},
+		{"single node", "https", "fra-1 https", func(_, wdc peer) { wdc.State = perigee.NodeLeft }},
+		{"port 80 on one node", "http 192.0.2.2:80", "wdc-1 http", func(fra, _ peer) { fra.Gateway.Port80 = true }},
+		{"port 80 on no node", "http ", "", func(_, _ peer) {}},
+		{"UDP blocked", "http3", "wdc-1 http3", func(_, wdc peer) { wdc.Gateway.HTTP3 = true }},
+	} {
+		v := viewOf("fra-1", "wdc-1")
+		test.change(v.Observed.Nodes["fra-1"], v.Observed.Nodes["wdc-1"])
+		probeTwice(t, v, test.broken)
+
+		got := ""
+		for _, f := range Failures(v) {
+			got += fmt.Sprint(f.Node.ID, " ", f.Service)
+			if f.Doubtful {
+				got += "?"
+			}
+		}
+		if got != test.want || len(Failing(v)) > 0 {
+			t.Errorf("%s: reported %q, want %q; omitted from DNS: %v", test.name, got, test.want, Failing(v))
+		}
+	}
+}
+
+func TestOneProberWithBrokenPathIsOutvoted(t *testing.T) {
+	v := viewOf("fra-1", "wdc-1", "syd-1")
+	probeTwice(t, v, "nothing")
+	for key := range v.Observed.Nodes["syd-1"].Probes {
+		v.Observed.Nodes["syd-1"].Probes[key] = "timeout"
+	}
+	if got := Failures(v); len(got) > 0 {
+		t.Error(got)
+	}
+}

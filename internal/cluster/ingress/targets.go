@@ -1,0 +1,140 @@
+package ingress
+
+import (
+	"fmt"
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/placement"
+)
+
+// Service is a protocol that visitors or their resolvers use. Its value is part of the keys of perigee.Row.Probes.
+type Service string
+
+// The services that are probed.
+const (
+	HTTPS      Service = "https"
+	HTTP3      Service = "http3"
+	PlainHTTP  Service = "http"
+	DNSOverUDP Service = "dns"
+	DNSOverTCP Service = "dns-tcp"
+)
+
+// The ports that visitors assume, because address records cannot name one.
+const (
+	HTTPPort = 80
+	dnsPort  = 53
+)
+
+// IsDNS reports whether the service belongs to a name server.
+func (s Service) IsDNS() bool { return s == DNSOverUDP || s == DNSOverTCP }
+
+// Target is one service of a member.
+type Target struct {
+	Node    *perigee.Peer
+	Service Service
+	Addrs   []netip.AddrPort // at least one; the service works if it responds at any of them
+}
+
+func (t Target) key() string { return fmt.Sprint(t.Node.ID, " ", t.Service, " ", t.Addrs[0]) }
+
+// targets returns the services that visitors depend on, or nothing if the cluster has no name server.
+func targets(v *perigee.View) (out []Target) {
+	if !HasNameServer(v) {
+		return nil
+	}
+
+	var nodes []*perigee.Peer
+	usesPort443, usesPort80 := false, false
+	for _, p := range v.Observed.ByID() {
+		if !p.Routable() || v.Desired.Revoked[p.ID] || !feature.Supports(p, feature.VisitorProbes) {
+			continue
+		}
+		nodes = append(nodes, p)
+		for _, addr := range GatewayAddrs(p) {
+			usesPort443 = usesPort443 || addr.Port() == HTTPSPort
+			usesPort80 = usesPort80 || p.Gateway.Port80
+		}
+	}
+
+	for _, p := range nodes {
+		if addrs := delegableAddrs(p); len(addrs) > 0 {
+			out = append(out, Target{p, DNSOverUDP, addrs}, Target{p, DNSOverTCP, addrs})
+		}
+
+		// A URL has the same port whichever gateway DNS names, so a standard port must work on all or on none.
+		for _, addr := range GatewayAddrs(p) {
+			if usesPort443 {
+				addr = netip.AddrPortFrom(addr.Addr(), HTTPSPort)
+			}
+			out = append(out, Target{p, HTTPS, []netip.AddrPort{addr}})
+
+			// Alt-Svc names the listener's port.
+			if listener, err := netip.ParseAddrPort(p.HTTPS); err == nil && p.Gateway.HTTP3 && !p.Gateway.Proxied {
+				out = append(out, Target{p, HTTP3, []netip.AddrPort{netip.AddrPortFrom(addr.Addr(), listener.Port())}})
+			}
+			if usesPort80 {
+				out = append(out, Target{p, PlainHTTP, []netip.AddrPort{netip.AddrPortFrom(addr.Addr(), HTTPPort)}})
+			}
+		}
+	}
+	return out
+}
+
+// delegableAddrs returns the addresses that the parent zone may have for a name server. The cluster does not know which
+// one it has: the listener may be behind NAT, and public_addresses may name a load balancer that only carries HTTPS.
+func delegableAddrs(p *perigee.Peer) (out []netip.AddrPort) {
+	if len(p.Zones) == 0 {
+		return nil
+	}
+
+	listener, _ := netip.ParseAddrPort(p.DNS) // invalid for ":53"
+	for _, a := range slices.Concat([]netip.AddrPort{listener}, p.Public, []netip.AddrPort{p.Addr}) {
+		addr := netip.AddrPortFrom(a.Addr().Unmap(), dnsPort)
+		if IsPublic(addr.Addr()) && !slices.Contains(out, addr) {
+			out = append(out, addr)
+		}
+	}
+	if len(out) > 0 {
+		return out
+	}
+
+	// The resolvers of a private network can be told to use any port.
+	if !listener.IsValid() || listener.Addr().IsUnspecified() {
+		port := p.DNS[strings.LastIndexByte(p.DNS, ':')+1:]
+		listener, _ = netip.ParseAddrPort(net.JoinHostPort(p.Addr.Addr().String(), port))
+	}
+	if listener.Port() == 0 {
+		return nil
+	}
+	return []netip.AddrPort{listener}
+}
+
+// name returns the zone or the host to ask a target for, or "" if it serves none. One host stands for all, so the
+// number of probes does not grow with the number of hosts.
+func (t Target) name(v *perigee.View) string {
+	if t.Service.IsDNS() {
+		return slices.Min(slices.Collect(maps.Keys(t.Node.Zones)))
+	}
+
+	// A proxy in front is most likely to know the hosts in the cluster's domain.
+	best, bestInDomain := "", false
+	for host := range v.Desired.Hosts() {
+		host = routehost.Sample(host)
+		inDomain := InZone(host, v.Desired.Domain)
+		better := best == "" || (inDomain && !bestInDomain) || (inDomain == bestInDomain && host < best)
+		if !better {
+			continue
+		}
+		if _, ok := placement.Terminates(v.Desired, host, t.Node.NodeClaims); ok {
+			best, bestInDomain = host, inDomain
+		}
+	}
+	return best
+}
