@@ -84,6 +84,8 @@ type Node struct {
 	DrainTimeout perigee.Duration `toml:"drain_timeout"` // time for in-flight requests at shutdown
 	TrialTime    perigee.Duration `toml:"trial_time"`    // canary period of each rollout stage
 
+	DNSDrainTimeout perigee.Duration `toml:"dns_drain_timeout"` // time for DNS caches to expire before the drain; 0 = no wait
+
 	MaxConnections      int           `toml:"max_connections"`        // maximum number of open client connections
 	MaxConnectionsPerIP int           `toml:"max_connections_per_ip"` // maximum number of open connections per client address
 	MinBodyRate         perigee.Bytes `toml:"min_body_rate"`          // minimum upload rate per second; 0 = no minimum

@@ -192,7 +192,7 @@ func TestSystemdUnitAgreesWithDefaultDataDirAndTimeouts(t *testing.T) {
 		t.Errorf("ExecStop=%s does not wait for the main process, so systemd kills a node that was upgraded", got)
 	}
 	stop, err := time.ParseDuration(setting("TimeoutStopSec"))
-	if err != nil || stop <= time.Duration(Default().DrainTimeout) {
+	if err != nil || stop <= 90*time.Second+time.Duration(Default().DrainTimeout) { // with a new node's dns_drain_timeout
 		t.Errorf("systemd waits %v (%v), the node drains for %v", stop, err, Default().DrainTimeout)
 	}
 }

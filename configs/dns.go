@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
@@ -12,6 +13,9 @@ import (
 
 // BuiltinDNS is the value of acme_dns that selects the cluster's own name servers.
 const BuiltinDNS = "builtin"
+
+// MaxDNSDrainTimeout is the largest value of dns_drain_timeout, and so the longest that a node can delay its removal.
+const MaxDNSDrainTimeout = 5 * time.Minute
 
 // checkDNS validates the DNS settings except for the syntax of dns_records, which the DNS server checks.
 func (n Node) checkDNS(ps *strict.Problems) {
@@ -42,6 +46,9 @@ func (n Node) checkDNS(ps *strict.Problems) {
 	}
 	if n.DNS != "" && len(n.DNSServers) == 0 {
 		ps.Add("dns_servers", `dns requires the name servers from the parent zone's NS records, such as ["ns1.example.com"]`)
+	}
+	if n.DNSDrainTimeout < 0 || time.Duration(n.DNSDrainTimeout) > MaxDNSDrainTimeout {
+		ps.Add("dns_drain_timeout", `%s is not between 0s and %v: use a duration like "90s"`, n.DNSDrainTimeout, MaxDNSDrainTimeout)
 	}
 	if n.DNS == "" && len(n.DNSRecords) > 0 {
 		ps.Add("dns_records", "this node has no DNS server: set dns, or move the records to the nodes that have it")

@@ -7,6 +7,7 @@ import (
 	"log/slog"
 	"net"
 	"net/netip"
+	"os"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -76,6 +77,11 @@ type Config struct {
 
 	RedirectHTTP bool   // redirects plain HTTP requests to HTTPS
 	DefaultHost  string // host whose certificate is sent to clients without SNI; "" = the alphabetically first host
+
+	// DNSDrainTimeout limits how long a gateway keeps serving before its drain, while DNS caches name only it. With 0,
+	// it does not wait. Any of HurrySignals ends the wait.
+	DNSDrainTimeout time.Duration
+	HurrySignals    []os.Signal
 
 	Trial        time.Duration // duration of a new revision's canary run; default 2 s
 	UnloadDelay  time.Duration // how long an unneeded revision stays on the node; 0 = 10 s

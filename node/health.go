@@ -87,7 +87,7 @@ type readiness struct {
 	mu              sync.Mutex // guards the fields below
 	startedAt       time.Time  // when Run was called; zero before that
 	startupComplete bool       // startup is complete
-	draining        bool
+	drainingSince   time.Time  // zero while the node is in service
 }
 
 func (r *readiness) markStarted(now time.Time) {
@@ -96,10 +96,14 @@ func (r *readiness) markStarted(now time.Time) {
 	r.startedAt = now
 }
 
-func (r *readiness) markDraining() {
+// markDraining returns the time of its first call.
+func (r *readiness) markDraining() time.Time {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	r.draining = true
+	if r.drainingSince.IsZero() {
+		r.drainingSince = time.Now()
+	}
+	return r.drainingSince
 }
 
 // checkReady returns an error if the node should not receive traffic.
@@ -114,7 +118,7 @@ func (n *Node) checkReady() error {
 	switch r := &n.readiness; {
 	case r.startedAt.IsZero():
 		return errors.New("starting")
-	case r.draining:
+	case !r.drainingSince.IsZero():
 		return errors.New("draining")
 	case v.Desired.Revoked[n.ID()]:
 		return ErrRemoved

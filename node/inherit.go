@@ -13,5 +13,6 @@ func (n *Node) settingsForNewNodes() inherit.Settings {
 	return inherit.Settings{
 		RedirectHTTP: n.cfg.RedirectHTTP && strings.HasSuffix(n.cfg.HTTP, ":80"), // another port is specific to this machine
 		DNSWildcard:  wildcard,
+		GeoDNS:       ingress.HasNameServer(n.View()),
 	}
 }

@@ -88,6 +88,7 @@ func (n *Node) Run(ctx context.Context) error {
 		start("priming", func(ctx context.Context) error { return primeLinks(ctx, n.ID(), n.View, n.meshLink, n.log) }),
 		start("address", n.watchAddress),
 		start("gateway checks", n.checkGateways),
+		start("visitor probes", n.probeAsVisitor),
 		start("membership", func(ctx context.Context) error { return n.revocationCheck.Run(ctx, n.gossip) }),
 		scale, near, disk, scrub, bill, keep, state, issue, replicate, renew, follow, gossip,
 	}
@@ -102,6 +103,9 @@ func (n *Node) Run(ctx context.Context) error {
 	if !n.awaitTakeover(ctx, failed) { // the previous process keeps serving
 		stopComponents(slices.Concat([]runningComponent{traffic, places, admin}, inner, []runningComponent{link}, dns))
 		return context.Cause(failed)
+	}
+	if n.cfg.Predecessor != nil {
+		n.assumeRecentClients()
 	}
 	n.awaitRoutes(ctx, failed)
 	outer := []runningComponent{start("object placement", n.objects.FollowUsers), start("cron", n.cron.Run), start("queue", n.queue.Run), start("events", n.events.Run), start("edgeproxy", n.proxy.Run), traffic, places}
@@ -119,6 +123,7 @@ func (n *Node) Run(ctx context.Context) error {
 	for running := true; running; {
 		select {
 		case <-n.drainRequests:
+			n.outlastDNS(failed)
 			n.finishWork(context.Background())
 			upgrades = nil // the listeners are closed
 		case program := <-upgrades:
@@ -128,6 +133,7 @@ func (n *Node) Run(ctx context.Context) error {
 			}
 		case <-ctx.Done():
 			running = false
+			n.outlastDNS(failed)
 			n.drain(failed)
 		case <-failed.Done():
 			running = false
@@ -179,6 +185,7 @@ func (n *Node) finishWork(ctx context.Context) {
 	handover, endHandover := context.WithTimeout(ctx, n.cfg.DrainTimeout/2)
 	defer endHandover()
 	n.beginDrain(handover)
+	n.gossip.SetRow(func(r *perigee.Row) { r.Gateway.Leaving = false }) // `perigee node rm` limits the rest of the drain
 	backoff.Sleep(ctx, drainPropagationDelay)
 	n.awaitReplicaHandoff(ctx)
 	n.movePrimaries(ctx)

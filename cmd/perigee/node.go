@@ -14,6 +14,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/configs"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
@@ -126,6 +127,8 @@ const (
 	removalStepTimeout = admin.RemovalLockLifetime / 4
 	// removalPatience is how long the node that is being removed may fail to respond, or claim to hold the lock.
 	removalPatience = 10 * time.Second
+	// removalExtensionInterval is how often the drain's time limit restarts while the node waits for DNS caches.
+	removalExtensionInterval = 2 * time.Second
 )
 
 func newNodeRm(t *clusterTarget) *cobra.Command {
@@ -133,7 +136,8 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "rm NODE", Short: "Permanently remove a node and revoke its certificate",
 		Long: "Rm gives a running node up to 30 seconds to hand over its work and finish its requests, and then revokes\n" +
-			"it. For a stolen or compromised machine, --now skips that wait. The name cannot be reused.\n" +
+			"it. A gateway with dns_drain_timeout first waits for its address to expire from DNS caches.\n" +
+			"For a stolen or compromised machine, --now skips both waits. The name cannot be reused.\n" +
 			"Afterwards, stop the node. `perigee node export` can still save its data.\n\n" +
 			"State with three replicas fails over automatically, and another allowed node receives a new replica. Rm\n" +
 			"refuses, and names the next step, if the node has the only copy of a function's state, is needed for a\n" +
@@ -168,7 +172,12 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 				needsHandover, err = checkStateSurvives(ctx, p, id, lock.Silent, !now)
 			}
 			if err == nil && !now {
-				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr())
+				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr(), func() (err error) {
+					// The wait may outlast the lock, and other nodes may fail after the check above.
+					needsHandover = !lose
+					lock, err = lockRemoval(cmd.Context(), p, id, token, true, display.NewProgress(cmd.ErrOrStderr()))
+					return err
+				})
 			}
 			if err == nil && needsHandover {
 				err = checkHandedOver(cmd.Context(), p, id, lock.Silent)
@@ -200,8 +209,9 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 	return c
 }
 
-// drainForRemoval lets a running node finish its work. It fails only if ctx is canceled, so the node cannot prevent its removal.
-func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, nodes []admin.NodeStatus, stderr io.Writer) error {
+// drainForRemoval lets a running node finish its work. It calls keepLock repeatedly while the node waits for DNS
+// caches. It fails only if that fails or ctx is canceled, so the node cannot prevent its removal.
+func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, nodes []admin.NodeStatus, stderr io.Writer, keepLock func() error) error {
 	gone := nodes[slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == id })]
 	if gone.Version == "" || gone.State != perigee.NodeAlive && gone.State != perigee.NodeSuspect {
 		return nil
@@ -213,16 +223,31 @@ func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, no
 		}
 	}
 	fmt.Fprintf(stderr, "draining %s for up to %v; if the machine was stolen, interrupt this and run `perigee node rm %[1]s --now`\n", id, removalStepTimeout)
-	limited, cancel := context.WithTimeout(ctx, removalStepTimeout)
-	defer cancel()
-	for answeredAt := time.Now(); ; time.Sleep(settlePoll) {
+
+	began := time.Now()
+	extendedAt := began
+	for answeredAt := began; ; time.Sleep(settlePoll) {
+		deadline := extendedAt.Add(removalStepTimeout)
+		limited, cancel := context.WithDeadline(ctx, deadline)
 		drained, err := p.DrainForRemoval(limited, id, gone.Incarnation)
+		mayExtend := time.Since(extendedAt) > removalExtensionInterval && time.Since(began) < configs.MaxDNSDrainTimeout
+		waitsForDNS := err == nil && mayExtend && isLeavingDNS(limited, p, id)
+		cancel()
+
 		switch {
 		case ctx.Err() != nil:
 			return fmt.Errorf("%s was not removed, but may have stopped serving: repeat the command, or restart that node to keep it", id)
 		case drained:
 			return nil
-		case limited.Err() != nil:
+		case waitsForDNS:
+			if extendedAt.Equal(began) {
+				fmt.Fprintf(stderr, "%s first keeps serving until its address has expired from DNS caches, for up to its dns_drain_timeout\n", id)
+			}
+			if err := keepLock(); err != nil {
+				return fmt.Errorf("%w; %s was not removed, but will stop serving: repeat the command, or restart that node to keep it", err, id)
+			}
+			extendedAt, answeredAt = time.Now(), time.Now()
+		case !time.Now().Before(deadline):
 			fmt.Fprintf(stderr, "warning: %s has not finished in time, so its remaining requests may fail\n", id)
 			return nil
 		case err == nil:
@@ -232,6 +257,11 @@ func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, no
 			return nil
 		}
 	}
+}
+
+func isLeavingDNS(ctx context.Context, p *admin.Person, id perigee.NodeID) bool {
+	nodes, _ := p.Nodes(ctx) // the caller asks again
+	return slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == id && n.Gateway.Leaving })
 }
 
 // checkHandedOver returns an error if some state still depends on a node after its drain.

@@ -45,8 +45,9 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "run [--join TOKEN]", Short: "Run this machine's node",
 		Long: "Run starts the node in the foreground. On SIGTERM or SIGINT, the node stops accepting requests,\n" +
-			"finishes its in-flight requests, notifies the cluster and exits. SIGUSR2 has the same effect as\n" +
-			"`perigee node upgrade`.\n\n" +
+			"finishes its in-flight requests, notifies the cluster and exits. With dns_drain_timeout, a gateway\n" +
+			"first waits for its address to expire from DNS caches; a second signal skips that wait. SIGUSR2 has\n" +
+			"the same effect as `perigee node upgrade`.\n\n" +
 			"With --join, a new machine first joins the cluster and writes node.toml if it is missing. On a\n" +
 			"machine that is already a member, the token only supplies peer addresses, so it can stay in a\n" +
 			"service definition.\n\n" +
@@ -337,6 +338,7 @@ func (r *nodeRunner) nodeConfig() node.Config {
 		DiskReserve: r.cfg.DiskReserve, Trial: time.Duration(r.cfg.TrialTime), DrainTimeout: time.Duration(r.cfg.DrainTimeout), OutboundAllow: r.cfg.OutboundAllow, OutboundDeny: r.cfg.OutboundDeny,
 		GeoDatabases: resolvePaths(r.configPath, r.cfg.GeoDatabases), DNS: r.cfg.DNS, DNSZones: r.cfg.DNSZones, DNSServers: r.cfg.DNSServers,
 		DNSRecords: r.cfg.DNSRecords, DNSWildcard: asksForWildcard(r.cfg), PublicAddrs: r.cfg.PublicAddrs(),
+		DNSDrainTimeout: time.Duration(r.cfg.DNSDrainTimeout), HurrySignals: []os.Signal{os.Interrupt, syscall.SIGTERM},
 		NearerGateway: r.cfg.NearerGateway, GatewayDomains: configs.Domains(r.cfg.GatewayDomains),
 		DisableHTTP3: !r.cfg.HTTP3, MaxConns: r.cfg.MaxConnections, MaxConnsPerIP: r.cfg.MaxConnectionsPerIP, MinBodyRate: minBodyRate(r.cfg), CacheSize: cacheSize(r.cfg), NoCompression: !r.cfg.Compress,
 		TraceEndpoint: r.cfg.TraceEndpoint, TraceSample: traceSampleRate(r.cfg),

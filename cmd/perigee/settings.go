@@ -74,11 +74,18 @@ func newDataDir(config string) string {
 // may read the file, refuse "0B".
 const noResponseLimit = "max_response = \"1000000GiB\" # no limit\n"
 
+// outlastDNSCaches is part of a new node.toml only with GeoDNS, because earlier releases refuse the key. Existing nodes do not
+// wait by default, since their service manager would kill them first.
+const outlastDNSCaches = "dns_drain_timeout = \"90s\" # a stop can take this much longer than drain_timeout\n"
+
 // renderTOML returns a node.toml for a new node, with the keys set by flags.
 func (s *nodeConfigFlags) renderTOML(path string) []byte {
 	var b strings.Builder
 	fmt.Fprintf(&b, "# Settings of this node. See docs/reference/config.md for all settings and their defaults.\ndata_dir = %q\n", newDataDir(path))
 	b.WriteString(noResponseLimit)
+	if len(s.dnsServers) > 0 || s.inherited.GeoDNS {
+		b.WriteString(outlastDNSCaches)
+	}
 	for i, k := range nodeConfigFlagDefs {
 		if s.flags.Changed(k.flag) {
 			fmt.Fprintf(&b, "%s = %q\n", k.key, s.values[i])

@@ -29,5 +29,6 @@ func (r *nodeRunner) inheritSettings(set *nodeConfigFlags, warn io.Writer) error
 	}
 
 	r.cfg.DNSWildcard = cfg.DNSWildcard
+	r.cfg.DNSDrainTimeout = cfg.DNSDrainTimeout
 	return set.write(r.configPath)
 }

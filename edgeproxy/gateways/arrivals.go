@@ -28,8 +28,11 @@ type arrival struct {
 	at      time.Time
 }
 
-// NoteArrival samples a client's request for Arrivals. entry is the region of the gateway to which the client connected.
+// NoteArrival samples a client's request for Arrivals and ExpectsClients. entry is the region of the gateway
+// to which the client connected.
 func (c *Chooser) NoteArrival(host string, client netip.Addr, entry perigee.Region, now time.Time) {
+	c.noteRequest(now)
+
 	network, ok := measured.Network(client)
 	if !ok {
 		return

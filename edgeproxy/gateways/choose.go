@@ -35,7 +35,8 @@ type Chooser struct {
 	conf  Config
 	cache atomic.Pointer[hostGatewayCache]
 
-	arrivals arrivalSample
+	arrivals    arrivalSample
+	lastRequest atomic.Pointer[time.Time]
 }
 
 // New makes a Chooser.
@@ -64,8 +65,8 @@ const (
 // nearest region and from regions within 10 ms or 25% of its round-trip time. Gateways within a region are shuffled to
 // spread the load. A client with an unknown location is assumed to be near this node.
 //
-// Addresses that other nodes cannot reach are omitted, unless all of that version fail. The result is empty if no
-// permitted gateway is available.
+// Addresses that other nodes cannot reach are omitted, as are gateways that are about to stop, unless that leaves none
+// of that version. The result is empty if no permitted gateway is available.
 func (c *Chooser) Addrs(v *perigee.View, host string, client netip.Addr) []netip.Addr {
 	var out []netip.Addr
 	place, measured := c.conf.Locate(client), c.conf.Measured(client)
@@ -119,7 +120,7 @@ type hostGateways struct{ ipv4, ipv6 familyGateways }
 // familyGateways lists a host's gateways that have an address of one IP version.
 type familyGateways struct {
 	regions    []regionGateways
-	allFailing bool // the checks may be wrong, and a doubtful answer is better than none
+	lastResort bool // all are leaving or fail their checks, and a doubtful answer is better than none
 }
 
 // cachedGateways returns the gateways that may serve a host. The result must not be changed.
@@ -142,17 +143,22 @@ func (c *Chooser) cachedGateways(v *perigee.View, host string) hostGateways {
 }
 
 func (t *hostGatewayCache) findGateways(host string, inFamily func(netip.Addr) bool) familyGateways {
-	var working, failing []Gateway
+	var working, leaving, failing []Gateway
 	for _, p := range t.view.Observed.Nodes {
 		for _, addr := range ingress.GatewayAddrs(p) {
 			switch {
 			case !inFamily(addr.Addr()) || !mayServe(t.view, p, host):
 			case t.failing[addr] != nil:
 				failing = append(failing, Gateway{p.ID, p.Region, addr})
+			case p.Gateway.Leaving:
+				leaving = append(leaving, Gateway{p.ID, p.Region, addr})
 			default:
 				working = append(working, Gateway{p.ID, p.Region, addr})
 			}
 		}
+	}
+	if len(working) == 0 && len(leaving) > 0 {
+		return familyGateways{groupByRegion(t.view, leaving), true}
 	}
 	if len(working) == 0 {
 		return familyGateways{groupByRegion(t.view, failing), true}

@@ -57,7 +57,7 @@ func (c *Chooser) nearerAmong(v *perigee.View, family familyGateways, client net
 		return slices.IndexFunc(list, func(a regionGateways) bool { return a.region == r })
 	}
 	here := indexOf(self.Region)
-	if here < 0 || family.allFailing {
+	if here < 0 || family.lastResort {
 		return Offer{}, ErrNear
 	}
 	chosen := pickNearest(list, usable)

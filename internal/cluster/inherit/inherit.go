@@ -6,4 +6,5 @@ package inherit
 type Settings struct {
 	RedirectHTTP bool `json:"redirect_http,omitempty"` // port 80 redirects to HTTPS
 	DNSWildcard  bool `json:"dns_wildcard,omitempty"`  // the name servers ask for a wildcard certificate
+	GeoDNS       bool `json:"geodns,omitempty"`        // the cluster has a name server, so a stop must outlast DNS caches
 }
