@@ -48,6 +48,9 @@ func (l *lines) take() string {
 func TestLocateUsesCityDatabase(t *testing.T) {
 	for _, name := range []string{"GeoLite2-City-Test.mmdb", "GeoIP2-City-Test.mmdb"} {
 		l := New(Config{Databases: []string{testDatabase(t, name)}, Logger: slog.New(slog.DiscardHandler)})
+		if !l.LocatesCities() {
+			t.Errorf("%s does not count as a city database", name)
+		}
 		for _, want := range []struct {
 			addr, country string
 			near          *perigee.Point
