@@ -212,7 +212,7 @@ func (v *requestState) bypassReason(q *cacheLookup) string {
 		return "steer"
 	case v.followsWrite():
 		return "bookmark"
-	case v.outRequest.Header[HeaderService] != nil && defaults.CallerHeaders.AppliesTo(&v.fn.Live.Manifest): // the caller chooses the host and the entry point
+	case v.outRequest.Header[HeaderService] != nil && (q.forwardsAllHeaders || defaults.CallerHeaders.AppliesTo(&v.fn.Live.Manifest)): // the caller chooses the host and the props
 		return "service"
 	case rpcsession.CallOf(v.outRequest.Header).NamesEntrypoint():
 		return "service"

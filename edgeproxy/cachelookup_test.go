@@ -93,22 +93,24 @@ func fetched(p *Proxy, method, target string, fields ...string) *httptest.Respon
 }
 
 func TestServiceBindingCannotFillTheCacheOfClients(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		p, _, w := cachedProxy(t, perigee.Cache{Headers: []string{"*"}}, "Cache-Control", "max-age=60")
-		w.change(func(m *perigee.Manifest) { m.Compatibility = "0.6" })
-		r := request("GET", "/x", nil)
-		r.Header.Set(HeaderService, "{}")
-		send(p, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
-		synctest.Wait()
-		equal(t, "a client's response", fetched(p, "GET", "/x").Body.String(), "answer 2")
-		equal(t, "a client that sends the header", fetched(p, "GET", "/x", HeaderService, "{}").Body.String(), "answer 2")
-	})
-}
-
-func TestCallsOfMethodsAndNamedEntrypointsLeaveTheCacheAlone(t *testing.T) {
 	for _, release := range []string{"0.5", "0.6"} {
 		synctest.Test(t, func(t *testing.T) {
 			p, _, w := cachedProxy(t, perigee.Cache{Headers: []string{"*"}}, "Cache-Control", "max-age=60")
+			w.change(func(m *perigee.Manifest) { m.Compatibility = release })
+			r := request("GET", "/x", nil)
+			r.Header.Set(HeaderService, "{}")
+			send(p, r.WithContext(perigee.WithCall(r.Context(), 1, "router")))
+			synctest.Wait()
+			equal(t, "a client's response", fetched(p, "GET", "/x").Body.String(), "answer 2")
+			equal(t, "a client that sends the header", fetched(p, "GET", "/x", HeaderService, "{}").Body.String(), "answer 2")
+		})
+	}
+}
+
+func TestCallsOfMethodsAndNamedEntrypointsLeaveTheCacheAlone(t *testing.T) {
+	for release, headers := range map[string][]string{"0.5": nil, "0.6": {"*"}} {
+		synctest.Test(t, func(t *testing.T) {
+			p, _, w := cachedProxy(t, perigee.Cache{Headers: headers}, "Cache-Control", "max-age=60")
 			w.change(func(m *perigee.Manifest) { m.Compatibility = release })
 			for _, step := range []struct{ method, call, want string }{
 				{"GET", `{"entrypoint":"Admin"}`, "answer 2"},
