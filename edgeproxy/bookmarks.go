@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/cache"
 	"github.com/perigee-edge/perigee/internal/cluster/bookmark"
 	"github.com/perigee-edge/perigee/internal/cluster/defaults"
+	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
 )
 
 // Local reads must see the writes that a request depends on, which the bookmark.Set in its context lists. This file carries
@@ -124,5 +125,25 @@ func (v *requestState) noteHopWrites(ctx context.Context, h http.Header) {
 		related.AddText(bookmark.Written, text)
 	} else if !isSafeMethod(v.clientRequest.Method) { // the worker was lost, or runs an earlier release
 		related.Add(bookmark.Written, bookmark.KeyOf(v.fn.Name), bookmark.Unknown)
+	}
+}
+
+// watchSessionWrites covers the calls of an RPC session, which fall between the header and the trailer that report writes. Each
+// of the callee's later messages counts as a write to any function. end gives the response its own body back.
+func (v *requestState) watchSessionWrites(ctx context.Context, resp *http.Response) (end func()) {
+	related := bookmark.From(ctx)
+	if related == nil || !rpcsession.Is(v.outRequest.Header) || !rpcsession.Is(resp.Header) {
+		return func() {}
+	}
+
+	body := resp.Body
+	resp.Body = rpcsession.WatchLaterMessages(body, related.AddPossibleWrite)
+	return func() { resp.Body = body }
+}
+
+// watchCallerWrites is the other direction: the caller may have written before each of its later messages.
+func watchCallerWrites(r *http.Request, related *bookmark.Set) {
+	if r.Body != nil && rpcsession.Is(r.Header) {
+		r.Body = rpcsession.WatchLaterMessages(r.Body, func() { related.Add(bookmark.Received, bookmark.AllFunctions, bookmark.Unknown) })
 	}
 }

@@ -39,6 +39,10 @@ func (writingLocal) Invoke(ctx context.Context, _ *perigee.Function, _ perigee.R
 
 // newWritingGateway returns the gateway in Sydney for a function that runs in a region.
 func newWritingGateway(t *testing.T, region string, change func(*perigee.Manifest)) *Proxy {
+	return newGatewayFor(t, writingLocal{}, region, change)
+}
+
+func newGatewayFor(t *testing.T, local Local, region string, change func(*perigee.Manifest)) *Proxy {
 	w := newWorld("syd-1", "fra-1")
 	v := w.view.Load()
 	fn, live := *v.Desired.Functions["hello"], *v.Desired.Functions["hello"].Live
@@ -46,8 +50,8 @@ func newWritingGateway(t *testing.T, region string, change func(*perigee.Manifes
 	change(&live.Manifest)
 	w.set(v.Observed.Nodes, &fn)
 	mesh := newMesh()
-	mesh.add("fra-1", newProxy(t, w, "fra-1", writingLocal{}, mesh))
-	return newProxy(t, w, "syd-1", writingLocal{}, mesh)
+	mesh.add("fra-1", newProxy(t, w, "fra-1", local, mesh))
+	return newProxy(t, w, "syd-1", local, mesh)
 }
 
 func TestCookieCarriesWritesToTheNextRequest(t *testing.T) {

@@ -296,7 +296,9 @@ func (v *requestState) runRemote(ctx context.Context, c *placement.Candidate, tr
 		v.recordColdStart(StartCold, v.receipt.Hop-f.targetNode.Score.Way-f.targetNode.Score.Service)
 	}
 	v.noteHopWrites(ctx, f.resp.Header)
+	endWatch := v.watchSessionWrites(ctx, f.resp)
 	err := v.relayPeerResponse(f.targetNode.Node, f.resp, f.peerRequest)
+	endWatch()
 	if err == nil {
 		bookmark.From(ctx).AddText(bookmark.Written, f.resp.Trailer.Get(headerHopBookmarks))
 		v.timing.readParts(f.resp.Trailer)

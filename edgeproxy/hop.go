@@ -167,6 +167,7 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		w.bookmarks = &bookmark.Set{}
 		w.bookmarks.AddText(bookmark.Received, m.bookmarks)
 		ctx = bookmark.With(ctx, w.bookmarks)
+		watchCallerWrites(r, w.bookmarks)
 	}
 	w.timeline = timeline.New(w.startedAt)
 	defer w.timeline.Stop()

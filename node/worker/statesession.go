@@ -29,6 +29,9 @@ func (l *Local) withStateSession(ctx context.Context, fn *perigee.Function, h *l
 		ctx = bookmark.With(ctx, &bookmark.Set{})
 	}
 	safe := r.Method == http.MethodGet || r.Method == http.MethodHead
+	if safe && perigee.DepthFrom(ctx) == 0 {
+		bookmark.From(ctx).MarkSafe()
+	}
 	if !safe && isSingle(m) { // such an instance writes outside the request's context
 		group.NoteWrite(ctx, fn.Name, bookmark.Unknown)
 	}

@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -53,6 +54,8 @@ const (
 // Set holds the positions of one request. The zero value is empty. Its methods are safe for concurrent use, and a nil
 // Set stays empty.
 type Set struct {
+	safe atomic.Bool // see MarkSafe
+
 	mu      sync.Mutex // guards the fields below
 	entries [Written + 1]map[Key]entry
 	changes uint64
@@ -99,6 +102,23 @@ func (s *Set) Add(source Source, key Key, p Position) {
 	}
 	s.changes++
 	entries[key] = entry{Later(entries[key].position, p), s.changes, time.Now()}
+}
+
+// MarkSafe notes that the client's request has a safe method, such as GET.
+func (s *Set) MarkSafe() {
+	if s != nil {
+		s.safe.Store(true)
+	}
+}
+
+// AddPossibleWrite makes later reads see anything that another node may have written for the request. After MarkSafe, that does not
+// go back to the client, or every page view would turn its local reads off.
+func (s *Set) AddPossibleWrite() {
+	source := Written
+	if s != nil && s.safe.Load() {
+		source = Received
+	}
+	s.Add(source, AllFunctions, Unknown)
 }
 
 // Required returns the position that a function's reads must see, and a number that rises with each Add that concerns the

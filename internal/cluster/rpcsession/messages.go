@@ -1,0 +1,36 @@
+package rpcsession
+
+import (
+	"encoding/binary"
+	"io"
+)
+
+// messageHeadBytes is a byte of flags, and the length of the content as a little-endian uint32.
+const messageHeadBytes = 5
+
+// WatchLaterMessages wraps either body of a session. It calls arrived before it returns data that follows the first message.
+// A call that passes only data has one message in each direction, so the later ones are those of stubs and streams.
+func WatchLaterMessages(body io.ReadCloser, arrived func()) io.ReadCloser {
+	return &watchedBody{ReadCloser: body, arrived: arrived}
+}
+
+type watchedBody struct {
+	io.ReadCloser
+	arrived func()
+	head    [messageHeadBytes]byte // of the first message
+	read    int64
+}
+
+func (b *watchedBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if b.read < messageHeadBytes {
+		copy(b.head[b.read:], p[:n])
+	}
+	b.read += int64(n)
+
+	firstEnd := messageHeadBytes + int64(binary.LittleEndian.Uint32(b.head[1:]))
+	if n > 0 && b.read > firstEnd {
+		b.arrived()
+	}
+	return n, err
+}
