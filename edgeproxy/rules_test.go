@@ -86,6 +86,7 @@ func TestGuestErrorsMapToHTTPStatusAndMessage(t *testing.T) {
 		{&GuestError{Kind: FaultFuel}, 502, "fuel", `Rule: fuel = 7`},
 		{&GuestError{Kind: FaultNoResponse}, 502, "no-response", "without a response"},
 		{&GuestError{Kind: FaultTooLarge}, 502, "response-too-large", "too large"},
+		{&GuestError{Kind: FaultTooLarge, Detail: "headers exceed the limit of 200 fields"}, 502, "response-too-large", "too many headers"},
 		{&GuestError{Kind: FaultBad}, 502, "bad-response", "not valid HTTP"},
 		{&GuestError{Kind: "new-kind"}, 502, "bad-response", "not valid HTTP"},
 		{hop(perigee.RefusedOverloaded), 503, "overloaded", "busy"},

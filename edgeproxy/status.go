@@ -211,6 +211,11 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.message = fmt.Sprintf("The function %q ended without a response.", fn.Name)
 		pr.remedy = "Make sure that the handler always writes a status or a body."
 	case FaultTooLarge:
+		if strings.HasPrefix(e.Detail, "headers ") { // the kind covers both limits, and max_response only the body
+			pr.message = fmt.Sprintf("The function %q has set too many headers, or too long ones.", fn.Name)
+			pr.remedy = "Combine or shorten the headers and cookies, or move their data into the body."
+			break
+		}
 		pr.message = fmt.Sprintf("The response of the function %q is too large.", fn.Name)
 		pr.remedy = "Split the data across several responses, or ask the operator to raise max_response in node.toml."
 	default:
