@@ -70,13 +70,14 @@ class CallerLink implements Link {
 
   private async receive(exchange: Exchange): Promise<void> {
     const reader = new FrameReader(exchange);
+    const isBusy = (): boolean => this.receiver.hasCalls?.() ?? false;
     for (let message = await reader.next(); message; message = await reader.next()) {
       if (this.closed) continue;
       if (message[1]) {
         await exchange.read(); // the end of the body: otherwise the callee could see a disconnect
         return this.receiver.message(...message);
       }
-      exchange.keepAsSession();
+      exchange.keepAsSession(isBusy);
       this.receiver.message(...message);
     }
     if (!this.closed) this.receiver.close(undefined);

@@ -133,6 +133,10 @@ export class Session implements Receiver {
     this.abandon();
   }
 
+  hasCalls(): boolean {
+    return Object.keys(this.questions).length > 0 || Object.keys(this.answers).length > 0;
+  }
+
   private abandon(): void {
     for (const id in this.questions) {
       const { result, base, path } = this.questions[id]!;

@@ -20,6 +20,8 @@ export interface Receiver {
   message(data: Message, last: boolean): void;
   /** The error is undefined if the other side has called close(). */
   close(error: Error | undefined): void;
+  /** Reports whether a call in either direction is unfinished. */
+  hasCalls?(): boolean;
 }
 
 const normalClose = 1000;

@@ -23,6 +23,9 @@ const sessions = new Set<Exchange>();
 const sessionsPerPlace = 2;
 const queue = new Map<Exchange, () => void>();
 
+/** Returns the RPC sessions beyond that number, which keep the place of a request. */
+const unplacedSessions = (): Exchange[] => open.filter((exchange) => exchange.isBusy !== undefined);
+
 const postText = prepare<number>('http.postText');
 const takeText = prepare<string | null>('http.takeText');
 const getValue = prepare<number>('http.getValue');
@@ -75,6 +78,8 @@ export abstract class Exchange implements Source {
   /** Functions that end the pending waits. */
   declare private waits: (() => void)[];
   declare private abort: () => void;
+  /** Only an RPC session has it. It reports whether a call is running. */
+  declare isBusy: (() => boolean) | undefined;
 
   /** Reports whether the program is waiting for any server. */
   static anyActive(): boolean {
@@ -181,19 +186,31 @@ export abstract class Exchange implements Source {
     if (this.handle !== undefined) host('http.close', this.handle);
     queue.get(this)?.();
     queue.delete(this);
-    sessions.delete(this);
+    if (sessions.delete(this)) unplacedSessions()[0]?.takeSessionPlace();
     this.leavePlace();
   }
 
   /** Notes the use of an RPC session. Programs rarely dispose their stubs, so no other request may have to wait for its end. */
-  keepAsSession(): void {
+  keepAsSession(isBusy: () => boolean): void {
     if (this.closed) return;
-    sessions.delete(this);
-    sessions.add(this);
-    for (const oldest of sessions) {
-      if (sessions.size <= sessionsPerPlace * maxOpen) break;
-      oldest.fail(new Error(`more than ${sessionsPerPlace * maxOpen} calls had open stubs or streams, so this one was closed: dispose the stubs that you no longer need`));
+    this.isBusy = isBusy;
+    if (sessions.delete(this) || sessions.size < sessionsPerPlace * maxOpen) this.takeSessionPlace();
+
+    // The event has occurred already, so this waits for one turn, in which the program can make its next call on the session.
+    if (unplacedSessions().length > 0) void this.wait('http.answered').then(Exchange.closeIdleSessions);
+  }
+
+  /** Makes room for the unplaced sessions. It never cuts a call off, which may have had its effect. */
+  private static closeIdleSessions(): void {
+    for (const session of [...sessions, ...unplacedSessions()]) {
+      if (unplacedSessions().length === 0) return;
+      if (session.isBusy!()) continue;
+      session.fail(new Error(`more than ${sessionsPerPlace * maxOpen} calls had open stubs or streams, so this one was closed: dispose the stubs that you no longer need`));
     }
+  }
+
+  private takeSessionPlace(): void {
+    sessions.add(this);
     this.leavePlace();
   }
 
