@@ -66,6 +66,7 @@ type Project struct {
 
 	refusalOfNewDefaults error // why the project was loaded with the defaults of an earlier release
 	choosesIsolation     bool  // perigee.toml has the key isolation
+	choosesSteer         bool  // perigee.toml has the key steer
 	hasProcfileRelease   bool  // the Procfile has a release line, and the manifest has no such key
 }
 
@@ -189,6 +190,7 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 	detect := func(m *perigee.Manifest, effective Options) (p *Project, err error) {
 		p = &Project{Dir: dir, Manifest: m, Environments: environments, options: effective, selectedEnvironment: o.Environment.Name, entryFile: m.Source, staticDir: m.Files}
 		p.choosesIsolation = isWritten("isolation")
+		p.choosesSteer = isWritten("steer")
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
 		if p.realDir, err = realPath(dir); err != nil || m.Container == nil && m.Wasm != "" && m.Source == "" {

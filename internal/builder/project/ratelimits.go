@@ -11,7 +11,7 @@ import (
 )
 
 func (p *Project) applyWranglerRateLimits(c *wrangler.Config) error {
-	m := p.Manifest
+	m, limited := p.Manifest, false
 	for _, l := range c.RateLimits {
 		if slices.Contains(m.Wrangler.Ignore, l.Name) {
 			p.warn("the rate limit %s is off, although Perigee supports it: remove it from wrangler.ignore in perigee.toml", l.Name)
@@ -26,6 +26,12 @@ func (p *Project) applyWranglerRateLimits(c *wrangler.Config) error {
 		address := fmt.Sprintf("http://%s/?namespace=%s&limit=%d&period=%d", guestlimit.Host, url.QueryEscape(fmt.Sprint(l.Namespace)), l.Simple.Limit, l.Simple.Period)
 		p.jsRuntimeConfig.Bindings = append(p.jsRuntimeConfig.Bindings, binding{Name: l.Name, Type: bindRateLimit, Resource: address})
 		m.FeatureLevel = max(m.FeatureLevel, uint32(feature.RateLimitBindings))
+		limited = true
+	}
+
+	if limited && !p.choosesSteer {
+		p.warn(`each node counts rate limits separately, and a client can get another quota by asking for a region with perigee-prefer: ` +
+			`set steer = "off" in perigee.toml to prevent that, or steer = "prefer" to hide this warning`)
 	}
 	return nil
 }

@@ -12,6 +12,8 @@ func TestWorkerSettingsAreAppliedOrNamed(t *testing.T) {
 	)
 	for _, c := range []struct{ wrangler, manifest, imports, want string }{
 		{"[[ratelimits]]\n" + limit, "", "", `"feature_level":9`},
+		{"[[ratelimits]]\n" + limit, "", "", "another quota"},
+		{"[[ratelimits]]\n" + limit, "steer = 'off'", "", noWarning},
 		{"[[unsafe.bindings]]\ntype = 'ratelimit'\n" + limit, "", "", "namespace=7&limit=2&period=60"},
 		{"[[unsafe.bindings]]\ntype = 'other'\n" + limit, "", "", "TRIES needs unsafe bindings"},
 		{"[[ratelimits]]\nname = 'TRIES'\nnamespace_id = 7", "", "", "invalid rate of 0 calls"},
