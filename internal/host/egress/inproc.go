@@ -19,6 +19,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/consent"
 	"github.com/perigee-edge/perigee/internal/host/roundtrip"
+	"github.com/perigee-edge/perigee/internal/sys/panics"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
 
@@ -48,9 +49,10 @@ func (t *Transport) callFunction(name string, r *http.Request) (*http.Response, 
 	return callInProcess(r, func(w http.ResponseWriter, r *http.Request) error { return t.runFunction(name, w, r) })
 }
 
-// CallHandler is RoundTrip for a handler in this process. The handler must not panic.
+// CallHandler is RoundTrip for a handler in this process. A panic cuts its response off.
 func CallHandler(h http.Handler, r *http.Request) (*http.Response, error) {
-	return callInProcess(r, func(w http.ResponseWriter, r *http.Request) error {
+	return callInProcess(r, func(w http.ResponseWriter, r *http.Request) (err error) {
+		defer panics.Recover(&err)
 		h.ServeHTTP(w, r)
 		return nil
 	})

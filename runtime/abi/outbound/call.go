@@ -9,6 +9,7 @@ import (
 	"strings"
 
 	"github.com/perigee-edge/perigee/internal/cluster/rpcsession"
+	"github.com/perigee-edge/perigee/internal/sys/panics"
 	"github.com/perigee-edge/perigee/runtime/abi"
 )
 
@@ -236,12 +237,17 @@ func startExchange(ctx context.Context, cancel context.CancelFunc, s Sender, r *
 	}
 	go func() {
 		defer close(x.done)
-		x.resp, x.err = s.RoundTrip(r)
+		x.resp, x.err = roundTrip(s, r)
 		if x.err != nil && r.Body != nil {
 			r.Body.Close() // unblocks a pending write
 		}
 	}()
 	return x
+}
+
+func roundTrip(s Sender, r *http.Request) (_ *http.Response, err error) {
+	defer panics.Recover(&err)
+	return s.RoundTrip(r)
 }
 
 func (x *exchange) isDone() bool {
@@ -255,6 +261,7 @@ func (x *exchange) isDone() bool {
 
 // read waits for some of the response body, or for an error.
 func (x *exchange) read(buf []byte) (n int, err error) {
+	defer panics.Recover(&err)
 	if <-x.done; x.err != nil {
 		return 0, x.err
 	}

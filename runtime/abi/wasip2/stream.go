@@ -6,6 +6,8 @@ import (
 	"log/slog"
 	"math"
 	"time"
+
+	"github.com/perigee-edge/perigee/internal/sys/panics"
 )
 
 var ioErrorFunctions = []hostFunction{
@@ -215,6 +217,7 @@ func (s *asyncBodyReader) ready() pollEvent {
 	s.readDone = pending
 	go func() {
 		defer close(pending)
+		defer panics.Recover(&s.err)
 		n, err := 0, error(nil)
 		for n == 0 && err == nil {
 			n, err = s.in.Read(b)
