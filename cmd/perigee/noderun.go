@@ -29,6 +29,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/handover"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 	"github.com/perigee-edge/perigee/internal/sys/listen"
+	"github.com/perigee-edge/perigee/internal/sys/machine"
 	"github.com/perigee-edge/perigee/internal/sys/strict"
 	"github.com/perigee-edge/perigee/node"
 	"github.com/perigee-edge/perigee/node/admin"
@@ -81,6 +82,7 @@ func newNodeRun(t *clusterTarget) *cobra.Command {
 			}
 			defer handleNodeSignals(cmd.Context(), logger)()
 			heap.TuneGC()
+			heap.Limit(cmp.Or(int64(cfg.Memory), int64(machine.Memory()/2)) / 2) // the guests' memory is outside Go's heap
 			if err := r.connectToPredecessor(); err != nil {
 				return err
 			}
