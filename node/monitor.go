@@ -62,6 +62,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		GeoDatabaseErrors:   n.geoLocator.Problems(),
 		QueueWarnings:       n.queue.Warnings(),
 		WriteOverloads:      n.state.Groups().Overloads(now),
+		BufferRefusals:      n.state.Groups().Buffers().Refused(now),
 		LockedDatabases:     n.files.Set().Contended(now),
 		ObjectFailures:      n.objects.Failures(),
 		InstanceFailures:    n.replicator.InstanceFailures(),

@@ -24,7 +24,13 @@ func (n *Node) initSQL() {
 	n.sqlAdmin = sqladmin.New(sqladmin.Config{Groups: groups, Pages: n.files.Set(), Self: n.ID(), View: n.View, Bulk: n.meshLink.Bulk})
 	n.sql = sqldb.New(sqldb.Config{
 		Self: n.Claims(), View: n.View, Groups: groups, Files: n.files.Set(),
-		Pool:    sqlrun.Config{TempDir: string(n.cfg.Dir), Full: n.disk.Full, ShareCPU: n.runtime.ShareCPU, ChargeCPU: n.runtime.ChargeCPU},
+		Pool: sqlrun.Config{
+			Memory:    n.storageMemory().databases,
+			TempDir:   string(n.cfg.Dir),
+			Full:      n.disk.Full,
+			ShareCPU:  n.runtime.ShareCPU,
+			ChargeCPU: n.runtime.ChargeCPU,
+		},
 		Observe: newSQLMetrics(n.metricsRegistry, func() (int, int64) { return n.sql.Stats() }),
 	})
 }

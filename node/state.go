@@ -21,6 +21,7 @@ func (n *Node) initState(mux *http.ServeMux) {
 		Full: n.disk.Full, Room: n.disk.Room, Stuck: n.replaceProcess, NATS: n.cfg.NATS, Rollout: n.rollouts.Of, Moved: n.changes.RecordStateMove,
 		Clock: n.gossip.ClusterTime(), RTT: n.meshLink.RTT, Upgrading: n.upgrade.overlapsPredecessor, Observe: newBucketRequestMetrics(n.metricsRegistry),
 	})
+	n.state.Groups().Buffers().SetSize(n.storageMemory().buffers)
 	n.initSQL()
 	n.initObjectStore()
 	n.initObjects()

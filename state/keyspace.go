@@ -6,6 +6,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/storage/wire"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/state/engine"
 )
@@ -31,6 +32,7 @@ type localKeyspace struct {
 	tx     *store.Tx
 	bucket *store.Bucket // nil if nothing has been written yet
 	clock  *clustertime.Clock
+	room   *resultRoom
 }
 
 func (k localKeyspace) now() time.Time { return k.clock.Now() }
@@ -53,15 +55,28 @@ func (k localKeyspace) get(key string) (*store.Entry, error) {
 	if k.bucket == nil {
 		return nil, nil
 	}
-	return k.tx.Get(k.bucket, key), nil
+	return k.withValue(k.tx.Peek(k.bucket, key, buffers.FreeBytes))
 }
 
 func (k localKeyspace) getVersion(key, etag string) (*store.Entry, error) {
 	e, err := findVersion(k, key, etag)
-	if e != nil {
-		e.Value = k.tx.Value(k.bucket, e.Position)
+	if err != nil {
+		return nil, err
 	}
-	return e, err
+	return k.withValue(e)
+}
+
+// withValue reserves memory for an entry's value and loads it, unless the entry is nil or complete.
+func (k localKeyspace) withValue(e *store.Entry) (*store.Entry, error) {
+	if e == nil || len(e.Value) == e.Size {
+		return e, nil
+	}
+	if err := k.room.fit(e.Size); err != nil {
+		return nil, err
+	}
+
+	e.Value = k.tx.Value(k.bucket, e.Position)
+	return e, nil
 }
 
 func findVersion(k keyspace, key, etag string) (*store.Entry, error) {

@@ -22,6 +22,9 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 		return nil, err
 	}
 	resp, err := s.serveRead(g, c)
+	if ctx.Err() != nil { // the wait for memory has used up the time that was meant for the replicas
+		ctx = c.Request.Context()
+	}
 	key, _ := keyOf(c.Request.URL) // serveRead has reported an invalid key
 	if err := g.AwaitLearner(ctx, c.Name, key); err != nil {
 		return nil, err
@@ -29,7 +32,11 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 	return resp, err
 }
 
-func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, err error) {
+func (s *Service) serveRead(db group.Copy, c *group.Call) (*http.Response, error) {
+	return readWithinBudget(c.Request, func(room *resultRoom) (*http.Response, error) { return s.attemptRead(db, c, room) })
+}
+
+func (s *Service) attemptRead(db group.Copy, c *group.Call, room *resultRoom) (resp *http.Response, err error) {
 	function, bucket, r := c.Function, c.Name, c.Request
 	view := db.View
 	if key, _ := keyOf(r.URL); key == "" && bucket != Messages {
@@ -37,7 +44,7 @@ func (s *Service) serveRead(db group.Copy, c *group.Call) (resp *http.Response, 
 	}
 
 	err = view(func(tx *store.Tx) error {
-		keys := localKeyspace{tx, tx.Bucket(bucket), s.cfg.Clock}
+		keys := localKeyspace{tx, tx.Bucket(bucket), s.cfg.Clock, room}
 		if keys.bucket == nil { // a bucket does not exist in the database until its first write
 			if _, err := s.limitsForNewBucket(r.Context(), function, bucket); err != nil {
 				return err

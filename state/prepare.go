@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
@@ -80,7 +81,10 @@ func bufferBody(r *http.Request) error {
 	if r.ContentLength > limit {
 		return errTooLarge
 	}
-	value, err := io.ReadAll(io.LimitReader(r.Body, limit+1))
+	value, err := buffers.ReadAll(r.Context(), io.LimitReader(r.Body, limit+1), writeCopies)
+	if errors.Is(err, buffers.ErrExhausted) {
+		return group.BufferError(err)
+	}
 	if err != nil {
 		return badRequest("the request body is incomplete, nothing was written: %v", err)
 	}

@@ -75,7 +75,8 @@ func (s *Service) serveRemote(function, name string, declared perigee.Bucket, r 
 	}
 	b, err := s.openRemote(function, name, declared)
 	if err == nil && isRead(r) {
-		resp, err = bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}.serve(r)
+		reader := bucketReader{natsKeyspace{b, &s.listings, s.cfg.Clock}, &s.listings}
+		resp, err = readWithinBudget(r, func(*resultRoom) (*http.Response, error) { return reader.serve(r) })
 	} else if err == nil {
 		resp, err = s.serveRemoteWrite(b, r)
 	}

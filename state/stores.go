@@ -147,7 +147,7 @@ func exportFrom(clock *clustertime.Clock, c group.Copy, id string, w io.Writer) 
 		for _, b := range tx.Buckets() {
 			if b.Label == id {
 				found = true
-				return export(localKeyspace{tx, b, clock}, w, nil)
+				return export(localKeyspace{tx: tx, bucket: b, clock: clock}, w, nil)
 			}
 		}
 		return nil

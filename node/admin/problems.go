@@ -143,6 +143,7 @@ const (
 	ProblemStateFull         ProblemKind = "state_full"          // a SQL database or a blob store is at or near its size limit
 	ProblemStateRemoved      ProblemKind = "state_removed"       // a store with data is no longer declared, and will be deleted
 	ProblemWritesRefused     ProblemKind = "writes_refused"      // a function writes faster than its replicas can store
+	ProblemBuffersExhausted  ProblemKind = "buffers_exhausted"   // storage calls have waited in vain for memory
 	ProblemDatabaseLocked    ProblemKind = "database_locked"     // writers have waited in vain for the write lock of a SQL database
 	ProblemObjectsFailing    ProblemKind = "objects_failing"     // Durable Objects were reset, are overloaded, cannot start or have lost an alarm
 	ProblemStateFewNodes     ProblemKind = "state_few_nodes"     // fewer than three nodes may store a function's state

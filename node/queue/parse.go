@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"compress/gzip"
+	"errors"
 	"fmt"
 	"io"
 	"mime"
@@ -14,6 +15,7 @@ import (
 	"unicode/utf8"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/queue"
 	"github.com/perigee-edge/perigee/state"
 )
@@ -47,12 +49,15 @@ func readDelayAndBody(r *http.Request) (time.Duration, []byte, error) {
 			return 0, nil, httpErrorf(http.StatusBadRequest, "invalid delay %.20q: use a duration such as 30s, 10m or 24h, up to %dd", s, queue.MaxDelay/(24*time.Hour))
 		}
 	}
-	body, err := readBody(r.Body)
+	body, err := readBody(buffers.Reader(r.Context(), r.Body, 2)) // as text, and as messages
 	return time.Duration(delay), body, err
 }
 
 func readBody(r io.Reader) ([]byte, error) {
 	body, err := io.ReadAll(io.LimitReader(r, maxRequestBytes+1))
+	if errors.Is(err, buffers.ErrExhausted) {
+		return nil, httpErrorf(http.StatusServiceUnavailable, "nothing was queued, because %v", err)
+	}
 	if err != nil {
 		return nil, httpErrorf(http.StatusBadRequest, "cannot read the request body, so nothing was queued: %v", err)
 	}

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/s3api"
 	"github.com/perigee-edge/perigee/internal/storage/sqldb"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 	"github.com/perigee-edge/perigee/internal/sys/timeline"
 )
@@ -74,10 +75,14 @@ type serviceRouter struct {
 	revision perigee.RevisionID  // see group.WithRevision
 	services []http.RoundTripper // in the order of guestServices
 	outbound http.RoundTripper
+	buffers  *buffers.Budget
 }
 
 func (bs *bindings) newServiceRouter(rev *perigee.Revision, t *guestTransports) *serviceRouter {
 	router := &serviceRouter{bindings: bs, manifest: &rev.Manifest, revision: group.OriginalID(rev), outbound: t.outbound}
+	if bs.state != nil {
+		router.buffers = bs.state.Groups().Buffers()
+	}
 	for _, s := range guestServices {
 		router.services = append(router.services, s.open(bs, rev, t))
 	}
@@ -104,10 +109,19 @@ func (s *serviceRouter) send(r *http.Request) (*http.Response, error) {
 		if service != nil && r.URL != nil && guestServices[i].serves(r.URL.Host) {
 			defer timeline.From(r.Context()).Begin(partOf(r.URL)).End()
 			defer s.beginTrip(guestServices[i], r).End(1)
-			return service.RoundTrip(r.WithContext(group.WithRevision(r.Context(), s.revision)))
+			return s.buffers.Serve(group.WithRevision(r.Context(), s.revision), s.callerOf(r), r, service.RoundTrip)
 		}
 	}
 	return s.outbound.RoundTrip(r)
+}
+
+// callerOf returns who pays for the buffers of a request. The node cannot tell a container's requests apart, so they count as one.
+func (s *serviceRouter) callerOf(r *http.Request) buffers.Caller {
+	caller := buffers.Caller{Function: s.manifest.Name, Request: s}
+	if run := scope.From(r.Context()); run != nil && !run.OneCall {
+		caller.Request = run
+	}
+	return caller
 }
 
 func (s *serviceRouter) beginTrip(service guestService, r *http.Request) roundtrip.Call {

@@ -7,6 +7,7 @@ package guestcache
 
 import (
 	"bytes"
+	"errors"
 	"io"
 	"math"
 	"net/http"
@@ -15,6 +16,8 @@ import (
 	"time"
 
 	"github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 )
 
 const (
@@ -76,7 +79,10 @@ func (c *Cache) put(k cacheKey, r *http.Request) (status int) {
 	if err != nil {
 		return http.StatusBadRequest
 	}
-	value, err := io.ReadAll(io.LimitReader(r.Body, maxEntryBytes+1))
+	value, err := buffers.ReadAll(r.Context(), io.LimitReader(r.Body, maxEntryBytes+1), 2) // as read, and as stored
+	if errors.Is(err, buffers.ErrExhausted) {
+		return http.StatusServiceUnavailable
+	}
 	if err != nil {
 		return http.StatusBadRequest
 	}

@@ -79,6 +79,9 @@ func (c *Call) Await(wait func()) { c.session.host.Await(wait) }
 // Announce has the effect of returning an Event, for an operation that also has a result.
 func (c *Call) Announce(e Event) { c.session.pendingEvent = e }
 
+// AfterReply sets the function that is called once the host no longer holds the operation's result.
+func (c *Call) AfterReply(done func()) { c.session.afterReply = done }
+
 // Reserve counts memory against the guest's limit until the call returns.
 func (c *Call) Reserve(bytes int) error {
 	if err := c.session.Reserve(int64(bytes)); err != nil {

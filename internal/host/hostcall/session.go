@@ -56,9 +56,10 @@ type Session struct {
 	opTables      []Ops
 	resources     map[int]resource
 	pendingEvent  Event
-	dnsQueryCount int   // DNS queries so far
-	reservedBytes int64 // bytes that are reserved now
-	grantedBytes  int64 // bytes that Host.ReserveMemory has granted
+	afterReply    func() // see Call.AfterReply
+	dnsQueryCount int    // DNS queries so far
+	reservedBytes int64  // bytes that are reserved now
+	grantedBytes  int64  // bytes that Host.ReserveMemory has granted
 }
 
 // resource is host state that the guest refers to by a handle.
@@ -93,6 +94,7 @@ func (s *Session) Crowded() bool { return len(s.resources) > maxOpenResources/2 
 
 // Call runs the operation in a request frame and returns the reply frame. Invalid requests get an error reply.
 func (s *Session) Call(request []byte) []byte {
+	s.EndReply()
 	s.host.Charge(baseCallFuel + len(request)/bytesPerFuel)
 	c := &Call{session: s}
 	defer func() { s.Release(c.reservedBytes) }()
@@ -109,6 +111,14 @@ func (s *Session) Call(request []byte) []byte {
 	}
 	s.host.Charge(len(reply) / bytesPerFuel)
 	return reply
+}
+
+// EndReply notes that the guest has read or abandoned the latest reply.
+func (s *Session) EndReply() {
+	if done := s.afterReply; done != nil {
+		s.afterReply = nil
+		done()
+	}
 }
 
 // TakeEvent returns and clears the Event that an operation returned last, or nil. The caller connects it to the
@@ -137,6 +147,7 @@ func (s *Session) Release(bytes int64) { s.reservedBytes -= bytes }
 
 // Close releases all resources.
 func (s *Session) Close() {
+	s.EndReply()
 	for _, r := range s.resources {
 		r.close(s)
 	}

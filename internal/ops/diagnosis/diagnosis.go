@@ -110,6 +110,7 @@ type Local struct {
 	// Functions that run here
 	QueueWarnings    []queue.Warning
 	WriteOverloads   []group.Overload
+	BufferRefusals   []string // function names
 	LockedDatabases  []pagedb.Contention
 	ObjectFailures   []object.Failure
 	InstanceFailures []worker.InstanceFailure

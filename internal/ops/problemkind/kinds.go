@@ -347,6 +347,11 @@ var All = []Kind{
 		Description: "In the last minute, a function has written faster than its replicas could store, and the excess was refused.",
 	},
 	{
+		Name:        "buffers_exhausted",
+		Severity:    "warning",
+		Description: "In the last minute, storage calls of a function were refused, because the node's memory for large results and arguments was in use.",
+	},
+	{
 		Name:        "database_locked",
 		Severity:    "warning",
 		Description: "In the last 5 minutes, a writer has waited at least 5 seconds for a SQL database in vain (`SQLITE_BUSY`). Look for slow transactions, migrations, imports or an open `perigee sql shell`.",

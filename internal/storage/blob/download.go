@@ -11,6 +11,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 )
 
 const (
@@ -38,10 +39,18 @@ type download struct {
 	endStream context.CancelFunc
 }
 
-func (e embedded) newDownload(ctx context.Context, o *Object, wanted Range, first []byte) *download {
+func (e embedded) newDownload(ctx context.Context, o *Object, wanted Range, first []byte) (io.ReadCloser, error) {
+	lease, held := buffers.From(ctx), int(min(wanted.Length, maxReadBytes))
+	if !lease.TryGrow(held) {
+		first = nil // a waiting download holds no data
+		if err := lease.Grow(ctx, held); err != nil {
+			return nil, group.BufferError(err)
+		}
+	}
+
 	d := &download{embedded: e, object: o, data: first, next: wanted.Offset + int64(len(first)), end: wanted.Offset + wanted.Length}
 	d.ctx, d.cancel = context.WithCancel(ctx)
-	return d
+	return d, nil
 }
 
 func (d *download) Read(p []byte) (int, error) {

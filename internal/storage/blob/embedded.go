@@ -151,7 +151,11 @@ func (e embedded) Get(ctx context.Context, key string, o GetOptions) (*Object, i
 	case o.Range != nil:
 		object.Range = &wanted
 	}
-	return object, e.newDownload(ctx, object, wanted, out.Data), nil
+	body, err := e.newDownload(ctx, object, wanted, out.Data)
+	if err != nil {
+		return nil, nil, err
+	}
+	return object, body, nil
 }
 
 func (e embedded) Delete(ctx context.Context, keys ...string) error {

@@ -13,6 +13,8 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/replica"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
+	"github.com/perigee-edge/perigee/internal/sys/panics"
 )
 
 // servePrimary implements group.Kind.Serve.
@@ -29,6 +31,11 @@ func (s *Service) servePrimary(ctx context.Context, g *replica.Group, c *group.C
 	if req.Read != readData { // chunks never change, and the read that found the object has passed a barrier
 		if err := c.Prove(ctx, g); err != nil {
 			return nil, err
+		}
+	}
+	if req.Stream && req.Range != nil { // a stream holds a part until its reader takes it
+		if err := buffers.From(ctx).Grow(ctx, int(min(req.Range.Length, maxReadBytes))); err != nil {
+			return nil, group.BufferError(err)
 		}
 	}
 	if err := g.View(func(tx *store.Tx) error { return out.fill(tx, c.Name, req) }); err != nil {
@@ -58,6 +65,7 @@ func (s *Service) streamData(g *replica.Group, c *group.Call, req *request, firs
 	body, out := io.Pipe()
 	go func() { // ends when the body is closed
 		defer out.Close()
+		defer panics.Recover(new(error))
 		encoder, next, end := cbor.NewEncoder(out), req.Range.Offset, req.Range.Offset+req.Range.Length
 		for part := first; encoder.Encode(part) == nil && len(part.Data) > 0; {
 			next += int64(len(part.Data))

@@ -15,6 +15,9 @@ import (
 	"time"
 
 	"github.com/minio/minio-go/v7"
+
+	"github.com/perigee-edge/perigee/internal/storage/group"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 )
 
 // S3 needs the length of a request in advance. A body of unknown length is therefore read in parts of s3PartBytes.
@@ -38,14 +41,14 @@ type s3Body struct {
 
 // newBody decides how to send a body, which the caller must release. If whole is false, it has read only the first part of a body that needs several
 // requests.
-func (s s3Store) newBody(body io.Reader, size int64) (b *s3Body, whole bool, err error) {
+func (s s3Store) newBody(ctx context.Context, body io.Reader, size int64) (b *s3Body, whole bool, err error) {
 	if size > s3BufferedBytes && size <= s3MaxPutBytes {
 		file, release := s.spools.create(size)
 		return &s3Body{size: size, rest: &spool{source: body, file: file}, release: release}, true, nil
 	}
 	b = &s3Body{release: func() {}}
-	b.data, whole, err = readUpTo(body, s3PartBytes, size, nil)
-	return b, whole, err
+	b.data, err = buffers.ReadAll(ctx, io.LimitReader(body, s3PartBytes), 2) // in pieces, and joined
+	return b, len(b.data) < s3PartBytes, group.BufferError(err)
 }
 
 // send makes a request with the body, and repeats it after the errors that repeatable accepts.
@@ -80,7 +83,7 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 			return nil, err
 		}
 	}
-	b, whole, err := s.newBody(body, size)
+	b, whole, err := s.newBody(ctx, body, size)
 	defer b.release()
 	switch {
 	case err != nil:
@@ -194,7 +197,7 @@ func (s s3Store) createUpload(ctx context.Context, key string, o PutOptions) (id
 }
 
 func (s s3Store) PutPart(ctx context.Context, key, id string, number int, body io.Reader, size int64) (Part, error) {
-	b, whole, err := s.newBody(body, size)
+	b, whole, err := s.newBody(ctx, body, size)
 	defer b.release()
 	if err != nil || !whole {
 		return Part{}, cmp.Or[error](err, errLengthRequired)

@@ -14,7 +14,10 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
+	"github.com/perigee-edge/perigee/internal/sys/panics"
 )
 
 // chunksInFlight is the number of chunks that one upload, and one function at its primary, has in the log at a time,
@@ -55,6 +58,15 @@ func (e embedded) PutPart(ctx context.Context, key, id string, number int, body 
 
 // upload stores a body. finish completes the arguments of the operation that publishes it.
 func (e embedded) upload(ctx context.Context, key string, body io.Reader, size int64, args store.BlobOp, finish func(*store.BlobOp)) error {
+	// The smallest window. Service.budget pays for a larger one.
+	held := int64(maxWholeBytes)
+	if size >= 0 {
+		held = min(held, size)
+	}
+	if err := buffers.From(ctx).Grow(ctx, int(held)); err != nil {
+		return group.BufferError(err)
+	}
+
 	const extraBytes = maxWholeBytes - store.BlobChunkBytes
 	mayGain := size < 0 || size >= store.BlobChunkBytes && size <= maxWholeBytes
 	if !mayGain || len(feature.Lacking(e.cfg.View(), feature.WholeBlobs)) > 0 || !e.budget.TryAcquire(extraBytes) {
@@ -168,13 +180,14 @@ func (e embedded) startChunk(ctx context.Context, req *request, flight *transfer
 			}
 		}
 	}
-	return func() error {
+	return func() (err error) {
+		defer panics.Recover(&err)
 		defer flight.finish()
 		if streamed() {
 			return nil
 		}
 		began := time.Now()
-		err := e.submit(ctx, req)
+		err = e.submit(ctx, req)
 		flight.observe(time.Since(began), busy)
 		return err
 	}

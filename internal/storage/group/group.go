@@ -34,6 +34,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/storage/store"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 )
 
@@ -81,6 +82,7 @@ type Service struct {
 	kinds            []*Kind
 	legacy           Legacy
 	cells            *CellService
+	buffers          buffers.Budget
 	jobs             backgroundJobs
 	changedFunctions changedFunctionSet
 	claimErrors      sync.Map // by Key: the error of the last Claim, if it failed

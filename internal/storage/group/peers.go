@@ -64,7 +64,7 @@ func (s *Service) handlePeers(mux *http.ServeMux, identify func(*http.Request) (
 			if err := k.checkCaller(s.cfg.View(), KeyIn(r), r.PathValue("name"), peer); err != nil {
 				return nil, err
 			}
-			return receive(r, k.FromPeer)
+			return s.receiveWithLease(r, peer.ID, k.FromPeer)
 		}
 	}
 	for pattern, serve := range routes {

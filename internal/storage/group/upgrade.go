@@ -114,7 +114,7 @@ func (s *Service) listenForOtherProcess() *http.Server {
 	guests := http.NewServeMux()
 	for _, k := range s.kinds {
 		guests.HandleFunc(k.ProcessPath+"/{number}/{function}/{name}", func(w http.ResponseWriter, r *http.Request) {
-			writeResponseOf(w, r, func() (*http.Response, error) { return receive(r, k.FromProcess) })
+			writeResponseOf(w, r, func() (*http.Response, error) { return s.receiveWithLease(r, s.cfg.Self.ID, k.FromProcess) })
 		})
 	}
 	server := &http.Server{ReadHeaderTimeout: time.Minute, Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {

@@ -5,9 +5,12 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"errors"
 	"io"
 	"net/http"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 )
 
 const (
@@ -15,6 +18,8 @@ const (
 	// maxRequestValues bounds the memory of a decoded request, which can be many times its size.
 	maxRequestValues = 500_000
 	maxResponseBytes = 64 << 20
+	// requestCopies is how many times a request is in memory: as text and decoded in both protocols, and as changed pages.
+	requestCopies = 5
 )
 
 // Serve answers a request to a database. The body of the response is JSON, or lines of JSON for a cursor.
@@ -44,6 +49,7 @@ func (s *Server) Serve(r *http.Request, database string) (status int, body []byt
 	if e != nil {
 		return e.Response()
 	}
+	buffers.From(r.Context()).CountTwice()
 	st.responseRoom = maxResponseBytes
 	lines, e := answer(r.Context(), st, in)
 	if e != nil {
@@ -76,7 +82,10 @@ func readMessage(r *http.Request) (*message, *Error) {
 	if r.ContentLength > maxRequestBytes {
 		return nil, tooLarge
 	}
-	body, err := io.ReadAll(io.LimitReader(cmp.Or[io.ReadCloser](r.Body, http.NoBody), maxRequestBytes+1))
+	body, err := buffers.ReadAll(r.Context(), io.LimitReader(cmp.Or[io.ReadCloser](r.Body, http.NoBody), maxRequestBytes+1), requestCopies)
+	if errors.Is(err, buffers.ErrExhausted) {
+		return nil, errorf("SQLITE_BUSY", "%v", err).withStatus(http.StatusServiceUnavailable)
+	}
 	if len(body) > maxRequestBytes || countValues(body) > maxRequestValues {
 		return nil, tooLarge
 	}

@@ -176,10 +176,12 @@ func (st *Storage) List(ctx context.Context, r Range, each func(key, value []byt
 	err := st.readKeys(ctx, func(d sqlrun.Direct) {
 		r.scan(d, func(row sqlrun.Row) bool {
 			key, value := row.Bytes(0), row.Bytes(1)
-			if size += len(key) + len(value) + cacheEntryOverhead; size <= maxListBytes {
-				each(key, value)
+			size += len(key) + len(value) + cacheEntryOverhead
+			if size > maxListBytes || !d.Reserve(size) {
+				return false
 			}
-			return size <= maxListBytes
+			each(key, value)
+			return true
 		})
 	})
 	if st.guest.owed += int64(size) * fuelPerByte; err == nil && size > maxListBytes {

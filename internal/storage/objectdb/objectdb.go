@@ -44,8 +44,8 @@ import (
 
 // The SQLite connections of all objects on a node. An object has one only during a call, or while its transaction is open.
 const (
-	maxConnections      = 1024 // one function may use a quarter of them
-	maxConnectionMemory = 256 << 20
+	maxConnections = 1024 // one function may use a quarter of them
+	defaultMemory  = 256 << 20
 	// warmConnections is how many connections a function keeps before its objects take over each other's.
 	warmConnections = 32
 )
@@ -79,6 +79,7 @@ type Config struct {
 	Write func(ctx context.Context, g *replica.Group, c *store.Command, needsSpace bool) (store.Result, error)
 	// Now is the clock by which alarms are due. The default is time.Now.
 	Now     func() time.Time
+	Memory  int64        // limit for all SQLite connections, in bytes; default 256 MiB
 	TempDir string       // directory for scratch files; default os.TempDir()
 	Full    func() error // returns an error while the disk is too full for scratch files
 	Logger  *slog.Logger // default slog.Default()
@@ -158,7 +159,7 @@ func New(c Config) *Service {
 		c.Now = time.Now
 	}
 	c.Logger = cmp.Or(c.Logger, slog.Default())
-	pool := sqlrun.Config{Connections: maxConnections, Memory: maxConnectionMemory, ReuseFrom: warmConnections, TempDir: c.TempDir, Full: c.Full}
+	pool := sqlrun.Config{Connections: maxConnections, Memory: cmp.Or(c.Memory, defaultMemory), ReuseFrom: warmConnections, TempDir: c.TempDir, Full: c.Full}
 	return &Service{cfg: c, pool: sqlrun.NewPool(pool), terms: map[*replica.Group]*term{}}
 }
 

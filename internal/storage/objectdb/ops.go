@@ -1,6 +1,7 @@
 package objectdb
 
 import (
+	"context"
 	"encoding/json"
 	"errors"
 	"strconv"
@@ -10,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/host/hostcall"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 )
 
 // Deployed programs contain their side of these operations, so they may be added to but never changed. The frequent ones take
@@ -51,6 +53,18 @@ func (st *Storage) Ops() hostcall.Ops {
 		}
 	}
 	return ops
+}
+
+// withLease returns the context for an operation whose result may be large. Arguments count against the guest's own memory.
+func (st *Storage) withLease(c *hostcall.Call) context.Context {
+	groups := st.term.service.groups
+	if groups == nil {
+		return c.Context()
+	}
+
+	ctx, lease := groups.Buffers().Begin(c.Context(), buffers.Caller{Function: st.ref.Function})
+	c.AfterReply(lease.Release)
+	return ctx
 }
 
 // sqlError has the wording of Cloudflare's runtime, on which programs match.
@@ -110,7 +124,7 @@ func opList(st *Storage, c *hostcall.Call) (any, error) {
 		return nil, hostcall.Errorf(hostcall.CodeType, "storage.list: malformed range")
 	}
 	list := []byte{'['}
-	err := st.List(c.Context(), r, func(key, value []byte) {
+	err := st.List(st.withLease(c), r, func(key, value []byte) {
 		if len(list) > 1 {
 			list = append(list, ',')
 		}
@@ -130,7 +144,7 @@ func opExec(st *Storage, c *hostcall.Call) (any, error) {
 	if token, _ := sqlapi.FirstToken(sql); token == "" {
 		return nil, errors.New("SQL code did not contain a statement")
 	}
-	r, err := st.Exec(c.Context(), script)
+	r, err := st.Exec(st.withLease(c), script)
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ package sqlapi
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strconv"
 )
 
@@ -87,6 +88,10 @@ func (r *Result) Values() ([][]any, error) {
 
 // AppendJSON appends the response as JSON. Unlike json.Marshal, it does not parse the rows again.
 func (r *Response) AppendJSON(b []byte) []byte {
+	if size := r.rowBytes(); size > cap(b) { // large rows are copied only once
+		b = slices.Grow(b, size+fieldsBytes*(len(r.Results)+1))
+	}
+
 	b = append(b, `{"results":[`...)
 	for i, result := range r.Results {
 		if i > 0 {
@@ -102,6 +107,16 @@ func (r *Response) AppendJSON(b []byte) []byte {
 	rest := *r
 	rest.Results = nil
 	return appendFields(append(b, ']'), rest)
+}
+
+// fieldsBytes is enough for the other fields of most results.
+const fieldsBytes = 512
+
+func (r *Response) rowBytes() (size int) {
+	for i := range r.Results {
+		size += len(r.Results[i].Rows)
+	}
+	return size
 }
 
 // appendFields ends an object with the fields of a struct.

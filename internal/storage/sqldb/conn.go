@@ -21,6 +21,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/scope"
 )
 
@@ -316,22 +317,38 @@ func (c *Conn) exchange(ctx context.Context, message *call, body []byte) (*reply
 	if message.MayCommit && resp.ContentLength < 0 { // the response to a slow call gets its bookmark before the commit
 		defer group.NoteWrite(ctx, c.key.Function, bookmark.Unknown)
 	}
-	answer := bytes.NewBuffer(make([]byte, 0, max(0, resp.ContentLength)+bytes.MinRead))
-	_, err = io.Copy(answer, resp.Body)
+	if message.MayCommit { // a refusal would lose the outcome
+		buffers.From(ctx).MarkUrgent()
+	}
+	answer, err := readReply(ctx, resp)
 	r := &reply{status: http.StatusOK}
 	switch {
 	case err != nil:
 	case resp.StatusCode == http.StatusNotFound:
 		return nil, fmt.Errorf("the primary of %s runs a release without SQL databases: upgrade that node", c.key.Function)
 	case resp.StatusCode < http.StatusInternalServerError && resp.StatusCode != http.StatusOK:
-		return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(answer.Bytes()))
+		return nil, group.Errorf(resp.StatusCode, "%s", bytes.TrimSpace(answer))
 	case resp.StatusCode != http.StatusOK:
-		err = fmt.Errorf("%s", bytes.TrimSpace(answer.Bytes()))
+		err = fmt.Errorf("%s", bytes.TrimSpace(answer))
 	default:
-		r.body, err = decodeHead(answer.Bytes(), &r.replyHead)
+		r.body, err = decodeHead(answer, &r.replyHead)
 	}
 	if err != nil {
 		return nil, unansweredError{err}
 	}
 	return r, nil
+}
+
+// readReply reads the response of another node within this node's budget for buffers.
+func readReply(ctx context.Context, resp *http.Response) ([]byte, error) {
+	if resp.ContentLength < 0 {
+		return buffers.ReadAll(ctx, resp.Body, 2) // in parts, and joined
+	}
+	if err := buffers.From(ctx).Grow(ctx, int(resp.ContentLength)); err != nil {
+		return nil, err
+	}
+
+	answer := bytes.NewBuffer(make([]byte, 0, resp.ContentLength+bytes.MinRead))
+	_, err := io.Copy(answer, resp.Body)
+	return answer.Bytes(), err
 }

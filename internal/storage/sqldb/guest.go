@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/hrana"
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 	"github.com/perigee-edge/perigee/internal/sys/heap"
 )
 
@@ -89,7 +90,14 @@ func (t *Transport) serve(r *http.Request) *reply {
 	if e != nil {
 		return failure(e)
 	}
-	body, err := io.ReadAll(io.LimitReader(r.Body, maxRequestBytes+1))
+
+	if hasWriteLock(ctx) {
+		buffers.From(ctx).MarkUrgent()
+	}
+	body, err := buffers.ReadAll(ctx, io.LimitReader(r.Body, maxRequestBytes+1), requestCopies)
+	if errors.Is(err, buffers.ErrExhausted) {
+		return failure(sqlapi.Errorf(sqlapi.CodeBusy, sqlapi.Unavailable, "%v", err))
+	}
 	if len(body) > maxRequestBytes {
 		return failure(errRequestTooLarge())
 	}
@@ -135,6 +143,7 @@ func (t *Transport) runObserved(ctx context.Context, conn *Conn, request *sqlapi
 	if answer.Transaction && !answer.Failed && conn.guest.scope.OneCall {
 		return failure(sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "the transaction is rolled back, because a container must end it in the same request: add COMMIT, or use a libSQL client"))
 	}
+	conn.guest.noteWriteLock(conn, answer.Transaction && !answer.Snapshot)
 	if t.Locked != nil && answer.Transaction && !answer.Snapshot {
 		t.Locked(ctx, owner.Function)
 	}

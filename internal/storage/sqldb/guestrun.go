@@ -6,6 +6,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/perigee-edge/perigee"
@@ -24,8 +25,9 @@ const (
 
 // guestRun has the connections of one run of a guest: a request, or the whole life of a resident instance.
 type guestRun struct {
-	scope *scope.Scope
-	gate  outputGate
+	scope  *scope.Scope
+	gate   outputGate
+	writer atomic.Pointer[Conn] // the connection that has most recently kept a write lock, until its transaction ends
 
 	mu          sync.Mutex // guards the fields below
 	connections map[connectionKey]*guestConn
@@ -118,6 +120,24 @@ func (g *guestRun) makeRoomLocked() bool {
 		}
 	}
 	return false
+}
+
+func (g *guestRun) noteWriteLock(c *Conn, held bool) {
+	if held {
+		g.writer.Store(c)
+	} else {
+		g.writer.CompareAndSwap(c, nil)
+	}
+}
+
+// hasWriteLock reports whether other writers may be waiting for the guest that runs with ctx.
+func hasWriteLock(ctx context.Context) bool {
+	sc := scope.From(ctx)
+	if sc == nil {
+		return false
+	}
+	g, _ := sc.Resource(guestRunKey{}, nil).(*guestRun)
+	return g != nil && g.writer.Load() != nil
 }
 
 // Close implements scope.Resource. The runtime has ended the guest's calls by then.

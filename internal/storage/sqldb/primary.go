@@ -15,6 +15,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
 	"github.com/perigee-edge/perigee/internal/storage/store"
+	"github.com/perigee-edge/perigee/internal/sys/panics"
 )
 
 const (
@@ -90,7 +91,7 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	done := make(chan struct{})
 	go func() {
 		defer close(done)
-		answer, err = s.runOnPrimary(r.Context(), g, key, c)
+		answer, err = s.runForwarded(r.Context(), g, key, c)
 	}()
 	slow := time.NewTimer(slowCall)
 	defer slow.Stop()
@@ -114,6 +115,19 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	resp.Header.Del("Content-Length")
 	resp.Body, resp.ContentLength = in, -1
 	return resp, nil
+}
+
+// runForwarded is runOnPrimary for a goroutine of its own. A panic becomes a reply, because an error would promise that the
+// call had no effect.
+func (s *Service) runForwarded(ctx context.Context, g *replica.Group, key sqlrun.Key, c *call) (answer *reply, err error) {
+	err = panics.Catch(func() (err error) {
+		answer, err = s.runOnPrimary(ctx, g, key, c)
+		return err
+	})
+	if errors.Is(err, panics.ErrInternal) {
+		return s.replyOf(replyHead{RolledBack: c.Resume}, &sqlrun.Outcome{Error: errUnknownOutcome(err), State: c.State}, "", true), nil
+	}
+	return answer, err
 }
 
 // runOnPrimary runs a call, waits until its answer may leave, and returns the reply.

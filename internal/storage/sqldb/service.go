@@ -24,6 +24,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/internal/storage/pagedb"
 	"github.com/perigee-edge/perigee/internal/storage/sqlrun"
+	"github.com/perigee-edge/perigee/internal/sys/buffers"
 )
 
 // Config holds the dependencies of a Service.
@@ -96,6 +97,15 @@ func (s *Service) receive(function, name string, r *http.Request) (*group.Call, 
 	c, err := decodeCall(body)
 	if err != nil {
 		return nil, group.Errorf(http.StatusBadRequest, "%v", err)
+	}
+
+	lease := buffers.From(r.Context())
+	if c.Resume { // its transaction may have the write lock
+		lease.MarkUrgent()
+	}
+	if err := lease.Grow(r.Context(), len(body)*requestCopies); err != nil {
+		// After a status from 500, the caller would have to assume that the call has run.
+		return nil, group.Errorf(http.StatusTooManyRequests, "%v", err)
 	}
 	return s.newGroupCall(r.Context(), sqlrun.Key{Function: function, Database: name}, c, body), nil
 }

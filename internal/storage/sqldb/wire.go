@@ -24,6 +24,9 @@ const (
 	maxRequestBytes      = 32 << 20
 	maxAdminRequestBytes = 256 << 20
 	maxHeadBytes         = 4 << 10
+
+	// requestCopies is how many times a request is in memory: as text, decoded, with its head, and as changed pages.
+	requestCopies = 4
 )
 
 // callHead is what a Conn adds to a request.

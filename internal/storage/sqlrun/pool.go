@@ -15,6 +15,9 @@ const (
 	maxIdleTime    = time.Minute
 	maxIdleMemory  = 8 << 20 // a connection's memory never shrinks, so a larger one is closed
 	minMemoryGrant = 2 << 20
+
+	// MinMemory is the least Config.Memory with which a statement that runs alone can always reach its own limit.
+	MinMemory = 3 * maxConnMemory
 )
 
 // Config configures a Pool.
@@ -44,13 +47,14 @@ type Pool struct {
 	byFunction map[string]int
 	snapshots  map[string]int // by function; see run.reserveSnapshot
 	memory     int64
-	changed    chan struct{} // closed when a connection is returned; nil if nobody waits
+	memoryOf   map[string]int64 // by function
+	changed    chan struct{}    // closed when a connection is returned; nil if nobody waits
 }
 
 // NewPool returns an empty Pool.
 func NewPool(c Config) *Pool {
 	c.Connections, c.Memory = cmp.Or(c.Connections, 128), cmp.Or(c.Memory, 512<<20)
-	return &Pool{cfg: c, byFunction: map[string]int{}, snapshots: map[string]int{}}
+	return &Pool{cfg: c, byFunction: map[string]int{}, snapshots: map[string]int{}, memoryOf: map[string]int64{}}
 }
 
 // Stats returns the number of connections and their memory in bytes.
@@ -117,13 +121,15 @@ func (p *Pool) tryTake(key Key) (*conn, <-chan struct{}) {
 		}
 	}
 	if p.byFunction[key.Function] < max(1, p.cfg.Connections/4) || p.evictLocked(func(c *conn) bool { return c.key.Function == key.Function }) {
-		isFull := func() bool { return p.open >= p.cfg.Connections || p.cfg.Memory-p.memory < minMemoryGrant }
+		isFull := func() bool { return p.open >= p.cfg.Connections || p.freeForLocked(key.Function) < minMemoryGrant }
 		for isFull() && p.evictLocked(anyConn) {
 		}
 		if !isFull() {
-			p.open, p.memory = p.open+1, p.memory+minMemoryGrant
+			c := &conn{pool: p, key: key}
+			p.reserveLocked(c, minMemoryGrant)
+			p.open++
 			p.byFunction[key.Function]++
-			return &conn{pool: p, key: key, reserved: minMemoryGrant}, nil
+			return c, nil
 		}
 	}
 	return nil, p.nextChangeLocked()
@@ -171,9 +177,11 @@ func (p *Pool) evictLocked(matches func(*conn) bool) bool {
 }
 
 func (p *Pool) forgetLocked(c *conn) {
-	p.open, p.memory = p.open-1, p.memory-c.reserved
+	p.open--
+	p.reserveLocked(c, 0)
 	if p.byFunction[c.key.Function]--; p.byFunction[c.key.Function] == 0 {
 		delete(p.byFunction, c.key.Function)
+		delete(p.memoryOf, c.key.Function)
 	}
 	p.notifyLocked()
 }
@@ -189,18 +197,44 @@ func (p *Pool) notifyLocked() {
 func (p *Pool) grantMemory(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	for p.cfg.Memory-p.memory < maxConnMemory && p.evictLocked(anyConn) {
+	for p.needsIdleMemoryLocked() && p.evictLocked(anyConn) {
 	}
 	free := p.cfg.Memory - p.memory
-	grant := max(0, min(maxConnMemory-c.reserved, max(free/2, min(free, minMemoryGrant))))
-	c.reserved, p.memory = c.reserved+grant, p.memory+grant
+	grant := max(0, min(maxConnMemory-c.reserved, max(free/2, minMemoryGrant), p.freeForLocked(c.key.Function)))
+	p.reserveLocked(c, c.reserved+grant)
 	c.memory.setLimit(c.reserved)
+}
+
+// needsIdleMemoryLocked reports whether an idle connection should make room for a grant. Most grants are never used, so a few
+// concurrent statements must not empty a small pool.
+func (p *Pool) needsIdleMemoryLocked() bool {
+	free := p.cfg.Memory - p.memory
+	if free >= 2*maxConnMemory {
+		return false
+	}
+
+	var idle int64
+	for _, c := range p.idle {
+		idle += c.reserved
+	}
+	return idle > p.cfg.Memory/4 || free < p.cfg.Memory/16
+}
+
+// freeForLocked returns the memory that a function may still take. It must leave a sixteenth of the pool to the others.
+func (p *Pool) freeForLocked(function string) int64 {
+	return p.cfg.Memory - max(p.memory, p.memoryOf[function]+p.cfg.Memory/16)
+}
+
+// reserveLocked sets the memory that counts for a connection.
+func (p *Pool) reserveLocked(c *conn, bytes int64) {
+	p.memory += bytes - c.reserved
+	p.memoryOf[c.key.Function] += bytes - c.reserved
+	c.reserved = bytes
 }
 
 // settleMemory takes back the part of a grant that was not used.
 func (p *Pool) settleMemory(c *conn) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	size := c.memory.size()
-	p.memory, c.reserved = p.memory+size-c.reserved, size
+	p.reserveLocked(c, c.memory.size())
 }

@@ -24,6 +24,8 @@ type run struct {
 	meter
 
 	resultBytes    int
+	partsBytes     int   // the finished parts of the current result
+	reservedBytes  int   // see reserve
 	totalAtStart   int64 // the connection's total changes before the call
 	hasChangedRows bool  // a statement of this call has set the connection's changes()
 	unstarted      bool  // the call leaves a deferred transaction that has neither read nor written
@@ -342,6 +344,8 @@ func (r *run) fail(err error, end int) {
 	switch code.Code() {
 	case sqlite3.TOOBIG:
 		e.Reason = sqlapi.Limit
+		e.Message += fmt.Sprintf(": a value or a row may have %d MiB, and the text of a statement %d MiB: pass long values as parameters, and keep larger ones in a blob store",
+			maxRowBytes>>20, maxStatementBytes>>20)
 	case sqlite3.AUTH:
 		e.Message = "not authorized"
 		if !r.call.D1 && r.conn.denial != "" {

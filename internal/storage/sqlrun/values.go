@@ -111,6 +111,9 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 	if r.call.Objects {
 		opening, closing = '{', '}'
 	}
+
+	var parts [][]byte
+	defer func() { r.partsBytes = 0 }()
 	b, room := []byte{'['}, maxResultBytes-r.resultBytes
 	for ; more && len(b) <= room; more = r.next(stmt) {
 		if count++; count > 1 {
@@ -124,34 +127,59 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 			if keys != nil {
 				b = append(b, keys[i]...)
 			}
-			b = appendColumn(b, stmt, i, r.call)
+			b = r.appendColumn(b, stmt, i)
 		}
 		b = append(b, closing)
+		if r.out.Discarded || !r.reserve(len(b)) {
+			return result, count
+		}
+
+		if len(b) >= partBytes {
+			parts = append(parts, bytes.Clone(b))
+			r.partsBytes += len(b)
+			b, room = b[:0], room-len(b)
+		}
 	}
-	r.out.Fuel += int64(len(b)) * fuelPerByte
+
+	r.out.Fuel += int64(r.partsBytes+len(b)) * fuelPerByte
 	if len(b) > room { // A reset would commit the changes of a statement with RETURNING.
 		r.abort(sqlapi.Errorf(sqlapi.CodeTooBig, sqlapi.Limit, "the result is larger than %d MiB: select fewer rows, for example with LIMIT", maxResultBytes>>20))
+		return result, count
 	}
+
 	result.Rows = append(b, ']')
+	if parts != nil {
+		result.Rows = bytes.Join(append(parts, result.Rows), nil)
+	}
 	return result, count
 }
 
-func appendColumn(b []byte, stmt *sqlite3.Stmt, i int, c *Call) []byte {
+// appendColumn appends nothing if it aborts the call.
+func (r *run) appendColumn(b []byte, stmt *sqlite3.Stmt, i int) []byte {
+	c := r.call
 	switch stmt.ColumnType(i) {
 	case sqlite3.INTEGER:
 		return strconv.AppendInt(b, stmt.ColumnInt64(i), 10)
 	case sqlite3.FLOAT:
 		return sqlapi.AppendReal(b, stmt.ColumnFloat(i))
 	case sqlite3.TEXT:
+		text := stmt.ColumnRawText(i)
+		if !r.reserve(len(b) + len(text)) {
+			return b
+		}
 		if c.D1 {
-			return sqlapi.AppendText(b, validUTF8(stmt.ColumnRawText(i)))
+			text = validUTF8(text)
 		}
-		return sqlapi.AppendText(b, stmt.ColumnRawText(i))
+		return sqlapi.AppendText(b, text)
 	case sqlite3.BLOB:
-		if c.D1 && !c.Object { // an array of bytes takes 16 times the blob's size in the guest
-			return sqlapi.AppendByteArray(b, stmt.ColumnRawBlob(i))
+		blob := stmt.ColumnRawBlob(i)
+		if !r.reserve(len(b) + len(blob)*len("255,")) {
+			return b
 		}
-		return sqlapi.AppendBlob(b, stmt.ColumnRawBlob(i))
+		if c.D1 && !c.Object { // an array of bytes takes 16 times the blob's size in the guest
+			return sqlapi.AppendByteArray(b, blob)
+		}
+		return sqlapi.AppendBlob(b, blob)
 	}
 	return append(b, "null"...)
 }

@@ -39,6 +39,15 @@ func (tx *Tx) Get(b *Bucket, key string) *Entry {
 	return nil
 }
 
+// Peek is Get, but leaves out a value of more than maxBytes, which SQLite then does not load either.
+func (tx *Tx) Peek(b *Bucket, key string, maxBytes int64) *Entry {
+	const value = "CASE WHEN length(value) <= ? THEN value END"
+	for row := range tx.query("SELECT "+entryColumns+", "+value+" FROM entries INDEXED BY by_key WHERE bucket = ? AND key = ? ORDER BY position DESC LIMIT 1", maxBytes, b.id, []byte(key)) {
+		return scanEntry(row)
+	}
+	return nil
+}
+
 // History returns the entries of a key without their values, oldest first.
 func (tx *Tx) History(b *Bucket, key string) (list []*Entry) {
 	for row := range tx.query("SELECT "+entryColumns+" FROM entries INDEXED BY by_key WHERE bucket = ? AND key = ? ORDER BY position", b.id, []byte(key)) {

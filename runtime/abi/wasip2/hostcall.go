@@ -130,6 +130,7 @@ func hostCall(c *Call, p []uint64) {
 	n := copy(window, h.reply)
 	if h.reply = h.reply[n:]; len(h.reply) == 0 {
 		h.reply = nil
+		h.session.EndReply()
 	}
 	p[0] = uint64(n)
 }
