@@ -39,6 +39,7 @@ func allRows() []row {
 		cpuRows(),
 		waitingRows(),
 		writeRows(),
+		largeRows(),
 	)
 }
 

@@ -95,8 +95,13 @@ var sourceSettings = map[string]string{"javascript": `source = "index.js"`, "pyt
 // deploy deploys the program in testdata/LANGUAGE, with further lines for its manifest. The program answers
 // /?wait=MILLISECONDS&work=STEPS by calling the origin and then computing. Both parameters are optional.
 func (s *site) deploy(ctx context.Context, function, manifest string) error {
+	return s.deployFrom(ctx, s.language, function, manifest)
+}
+
+// deployFrom is deploy for the program in another directory of testdata.
+func (s *site) deployFrom(ctx context.Context, program, function, manifest string) error {
 	dir := filepath.Join(s.dir, "functions", function)
-	if err := os.CopyFS(dir, os.DirFS(filepath.Join("bench/neighbours/testdata", s.language))); err != nil {
+	if err := os.CopyFS(dir, os.DirFS(filepath.Join("bench/neighbours/testdata", program))); err != nil {
 		return err
 	}
 	text := fmt.Appendf(nil, "name = %q\n%s\noutbound = [%q]\nenv.ORIGIN = %[3]q\n%s\n", function, sourceSettings[s.language], "http://"+s.origin, manifest)
