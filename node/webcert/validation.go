@@ -25,8 +25,9 @@ import (
 const (
 	maxFailedValidations   = 5
 	failedValidationWindow = time.Hour
-	firstValidationRetry   = 90 * time.Second // Let's Encrypt caches DNS answers for a minute
-	maxForeignChanges      = 3                // some providers rotate addresses forever
+	firstValidationRetry   = 90 * time.Second
+	caCacheTime            = time.Minute // the longest that Let's Encrypt keeps a DNS answer
+	maxForeignChanges      = 3           // some providers rotate addresses forever
 
 	minLookupInterval    = issuerCheckInterval * 3 / 4 // so that each regular check looks the name up
 	dnsLookupTimeout     = 10 * time.Second
@@ -46,6 +47,7 @@ type validationState struct {
 	answer         freshdns.Answer // the latest
 	pointsHere     bool            // the answer has only addresses of members
 	changed        bool            // the answer has changed since the last attempt
+	cachedUntil    time.Time       // the CA may use the answer of the failed validation until then
 	foreignChanges int
 	nextLookup     time.Time
 	lookingUp      bool
@@ -156,7 +158,7 @@ func (s *Issuer) placeOrder(ctx context.Context, account *acme.Account, name str
 		if lookupErr == nil {
 			o.validation.answer, o.validation.pointsHere = answer, pointsAtMembers(s.gossip.View(), answer)
 		}
-		o.validation.failedType = challengeType
+		o.validation.failedType, o.validation.cachedUntil = challengeType, time.Now().Add(timeInCACache(answer))
 		o.failedValidations = timesWithin(append(o.failedValidations, time.Now()), failedValidationWindow, time.Now())
 		exhausted := len(o.failedValidations) >= allowance && !requested
 		s.mu.Unlock()
@@ -175,6 +177,14 @@ func (s *Issuer) orderWith(ctx context.Context, account *acme.Account, name stri
 		return s.orderWithBuiltinDNS(ctx, account, name, replaces)
 	}
 	return s.acmeClient.Load().OrderWithChallenge(ctx, account, name, replaces, challengeType)
+}
+
+// timeInCACache returns how long the CA may reuse a DNS answer. A retry within that time would waste a validation.
+func timeInCACache(answer freshdns.Answer) time.Duration {
+	if answer.TTL == 0 && len(answer.Addrs) > 0 {
+		return caCacheTime
+	}
+	return min(answer.TTL, caCacheTime)
 }
 
 // isFailedValidation reports whether the CA has tried a challenge in vain.
@@ -201,7 +211,7 @@ func (s *Issuer) watchDNS(ctx context.Context, name string, now time.Time) {
 		defer s.mu.Unlock()
 		o.validation.lookingUp = false
 		if err == nil && !o.Running && o.validation.observe(answer, pointsAtMembers(s.gossip.View(), answer)) {
-			o.NextAttempt = o.retryAfter
+			o.NextAttempt = maxTime(o.retryAfter, o.validation.cachedUntil)
 			s.checkSoon()
 		}
 	})

@@ -17,6 +17,7 @@ import (
 
 func TestFailedValidationsLeaveRoomForCorrectDNSRecord(t *testing.T) {
 	t.Parallel()
+	const ttl = 2 * time.Second
 	var correct atomic.Bool
 	ca := acmetest.NewCA(t)
 	ca.Ask = func(_, _, _ string) error {
@@ -34,7 +35,7 @@ func TestFailedValidationsLeaveRoomForCorrectDNSRecord(t *testing.T) {
 	s := newSite(t, c, c.First, client)
 	s.issuer.resolve = func(context.Context, string) (freshdns.Answer, error) {
 		if !correct.Load() {
-			return freshdns.Answer{}, nil
+			return freshdns.Answer{Addrs: []netip.Addr{netip.MustParseAddr("192.0.2.1")}, TTL: ttl}, nil
 		}
 		return freshdns.Answer{Addrs: []netip.Addr{s.Member.Addr.Addr()}}, nil
 	}
@@ -46,6 +47,8 @@ func TestFailedValidationsLeaveRoomForCorrectDNSRecord(t *testing.T) {
 		history, _ := s.issuer.sharedHistory(s.View(), host)
 		return len(history.FailedValidations) == 2 && !s.issuer.orderSnapshot()[host].Running
 	})
+
+	failedAt := s.issuer.orderSnapshot()[host].failedValidations[0]
 
 	// A new process takes up the count.
 	restarted := &certOrder{}
@@ -59,6 +62,9 @@ func TestFailedValidationsLeaveRoomForCorrectDNSRecord(t *testing.T) {
 	correct.Store(true)
 	s.issuer.watchDNS(t.Context(), host, time.Now().Add(minLookupInterval))
 	s.shared(host, 0, "fra-1") // sooner than firstValidationRetry
+	if time.Since(failedAt) < ttl {
+		t.Error("the order was retried while the CA had the old answer in its cache")
+	}
 }
 
 func TestRotatingAddressesCauseFewRetries(t *testing.T) {

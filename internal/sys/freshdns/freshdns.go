@@ -25,8 +25,9 @@ type Resolver struct {
 
 // Answer describes where a host points.
 type Answer struct {
-	Addrs []netip.Addr // sorted; empty if the host does not exist
-	Via   string       // the aliases and delegations that led there; "" if there are none, or they are unknown
+	Addrs []netip.Addr  // sorted; empty if the host does not exist
+	Via   string        // the aliases and delegations that led there; "" if there are none, or they are unknown
+	TTL   time.Duration // the longest among the aliases and addresses; 0 if there are none, or it is unknown
 }
 
 const (
@@ -62,6 +63,9 @@ func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err e
 			return answer, err
 		}
 
+		for _, rr := range reply.Answer {
+			answer.TTL = max(answer.TTL, time.Duration(rr.Header().Ttl)*time.Second)
+		}
 		if alias := aliasIn(reply); alias != "" {
 			answer.Via += " " + alias
 			name, servers = alias, r.serversOfDomain(ctx, alias)
