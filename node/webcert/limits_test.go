@@ -65,3 +65,20 @@ func TestReplacementsLeaveAccountOrdersForNewHosts(t *testing.T) {
 		t.Errorf("%d replacements and then %d first orders", replaced, added)
 	}
 }
+
+func TestImportedWildcardIsSharedWithNewNodesAfterRemoval(t *testing.T) {
+	client, err := acme.New(acme.Config{Directory: "https://ca.example/dir"})
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := alone(t)
+	v := issuerView(nil, routedAt("tenants", "*.t.example"))
+	v.Observed.Nodes[s.ID()] = &perigee.Peer{NodeClaims: s.Identity.Claims(), State: perigee.NodeAlive}
+	v.Desired.Revoked = map[perigee.NodeID]bool{"n-fra-9": true}
+	e := sealedTo(t, "*.t.example", s.ID(), "n-fra-9")
+	e.Item = perigee.WebCertificate
+
+	if NewIssuer(s.config, client).awaitsNewKey(v, e) {
+		t.Error("new nodes wait for an order that cannot be placed")
+	}
+}

@@ -11,6 +11,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy/acme"
 	"github.com/perigee-edge/perigee/internal/cluster/identity"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/cluster/routehost"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -152,6 +153,11 @@ func (s *Issuer) awaitsNewKey(view *perigee.View, e *perigee.WebEntry) bool {
 		return false
 	}
 
+	isWildcardCert := e.Item == perigee.WebCertificate && routehost.IsWildcard(e.Name)
+	if isWildcardCert && wildcardChallenge(s.acmeClient.Load(), view, e.Name) == "" {
+		return false // only an import can replace it
+	}
+
 	isMember := func(id perigee.NodeID) bool { return !view.Desired.Revoked[id] }
 	if e.Item != perigee.WebCertificate || slices.ContainsFunc(excluded, isMember) {
 		return true
@@ -175,6 +181,9 @@ func (s *Issuer) removedRecipients(view *perigee.View, e *perigee.WebEntry) (lis
 	}
 
 	for _, id := range noLongerAllowedRecipients(view, e) {
+		if !view.Desired.Revoked[id] {
+			continue // it needs the real key if the residency changes again
+		}
 		key, _ := ecdh.X25519().GenerateKey(rand.Reader) // never fails
 		list = append(list, identity.Recipient{Node: id, Key: key.PublicKey().Bytes()})
 	}
