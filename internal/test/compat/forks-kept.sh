@@ -68,7 +68,7 @@ retry query ams .cell objects move chat Room room lon-1; CELL=$OUT
 expect ab call ams chat /room/b
 retry cli ams objects move chat Room room --auto
 place_objects primary; deploy chat
-becomes "[$CELL]" query ams .retired_cells state ls chat
+becomes "[$CELL]" query ams .homes.chat.retired_cells state ls chat
 
 JUDGING=1 KEYS="a c" WORDS=ab
 step "the nodes are upgraded one at a time, and each version is the primary of the other"
@@ -79,7 +79,7 @@ upgrade_after KILL fra; check_writes f
 upgrade_after TERM lon; check_writes g
 
 step "the cell is still retired, and can be used again"
-expect "[$CELL]" query ams .retired_cells state ls chat
+expect "[$CELL]" query ams .homes.chat.retired_cells state ls chat
 place_objects users; deploy chat
 retry is_primary_or_moves chat ams
 expect "$CELL" query ams .cell objects move chat Room room lon-1
