@@ -63,7 +63,7 @@ test: ## run the tests that need only Go and make, and list the skipped ones
 .PHONY: test-all
 test-all: bin/pebble ## also run the long tests, and those that need optional toolchains
 	PATH="$$PATH:$(CURDIR)/bin/python/bin:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LONG=1 PERIGEE_PEBBLE=$(CURDIR)/bin/pebble \
-		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 5b61081) $(MAKE) test
+		PERIGEE_OLD=$$(internal/test/compat/build-release.sh 0.1) $(MAKE) test
 
 .PHONY: test-rest
 test-rest: ## run what CI leaves out: all apps, race and lab tests, fuzz targets, mutants and systems (run .ci/run first; takes hours)
@@ -127,16 +127,16 @@ test-clients: bin/pebble ## test HTTPS with curl, Chromium, gtlsclient and bun, 
 		grep -E 'is not installed|FAIL|^ok' bin/clients.log; exit $$status
 
 .PHONY: lab
-lab: bin/perigee ## test real clusters in network namespaces (Linux, root); SHORT=1 runs a subset
-	PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 $(if $(SHORT),-short -p 2,-p 1)' ./internal/test/lab/...
+lab: bin/perigee bin/pebble ## test real clusters in network namespaces (Linux, root; needs Unbound); SHORT=1 runs a subset
+	PATH="$(CURDIR)/bin/pebble:$$PATH" PERIGEE_LAB=$(CURDIR)/bin/perigee $(runner) -flags '-trimpath -vet=off -count=1 $(if $(SHORT),-short -p 2,-p 1)' ./internal/test/lab/...
 
 # Another build gets its own cache, because releases delete each other's compiled code.
 lifeflags = $(if $(SHORT),-short) -parallel $(or $(PARALLEL),2) -seeds '$(SEED)' -events '$(EVENTS)' -nodes $(or $(NODES),0) \
 	-soak $(or $(SOAK),0) $(if $(BINARY),-cache $(dir $(abspath $(BINARY)))cache)
 
 .PHONY: test-life
-test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed ## take a cluster with users through maintenance and faults (Linux, root; SEED, EVENTS, NODES, SOAK, BINARY, SHORT)
-	PATH="$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LIFE=$(abspath $(or $(BINARY),bin/perigee)) \
+test-life: $(if $(BINARY),,bin/perigee) bin/seaweedfs/bin/weed bin/pebble ## take a cluster with users through maintenance and faults (Linux, root; needs Unbound; SEED, EVENTS, NODES, SOAK, BINARY, SHORT)
+	PATH="$(CURDIR)/bin/pebble:$$PATH:$(CURDIR)/bin/seaweedfs/bin" PERIGEE_LIFE=$(abspath $(or $(BINARY),bin/perigee)) \
 		go test -trimpath -vet=off -exec 'nice -n -10' ./internal/test/life -v -count 1 -timeout 0 -run '^TestProductOutlivesMaintenanceAndFaults$$' $(lifeflags)
 
 # These packages are slow under the race detector, and have no concurrent code.

@@ -135,7 +135,7 @@ var libraryUsers = map[string][]string{
 	"github.com/maypok86/otter/v2":         {"edgeproxy"},
 	"github.com/andybalholm/brotli":        {"edgeproxy", "internal/host"},
 	"go.opentelemetry.io/otel":             {"edgeproxy"},
-	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "internal/container/network", "internal/ops/probe"},
+	"github.com/miekg/dns":                 {"edgeproxy", "internal/sys/freshdns", "internal/container/network", "internal/ops/probe", "internal/test"},
 	"github.com/moby":                      {"internal/container/sandbox", "internal/builder/image"},
 	"github.com/opencontainers":            {"internal/container/sandbox"},
 	"github.com/google/nftables":           {"internal/container/sandbox"},

@@ -97,6 +97,7 @@ type NodeConfig struct {
 	NAT   NAT
 	Disk  perigee.Bytes // size of a private file system for the node's directory; 0 = use the host's
 	NoUDP bool          // block UDP from the start
+	Addr  netip.Addr    // a public address in 198.19.0.0/16; the default is the next free one
 }
 
 // Node creates a namespace and a directory without starting a process. The name is only a label, and the region

@@ -17,6 +17,7 @@ type namespace struct {
 	fd         int         // descriptor for entering the namespace
 	funcsToRun chan func() // closed by close
 	done       chan struct{}
+	ownMounts  bool
 }
 
 var errClosed = errors.New("the lab is closed")
@@ -24,7 +25,7 @@ var errClosed = errors.New("the lab is closed")
 // newNamespace starts a thread in a new network namespace. If ownMounts is true, it also gets a private mount
 // namespace.
 func newNamespace(ownMounts bool) (*namespace, error) {
-	ns := &namespace{funcsToRun: make(chan func()), done: make(chan struct{})}
+	ns := &namespace{funcsToRun: make(chan func()), done: make(chan struct{}), ownMounts: ownMounts}
 	made := make(chan error)
 	go func() {
 		defer close(ns.done)

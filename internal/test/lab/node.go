@@ -4,6 +4,7 @@ package lab
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -57,6 +58,7 @@ func (n *Node) setUp(c NodeConfig) (err error) {
 		}
 	}()
 	private, public := n.lab.allocateAddresses()
+	public = cmp.Or(c.Addr, public)
 	if c.NAT == NoNAT {
 		private = public
 	}
@@ -107,6 +109,19 @@ func (n *Node) SetBandwidth(bits int64) {
 	n.lab.net.mu.Lock()
 	defer n.lab.net.mu.Unlock()
 	n.port.uplink.bitsPerSecond, n.port.downlink.bitsPerSecond = bits, bits
+}
+
+// SetCongestionControl selects the algorithm of the node's new TCP connections, such as "cubic" or "bbr".
+func (n *Node) SetCongestionControl(name string) error {
+	return n.ns.runIPCommands(fmt.Sprintf("route replace default dev %s congctl %s", tunDeviceName, name))
+}
+
+// ReplaceFile makes the node's programs see another file at a path. Only a node with a private disk has its own mounts.
+func (n *Node) ReplaceFile(path, replacement string) error {
+	if !n.ns.ownMounts {
+		return fmt.Errorf("lab: replace %s: %s has no private disk", path, n.Name)
+	}
+	return n.ns.do(func() error { return unix.Mount(replacement, path, "", unix.MS_BIND, "") })
 }
 
 // DropUDP blocks or unblocks the node's UDP traffic in both directions.
