@@ -39,7 +39,10 @@ func (r *run) interrupt(machines ...*machine) {
 	r.fleet.startAll(machines...)
 }
 
-func (r *run) changeAddress() { r.must(r.impair().ChangeIP()) }
+func (r *run) changeAddress() {
+	r.must(r.impair().ChangeIP())
+	r.fleet.delegate()
+}
 
 // impair chooses the victim of a fault.
 func (r *run) impair() *machine {
@@ -57,18 +60,6 @@ func (r *run) fillDisk() {
 		r.fleet.shell(m, "! cat /dev/zero >> filler")
 	}
 	r.fleet.shell(m, `rm filler && mount -o remount,size=$1 "$PWD"`, fmt.Sprint(int64(diskSize)))
-}
-
-func (r *run) losePackets() {
-	m := r.impair()
-	setLoss := func(rate float64) {
-		for _, peer := range r.fleet.except(m) {
-			r.lab.Link(m.Node, peer.Node, lab.LinkConfig{Loss: rate})
-		}
-	}
-	setLoss(0.1)
-	r.sleep(faultTime)
-	setLoss(0)
 }
 
 // isolate cuts a node off from its peers, but not from its users.

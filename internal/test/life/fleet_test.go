@@ -22,9 +22,15 @@ const (
 	diskSize = 4 << 30 // in memory, so that runs do not wait for each other's syncs
 )
 
+var (
+	nameServers = []string{"ns1.example.com", "ns2.example.com"}
+	// Every node answers queries, because any may be the last.
+	dnsFlags = []string{"--dns", ":53", "--dns-servers", strings.Join(nameServers, ",")}
+)
+
 type machine = cluster.Member
 
-// fleet has the machines of a run. Only members, gateways and console may be called from other goroutines.
+// fleet has the machines of a run. Only members and console may be called from other goroutines.
 type fleet struct {
 	r        *run
 	codeDir  string           // compiled code, which all nodes share to save CPU time
@@ -62,11 +68,12 @@ func (f *fleet) in(region perigee.Region) []*machine {
 	return filter(f.members(), func(m *machine) bool { return m.Region == region })
 }
 
-// setMembers changes the machines that the operator and the users know.
+// setMembers changes the machines that the operator knows.
 func (f *fleet) setMembers(machines []*machine) {
 	f.mu.Lock()
-	defer f.mu.Unlock()
 	f.machines = machines
+	f.mu.Unlock()
+	f.delegate()
 }
 
 func (f *fleet) setImpaired(machines ...*machine) {
@@ -75,16 +82,13 @@ func (f *fleet) setImpaired(machines ...*machine) {
 	f.impaired = machines
 }
 
-// gateways stands for DNS without health checks. It returns the addresses of all members, nearest first.
-func (f *fleet) gateways(client *lab.Node) (addrs []string) {
-	machines := f.members()
-	slices.SortStableFunc(machines, func(a, b *machine) int {
-		return cmp.Compare(f.r.lab.RTT(client, a.Node), f.r.lab.RTT(client, b.Node))
-	})
-	for _, m := range machines {
-		addrs = append(addrs, m.Addr().String()+":443")
+// delegate names the two oldest members as the domain's name servers.
+func (f *fleet) delegate() {
+	machines, zone := f.members(), ""
+	for i, name := range nameServers {
+		zone += fmt.Sprintf("%s. NS %s.\n%[2]s. A %s\n", domain[1:], name, machines[i%len(machines)].Addr())
 	}
-	return addrs
+	f.r.must(f.r.internet.SetRecords(zone))
 }
 
 // console returns the machine on which the operator works.
@@ -97,6 +101,7 @@ func (f *fleet) console() *machine {
 // found makes a new machine the only member, with a command that creates or restores a cluster.
 func (f *fleet) found(region perigee.Region, command ...string) {
 	m := f.create(region)
+	command = slices.Concat(command, dnsFlags, f.r.internet.ACMEFlags())
 	_, err := f.r.tryOn(m, append(command, "--region", string(m.Region), "--id", string(m.ID))...)
 	f.r.must(err)
 	f.shell(m, "cp operator.key ..")
@@ -119,9 +124,10 @@ func (f *fleet) growTo(nodes int) {
 func (f *fleet) join(region perigee.Region) {
 	token := strings.TrimSpace(f.r.perigee("token", "create", "--region", string(region), "--signer", "yes")) // any node may be the last
 	m := f.create(region)
-	f.shell(m, `echo 'data_dir = "data"' > node.toml`)
+	_, err := m.Exec(f.r.ctx, append([]string{"cluster", "join", token, "--id", string(m.ID)}, dnsFlags...)...)
+	f.r.must(err)
 	f.configure(m)
-	f.start(m, f.r.program, "--join", token, "--id", string(m.ID))
+	f.start(m, f.r.program)
 	f.setMembers(append(f.members(), m))
 }
 
@@ -129,6 +135,7 @@ func (f *fleet) create(region perigee.Region) *machine {
 	f.created[region]++
 	m, err := cluster.NewMember(f.r.lab, perigee.NodeID(fmt.Sprintf("%s-%d", region, f.created[region])), region, lab.NodeConfig{Disk: diskSize})
 	f.r.must(err)
+	f.r.must(f.r.internet.Connect(m.Node))
 	f.shell(m, "[ ! -e ../operator.key ] || cp ../operator.key .")
 	return m
 }
@@ -143,14 +150,14 @@ func (f *fleet) shell(m *machine, script string, args ...string) {
 	f.r.must(err)
 }
 
-func (f *fleet) start(m *machine, program string, flags ...string) {
-	f.launch(m, program, flags...)
+func (f *fleet) start(m *machine, program string) {
+	f.launch(m, program)
 	f.awaitReady(m)
 }
 
-func (f *fleet) launch(m *machine, program string, flags ...string) {
+func (f *fleet) launch(m *machine, program string) {
 	f.r.logf("starting %s", m.ID)
-	f.r.must(m.StartProgram(program, append([]string{"node", "run"}, flags...)...))
+	f.r.must(m.StartProgram(program, "node", "run"))
 }
 
 func (f *fleet) startAll(machines ...*machine) {

@@ -65,7 +65,7 @@ func (j *journal) record(region perigee.Region, a action, send func(id string) (
 	j.mu.Unlock()
 
 	q.response, q.err = send(q.id)
-	q.ended = time.Now()
+	q.ended, q.body = time.Now(), ""
 
 	j.mu.Lock()
 	defer j.mu.Unlock()

@@ -67,10 +67,11 @@ func newProduct(r *run) *product {
 		return err
 	})
 	r.fleet.settings = fmt.Sprintf(`memory = "1GiB"
+geo_databases = [%q]
 outbound_allow = [%q]
 containers.socket = %q
 s3_services = [{ name = "vault", region = "fra", endpoint = %q, bucket = %q, prefix = %q, credentials = %q }]`,
-		strings.TrimPrefix(p.paymentAPI, "http://"), socket, p.s3Endpoint, r.s3.Bucket, p.backupPrefix(), r.s3.Credentials)
+		r.internet.GeoDatabase, strings.TrimPrefix(p.paymentAPI, "http://"), socket, p.s3Endpoint, r.s3.Bucket, p.backupPrefix(), r.s3.Credentials)
 	return p
 }
 

@@ -20,6 +20,7 @@ import (
 
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
 	"github.com/perigee-edge/perigee/internal/test/lab"
+	"github.com/perigee-edge/perigee/internal/test/lab/internet"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -33,16 +34,17 @@ const (
 // run is the life of one cluster.
 type run struct {
 	*fixtures
-	t       *testing.T
-	ctx     context.Context
-	dir     string
-	rng     *rand.Rand
-	lab     *lab.Lab
-	fleet   *fleet
-	product *product
-	journal *journal
-	users   []*user
-	tasks   sync.WaitGroup
+	t        *testing.T
+	ctx      context.Context
+	dir      string
+	rng      *rand.Rand
+	lab      *lab.Lab
+	internet *internet.Internet
+	fleet    *fleet
+	product  *product
+	journal  *journal
+	users    []*user
+	tasks    sync.WaitGroup
 
 	event      string                     // the name of the current event
 	judged     time.Time                  // the requests that began earlier have been judged
@@ -83,6 +85,9 @@ func newRun(t *testing.T, shared *fixtures, seed uint64) *run {
 		r.must(os.WriteFile(filepath.Join(r.dir, "requests.log"), []byte(strings.Join(describe(r.journal.since(time.Time{})), "\n")), 0o600))
 		r.logf("the logs of the nodes and the requests are in %s", r.dir)
 	})
+	r.internet, err = internet.Start(ctx, r.lab, userRegions...)
+	r.must(err)
+	t.Cleanup(r.internet.Close)
 	r.fleet = newFleet(r, filepath.Join(cache, "perigee", "code"))
 	return r
 }
@@ -90,14 +95,12 @@ func newRun(t *testing.T, shared *fixtures, seed uint64) *run {
 // begin deploys the product on one node, adds the other nodes, and starts the users.
 func (r *run) begin(nodes int) {
 	r.product = newProduct(r)
-	r.fleet.found(userRegions[0], "cluster", "init")
+	r.fleet.found(userRegions[0], "cluster", "init", "--domain", domain[1:])
 	r.product.install()
 	r.fleet.growTo(nodes)
 	r.settle()
-	for i, region := range userRegions {
-		machine, err := r.lab.Node("users-"+string(region), region)
-		r.must(err)
-		u := newUser(machine, r.fleet.gateways, r.journal)
+	for i, visitor := range r.internet.Visitors {
+		u := newUser(visitor, r.journal)
 		r.users = append(r.users, u)
 		r.tasks.Go(func() { u.browse(r.ctx, r.ctx, requestInterval, actions, i*len(actions)/len(userRegions)) })
 	}

@@ -5,9 +5,7 @@ package life
 import (
 	"cmp"
 	"context"
-	"crypto/tls"
 	"io"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -15,14 +13,14 @@ import (
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/sys/backoff"
-	"github.com/perigee-edge/perigee/internal/test/lab"
+	"github.com/perigee-edge/perigee/internal/test/lab/internet"
 )
 
 const (
 	requestInterval = 600 * time.Millisecond // in each region
 	requestTimeout  = 30 * time.Second
-	visitTime       = 15 * time.Second // after this, requests use a new connection to the nearest gateway
-	domain          = ".perigee.internal"
+	visitTime       = 15 * time.Second // after this, requests look up the host again, and use a new connection
+	domain          = ".fn.example.com"
 )
 
 var userRegions = []perigee.Region{"fra", "wdc", "syd"}
@@ -39,7 +37,7 @@ func (a action) isUsedIn(region perigee.Region) bool { return a.only == "" || a.
 
 var (
 	firstVisit = action{name: "file", send: func(ctx context.Context, u *user, _ string) (response, error) {
-		visitor := newUser(u.Node, u.gateways, u.journal)
+		visitor := newUser(u.Visitor, u.journal)
 		defer visitor.reconnect()
 		return visitor.fetch(ctx, club, "/", "")
 	}}
@@ -81,10 +79,9 @@ func inRegion(store string, region perigee.Region) string {
 
 // user stands for the browsers in one region. It is safe for concurrent use.
 type user struct {
-	*lab.Node
-	gateways func(*lab.Node) []string
-	journal  *journal
-	chat     chat
+	*internet.Visitor
+	journal *journal
+	chat    chat
 
 	mu        sync.Mutex
 	transport *http.Transport
@@ -97,8 +94,8 @@ type response struct {
 	receipt  string
 }
 
-func newUser(machine *lab.Node, gateways func(*lab.Node) []string, j *journal) *user {
-	u := &user{Node: machine, gateways: gateways, journal: j}
+func newUser(v *internet.Visitor, j *journal) *user {
+	u := &user{Visitor: v, journal: j}
 	u.chat.url = "wss://" + club + domain + inRegion("/rooms/chat-REGION", u.Region)
 	u.chat.newTransport = u.newTransport
 	return u
@@ -114,10 +111,12 @@ func (u *user) browse(ctx, lifetime context.Context, interval time.Duration, act
 		if !a.isUsedIn(u.Region) {
 			continue
 		}
-		running.Go(func() {
-			u.journal.record(u.Region, a, func(id string) (response, error) { return a.send(lifetime, u, id) })
-		})
+		running.Go(func() { u.perform(lifetime, a) })
 	}
+}
+
+func (u *user) perform(ctx context.Context, a action) {
+	u.journal.record(u.Region, a, func(id string) (response, error) { return a.send(ctx, u, id) })
 }
 
 // fetch sends a GET, or a POST if there is a body. Like a browser, it repeats a request only after status 421, or if HTTP/2
@@ -165,25 +164,8 @@ func (u *user) reconnect() {
 }
 
 func (u *user) newTransport() *http.Transport {
-	return &http.Transport{
-		DialContext:         u.dial,
-		TLSClientConfig:     &tls.Config{InsecureSkipVerify: true}, // the cluster has its own CA, which a restore replaces
-		TLSHandshakeTimeout: requestTimeout,
-		ForceAttemptHTTP2:   true,
-		IdleConnTimeout:     visitTime,
-		HTTP2:               &http.HTTP2Config{SendPingTimeout: 5 * time.Second, PingTimeout: 10 * time.Second},
-	}
-}
-
-// dial tries the next gateway only if TCP does not connect.
-func (u *user) dial(ctx context.Context, network, _ string) (conn net.Conn, err error) {
-	for _, addr := range u.gateways(u.Node) {
-		attempt, cancel := context.WithTimeout(ctx, 2*time.Second)
-		conn, err = u.Dial(attempt, network, addr)
-		cancel()
-		if err == nil {
-			break
-		}
-	}
-	return conn, err
+	t := u.NewTransport()
+	t.TLSHandshakeTimeout, t.IdleConnTimeout = requestTimeout, visitTime
+	t.HTTP2 = &http.HTTP2Config{SendPingTimeout: 5 * time.Second, PingTimeout: 10 * time.Second}
+	return t
 }

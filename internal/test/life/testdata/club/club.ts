@@ -66,6 +66,12 @@ async function stored(env: Env, store: string, room: string, cursor?: string): P
   return (await env.DB.prepare(`SELECT id FROM ${store}`).all<Row>()).results.map((row) => row.id);
 }
 
+// 60 kB of markup, which compresses to about a fifth, as real pages do.
+const archive = Array.from({ length: 800 }, (_, i) => {
+  const id = (Math.sin(i + 1) ** 2).toString(36).slice(2, 12);
+  return `<li class=meeting><a href=/minutes/${id}>Minutes of meeting ${i}</a></li>`;
+}).join('');
+
 async function handle(request: Request, env: Env): Promise<Response> {
   const [, section, name, room] = new URL(request.url).pathname.split('/');
   const id = request.method === 'POST' ? await request.text() : '';
@@ -81,6 +87,18 @@ async function handle(request: Request, env: Env): Promise<Response> {
       await env.SESSIONS.get('visitor');
       await env.DB.prepare('SELECT id FROM notes ORDER BY rowid DESC LIMIT 10').all();
       break;
+    case 'GET /archive':
+      await env.SESSIONS.get('visitor');
+      await env.DB.prepare('SELECT count(*) FROM orders').all();
+      return new Response(archive, { headers: { 'content-type': 'text/html' } });
+    case 'POST /orders': {
+      // A route with transactions can run only at the primary.
+      const session = env.DB.withSession();
+      await session.prepare('BEGIN').run();
+      await session.prepare('INSERT INTO orders VALUES (?)').bind(id).run();
+      await session.prepare('COMMIT').run();
+      break;
+    }
     case 'POST /sessions':
       await env.SESSIONS.put(id, 'member', { expirationTtl: 86400 });
       break;

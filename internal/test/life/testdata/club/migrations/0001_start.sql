@@ -3,3 +3,4 @@ CREATE TABLE payments (id TEXT);
 -- Triggers run at least once, so their tables ignore repetitions.
 CREATE TABLE mails (id TEXT PRIMARY KEY ON CONFLICT IGNORE);
 CREATE TABLE ticks (id TEXT PRIMARY KEY ON CONFLICT IGNORE);
+CREATE TABLE orders (id TEXT);
