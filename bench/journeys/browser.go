@@ -46,7 +46,7 @@ func visit(ctx context.Context, from, gateway *lab.Node, steps []step) (timings,
 		region: from.Region,
 		id:     hex.EncodeToString(randomBytes(8)),
 		photo:  string(randomBytes(photoSize)),
-		client: newClient(from, gateway),
+		client: newClient(from, gateway, false),
 	}
 	defer b.close()
 	var times timings
@@ -60,7 +60,7 @@ func visit(ctx context.Context, from, gateway *lab.Node, steps []step) (timings,
 	return times, nil
 }
 
-func newClient(from, gateway *lab.Node) *http.Client {
+func newClient(from, gateway *lab.Node, acceptsGzip bool) *http.Client {
 	jar, _ := cookiejar.New(nil) // it never fails
 	return &http.Client{
 		Jar:           jar,
@@ -71,7 +71,7 @@ func newClient(from, gateway *lab.Node) *http.Client {
 			},
 			TLSClientConfig:    &tls.Config{InsecureSkipVerify: true}, // each lab has its own CA
 			ForceAttemptHTTP2:  true,
-			DisableCompression: true, // the sizes of the files are those after compression
+			DisableCompression: !acceptsGzip, // the sizes of a visit's files are those after compression
 		},
 	}
 }

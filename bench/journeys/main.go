@@ -4,7 +4,7 @@
 // "name value" lines, and a table of all steps on standard error; see bench/journeys/README.md.
 //
 // Each scenario has its own lab, so that none teaches or warms the nodes of another. All are set up first, and are then
-// measured side by side.
+// measured side by side. Only a busy site is measured alone, because its load would slow down the others.
 package main
 
 import (
@@ -29,6 +29,7 @@ const parallelSetups = 6 // a setup waits for most of its time
 // options holds the settings of a run.
 type options struct {
 	binary, dir string
+	tcp         string        // congestion control on lossy links
 	visits      int           // measured visits from each region; 0 = the scenario's default
 	pause       time.Duration // between the visits to a quiet site
 	spacing     time.Duration // between the starts of visits, in all labs together
@@ -48,7 +49,8 @@ func run(ctx context.Context) error {
 	only := flag.String("only", "", "comma-separated `names` of the parts to run (default: all)")
 	parent := flag.String("dir", "/dev/shm", "`directory` for the nodes' data; on a shared disk, they wait for each other's syncs")
 	flag.StringVar(&o.binary, "binary", "bin/perigee", "`path` of the perigee binary")
-	flag.IntVar(&o.visits, "visits", 0, "`number` of measured visits from each region through each gateway (default: 5, but 3 for quiet and 2 for gateways)")
+	flag.StringVar(&o.tcp, "tcp", "cubic", "congestion control `algorithm` of TCP on lossy links")
+	flag.IntVar(&o.visits, "visits", 0, "`number` of measured visits from each region through each gateway (default: 5, but 3 for quiet, 2 for gateways and 15 for lossy)")
 	flag.DurationVar(&o.pause, "pause", 5*time.Minute, "time between the visits to a quiet site")
 	flag.DurationVar(&o.spacing, "spacing", time.Second, "time between the starts of any two visits; each takes up to half a second of CPU time")
 	flag.Parse()
@@ -94,7 +96,10 @@ func compare(ctx context.Context, o options, comparisons []comparison) error {
 	defer turns.Stop()
 	measurements := map[*scenario]*measurement{}
 	for s, w := range worlds {
-		measurements[s] = startMeasurement(ctx, w, o, turns.C)
+		measurements[s] = newMeasurement(ctx, w, o, turns.C)
+		if !s.busy {
+			go measurements[s].wait()
+		}
 	}
 	var failed error
 	for _, c := range comparisons {

@@ -23,6 +23,7 @@ type measurement struct {
 	wait           func() error
 	first, typical []timings        // for each of the scenario's users
 	replicas       []perigee.NodeID // at the end, with the primary first
+	crowd          crowd            // only for a busy site
 }
 
 // timings has the milliseconds of each step of a visit.
@@ -35,11 +36,23 @@ func (t timings) total() (sum float64) {
 	return sum
 }
 
-// startMeasurement visits a world from all regions in the background, and then closes it. Each visit waits for a turn.
-func startMeasurement(ctx context.Context, w *world, o options, turns <-chan time.Time) *measurement {
+// newMeasurement returns a measurement whose first call of wait visits a world from all regions, and then closes it. Each
+// visit waits for a turn.
+func newMeasurement(ctx context.Context, w *world, o options, turns <-chan time.Time) *measurement {
 	m := &measurement{first: make([]timings, len(w.users)), typical: make([]timings, len(w.users))}
 	m.wait = sync.OnceValue(func() error {
 		defer w.close()
+		if w.busy {
+			if err := w.impairLinks(o.tcp); err != nil {
+				return err
+			}
+			var reading sync.WaitGroup
+			defer reading.Wait()
+			crowdCtx, stop := context.WithCancel(ctx)
+			defer stop()
+			reading.Go(func() { m.crowd.read(crowdCtx, w) })
+		}
+
 		users, usersCtx := errgroup.WithContext(ctx)
 		for i, region := range w.users {
 			users.Go(func() (err error) {
@@ -60,17 +73,16 @@ func startMeasurement(ctx context.Context, w *world, o options, turns <-chan tim
 		}
 		return err
 	})
-	go m.wait()
 	return m
 }
 
 // measureUser returns the very first visit from a region, and the median of each step of the measured visits. With several
 // gateways, it averages their medians.
 func measureUser(ctx context.Context, w *world, region perigee.Region, o options, turns <-chan time.Time) (first, typical timings, err error) {
-	gateways := []*cluster.Member{w.nodeIn("fra")}
+	gateways := []*cluster.Member{w.nearestGateway(region)}
 	learning, measured, pause := learningVisits, cmp.Or(o.visits, 5), time.Duration(0)
-	if len(w.joining) > 0 {
-		gateways[0] = w.nodeIn(region)
+	if w.busy { // loss makes the steps vary
+		measured = cmp.Or(o.visits, 15)
 	}
 	if w.anyGateway {
 		gateways = w.cluster.Members()
@@ -101,7 +113,20 @@ func measureUser(ctx context.Context, w *world, region perigee.Region, o options
 			byGateway[g] = append(byGateway[g], times)
 		}
 	}
+	if w.busy { // most steps lose no packet, so their medians would hide the loss
+		return first, means(byGateway[0]), nil
+	}
 	return first, averageMedians(byGateway), nil
+}
+
+func means(visits []timings) timings {
+	mean := make(timings, len(visits[0]))
+	for _, v := range visits {
+		for step, ms := range v {
+			mean[step] += ms / float64(len(visits))
+		}
+	}
+	return mean
 }
 
 func averageMedians(groups [][]timings) timings {

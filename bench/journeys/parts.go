@@ -18,6 +18,7 @@ type scenario struct {
 	users      []perigee.Region
 	anyGateway bool // users enter at each node in turn, as with an A record for each; otherwise at the one in their region
 	quiet      bool // visits are minutes apart, and nothing else runs
+	busy       bool // long links lose packets, and a crowd reads large pages
 }
 
 // comparison pairs a cluster with the single node that it should beat.
@@ -45,7 +46,11 @@ func allComparisons() []comparison {
 			oneNode: &scenario{site: worker, users: user, quiet: true},
 		})
 	}
-	return all
+	return append(all, comparison{
+		part:    "lossy",
+		cluster: &scenario{site: worker, users: users, joining: distant, busy: true},
+		oneNode: &scenario{site: worker, users: users, busy: true},
+	})
 }
 
 // selectParts returns the comparisons of the parts in a comma-separated list, or all if it is empty.

@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"os"
 	"slices"
+
+	"github.com/perigee-edge/perigee/internal/test/stats"
 )
 
 // report prints the figures of a comparison, and the steps behind them on standard error.
@@ -43,6 +45,17 @@ func report(c comparison, cluster, oneNode *measurement) {
 		}
 		figure("read_extra_ms", slices.Max(reads))
 	}
+	if c.cluster.busy {
+		reportCrowd("journeys_"+c.part, &cluster.crowd)
+		reportCrowd("journeys_"+c.part+"_one_node", &oneNode.crowd)
+	}
+}
+
+func reportCrowd(prefix string, c *crowd) {
+	fmt.Printf("%s_page_ms %.0f\n", prefix, stats.Median(c.times))
+	fmt.Printf("%s_page_p99_ms %.0f\n", prefix, stats.NearestRank(c.times, 0.99))
+	fmt.Printf("%s_failed_pages %d\n", prefix, c.failed)
+	fmt.Printf("%s_failed_pages_trials %d\n", prefix, len(c.times))
 }
 
 func printRow(label string, times timings) {

@@ -153,6 +153,13 @@ func (w *world) nodeIn(region perigee.Region) *cluster.Member {
 	return members[slices.IndexFunc(members, func(m *cluster.Member) bool { return m.Region == region })]
 }
 
+func (w *world) nearestGateway(user perigee.Region) *cluster.Member {
+	if len(w.joining) == 0 {
+		return w.nodeIn("fra")
+	}
+	return w.nodeIn(user)
+}
+
 // deploy copies a project from testdata, adds or replaces files, and deploys it.
 func (w *world) deploy(ctx context.Context, project string, files map[string][]byte) error {
 	dir := filepath.Join(w.dir, project)

@@ -31,12 +31,19 @@ export class Room extends DurableObject {
 const page = (...parts: unknown[]) => new Response(`<pre>${JSON.stringify(parts)}</pre>`, { headers: { 'content-type': 'text/html' } });
 const toHome = (headers?: Record<string, string>) => new Response(null, { status: 303, headers: { location: '/home', ...headers } });
 
+// 60 kB of markup, which compresses to about a fifth, as real pages do.
+const archive = Array.from({ length: 800 }, (_, i) => {
+  const id = (Math.sin(i + 1) ** 2).toString(36).slice(2, 12);
+  return `<li class=meeting><a href=/minutes/${id}>Minutes of meeting ${i}</a></li>`;
+}).join('');
+
 async function handle(request: Request, env: Env): Promise<Response> {
   const [, section, name] = new URL(request.url).pathname.split('/');
   const route = `${request.method} /${section}`;
   const sql = async (text: string, ...values: string[]) => (await env.DB.prepare(text).bind(...values).all<Record<string, string>>()).results;
 
   if (route === 'GET /events') return page(await sql('SELECT * FROM events'));
+  if (route === 'GET /archive') return page(archive, await sql('SELECT * FROM events'));
   if (route === 'POST /login') {
     const [member] = await sql('SELECT name FROM members WHERE name = ?', await request.text());
     const id = crypto.randomUUID();
