@@ -52,7 +52,7 @@ func (s recordOrder) compare(o recordOrder) int {
 }
 
 func (s recordOrder) before(e *recordEntry) bool {
-	return s.hlc < e.rec.HLC || s.hlc == e.rec.HLC && compareDigests(s.id, e.id) < 0
+	return s.hlc < e.rec.HLC || (s.hlc == e.rec.HLC && compareDigests(s.id, e.id) < 0)
 }
 
 // before reports whether e sorts before s.
@@ -298,7 +298,7 @@ func (a *authState) checkMayStore(e *recordEntry) *RefusedError {
 		return newRefusedError(RuleAuthor, "key %s is not known to this cluster: log in with a token, or retry in a few seconds if you just did", e.rec.Key)
 	}
 	for i := 0; e.authorKey == nil && i < len(known); i++ {
-		if e.fromSnapshot && grantsHaveSamePublicKey(known) || e.rec.Verify(known[i].publicKey) == nil {
+		if (e.fromSnapshot && grantsHaveSamePublicKey(known)) || e.rec.Verify(known[i].publicKey) == nil {
 			e.authorKey = known[i].publicKey
 		}
 	}
@@ -384,7 +384,7 @@ func checkGrants(grants []permissionGrant, e *recordEntry, inForce bool) *Refuse
 	var err *RefusedError
 	for _, g := range grants {
 		switch {
-		case inForce && !g.inEffect || !g.publicKey.Equal(e.authorKey):
+		case (inForce && !g.inEffect) || !g.publicKey.Equal(e.authorKey):
 			continue
 		case !mayWrite(g.role, e.rec.Kind):
 			err = newRefusedError(RuleRight, "key %s is a %s key and may not write %s records: ask an operator", e.rec.Key, g.role, e.rec.Kind)

@@ -299,7 +299,7 @@ func (t *statusTable) nodesToRequest(theirs []statusVersion, now time.Time) (wan
 		if s != nil {
 			have, ok = statusTombstone{version: statusVersionOf(&s.status)}, true
 		}
-		if ok && !m.newerThan(have.version) || len(want) >= maxItemsPerMessage {
+		if (ok && !m.newerThan(have.version)) || len(want) >= maxItemsPerMessage {
 			continue
 		}
 		if s != nil && t.isUpdateThrottled(s, t.region, now) && m.Seq != leavingSequenceNumber {
@@ -322,7 +322,7 @@ func (t *statusTable) statusesToSend(theirs []statusVersion, to perigee.Region, 
 		s := t.byNode[id]
 		m, ok := known[id]
 		far := t.isUpdateThrottled(s, to, now) && s.status.Seq != leavingSequenceNumber
-		if !ok || statusVersionOf(&s.status).newerThan(m) && !far {
+		if !ok || (statusVersionOf(&s.status).newerThan(m) && !far) {
 			ids = append(ids, id)
 		}
 	}
@@ -359,7 +359,7 @@ func (t *statusTable) pruneAndGetNodeStates(now time.Time, judge func(*verifiedS
 				s.downSince = now
 			}
 		}
-		if revoked := auth.nodeRevoked(id, s.key); revoked || !s.downSince.IsZero() && now.Sub(s.downSince) > deadNodeRetention {
+		if revoked := auth.nodeRevoked(id, s.key); revoked || (!s.downSince.IsZero() && now.Sub(s.downSince) > deadNodeRetention) {
 			delete(t.byNode, id)
 			t.tombstones[id] = statusTombstone{version: statusVersionOf(&s.status), droppedAt: now}
 			dropped = append(dropped, id)

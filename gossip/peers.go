@@ -149,7 +149,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 			told = now
 		}
 		dirty = dirty || changed
-		if since := now.Sub(written); dirty && since >= minPeersSaveInterval || since >= maxPeersSaveInterval {
+		if since := now.Sub(written); (dirty && since >= minPeersSaveInterval) || since >= maxPeersSaveInterval {
 			save()
 			dirty, written = false, now
 		}

@@ -135,7 +135,7 @@ func (s *recordSet) add(entries ...*recordEntry) {
 	}
 	fresh := make([]*recordEntry, 0, len(entries))
 	for _, e := range entries {
-		if s.byID[e.id] != nil || e.isAuthRecord() && s.archivedLogins.encodedByID(e.id) != nil {
+		if s.byID[e.id] != nil || (e.isAuthRecord() && s.archivedLogins.encodedByID(e.id) != nil) {
 			continue
 		}
 		s.byID[e.id] = e

@@ -124,7 +124,7 @@ func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records 
 	g.mu.Lock()
 	at := slices.IndexFunc(g.core.records.authRecords, func(e *recordEntry) bool {
 		r, ok := e.body.(*record.Revoke)
-		return ok && auth.rejectionByRecord[e.id] == nil && (r.Node == id || r.Key != "" && r.Key == record.KeyIDOf(key))
+		return ok && auth.rejectionByRecord[e.id] == nil && (r.Node == id || (r.Key != "" && r.Key == record.KeyIDOf(key)))
 	})
 	if at < 0 { // the set changed after auth was loaded
 		g.mu.Unlock()

@@ -37,5 +37,5 @@ func (l *recordLog) isCorrupt() (bool, error) {
 		return false, err
 	}
 	_, _, d := scanLog(b)
-	return !l.hasValidMAC(snap) || !l.needsRewrite && (d.found() || int64(len(b)) != l.size), nil
+	return !l.hasValidMAC(snap) || (!l.needsRewrite && (d.found() || int64(len(b)) != l.size)), nil
 }

@@ -109,7 +109,7 @@ func (l *recordLog) compactIfNeeded() error {
 
 // compactForShutdown compacts the log if verifying it would slow down the next start.
 func (l *recordLog) compactForShutdown() error {
-	if l.needsRewrite || l.size-l.sizeAfterCompaction <= max(shutdownCompactMinBytes, l.snapshotSize/shutdownCompactDivisor) && !l.needsPackFile() {
+	if l.needsRewrite || (l.size-l.sizeAfterCompaction <= max(shutdownCompactMinBytes, l.snapshotSize/shutdownCompactDivisor) && !l.needsPackFile()) {
 		return nil
 	}
 	return l.compact(nil)

@@ -89,7 +89,7 @@ func (c *Core) pickSyncPeer(now time.Time) (Peer, bool) {
 		}
 	}
 	list := far
-	if len(far) == 0 || len(near) > 0 && c.rng.Float64() < sameRegionSyncProbability {
+	if len(far) == 0 || (len(near) > 0 && c.rng.Float64() < sameRegionSyncProbability) {
 		list = c.rotatingSyncPeers(near, sameRegionSyncPeerCount, now)
 	} else {
 		list = c.rotatingSyncPeers(far, crossRegionSyncPeerCount, now)
@@ -370,7 +370,7 @@ func (c *Core) encodedRecords(ids []perigee.Digest) (raws [][]byte) {
 		if raw == nil {
 			continue
 		}
-		if size += len(raw); size > maxBatchBytes && len(raws) > 0 || len(raws) >= maxItemsPerMessage {
+		if size += len(raw); (size > maxBatchBytes && len(raws) > 0) || len(raws) >= maxItemsPerMessage {
 			break
 		}
 		raws = append(raws, raw)

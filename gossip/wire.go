@@ -46,7 +46,7 @@ func statusVersionOf(r *perigee.Row) statusVersion {
 
 // newerThan reports whether m is a later version than old.
 func (m statusVersion) newerThan(old statusVersion) bool {
-	return m.Incarnation > old.Incarnation || m.Incarnation == old.Incarnation && m.Seq > old.Seq
+	return m.Incarnation > old.Incarnation || (m.Incarnation == old.Incarnation && m.Seq > old.Seq)
 }
 
 // syncRequest starts anti-entropy with digests of the sender's state.

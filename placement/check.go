@@ -129,7 +129,7 @@ func (c *policyChecker) checkSatisfiable() {
 	}
 	for _, s := range c.policy.Prefer {
 		t, _ := perigee.ParseTerm(s)
-		if slices.Contains(c.policy.Forbid, s) || t.Place != "" && !c.rules.anyRegionIn(t, c.rules.mayRunInRegion) {
+		if slices.Contains(c.policy.Forbid, s) || (t.Place != "" && !c.rules.anyRegionIn(t, c.rules.mayRunInRegion)) {
 			c.addError("prefer: %q can never be used, given %s: remove the entry", s, c.formatHardRules())
 		}
 	}

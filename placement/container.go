@@ -68,7 +68,7 @@ func isContainer(fn *perigee.Function) bool {
 // cannotRun reports whether a node is unable to run the live revision of fn. A stopped node whose status is unknown
 // counts as able, so that it is reported as down.
 func cannotRun(fn *perigee.Function, p *perigee.Peer) bool {
-	if !isContainer(fn) || p.Version == "" && !p.Routable() {
+	if !isContainer(fn) || (p.Version == "" && !p.Routable()) {
 		return false
 	}
 	_, ok := CanRun(&fn.Live.Manifest, p)

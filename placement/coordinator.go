@@ -41,7 +41,7 @@ func (m *indexedNode) outranksAsCoordinator(other *indexedNode, function uint64)
 		return m.routable
 	}
 	a, b := rendezvousScore(function, m.idHash), rendezvousScore(function, other.idHash)
-	return a > b || a == b && m.ID < other.ID
+	return a > b || (a == b && m.ID < other.ID)
 }
 
 // scalingCoordinator returns the node that chooses a function's on-demand replicas, or nil if no node is routable.

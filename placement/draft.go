@@ -255,10 +255,10 @@ func (d *planDraft) placeOnBestNode(fits func(*eligibleNode) bool, reason Reason
 	var least uint64
 	for i := range d.nodes {
 		s := &d.nodes[i]
-		if s.selected || fits != nil && !fits(s) {
+		if s.selected || (fits != nil && !fits(s)) {
 			continue
 		}
-		if rank := d.sortKey(s); best == nil || rank < least || rank == least && s.winsTieBreak(best) {
+		if rank := d.sortKey(s); best == nil || rank < least || (rank == least && s.winsTieBreak(best)) {
 			best, least = s, rank
 		}
 	}
@@ -298,7 +298,7 @@ func (d *planDraft) sortKey(s *eligibleNode) uint64 {
 
 // winsTieBreak orders nodes by rendezvous score, then by ID.
 func (s *eligibleNode) winsTieBreak(other *eligibleNode) bool {
-	return s.rendezvousScore > other.rendezvousScore || s.rendezvousScore == other.rendezvousScore && s.ID < other.ID
+	return s.rendezvousScore > other.rendezvousScore || (s.rendezvousScore == other.rendezvousScore && s.ID < other.ID)
 }
 
 // toPlan converts the draft to a Plan.

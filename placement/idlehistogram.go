@@ -72,5 +72,5 @@ func (h *Idle) Windows() (from, to time.Duration) {
 // grace period, so that requests in transit can arrive.
 func (h *Idle) Loaded(idle, grace time.Duration) bool {
 	from, to := h.Windows()
-	return idle < grace || idle >= from && idle < to
+	return idle < grace || (idle >= from && idle < to)
 }

@@ -40,7 +40,7 @@ func instanceReadiness(p *perigee.Peer, id perigee.RevisionID) int {
 	switch {
 	case p.Revisions[id] == perigee.Warm && p.Stopped[id] == 0:
 		return instanceRunning
-	case p.Revisions[id] > perigee.Absent || known && p.Trials[id] != perigee.Untried:
+	case p.Revisions[id] > perigee.Absent || (known && p.Trials[id] != perigee.Untried):
 		return imageStored
 	}
 	return imageMissing

@@ -124,7 +124,7 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), selectionSteps: make([]replicaSelectionStep, len(d.replicas)), nameHash: hashName(fn.Name),
 		dependsOnNearTarget:  near != "" && near != perigee.NearClient,
 		dependsOnCallees:     len(d.callees) > 0,
-		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || len(d.replicas) < BaseHolders && !d.reachedMaxReplicas || d.limitedByRevision() || d.skippedOnDemandReplica,
+		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || (len(d.replicas) < BaseHolders && !d.reachedMaxReplicas) || d.limitedByRevision() || d.skippedOnDemandReplica,
 		limitedByMaxReplicas: d.policy.Max > 0 && len(d.requirementsBeforeMatching) > 0,
 	}
 	for i, h := range d.replicas {
@@ -139,7 +139,7 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 
 // matches reports whether fn has the name and policy for which the plan was made.
 func (k *cachedPlan) matches(fn *perigee.Function) bool {
-	return k.fn == fn || k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.policyKey == policyKey(fn.Policy()))
+	return k.fn == fn || (k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.policyKey == policyKey(fn.Policy())))
 }
 
 // revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
@@ -172,7 +172,7 @@ func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
 	old, new := pl.allNodes, next.allNodes
 	for len(old) > 0 || len(new) > 0 {
 		switch {
-		case len(new) == 0 || len(old) > 0 && old[0].ID < new[0].ID:
+		case len(new) == 0 || (len(old) > 0 && old[0].ID < new[0].ID):
 			out, old = append(out, nodeChange{old: &old[0]}), old[1:]
 		case len(old) == 0 || new[0].ID < old[0].ID:
 			out, new = append(out, nodeChange{new: &new[0]}), new[1:]
@@ -188,9 +188,9 @@ func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
 
 // equalForPlanning reports whether two states of a node are equal in all fields that affect plans.
 func equalForPlanning(a, b *indexedNode) bool {
-	return a.Peer == b.Peer && a.revoked == b.revoked ||
-		a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone && a.Containers == b.Containers &&
-			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near)
+	return (a.Peer == b.Peer && a.revoked == b.revoked) ||
+		(a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone && a.Containers == b.Containers &&
+			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near))
 }
 
 // nodeChangeImpact summarizes how node changes affect the functions that share a policy.
@@ -229,7 +229,7 @@ func newNodeChangeImpact(r *compiledPolicy, changes []nodeChange, open []int32) 
 		return in
 	}
 	for _, c := range changes {
-		e.involvesFullDisk = e.involvesFullDisk || c.old != nil && c.old.Full || c.new != nil && c.new.Full
+		e.involvesFullDisk = e.involvesFullDisk || (c.old != nil && c.old.Full) || (c.new != nil && c.new.Full)
 		if isEligible(c.old) {
 			count(c.old, -1)
 			e.removed = append(e.removed, c.old)
@@ -257,7 +257,7 @@ func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
 	if changes > 0 && isContainer(k.fn) {
 		return false
 	}
-	if k.dependsOnNearTarget || k.dependsOnCallees || k.hasUnmetRequirements && changes > 0 || e.involvesFullDisk || e.requirementsReordered || k.limitedByMaxReplicas && e.affectsRequirement {
+	if k.dependsOnNearTarget || k.dependsOnCallees || (k.hasUnmetRequirements && changes > 0) || e.involvesFullDisk || e.requirementsReordered || (k.limitedByMaxReplicas && e.affectsRequirement) {
 		return false
 	}
 	for _, m := range e.removed {
@@ -277,7 +277,7 @@ func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
 func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
 	n := replicaSelectionStep{region: m.Region, zone: m.Zone, id: m.ID, preferListIndex: m.preferListIndex, rendezvousScore: m.weightedScore(k.nameHash)}
 	for i := range k.selectionSteps {
-		if t := &k.selectionSteps[i]; (t.requirementIndex == noRequirement || t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex]) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
+		if t := &k.selectionSteps[i]; (t.requirementIndex == noRequirement || (t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex])) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
 			return true
 		}
 	}
@@ -287,7 +287,7 @@ func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
 // fitsFailureDomain reports whether a node meets the zone or region constraint of step i.
 func (k *cachedPlan) fitsFailureDomain(n, t *replicaSelectionStep, i int) bool {
 	zones, regions := k.replicasBeforeStep(n, i)
-	return t.emptyDomain == 0 || t.emptyDomain == 'z' && zones == 0 || t.emptyDomain == 'r' && regions == 0
+	return t.emptyDomain == 0 || (t.emptyDomain == 'z' && zones == 0) || (t.emptyDomain == 'r' && regions == 0)
 }
 
 // outranks reports whether candidate n ranks above t, the node that was selected in step i. It must match the

@@ -181,7 +181,7 @@ func (r *hardRules) matchesAny(terms []perigee.Term, n perigee.NodeClaims) bool 
 
 func (r *hardRules) forbids(n perigee.NodeClaims) bool {
 	for _, t := range r.forbid {
-		if t.Matches(n, r.regions) || t.Place != "" && r.isMembershipUnknown(t.Place, n.Region) {
+		if t.Matches(n, r.regions) || (t.Place != "" && r.isMembershipUnknown(t.Place, n.Region)) {
 			return true
 		}
 	}

@@ -172,7 +172,7 @@ func (p *Profile) Settle(old *Profile) {
 func (r *RouteProfile) settle(old *RouteProfile) {
 	measured, standardError := r.roundTrips(), math.Sqrt(r.Variance/max(1, r.Requests-1))
 	noise := 3 * standardError
-	if old.WriteLocks >= minWriteLocksToStay && r.WriteLocks >= minWriteLocksToStay/2 || math.Abs(r.WriteLocks-old.WriteLocks) < minWriteLocksToStay/4 {
+	if (old.WriteLocks >= minWriteLocksToStay && r.WriteLocks >= minWriteLocksToStay/2) || math.Abs(r.WriteLocks-old.WriteLocks) < minWriteLocksToStay/4 {
 		r.WriteLocks = old.WriteLocks
 	}
 	for i := range r.Trips {

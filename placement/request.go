@@ -61,7 +61,7 @@ const (
 
 func (r *routeRequest) eligibilityOf(p *perigee.Peer) eligibility {
 	switch {
-	case r.view.Desired.Revoked[p.ID] || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
+	case r.view.Desired.Revoked[p.ID] || (p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect):
 		return nodeUnavailable
 	case !r.rules.isEmpty() && r.rules.excludingRule(p.NodeClaims) != notExcluded:
 		return nodeExcludedByRule
@@ -148,7 +148,7 @@ func (r *routeRequest) newCandidateNode(p *perigee.Peer, rev *perigee.Revision, 
 func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	o.peer = c.peer
 	load := &c.peer.Load
-	if f.Load.Slots > 0 && now.Sub(f.LoadAt) <= LoadTTL || load.Slots == 0 {
+	if (f.Load.Slots > 0 && now.Sub(f.LoadAt) <= LoadTTL) || load.Slots == 0 {
 		load = &f.Load
 	}
 	o.usedSlots, o.slots = int(load.InFlight), int(load.Slots)
@@ -192,7 +192,7 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 	if !f.Probe || o.isSaturated() {
 		o.class |= classNotProbed
 	}
-	if f.Failing || f.Probe && o.isSaturated() {
+	if f.Failing || (f.Probe && o.isSaturated()) {
 		o.class |= classFailing
 	}
 	if f.EjectedUntil.After(now) {

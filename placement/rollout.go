@@ -199,8 +199,8 @@ func (r *Rollout) On(fn *perigee.Function, p *perigee.Peer) *perigee.Function {
 		return fn
 	}
 	live := r.Stage == StageAll ||
-		r.Stage == StageRegion && slices.Contains(r.Region, p.Region) ||
-		r.Stage == StageOne && r.Canary == p.ID
+		(r.Stage == StageRegion && slices.Contains(r.Region, p.Region)) ||
+		(r.Stage == StageOne && r.Canary == p.ID)
 	if live && p.Trials[r.Live] != perigee.TrialFailed {
 		return fn
 	}

@@ -159,7 +159,7 @@ type eligibilityCounts struct {
 }
 
 func (c *eligibilityCounts) count(s eligibility, w perigee.Warmth) eligibility {
-	c.bundleAvailable = c.bundleAvailable || w >= perigee.Held && s >= nodeDraining
+	c.bundleAvailable = c.bundleAvailable || (w >= perigee.Held && s >= nodeDraining)
 	switch s {
 	case nodeExcludedByRule, nodeRefusedByCallee:
 		c.excluded++

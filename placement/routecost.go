@@ -299,13 +299,13 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 		rules.addCallerRules(client)
 	}
 	prefer, _, _ := parseTerms(policy.Prefer, nil)
-	fixed := policy.Max > 0 || len(prefer) > 0 || policy.Near != "" && policy.Near != perigee.NearClient
+	fixed := policy.Max > 0 || len(prefer) > 0 || (policy.Near != "" && policy.Near != perigee.NearClient)
 	avoided := avoidedForRequest(Demand{Function: fn, Caller: client}, "", v)
 	sites, bestTier := map[perigee.Region]time.Duration{}, len(prefer)
 	for id, n := range v.Observed.Nodes {
 		tier := preferListIndex(prefer, n.NodeClaims, v.Desired.Regions)
 		if !n.Routable() || v.Desired.Revoked[id] || avoided[id] != "" || rules.excludingRuleFor(fn, n) != notExcluded ||
-			fixed && n.Revisions[fn.Live.ID] == perigee.Absent || tier > bestTier {
+			(fixed && n.Revisions[fn.Live.ID] == perigee.Absent) || tier > bestTier {
 			continue
 		}
 		if defaults.HasOneInstance(fn) && n.Revisions[fn.Live.ID] != perigee.Warm {

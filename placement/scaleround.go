@@ -114,10 +114,10 @@ func (d *scalingRound) recomputePlan() {
 	best := map[int32]*eligibleNode{}
 	for i := range dr.nodes {
 		s := &dr.nodes[i]
-		if s.avoided && !d.traffic.hasCallFreeRequests() || s.selected && !filler[s] {
+		if (s.avoided && !d.traffic.hasCallFreeRequests()) || (s.selected && !filler[s]) {
 			continue
 		}
-		if b := best[s.region]; b == nil || b.avoided && !s.avoided || b.avoided == s.avoided && d.prefersNode(dr, s, b) {
+		if b := best[s.region]; b == nil || (b.avoided && !s.avoided) || (b.avoided == s.avoided && d.prefersNode(dr, s, b)) {
 			best[s.region] = s
 		}
 	}
@@ -137,7 +137,7 @@ func (d *scalingRound) prefersNode(dr *planDraft, a, b *eligibleNode) bool {
 		cmp.Compare(dr.replicasPerZone[a.zone], dr.replicasPerZone[b.zone]),
 		cmp.Compare(log2Load(a.Peer), log2Load(b.Peer)),
 	)
-	return c < 0 || c == 0 && a.winsTieBreak(b)
+	return c < 0 || (c == 0 && a.winsTieBreak(b))
 }
 
 // log2Load returns a node's concurrent requests on a log2 scale.

@@ -40,7 +40,7 @@ func StateCallerOf(p *perigee.Policy, entry, runsIn perigee.Region, isTrigger bo
 	switch {
 	case isTrigger:
 		return StateCaller{}
-	case len(p.Prefer) > 0 || p.Near != "" && p.Near != perigee.NearClient:
+	case len(p.Prefer) > 0 || (p.Near != "" && p.Near != perigee.NearClient):
 		return StateCaller{Region: runsIn, EachOperation: true}
 	}
 	return StateCaller{Region: entry, EachOperation: p.Near == perigee.NearClient}

@@ -25,11 +25,11 @@ func CallsOf(v *perigee.View, include func(function string) bool) map[string]*Ca
 	out := map[string]*Calls{}
 	slots := map[string][]int{}
 	for _, p := range v.Observed.Nodes {
-		if p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect || v.Desired.Revoked[p.ID] {
+		if (p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect) || v.Desired.Revoked[p.ID] {
 			continue
 		}
 		for name, t := range p.Traffic {
-			if include != nil && !include(name) || v.Desired.Functions[name] == nil {
+			if (include != nil && !include(name)) || v.Desired.Functions[name] == nil {
 				continue
 			}
 			c := out[name]

@@ -39,7 +39,7 @@ func sendPart(ctx context.Context, in Input, call func(context.Context, Input) (
 		attempt, cancel := context.WithTimeout(ctx, callTimeout)
 		s, err := call(attempt, in)
 		cancel()
-		if errors.As(err, new(Refusal)) || err == nil && (s.Done || s.InputParts > in.Part) {
+		if errors.As(err, new(Refusal)) || (err == nil && (s.Done || s.InputParts > in.Part)) {
 			return s.Done, err
 		}
 		select {

@@ -190,7 +190,7 @@ func ParseEnvelope(b []byte) (*Envelope, error) {
 		if err := perigee.CheckLabel(string(w.Node)); err != nil {
 			return nil, fmt.Errorf("read encrypted envelope: recipient: %w", err)
 		}
-		if len(w.Key) != wrappedKeySize || i > 0 && e.Keys[i-1].Node >= w.Node {
+		if len(w.Key) != wrappedKeySize || (i > 0 && e.Keys[i-1].Node >= w.Node) {
 			return nil, fmt.Errorf("read encrypted envelope: recipient %s: invalid key size (%d bytes) or recipients out of order", w.Node, len(w.Key))
 		}
 	}

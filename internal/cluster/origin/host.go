@@ -56,7 +56,7 @@ func checkDNSName(host string) error {
 		}
 		last = label
 	}
-	if strings.Trim(last, "0123456789") == "" || strings.HasPrefix(last, "0x") && strings.Trim(last[2:], "0123456789abcdef") == "" {
+	if strings.Trim(last, "0123456789") == "" || (strings.HasPrefix(last, "0x") && strings.Trim(last[2:], "0123456789abcdef") == "") {
 		return fmt.Errorf("host %.80q ends in a number but is not a valid IP address: use dotted decimal, such as 192.0.2.1", host)
 	}
 	return nil

@@ -30,7 +30,7 @@ func ParseNetwork(s string) (Network, error) {
 			addr, n.Port = ap.Addr(), ap.Port()
 		}
 	}
-	if err != nil || addr.Zone() != "" || addr != addr.Unmap() || n.Port == 0 && addr.IsUnspecified() {
+	if err != nil || addr.Zone() != "" || addr != addr.Unmap() || (n.Port == 0 && addr.IsUnspecified()) {
 		return Network{}, fmt.Errorf(`invalid address %.80q: write a range like "10.1.0.0/16", "IP" or "IP:PORT"`, s)
 	}
 	n.Prefix = netip.PrefixFrom(addr, addr.BitLen())

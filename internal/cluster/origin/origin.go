@@ -104,7 +104,7 @@ func ParseRule(s string) (Rule, error) {
 // Allows reports whether a request to o falls under the rule.
 func (r Rule) Allows(o Origin) bool {
 	if r.IsAnyHost() {
-		return o.Scheme == "https" || o.Scheme == "http" && r.Scheme == ""
+		return o.Scheme == "https" || (o.Scheme == "http" && r.Scheme == "")
 	}
 	if r.MatchSubdomains {
 		return o.Scheme == r.Scheme && o.Port == r.Port && strings.HasSuffix(o.Host, "."+r.Host)

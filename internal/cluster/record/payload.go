@@ -151,7 +151,7 @@ func (s Scope) AllowsAccount(account string, d *perigee.Desired) bool {
 
 // AllowsBudget reports whether an account budget deployed by the key may stop a function of that account.
 func (s Scope) AllowsBudget(account, function string) bool {
-	return s.AllowsFunction(function) || len(s.Accounts) > 0 && matchAny(s.Accounts, account)
+	return s.AllowsFunction(function) || (len(s.Accounts) > 0 && matchAny(s.Accounts, account))
 }
 
 // AllowsPlacement reports whether the scope matches every entry of the policy's residency, or every entry of its pin.
@@ -166,7 +166,7 @@ func (s Scope) AllowsPlacement(p *perigee.Policy) bool {
 		}
 		return len(list) > 0
 	}
-	return len(s.Placements) == 0 || within(p.Residency) || within(p.Pin) && len(p.PinExempt) == 0
+	return len(s.Placements) == 0 || within(p.Residency) || (within(p.Pin) && len(p.PinExempt) == 0)
 }
 
 // AllowsFunction reports whether the scope covers a function's name.

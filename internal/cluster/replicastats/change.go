@@ -63,7 +63,7 @@ func (r *record) add(s sample) (changed bool) {
 	if suspected && r.pendingDiffers() {
 		return true
 	}
-	if r.logEvidence <= 0 || suspected && r.pending.n >= r.usual.n { // in the second case, the usual results were too few
+	if r.logEvidence <= 0 || (suspected && r.pending.n >= r.usual.n) { // in the second case, the usual results were too few
 		kept := min(1, (maxRecord-1)/max(1, r.usual.n))
 		r.usual.scale(kept)
 		r.usual.merge(r.pending.summary)

@@ -169,7 +169,7 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 		c.beginRecheck(options, now)
 	}
 	t := c.trial
-	if t == nil || len(t.entries) > 0 && t.entries[len(t.entries)-1].client == r.Client && now.Sub(c.clientChangeAt) < clientActiveTime {
+	if t == nil || (len(t.entries) > 0 && t.entries[len(t.entries)-1].client == r.Client && now.Sub(c.clientChangeAt) < clientActiveTime) {
 		return choice
 	}
 	choice.trial, choice.entry = t, t.join(r.Client, now, chance)
@@ -245,7 +245,7 @@ func (c *Class) cheapest(options []Option, previous *region, mayBeCold bool, cos
 		if isPrevious {
 			d -= d/20 + time.Millisecond
 		}
-		if i == 0 || d < least && (!o.Cold || mayBeCold || isPrevious) {
+		if i == 0 || (d < least && (!o.Cold || mayBeCold || isPrevious)) {
 			best, least = i, d
 		}
 	}
@@ -303,7 +303,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 	if current.n < resultsBeforeTrial {
 		return
 	}
-	mayExplore := c.results >= resultsToExploreUnsafe || safe && c.results >= resultsToExplore
+	mayExplore := c.results >= resultsToExploreUnsafe || (safe && c.results >= resultsToExplore)
 	var challenger *region
 	longest := 0
 	for _, o := range options {

@@ -142,7 +142,7 @@ func (t *Tracker) recordDuration(r *replica, p *Plan, res Result, now time.Time)
 	}
 	answered := res.Outcome == Succeeded && res.Status == t.bestStatus
 	// A quick failure or refusal says nothing about the speed of a replica, but a long wait does, however it ended.
-	if res.Duration <= 0 || !answered && (t.typical.value == 0 || res.Duration < 2*expected) {
+	if res.Duration <= 0 || (!answered && (t.typical.value == 0 || res.Duration < 2*expected)) {
 		return
 	}
 	keep := windowSize

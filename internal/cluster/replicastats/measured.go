@@ -67,7 +67,7 @@ func (c *Class) Measured() Measured {
 	}
 	m := Measured{Region: r.name}
 	m.Median, m.Requests = r.results.median()
-	if r == c.nearest || m.Requests >= resultsToCompare && (r != c.current || !r.results.all().hasOtherMean(c.report.comparedWith)) {
+	if r == c.nearest || (m.Requests >= resultsToCompare && (r != c.current || !r.results.all().hasOtherMean(c.report.comparedWith))) {
 		m.Nearest, _ = c.nearest.results.median()
 	}
 	return m

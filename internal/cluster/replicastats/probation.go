@@ -93,9 +93,9 @@ func (c *Class) recordProbation(r *region, s sample, now time.Time) {
 	}
 	switch {
 	case p.own.n < resultsToCompare || p.other.n == 0:
-	case p.matchesPrediction() || p.other.n == 2 && p.probesShowPredictedGain(errorsToConfirm) || p.isClearlyBetter():
+	case p.matchesPrediction() || (p.other.n == 2 && p.probesShowPredictedGain(errorsToConfirm)) || p.isClearlyBetter():
 		c.endProbation(true, now)
-	case p.isClearlyWorse() || p.own.n >= probationRequests && p.other.n >= 2*resultsToCompare:
+	case p.isClearlyWorse() || (p.own.n >= probationRequests && p.other.n >= 2*resultsToCompare):
 		c.endProbation(false, now)
 	}
 }

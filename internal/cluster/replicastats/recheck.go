@@ -63,7 +63,7 @@ func (f *fault) resultsToRecover() int {
 func (f *fault) wasBetter(current summary) bool {
 	worse, _ := f.before.evidenceOfWorseMix(current)
 	better, _ := current.evidenceOfWorseMix(f.before)
-	return !f.doubtful && (better >= strongEvidence || worse < weakEvidence && f.before.mean() < current.mean())
+	return !f.doubtful && (better >= strongEvidence || (worse < weakEvidence && f.before.mean() < current.mean()))
 }
 
 // beginRecheck starts a trial with a region whose fault may have ended, if one is due.

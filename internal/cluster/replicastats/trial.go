@@ -176,7 +176,7 @@ func (t *trial) answersMore(past, current summary) bool {
 	needed := float64(strongEvidence)
 	overall, _ := current.evidenceOfWorseMix(past)
 	evidence, status := t.other.evidenceOfWorseMix(t.own)
-	if t.afterFault && status != NotFound || t.isReturn && overall >= strongEvidence { // the trial need only agree
+	if (t.afterFault && status != NotFound) || (t.isReturn && overall >= strongEvidence) { // the trial need only agree
 		needed = weakEvidence
 	}
 	agreement, _ := current.evidenceOfWorseMix(t.own)                             // the current region may only have been unlucky during the trial
@@ -238,7 +238,7 @@ func (t *trial) mayWin(past, current summary) bool {
 		return true
 	}
 	d, target := t.deviation(past, current), t.target(current)+doubt*current.deviation()/math.Sqrt(max(1, current.n))
-	return t.own.mean() < target || past.mean()-doubt*d/math.Sqrt(past.n) < target && t.own.mean()-(doubt+0.5)*d/math.Sqrt(t.own.n) < target
+	return t.own.mean() < target || (past.mean()-doubt*d/math.Sqrt(past.n) < target && t.own.mean()-(doubt+0.5)*d/math.Sqrt(t.own.n) < target)
 }
 
 // hasNoWorseMix reports whether the challenger may win by its speed. If it had a worse mix before, it needs so many
@@ -278,5 +278,5 @@ func (t *trial) holdsWithoutBusiestClient(gains func(own, other summary) bool) b
 			other.add(e.sample)
 		}
 	}
-	return len(requests) == 1 || own.n > 0 && other.n > 0 && gains(own, other)
+	return len(requests) == 1 || (own.n > 0 && other.n > 0 && gains(own, other))
 }

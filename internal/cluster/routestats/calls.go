@@ -24,7 +24,7 @@ const NoPage uint64 = 0
 // PageOf identifies the reads of one revision that have the same host and path pattern, and all have or lack credentials.
 // Unlike a route, a page never stands for other words than its own, so the first request to /login is not judged by /about.
 func PageOf(rev perigee.RevisionID, r *http.Request) uint64 {
-	if r.Method != http.MethodGet && r.Method != http.MethodHead || r.Header.Get("Upgrade") != "" {
+	if (r.Method != http.MethodGet && r.Method != http.MethodHead) || r.Header.Get("Upgrade") != "" {
 		return NoPage
 	}
 	var parts [1 + maxSegments]string
@@ -52,7 +52,7 @@ func (l *CallLog) Add(page uint64, more PageCalls) {
 		*l = CallLog{}
 	}
 	p, known := (*l)[page]
-	if !known && (len(*l) >= 2*maxPages || len(*l) >= maxPages && len(more.Callees) == 0) {
+	if !known && (len(*l) >= 2*maxPages || (len(*l) >= maxPages && len(more.Callees) == 0)) {
 		return
 	}
 	p.Requests += max(0, more.Requests)

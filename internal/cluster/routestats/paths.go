@@ -104,7 +104,7 @@ func (g *grouping) divide(paths []*pathStats, prefix pattern) {
 		g.routes = append(g.routes, prefix.String())
 	}
 	for _, part := range slices.Sorted(maps.Keys(byPart)) {
-		if len(prefix) == 0 || part != wildcard && g.isEnough(byPart[part]) { // a method is never a wildcard
+		if len(prefix) == 0 || (part != wildcard && g.isEnough(byPart[part])) { // a method is never a wildcard
 			g.divide(byPart[part], append(prefix, part))
 		} else {
 			rare = append(rare, byPart[part]...)

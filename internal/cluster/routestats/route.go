@@ -171,7 +171,7 @@ func (r *routeStats) entries(name string, seconds float64, now time.Time) (apart
 		}
 	}
 	difference := largestDifference(apart)
-	r.divided = difference > 1 || r.divided && difference > 0.25
+	r.divided = difference > 1 || (r.divided && difference > 0.25)
 	if !r.divided {
 		return nil, whole
 	}

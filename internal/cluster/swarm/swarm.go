@@ -217,7 +217,7 @@ func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 		case sh.regionHasBlob: // prefer the complete source in this region
 			return stuck
 		case src.Complete:
-			return sh.assignedToNode(i) || own && (ours || sh.importedToRegionByNode(i))
+			return sh.assignedToNode(i) || (own && (ours || sh.importedToRegionByNode(i)))
 		}
 		return ours || sh.importedToRegionByNode(i)
 	}
@@ -266,7 +266,7 @@ func (s *Swarm) assignSlices() (sh sliceAssignment) {
 		if !src.Complete {
 			all = append(all, src.Source)
 		}
-		sh.regionHasBlob = sh.regionHasBlob || src.Complete && src.Region == s.region
+		sh.regionHasBlob = sh.regionHasBlob || (src.Complete && src.Region == s.region)
 	}
 	slices.SortFunc(all, func(a, b Source) int { return cmp.Or(cmp.Compare(a.Region, b.Region), cmp.Compare(a.ID, b.ID)) })
 	var near []perigee.NodeID
