@@ -76,7 +76,8 @@ func describeApplied(e *recordEntry, auth *authState) (a Applied, ok bool) {
 	case *record.Genesis, *record.Token:
 		return newApplied(e), auth.rejectionByRecord[e.id] == nil
 	case *record.Revoke:
-		if a = newApplied(e); auth.tokenOf(body.Key) != nil {
+		a = newApplied(e)
+		if auth.tokenOf(body.Key) != nil {
 			a.Token = auth.tokenOf(body.Key).token
 		}
 		return a, auth.rejectionByRecord[e.id] == nil

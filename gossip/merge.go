@@ -131,7 +131,8 @@ func (e Stored) apply(c *Core, now time.Time) {
 		c.mergeBatch(now, b)
 	}
 	for _, w := range b.waiters {
-		if w.pendingBatches--; err != nil {
+		w.pendingBatches--
+		if err != nil {
 			w.err = err
 		}
 		if w.pendingBatches == 0 {

@@ -97,7 +97,8 @@ func (l *recordLog) readVerifiedPack() []byte {
 	}
 	b := make([]byte, info.Size())
 	read := func(piece []byte, at int) { _, _ = f.ReadAt(piece, int64(at)) } // a failed read fails the MAC check
-	if read(b[:snapshotHeaderSize], 0); !bytes.HasPrefix(b, []byte(packMagic)) || !hmac.Equal(b[len(packMagic):snapshotHeaderSize], l.chunkedMAC(b, read)) {
+	read(b[:snapshotHeaderSize], 0)
+	if !bytes.HasPrefix(b, []byte(packMagic)) || !hmac.Equal(b[len(packMagic):snapshotHeaderSize], l.chunkedMAC(b, read)) {
 		return nil
 	}
 	return b

@@ -42,7 +42,8 @@ func appendDiff(b, old, raw []byte) []byte {
 		}
 		to, equal := from, 0
 		for i := from; i < len(raw) && equal < minMatchLength; i++ {
-			if equal++; raw[i] != old[i] {
+			equal++
+			if raw[i] != old[i] {
 				to, equal = i+1, 0
 			}
 		}

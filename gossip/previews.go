@@ -68,7 +68,8 @@ func (f *reducedState) summarizePreviews(now time.Time) (ended map[string]time.T
 			if ended == nil {
 				ended = map[string]time.Time{}
 			}
-			if ended[name] = at; at.After(f.lastPreviewEnd) && !at.After(now) {
+			ended[name] = at
+			if at.After(f.lastPreviewEnd) && !at.After(now) {
 				f.lastPreviewEnd = at
 			}
 		} else if fn := l.liveFunction; fn != nil && !fn.Expires.IsZero() && (f.nextPreviewExpiry.IsZero() || fn.Expires.Before(f.nextPreviewExpiry)) {

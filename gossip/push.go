@@ -146,7 +146,8 @@ func (c *Core) pushOwnStatus(now time.Time, e Own) {
 	}
 	left := len(first) + len(rest)
 	answered := func(time.Time, pushResult) {
-		if left--; left == 0 {
+		left--
+		if left == 0 {
 			c.effects.Outcomes = append(c.effects.Outcomes, Outcome{Number: e.Number})
 		}
 	}
@@ -283,7 +284,8 @@ func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pu
 	size := 0
 	for len(box.recordIDsInOrder) > 0 && len(ask.Records) < maxItemsPerMessage {
 		raw := box.records[box.recordIDsInOrder[0]]
-		if size += len(raw); size > maxBatchBytes && len(ask.Records) > 0 {
+		size += len(raw)
+		if size > maxBatchBytes && len(ask.Records) > 0 {
 			break
 		}
 		ask.Records = append(ask.Records, raw)
@@ -291,7 +293,8 @@ func (box *outbox) nextRequest() (ask *pushRequest, waiting []func(time.Time, pu
 		box.recordIDsInOrder = box.recordIDsInOrder[1:]
 	}
 	for _, id := range slices.Sorted(maps.Keys(box.statuses)) {
-		if size += len(box.statuses[id]); size > maxBatchBytes || len(ask.Statuses) >= maxItemsPerMessage {
+		size += len(box.statuses[id])
+		if size > maxBatchBytes || len(ask.Statuses) >= maxItemsPerMessage {
 			break
 		}
 		ask.Statuses = append(ask.Statuses, box.statuses[id])

@@ -68,7 +68,8 @@ func (c *Core) spaceByCategory() []spaceUsage {
 	for _, e := range c.records.byID {
 		to := &others
 		if name := e.functionName(); name != "" {
-			if to = &removed; c.state.desired.Functions[name] != nil {
+			to = &removed
+			if c.state.desired.Functions[name] != nil {
 				to = &live
 			}
 		} else if e.isAuthRecord() {

@@ -230,7 +230,8 @@ func dropFrom(list []*recordEntry, gone map[*recordEntry]bool) (rest []*recordEn
 
 func dropFromMap[K comparable](lists map[K][]*recordEntry, key K, gone map[*recordEntry]bool) {
 	rest := dropFrom(lists[key], gone)
-	if lists[key] = rest; rest == nil {
+	lists[key] = rest
+	if rest == nil {
 		delete(lists, key)
 	}
 }

@@ -167,7 +167,8 @@ func reduceSecrets(list []*recordEntry, auth *authState) map[string]*perigee.Sec
 			out = map[string]*perigee.Secret{}
 		}
 		body := e.body.(*record.Secret)
-		if delete(out, body.Name); len(body.Sealed) > 0 {
+		delete(out, body.Name)
+		if len(body.Sealed) > 0 {
 			out[body.Name] = &perigee.Secret{
 				Name: body.Name, Version: uint64(e.rec.HLC), Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(), Sealed: body.Sealed,
 			}

@@ -354,7 +354,8 @@ func (c *Core) recordIDsInBuckets(numbers []byte, after []byte) (lists [][]byte)
 		if i == 0 {
 			ids = idsAfter(ids, after)
 		}
-		if total += len(ids); total > maxIDsPerResponse && len(lists) > 0 {
+		total += len(ids)
+		if total > maxIDsPerResponse && len(lists) > 0 {
 			break
 		}
 		lists = append(lists, concatDigests(ids[:min(len(ids), maxIDsPerResponse)]))
@@ -370,7 +371,8 @@ func (c *Core) encodedRecords(ids []perigee.Digest) (raws [][]byte) {
 		if raw == nil {
 			continue
 		}
-		if size += len(raw); (size > maxBatchBytes && len(raws) > 0) || len(raws) >= maxItemsPerMessage {
+		size += len(raw)
+		if (size > maxBatchBytes && len(raws) > 0) || len(raws) >= maxItemsPerMessage {
 			break
 		}
 		raws = append(raws, raw)

@@ -91,7 +91,8 @@ func (r *routeRequest) explainExcluded(p *perigee.Peer) Verdict {
 	out := Verdict{Node: p.ID, Region: p.Region, Zone: p.Zone, State: p.State}
 	switch r.eligibilityOf(p) {
 	case nodeUnavailable:
-		if out.Reason = ReasonDown; r.view.Desired.Revoked[p.ID] {
+		out.Reason = ReasonDown
+		if r.view.Desired.Revoked[p.ID] {
 			out.Reason = ReasonRevoked
 		}
 	case nodeExcludedByRule:

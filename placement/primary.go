@@ -107,7 +107,8 @@ func ChoosePrimary(in PrimaryInput) (move PrimaryMove, ok bool) {
 	if move.To == "" {
 		return move, false
 	}
-	if move.Series = 1; sinceMove < 2*rest+3*firstRest {
+	move.Series = 1
+	if sinceMove < 2*rest+3*firstRest {
 		move.Series = in.Series + 1
 	}
 	busiest := slices.MinFunc(slices.Collect(maps.Keys(newer)), func(a, b perigee.Region) int {

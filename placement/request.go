@@ -166,7 +166,8 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 		s.Wait = s.Service * time.Duration(o.usedSlots+1-o.slots) / time.Duration(o.slots)
 	}
 	s.Service = cmp.Or(f.Duration, s.Service)
-	if s.Way = c.estimatedRTT; f.Measured && !c.isEntryNode {
+	s.Way = c.estimatedRTT
+	if f.Measured && !c.isEntryNode {
 		s.Way = f.RTT
 	}
 	s.Start = c.containerStart
@@ -260,7 +261,8 @@ func passesOverFailingNode(options []rankedNode) bool {
 	}
 	for i := range options[1:] {
 		if o := options[1+i]; o.class&classFailing != 0 {
-			if o.class &^= classFailing | classEjected; compareRank(&o, best) < 0 {
+			o.class &^= classFailing | classEjected
+			if compareRank(&o, best) < 0 {
 				return true
 			}
 		}

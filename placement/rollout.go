@@ -172,7 +172,8 @@ func (r *Rollout) setFallback(all *Rollouts, fn *perigee.Function, except perige
 	var best *perigee.Revision
 	for _, rev := range fn.Kept {
 		older := Rollout{Live: rev.ID}
-		if older.tallyCanaryResults(all, fn, except); len(older.Failed) > 0 && len(older.Failed) >= len(older.Passed) {
+		older.tallyCanaryResults(all, fn, except)
+		if len(older.Failed) > 0 && len(older.Failed) >= len(older.Passed) {
 			continue
 		}
 		// No node reports a result for a revision that passed and has not been loaded again since a restart.

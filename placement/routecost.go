@@ -235,7 +235,8 @@ func (m *distanceModel) costOf(r *RouteProfile) RouteCost {
 		m.addDataTimes(&c, r)
 	case toPrimary >= minTripsToAvoidDetour:
 		forwarded := &RouteCost{Route: c.Route, Label: c.Label, primary: c.primary}
-		if m.addDataTimes(forwarded, r); forwarded.FollowsData() {
+		m.addDataTimes(forwarded, r)
+		if forwarded.FollowsData() {
 			c.forwarded = forwarded
 		}
 	}
@@ -247,7 +248,8 @@ func (m *distanceModel) addDataTimes(c *RouteCost, r *RouteProfile) {
 	times, best := make(map[perigee.NodeID]time.Duration, len(m.view.Observed.Nodes)), time.Duration(-1)
 	for id, n := range m.view.Observed.Nodes {
 		_, d := m.dataTime(r, n)
-		if times[id], c.worst = d, max(c.worst, d); best < 0 || d < best {
+		times[id], c.worst = d, max(c.worst, d)
+		if best < 0 || d < best {
 			best = d
 		}
 	}

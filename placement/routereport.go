@@ -124,7 +124,8 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 		}
 		least, most := timeOn(n)
 		if rule := cmp.Or(rules.formatRuleFor(fn, n), avoided[n.ID]); rule == "" {
-			if bestAllowed = min(bestAllowed, most); m.rtts.between(from, n.Region) < m.rtts.between(from, nearest.Region) {
+			bestAllowed = min(bestAllowed, most)
+			if m.rtts.between(from, n.Region) < m.rtts.between(from, nearest.Region) {
 				nearest = n
 			}
 		} else if excludedBy == "" || least < bestExcluded {

@@ -100,7 +100,8 @@ func (s *Split) sumReports(v *perigee.View) {
 	var regional [2]perigee.SplitCounts // like s.comparisons, but only for the split's regions
 	for _, p := range v.Observed.Nodes {
 		report := p.Splits[s.Candidate]
-		if s.Total.Add(report.Total); report.Phase != s.phase {
+		s.Total.Add(report.Total)
+		if report.Phase != s.phase {
 			continue
 		}
 		if !isUp(p) {
@@ -108,7 +109,8 @@ func (s *Split) sumReports(v *perigee.View) {
 		}
 		s.Recent.Add(report.Recent)
 		for i, counts := range [...]perigee.SplitCounts{report.SinceChange, report.Recent} {
-			if s.comparisons[i].Add(counts); s.Covers(p.Region, v.Desired.Regions) {
+			s.comparisons[i].Add(counts)
+			if s.Covers(p.Region, v.Desired.Regions) {
 				regional[i].Add(counts)
 			}
 		}

@@ -120,7 +120,8 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 	for i := range from {
 		left[i] = from[i].rate
 		total += left[i]
-		if nearest[i] = farthestRTT; from[i].cost != nil {
+		nearest[i] = farthestRTT
+		if from[i].cost != nil {
 			nearest[i] += from[i].cost.worst
 		}
 		for k := range sites {

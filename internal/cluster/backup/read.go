@@ -111,7 +111,8 @@ func (b *reader) readRecord(length uint64, h Handler) error {
 	if length > record.MaxSize {
 		return invalidBackupError("record is too large: %d bytes, the limit is %d", length, record.MaxSize)
 	}
-	if b.recordBytes += int64(length); b.recordBytes > MaxRecords {
+	b.recordBytes += int64(length)
+	if b.recordBytes > MaxRecords {
 		return invalidBackupError("the backup contains more than %d bytes of records", MaxRecords)
 	}
 	raw, err := b.readBytes(length)

@@ -27,7 +27,8 @@ func Follow(ctx context.Context, at Cursor, call func(context.Context, Cursor) (
 		switch {
 		case err == nil:
 			receive(s)
-			if last, heard, at.Start, at.From = s.Info, time.Now(), false, s.Next; s.Done {
+			last, heard, at.Start, at.From = s.Info, time.Now(), false, s.Next
+			if s.Done {
 				return last, nil
 			}
 			continue

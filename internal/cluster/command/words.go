@@ -33,7 +33,8 @@ func Parse(line string) (commands [][]string, err error) {
 		case quote == '\'':
 			word = append(word, c)
 		case c == '\\' && i+1 < len(line) && (quote == 0 || strings.IndexByte("\"\\$`\n", line[i+1]) >= 0):
-			if i++; line[i] != '\n' {
+			i++
+			if line[i] != '\n' {
 				word, inWord = append(word, line[i]), true
 			}
 		case c == '$' || c == '`':

@@ -110,7 +110,8 @@ func (t *Tracker) watchForFailures(r *replica, request Request, res Result, now 
 		t.excuse.until, f.outcomes = now, math.MaxUint16
 		f.requests = [...]Request{request, request, request}
 	}
-	if f.outcomes <<= 1; !failed {
+	f.outcomes <<= 1
+	if !failed {
 		return
 	}
 	if !excused && now.Sub(f.lastAt) > failureMaxAge {
@@ -298,7 +299,8 @@ func (t *Tracker) judge(c *comparison, now time.Time) (ejected bool) {
 			suspect: c.suspect, scope: c.scope, leftOut: c.leftOut, alsoFailing: slices.Concat(c.alsoFailing, c.failedPeers),
 			peerFailures: c.peerFailures, peerRate: c.peers.rate(), startedAt: c.startedAt, activeAt: now,
 		}
-		if t.comparison = next; len(next.alsoFailing) >= maxPeersToTry {
+		t.comparison = next
+		if len(next.alsoFailing) >= maxPeersToTry {
 			t.blameRequests(next, now)
 		}
 	}
@@ -370,7 +372,8 @@ func (t *Tracker) endComparison(excused scope, rate float64, now time.Time) {
 	length, burst := minExcuse, 0
 	if now.Sub(t.excuse.until) < failureMaxAge {
 		burst = t.excuse.burst
-		if length = min(2*t.excuse.length, maxExcuseOfRareOnes); rate >= 0.5 {
+		length = min(2*t.excuse.length, maxExcuseOfRareOnes)
+		if rate >= 0.5 {
 			length = min(length, maxExcuse)
 		}
 	}

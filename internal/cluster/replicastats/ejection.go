@@ -129,7 +129,8 @@ func (t *Tracker) recordProbe(r *replica, p *Plan, res Result, now time.Time) Ch
 	if p.comparison != nil { // the request was sent before the ejection
 		return Unchanged
 	}
-	if e.successes++; e.successes < e.successesNeeded {
+	e.successes++
+	if e.successes < e.successesNeeded {
 		e.nextProbe.hurry(now)
 		e.anyRequestAt = now.Add(time.Second)
 		return Unchanged
@@ -164,7 +165,8 @@ func (t *Tracker) recordOverall(r *replica, request Request, failed bool, now ti
 		t.failureRun = 0
 		return false
 	}
-	if t.failureRun++; len(t.ejected) == 0 || t.failureRun < allFailingRun || now.Sub(t.lastSuccess) < allFailingTime {
+	t.failureRun++
+	if len(t.ejected) == 0 || t.failureRun < allFailingRun || now.Sub(t.lastSuccess) < allFailingTime {
 		return false
 	}
 	for len(t.ejected) > 0 {

@@ -83,7 +83,8 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 		case !w.done:
 			continue
 		}
-		if judged++; judged == watchedToJudge {
+		judged++
+		if judged == watchedToJudge {
 			break
 		}
 	}

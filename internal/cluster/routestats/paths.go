@@ -118,7 +118,8 @@ func (g *grouping) divide(paths []*pathStats, prefix pattern) {
 func (g *grouping) isEnough(paths []*pathStats) bool {
 	seen, importance := 0, 0.0
 	for _, s := range paths {
-		if seen += s.seen; g.minImportance > 0 {
+		seen += s.seen
+		if g.minImportance > 0 {
 			importance += s.importance(g.now)
 		}
 	}
