@@ -98,10 +98,15 @@ type tokenEntry struct {
 func newAuthState(genesis *record.Genesis, governing []*recordEntry, logins *loginArchive) *authState {
 	n := len(governing)
 	a := &authState{
-		genesis: genesis, archivedLogins: logins, assignedNames: map[perigee.KeyID]string{},
-		grants: make(map[perigee.KeyID][]permissionGrant, n/2), tokens: make(map[perigee.KeyID]*tokenEntry, n/2), // two records per login
-		nodeKeys: map[perigee.NodeID]ed25519.PublicKey{}, rejectionByRecord: make(map[perigee.Digest]*RefusedError, n),
-		keyRevokedAt: map[perigee.KeyID]recordOrder{}, nodeRevokedAt: map[perigee.NodeID]recordOrder{},
+		genesis:           genesis,
+		archivedLogins:    logins,
+		assignedNames:     map[perigee.KeyID]string{},
+		grants:            make(map[perigee.KeyID][]permissionGrant, n/2),
+		tokens:            make(map[perigee.KeyID]*tokenEntry, n/2), // two records per login
+		nodeKeys:          map[perigee.NodeID]ed25519.PublicKey{},
+		rejectionByRecord: make(map[perigee.Digest]*RefusedError, n),
+		keyRevokedAt:      map[perigee.KeyID]recordOrder{},
+		nodeRevokedAt:     map[perigee.NodeID]recordOrder{},
 	}
 	for _, e := range governing {
 		var verdict *RefusedError

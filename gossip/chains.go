@@ -53,7 +53,14 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 	if !ok {
 		return nodeSigner{}, fmt.Errorf("the signing node's certificate has a key of type %T, want an Ed25519 key", leaf.PublicKey)
 	}
-	proved := nodeSigner{root: root, chain: chain, claims: claims, key: key, notBefore: root.NotBefore, notAfter: leaf.NotAfter} // CA expiry is ignored
+	proved := nodeSigner{
+		root:      root,
+		chain:     chain,
+		claims:    claims,
+		key:       key,
+		notBefore: root.NotBefore,
+		notAfter:  leaf.NotAfter,
+	} // CA expiry is ignored
 	for _, der := range chain {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {

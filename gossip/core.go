@@ -98,10 +98,23 @@ func NewCore(conf CoreConfig) (*Core, error) {
 		return nil, err
 	}
 	c := &Core{
-		self: conf.Self, region: conf.Region, rng: conf.Chance, maxStateBytes: int64(conf.Max),
-		parser: p, genesisRecords: geneses, records: newRecordSet(), deferredRecords: newPendingRecords(), quarantined: map[perigee.Digest]Aside{}, obsoleteIDs: map[perigee.Digest]bool{}, dryRunConsumer: conf.Read, clock: &hybridClock{},
-		outboxes: map[perigee.NodeID]*outbox{}, pendingCalls: map[uint64]*pendingCall{}, pendingWriteBatches: map[uint64]*writeBatch{},
-		writesInFlight: map[perigee.Digest]*writeBatch{}, rateLimiters: map[perigee.NodeID]*rate.Limiter{},
+		self:                conf.Self,
+		region:              conf.Region,
+		rng:                 conf.Chance,
+		maxStateBytes:       int64(conf.Max),
+		parser:              p,
+		genesisRecords:      geneses,
+		records:             newRecordSet(),
+		deferredRecords:     newPendingRecords(),
+		quarantined:         map[perigee.Digest]Aside{},
+		obsoleteIDs:         map[perigee.Digest]bool{},
+		dryRunConsumer:      conf.Read,
+		clock:               &hybridClock{},
+		outboxes:            map[perigee.NodeID]*outbox{},
+		pendingCalls:        map[uint64]*pendingCall{},
+		pendingWriteBatches: map[uint64]*writeBatch{},
+		writesInFlight:      map[perigee.Digest]*writeBatch{},
+		rateLimiters:        map[perigee.NodeID]*rate.Limiter{},
 	}
 	for _, e := range geneses {
 		c.clock.observe(e.rec.HLC)
@@ -112,8 +125,12 @@ func NewCore(conf CoreConfig) (*Core, error) {
 	}
 	auth := func() *authState { return c.state.auth }
 	c.statuses = statusTable{
-		self: conf.Self, region: conf.Region, currentAuthState: auth, verify: newStatusVerifier(conf.Cluster, conf.Root, auth),
-		byNode: map[perigee.NodeID]*verifiedStatus{}, tombstones: map[perigee.NodeID]statusTombstone{},
+		self:             conf.Self,
+		region:           conf.Region,
+		currentAuthState: auth,
+		verify:           newStatusVerifier(conf.Cluster, conf.Root, auth),
+		byNode:           map[perigee.NodeID]*verifiedStatus{},
+		tombstones:       map[perigee.NodeID]statusTombstone{},
 	}
 	if conf.Claims != nil {
 		c.statuses.verify = func(_ record.SignedRow, row perigee.Row, _ *verifiedStatus, now time.Time) (*verifiedStatus, error) {

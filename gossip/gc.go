@@ -12,7 +12,19 @@ func (c *Core) withoutObsolete(entries []*recordEntry) (list []*recordEntry) {
 	if len(entries) == 0 {
 		return nil
 	}
-	some := &recordSet{now: c.records.now, maxRevisions: c.records.maxRevisions, maxCachePurges: c.records.maxCachePurges, collectOrphans: c.records.collectOrphans, cachePurges: map[string][]*recordEntry{}, storagePrimaryClaims: map[string][]*recordEntry{}, revisions: map[string][]*recordEntry{}, deployPointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, goodRevisions: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}}
+	some := &recordSet{
+		now:                  c.records.now,
+		maxRevisions:         c.records.maxRevisions,
+		maxCachePurges:       c.records.maxCachePurges,
+		collectOrphans:       c.records.collectOrphans,
+		cachePurges:          map[string][]*recordEntry{},
+		storagePrimaryClaims: map[string][]*recordEntry{},
+		revisions:            map[string][]*recordEntry{},
+		deployPointers:       map[string][]*recordEntry{},
+		secrets:              map[string][]*recordEntry{},
+		goodRevisions:        map[string][]*recordEntry{},
+		tlsRecords:           map[perigee.WebName][]*recordEntry{},
+	}
 	for _, e := range entries {
 		some.insertWithRelated(c.records, e)
 	}

@@ -38,7 +38,12 @@ const maxHeadsExaminedByGC = 16
 // Pointers before a removal matter only for the IDs they list. Collection is idempotent, because every ID listed by a
 // collected pointer is also listed by a remaining one.
 func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, known map[perigee.Digest]*recordEntry) (gone []*recordEntry) {
-	c := historyGC{deployHistory: h, effectiveRevisions: known, precedesRemoval: map[perigee.Digest]bool{}, neededForAncestry: map[perigee.Digest]bool{}}
+	c := historyGC{
+		deployHistory:      h,
+		effectiveRevisions: known,
+		precedesRemoval:    map[perigee.Digest]bool{},
+		neededForAncestry:  map[perigee.Digest]bool{},
+	}
 	list, floor := c.markReachable(), c.lastFunctionRemoval()
 	if len(list) == len(h.latestDeploys) && floor.hlc == 0 {
 		return nil // with no superseded deployment and no removal, there is nothing to collect

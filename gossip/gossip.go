@@ -121,19 +121,40 @@ func New(conf Config) (*Gossip, error) {
 	}
 	claims := conf.Identity.Claims()
 	core, err := NewCore(CoreConfig{
-		Self: claims.ID, Region: claims.Region, Cluster: conf.Identity.Cluster(), Root: conf.Identity.Root(), Genesis: conf.Genesis,
-		CheckManifest: conf.CheckManifest, Read: conf.Read, Max: conf.MaxState, Chance: newRand(),
+		Self:          claims.ID,
+		Region:        claims.Region,
+		Cluster:       conf.Identity.Cluster(),
+		Root:          conf.Identity.Root(),
+		Genesis:       conf.Genesis,
+		CheckManifest: conf.CheckManifest,
+		Read:          conf.Read,
+		Max:           conf.MaxState,
+		Chance:        newRand(),
 	})
 	if err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	core.onApplied, core.appliedSince = conf.Applied, record.HLCAt(conf.AppliedSince)
 	g := &Gossip{
-		core: core, self: claims.ID, diskWriter: diskWriter{metrics: conf.Metrics}, conf: conf, logger: conf.Logger.With("node", claims.ID), wakeObserveLoop: make(chan struct{}, 1),
-		coreDriver: coreDriver{nextTickChanged: make(chan struct{}, 1), replyChans: map[uint64]chan<- Reply{}, outcomeChans: map[uint64]chan<- Outcome{}},
+		core:            core,
+		self:            claims.ID,
+		diskWriter:      diskWriter{metrics: conf.Metrics},
+		conf:            conf,
+		logger:          conf.Logger.With("node", claims.ID),
+		wakeObserveLoop: make(chan struct{}, 1),
+		coreDriver: coreDriver{
+			nextTickChanged: make(chan struct{}, 1),
+			replyChans:      map[uint64]chan<- Reply{},
+			outcomeChans:    map[uint64]chan<- Outcome{},
+		},
 	}
 	g.seeds.Store(&[]netip.AddrPort{})
-	g.members = memberTable{self: g.self, byID: map[perigee.NodeID]*memberLiveness{}, onChange: g.membersChanged, lost: make(chan netip.AddrPort, joinConcurrency)}
+	g.members = memberTable{
+		self:     g.self,
+		byID:     map[perigee.NodeID]*memberLiveness{},
+		onChange: g.membersChanged,
+		lost:     make(chan netip.AddrPort, joinConcurrency),
+	}
 	g.localStatus.node, g.localStatus.status, g.localStatus.wake = conf.Identity, conf.Row, make(chan struct{}, 1)
 	g.localStatus.publishingSuspended = conf.Hushed
 	g.localStatus.status.Revisions, g.localStatus.status.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion
@@ -279,7 +300,11 @@ func (g *Gossip) publishDesired(f *reducedState) {
 	g.currentState.Store(f)
 	g.viewMu.Lock()
 	old := g.view.Load()
-	g.view.Store(&perigee.View{Desired: f.desired, Observed: old.Observed, RuleChanges: old.RuleChanges.With(old.Desired, f.desired, time.Now())})
+	g.view.Store(&perigee.View{
+		Desired:     f.desired,
+		Observed:    old.Observed,
+		RuleChanges: old.RuleChanges.With(old.Desired, f.desired, time.Now()),
+	})
 	g.viewMu.Unlock()
 	g.localStatus.setRecordSetDigest(f.desired.Digest)
 	g.watchers.signal()

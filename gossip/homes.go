@@ -31,7 +31,13 @@ func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) 
 			}
 			said[claimantOf(e)] = true
 			h := e.body.(*record.Home)
-			claim := &perigee.Home{Node: e.signer.ID, Number: h.Number, Standby: h.Standby, Since: e.rec.HLC.Time().UTC(), Cells: h.Cells}
+			claim := &perigee.Home{
+				Node:    e.signer.ID,
+				Number:  h.Number,
+				Standby: h.Standby,
+				Since:   e.rec.HLC.Time().UTC(),
+				Cells:   h.Cells,
+			}
 			if h.Cell == 0 {
 				homes[function] = insertClaim(homes[function], claim)
 			} else if h.Number >= deleted {

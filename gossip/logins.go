@@ -203,7 +203,12 @@ func (t *loginArchive) token(key perigee.KeyID) *tokenEntry {
 		return nil
 	}
 	e := t.decodeEntry(row)
-	return &tokenEntry{effectiveRecord: e, token: e.body.(*record.Token), tokenRecords: []*recordEntry{e}, redemption: t.decodeEntry(other)}
+	return &tokenEntry{
+		effectiveRecord: e,
+		token:           e.body.(*record.Token),
+		tokenRecords:    []*recordEntry{e},
+		redemption:      t.decodeEntry(other),
+	}
 }
 
 // grants returns the permission that an archived login granted to key, or nil.
@@ -217,8 +222,11 @@ func (t *loginArchive) grants(key perigee.KeyID) []permissionGrant {
 	}
 	redeemed := t.decodeEntry(token).body.(*record.Token)
 	list := []permissionGrant{{
-		publicKey: slices.Clone(t.decodeEntry(row).body.(*record.Redeem).Public), role: roleDeployer,
-		scope: redeemed.Scope, name: redeemed.Name, inEffect: true,
+		publicKey: slices.Clone(t.decodeEntry(row).body.(*record.Redeem).Public),
+		role:      roleDeployer,
+		scope:     redeemed.Scope,
+		name:      redeemed.Name,
+		inEffect:  true,
 	}}
 	if t.grantCacheSize.Add(1) > maxCachedGrants {
 		t.grantCacheSize.Store(0)

@@ -28,14 +28,23 @@ type Metrics struct {
 func NewMetrics(reg prometheus.Registerer) *Metrics {
 	const space, sub = "perigee", "gossip"
 	counter := func(name, help string, labels ...string) *prometheus.CounterVec {
-		return prometheus.NewCounterVec(prometheus.CounterOpts{Namespace: space, Subsystem: sub, Name: name, Help: help}, labels)
+		return prometheus.NewCounterVec(prometheus.CounterOpts{
+			Namespace: space,
+			Subsystem: sub,
+			Name:      name,
+			Help:      help,
+		}, labels)
 	}
 	gauge := func(name, help string) prometheus.Gauge {
 		return prometheus.NewGauge(prometheus.GaugeOpts{Namespace: space, Subsystem: sub, Name: name, Help: help})
 	}
 	histogram := func(name, help string) prometheus.Histogram {
 		return prometheus.NewHistogram(prometheus.HistogramOpts{
-			Namespace: space, Subsystem: sub, Name: name, Help: help, Buckets: prometheus.ExponentialBuckets(0.0001, 4, 9),
+			Namespace: space,
+			Subsystem: sub,
+			Name:      name,
+			Help:      help,
+			Buckets:   prometheus.ExponentialBuckets(0.0001, 4, 9),
 		})
 	}
 	m := &Metrics{
@@ -59,8 +68,10 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		Syncs: counter("syncs_total", "Anti-entropy synchronizations with a peer. "+
 			"Label result: equal, repaired, failed.", "result"),
 		Peers: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Namespace: space, Subsystem: sub, Name: "peers",
-			Help: "Other nodes, as this node sees them. Label state: alive, suspect, left, dead.",
+			Namespace: space,
+			Subsystem: sub,
+			Name:      "peers",
+			Help:      "Other nodes, as this node sees them. Label state: alive, suspect, left, dead.",
 		}, []string{"state"}),
 		ClockOff: gauge("clock_offset_seconds", "Offset of this node's clock from the median of its peers' clocks."),
 	}

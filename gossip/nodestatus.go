@@ -261,8 +261,14 @@ func (t *statusTable) put(s *verifiedStatus, now time.Time) bool {
 // localVerifiedStatus wraps this node's own status for the status table.
 func localVerifiedStatus(raw []byte, row perigee.Row, node *identity.Node, now time.Time) *verifiedStatus {
 	return &verifiedStatus{
-		raw: raw, status: row, chain: node.Chain(), claims: node.Claims(), expires: node.Expires(),
-		key: node.Key().Public().(ed25519.PublicKey), updatedAt: now, receivedAt: now,
+		raw:        raw,
+		status:     row,
+		chain:      node.Chain(),
+		claims:     node.Claims(),
+		expires:    node.Expires(),
+		key:        node.Key().Public().(ed25519.PublicKey),
+		updatedAt:  now,
+		receivedAt: now,
 	}
 }
 

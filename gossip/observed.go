@@ -36,7 +36,10 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	g.members.removeUnlessAlive(dropped)
 	nodes := make(map[perigee.NodeID]*perigee.Peer, len(rows)+1)
 	nodes[g.self] = &perigee.Peer{
-		NodeClaims: g.conf.Identity.Claims(), Row: g.localStatus.get(), State: perigee.NodeAlive, Expires: g.conf.Identity.Expires(),
+		NodeClaims: g.conf.Identity.Claims(),
+		Row:        g.localStatus.get(),
+		State:      perigee.NodeAlive,
+		Expires:    g.conf.Identity.Expires(),
 	}
 	if g.localStatus.hasLeft() {
 		nodes[g.self].State = perigee.NodeLeft

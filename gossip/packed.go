@@ -50,8 +50,13 @@ func (l *recordLog) writePackFile(head []byte, records [][]byte) {
 		return
 	}
 	b, err := binary.Append(make([]byte, snapshotHeaderSize), binary.BigEndian, packHeader{
-		ReleaseVersion: paddedReleaseVersion(), SnapshotHeader: [snapshotHeaderSize]byte(head), SnapshotSize: l.snapshotSize,
-		LatestLoginTimestamp: uint64(logins.latestTimestamp), UncompressedLoginBytes: logins.uncompressedBytes, IndexBytes: uint32(len(logins.indexRows)), CompressedLoginBytes: uint32(len(logins.compressedRecords)),
+		ReleaseVersion:         paddedReleaseVersion(),
+		SnapshotHeader:         [snapshotHeaderSize]byte(head),
+		SnapshotSize:           l.snapshotSize,
+		LatestLoginTimestamp:   uint64(logins.latestTimestamp),
+		UncompressedLoginBytes: logins.uncompressedBytes,
+		IndexBytes:             uint32(len(logins.indexRows)),
+		CompressedLoginBytes:   uint32(len(logins.compressedRecords)),
 	})
 	if err != nil {
 		return // unreachable: the header has a fixed size
@@ -77,7 +82,12 @@ func (l *recordLog) readPackFile() (logins *loginArchive, rest [][]byte) {
 		return nil, nil
 	}
 	b = b[snapshotHeaderSize+n:]
-	logins = &loginArchive{latestTimestamp: record.HLC(h.LatestLoginTimestamp), uncompressedBytes: h.UncompressedLoginBytes, indexRows: b[:h.IndexBytes:h.IndexBytes], compressedRecords: b[h.IndexBytes:][:h.CompressedLoginBytes:h.CompressedLoginBytes]}
+	logins = &loginArchive{
+		latestTimestamp:   record.HLC(h.LatestLoginTimestamp),
+		uncompressedBytes: h.UncompressedLoginBytes,
+		indexRows:         b[:h.IndexBytes:h.IndexBytes],
+		compressedRecords: b[h.IndexBytes:][:h.CompressedLoginBytes:h.CompressedLoginBytes],
+	}
 	logins.buildKeyIndex()
 	rest, _, _ = scanEntries(b[h.IndexBytes+h.CompressedLoginBytes:])
 	l.snapshotSize, l.hasPackFile = h.SnapshotSize, true

@@ -319,8 +319,14 @@ func (p *recordParser) parseRevision(e *recordEntry, r *record.Revision) error {
 	}
 	e.validationErr = p.checkManifest(&r.Manifest)
 	e.revision = &perigee.Revision{
-		ID: record.RevisionID(e.id), Manifest: r.Manifest, Bundle: r.Bundle, Size: r.Size,
-		Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(), Commit: record.OneLine(r.Commit), Message: record.OneLine(r.Message),
+		ID:       record.RevisionID(e.id),
+		Manifest: r.Manifest,
+		Bundle:   r.Bundle,
+		Size:     r.Size,
+		Author:   e.rec.Key,
+		Created:  e.rec.HLC.Time().UTC(),
+		Commit:   record.OneLine(r.Commit),
+		Message:  record.OneLine(r.Message),
 	}
 	return nil
 }
@@ -344,8 +350,10 @@ func (p *recordParser) parseDeployPointer(e *recordEntry, ptr *record.Pointer) e
 		return fmt.Errorf("a record that removes a function cannot have a placement policy")
 	}
 	e.validationErr = p.checkManifest(&perigee.Manifest{
-		Name: ptr.Function, Wasm: "unused.wasm", Placement: *ptr.Placement,
-		Limits: perigee.Limits{Memory: perigee.DefaultMemory, Timeout: perigee.DefaultTimeout},
+		Name:      ptr.Function,
+		Wasm:      "unused.wasm",
+		Placement: *ptr.Placement,
+		Limits:    perigee.Limits{Memory: perigee.DefaultMemory, Timeout: perigee.DefaultTimeout},
 	})
 	return nil
 }

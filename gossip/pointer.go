@@ -30,9 +30,12 @@ type deployHistory struct {
 // key could bring back old code by changing its placement.
 func newDeployHistory(pointers, revisions []*recordEntry, hasEffect func(*deployHistory, *recordEntry) bool, placesOnly func(*recordEntry) bool) *deployHistory {
 	h := &deployHistory{
-		byID: make(map[perigee.Digest]*recordEntry, len(pointers)), validDeployIDs: make(map[perigee.Digest]bool, len(pointers)), replacedIDs: map[perigee.Digest]bool{},
+		byID:                   make(map[perigee.Digest]*recordEntry, len(pointers)),
+		validDeployIDs:         make(map[perigee.Digest]bool, len(pointers)),
+		replacedIDs:            map[perigee.Digest]bool{},
 		deploysMissingRevision: map[perigee.Digest]bool{},
-		placementOnlyDeploys:   map[perigee.Digest]bool{}, orderByID: make(map[perigee.Digest]recordOrder, len(pointers)),
+		placementOnlyDeploys:   map[perigee.Digest]bool{},
+		orderByID:              make(map[perigee.Digest]recordOrder, len(pointers)),
 	}
 	here := map[perigee.Digest]bool{{}: true} // a removal has the zero digest and needs no revision
 	for _, e := range revisions {

@@ -194,7 +194,11 @@ func (c *Core) enqueuePush(now time.Time, to Peer, records []*recordEntry, rows 
 	box := c.outboxes[to.ID]
 	if box == nil {
 		box = &outbox{
-			to: to, sendAt: now.Add(pushBatchDelay), records: map[perigee.Digest][]byte{}, statuses: map[perigee.NodeID][]byte{}, idsStoredByPeer: map[perigee.Digest]bool{},
+			to:              to,
+			sendAt:          now.Add(pushBatchDelay),
+			records:         map[perigee.Digest][]byte{},
+			statuses:        map[perigee.NodeID][]byte{},
+			idsStoredByPeer: map[perigee.Digest]bool{},
 		}
 		c.outboxes[to.ID] = box
 	}
@@ -314,7 +318,11 @@ func (c *Core) handlePush(now time.Time, e Asked, ask *pushRequest) {
 		return
 	}
 	c.forwardUpdates(now, nil, c.receiveStatuses(now, ask.Statuses), recordSource{fromNode: e.From, forwardScope: ask.Reach})
-	c.receiveRecords(now, ask.Records, recordSource{fromNode: e.From, fromUntrustedPeer: c.state.auth.nodeKeys[e.From] == nil, forwardScope: ask.Reach}, func(_ time.Time, err error) {
+	c.receiveRecords(now, ask.Records, recordSource{
+		fromNode:          e.From,
+		fromUntrustedPeer: c.state.auth.nodeKeys[e.From] == nil,
+		forwardScope:      ask.Reach,
+	}, func(_ time.Time, err error) {
 		c.reply(e.Number, &pushResponse{StoredIDs: concatDigests(c.acknowledgedIDs(ask.Records))}, err)
 	})
 }

@@ -120,9 +120,17 @@ func (s *recordSet) len() int { return len(s.byID) + s.archivedLogins.len() }
 
 func newRecordSet() *recordSet {
 	return &recordSet{
-		maxRevisions: maxRevisionHistory, maxCachePurges: perigee.MaxPurges, cachePurges: map[string][]*recordEntry{}, storagePrimaryClaims: map[string][]*recordEntry{},
-		byID: map[perigee.Digest]*recordEntry{}, revisions: map[string][]*recordEntry{}, deployPointers: map[string][]*recordEntry{}, secrets: map[string][]*recordEntry{}, tlsRecords: map[perigee.WebName][]*recordEntry{}, merkle: newMerkleTree(),
-		goodRevisions: map[string][]*recordEntry{},
+		maxRevisions:         maxRevisionHistory,
+		maxCachePurges:       perigee.MaxPurges,
+		cachePurges:          map[string][]*recordEntry{},
+		storagePrimaryClaims: map[string][]*recordEntry{},
+		byID:                 map[perigee.Digest]*recordEntry{},
+		revisions:            map[string][]*recordEntry{},
+		deployPointers:       map[string][]*recordEntry{},
+		secrets:              map[string][]*recordEntry{},
+		tlsRecords:           map[perigee.WebName][]*recordEntry{},
+		merkle:               newMerkleTree(),
+		goodRevisions:        map[string][]*recordEntry{},
 	}
 }
 

@@ -71,9 +71,18 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	f.backups = reduceBackups(s.backups, auth)
 	homes, cellHomes := reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth)
 	f.desired = perigee.NewDesired(perigee.Desired{
-		Cluster: auth.genesis.Cluster, Domain: auth.genesis.Domain, Functions: functions,
-		Regions: reduceRegions(s.regions, auth), Revoked: auth.revokedNodes(), Web: reduceTLSRecords(web, auth), Purges: reduceCachePurges(purges, s.maxCachePurges, auth), Secrets: secretsByFunction(f.functions),
-		Homes: homes, CellHomes: cellHomes, Digest: s.merkle.root, EndedPreviews: f.summarizePreviews(s.now),
+		Cluster:       auth.genesis.Cluster,
+		Domain:        auth.genesis.Domain,
+		Functions:     functions,
+		Regions:       reduceRegions(s.regions, auth),
+		Revoked:       auth.revokedNodes(),
+		Web:           reduceTLSRecords(web, auth),
+		Purges:        reduceCachePurges(purges, s.maxCachePurges, auth),
+		Secrets:       secretsByFunction(f.functions),
+		Homes:         homes,
+		CellHomes:     cellHomes,
+		Digest:        s.merkle.root,
+		EndedPreviews: f.summarizePreviews(s.now),
 	})
 	return f
 }
@@ -113,7 +122,9 @@ func newFunctionState(name string, s *recordSet, auth *authState) *functionState
 
 func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, good goodRevisions, auth *authState) *functionState {
 	l := &functionState{
-		revisions: map[perigee.Digest]*recordEntry{}, digestByRevisionID: map[perigee.RevisionID]perigee.Digest{}, secrets: reduceSecrets(secrets, auth),
+		revisions:          map[perigee.Digest]*recordEntry{},
+		digestByRevisionID: map[perigee.RevisionID]perigee.Digest{},
+		secrets:            reduceSecrets(secrets, auth),
 	}
 	judge := recordValidator{auth: auth, findRevision: func(_ string, id perigee.Digest) *recordEntry { return l.revisions[id] }}
 	for _, e := range revisions {
@@ -141,9 +152,16 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, go
 	}
 	kept, predecessors := l.retainedRevisions(live)
 	l.liveFunction = &perigee.Function{
-		Name: name, Live: live.revision, Head: win.id, Placement: win.body.(*record.Pointer).Placement, Rollout: win.body.(*record.Pointer).Rollout,
-		History: l.recentRevisions(revisions, live.revision, kept[:predecessors]), Kept: kept, Timeline: l.recentDeployments(),
-		Split: l.splitOf(win), Expires: l.previewDeadline(win),
+		Name:      name,
+		Live:      live.revision,
+		Head:      win.id,
+		Placement: win.body.(*record.Pointer).Placement,
+		Rollout:   win.body.(*record.Pointer).Rollout,
+		History:   l.recentRevisions(revisions, live.revision, kept[:predecessors]),
+		Kept:      kept,
+		Timeline:  l.recentDeployments(),
+		Split:     l.splitOf(win),
+		Expires:   l.previewDeadline(win),
 	}
 	heads := l.history.latestDeploys
 	for _, e := range heads[:len(heads)-1] {
@@ -170,7 +188,11 @@ func reduceSecrets(list []*recordEntry, auth *authState) map[string]*perigee.Sec
 		delete(out, body.Name)
 		if len(body.Sealed) > 0 {
 			out[body.Name] = &perigee.Secret{
-				Name: body.Name, Version: uint64(e.rec.HLC), Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(), Sealed: body.Sealed,
+				Name:    body.Name,
+				Version: uint64(e.rec.HLC),
+				Author:  e.rec.Key,
+				Created: e.rec.HLC.Time().UTC(),
+				Sealed:  body.Sealed,
 			}
 		}
 	}
@@ -307,7 +329,10 @@ func reduceCachePurges(all map[string][]*recordEntry, lately int, auth *authStat
 		for _, e := range excludeEntries(list, obsoletePurges(list, lately, auth)) {
 			if auth.checkAuthorized(e) == nil {
 				out[function] = append(out[function], &perigee.Purge{
-					PurgeMatch: e.body.(*record.Purge).PurgeMatch, ID: e.id, Author: e.rec.Key, Created: e.rec.HLC.Time().UTC(),
+					PurgeMatch: e.body.(*record.Purge).PurgeMatch,
+					ID:         e.id,
+					Author:     e.rec.Key,
+					Created:    e.rec.HLC.Time().UTC(),
 				})
 			}
 		}
@@ -324,7 +349,13 @@ func reduceTLSRecords(all map[perigee.WebName][]*recordEntry, auth *authState) m
 				continue
 			}
 			w := e.body.(*record.SharedTLSData)
-			out[name] = &perigee.WebEntry{WebName: name, Version: w.Version, Created: e.rec.HLC.Time().UTC(), By: e.signer.ID, Sealed: w.Sealed}
+			out[name] = &perigee.WebEntry{
+				WebName: name,
+				Version: w.Version,
+				Created: e.rec.HLC.Time().UTC(),
+				By:      e.signer.ID,
+				Sealed:  w.Sealed,
+			}
 			if w.Expires > 0 {
 				out[name].Expires = time.Unix(w.Expires, 0).UTC()
 			}

@@ -103,7 +103,14 @@ func coreOfEpoch(genesis []byte, check func(*perigee.Manifest) error) (*Core, er
 	if err != nil {
 		return nil, fmt.Errorf("genesis record: root certificate: %w", err)
 	}
-	return NewCore(CoreConfig{Cluster: g.Cluster, Root: root, Genesis: genesis, CheckManifest: check, Max: DefaultMaxState, Chance: newRand()})
+	return NewCore(CoreConfig{
+		Cluster:       g.Cluster,
+		Root:          root,
+		Genesis:       genesis,
+		CheckManifest: check,
+		Max:           DefaultMaxState,
+		Chance:        newRand(),
+	})
 }
 
 // Desired returns the desired state at the time of the backup.
@@ -127,7 +134,12 @@ func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function st
 	if fn == nil || l == nil || l.digestByRevisionID[to].IsZero() {
 		return fmt.Errorf("the backup has no revision %s of %s", to, function)
 	}
-	ptr := &record.Pointer{Function: function, Revision: l.digestByRevisionID[to], Rollout: rolloutAllAtOnce, Past: p.core.Past(function)}
+	ptr := &record.Pointer{
+		Function: function,
+		Revision: l.digestByRevisionID[to],
+		Rollout:  rolloutAllAtOnce,
+		Past:     p.core.Past(function),
+	}
 	if !reflect.DeepEqual(fn.Policy(), &l.revisions[ptr.Revision].revision.Manifest.Placement) {
 		ptr.Placement = fn.Policy()
 	}

@@ -46,7 +46,13 @@ func newMemberRoster(a *authState) *memberRoster {
 		}
 		if body := e.body.(*record.Redeem); body.Node != "" && a.isActiveMember(body.Node, body.Public) {
 			t := st.token
-			r.nodes[body.Node] = rosterEntry{perigee.NodeClaims{ID: body.Node, Region: t.Region, Zone: t.Zone, Labels: t.Labels, Roles: t.Roles}, e.rec.HLC.Time()}
+			r.nodes[body.Node] = rosterEntry{perigee.NodeClaims{
+				ID:     body.Node,
+				Region: t.Region,
+				Zone:   t.Zone,
+				Labels: t.Labels,
+				Roles:  t.Roles,
+			}, e.rec.HLC.Time()}
 		}
 	}
 	return r
@@ -82,7 +88,11 @@ func (g *Gossip) Members() []Member {
 		default:
 			state = perigee.NodeSuspect
 		}
-		byID[id] = Member{&perigee.Peer{NodeClaims: j.claims, Row: perigee.Row{Node: id, Addr: at.addr}, State: state}, at.lastSeen}
+		byID[id] = Member{&perigee.Peer{
+			NodeClaims: j.claims,
+			Row:        perigee.Row{Node: id, Addr: at.addr},
+			State:      state,
+		}, at.lastSeen}
 	}
 	for id, p := range view.Observed.Nodes {
 		if view.Desired.Revoked[id] {

@@ -34,7 +34,8 @@ func (g *Gossip) Run(ctx context.Context) error {
 			v := g.View()
 			return v.Observed.Nodes[id], v.Desired.Revoked[id]
 		},
-		memberCount: func() int { return len(g.members.aliveAddrs()) }, logger: g.logger,
+		memberCount: func() int { return len(g.members.aliveAddrs()) },
+		logger:      g.logger,
 	}
 	list, err := memberlist.Create(memberlistConfig(g.self, g.conf.GossipKey, t, &g.members, d, g.logger))
 	if err != nil {

@@ -135,7 +135,11 @@ type syncSession struct {
 
 func (c *Core) startSync(now time.Time, to Peer, then func(time.Time, perigee.NodeID, bool, error)) {
 	s := &syncSession{Core: c, peer: to, syncStartedAt: now, onDone: then}
-	c.callPeer(to, &syncRequest{Version: wireVersion, MerkleRoot: c.Root(), StatusDigest: c.statuses.versionDigest()}, syncFirstRequestTimeout, s.handleSyncResponse)
+	c.callPeer(to, &syncRequest{
+		Version:      wireVersion,
+		MerkleRoot:   c.Root(),
+		StatusDigest: c.statuses.versionDigest(),
+	}, syncFirstRequestTimeout, s.handleSyncResponse)
 }
 
 func (s *syncSession) finish(now time.Time, differed bool, err error) {
@@ -180,7 +184,11 @@ func (s *syncSession) compareBuckets(now time.Time) {
 		s.finish(now, s.pendingBuckets != nil, nil)
 		return
 	}
-	s.callPeer(s.peer, &listIDsRequest{Version: wireVersion, Buckets: s.pendingBuckets, After: s.pageCursor}, syncRequestTimeout, func(now time.Time, m Message, err error) {
+	s.callPeer(s.peer, &listIDsRequest{
+		Version: wireVersion,
+		Buckets: s.pendingBuckets,
+		After:   s.pageCursor,
+	}, syncRequestTimeout, func(now time.Time, m Message, err error) {
 		if err != nil {
 			s.finish(now, true, err)
 			return
@@ -234,7 +242,11 @@ func (s *syncSession) fetchMissing(now time.Time) {
 			return
 		}
 		s.missingLocally = append(filterIDs(chunk, asked), s.missingLocally[len(chunk):]...)
-		s.receiveRecords(now, raws, recordSource{fromNode: s.respondingNode, fromUntrustedPeer: s.peer.Addr.IsValid() || s.state.auth.nodeKeys[s.peer.ID] == nil, forwardScope: batchForwardingScope(len(raws))}, func(now time.Time, err error) {
+		s.receiveRecords(now, raws, recordSource{
+			fromNode:          s.respondingNode,
+			fromUntrustedPeer: s.peer.Addr.IsValid() || s.state.auth.nodeKeys[s.peer.ID] == nil,
+			forwardScope:      batchForwardingScope(len(raws)),
+		}, func(now time.Time, err error) {
 			if err != nil {
 				s.finish(now, true, err)
 				return

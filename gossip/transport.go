@@ -37,8 +37,11 @@ var _ memberlist.NodeAwareTransport = (*memberlistTransport)(nil)
 // newMemberlistTransport starts two reader goroutines, which run until Shutdown.
 func newMemberlistTransport(ctx context.Context, mesh Mesh, advertise netip.AddrPort, logger *slog.Logger) *memberlistTransport {
 	t := &memberlistTransport{
-		mesh: mesh, advertise: advertise, packets: make(chan *memberlist.Packet, packetQueueLength),
-		streams: make(chan net.Conn), streamSlots: make(chan struct{}, maxInboundStreams),
+		mesh:        mesh,
+		advertise:   advertise,
+		packets:     make(chan *memberlist.Packet, packetQueueLength),
+		streams:     make(chan net.Conn),
+		streamSlots: make(chan struct{}, maxInboundStreams),
 	}
 	t.ctx, t.cancel = context.WithCancel(ctx)
 	t.wg.Go(func() { t.readPackets(logger) })
@@ -120,7 +123,11 @@ func (t *memberlistTransport) readPackets(logger *slog.Logger) {
 			t.backOffAfterError(logger, err)
 			continue
 		}
-		p := &memberlist.Packet{Buf: append([]byte(nil), buf[:n]...), From: net.UDPAddrFromAddrPort(from), Timestamp: time.Now()}
+		p := &memberlist.Packet{
+			Buf:       append([]byte(nil), buf[:n]...),
+			From:      net.UDPAddrFromAddrPort(from),
+			Timestamp: time.Now(),
+		}
 		select {
 		case t.packets <- p:
 		default:

@@ -156,7 +156,12 @@ func (c *policyChecker) checkCallers() {
 	for i := range c.policy.Callers {
 		one := c.rules
 		one.callers = nil
-		one.policy = &perigee.Policy{Residency: c.policy.Residency, Pin: c.policy.Pin, Forbid: c.policy.Forbid, Callers: c.policy.Callers[i : i+1]}
+		one.policy = &perigee.Policy{
+			Residency: c.policy.Residency,
+			Pin:       c.policy.Pin,
+			Forbid:    c.policy.Forbid,
+			Callers:   c.policy.Callers[i : i+1],
+		}
 		rule := &c.policy.Callers[i]
 		t, _ := perigee.ParseTerm(rule.From[0])
 		for _, info := range c.rules.regions.All() {

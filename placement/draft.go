@@ -71,8 +71,13 @@ type draftBuffers struct {
 
 func newPlanDraft(pl *Planner, fn *perigee.Function, at *draftBuffers) *planDraft {
 	d := &planDraft{
-		Planner: pl, fn: fn, evaluatedPolicy: pl.nodesForPolicy(fn.Policy(), at), nearTarget: pl.resolveNearTarget(fn), callees: calleeRulesOf(fn, pl.desired),
-		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount), replicasPerZone: resizeAndZero(&at.replicasPerZone, pl.zoneCount),
+		Planner:           pl,
+		fn:                fn,
+		evaluatedPolicy:   pl.nodesForPolicy(fn.Policy(), at),
+		nearTarget:        pl.resolveNearTarget(fn),
+		callees:           calleeRulesOf(fn, pl.desired),
+		replicasPerRegion: resizeAndZero(&at.replicasPerRegion, pl.regionCount),
+		replicasPerZone:   resizeAndZero(&at.replicasPerZone, pl.zoneCount),
 	}
 	d.nodes, d.oneInstance = at.nodes[:0], defaults.HasOneInstance(fn)
 	hash := hashName(fn.Name)

@@ -57,7 +57,15 @@ type Hedge struct {
 // selected at random with probability Score.Chance.
 func ExplainRoute(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.Time) RouteReport {
 	r := newRouteRequest(&d, v, nil)
-	report := RouteReport{Function: d.Function.Name, Entry: d.Entry, Region: r.entryRegion, Caller: d.Caller, Candidates: []Ranked{}, Others: []Verdict{}, Changes: []string{}}
+	report := RouteReport{
+		Function:   d.Function.Name,
+		Entry:      d.Entry,
+		Region:     r.entryRegion,
+		Caller:     d.Caller,
+		Candidates: []Ranked{},
+		Others:     []Verdict{},
+		Changes:    []string{},
+	}
 	if report.Caller == "" {
 		report.Caller = r.entryRegion
 	}

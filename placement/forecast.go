@@ -48,7 +48,16 @@ func (pl *Planner) newScalingSimulation(v *perigee.View, fn *perigee.Function, c
 		calls = &Calls{}
 	}
 	calls.divideByRoute(fn, v)
-	d := &scalingRound{scalingState: &scalingState{traffic: calls}, planner: pl, fn: fn, view: v, rtts: w, buffers: at, now: time.Time{}, skipDelays: true}
+	d := &scalingRound{
+		scalingState: &scalingState{traffic: calls},
+		planner:      pl,
+		fn:           fn,
+		view:         v,
+		rtts:         w,
+		buffers:      at,
+		now:          time.Time{},
+		skipDelays:   true,
+	}
 	if !defaults.HasOneInstance(fn) {
 		d.adoptReplicas(pl.onDemandReplicas[fn.Name], d.now)
 	}

@@ -45,14 +45,24 @@ type replicaSelectionStep struct {
 
 // NewFleet plans all functions of a View.
 func NewFleet(v *perigee.View) *Fleet {
-	f := &Fleet{planner: &Planner{regionCatalogue: v.Desired.Regions}, policies: map[string]*compiledPolicy{}, plans: make(map[string]*cachedPlan, len(v.Desired.Functions))}
+	f := &Fleet{
+		planner:  &Planner{regionCatalogue: v.Desired.Regions},
+		policies: map[string]*compiledPolicy{},
+		plans:    make(map[string]*cachedPlan, len(v.Desired.Functions)),
+	}
 	return f.Next(v)
 }
 
 // Next plans all functions of a newer View, reusing the plans that cannot have changed. The result equals that of
 // NewFleet.
 func (f *Fleet) Next(v *perigee.View) *Fleet {
-	next := &Fleet{desired: v.Desired, planner: NewPlanner(v), policies: f.policies, plans: maps.Clone(f.plans), eligibleCounts: map[*compiledPolicy][]int32{}}
+	next := &Fleet{
+		desired:        v.Desired,
+		planner:        NewPlanner(v),
+		policies:       f.policies,
+		plans:          maps.Clone(f.plans),
+		eligibleCounts: map[*compiledPolicy][]int32{},
+	}
 	fresh := !f.planner.regionCatalogue.Equal(next.planner.regionCatalogue)
 	if fresh || len(f.policies) > 2*len(v.Desired.Functions)+100 {
 		next.policies = map[string]*compiledPolicy{}
@@ -121,14 +131,26 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 	d := pl.draftPlan(fn, at)
 	near := d.policy.Near
 	k := &cachedPlan{
-		compiledPolicy: d.compiledPolicy, policyKey: d.key, fn: fn, plan: d.toPlan(), selectionSteps: make([]replicaSelectionStep, len(d.replicas)), nameHash: hashName(fn.Name),
+		compiledPolicy:       d.compiledPolicy,
+		policyKey:            d.key,
+		fn:                   fn,
+		plan:                 d.toPlan(),
+		selectionSteps:       make([]replicaSelectionStep, len(d.replicas)),
+		nameHash:             hashName(fn.Name),
 		dependsOnNearTarget:  near != "" && near != perigee.NearClient,
 		dependsOnCallees:     len(d.callees) > 0,
 		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || (len(d.replicas) < BaseHolders && !d.reachedMaxReplicas) || d.limitedByRevision() || d.skippedOnDemandReplica,
 		limitedByMaxReplicas: d.policy.Max > 0 && len(d.requirementsBeforeMatching) > 0,
 	}
 	for i, h := range d.replicas {
-		t := replicaSelectionStep{region: h.Region, zone: h.Zone, id: h.ID, preferListIndex: h.preferListIndex, rendezvousScore: h.rendezvousScore, requirementIndex: h.requirementIndex}
+		t := replicaSelectionStep{
+			region:           h.Region,
+			zone:             h.Zone,
+			id:               h.ID,
+			preferListIndex:  h.preferListIndex,
+			rendezvousScore:  h.rendezvousScore,
+			requirementIndex: h.requirementIndex,
+		}
 		if h.reason == ReasonSurvives {
 			t.emptyDomain = d.policy.Survive[0]
 		}
@@ -275,7 +297,13 @@ func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
 
 // wouldSelectNode reports whether any step of the plan would have selected the added node.
 func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
-	n := replicaSelectionStep{region: m.Region, zone: m.Zone, id: m.ID, preferListIndex: m.preferListIndex, rendezvousScore: m.weightedScore(k.nameHash)}
+	n := replicaSelectionStep{
+		region:          m.Region,
+		zone:            m.Zone,
+		id:              m.ID,
+		preferListIndex: m.preferListIndex,
+		rendezvousScore: m.weightedScore(k.nameHash),
+	}
 	for i := range k.selectionSteps {
 		if t := &k.selectionSteps[i]; (t.requirementIndex == noRequirement || (t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex])) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
 			return true

@@ -27,7 +27,12 @@ type routeRequest struct {
 
 func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeRequest {
 	p := d.Function.Policy()
-	r := routeRequest{Demand: d, view: v, nearTarget: currentNearTarget(d.Function, v), oneInstance: defaults.HasOneInstance(d.Function)}
+	r := routeRequest{
+		Demand:      d,
+		view:        v,
+		nearTarget:  currentNearTarget(d.Function, v),
+		oneInstance: defaults.HasOneInstance(d.Function),
+	}
 	r.prefer, buf, _ = parseTerms(p.Prefer, buf)
 	r.rules = compileHardRules(p, v.Desired.Regions, buf)
 	if entry := v.Observed.Nodes[d.Entry]; entry != nil {
@@ -38,7 +43,14 @@ func newRouteRequest(d *Demand, v *perigee.View, buf []perigee.Term) routeReques
 		caller = r.entryRegion
 	}
 	r.rules.addCallerRules(caller)
-	r.avoided = avoidedForRequest(Demand{Function: d.Function, Entry: d.Entry, Caller: caller, Steer: d.Steer, Rollout: d.Rollout, CallFree: d.CallFree}, r.entryRegion, v)
+	r.avoided = avoidedForRequest(Demand{
+		Function: d.Function,
+		Entry:    d.Entry,
+		Caller:   caller,
+		Steer:    d.Steer,
+		Rollout:  d.Rollout,
+		CallFree: d.CallFree,
+	}, r.entryRegion, v)
 	if d.Steer.Mode != SteerNone {
 		r.steeredLocation = perigee.Term{Place: d.Steer.Place}
 	}
@@ -134,8 +146,11 @@ func (r *routeRequest) newCandidateNode(p *perigee.Peer, rev *perigee.Revision, 
 		containerStart = defaultContainerStartTime
 	}
 	return candidateNode{
-		peer: p, warmth: warmth, containerStart: containerStart,
-		preferListIndex: preferListIndex(r.prefer, p.NodeClaims, r.rules.regions), preferListLength: len(r.prefer),
+		peer:                      p,
+		warmth:                    warmth,
+		containerStart:            containerStart,
+		preferListIndex:           preferListIndex(r.prefer, p.NodeClaims, r.rules.regions),
+		preferListLength:          len(r.prefer),
 		clientHasPreference:       r.Steer.Mode == SteerPrefer,
 		inClientPreferredLocation: r.Steer.Mode == SteerPrefer && r.inSteeredLocation(p.NodeClaims),
 		isEntryNode:               p.ID == r.Entry,

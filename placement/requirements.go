@@ -69,7 +69,13 @@ func (pl *Planner) evaluatePolicy(r *compiledPolicy) *evaluatedPolicy {
 			out, tier = r.rules.excludingRule(m.NodeClaims), r.preferListIndex(m.NodeClaims)
 		}
 		if out == notExcluded {
-			s.eligible = append(s.eligible, eligibleNode{indexedNode: m, index: int32(len(s.eligible)), region: int32(m.regionIndex), zone: int32(m.zoneIndex), preferListIndex: tier})
+			s.eligible = append(s.eligible, eligibleNode{
+				indexedNode:     m,
+				index:           int32(len(s.eligible)),
+				region:          int32(m.regionIndex),
+				zone:            int32(m.zoneIndex),
+				preferListIndex: tier,
+			})
 		}
 	}
 	for i := range s.requirements {
@@ -194,7 +200,11 @@ func (r *hardRules) requirements() (list []replicaRequirement) {
 		add(replicaRequirement{rule: r.formatRule(excludedByPin), reason: ReasonPinned, replicas: 1}, place)
 	}
 	for i := range r.policy.Callers {
-		add(replicaRequirement{rule: "callers = [" + formatCallerRule(&r.policy.Callers[i]) + "]", reason: ReasonForCallers, replicas: 1}, r.policy.Callers[i].Run...)
+		add(replicaRequirement{
+			rule:     "callers = [" + formatCallerRule(&r.policy.Callers[i]) + "]",
+			reason:   ReasonForCallers,
+			replicas: 1,
+		}, r.policy.Callers[i].Run...)
 	}
 	for _, place := range slices.Sorted(maps.Keys(r.policy.Warm)) {
 		n := r.policy.Warm[place]

@@ -144,7 +144,13 @@ func (r *routeRequest) selectCandidates(options []rankedNode, only bool, chance 
 	pickWeighted(options, r.Entry, chance)
 	for i := range out {
 		o := &options[i]
-		out[i] = Candidate{Node: o.peer.ID, Region: o.peer.Region, Warm: o.score.Start == 0, Reason: ReasonNext, Score: o.score}
+		out[i] = Candidate{
+			Node:   o.peer.ID,
+			Region: o.peer.Region,
+			Warm:   o.score.Start == 0,
+			Reason: ReasonNext,
+			Score:  o.score,
+		}
 	}
 	if !r.isRetry() {
 		out[0].Reason = r.selectionReason(options, only)

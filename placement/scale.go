@@ -94,7 +94,15 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 		}
 		f.recordDemand(c.Rates, now)
 		review := !placed && now.Sub(f.reviewedAt) >= reviewInterval
-		d := scalingRound{scalingState: f, planner: pl, fn: v.Desired.Functions[name], view: v, rtts: s.rtts, buffers: at, now: now}
+		d := scalingRound{
+			scalingState: f,
+			planner:      pl,
+			fn:           v.Desired.Functions[name],
+			view:         v,
+			rtts:         s.rtts,
+			buffers:      at,
+			now:          now,
+		}
 		if review || !f.reachedSteadyState || (f.lastPlanner != pl && f.needsReplanning(c, v)) || !f.traffic.equal(c) {
 			f.lastPlanner, f.traffic = pl, c
 			c.divideByRoute(d.fn, v)

@@ -123,7 +123,12 @@ func (d *scalingRound) recomputePlan() {
 	}
 	d.bestNodePerRegion = d.bestNodePerRegion[:0]
 	for _, s := range best {
-		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{id: s.ID, region: s.Region, nearTargetRTT: dr.nearTarget.rttFrom(s.Peer), avoided: s.avoided})
+		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{
+			id:            s.ID,
+			region:        s.Region,
+			nearTargetRTT: dr.nearTarget.rttFrom(s.Peer),
+			avoided:       s.avoided,
+		})
 	}
 	slices.SortFunc(d.bestNodePerRegion, func(a, b replicaLocation) int { return cmp.Compare(a.region, b.region) })
 }

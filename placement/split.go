@@ -73,8 +73,14 @@ func (all *Rollouts) SplitOf(fn *perigee.Function, plan Plan) *Split {
 	candidate := *fn
 	candidate.Live, candidate.Placement, candidate.Rollout, candidate.Kept, candidate.Split = rev, fn.Policy(), "", nil, nil
 	s := &Split{
-		SplitSettings: fn.Split.SplitSettings, State: SplitRunning, Live: fn.Live.ID, Candidate: rev.ID,
-		Author: rev.Author, Started: rev.Created, candidateFunction: &candidate, phase: fn.Head.Short(),
+		SplitSettings:     fn.Split.SplitSettings,
+		State:             SplitRunning,
+		Live:              fn.Live.ID,
+		Candidate:         rev.ID,
+		Author:            rev.Author,
+		Started:           rev.Created,
+		candidateFunction: &candidate,
+		phase:             fn.Head.Short(),
 	}
 	s.sumReports(all.view)
 	if s.findFailure(all) {

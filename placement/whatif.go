@@ -70,7 +70,12 @@ type Way struct {
 // WhatIf simulates a change using the production planner and router. It compares the current and the changed View,
 // assuming that all replicas in both are ready.
 func WhatIf(v *perigee.View, c Change) (Outcome, error) {
-	out := Outcome{Lost: []perigee.NodeID{}, Added: []perigee.NodeID{}, Functions: []FunctionOutcome{}, Overload: []string{}}
+	out := Outcome{
+		Lost:      []perigee.NodeID{},
+		Added:     []perigee.NodeID{},
+		Functions: []FunctionOutcome{},
+		Overload:  []string{},
+	}
 	then, err := c.apply(v, &out)
 	if err != nil {
 		return out, err
@@ -88,7 +93,14 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 	regions, calls := regionsWithNodes(v, then), CallsOf(then, nil)
 	for _, name := range slices.Sorted(maps.Keys(then.Desired.Functions)) {
 		fn := then.Desired.Functions[name]
-		f := FunctionOutcome{Function: name, Calls: calls[name], Gains: onDemandLatencyGains(end.onDemandReplicas[name], plansThen[name]), After: plansThen[name].Holders, Unsatisfied: plansThen[name].Unsatisfied, Relaxed: plansThen[name].Relaxed}
+		f := FunctionOutcome{
+			Function:    name,
+			Calls:       calls[name],
+			Gains:       onDemandLatencyGains(end.onDemandReplicas[name], plansThen[name]),
+			After:       plansThen[name].Holders,
+			Unsatisfied: plansThen[name].Unsatisfied,
+			Relaxed:     plansThen[name].Relaxed,
+		}
 		old := v.Desired.Functions[name]
 		if old != nil {
 			f.Before = plansNow[name].Holders

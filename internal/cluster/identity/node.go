@@ -63,7 +63,9 @@ func (n *Node) newCredential(chain [][]byte) (*credential, error) {
 		own[i] = slices.Clone(der)
 	}
 	return &credential{
-		claims: claims, leaf: leaf, chain: own,
+		claims:          claims,
+		leaf:            leaf,
+		chain:           own,
 		certWithoutRoot: &tls.Certificate{Certificate: own, PrivateKey: n.key, Leaf: leaf},
 		certWithRoot:    &tls.Certificate{Certificate: append(slices.Clone(own), n.root.Raw), PrivateKey: n.key, Leaf: leaf},
 	}, nil

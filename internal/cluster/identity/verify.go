@@ -112,7 +112,12 @@ func checkSignatures(root *x509.Certificate, chain []*x509.Certificate, at time.
 	for _, ca := range chain[1:] {
 		between.AddCert(WithoutExpiry(ca))
 	}
-	built, err := chain[0].Verify(x509.VerifyOptions{Roots: roots, Intermediates: between, CurrentTime: at, KeyUsages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}})
+	built, err := chain[0].Verify(x509.VerifyOptions{
+		Roots:         roots,
+		Intermediates: between,
+		CurrentTime:   at,
+		KeyUsages:     []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth},
+	})
 	if err != nil {
 		return explainVerifyError(err, chain, at)
 	}

@@ -30,7 +30,11 @@ func SignRow(key ed25519.PrivateKey, chain [][]byte, row perigee.Row) ([]byte, e
 	if len(row.Revisions) > maxMapEntries {
 		return nil, fmt.Errorf("encode status of node %s: %d revisions, the limit is %d", row.Node, len(row.Revisions), maxMapEntries)
 	}
-	b, err := encMode.Marshal(SignedRow{Row: body, Chain: chain, Signature: ed25519.Sign(key, append([]byte(statusSignaturePrefix), body...))})
+	b, err := encMode.Marshal(SignedRow{
+		Row:       body,
+		Chain:     chain,
+		Signature: ed25519.Sign(key, append([]byte(statusSignaturePrefix), body...)),
+	})
 	if err != nil {
 		return nil, fmt.Errorf("encode status of node %s: %w", row.Node, err)
 	}

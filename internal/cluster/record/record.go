@@ -85,8 +85,14 @@ func Sign(key ed25519.PrivateKey, cluster perigee.ClusterID, epoch uint32, hlc H
 		parents = []perigee.Digest{}
 	}
 	r := &Record{
-		Version: Version, Cluster: cluster, Epoch: epoch, Kind: payload.kind(), HLC: hlc,
-		Key: KeyIDOf(key.Public().(ed25519.PublicKey)), Parents: parents, Payload: body,
+		Version: Version,
+		Cluster: cluster,
+		Epoch:   epoch,
+		Kind:    payload.kind(),
+		HLC:     hlc,
+		Key:     KeyIDOf(key.Public().(ed25519.PublicKey)),
+		Parents: parents,
+		Payload: body,
 	}
 	msg, err := r.signedMessage()
 	if err != nil {
@@ -186,7 +192,14 @@ func (r *Record) Open() (Payload, error) {
 
 func (r *Record) signedMessage() ([]byte, error) {
 	b, err := encMode.Marshal(unsignedRecord{
-		Version: r.Version, Cluster: r.Cluster, Epoch: r.Epoch, Kind: r.Kind, Key: r.Key, HLC: r.HLC, Parents: r.Parents, Payload: r.Payload,
+		Version: r.Version,
+		Cluster: r.Cluster,
+		Epoch:   r.Epoch,
+		Kind:    r.Kind,
+		Key:     r.Key,
+		HLC:     r.HLC,
+		Parents: r.Parents,
+		Payload: r.Payload,
 	})
 	if err != nil {
 		return nil, fmt.Errorf("encode %s record: %w", r.Kind, err)
@@ -204,9 +217,23 @@ func KeyIDOf(pub ed25519.PublicKey) perigee.KeyID {
 }
 
 var (
-	encMode        = must(cbor.CoreDetEncOptions().EncMode())
-	decMode        = must(cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, MaxNestedLevels: 8, MaxArrayElements: 128, MaxMapPairs: 128, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden}.DecMode())
-	payloadDecMode = must(cbor.DecOptions{DupMapKey: cbor.DupMapKeyEnforcedAPF, MaxNestedLevels: 16, MaxArrayElements: 4096, MaxMapPairs: maxMapEntries, IndefLength: cbor.IndefLengthForbidden, TagsMd: cbor.TagsForbidden}.DecMode())
+	encMode = must(cbor.CoreDetEncOptions().EncMode())
+	decMode = must(cbor.DecOptions{
+		DupMapKey:        cbor.DupMapKeyEnforcedAPF,
+		MaxNestedLevels:  8,
+		MaxArrayElements: 128,
+		MaxMapPairs:      128,
+		IndefLength:      cbor.IndefLengthForbidden,
+		TagsMd:           cbor.TagsForbidden,
+	}.DecMode())
+	payloadDecMode = must(cbor.DecOptions{
+		DupMapKey:        cbor.DupMapKeyEnforcedAPF,
+		MaxNestedLevels:  16,
+		MaxArrayElements: 4096,
+		MaxMapPairs:      maxMapEntries,
+		IndefLength:      cbor.IndefLengthForbidden,
+		TagsMd:           cbor.TagsForbidden,
+	}.DecMode())
 )
 
 func must[T any](v T, err error) T {

@@ -330,7 +330,12 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		return
 	}
 	age := min(1, float64(c.results-c.learningSince)/learningResults)
-	c.trial = &trial{challenger: challenger, earlier: challenger.record.all(), isReturn: challenger == c.nearest, minResults: age * minResultsToUnsettle}
+	c.trial = &trial{
+		challenger: challenger,
+		earlier:    challenger.record.all(),
+		isReturn:   challenger == c.nearest,
+		minResults: age * minResultsToUnsettle,
+	}
 }
 
 func (c *Class) endTrial(v verdict, now time.Time) {

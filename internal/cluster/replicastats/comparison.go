@@ -296,8 +296,14 @@ func (t *Tracker) judge(c *comparison, now time.Time) (ejected bool) {
 		t.endComparison(*c.peerFailures, 2*rareFailureRate, now)
 	case c.peers.Failed >= failuresToSuspect && own < minRateRatio*c.peers.rate():
 		next := &comparison{
-			suspect: c.suspect, scope: c.scope, leftOut: c.leftOut, alsoFailing: slices.Concat(c.alsoFailing, c.failedPeers),
-			peerFailures: c.peerFailures, peerRate: c.peers.rate(), startedAt: c.startedAt, activeAt: now,
+			suspect:      c.suspect,
+			scope:        c.scope,
+			leftOut:      c.leftOut,
+			alsoFailing:  slices.Concat(c.alsoFailing, c.failedPeers),
+			peerFailures: c.peerFailures,
+			peerRate:     c.peers.rate(),
+			startedAt:    c.startedAt,
+			activeAt:     now,
 		}
 		t.comparison = next
 		if len(next.alsoFailing) >= maxPeersToTry {

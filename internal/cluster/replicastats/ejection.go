@@ -73,8 +73,10 @@ func (t *Tracker) Ejections(now time.Time) (out []Ejection) {
 func (t *Tracker) eject(c *comparison, now time.Time) {
 	r := c.suspect
 	r.ejection = &ejection{
-		Ejection: Ejection{Node: r.id, Since: now, Own: c.own, Peers: c.peers, Cause: r.failures.cause},
-		failing:  c.scope, confirmedAt: now, successesNeeded: maxSuccessesToRecover,
+		Ejection:        Ejection{Node: r.id, Since: now, Own: c.own, Peers: c.peers, Cause: r.failures.cause},
+		failing:         c.scope,
+		confirmedAt:     now,
+		successesNeeded: maxSuccessesToRecover,
 	}
 	if now.Sub(r.recoveredAt) > relapseTime {
 		needed := math.Ceil(math.Log(luckyRecovery) / math.Log(1-c.own.rate()))

@@ -87,7 +87,13 @@ func (c *Class) Refusals(now time.Time) (out []Ejection) {
 			cause = "status 3xx"
 		}
 		counts := func(s summary) Counts { return Counts{Failed: int(s.atLeast[f.status]), Requests: int(s.n)} }
-		out = append(out, Ejection{Node: r.refusedOn, Since: f.since, Own: counts(f.own), Peers: counts(f.usual), Cause: cause})
+		out = append(out, Ejection{
+			Node:  r.refusedOn,
+			Since: f.since,
+			Own:   counts(f.own),
+			Peers: counts(f.usual),
+			Cause: cause,
+		})
 	}
 	return out
 }

@@ -85,7 +85,13 @@ func (b *Batch) Add(r Request, known *Matcher) {
 			b.withSteps++
 		}
 		key.class.Host = strings.Clone(key.class.Host) // it may be part of a long request line
-		s = &Sample{Route: key.route, From: r.Class.From, Host: key.class.Host, Credentials: r.Class.Credentials, Partial: r.Partial}
+		s = &Sample{
+			Route:       key.route,
+			From:        r.Class.From,
+			Host:        key.class.Host,
+			Credentials: r.Class.Credentials,
+			Partial:     r.Partial,
+		}
 		b.samples[key] = s
 	}
 	s.Requests++

@@ -206,7 +206,13 @@ func commonTrips(entries []entry) counts {
 }
 
 func (e *entry) profile(destinations []string) placement.RouteProfile {
-	r := placement.RouteProfile{Name: e.route, Class: e.class, Rates: e.rates, Requests: e.counts.requests, Variance: e.counts.variance()}
+	r := placement.RouteProfile{
+		Name:     e.route,
+		Class:    e.class,
+		Rates:    e.rates,
+		Requests: e.counts.requests,
+		Variance: e.counts.variance(),
+	}
 	r.WriteLocks = e.counts.mean(WriteLock)
 	for _, set := range slices.Sorted(maps.Keys(e.counts.steps)) {
 		to := slices.DeleteFunc(strings.Fields(set), func(name string) bool { return !slices.Contains(destinations, name) })

@@ -87,8 +87,13 @@ type sourceState struct {
 // New returns the scheduler for a node's download of a blob with count slices.
 func New(self perigee.NodeID, region perigee.Region, count int, now time.Time) *Swarm {
 	return &Swarm{
-		self: self, region: region, slices: make([]sliceState, count), missingSlices: count,
-		sources: map[perigee.NodeID]*sourceState{}, startedAt: now, lastProgressAt: now,
+		self:           self,
+		region:         region,
+		slices:         make([]sliceState, count),
+		missingSlices:  count,
+		sources:        map[perigee.NodeID]*sourceState{},
+		startedAt:      now,
+		lastProgressAt: now,
 	}
 }
 
@@ -122,7 +127,11 @@ func (s *Swarm) AddSource(src Source) bool {
 		old.Complete, old.RTT = old.Complete || src.Complete, src.RTT
 		return false
 	}
-	s.sources[src.ID] = &sourceState{Source: src, hasSlice: make([]bool, len(s.slices)), requestWindow: initialRequestWindow}
+	s.sources[src.ID] = &sourceState{
+		Source:        src,
+		hasSlice:      make([]bool, len(s.slices)),
+		requestWindow: initialRequestWindow,
+	}
 	return true
 }
 
