@@ -38,10 +38,11 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 		s.mu.Lock()
 		known, ok := s.byLeafCert[string(chain[0])]
 		s.mu.Unlock()
-		if ok && known.root.Equal(root) && slices.EqualFunc(known.chain, chain, bytes.Equal) && !at.Before(known.notBefore) && !at.After(known.notAfter) {
+		if ok && known.matches(root, chain) && known.validAt(at) {
 			return known, nil
 		}
 	}
+
 	claims, leaf, err := identity.VerifyNode(root, cluster, chain, at)
 	if err != nil {
 		return nodeSigner{}, fmt.Errorf("check the certificate of the node that signed the record: %w", err)
@@ -53,6 +54,8 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 	if !ok {
 		return nodeSigner{}, fmt.Errorf("the signing node's certificate has a key of type %T, want an Ed25519 key", leaf.PublicKey)
 	}
+
+	// The result holds from the latest start in the chain until the leaf expires. CA expiry is ignored.
 	proved := nodeSigner{
 		root:      root,
 		chain:     chain,
@@ -60,7 +63,7 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 		key:       key,
 		notBefore: root.NotBefore,
 		notAfter:  leaf.NotAfter,
-	} // CA expiry is ignored
+	}
 	for _, der := range chain {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
@@ -70,6 +73,7 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 			proved.notBefore = cert.NotBefore
 		}
 	}
+
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.byLeafCert == nil || len(s.byLeafCert) >= maxCachedSigners {
@@ -77,4 +81,12 @@ func (s *signerCache) verify(root *x509.Certificate, cluster perigee.ClusterID, 
 	}
 	s.byLeafCert[string(chain[0])] = proved
 	return proved, nil
+}
+
+func (s *nodeSigner) matches(root *x509.Certificate, chain [][]byte) bool {
+	return s.root.Equal(root) && slices.EqualFunc(s.chain, chain, bytes.Equal)
+}
+
+func (s *nodeSigner) validAt(at time.Time) bool {
+	return !at.Before(s.notBefore) && !at.After(s.notAfter)
 }

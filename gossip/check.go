@@ -17,6 +17,7 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 			err = newRefusedError(RuleShape, "panic while processing the records: %v", r)
 		}
 	}()
+
 	var entries, unknown []*recordEntry
 	seen := map[perigee.Digest]bool{}
 	for _, raw := range raws {
@@ -36,11 +37,14 @@ func (c *Core) validateSubmission(now time.Time, raws [][]byte) (_ []*recordEntr
 			unknown = append(unknown, e)
 		}
 	}
+
+	// These checks use the state before the batch, and those below the state with it.
 	for _, e := range unknown {
 		if err := cmp.Or(c.clock.checkTimestamp(e, now), c.state.auth.checkNotRevoked(e)); err != nil {
 			return nil, err.withRecord(e.id)
 		}
 	}
+
 	j := c.validatorIncluding(unknown)
 	for _, e := range unknown {
 		if err := j.validate(e); err != nil {

@@ -97,6 +97,7 @@ func NewCore(conf CoreConfig) (*Core, error) {
 	if err != nil {
 		return nil, err
 	}
+
 	c := &Core{
 		self:                conf.Self,
 		region:              conf.Region,
@@ -116,13 +117,16 @@ func NewCore(conf CoreConfig) (*Core, error) {
 		writesInFlight:      map[perigee.Digest]*writeBatch{},
 		rateLimiters:        map[perigee.NodeID]*rate.Limiter{},
 	}
+	if conf.History > 0 {
+		c.records.maxRevisions = conf.History
+	}
+
+	// New records must follow the genesis records, even if the cluster was created with a clock that was ahead.
 	for _, e := range geneses {
 		c.clock.observe(e.rec.HLC)
 		c.clock.epochStart = e.rec.HLC
 	}
-	if conf.History > 0 {
-		c.records.maxRevisions = conf.History
-	}
+
 	auth := func() *authState { return c.state.auth }
 	c.statuses = statusTable{
 		self:             conf.Self,

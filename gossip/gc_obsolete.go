@@ -48,6 +48,56 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 	if len(list) == len(h.latestDeploys) && floor.hlc == 0 {
 		return nil // with no superseded deployment and no removal, there is nothing to collect
 	}
+
+	last, floor := c.retainedDeploys(keep, floor)
+
+	// The list is newest first, so each pointer is judged after those that replaced it.
+	named := map[perigee.Digest]bool{}  // pointers that a newer one lists as replaced
+	basis := map[perigee.Digest]bool{}  // parents of the remaining placement-only pointers
+	wanted := map[perigee.Digest]bool{} // revisions that the remaining pointers need
+	for _, e := range list {
+		covered := true
+		for _, id := range replacedIDs(e) {
+			covered = covered && named[id]
+			named[id] = true
+		}
+
+		removed := c.precedesRemoval[e.id]
+		switch {
+		case !h.replacedIDs[e.id] || last[e.id] || basis[e.id]:
+		case h.validDeployIDs[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero(): // a removal that no other replaced
+		case covered && (removed || c.hasSameRoutesAsParent(e)):
+			gone = append(gone, e)
+			continue
+		}
+
+		if h.placementOnlyDeploys[e.id] {
+			for _, id := range e.rec.Parents {
+				basis[id] = true
+			}
+		}
+		if !removed {
+			wanted[e.body.(*record.Pointer).Revision] = true
+		}
+	}
+
+	for _, e := range h.byID {
+		if !h.replacedIDs[e.id] {
+			wanted[e.body.(*record.Pointer).Revision] = true
+		}
+	}
+	for _, e := range revisions {
+		if !wanted[e.id] && e.before(floor) { // a newer revision is kept, because the record that deploys it may still be replicating
+			gone = append(gone, e)
+		}
+	}
+	return gone
+}
+
+// retainedDeploys returns the pointers to each head's last keep revisions and to its good ones. If a head has that many,
+// it raises floor to the oldest of them. Only revisions before floor may be collected.
+func (c *historyGC) retainedDeploys(keep int, floor recordOrder) (map[perigee.Digest]bool, recordOrder) {
+	h := c.deployHistory
 	last := map[perigee.Digest]bool{}
 	for _, head := range h.latestDeploys[max(0, len(h.latestDeploys)-maxHeadsExaminedByGC):] {
 		served := c.pastDeployments(head)
@@ -60,41 +110,7 @@ func (h *deployHistory) obsoleteRecords(keep int, revisions []*recordEntry, know
 			floor = recordOrderOf(served[keep-1])
 		}
 	}
-	named, wanted, basis := map[perigee.Digest]bool{}, map[perigee.Digest]bool{}, map[perigee.Digest]bool{}
-	for _, e := range list {
-		covered := true
-		for _, id := range replacedIDs(e) {
-			covered = covered && named[id]
-			named[id] = true
-		}
-		removed := c.precedesRemoval[e.id]
-		switch {
-		case !h.replacedIDs[e.id] || last[e.id] || basis[e.id]:
-		case h.validDeployIDs[e.id] && !removed && e.body.(*record.Pointer).Revision.IsZero():
-		case covered && (removed || c.hasSameRoutesAsParent(e)):
-			gone = append(gone, e)
-			continue
-		}
-		if h.placementOnlyDeploys[e.id] {
-			for _, id := range e.rec.Parents {
-				basis[id] = true
-			}
-		}
-		if !removed {
-			wanted[e.body.(*record.Pointer).Revision] = true
-		}
-	}
-	for _, e := range h.byID {
-		if !h.replacedIDs[e.id] {
-			wanted[e.body.(*record.Pointer).Revision] = true
-		}
-	}
-	for _, e := range revisions {
-		if !wanted[e.id] && e.before(floor) { // a newer revision is kept, because the record that deploys it may still be replicating
-			gone = append(gone, e)
-		}
-	}
-	return gone
+	return last, floor
 }
 
 // historyGC holds the working state for garbage-collecting one function's history.
@@ -186,8 +202,8 @@ func (c *historyGC) lastFunctionRemoval() (floor recordOrder) {
 // It returns false if another deployment needs e to reach its ancestors.
 func (c *historyGC) hasSameRoutesAsParent(e *recordEntry) bool {
 	before := c.predecessors(e)
-	return len(e.rec.Parents) == 1 && !c.neededForAncestry[e.id] && len(before) == 1 &&
-		slices.Equal(c.claimedRoutes(e), c.claimedRoutes(before[0])) && c.claimedRoutes(e) != nil
+	linear := len(e.rec.Parents) == 1 && !c.neededForAncestry[e.id] && len(before) == 1
+	return linear && slices.Equal(c.claimedRoutes(e), c.claimedRoutes(before[0])) && c.claimedRoutes(e) != nil
 }
 
 // claimedRoutes returns the routes that a deployment claims, or nil if the deployment is invalid or the function was

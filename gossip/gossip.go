@@ -119,6 +119,7 @@ func New(conf Config) (*Gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
+
 	claims := conf.Identity.Claims()
 	core, err := NewCore(CoreConfig{
 		Self:          claims.ID,
@@ -135,6 +136,7 @@ func New(conf Config) (*Gossip, error) {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	core.onApplied, core.appliedSince = conf.Applied, record.HLCAt(conf.AppliedSince)
+
 	g := &Gossip{
 		core:            core,
 		self:            claims.ID,
@@ -155,17 +157,25 @@ func New(conf Config) (*Gossip, error) {
 		onChange: g.membersChanged,
 		lost:     make(chan netip.AddrPort, joinConcurrency),
 	}
-	g.localStatus.node, g.localStatus.status, g.localStatus.wake = conf.Identity, conf.Row, make(chan struct{}, 1)
-	g.localStatus.publishingSuspended = conf.Hushed
-	g.localStatus.status.Revisions, g.localStatus.status.Collects = maps.Clone(conf.Row.Revisions), orphanGCVersion
-	g.localStatus.status.Sealing = conf.Identity.SealingKey()
-	g.localStatus.status.Node, g.localStatus.status.Incarnation, g.localStatus.status.Seq = g.self, uint64(time.Now().UnixMilli()), 0
+
+	local := &g.localStatus
+	local.node = conf.Identity
+	local.wake = make(chan struct{}, 1)
+	local.publishingSuspended = conf.Hushed
+	local.status = conf.Row
+	local.status.Revisions = maps.Clone(conf.Row.Revisions)
+	local.status.Collects = orphanGCVersion
+	local.status.Sealing = conf.Identity.SealingKey()
+	local.status.Node = g.self
+	local.status.Incarnation = uint64(time.Now().UnixMilli())
+	local.status.Seq = 0
 
 	g.view.Store(&perigee.View{Desired: &perigee.Desired{}, Observed: &perigee.Observed{}})
 	if err := g.load(conf.FS, conf.Dir, g.logger); err != nil {
 		return nil, fmt.Errorf("set up gossip: %w", err)
 	}
 	g.publishDesired(g.core.state)
+
 	if g.knownPeers.byID, err = loadPeers(conf.FS, conf.Dir); err != nil {
 		g.logger.Warn("failed to read last known peers", "err", err)
 	}
@@ -188,6 +198,7 @@ func (c Config) withDefaults() (Config, error) {
 	case c.MaxState < 0:
 		return c, fmt.Errorf("the config's MaxState is %d: want 0 or more", c.MaxState)
 	}
+
 	c.Advertise = netip.AddrPortFrom(c.Advertise.Addr().Unmap(), c.Advertise.Port())
 	if c.FS == nil {
 		c.FS = vfs.OS{}

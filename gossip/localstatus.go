@@ -57,30 +57,65 @@ type localStatus struct {
 func (o *localStatus) update(change func(*perigee.Row)) (changed bool) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
+
 	row := o.status
 	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials)
 	change(&row)
 	row.Revisions, row.Trials = maps.Clone(row.Revisions), maps.Clone(row.Trials) // the caller may retain its maps
-	row.Node, row.Incarnation, row.Seq, row.Digest, row.Sealing, row.ClockOff, row.Twin = o.status.Node, o.status.Incarnation, o.status.Seq, o.status.Digest, o.status.Sealing, o.status.ClockOff, o.status.Twin
-	loud := row.Addr != o.status.Addr || row.HTTPS != o.status.HTTPS || row.Version != o.status.Version || row.Containers != o.status.Containers ||
-		row.Draining != o.status.Draining || row.Full != o.status.Full || !maps.Equal(row.Revisions, o.status.Revisions) || !maps.Equal(row.Trials, o.status.Trials) ||
-		!maps.EqualFunc(row.Optional, o.status.Optional, sameReplicas) || !sameIngress(&row, &o.status) || !maps.Equal(row.Stopped, o.status.Stopped) ||
-		!maps.Equal(row.Objects, o.status.Objects)
-	quiet := row.Load != o.status.Load || row.Memory != o.status.Memory || !maps.Equal(row.Near, o.status.Near) || !maps.Equal(row.Traffic, o.status.Traffic) || !maps.EqualFunc(row.Optional, o.status.Optional, slices.Equal) ||
-		!maps.Equal(row.Splits, o.status.Splits)
-	if !loud && !quiet {
+
+	old := &o.status
+	row.Node, row.Incarnation, row.Seq = old.Node, old.Incarnation, old.Seq
+	row.Digest, row.Sealing = old.Digest, old.Sealing
+	row.ClockOff, row.Twin = old.ClockOff, old.Twin
+
+	urgent, routine := isUrgentChange(&row, old), isRoutineChange(&row, old)
+	if !urgent && !routine {
 		return false
 	}
+
 	o.status = row
-	o.hasUrgentChange, o.hasRoutineChange = o.hasUrgentChange || loud, o.hasRoutineChange || quiet
+	o.hasUrgentChange = o.hasUrgentChange || urgent
+	o.hasRoutineChange = o.hasRoutineChange || routine
 	o.wakeLocked()
 	return true
 }
 
+// isUrgentChange reports whether two statuses differ in a way that affects routing.
+func isUrgentChange(a, b *perigee.Row) bool {
+	return a.Addr != b.Addr ||
+		a.HTTPS != b.HTTPS ||
+		a.Version != b.Version ||
+		a.Containers != b.Containers ||
+		a.Draining != b.Draining ||
+		a.Full != b.Full ||
+		!maps.Equal(a.Revisions, b.Revisions) ||
+		!maps.Equal(a.Trials, b.Trials) ||
+		!maps.EqualFunc(a.Optional, b.Optional, sameReplicas) ||
+		!sameIngress(a, b) ||
+		!maps.Equal(a.Stopped, b.Stopped) ||
+		!maps.Equal(a.Objects, b.Objects)
+}
+
+// isRoutineChange reports whether two statuses differ in their measurements.
+func isRoutineChange(a, b *perigee.Row) bool {
+	return a.Load != b.Load ||
+		a.Memory != b.Memory ||
+		!maps.Equal(a.Near, b.Near) ||
+		!maps.Equal(a.Traffic, b.Traffic) ||
+		!maps.EqualFunc(a.Optional, b.Optional, slices.Equal) ||
+		!maps.Equal(a.Splits, b.Splits)
+}
+
 // sameIngress reports whether two statuses agree in the fields that describe how clients reach the cluster.
 func sameIngress(a, b *perigee.Row) bool {
-	return slices.Equal(a.Public, b.Public) && maps.Equal(a.Checks, b.Checks) && a.DNS == b.DNS && maps.Equal(a.Zones, b.Zones) &&
-		a.Wildcard == b.Wildcard && maps.Equal(a.Challenges, b.Challenges) && a.Gateway == b.Gateway && maps.Equal(a.Probes, b.Probes)
+	return slices.Equal(a.Public, b.Public) &&
+		maps.Equal(a.Checks, b.Checks) &&
+		a.DNS == b.DNS &&
+		maps.Equal(a.Zones, b.Zones) &&
+		a.Wildcard == b.Wildcard &&
+		maps.Equal(a.Challenges, b.Challenges) &&
+		a.Gateway == b.Gateway &&
+		maps.Equal(a.Probes, b.Probes)
 }
 
 // sameReplicas reports whether two lists of replicas name the same nodes, regardless of their estimated benefit (Gain).

@@ -270,18 +270,20 @@ func (s *recordSet) archiveLogins(auth *authState) *loginArchive {
 	if len(s.authRecords) < minRecordsToArchive {
 		return s.archivedLogins
 	}
+
 	uses := make(map[perigee.KeyID]int, len(s.authRecords)/2) // redemption count by token
 	for _, e := range s.authRecords {
 		if r, ok := e.body.(*record.Redeem); ok {
 			uses[r.Token]++
 		}
 	}
+
 	type member struct {
 		epoch uint32
 		id    perigee.NodeID
 	}
 	bound := map[member]bool{}
-	about := map[perigee.KeyID]bool{}
+	adding := map[perigee.KeyID]bool{} // the tokens and keys of the logins in more
 	until := record.HLCAt(s.authRecords[len(s.authRecords)-1].rec.HLC.Time().Add(-loginArchiveAge))
 	var more []archivedLogin
 	for _, e := range s.authRecords {
@@ -293,18 +295,35 @@ func (s *recordSet) archiveLogins(auth *authState) *loginArchive {
 			bound[by] = true // keep this login out of the archive: a signer's first redemption is what registers its node name and key
 			continue
 		}
+
 		t := auth.tokens[r.Token]
-		if e.rec.HLC > until || t == nil || t.redemption != e || t.token.Kind != record.TokenDeploy || len(t.tokenRecords) > 1 || uses[r.Token] > 1 ||
-			len(auth.grants[e.subjectKeyID]) != 1 || about[r.Token] || about[e.subjectKeyID] || r.Token == e.subjectKeyID || s.archivedLogins.hasKey(r.Token) || s.archivedLogins.hasKey(e.subjectKeyID) {
+		if e.rec.HLC > until || !isSimpleLogin(auth, t, e, uses[r.Token]) {
 			continue
 		}
-		about[r.Token], about[e.subjectKeyID] = true, true
+
+		// The archive finds a login by the key of its token or its user, so each key may occur only once.
+		repeated := adding[r.Token] || adding[e.subjectKeyID] || r.Token == e.subjectKeyID
+		if repeated || s.archivedLogins.hasKey(r.Token) || s.archivedLogins.hasKey(e.subjectKeyID) {
+			continue
+		}
+		adding[r.Token], adding[e.subjectKeyID] = true, true
 		more = append(more, archivedLogin{t.effectiveRecord, e})
 	}
-	if 2*len(more) < max(minRecordsToArchive, s.archivedLogins.len()/8) { // wait for enough new logins, so that each login is recompressed only about eight times
+
+	// Wait for enough new logins, so that each login is recompressed only about eight times.
+	if 2*len(more) < max(minRecordsToArchive, s.archivedLogins.len()/8) {
 		return s.archivedLogins
 	}
 	return newLoginArchive(s.archivedLogins, more)
+}
+
+// isSimpleLogin reports whether a login has the only form that the archive can hold: one record of a deploy token, and its
+// single redemption, which is the key's only grant.
+func isSimpleLogin(auth *authState, t *tokenEntry, redemption *recordEntry, uses int) bool {
+	if t == nil || t.redemption != redemption || t.token.Kind != record.TokenDeploy {
+		return false
+	}
+	return len(t.tokenRecords) <= 1 && uses <= 1 && len(auth.grants[redemption.subjectKeyID]) == 1
 }
 
 // attachArchive adds archived logins to a set that has none.

@@ -84,15 +84,8 @@ func (c *Core) storeEntries(now time.Time, entries []*recordEntry, src recordSou
 			c.writesInFlight[e.id] = b
 		}
 	}
-	used := c.records.bytes
-	for _, other := range c.pendingWriteBatches {
-		used += other.bytes
-	}
-	limit := c.maxStateBytes
-	if !slices.ContainsFunc(b.entries, func(e *recordEntry) bool { return !c.records.mayExceedQuota(e) }) {
-		limit += c.maxStateBytes / quotaReserveDivisor
-	}
-	if b.bytes > 0 && used+b.bytes > limit && !src.alreadyInLog {
+
+	if c.exceedsQuota(b) && !src.alreadyInLog {
 		for _, e := range b.entries {
 			delete(c.writesInFlight, e.id)
 		}
@@ -100,6 +93,7 @@ func (c *Core) storeEntries(now time.Time, entries []*recordEntry, src recordSou
 		then(now, c.stateFullError())
 		return
 	}
+
 	if len(b.entries) > 0 {
 		c.lastRequestID++
 		c.pendingWriteBatches[c.lastRequestID] = b
@@ -113,6 +107,21 @@ func (c *Core) storeEntries(now time.Time, entries []*recordEntry, src recordSou
 	if w.pendingBatches == 0 {
 		then(now, nil)
 	}
+}
+
+// exceedsQuota reports whether a new batch does not fit beside the stored records and those that are being written.
+func (c *Core) exceedsQuota(b *writeBatch) bool {
+	used := c.records.bytes
+	for _, other := range c.pendingWriteBatches {
+		used += other.bytes
+	}
+
+	// A batch may use the reserve only if each of its records frees space or must never be blocked.
+	limit := c.maxStateBytes
+	if !slices.ContainsFunc(b.entries, func(e *recordEntry) bool { return !c.records.mayExceedQuota(e) }) {
+		limit += c.maxStateBytes / quotaReserveDivisor
+	}
+	return b.bytes > 0 && used+b.bytes > limit
 }
 
 func (e Stored) apply(c *Core, now time.Time) {

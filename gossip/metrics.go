@@ -47,6 +47,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 			Buckets:   prometheus.ExponentialBuckets(0.0001, 4, 9),
 		})
 	}
+
 	m := &Metrics{
 		Records: counter("records_stored_total", "Cluster metadata records stored on this node. "+
 			"Label origin: submit (submitted to this node), peer (replicated from another node).", "origin"),
@@ -75,6 +76,7 @@ func NewMetrics(reg prometheus.Registerer) *Metrics {
 		}, []string{"state"}),
 		ClockOff: gauge("clock_offset_seconds", "Offset of this node's clock from the median of its peers' clocks."),
 	}
+
 	if reg != nil {
 		reg.MustRegister(m.Records, m.Refused, m.State, m.Held, m.Collected, m.Freed, m.Waiting, m.Damage, m.Aside, m.Append, m.AppendFails,
 			m.Step, m.Rows, m.Pushes, m.Syncs, m.Peers, m.ClockOff)

@@ -100,10 +100,13 @@ func (t *statusTable) receive(raw []byte, now time.Time, echo *perigee.Row) (id 
 // find returns a node's stored status and reports whether version m is stale. It discards a status signed by a key
 // other than the one that the name has since been bound to.
 func (t *statusTable) find(m statusVersion) (old *verifiedStatus, stale bool) {
-	if old = t.byNode[m.Node]; old != nil && m.Node != t.self && !t.currentAuthState().isMember(m.Node, old.key) && t.currentAuthState().nodeKeys[m.Node] != nil {
+	old = t.byNode[m.Node]
+	isPeer := old != nil && m.Node != t.self
+	if isPeer && !t.currentAuthState().isMember(m.Node, old.key) && t.currentAuthState().nodeKeys[m.Node] != nil {
 		delete(t.byNode, m.Node)
 		return nil, false
 	}
+
 	if old != nil {
 		return old, !m.newerThan(statusVersionOf(&old.status))
 	}
@@ -194,10 +197,12 @@ func validateIngress(r *perigee.Row) error {
 		return fmt.Errorf("node status has more than %d public addresses, or a DNS address longer than %d bytes", ipVersions, maxTextFieldBytes)
 	}
 	for _, a := range r.Public {
-		if !a.IsValid() || a.Port() == 0 || a.Addr().Zone() != "" || a.Addr().Is4In6() {
+		incomplete := !a.IsValid() || a.Port() == 0
+		if incomplete || a.Addr().Zone() != "" || a.Addr().Is4In6() {
 			return fmt.Errorf("invalid public address %s", a)
 		}
 	}
+
 	for _, texts := range []map[string]string{r.Checks, r.Probes, r.Challenges} {
 		for key, text := range texts {
 			if len(key) > 2*maxTextFieldBytes || len(text) > maxTextFieldBytes {

@@ -18,6 +18,7 @@ const (
 // refreshObserved builds the Observed part of the View from node status and membership, and publishes it if it changed.
 func (g *Gossip) refreshObserved(now time.Time) {
 	size, onlyMember := len(g.currentObserved().Nodes), g.isOnlyMember()
+
 	g.mu.Lock()
 	states, rows, dropped := g.core.statuses.pruneAndGetNodeStates(now, func(s *verifiedStatus) perigee.NodeState {
 		return peerLiveness(now, s, g.members.get(s.status.Node), heartbeatInterval(size), deathGracePeriod)
@@ -30,10 +31,12 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	g.core.clock.judge(now, onlyMember)
 	defer g.clusterTime.Set(g.core.clock.verdict, g.core.clock.correction, now) // the step below first revives previews
 	g.mu.Unlock()
+
 	defer g.clockOffsetKnown.Store(known)
 	g.metrics.ClockOff.Set(off.Seconds())
 	g.localStatus.setClockOffset(off)
 	g.members.removeUnlessAlive(dropped)
+
 	nodes := make(map[perigee.NodeID]*perigee.Peer, len(rows)+1)
 	nodes[g.self] = &perigee.Peer{
 		NodeClaims: g.conf.Identity.Claims(),
@@ -44,6 +47,7 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	if g.localStatus.hasLeft() {
 		nodes[g.self].State = perigee.NodeLeft
 	}
+
 	counts := map[perigee.NodeState]int{}
 	for id, s := range rows {
 		nodes[id] = &perigee.Peer{NodeClaims: s.claims, Row: s.status, State: states[id], Expires: s.expires}
@@ -52,6 +56,7 @@ func (g *Gossip) refreshObserved(now time.Time) {
 	for _, state := range []perigee.NodeState{perigee.NodeAlive, perigee.NodeSuspect, perigee.NodeLeft, perigee.NodeDead} {
 		g.metrics.Peers.WithLabelValues(string(state)).Set(float64(counts[state]))
 	}
+
 	same := reuseUnchangedPeers(g.currentObserved().Nodes, nodes)
 	g.step(Peers{g.callablePeers(nodes)}) // update the Core first, so that no caller waits for a node shown as dead
 	if same {
@@ -77,11 +82,30 @@ func reuseUnchangedPeers(old, new map[perigee.NodeID]*perigee.Peer) bool {
 // samePeer reports whether p and q are equal. Sequence numbers alone are not enough, because this node's own status
 // changes before it is signed again.
 func samePeer(p, q *perigee.Peer) bool {
-	return p.Incarnation == q.Incarnation && p.Seq == q.Seq && p.State == q.State && p.Expires.Equal(q.Expires) && maps.Equal(p.Stopped, q.Stopped) &&
-		p.Load == q.Load && p.Draining == q.Draining && p.Full == q.Full && p.HTTPS == q.HTTPS && p.Addr == q.Addr && p.Version == q.Version && p.Twin == q.Twin && p.ClockOff == q.ClockOff &&
-		p.Row.Digest == q.Row.Digest && maps.Equal(p.Revisions, q.Revisions) && maps.Equal(p.Trials, q.Trials) && p.Memory == q.Memory &&
-		maps.Equal(p.Near, q.Near) && maps.Equal(p.Traffic, q.Traffic) && maps.EqualFunc(p.Optional, q.Optional, slices.Equal) && maps.Equal(p.Splits, q.Splits) &&
-		p.Containers == q.Containers && sameIngress(&p.Row, &q.Row) && maps.Equal(p.Objects, q.Objects)
+	return p.Incarnation == q.Incarnation &&
+		p.Seq == q.Seq &&
+		p.State == q.State &&
+		p.Expires.Equal(q.Expires) &&
+		maps.Equal(p.Stopped, q.Stopped) &&
+		p.Load == q.Load &&
+		p.Draining == q.Draining &&
+		p.Full == q.Full &&
+		p.HTTPS == q.HTTPS &&
+		p.Addr == q.Addr &&
+		p.Version == q.Version &&
+		p.Twin == q.Twin &&
+		p.ClockOff == q.ClockOff &&
+		p.Row.Digest == q.Row.Digest &&
+		maps.Equal(p.Revisions, q.Revisions) &&
+		maps.Equal(p.Trials, q.Trials) &&
+		p.Memory == q.Memory &&
+		maps.Equal(p.Near, q.Near) &&
+		maps.Equal(p.Traffic, q.Traffic) &&
+		maps.EqualFunc(p.Optional, q.Optional, slices.Equal) &&
+		maps.Equal(p.Splits, q.Splits) &&
+		p.Containers == q.Containers &&
+		sameIngress(&p.Row, &q.Row) &&
+		maps.Equal(p.Objects, q.Objects)
 }
 
 // observeLoop rebuilds the Observed part of the View after each change and once a second.

@@ -111,6 +111,7 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	if err := p.checkEpoch(rec); err != nil {
 		return err
 	}
+
 	open := rec.Open
 	if e.fromSnapshot {
 		open = rec.OpenTrusted
@@ -123,6 +124,7 @@ func (p *recordParser) parsePayload(e *recordEntry) *RefusedError {
 	if rec.Kind != record.KindPointer && len(rec.Parents) > 0 {
 		return newRefusedError(RuleShape, "a %s record lists %d parent records, but only deployment records (kind pointer) may have parents", rec.Kind, len(rec.Parents))
 	}
+
 	switch b := body.(type) {
 	case *record.Genesis:
 		if e.id != p.epochs[rec.Epoch-1].ID {

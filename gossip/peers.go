@@ -136,6 +136,7 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 			g.logger.Warn("failed to save last known peers", "err", err)
 		}
 	}
+
 	dirty, written, told := false, time.Time{}, time.Time{}
 	for ctx.Err() == nil {
 		backoff.Sleep(ctx, peerCheckInterval)
@@ -144,10 +145,14 @@ func (g *Gossip) peersLoop(ctx context.Context) {
 		for _, id := range news {
 			g.logPeerState(id)
 		}
-		if known := g.knownPeers.addrs(); len(known) > 0 && g.knownPeers.countAlive() == 0 && g.knownPeers.discoveryDone(now) && now.Sub(told) >= noPeersWarningInterval {
+
+		known := g.knownPeers.addrs()
+		isolated := len(known) > 0 && g.knownPeers.countAlive() == 0 && g.knownPeers.discoveryDone(now)
+		if isolated && now.Sub(told) >= noPeersWarningInterval {
 			g.logger.Warn("no other node responds at its last known address: start the other nodes or, if their addresses changed, add one to peers in node.toml", "addrs", known[:min(len(known), joinConcurrency)])
 			told = now
 		}
+
 		dirty = dirty || changed
 		if since := now.Sub(written); (dirty && since >= minPeersSaveInterval) || since >= maxPeersSaveInterval {
 			save()

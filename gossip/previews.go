@@ -72,8 +72,10 @@ func (f *reducedState) summarizePreviews(now time.Time) (ended map[string]time.T
 			if at.After(f.lastPreviewEnd) && !at.After(now) {
 				f.lastPreviewEnd = at
 			}
-		} else if fn := l.liveFunction; fn != nil && !fn.Expires.IsZero() && (f.nextPreviewExpiry.IsZero() || fn.Expires.Before(f.nextPreviewExpiry)) {
-			f.nextPreviewExpiry = fn.Expires
+		} else if fn := l.liveFunction; fn != nil && !fn.Expires.IsZero() {
+			if f.nextPreviewExpiry.IsZero() || fn.Expires.Before(f.nextPreviewExpiry) {
+				f.nextPreviewExpiry = fn.Expires
+			}
 		}
 	}
 	return ended

@@ -63,7 +63,10 @@ func choosePushPeers(self perigee.NodeID, peers []Peer, region perigee.Region, r
 // nextPeerInRegion returns the next peer by name in the region, wrapping around at the end.
 func nextPeerInRegion(self perigee.NodeID, sorted []Peer, region perigee.Region) (next perigee.NodeID) {
 	for _, p := range sorted {
-		if p.Region == region && (next == "" || (next < self && p.ID > self)) {
+		if p.Region != region {
+			continue
+		}
+		if next == "" || (next < self && p.ID > self) {
 			next = p.ID
 		}
 	}

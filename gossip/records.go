@@ -190,6 +190,8 @@ func (s *recordSet) remove(entries []*recordEntry) {
 	for _, e := range entries {
 		gone[e] = true
 	}
+
+	// Note which lists hold the entries, and then filter each of them once.
 	touched := map[int]bool{}
 	functions, web, purges, homes := map[string]bool{}, map[perigee.WebName]bool{}, map[string]bool{}, map[string]bool{}
 	for e := range gone {
@@ -207,6 +209,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 			homes[h.Function] = true
 		}
 	}
+
 	s.regions = dropFrom(s.regions, gone)
 	s.backups = dropFrom(s.backups, gone)
 	for name := range functions {

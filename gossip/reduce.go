@@ -46,6 +46,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 			delete(f.functions, name)
 		}
 	}
+
 	var names []string
 	for _, lists := range []map[string][]*recordEntry{s.revisions, s.deployPointers, s.secrets} {
 		for name := range lists {
@@ -60,6 +61,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		f.functions[names[i]] = l
 		f.obsoleteRecords = append(f.obsoleteRecords, l.obsoleteRecords...)
 	}
+
 	f.obsoleteRecords = append(f.obsoleteRecords, obsoleteSharedRecords(s, auth)...)
 	functions := resolveRouteConflicts(f.functions, auth.genesis.Domain)
 	web, purges := s.tlsRecords, s.cachePurges
@@ -68,6 +70,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		web, purges = withoutEntries(web, ended), withoutEntries(purges, ended)
 		f.obsoleteRecords = append(f.obsoleteRecords, ended...)
 	}
+
 	f.backups = reduceBackups(s.backups, auth)
 	homes, cellHomes := reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth)
 	f.desired = perigee.NewDesired(perigee.Desired{
@@ -137,19 +140,22 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, go
 			l.digestByRevisionID[e.revision.ID] = e.id
 		}
 	}
+
 	l.history = newDeployHistory(pointers, revisions, func(h *deployHistory, e *recordEntry) bool {
 		judge.findDeployPointer = func(_ string, id perigee.Digest) *recordEntry { return h.validDeploy(id) }
 		return judge.validate(e) == nil
 	}, auth.isPlacementOnly)
 	l.history.good = good
+
 	win := l.history.winningDeploy()
 	if win == nil {
 		return l
 	}
 	live := l.revisions[win.body.(*record.Pointer).Revision]
-	if live == nil {
+	if live == nil { // the deployment removes the function
 		return l
 	}
+
 	kept, predecessors := l.retainedRevisions(live)
 	l.liveFunction = &perigee.Function{
 		Name:      name,
@@ -163,6 +169,8 @@ func reduceFunction(name string, revisions, pointers, secrets []*recordEntry, go
 		Split:     l.splitOf(win),
 		Expires:   l.previewDeadline(win),
 	}
+
+	// The last head has won. The others are concurrent deployments, which are reported as conflicts.
 	heads := l.history.latestDeploys
 	for _, e := range heads[:len(heads)-1] {
 		c := perigee.Conflict{Pointer: e.id, Author: e.rec.Key, Created: e.rec.HLC.Time().UTC()}

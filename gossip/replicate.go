@@ -48,7 +48,8 @@ func (c *Core) processSubmissions(now time.Time) {
 // awaitingClockSample reports whether submissions must wait for a peer's clock, because this node's clock may be wrong
 // after startup. If no peer responds within clockSampleTimeout, the node trusts its own clock.
 func (c *Core) awaitingClockSample(now time.Time) bool {
-	return c.started && len(c.peers) > 0 && len(c.clock.peerOffsets) == 0 && now.Before(c.startedAt.Add(clockSampleTimeout))
+	lacksSample := c.started && len(c.peers) > 0 && len(c.clock.peerOffsets) == 0
+	return lacksSample && now.Before(c.startedAt.Add(clockSampleTimeout))
 }
 
 // pendingReplication is a submission that is waiting for a peer to store it.

@@ -121,10 +121,14 @@ func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records 
 	if !auth.nodeRevoked(id, key) {
 		return nil
 	}
+
 	g.mu.Lock()
 	at := slices.IndexFunc(g.core.records.authRecords, func(e *recordEntry) bool {
 		r, ok := e.body.(*record.Revoke)
-		return ok && auth.rejectionByRecord[e.id] == nil && (r.Node == id || (r.Key != "" && r.Key == record.KeyIDOf(key)))
+		if !ok || auth.rejectionByRecord[e.id] != nil {
+			return false
+		}
+		return r.Node == id || (r.Key != "" && r.Key == record.KeyIDOf(key))
 	})
 	if at < 0 { // the set changed after auth was loaded
 		g.mu.Unlock()
@@ -132,6 +136,7 @@ func (g *Gossip) Revocations(id perigee.NodeID, key ed25519.PublicKey) (records 
 	}
 	end := g.core.records.authRecords[at]
 	g.mu.Unlock()
+
 	for _, e := range append(auth.authorizationChain(end), end) {
 		records = append(records, e.raw)
 	}
@@ -144,11 +149,14 @@ func (a *authState) authorizationChain(e *recordEntry) (list []*recordEntry) {
 	for {
 		var token *tokenEntry
 		for _, t := range a.tokens {
-			if r := t.redemption; r != nil && t.token.Kind == record.TokenOperator && r.before(recordOrderOf(e)) &&
-				record.KeyIDOf(r.body.(*record.Redeem).Public) == e.rec.Key && (token == nil || r.before(recordOrderOf(token.redemption))) {
+			r := t.redemption
+			earlierOperator := r != nil && t.token.Kind == record.TokenOperator && r.before(recordOrderOf(e))
+			authorizes := earlierOperator && record.KeyIDOf(r.body.(*record.Redeem).Public) == e.rec.Key
+			if authorizes && (token == nil || r.before(recordOrderOf(token.redemption))) {
 				token = t
 			}
 		}
+
 		if token == nil {
 			slices.Reverse(list)
 			return list

@@ -23,10 +23,12 @@ func (g *Gossip) Run(ctx context.Context) error {
 	if !g.running.CompareAndSwap(false, true) {
 		return errors.New("run gossip: Run was already called")
 	}
+
 	ctx, cancel := context.WithCancel(ctx)
 	var wg sync.WaitGroup
 	defer wg.Wait()
 	defer cancel()
+
 	t := newMemberlistTransport(ctx, g.conf.Mesh, g.conf.Advertise, g.logger)
 	d := &memberDelegate{
 		self: g.self,
@@ -42,15 +44,17 @@ func (g *Gossip) Run(ctx context.Context) error {
 		return errors.Join(fmt.Errorf("run gossip: start membership: %w", err), t.Shutdown())
 	}
 	g.setMemberlist(list)
+
 	spawn := func(f func(context.Context)) { wg.Go(func() { f(ctx) }) }
-	for _, loop := range []func(context.Context){
-		g.observeLoop, g.statusLoop, g.tickLoop, g.peersLoop, func(ctx context.Context) { g.joinLoop(ctx, list) },
-		func(ctx context.Context) { g.recheckLoop(ctx, list) },
-	} {
-		spawn(loop)
-	}
+	spawn(g.observeLoop)
+	spawn(g.statusLoop)
+	spawn(g.tickLoop)
+	spawn(g.peersLoop)
+	spawn(func(ctx context.Context) { g.joinLoop(ctx, list) })
+	spawn(func(ctx context.Context) { g.recheckLoop(ctx, list) })
 	g.setGoroutineStarter(spawn)
 	g.step(Start{})
+
 	<-ctx.Done()
 	g.setGoroutineStarter(nil)
 	g.step(Stop{})

@@ -36,6 +36,10 @@ func (l *recordLog) isCorrupt() (bool, error) {
 	if err != nil && !vfs.NotExist(err) {
 		return false, err
 	}
+
 	_, _, d := scanLog(b)
-	return !l.hasValidMAC(snap) || (!l.needsRewrite && (d.found() || int64(len(b)) != l.size)), nil
+	if !l.hasValidMAC(snap) {
+		return true, nil
+	}
+	return !l.needsRewrite && (d.found() || int64(len(b)) != l.size), nil
 }

@@ -20,13 +20,18 @@ func (l *functionState) splitOf(e *recordEntry) *perigee.Split {
 		}
 		e = slices.MaxFunc(parents, compareEntries)
 	}
+
 	ptr := e.body.(*record.Pointer)
 	if ptr.Split == nil || ptr.Split.Settings.Check() != nil {
 		return nil
 	}
 	live, candidate := l.revisions[ptr.Revision], l.revisions[ptr.Split.Revision]
+	if live == nil || candidate == nil || live == candidate {
+		return nil
+	}
+
 	// The author's scope was checked against the live manifest. It covers the candidate if the shared keys are equal.
-	if live == nil || candidate == nil || live == candidate || record.SplitConflict(&live.revision.Manifest, &candidate.revision.Manifest) != "" {
+	if record.SplitConflict(&live.revision.Manifest, &candidate.revision.Manifest) != "" {
 		return nil
 	}
 	return &perigee.Split{SplitSettings: ptr.Split.Settings, Candidate: candidate.revision, Record: candidate.id}
