@@ -81,9 +81,15 @@ func (c *Choices) Pick(facts []Fact, now time.Time, chance float64, out []Candid
 			options[k], options[k-1] = options[k-1], options[k]
 		}
 	}
-	if len(options) == 0 || (c.hasMoreEligibleNodes && (options[0].isSaturated() || options[0].class&(classFailing|classEjected) != 0)) {
+
+	if len(options) == 0 {
 		return 0
 	}
+	best := &options[0]
+	if c.hasMoreEligibleNodes && (best.isSaturated() || best.class&(classFailing|classEjected) != 0) {
+		return 0
+	}
+
 	n := min(len(options), len(out))
 	c.parsedRequest.selectCandidates(options, c.onlyOneNodeAllowed, chance, out[:n])
 	return n

@@ -47,7 +47,9 @@ func (m *indexedNode) outranksAsCoordinator(other *indexedNode, function uint64)
 // scalingCoordinator returns the node that chooses a function's on-demand replicas, or nil if no node is routable.
 func (pl *Planner) scalingCoordinator(function uint64) (best *indexedNode) {
 	for i := range pl.allNodes {
-		if m := &pl.allNodes[i]; m.routable && !m.revoked && (best == nil || m.outranksAsCoordinator(best, function)) {
+		m := &pl.allNodes[i]
+		inService := m.routable && !m.revoked
+		if inService && (best == nil || m.outranksAsCoordinator(best, function)) {
 			best = m
 		}
 	}

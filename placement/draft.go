@@ -126,11 +126,15 @@ func (d *planDraft) placeRequiredReplicas() {
 		req := &list[i]
 		have := 0
 		for _, s := range d.replicas {
-			if req.matches(s.eligibleNode) && (req.isHard() || s.warm || have < req.replicas) {
+			if !req.matches(s.eligibleNode) {
+				continue
+			}
+			if req.isHard() || s.warm || have < req.replicas {
 				s.warm = s.warm || !req.isHard()
 				have++
 			}
 		}
+
 		for ; have < req.replicas; have++ {
 			reserve := 0
 			if !req.isHard() {
@@ -154,7 +158,8 @@ func (d *planDraft) replicasReservedForHardRules(req *replicaRequirement, rest [
 	}
 	for i := range rest {
 		pin := &rest[i]
-		if pin.isHard() && pin.eligibleCount > 0 && !d.requirementCovers(pin, req) && !slices.ContainsFunc(d.replicas, func(s *replica) bool { return pin.matches(s.eligibleNode) }) {
+		needsOwnReplica := pin.isHard() && pin.eligibleCount > 0 && !d.requirementCovers(pin, req)
+		if needsOwnReplica && !slices.ContainsFunc(d.replicas, func(s *replica) bool { return pin.matches(s.eligibleNode) }) {
 			n++
 		}
 	}
@@ -267,6 +272,7 @@ func (d *planDraft) placeOnBestNode(fits func(*eligibleNode) bool, reason Reason
 			best, least = s, rank
 		}
 	}
+
 	if best == nil {
 		return nil
 	}

@@ -129,6 +129,7 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 		}
 		return out
 	}
+
 	best := report.Candidates[0]
 	if fact == nil {
 		fact = func(perigee.NodeID) Fact { return Fact{} }
@@ -136,6 +137,8 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	slowerForData := func(way, data time.Duration) bool {
 		return r.nearTarget == nil && way+data >= best.Score.Way+best.Score.Target
 	}
+
+	// First come the nearer nodes that are not candidates, nearest first.
 	type nearer struct {
 		Verdict
 		rtt time.Duration
@@ -151,6 +154,8 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 	slices.SortFunc(excluded, func(a, b nearer) int {
 		return cmp.Or(cmp.Compare(a.rtt, b.rtt), strings.Compare(string(a.Node), string(b.Node)))
 	})
+
+	// Each rule or other cause is reported only once.
 	reported := map[string]bool{}
 	for _, e := range excluded {
 		saves := formatMillis(best.Score.Way - e.rtt)
@@ -166,6 +171,8 @@ func (r *routeRequest) suggestChanges(report *RouteReport, fact func(perigee.Nod
 			out = append(out, fmt.Sprintf("%s in %s is %s nearer and has no copy: add a replica there with warm = { %s = 1 }", e.Node, e.Region, saves, e.Region))
 		}
 	}
+
+	// Then come the nearer candidates that ranked lower.
 	for _, c := range report.Candidates[1:] {
 		switch {
 		case c.Score.Way >= best.Score.Way, slowerForData(c.Score.Way, c.Score.Target):

@@ -69,15 +69,21 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 	} else {
 		next.planner.regionCatalogue = f.planner.regionCatalogue // the region catalogues are equal, so keep the one that the cached policies refer to
 	}
+
 	changes := f.planner.diffNodes(next.planner)
 	moved, differ := f.planner.diffOnDemandReplicas(next.planner)
-	if !fresh && len(changes) == 0 && !differ && f.desired == v.Desired && f.planner.ignoresCallees == next.planner.ignoresCallees {
+	sameCluster := !fresh && len(changes) == 0 && !differ
+	if sameCluster && f.desired == v.Desired && f.planner.ignoresCallees == next.planner.ignoresCallees {
 		return f
 	}
+
 	at := &draftBuffers{policies: next.policies}
-	seen := map[*compiledPolicy]*nodeChangeImpact{}
+	seen := map[*compiledPolicy]*nodeChangeImpact{} // functions with the same policy share the impact of the changes
+
+	// carry keeps the old plan k if it is still valid, and otherwise plans fn again.
 	carry := func(name string, fn *perigee.Function, k *cachedPlan) {
-		if !fresh && k != nil && k.matches(fn) && !moved[name] && !next.planner.revisionAffectsPlan(k.fn, fn) {
+		samePolicy := !fresh && k != nil && k.matches(fn)
+		if samePolicy && !moved[name] && !next.planner.revisionAffectsPlan(k.fn, fn) {
 			e := seen[k.compiledPolicy]
 			if e == nil {
 				e = newNodeChangeImpact(k.compiledPolicy, changes, f.eligibleCounts[k.compiledPolicy])
@@ -91,12 +97,14 @@ func (f *Fleet) Next(v *perigee.View) *Fleet {
 				return
 			}
 		}
+
 		k = next.planner.newCachedPlan(fn, at)
 		next.plans[name] = k
 		if next.eligibleCounts[k.compiledPolicy] == nil {
 			next.eligibleCounts[k.compiledPolicy] = at.nodesByPolicy[k.policyKey].eligibleCounts()
 		}
 	}
+
 	if f.desired == v.Desired {
 		for name, k := range f.plans {
 			carry(name, k.fn, k)
@@ -129,6 +137,7 @@ func (f *Fleet) Planner() *Planner { return f.planner }
 
 func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cachedPlan {
 	d := pl.draftPlan(fn, at)
+
 	near := d.policy.Near
 	k := &cachedPlan{
 		compiledPolicy:       d.compiledPolicy,
@@ -139,9 +148,10 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 		nameHash:             hashName(fn.Name),
 		dependsOnNearTarget:  near != "" && near != perigee.NearClient,
 		dependsOnCallees:     len(d.callees) > 0,
-		hasUnmetRequirements: len(d.unmetRequirements)+len(d.waivedRequirements) > 0 || (len(d.replicas) < BaseHolders && !d.reachedMaxReplicas) || d.limitedByRevision() || d.skippedOnDemandReplica,
+		hasUnmetRequirements: d.isIncomplete(),
 		limitedByMaxReplicas: d.policy.Max > 0 && len(d.requirementsBeforeMatching) > 0,
 	}
+
 	for i, h := range d.replicas {
 		t := replicaSelectionStep{
 			region:           h.Region,
@@ -159,9 +169,21 @@ func (pl *Planner) newCachedPlan(fn *perigee.Function, at *draftBuffers) *cached
 	return k
 }
 
+// isIncomplete reports whether the plan lacks anything that a change of the nodes might provide.
+func (d *planDraft) isIncomplete() bool {
+	if len(d.unmetRequirements)+len(d.waivedRequirements) > 0 {
+		return true
+	}
+	tooFewReplicas := len(d.replicas) < BaseHolders && !d.reachedMaxReplicas
+	return tooFewReplicas || d.limitedByRevision() || d.skippedOnDemandReplica
+}
+
 // matches reports whether fn has the name and policy for which the plan was made.
 func (k *cachedPlan) matches(fn *perigee.Function) bool {
-	return k.fn == fn || (k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.policyKey == policyKey(fn.Policy())))
+	if k.fn == fn {
+		return true
+	}
+	return k.fn.Name == fn.Name && (k.fn.Policy() == fn.Policy() || k.policyKey == policyKey(fn.Policy()))
 }
 
 // revisionAffectsPlan reports whether a change of live revision requires replanning. It does if some disk is full,
@@ -210,9 +232,20 @@ func (pl *Planner) diffNodes(next *Planner) (out []nodeChange) {
 
 // equalForPlanning reports whether two states of a node are equal in all fields that affect plans.
 func equalForPlanning(a, b *indexedNode) bool {
-	return (a.Peer == b.Peer && a.revoked == b.revoked) ||
-		(a.State == b.State && a.routable == b.routable && a.revoked == b.revoked && a.Region == b.Region && a.Zone == b.Zone && a.Containers == b.Containers &&
-			a.Full == b.Full && (!a.Full || maps.Equal(a.Revisions, b.Revisions)) && a.weight == b.weight && maps.Equal(a.Labels, b.Labels) && maps.Equal(a.Near, b.Near))
+	if a.Peer == b.Peer && a.revoked == b.revoked {
+		return true
+	}
+	return a.State == b.State &&
+		a.routable == b.routable &&
+		a.revoked == b.revoked &&
+		a.Region == b.Region &&
+		a.Zone == b.Zone &&
+		a.Containers == b.Containers &&
+		a.Full == b.Full &&
+		(!a.Full || maps.Equal(a.Revisions, b.Revisions)) && // a full node can host only the bundles that it has
+		a.weight == b.weight &&
+		maps.Equal(a.Labels, b.Labels) &&
+		maps.Equal(a.Near, b.Near)
 }
 
 // nodeChangeImpact summarizes how node changes affect the functions that share a policy.
@@ -237,9 +270,12 @@ func newNodeChangeImpact(r *compiledPolicy, changes []nodeChange, open []int32) 
 	if e.eligibleCounts == nil {
 		e.eligibleCounts = []int32{}
 	}
+
 	isEligible := func(m *indexedNode) bool {
-		return m != nil && m.routable && !m.revoked && r.rules.excludingRule(m.NodeClaims) == notExcluded
+		inService := m != nil && m.routable && !m.revoked
+		return inService && r.rules.excludingRule(m.NodeClaims) == notExcluded
 	}
+	isFull := func(m *indexedNode) bool { return m != nil && m.Full }
 	count := func(m *indexedNode, n int32) []bool {
 		in := make([]bool, len(r.requirementsBeforeMatching))
 		for i := range r.requirementsBeforeMatching {
@@ -250,8 +286,9 @@ func newNodeChangeImpact(r *compiledPolicy, changes []nodeChange, open []int32) 
 		}
 		return in
 	}
+
 	for _, c := range changes {
-		e.involvesFullDisk = e.involvesFullDisk || (c.old != nil && c.old.Full) || (c.new != nil && c.new.Full)
+		e.involvesFullDisk = e.involvesFullDisk || isFull(c.old) || isFull(c.new)
 		if isEligible(c.old) {
 			count(c.old, -1)
 			e.removed = append(e.removed, c.old)
@@ -260,6 +297,7 @@ func newNodeChangeImpact(r *compiledPolicy, changes []nodeChange, open []int32) 
 			e.added = append(e.added, addedNode{c.new, r.preferListIndex(c.new.NodeClaims), count(c.new, 1)})
 		}
 	}
+
 	e.requirementsReordered = !slices.Equal(requirementOrder(open), requirementOrder(e.eligibleCounts))
 	return e
 }
@@ -279,9 +317,17 @@ func (k *cachedPlan) stillValid(e *nodeChangeImpact, changes int) bool {
 	if changes > 0 && isContainer(k.fn) {
 		return false
 	}
-	if k.dependsOnNearTarget || k.dependsOnCallees || (k.hasUnmetRequirements && changes > 0) || e.involvesFullDisk || e.requirementsReordered || (k.limitedByMaxReplicas && e.affectsRequirement) {
+	if k.dependsOnNearTarget || k.dependsOnCallees {
 		return false
 	}
+	mayImprove := k.hasUnmetRequirements && changes > 0
+	if mayImprove || e.involvesFullDisk {
+		return false
+	}
+	if e.requirementsReordered || (k.limitedByMaxReplicas && e.affectsRequirement) {
+		return false
+	}
+
 	for _, m := range e.removed {
 		if slices.Contains(k.plan.Holders, m.ID) {
 			return false
@@ -305,7 +351,9 @@ func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
 		rendezvousScore: m.weightedScore(k.nameHash),
 	}
 	for i := range k.selectionSteps {
-		if t := &k.selectionSteps[i]; (t.requirementIndex == noRequirement || (t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex])) && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
+		t := &k.selectionSteps[i]
+		qualifies := t.requirementIndex == noRequirement || (t.requirementIndex >= 0 && m.satisfiesRequirement[t.requirementIndex])
+		if qualifies && k.fitsFailureDomain(&n, t, i) && k.outranks(&n, t, i) {
 			return true
 		}
 	}
@@ -315,7 +363,13 @@ func (k *cachedPlan) wouldSelectNode(m *addedNode) bool {
 // fitsFailureDomain reports whether a node meets the zone or region constraint of step i.
 func (k *cachedPlan) fitsFailureDomain(n, t *replicaSelectionStep, i int) bool {
 	zones, regions := k.replicasBeforeStep(n, i)
-	return t.emptyDomain == 0 || (t.emptyDomain == 'z' && zones == 0) || (t.emptyDomain == 'r' && regions == 0)
+	switch t.emptyDomain {
+	case 'z':
+		return zones == 0
+	case 'r':
+		return regions == 0
+	}
+	return t.emptyDomain == 0
 }
 
 // outranks reports whether candidate n ranks above t, the node that was selected in step i. It must match the

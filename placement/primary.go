@@ -88,6 +88,7 @@ func ChoosePrimary(in PrimaryInput) (move PrimaryMove, ok bool) {
 	if span == 0 || sinceMove < rest {
 		return move, false
 	}
+
 	both := older.plus(newer)
 	present := primarySite{in.Regions, in.Current.Region, in.Layout(in.Current)}
 	improves := func(s primarySite) bool { return s.improves(present, older) && s.improves(present, newer) }
@@ -97,20 +98,26 @@ func ChoosePrimary(in PrimaryInput) (move PrimaryMove, ok bool) {
 		if node.Region == in.Current.Region || !improves(site) { // the replicas can only add to the time
 			continue
 		}
+
 		site.PrimaryLayout = in.Layout(node)
 		saved := present.wait(both) - site.wait(both)
 		cost := time.Duration(1+in.Sockets)*movePause + time.Duration(site.NewCopies)*stateCopyTime(in.Bytes)
-		if improves(site) && site.wait(both) < best.wait(both) && site.isSignificant(present, both) && saved*repayTime.Seconds()/span.Seconds() >= cost.Seconds() {
+		isBest := improves(site) && site.wait(both) < best.wait(both) && site.isSignificant(present, both)
+		repaysMove := saved*repayTime.Seconds()/span.Seconds() >= cost.Seconds()
+		if isBest && repaysMove {
 			best, move.To = site, node.ID
 		}
 	}
 	if move.To == "" {
 		return move, false
 	}
+
+	// A move soon after the previous one continues a series, which lengthens the next rest.
 	move.Series = 1
 	if sinceMove < 2*rest+3*firstRest {
 		move.Series = in.Series + 1
 	}
+
 	busiest := slices.MinFunc(slices.Collect(maps.Keys(newer)), func(a, b perigee.Region) int {
 		return cmp.Or(cmp.Compare(newer[b].trips, newer[a].trips), cmp.Compare(a, b))
 	})

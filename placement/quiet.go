@@ -122,6 +122,7 @@ func (d *scalingRound) placeForPastDemand() bool {
 	if past == nil || len(d.onDemandReplicas)+len(d.minimumReplicas) >= MaxOptional {
 		return false
 	}
+
 	var best []perigee.Optional
 	before, most := past.totalLatency(d.replicas, d.rtts), 0.0
 	try := func(list []perigee.Optional, minGain float64) {
@@ -134,22 +135,29 @@ func (d *scalingRound) placeForPastDemand() bool {
 			best, most = list, surplus
 		}
 	}
+
 	for _, s := range d.bestNodePerRegion {
 		if before-past.totalLatency(append(slices.Clip(d.replicas), s), d.rtts) <= minPastGainToAdd || !d.hasRoom(s.id, memoryPerRevisionToAdd) {
 			continue
 		}
+
+		// Try the new replica alone, then while keeping one or all of those that exist only to reach the minimum count.
 		one := perigee.Optional{Node: s.id}
 		try(append(d.replicaList(), one), minPastGainToAdd)
 		for _, o := range d.minimumReplicas {
 			try(append(d.replicaList(), o, one), minPastGainToAdd)
 		}
 		try(append(append(d.replicaList(), d.minimumReplicas...), one), minPastGainToAdd)
+
+		// Also try it in place of each replica that is old enough to move.
 		for i, r := range d.onDemandReplicas {
 			if d.now.Sub(r.addedAt) >= minReplicaAge {
 				try(slices.Replace(d.replicaList(), i, i+1, one), minPastGainToAdd+minPastGainShareToMove*before)
 			}
 		}
 	}
+
+	// Replicas that stay on their nodes keep their age.
 	for i, o := range best {
 		if i == len(d.onDemandReplicas) {
 			d.onDemandReplicas = append(d.onDemandReplicas, onDemandReplica{})

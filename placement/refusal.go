@@ -98,6 +98,8 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 		*perigee.Peer
 		Nearest
 	}
+
+	// The nodes are sorted by distance, so that the first one found of each kind is the nearest.
 	c := &refusalSummary{rttIsEstimated: map[perigee.NodeID]bool{}, entryNode: r.Entry}
 	var all []neighbour
 	for id, p := range r.view.Observed.Nodes {
@@ -108,6 +110,7 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 	slices.SortFunc(all, func(a, b neighbour) int {
 		return cmp.Or(cmp.Compare(a.RTT, b.RTT), strings.Compare(string(a.Node), string(b.Node)))
 	})
+
 	var excluding [numExclusions]bool
 	for _, n := range all {
 		ex := r.rules.excludingRuleFor(r.functionOn(n.Peer), n.Peer)
@@ -120,6 +123,7 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 			}
 			continue
 		}
+
 		c.nodeCount++
 		if ex != notExcluded {
 			excluding[ex] = true
@@ -130,6 +134,7 @@ func (r *routeRequest) summarizeUnavailable(facts func(perigee.NodeID) Fact) *re
 		}
 		c.allowedNodes = append(c.allowedNodes, fmt.Sprintf("%s (%s)", n.ID, c.unavailableReason(r, n.Peer)))
 	}
+
 	for ex, does := range excluding {
 		if does {
 			c.excludingRules = append(c.excludingRules, r.rules.formatRule(exclusion(ex)))

@@ -181,6 +181,7 @@ func (c *candidateNode) computeScore(f *Fact, now time.Time, o *rankedNode) {
 		s.Wait = s.Service * time.Duration(o.usedSlots+1-o.slots) / time.Duration(o.slots)
 	}
 	s.Service = cmp.Or(f.Duration, s.Service)
+
 	s.Way = c.estimatedRTT
 	if f.Measured && !c.isEntryNode {
 		s.Way = f.RTT
@@ -238,6 +239,7 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 	case preferListIndex(r.prefer, o.peer.NodeClaims, r.rules.regions) < len(r.prefer) && !o.isSaturated():
 		return ReasonPreferred
 	}
+
 	others := options[1:]
 	if o.score.Start > 0 {
 		for i := range others {
@@ -250,6 +252,8 @@ func (r *routeRequest) selectionReason(options []rankedNode, only bool) Reason {
 	if o.peer.ID == r.Entry {
 		return ReasonLocalWarm
 	}
+
+	// If a nearer warm node of the same class lost, name the reason.
 	for i := range others {
 		n := &others[i]
 		if n.class != o.class || n.score.Start > 0 || n.score.Way >= o.score.Way {

@@ -105,6 +105,7 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 	if r.oneInstance {
 		return r.routeToInstance(facts, now)
 	}
+
 	list, fetch := topRankedNodes{limit: MaxCandidates}, topRankedNodes{limit: maxTriesWithoutBundle}
 	var c eligibilityCounts
 	for _, p := range v.Observed.Nodes {
@@ -118,6 +119,7 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 		if c.count(status, warmth) != nodeEligible {
 			continue
 		}
+
 		f := facts(p.ID)
 		one := r.newCandidateNode(p, fn.Live, warmth)
 		var o rankedNode
@@ -128,12 +130,14 @@ func Route(d Demand, v *perigee.View, fact func(perigee.NodeID) Fact, now time.T
 			list.add(&o)
 		}
 	}
+
 	fetch.n = min(fetch.n, c.remainingTriesWithoutBundle())
 	var buf [MaxCandidates + maxTriesWithoutBundle]rankedNode
 	options := append(append(buf[:0], list.sorted()...), fetch.sorted()...)
 	if len(options) == 0 {
 		return Decision{Refusal: r.explainRefusal(facts)}
 	}
+
 	out := make([]Candidate, min(len(options), MaxCandidates))
 	r.selectCandidates(options, c.onlyOneNodeAllowed(), chance, out)
 	return Decision{Candidates: out}

@@ -172,14 +172,16 @@ func (m *distanceModel) distance(to string, n *perigee.Peer) (least, most time.D
 		d := m.rtts.between(n.Region, region)
 		return d, d
 	}
+
 	if to == OwnObjects {
 		to = OwnState
 	}
 	d, measured := m.Distances[to][n.ID]
+	measuredToPrimary := func() bool { return measured && d >= 0 && m.Primary == m.primary.ID }
 	switch {
 	case to == OwnState && (m.primary == nil || m.primary.ID == n.ID):
 		return 0, 0
-	case to == OwnState && (!measured || d < 0 || m.Primary != m.primary.ID):
+	case to == OwnState && !measuredToPrimary():
 		d = m.rtts.between(n.Region, m.primary.Region)
 		return d, d
 	case len(m.byRegion[to]) == 0:
@@ -189,6 +191,7 @@ func (m *distanceModel) distance(to string, n *perigee.Peer) (least, most time.D
 	case measured:
 		return d, d
 	}
+
 	most = unreachableRTT
 	for region, d := range m.byRegion[to] {
 		between := m.rtts.between(n.Region, region)
@@ -301,23 +304,31 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 	if p == nil {
 		p = &Profile{}
 	}
+
 	m, rules := newDistanceModel(p, fn, v), compileHardRules(policy, v.Desired.Regions, nil)
 	if client != "" {
 		rules.addCallerRules(client)
 	}
 	prefer, _, _ := parseTerms(policy.Prefer, nil)
-	fixed := policy.Max > 0 || len(prefer) > 0 || (policy.Near != "" && policy.Near != perigee.NearClient)
+	hasNearTarget := policy.Near != "" && policy.Near != perigee.NearClient
+	fixed := policy.Max > 0 || len(prefer) > 0 || hasNearTarget // only existing replicas count
 	avoided := avoidedForRequest(Demand{Function: fn, Caller: client}, "", v)
+
+	// Find the regions of the most preferred nodes that may run the function, each with its least time for data.
 	sites, bestTier := map[perigee.Region]time.Duration{}, len(prefer)
 	for id, n := range v.Observed.Nodes {
 		tier := preferListIndex(prefer, n.NodeClaims, v.Desired.Regions)
-		if !n.Routable() || v.Desired.Revoked[id] || avoided[id] != "" || rules.excludingRuleFor(fn, n) != notExcluded ||
-			(fixed && n.Revisions[fn.Live.ID] == perigee.Absent) || tier > bestTier {
+		inService := n.Routable() && !v.Desired.Revoked[id]
+		if !inService || avoided[id] != "" || rules.excludingRuleFor(fn, n) != notExcluded {
+			continue
+		}
+		if (fixed && n.Revisions[fn.Live.ID] == perigee.Absent) || tier > bestTier {
 			continue
 		}
 		if defaults.HasOneInstance(fn) && n.Revisions[fn.Live.ID] != perigee.Warm {
 			continue
 		}
+
 		if tier < bestTier {
 			bestTier = tier
 			clear(sites)
@@ -330,8 +341,14 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 	if len(sites) == 0 {
 		return nil
 	}
+	return m.distancesToSites(sites)
+}
+
+// distancesToSites returns how much longer a call takes from each node than from the best one. sites has the regions that
+// can run the call, and the time that it takes there.
+func (m *distanceModel) distancesToSites(sites map[perigee.Region]time.Duration) map[perigee.NodeID]time.Duration {
 	out, shortest := map[perigee.NodeID]time.Duration{}, time.Duration(-1)
-	for id, n := range v.Observed.Nodes {
+	for id, n := range m.view.Observed.Nodes {
 		for region, there := range sites {
 			d := m.rtts.between(n.Region, region) + there
 			if old, ok := out[id]; !ok || d < old {
@@ -342,6 +359,7 @@ func (p *Profile) callDistances(fn *perigee.Function, client perigee.Region, v *
 			}
 		}
 	}
+
 	for id := range out { // also keeps functions that call each other from adding up without end
 		out[id] -= shortest
 	}

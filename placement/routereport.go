@@ -99,6 +99,7 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 	if d.Refusal != nil {
 		return out
 	}
+
 	timeOn := func(n *perigee.Peer) (least, most time.Duration) {
 		least, most = m.dataTime(r, n)
 		way := m.rtts.between(from, n.Region)
@@ -112,6 +113,7 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 	out.Runs = chosen.Region
 	_, out.Time = timeOn(chosen)
 
+	// Compare that node with the nearest allowed one, and the fastest allowed node with the fastest excluded one.
 	rules := compileHardRules(fn.Policy(), v.Desired.Regions, nil)
 	rules.addCallerRules(from)
 	nearest, bestAllowed := chosen, out.Time
@@ -132,6 +134,7 @@ func (m *distanceModel) explainRoute(fn *perigee.Function, r *RouteProfile, cost
 			excludedBy, bestExcluded = rule, least
 		}
 	}
+
 	if _, atEdge := timeOn(nearest); cost.FollowsData() && !single {
 		out.Saved = max(0, atEdge-out.Time)
 	}

@@ -68,13 +68,16 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 	s.updateCoordinatedFunctions(v, pl)
 	calls := CallsOf(v, func(name string) bool { return s.coordinatedFunctions[name] })
 	at := &draftBuffers{policies: map[string]*compiledPolicy{}}
+
 	// Only one replica is placed for past demand in each step, so that nodes report their memory before it is overbooked.
 	placed := false
 	for name := range s.coordinatedFunctions {
 		f := s.functions[name]
-		if f == nil && s.restored[name] == nil && calls[name] == nil && !s.functionsScaledByPeers[name] {
+		hasState := f != nil || s.restored[name] != nil
+		if !hasState && calls[name] == nil && !s.functionsScaledByPeers[name] {
 			continue
 		}
+
 		if f == nil {
 			f = &scalingState{replicaMoveTokens: replicaMoveBurst, lastRefill: now, recordedAt: now, activeAt: now}
 			f.adoptReplicas(pl.onDemandReplicas[name], now)
@@ -83,6 +86,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			s.functions[name] = f
 		}
 		f.lostCoordinationAt = time.Time{}
+
 		c, reviewInterval := &Calls{}, idleReviewInterval
 		if calls[name] != nil {
 			c, reviewInterval, f.activeAt = calls[name], busyReviewInterval, now
@@ -93,6 +97,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			c.profile = f.traffic.profile
 		}
 		f.recordDemand(c.Rates, now)
+
 		review := !placed && now.Sub(f.reviewedAt) >= reviewInterval
 		d := scalingRound{
 			scalingState: f,
@@ -103,7 +108,7 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			buffers:      at,
 			now:          now,
 		}
-		if review || !f.reachedSteadyState || (f.lastPlanner != pl && f.needsReplanning(c, v)) || !f.traffic.equal(c) {
+		if review || f.needsRound(pl, c, v) {
 			f.lastPlanner, f.traffic = pl, c
 			c.divideByRoute(d.fn, v)
 			d.run()
@@ -113,10 +118,16 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 					f.reviewedAt = now
 				}
 			}
-			f.reachedSteadyState = d.replicaChanges == 0 && d.mayMove() && !slices.ContainsFunc(f.onDemandReplicas, func(c onDemandReplica) bool { return !c.lowGainSince.IsZero() || now.Sub(c.addedAt) < minReplicaAge })
+			f.reachedSteadyState = d.replicaChanges == 0 && d.mayMove() && !f.hasUnsettledReplica(now)
 		}
 	}
 	s.restored = nil
+
+	return s.replicasToAdvertise(v, calls, now)
+}
+
+// replicasToAdvertise returns the on-demand replicas by function, and drops the state that is no longer needed.
+func (s *Scaler) replicasToAdvertise(v *perigee.View, calls map[string]*Calls, now time.Time) map[string][]perigee.Optional {
 	out := map[string][]perigee.Optional{}
 	for name, f := range s.functions {
 		switch {
@@ -134,11 +145,29 @@ func (s *Scaler) Step(v *perigee.View, fleet *Fleet, now time.Time) map[string][
 			delete(s.functions, name)
 			continue
 		}
+
+		// An empty list is needed to override the replicas that a dead coordinator still advertises.
 		if list := f.replicaList(); len(list) > 0 || s.functionsScaledByPeers[name] {
 			out[name] = list
 		}
 	}
 	return out
+}
+
+// needsRound reports whether the last round left work to do, or its inputs have changed.
+func (f *scalingState) needsRound(pl *Planner, c *Calls, v *perigee.View) bool {
+	if !f.reachedSteadyState {
+		return true
+	}
+	clusterChanged := f.lastPlanner != pl && f.needsReplanning(c, v)
+	return clusterChanged || !f.traffic.equal(c)
+}
+
+// hasUnsettledReplica reports whether time alone may allow a replica to be dropped or moved.
+func (f *scalingState) hasUnsettledReplica(now time.Time) bool {
+	return slices.ContainsFunc(f.onDemandReplicas, func(r onDemandReplica) bool {
+		return !r.lowGainSince.IsZero() || now.Sub(r.addedAt) < minReplicaAge
+	})
 }
 
 // updateCoordinatedFunctions recomputes which functions this node coordinates.

@@ -51,7 +51,12 @@ func (d *scalingRound) run() {
 	d.refillMoveTokens()
 	d.onDemandReplicas = slices.DeleteFunc(d.onDemandReplicas, func(c onDemandReplica) bool { return !d.canHost(c.Node) })
 	d.recomputePlan()
-	for len(d.onDemandReplicas) < MaxOptional && d.mayMove() && (d.addBestReplica() || d.moveReplica()) {
+
+	for len(d.onDemandReplicas) < MaxOptional && d.mayMove() {
+		improved := d.addBestReplica() || d.moveReplica()
+		if !improved {
+			break
+		}
 		d.recomputePlan()
 	}
 	for d.mayMove() && d.dropWorstReplica() {
@@ -78,7 +83,8 @@ func (d *scalingRound) recordMove() bool {
 // canHost reports whether a node can host a replica of the function.
 func (d *scalingRound) canHost(id perigee.NodeID) bool {
 	p := d.view.Observed.Nodes[id]
-	if p == nil || d.view.Desired.Revoked[id] || !p.Routable() || cannotRun(d.fn, p) {
+	inService := p != nil && !d.view.Desired.Revoked[id] && p.Routable()
+	if !inService || cannotRun(d.fn, p) {
 		return false
 	}
 	_, ok := Allowed(d.fn.Policy(), p.NodeClaims, d.planner.regionCatalogue)
@@ -103,24 +109,35 @@ func (d *scalingRound) recomputePlan() {
 	dr := d.draftWithOnDemandReplicas(d.replicaList())
 	d.replicas = replicaLocations(dr)
 	d.totalLatency = d.traffic.totalLatency(d.replicas, d.rtts)
+
 	d.minimumReplicas = d.minimumReplicas[:0]
 	filler := map[*eligibleNode]bool{}
 	for _, h := range dr.replicas {
-		if h.reason == ReasonSpread || h.reason == ReasonWanted || h.reason == ReasonNear || h.reason == ReasonSurvives || h.reason == ReasonForCallees {
+		switch h.reason {
+		case ReasonSpread, ReasonWanted, ReasonNear, ReasonSurvives, ReasonForCallees:
 			filler[h.eligibleNode] = true
 			d.minimumReplicas = append(d.minimumReplicas, perigee.Optional{Node: h.ID})
 		}
 	}
+
+	outranks := func(a, b *eligibleNode) bool {
+		if a.avoided != b.avoided {
+			return b.avoided
+		}
+		return d.prefersNode(dr, a, b)
+	}
 	best := map[int32]*eligibleNode{}
 	for i := range dr.nodes {
 		s := &dr.nodes[i]
-		if (s.avoided && !d.traffic.hasCallFreeRequests()) || (s.selected && !filler[s]) {
+		servesNothing := s.avoided && !d.traffic.hasCallFreeRequests()
+		if servesNothing || (s.selected && !filler[s]) {
 			continue
 		}
-		if b := best[s.region]; b == nil || (b.avoided && !s.avoided) || (b.avoided == s.avoided && d.prefersNode(dr, s, b)) {
+		if b := best[s.region]; b == nil || outranks(s, b) {
 			best[s.region] = s
 		}
 	}
+
 	d.bestNodePerRegion = d.bestNodePerRegion[:0]
 	for _, s := range best {
 		d.bestNodePerRegion = append(d.bestNodePerRegion, replicaLocation{

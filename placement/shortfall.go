@@ -47,7 +47,8 @@ func (d *planDraft) addProblem(hard bool, what string) {
 
 // isEligible reports whether the node can host the function.
 func (d *planDraft) isEligible(m *indexedNode) bool {
-	return !m.revoked && m.routable && !lacksDiskSpace(m, d.fn) && d.rules.excludingRuleFor(d.fn, m.Peer) == notExcluded
+	inService := !m.revoked && m.routable
+	return inService && !lacksDiskSpace(m, d.fn) && d.rules.excludingRuleFor(d.fn, m.Peer) == notExcluded
 }
 
 // reportSurviveUnmet records that the replicas span fewer failure domains than the survive setting requires.

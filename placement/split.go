@@ -221,13 +221,15 @@ func (s *Split) ExcessErrors() string {
 	for _, c := range s.comparisons {
 		// Without current requests, the live revision is judged by the whole split. That sample may never grow, so its
 		// uncertainty must not excuse the candidate. Current errors may be an outage that hits both revisions.
-		starved := c.Live.Requests < minBaseline && (s.Percent == 100 || (s.Percent > highShare && c.Live.Errors == 0))
+		divertedBySplit := s.Percent == 100 || (s.Percent > highShare && c.Live.Errors == 0)
+		starved := c.Live.Requests < minBaseline && divertedBySplit
 		if starved {
 			c.Live = s.Total.Live
 		}
 		if c.Candidate.Errors < minErrorsToRollBack || c.Candidate.ErrorPercent()-c.Live.ErrorPercent() <= s.MaxErrors {
 			continue
 		}
+
 		candidateLow, _ := errorRateInterval(c.Candidate)
 		_, liveHigh := errorRateInterval(c.Live)
 		if starved {

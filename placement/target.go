@@ -76,21 +76,24 @@ func currentNearTarget(fn *perigee.Function, v *perigee.View) *nearTarget {
 	if err != nil {
 		return nil
 	}
+
 	t := &nearTarget{host: named.Host, catalogue: v.Desired.Regions}
 	known := false
 	other := v.Desired.Functions[named.Function]
+	targetsFunction := other != nil && other.Name != fn.Name
 	for _, p := range v.Observed.Nodes {
 		switch {
 		case named.Host != "":
 			_, ok := p.Near[named.Host]
 			known = known || ok
-		case other != nil && other.Name != fn.Name && p.Routable() && p.Revisions[other.Live.ID] >= perigee.Held:
+		case targetsFunction && p.Routable() && p.Revisions[other.Live.ID] >= perigee.Held:
 			known = true
 			if !slices.Contains(t.regions, p.Region) {
 				t.regions = append(t.regions, p.Region)
 			}
 		}
 	}
+
 	if !known {
 		return nil
 	}

@@ -47,18 +47,21 @@ func Terminators(v *perigee.View, from perigee.NodeClaims, host string, rtt func
 	}
 	var list []gateway
 	for id, p := range v.Observed.Nodes {
-		if id == from.ID || p.HTTPS == "" || !p.Routable() || v.Desired.Revoked[id] {
+		isOtherGateway := id != from.ID && p.HTTPS != ""
+		if !isOtherGateway || !p.Routable() || v.Desired.Revoked[id] {
 			continue
 		}
 		if _, ok := Terminates(v.Desired, host, p.NodeClaims); !ok {
 			continue
 		}
+
 		rtt, measured := rtt(id)
 		if !measured {
 			rtt = estimateRTT(v.Desired.Regions, from.Region, p.Region)
 		}
 		list = append(list, gateway{id, rtt})
 	}
+
 	slices.SortFunc(list, func(a, b gateway) int { return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.id, b.id)) })
 	ids := make([]perigee.NodeID, len(list))
 	for i, g := range list {

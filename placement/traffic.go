@@ -112,6 +112,7 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 		from, to int
 		rtt      time.Duration
 	}
+
 	from := c.allFlows()
 	total := 0.0
 	left := make([]float64, len(from)) // requests per second not yet assigned to a replica
@@ -136,6 +137,7 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 	if total == 0 {
 		return 0
 	}
+
 	slices.SortFunc(legs, func(a, b leg) int {
 		return cmp.Or(cmp.Compare(a.rtt, b.rtt), cmp.Compare(a.from, b.from), cmp.Compare(a.to, b.to))
 	})
@@ -146,6 +148,8 @@ func (c *Calls) totalLatency(sites []replicaLocation, w *rttCache) float64 {
 			capacity[k] = targetUtilization * float64(c.Slots) / c.Busy * total
 		}
 	}
+
+	// Fill the shortest legs first. Requests that fit nowhere pay a penalty at their nearest replica.
 	sum := 0.0
 	for _, l := range legs {
 		n := min(left[l.from], capacity[l.to])

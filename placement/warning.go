@@ -19,6 +19,7 @@ func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
 	if len(p.PinExempt) > 0 { // forbid then also keeps responses from gateways outside the pin
 		others.policy.Pin, others.pin = nil, nil
 	}
+
 	var out []string
 	for i, t := range c.rules.forbid {
 		if t.Place == "" {
@@ -28,8 +29,10 @@ func Warnings(p *perigee.Policy, regions *perigee.Regions) []string {
 			out = append(out, fmt.Sprintf("forbid: %q is redundant, because it is already excluded by %s: remove the entry, or keep it for when that changes", t.Place, strings.Join(others.formatAll(), " and ")))
 			continue
 		}
+
 		for k, wider := range c.rules.forbid {
-			if k != i && wider.Place != "" && c.isSubsetOf(t, wider) && (k < i || !c.isSubsetOf(wider, t)) {
+			covered := k != i && wider.Place != "" && c.isSubsetOf(t, wider)
+			if covered && (k < i || !c.isSubsetOf(wider, t)) { // of two equal entries, report only the later one
 				out = append(out, fmt.Sprintf("forbid: %q is redundant, because %q covers it: remove one of them", t.Place, wider.Place))
 				break
 			}

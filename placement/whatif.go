@@ -80,6 +80,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 	if err != nil {
 		return out, err
 	}
+
 	end := NewPlanner(then)
 	profiles := map[string]*Profile{}
 	for name, p := range c.Profiles {
@@ -88,9 +89,11 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		}
 	}
 	end.scaleAllToSteadyState(then, profiles)
+
 	plansNow, plansThen := planAllFunctions(v, NewPlanner(v)), planAllFunctions(then, end)
 	settledNow, settledThen := applyPlans(v, plansNow), applyPlans(then, plansThen)
 	regions, calls := regionsWithNodes(v, then), CallsOf(then, nil)
+
 	for _, name := range slices.Sorted(maps.Keys(then.Desired.Functions)) {
 		fn := then.Desired.Functions[name]
 		f := FunctionOutcome{
@@ -105,6 +108,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		if old != nil {
 			f.Before = plansNow[name].Holders
 		}
+
 		for _, id := range f.After {
 			if p := v.Observed.Nodes[id]; p == nil || p.Revisions[fn.Live.ID] == perigee.Absent {
 				f.Copy += CopySize(fn.Live)
@@ -112,6 +116,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 			}
 		}
 		out.Bytes += f.Copy
+
 		if p := profiles[name]; p != nil {
 			f.RoutesNow, f.Routes = c.Profiles[name].Explain(old, settledNow), p.Explain(fn, settledThen)
 		}
@@ -120,6 +125,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 			out.Same++
 			continue
 		}
+
 		for _, region := range regions {
 			rtt := Way{From: region}
 			if old != nil {
@@ -130,6 +136,7 @@ func WhatIf(v *perigee.View, c Change) (Outcome, error) {
 		}
 		out.Functions = append(out.Functions, f)
 	}
+
 	out.Overload = overloadedNodes(then, plansThen)
 	return out, nil
 }
@@ -148,42 +155,13 @@ func onDemandLatencyGains(list []perigee.Optional, p Plan) map[perigee.NodeID]ui
 // apply returns a copy of the View with the change applied.
 func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 	nodes := maps.Clone(v.Observed.Nodes)
-	for _, s := range c.Lose {
-		t, err := perigee.ParseTerm(s)
-		if err != nil {
-			return nil, fmt.Errorf("lose: %w", err)
-		}
-		n := len(out.Lost)
-		for _, id := range slices.Sorted(maps.Keys(nodes)) {
-			if p := nodes[id]; t.Matches(p.NodeClaims, v.Desired.Regions) && p.Routable() {
-				dead := *p
-				dead.State = perigee.NodeDead
-				nodes[id] = &dead
-				out.Lost = append(out.Lost, id)
-			}
-		}
-		if n == len(out.Lost) {
-			return nil, fmt.Errorf("lose: no node in service is in %q: `perigee node ls` shows where they are", s)
-		}
+	if err := c.loseNodes(v, nodes, out); err != nil {
+		return nil, err
 	}
-	containers := usualContainerSupport(v)
-	for _, a := range c.Add {
-		if _, ok := v.Desired.Regions.Lookup(a.Region); !ok {
-			return nil, fmt.Errorf("add: this cluster has no region %q: `perigee region ls` lists them", a.Region)
-		}
-		for i := 1; i <= a.Nodes; {
-			id := perigee.NodeID(fmt.Sprintf("%s-new-%d", a.Region, i))
-			i++
-			if nodes[id] != nil {
-				a.Nodes++
-				continue
-			}
-			p := &perigee.Peer{State: perigee.NodeAlive}
-			p.ID, p.Node, p.Region, p.Containers = id, id, a.Region, containers
-			nodes[id] = p
-			out.Added = append(out.Added, id)
-		}
+	if err := c.addNodes(v, nodes, out); err != nil {
+		return nil, err
 	}
+
 	desired := *v.Desired
 	c.rerouteTraffic(nodes, v.Desired, out.Lost)
 	if c.Spec != nil {
@@ -194,6 +172,54 @@ func (c *Change) apply(v *perigee.View, out *Outcome) (*perigee.View, error) {
 		desired.Functions[c.Spec.Name] = c.Spec
 	}
 	return &perigee.View{Desired: &desired, Observed: &perigee.Observed{Self: v.Observed.Self, Nodes: nodes, At: v.Observed.At}}, nil
+}
+
+// loseNodes replaces the nodes that c.Lose names with dead copies, and lists them in out.
+func (c *Change) loseNodes(v *perigee.View, nodes map[perigee.NodeID]*perigee.Peer, out *Outcome) error {
+	for _, s := range c.Lose {
+		t, err := perigee.ParseTerm(s)
+		if err != nil {
+			return fmt.Errorf("lose: %w", err)
+		}
+
+		n := len(out.Lost)
+		for _, id := range slices.Sorted(maps.Keys(nodes)) {
+			if p := nodes[id]; t.Matches(p.NodeClaims, v.Desired.Regions) && p.Routable() {
+				dead := *p
+				dead.State = perigee.NodeDead
+				nodes[id] = &dead
+				out.Lost = append(out.Lost, id)
+			}
+		}
+		if n == len(out.Lost) {
+			return fmt.Errorf("lose: no node in service is in %q: `perigee node ls` shows where they are", s)
+		}
+	}
+	return nil
+}
+
+// addNodes adds the nodes that c.Add asks for, and lists them in out.
+func (c *Change) addNodes(v *perigee.View, nodes map[perigee.NodeID]*perigee.Peer, out *Outcome) error {
+	containers := usualContainerSupport(v)
+	for _, a := range c.Add {
+		if _, ok := v.Desired.Regions.Lookup(a.Region); !ok {
+			return fmt.Errorf("add: this cluster has no region %q: `perigee region ls` lists them", a.Region)
+		}
+
+		for i := 1; i <= a.Nodes; {
+			id := perigee.NodeID(fmt.Sprintf("%s-new-%d", a.Region, i))
+			i++
+			if nodes[id] != nil { // the name is taken, so count one further
+				a.Nodes++
+				continue
+			}
+			p := &perigee.Peer{State: perigee.NodeAlive}
+			p.ID, p.Node, p.Region, p.Containers = id, id, a.Region, containers
+			nodes[id] = p
+			out.Added = append(out.Added, id)
+		}
+	}
+	return nil
 }
 
 // rerouteTraffic moves the traffic of lost nodes to the nearest remaining gateways and applies the traffic
