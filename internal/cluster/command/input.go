@@ -39,9 +39,13 @@ func sendPart(ctx context.Context, in Input, call func(context.Context, Input) (
 		attempt, cancel := context.WithTimeout(ctx, callTimeout)
 		s, err := call(attempt, in)
 		cancel()
-		if errors.As(err, new(Refusal)) || (err == nil && (s.Done || s.InputParts > in.Part)) {
+		if errors.As(err, new(Refusal)) {
 			return s.Done, err
 		}
+		if err == nil && (s.Done || s.InputParts > in.Part) {
+			return s.Done, nil
+		}
+
 		select {
 		case <-ctx.Done():
 			return false, context.Cause(ctx)

@@ -15,6 +15,7 @@ func Parse(line string) (commands [][]string, err error) {
 	if strings.ContainsRune(line, 0) {
 		return nil, errors.New("the command contains a NUL byte: remove it")
 	}
+
 	var words []string
 	var word []byte
 	var quote byte
@@ -25,6 +26,7 @@ func Parse(line string) (commands [][]string, err error) {
 		}
 		word, inWord = word[:0], false
 	}
+
 	line = strings.TrimSpace(line)
 	for i := 0; i < len(line); i++ {
 		switch c := line[i]; {
@@ -32,9 +34,9 @@ func Parse(line string) (commands [][]string, err error) {
 			quote = 0
 		case quote == '\'':
 			word = append(word, c)
-		case c == '\\' && i+1 < len(line) && (quote == 0 || strings.IndexByte("\"\\$`\n", line[i+1]) >= 0):
+		case c == '\\' && i+1 < len(line) && isEscapable(line[i+1], quote):
 			i++
-			if line[i] != '\n' {
+			if line[i] != '\n' { // an escaped newline only continues the line
 				word, inWord = append(word, line[i]), true
 			}
 		case c == '$' || c == '`':
@@ -54,11 +56,13 @@ func Parse(line string) (commands [][]string, err error) {
 			word, inWord = append(word, c), true
 		}
 	}
+
 	if quote != 0 {
 		return nil, fmt.Errorf("the quote %c is not closed", quote)
 	}
 	endWord()
 	commands = append(commands, words)
+
 	for _, words := range commands {
 		if len(words) == 0 {
 			return nil, errors.New("a command is empty")
@@ -68,6 +72,11 @@ func Parse(line string) (commands [][]string, err error) {
 		}
 	}
 	return commands, nil
+}
+
+// isEscapable reports whether a backslash escapes c. Within double quotes, it escapes only a few characters.
+func isEscapable(c, quote byte) bool {
+	return quote == 0 || strings.IndexByte("\"\\$`\n", c) >= 0
 }
 
 var assignmentPattern = regexp.MustCompile(`^\w+=`)
@@ -85,8 +94,12 @@ func Summary(args []string) string {
 	selectsNextWord := func(word string) bool {
 		return strings.HasPrefix(word, "python") || slices.Contains(strings.Fields("-m node tsx npm yarn pnpm run manage.py django django-admin flask db alembic"), path.Base(word))
 	}
+	selectsCommand := func(i int) bool {
+		return plainWordPattern.MatchString(args[i]) && (i == 0 || selectsNextWord(args[i-1]))
+	}
+
 	n := 0
-	for n < len(args) && plainWordPattern.MatchString(args[n]) && (n == 0 || selectsNextWord(args[n-1])) {
+	for n < len(args) && selectsCommand(n) {
 		n++
 	}
 	if n < len(args) {

@@ -90,7 +90,8 @@ func checkWebRoot(ca *x509.Certificate) error {
 }
 
 func checkCA(ca *x509.Certificate) error {
-	if ca.Version != 3 || !ca.BasicConstraintsValid || !ca.IsCA || ca.KeyUsage&x509.KeyUsageCertSign == 0 {
+	markedAsCA := ca.Version == 3 && ca.BasicConstraintsValid && ca.IsCA
+	if !markedAsCA || ca.KeyUsage&x509.KeyUsageCertSign == 0 {
 		return fmt.Errorf("certificate %.80q is not a CA certificate", ca.Subject.CommonName)
 	}
 	return nil

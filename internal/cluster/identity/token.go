@@ -202,7 +202,9 @@ func cutLengthPrefixed(b []byte) (s string, rest []byte, ok bool) {
 func tokenPrefixError(s string) error {
 	rest, ok := strings.CutPrefix(s, "pgt")
 	number, _, found := strings.Cut(rest, "_")
-	if n, err := strconv.ParseUint(number, 10, 16); ok && found && err == nil && n > tokenVersion {
+	n, err := strconv.ParseUint(number, 10, 16)
+	hasVersion := ok && found && err == nil
+	if hasVersion && n > tokenVersion {
 		return errNewerToken
 	}
 	if ok && strings.HasPrefix(tokenPrefix, s) {

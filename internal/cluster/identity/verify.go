@@ -163,11 +163,12 @@ var ErrCertExpired = errors.New("its certificate has expired")
 func explainVerifyError(err error, chain []*x509.Certificate, at time.Time) error {
 	var invalid x509.CertificateInvalidError
 	var unknown x509.UnknownAuthorityError
+	expired := errors.As(err, &invalid) && invalid.Reason == x509.Expired
 	switch {
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired && expiresWithIssuer(chain) && at.After(chain[0].NotAfter):
+	case expired && expiresWithIssuer(chain) && at.After(chain[0].NotAfter):
 		return fmt.Errorf("the node's certificate expired at %s together with its issuer, %s, because release 0.1.0 ends certificates when their CA expires: upgrade perigee on that machine and on the signers",
 			formatTime(chain[0].NotAfter), chain[1].Subject.CommonName)
-	case errors.As(err, &invalid) && invalid.Reason == x509.Expired:
+	case expired:
 		return fmt.Errorf("%w: %.80q is valid from %s to %s, but the current time is %s: check the clocks of both machines; a node whose certificate ran out renews it when it starts",
 			ErrCertExpired, invalid.Cert.Subject.CommonName, formatTime(invalid.Cert.NotBefore), formatTime(invalid.Cert.NotAfter), formatTime(at))
 	case errors.As(err, &unknown):

@@ -44,18 +44,21 @@ func checkDNSName(host string) error {
 	if len(host) == 0 || len(host) > 253 {
 		return errors.New("the host is empty, or longer than 253 bytes")
 	}
+
 	last := ""
 	for label := range strings.SplitSeq(host, ".") {
 		if len(label) == 0 || len(label) > 63 {
 			return fmt.Errorf("host %.80q has a label that is empty or longer than 63 bytes", host)
 		}
 		for _, c := range []byte(label) {
-			if (c < 'a' || c > 'z') && (c < '0' || c > '9') && c != '-' && c != '_' {
+			alphanumeric := ('a' <= c && c <= 'z') || ('0' <= c && c <= '9')
+			if !alphanumeric && c != '-' && c != '_' {
 				return fmt.Errorf("host %.80q contains %q: use letters, digits, '-' and '.'", host, c)
 			}
 		}
 		last = label
 	}
+
 	if strings.Trim(last, "0123456789") == "" || (strings.HasPrefix(last, "0x") && strings.Trim(last[2:], "0123456789abcdef") == "") {
 		return fmt.Errorf("host %.80q ends in a number but is not a valid IP address: use dotted decimal, such as 192.0.2.1", host)
 	}

@@ -22,6 +22,7 @@ func ParseNetwork(s string) (Network, error) {
 		}
 		return Network{Prefix: p}, nil
 	}
+
 	var n Network
 	addr, err := netip.ParseAddr(s)
 	if err != nil {
@@ -30,7 +31,9 @@ func ParseNetwork(s string) (Network, error) {
 			addr, n.Port = ap.Addr(), ap.Port()
 		}
 	}
-	if err != nil || addr.Zone() != "" || addr != addr.Unmap() || (n.Port == 0 && addr.IsUnspecified()) {
+
+	plainAddr := err == nil && addr.Zone() == "" && addr == addr.Unmap()
+	if !plainAddr || (n.Port == 0 && addr.IsUnspecified()) {
 		return Network{}, fmt.Errorf(`invalid address %.80q: write a range like "10.1.0.0/16", "IP" or "IP:PORT"`, s)
 	}
 	n.Prefix = netip.PrefixFrom(addr, addr.BitLen())

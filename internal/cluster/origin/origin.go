@@ -65,6 +65,7 @@ func ParseRule(s string) (Rule, error) {
 	if len(s) > maxRuleBytes {
 		return Rule{}, fmt.Errorf("the origin has %d bytes: use at most %d", len(s), maxRuleBytes)
 	}
+
 	switch s {
 	case AnyHost:
 		return Rule{MatchSubdomains: true}, nil
@@ -77,13 +78,15 @@ func ParseRule(s string) (Rule, error) {
 		}
 		return Rule{Origin: Origin{Scheme: Function, Host: name}}, nil
 	}
+
 	u, err := url.Parse(s)
 	switch {
 	case err != nil, u.Scheme != "https" && !isCleartextHTTP(u.Scheme) && u.Scheme != TCP, u.Host == "":
 		return Rule{}, fmt.Errorf(`invalid origin %.80q: write "https://host", "http://host:port", "tcp://host:port" or "fn:<name>"`, s)
-	case u.Path != "" || u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.HasSuffix(s, "#"):
+	case u.Path != "" || hasQueryOrFragment(u, s):
 		return Rule{}, fmt.Errorf("%.80q has more than scheme, host and port: an origin has no path, not even %q", s, "/")
 	}
+
 	below := false
 	if rest, ok := strings.CutPrefix(u.Host, "*."); ok {
 		below, u.Host = true, rest
@@ -91,14 +94,27 @@ func ParseRule(s string) (Rule, error) {
 	if strings.Contains(u.Host, "*") {
 		return Rule{}, fmt.Errorf(`%.80q: a "*" is allowed only as the first label of a host, like "https://*.example.com"; for any public host, write "*" or "https://*"`, s)
 	}
+
 	o, err := fromURL(u)
 	if err != nil {
 		return Rule{}, fmt.Errorf("%.80q: %w", s, err)
 	}
-	if _, isAddr := netip.ParseAddr(o.Host); below && (isAddr == nil || o.Scheme == Function || !strings.Contains(o.Host, ".")) {
+	if below && !mayFollowWildcard(o) {
 		return Rule{}, fmt.Errorf(`%.80q: a "*" must be followed by a domain of two labels or more, like "https://*.example.com"`, s)
 	}
 	return Rule{Origin: o, MatchSubdomains: below}, nil
+}
+
+// hasQueryOrFragment also detects empty ones. An empty fragment shows only in the text from which u was parsed.
+func hasQueryOrFragment(u *url.URL, text string) bool {
+	return u.RawQuery != "" || u.ForceQuery || u.Fragment != "" || strings.HasSuffix(text, "#")
+}
+
+// mayFollowWildcard reports whether the host is a domain of two labels or more.
+func mayFollowWildcard(o Origin) bool {
+	_, err := netip.ParseAddr(o.Host)
+	isAddr := err == nil
+	return !isAddr && o.Scheme != Function && strings.Contains(o.Host, ".")
 }
 
 // Allows reports whether a request to o falls under the rule.

@@ -103,6 +103,7 @@ func fastDecode(b []byte) *Record {
 	if c.readHeader(cborArray) != 9 || c.readHeader(cborUint) != Version {
 		return nil
 	}
+
 	r := &Record{Version: Version, Cluster: perigee.ClusterID(c.readText())}
 	epoch := c.readHeader(cborUint)
 	r.Epoch = uint32(epoch)
@@ -121,7 +122,9 @@ func fastDecode(b []byte) *Record {
 	r.Key, r.HLC = perigee.KeyID(c.readText()), HLC(c.readHeader(cborUint))
 	r.Parents = readList(c, c.readDigest)
 	r.Payload, r.Signature = c.readBytes(), c.readBytes()
-	if c.failed || len(c.b) > 0 || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
+
+	malformed := c.failed || len(c.b) > 0
+	if malformed || uint64(r.Epoch) != epoch || len(r.Signature) != ed25519.SignatureSize {
 		return nil
 	}
 	return r

@@ -166,7 +166,11 @@ func (s Scope) AllowsPlacement(p *perigee.Policy) bool {
 		}
 		return len(list) > 0
 	}
-	return len(s.Placements) == 0 || within(p.Residency) || (within(p.Pin) && len(p.PinExempt) == 0)
+
+	if len(s.Placements) == 0 {
+		return true
+	}
+	return within(p.Residency) || (within(p.Pin) && len(p.PinExempt) == 0)
 }
 
 // AllowsFunction reports whether the scope covers a function's name.
@@ -288,7 +292,8 @@ func RestrictionsOf(fn *perigee.Function) *Restrictions {
 	m := &fn.Live.Manifest
 	p := &m.Placement
 	hasHardRules := len(p.Residency)+len(p.Pin)+len(p.Forbid)+len(p.Callers) > 0
-	if fn.Placement == nil && !hasHardRules && !m.Private && !m.Unpublished {
+	runsAnywhere := fn.Placement == nil && !hasHardRules
+	if runsAnywhere && !m.Private && !m.Unpublished {
 		return nil
 	}
 	return &Restrictions{Placement: *p, Override: fn.Placement, Private: m.Private, Unpublished: m.Unpublished}

@@ -151,6 +151,7 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 		c.clientChangeAt = now
 	}
 	c.lastClient = r.Client
+
 	c.updateProbation(options, now)
 	choice := c.chooseCurrent(options, now)
 	if !choice.Decided {
@@ -159,6 +160,7 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 	if nearest := readyIn(options, c.nearest); c.probation != nil && nearest >= 0 {
 		return c.probation.assign(choice, nearest, now)
 	}
+
 	if t := c.trial; t != nil && (t.isStuck(now) || readyIn(options, t.challenger) < 0) {
 		c.endTrial(challengerLoses, now)
 	}
@@ -169,9 +171,16 @@ func (c *Class) assign(options []Option, r Request, now time.Time, chance float6
 		c.beginRecheck(options, now)
 	}
 	t := c.trial
-	if t == nil || (len(t.entries) > 0 && t.entries[len(t.entries)-1].client == r.Client && now.Sub(c.clientChangeAt) < clientActiveTime) {
+	if t == nil {
 		return choice
 	}
+
+	// While several clients are active, none takes part twice in a row.
+	sameClient := len(t.entries) > 0 && t.entries[len(t.entries)-1].client == r.Client
+	if sameClient && now.Sub(c.clientChangeAt) < clientActiveTime {
+		return choice
+	}
+
 	choice.trial, choice.entry = t, t.join(r.Client, now, chance)
 	if choice.entry != nil && choice.entry.toChallenger {
 		choice.Index, choice.Probe = readyIn(options, t.challenger), true
@@ -228,7 +237,8 @@ func (c *Class) region(name perigee.Region) *region {
 	}
 	if len(c.regions) == maxRegions {
 		i := slices.IndexFunc(c.regions, func(r *region) bool {
-			return r != c.current && r != c.nearest && r != c.proposed && (c.trial == nil || r != c.trial.challenger)
+			hasRole := r == c.current || r == c.nearest || r == c.proposed
+			return !hasRole && (c.trial == nil || r != c.trial.challenger)
 		})
 		c.regions = slices.Delete(c.regions, i, i+1)
 	}
@@ -245,7 +255,8 @@ func (c *Class) cheapest(options []Option, previous *region, mayBeCold bool, cos
 		if isPrevious {
 			d -= d/20 + time.Millisecond
 		}
-		if i == 0 || (d < least && (!o.Cold || mayBeCold || isPrevious)) {
+		eligible := !o.Cold || mayBeCold || isPrevious
+		if i == 0 || (d < least && eligible) {
 			best, least = i, d
 		}
 	}
@@ -265,6 +276,7 @@ func (c *Class) followProposal(options []Option, now time.Time) {
 	if !gone && c.proposed == previous {
 		return
 	}
+
 	c.resumeLearning()
 	if gone && c.current != nil {
 		c.noteFault(now)
@@ -272,10 +284,12 @@ func (c *Class) followProposal(options []Option, now time.Time) {
 	if c.proposed != previous && previous != c.nearest && isOffered(options, previous) { // the data has moved
 		previous.lostTo = nil
 	}
+
 	// A region that lost is proposed again whenever its replica returns, as during a deploy.
 	undone := !gone && c.proposed != c.nearest && c.proposed.lostTo == c.current
+	mayFollow := gone || c.current == previous
 	switch {
-	case (gone || c.current == previous) && !undone && !c.proposed.isRefusing(now):
+	case mayFollow && !undone && !c.proposed.isRefusing(now):
 		c.moveTo(c.proposed)
 		c.current.results.keep(0) // they date from before the change
 		c.current.record, c.current.fault = record{}, nil
@@ -303,6 +317,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 	if current.n < resultsBeforeTrial {
 		return
 	}
+
 	mayExplore := c.results >= resultsToExploreUnsafe || (safe && c.results >= resultsToExplore)
 	var challenger *region
 	longest := 0
@@ -310,15 +325,19 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		if !o.Ready || o.Region == c.current.name {
 			continue
 		}
+
 		r := c.region(o.Region)
 		waited := c.results - r.triedAt + 1
 		mayGain := leavesRoomToGain(o, current) || current.share(NotFound) >= excessToLeave
+		worthExploring := !o.Cold && mayExplore && mayGain
 		switch {
 		case r != c.nearest && now.Before(c.heldUntil):
 			continue
 		case r == c.nearest, r == c.proposed:
 			waited *= 2
-		case o.Cold || !mayExplore || !mayGain || c.results < r.notBefore, c.onlyTry != "" && o.Region != c.onlyTry:
+		case !worthExploring || c.results < r.notBefore:
+			continue
+		case c.onlyTry != "" && o.Region != c.onlyTry:
 			continue
 		}
 		if waited > longest {
@@ -329,6 +348,7 @@ func (c *Class) beginTrial(options []Option, safe bool, now time.Time) {
 		c.nextTrial = c.results + minSpacing
 		return
 	}
+
 	age := min(1, float64(c.results-c.learningSince)/learningResults)
 	c.trial = &trial{
 		challenger: challenger,

@@ -46,7 +46,9 @@ func scopeOf(r Request) scope {
 }
 
 func (s *scope) includes(r Request) bool {
-	return (s.anyClient || r.Client == s.example.Client) && (s.anyURL || r.URL == s.example.URL) && s.routes.has(r.Route)
+	hasClient := s.anyClient || r.Client == s.example.Client
+	hasURL := s.anyURL || r.URL == s.example.URL
+	return hasClient && hasURL && s.routes.has(r.Route)
 }
 
 func (s *scope) widen(r Request) {
@@ -213,16 +215,20 @@ func (t *Tracker) settleTicket(p *Plan, r *replica, res Result, now time.Time) (
 	if c == nil || c != t.comparison {
 		return false
 	}
-	if !p.toSuspect && !res.Diverted && (c.avoids(r) || r.ejection != nil) { // no other peer may serve the request
+
+	meantForPeer := !p.toSuspect && !res.Diverted
+	if meantForPeer && (c.avoids(r) || r.ejection != nil) { // no other peer may serve the request
 		t.blameRequests(c, now)
 		return false
 	}
+
 	if p.ticket != nil {
 		p.ticket.done, p.ticket.ranOn, c.activeAt = true, r, now
 		if !res.Diverted && p.toSuspect == (r == c.suspect) {
 			p.ticket.outcome = res.Outcome
 		}
 	}
+
 	// Results count in the order in which the requests were sent. Otherwise a near suspect's failures would be counted
 	// long before those of a distant peer.
 	for i := 0; i < len(c.tickets) && t.comparison == c; {
@@ -291,7 +297,7 @@ func (t *Tracker) judge(c *comparison, now time.Time) (ejected bool) {
 		return true
 	case c.ownSuccesses >= min(successesToClear+2*c.own.Failed, 4*successesToClear):
 		t.endComparison(c.scope, rareFailureRate, now)
-	case c.own.Requests >= successesToClear && c.peers.Failed > 0 && c.own.rate() <= 2*rareFailureRate && c.logEvidence < 0:
+	case c.showsOnlyRareFailures() && c.logEvidence < 0:
 		// Both sides fail now and then. Proving that they are equal would divert too many requests.
 		t.endComparison(*c.peerFailures, 2*rareFailureRate, now)
 	case c.peers.Failed >= failuresToSuspect && own < minRateRatio*c.peers.rate():
@@ -311,6 +317,11 @@ func (t *Tracker) judge(c *comparison, now time.Time) (ejected bool) {
 		}
 	}
 	return false
+}
+
+// showsOnlyRareFailures reports whether the peers have failed too, and enough results show that the suspect rarely does.
+func (c *comparison) showsOnlyRareFailures() bool {
+	return c.own.Requests >= successesToClear && c.peers.Failed > 0 && c.own.rate() <= 2*rareFailureRate
 }
 
 // blameRequests ends a comparison that found no better replica.

@@ -120,8 +120,9 @@ func (t *Tracker) estimate(r *replica, now time.Time) time.Duration {
 func (t *Tracker) durationFor(r *replica, p *Plan, now time.Time) (d, discount time.Duration) {
 	estimate := t.estimate(r, now)
 	d = estimate
+	maySample := p.measured && !p.preview && p.comparison == nil
 	switch {
-	case !p.measured || p.preview || p.comparison != nil || t.typical.value == 0:
+	case !maySample || t.typical.value == 0:
 	case r != nil && !r.nextSample.isDue(now, t.requests):
 	case r != nil && r.durations.fastProbes > 0 && !r.durations.isKnown(now):
 		d = min(d, t.typical.fastest/2+1)
@@ -137,22 +138,29 @@ func (t *Tracker) recordDuration(r *replica, p *Plan, res Result, now time.Time)
 	if p.refreshes != r {
 		r.nextSample.restart(now, t.requests, minSampleWait)
 	}
+
 	if res.Outcome == Succeeded && (res.Status <= t.bestStatus || now.Sub(t.bestStatusAt) > forgetAfter) {
 		t.bestStatus, t.bestStatusAt = res.Status, now
 	}
 	answered := res.Outcome == Succeeded && res.Status == t.bestStatus
+
 	// A quick failure or refusal says nothing about the speed of a replica, but a long wait does, however it ended.
-	if res.Duration <= 0 || (!answered && (t.typical.value == 0 || res.Duration < 2*expected)) {
+	longWait := t.typical.value != 0 && res.Duration >= 2*expected
+	if res.Duration <= 0 || (!answered && !longWait) {
 		return
 	}
+
 	keep := windowSize
 	if p.refreshes != r || res.Duration > expected*4/5 {
 		w.fastProbes = 0
-	} else if w.fastProbes++; w.fastProbes < fastProbeRun {
-		keep = max(minSamples, w.n/2) // widens the interval
-		r.nextSample.hurry(now)
 	} else {
-		keep, w.fastProbes = fastProbeRun, 0
+		w.fastProbes++
+		if w.fastProbes < fastProbeRun {
+			keep = max(minSamples, w.n/2) // widens the interval
+			r.nextSample.hurry(now)
+		} else {
+			keep, w.fastProbes = fastProbeRun, 0
+		}
 	}
 	w.add(res.Duration, keep, now)
 	t.updateTypical(w, res.Duration, now)

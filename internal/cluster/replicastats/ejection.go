@@ -99,8 +99,9 @@ func (t *Tracker) claimProbe(request Request, now time.Time) (_ *replica, suitab
 		if !r.isEjected(now) || !e.covers(request) || !e.nextProbe.isDue(now, t.requests) {
 			continue
 		}
-		suitable = request.Safe && (e.failing.anyURL || request.URL == e.failing.example.URL) &&
-			t.failingClients&bitOf(request.Client) == 0 && t.failingURLs&bitOf(request.URL) == 0
+
+		repeatsFailure := request.Safe && (e.failing.anyURL || request.URL == e.failing.example.URL)
+		suitable = repeatsFailure && t.failingClients&bitOf(request.Client) == 0 && t.failingURLs&bitOf(request.URL) == 0
 		if suitable || !now.Before(e.anyRequestAt) {
 			e.postponeProbe(now, t.requests)
 			return r, suitable

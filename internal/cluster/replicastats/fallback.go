@@ -64,10 +64,12 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 	if len(c.watched) < badToFallBack || c.current == c.nearest {
 		return -1
 	}
+
 	own, nearest := c.current.record.usual.summary, c.nearest.record.all()
 	if f := c.current.fault; f != nil {
 		own = f.before
 	}
+
 	judged, bad := 0, 0
 	for _, w := range slices.Backward(c.watched) {
 		s := w.sample
@@ -77,8 +79,10 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 		if s.status == NotFound { // a scanner's
 			s.status = Answered
 		}
+
+		failedOrLate := s.status != Answered || float64(s.millis) > millis(minOverdue)
 		switch {
-		case (s.status != Answered || float64(s.millis) > millis(minOverdue)) && own.isUnusual(s) && nearest.isUnusual(s):
+		case failedOrLate && own.isUnusual(s) && nearest.isUnusual(s):
 			bad++
 		case !w.done:
 			continue
@@ -88,6 +92,7 @@ func (c *Class) fallback(options []Option, now time.Time) int {
 			break
 		}
 	}
+
 	if bad < badToFallBack {
 		return -1
 	}

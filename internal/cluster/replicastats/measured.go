@@ -65,12 +65,18 @@ func (c *Class) Measured() Measured {
 	if r == nil {
 		return Measured{}
 	}
+
 	m := Measured{Region: r.name}
 	m.Median, m.Requests = r.results.median()
-	if r == c.nearest || (m.Requests >= resultsToCompare && (r != c.current || !r.results.all().hasOtherMean(c.report.comparedWith))) {
+	if r == c.nearest || (m.Requests >= resultsToCompare && !c.changedSinceComparison(r)) {
 		m.Nearest, _ = c.nearest.results.median()
 	}
 	return m
+}
+
+// changedSinceComparison reports whether r is the current region, and no longer has the mean with which it was compared.
+func (c *Class) changedSinceComparison(r *region) bool {
+	return r == c.current && r.results.all().hasOtherMean(c.report.comparedWith)
 }
 
 // hasOtherMean reports whether the means differ by a fifth, beyond what chance explains.

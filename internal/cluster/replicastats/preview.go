@@ -48,6 +48,7 @@ func (c *Class) Preview(options []Option, now time.Time) (usual Choice, challeng
 	if !usual.Decided {
 		return usual, 0, 0
 	}
+
 	if nearest := readyIn(options, c.nearest); c.probation != nil && nearest >= 0 {
 		p := *c.probation
 		if next := p.assign(usual, nearest, now); !next.Probe {
@@ -55,9 +56,13 @@ func (c *Class) Preview(options []Option, now time.Time) (usual Choice, challeng
 		}
 		return usual, 0, 0
 	}
-	if t := c.trial; t != nil && t.hasRoom() && !t.isStuck(now) && readyIn(options, t.challenger) >= 0 {
+
+	t := c.trial
+	takesRequests := t != nil && t.hasRoom() && !t.isStuck(now)
+	if takesRequests && readyIn(options, t.challenger) >= 0 {
 		return usual, readyIn(options, t.challenger), t.challengerShare()
 	}
+
 	if i := c.fallbackOfNext(options, now); i >= 0 {
 		usual = Choice{Index: i}
 	}

@@ -91,19 +91,25 @@ func (c *Class) recordProbation(r *region, s sample, now time.Time) {
 		}
 		p.other.add(s)
 	}
+
 	switch {
 	case p.own.n < resultsToCompare || p.other.n == 0:
-	case p.matchesPrediction() || (p.other.n == 2 && p.probesShowPredictedGain(errorsToConfirm)) || p.isClearlyBetter():
+	case p.confirmsPrediction() || p.isClearlyBetter():
 		c.endProbation(true, now)
 	case p.isClearlyWorse() || (p.own.n >= probationRequests && p.other.n >= 2*resultsToCompare):
 		c.endProbation(false, now)
 	}
 }
 
+// confirmsPrediction reports whether the first one or two results from the nearest region show the predicted gain.
+func (p *probation) confirmsPrediction() bool {
+	return p.matchesPrediction() || (p.other.n == 2 && p.probesShowPredictedGain(errorsToConfirm))
+}
+
 func (p *probation) matchesPrediction() bool {
 	gain := p.other.mean() - p.own.mean()
-	return p.other.n == 1 && p.own.excess(p.other) == 0 && gain > errorsToConfirm*p.own.deviation() &&
-		gain > p.gain/predictionTolerance && gain < p.gain*predictionTolerance
+	clearGain := p.other.n == 1 && p.own.excess(p.other) == 0 && gain > errorsToConfirm*p.own.deviation()
+	return clearGain && gain > p.gain/predictionTolerance && gain < p.gain*predictionTolerance
 }
 
 // probesShowPredictedGain reports whether every probe has lost by about the predicted time or more, and by some standard

@@ -63,14 +63,18 @@ func (f *fault) resultsToRecover() int {
 func (f *fault) wasBetter(current summary) bool {
 	worse, _ := f.before.evidenceOfWorseMix(current)
 	better, _ := current.evidenceOfWorseMix(f.before)
-	return !f.doubtful && (better >= strongEvidence || (worse < weakEvidence && f.before.mean() < current.mean()))
+	if f.doubtful {
+		return false
+	}
+	return better >= strongEvidence || (worse < weakEvidence && f.before.mean() < current.mean())
 }
 
 // beginRecheck starts a trial with a region whose fault may have ended, if one is due.
 func (c *Class) beginRecheck(options []Option, now time.Time) {
 	for _, r := range c.regions {
 		f := r.fault
-		if f == nil || r == c.current || !f.nextRecheck.isDue(now, uint64(c.results)) || readyIn(options, r) < 0 {
+		due := f != nil && r != c.current && f.nextRecheck.isDue(now, uint64(c.results))
+		if !due || readyIn(options, r) < 0 {
 			continue
 		}
 		if f.wasBetter(c.current.results.all()) {

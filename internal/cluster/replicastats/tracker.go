@@ -147,11 +147,13 @@ func (t *Tracker) Fill(f *placement.Fact, id perigee.NodeID, p *Plan, now time.T
 
 // Avoid adds only the failures of a node to f, for a request to another revision of the same function.
 func (t *Tracker) Avoid(f *placement.Fact, id perigee.NodeID, request Request, now time.Time) {
-	switch r, c := t.replicas[id], t.comparison; {
+	r, c := t.replicas[id], t.comparison
+	suspected := c != nil && r == c.suspect
+	switch {
 	case r == nil:
 	case r.isEjected(now) && r.ejection.covers(request):
 		markEjected(f, now)
-	case c != nil && r == c.suspect && c.includes(request) && !c.isAbandoned(now):
+	case suspected && c.includes(request) && !c.isAbandoned(now):
 		f.Failing = true
 	}
 }

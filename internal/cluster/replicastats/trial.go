@@ -119,8 +119,9 @@ const (
 	challengerFails // it loses by its mix of statuses
 )
 
-// judge counts the results that have arrived.
-func (t *trial) judge(incumbent *region) verdict {
+// countResults counts the results that have arrived, in the order of their requests. It returns false if the challenger
+// has had several requests without a valid result.
+func (t *trial) countResults() bool {
 	f := t.challenger.fault
 	for ; t.counted < len(t.entries) && t.entries[t.counted].done; t.counted++ {
 		switch e := t.entries[t.counted]; {
@@ -133,25 +134,40 @@ func (t *trial) judge(incumbent *region) verdict {
 		case e.valid:
 			t.other.add(e.sample)
 		case e.toChallenger && t.own.n == 0 && t.diverted > 1: // the first request may have been a cold start
-			return challengerLoses
+			return false
 		}
 	}
+	return true
+}
+
+// judge counts the new results, and returns the verdict so far.
+func (t *trial) judge(incumbent *region) verdict {
+	if !t.countResults() {
+		return challengerLoses
+	}
+
 	// A few results can miss a route's rare slow or refused requests, so earlier ones count too.
 	past, current := t.challenger.record.all(), incumbent.record.all()
 	if t.showsImprovement() {
 		past = t.own
 	}
+
+	f := t.challenger.fault
 	t.afterFault = t.isReturn && incumbent.fault != nil
 	recovering := t.usualRun > 0 && f != nil && f.wasBetter(incumbent.results.all())
 	if !recovering { // an ordinary win needs results from both sides
 		t.usualRun = 0
 	}
+
+	firstResultOfReturn := t.isReturn && t.own.n <= 1
 	switch worse, status := t.own.evidenceOfWorseMix(current); {
 	case recovering && t.usualRun >= f.resultsToRecover():
 		return challengerRecovers
 	case (recovering || t.own.n == 0) && t.counted < maxTrialRequests:
 		return undecided
-	case worse >= strongEvidence, worse >= weakEvidence && current.share(status) <= rareFailureRate && (!t.isReturn || t.own.n > 1):
+	case worse >= strongEvidence:
+		return challengerFails
+	case worse >= weakEvidence && current.share(status) <= rareFailureRate && !firstResultOfReturn:
 		return challengerFails
 	case t.isRecheck:
 		return challengerLoses
@@ -168,19 +184,22 @@ func (t *trial) judge(incumbent *region) verdict {
 // at most variance / (variance + d²).
 func (t *trial) showsImprovement() bool {
 	d, variance := t.earlier.mean()-t.own.mean()-2*t.own.deviation(), math.Pow(t.earlier.deviation(), 2)
-	return d > 0 && t.own.n >= minResultsToLeave && t.own.excess(t.earlier) == 0 &&
-		math.Pow(variance/(variance+d*d), t.own.n) < luckyImprovement
+	looksBetter := d > 0 && t.own.n >= minResultsToLeave && t.own.excess(t.earlier) == 0
+	return looksBetter && math.Pow(variance/(variance+d*d), t.own.n) < luckyImprovement
 }
 
 func (t *trial) answersMore(past, current summary) bool {
 	needed := float64(strongEvidence)
 	overall, _ := current.evidenceOfWorseMix(past)
 	evidence, status := t.other.evidenceOfWorseMix(t.own)
-	if (t.afterFault && status != NotFound) || (t.isReturn && overall >= strongEvidence) { // the trial need only agree
+	escapesFault := t.afterFault && status != NotFound
+	returnsToBetter := t.isReturn && overall >= strongEvidence
+	if escapesFault || returnsToBetter { // the trial need only agree
 		needed = weakEvidence
 	}
-	agreement, _ := current.evidenceOfWorseMix(t.own)                             // the current region may only have been unlucky during the trial
-	if t.isReturn && t.counted == maxTrialRequests && overall >= strongEvidence { // it has failed to refute the earlier results
+
+	agreement, _ := current.evidenceOfWorseMix(t.own)     // the current region may only have been unlucky during the trial
+	if returnsToBetter && t.counted == maxTrialRequests { // it has failed to refute the earlier results
 		evidence = overall
 	}
 	return evidence >= needed && agreement >= needed && t.holdsWithoutBusiestClient(hasBetterMix)
@@ -233,10 +252,13 @@ func (t *trial) mayWin(past, current summary) bool {
 	if current.excess(t.own) >= excessToLeave || min(current.excess(t.own), current.excess(past)) >= excess {
 		return true
 	}
+
 	evidence, _ := current.evidenceOfWorseMix(past)
-	if (t.isReturn || evidence >= weakEvidence) && current.failsTwiceAsOften(past) && current.failsTwiceAsOften(t.own) {
+	credible := t.isReturn || evidence >= weakEvidence
+	if credible && current.failsTwiceAsOften(past) && current.failsTwiceAsOften(t.own) {
 		return true
 	}
+
 	d, target := t.deviation(past, current), t.target(current)+doubt*current.deviation()/math.Sqrt(max(1, current.n))
 	return t.own.mean() < target || (past.mean()-doubt*d/math.Sqrt(past.n) < target && t.own.mean()-(doubt+0.5)*d/math.Sqrt(t.own.n) < target)
 }
@@ -268,6 +290,7 @@ func (t *trial) holdsWithoutBusiestClient(gains func(own, other summary) bool) b
 			busiest = e.client
 		}
 	}
+
 	var own, other summary
 	for _, e := range t.entries[:t.counted] {
 		switch {
@@ -278,5 +301,7 @@ func (t *trial) holdsWithoutBusiestClient(gains func(own, other summary) bool) b
 			other.add(e.sample)
 		}
 	}
-	return len(requests) == 1 || (own.n > 0 && other.n > 0 && gains(own, other))
+
+	hasBothSides := own.n > 0 && other.n > 0
+	return len(requests) == 1 || (hasBothSides && gains(own, other))
 }

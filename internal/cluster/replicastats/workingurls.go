@@ -40,5 +40,6 @@ func (w *workingURLs) record(url uint64, failed bool) {
 func (w *workingURLs) has(url uint64) bool {
 	i, tag := w.locate(url)
 	e := w.entries[i]
-	return e.used && e.tag == tag && e.doubt == 0 && w.failureRun < failuresToDoubt
+	found := e.used && e.tag == tag
+	return found && e.doubt == 0 && w.failureRun < failuresToDoubt
 }

@@ -62,12 +62,30 @@ func (b *Batch) Add(r Request, known *Matcher) {
 	if r.Partial && len(r.Steps) == 0 {
 		return
 	}
+
+	s := b.sampleFor(r, known)
+	s.Requests++
+	for to, n := range r.Steps {
+		if s.Steps == nil {
+			s.Steps = map[string]int{}
+		}
+		if s.Steps[to] > 0 || len(s.Steps) < maxDestinationSets {
+			s.Steps[to] += n
+			s.Squares += n * n
+		}
+	}
+}
+
+// sampleFor finds or adds the sample that counts a request.
+func (b *Batch) sampleFor(r Request, known *Matcher) *Sample {
 	var parts [1 + maxSegments]string
 	p := appendPattern(parts[:0], r.Method, r.Path)
 	key, used := sampleKey{p.String(), r.Class, r.Partial}, b.withSteps
 	if len(r.Steps) == 0 {
 		used = len(b.samples) - b.withSteps
 	}
+
+	// As the batch fills up, new paths are counted under their routes, and then without their hosts.
 	s := b.samples[key]
 	if s == nil && used >= maxBatchPaths {
 		key.route = known.generalize(p)
@@ -77,6 +95,7 @@ func (b *Batch) Add(r Request, known *Matcher) {
 		key.class.Host = ""
 		s = b.samples[key]
 	}
+
 	if s == nil {
 		if b.samples == nil {
 			b.samples = map[sampleKey]*Sample{}
@@ -94,16 +113,7 @@ func (b *Batch) Add(r Request, known *Matcher) {
 		}
 		b.samples[key] = s
 	}
-	s.Requests++
-	for to, n := range r.Steps {
-		if s.Steps == nil {
-			s.Steps = map[string]int{}
-		}
-		if s.Steps[to] > 0 || len(s.Steps) < maxDestinationSets {
-			s.Steps[to] += n
-			s.Squares += n * n
-		}
-	}
+	return s
 }
 
 // Take returns the samples and empties the batch.

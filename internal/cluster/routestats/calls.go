@@ -51,10 +51,13 @@ func (l *CallLog) Add(page uint64, more PageCalls) {
 	if *l == nil {
 		*l = CallLog{}
 	}
+
 	p, known := (*l)[page]
-	if !known && (len(*l) >= 2*maxPages || (len(*l) >= maxPages && len(more.Callees) == 0)) {
+	full := len(*l) >= 2*maxPages || (len(*l) >= maxPages && len(more.Callees) == 0)
+	if !known && full {
 		return
 	}
+
 	p.Requests += max(0, more.Requests)
 	for _, name := range more.Callees {
 		if !slices.Contains(p.Callees, name) {
@@ -81,10 +84,12 @@ func (l CallLog) FreeOf(functions []string) (pages []uint64, share float64) {
 	isListed := func(name string) bool { return slices.Contains(functions, name) }
 	for page, p := range l {
 		all += p.Requests
-		if len(functions) > 0 && page != NoPage && p.Requests >= minCallFreeRequests && !slices.ContainsFunc(p.Callees, isListed) {
+		canJudge := len(functions) > 0 && page != NoPage && p.Requests >= minCallFreeRequests
+		if canJudge && !slices.ContainsFunc(p.Callees, isListed) {
 			pages, free = append(pages, page), free+p.Requests
 		}
 	}
+
 	slices.Sort(pages)
 	return pages, math.Ceil(20*float64(free)/float64(max(1, all))) / 20
 }

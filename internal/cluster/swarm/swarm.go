@@ -217,8 +217,10 @@ func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 	sh := s.assignSlices()
 	s.nodeShareProgress.update(s, now, sh.assignedToNode)
 	s.regionShareProgress.update(s, now, sh.importedToRegionByNode)
+
 	stuck := now.Sub(s.lastProgressAt) > stallTimeout
-	own, ours := stuck || s.nodeShareProgress.peerGracePeriodExpired(s, now), stuck || s.regionShareProgress.peerGracePeriodExpired(s, now)
+	own := stuck || s.nodeShareProgress.peerGracePeriodExpired(s, now)    // the node may go beyond its own share
+	ours := stuck || s.regionShareProgress.peerGracePeriodExpired(s, now) // and beyond what it imports for its region
 	may := func(src *sourceState, i int) bool {
 		switch {
 		case src.Region == s.region:
@@ -230,6 +232,7 @@ func (s *Swarm) Next(now time.Time) (asks []SliceRequest) {
 		}
 		return ours || sh.importedToRegionByNode(i)
 	}
+
 	for {
 		src, i := s.pickSourceAndSlice(now, sh.firstSlice, may)
 		if src == nil {
@@ -309,6 +312,9 @@ func (s *Swarm) pickSourceAndSlice(now time.Time, start int, may func(*sourceSta
 	slices.SortFunc(order, func(a, b *sourceState) int {
 		return cmp.Or(cmp.Compare(a.estimatedCompletionTime(), b.estimatedCompletionTime()), cmp.Compare(a.ID, b.ID))
 	})
+
+	// The first pass asks a complete source only for slices that no partial one has. The second takes any slice that has
+	// not been requested, and the third repeats slow requests.
 	for _, rule := range []func(src *sourceState, sl *sliceState) bool{
 		func(src *sourceState, sl *sliceState) bool {
 			return len(sl.requests) == 0 && (!src.Complete || sl.sourceCount == 0)
@@ -320,7 +326,8 @@ func (s *Swarm) pickSourceAndSlice(now time.Time, start int, may func(*sourceSta
 			for k := range s.slices {
 				i := (start + k) % len(s.slices)
 				sl := &s.slices[i]
-				if !sl.downloaded && (src.Complete || src.hasSlice[i]) && may(src, i) && rule(src, sl) {
+				useful := !sl.downloaded && (src.Complete || src.hasSlice[i])
+				if useful && may(src, i) && rule(src, sl) {
 					return src, i
 				}
 			}
