@@ -174,9 +174,9 @@ func validateStatus(r *perigee.Row) error {
 			return fmt.Errorf("node status has an invalid revision ID (%.40q) or revision load state (%d)", id, w)
 		}
 	}
-	for id, trial := range r.Trials {
-		if len(id) > maxTextFieldBytes || trial > perigee.TrialFailed {
-			return fmt.Errorf("node status has an invalid revision ID (%.40q) or canary state (%d)", id, trial)
+	for id, canary := range r.Trials {
+		if len(id) > maxTextFieldBytes || canary > perigee.TrialFailed {
+			return fmt.Errorf("node status has an invalid revision ID (%.40q) or canary state (%d)", id, canary)
 		}
 	}
 	for id, report := range r.Splits {

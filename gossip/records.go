@@ -193,7 +193,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 
 	// Note which lists hold the entries, and then filter each of them once.
 	touched := map[int]bool{}
-	functions, web, purges, homes := map[string]bool{}, map[perigee.WebName]bool{}, map[string]bool{}, map[string]bool{}
+	functions, web, purges, primaries := map[string]bool{}, map[perigee.WebName]bool{}, map[string]bool{}, map[string]bool{}
 	for e := range gone {
 		delete(s.byID, e.id)
 		s.bytes -= int64(len(e.raw))
@@ -206,7 +206,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 			purges[p.Function] = true
 		}
 		if h, ok := e.body.(*record.Home); ok {
-			homes[h.Function] = true
+			primaries[h.Function] = true
 		}
 	}
 
@@ -223,7 +223,7 @@ func (s *recordSet) remove(entries []*recordEntry) {
 	for name := range purges {
 		dropFromMap(s.cachePurges, name, gone)
 	}
-	for name := range homes {
+	for name := range primaries {
 		dropFromMap(s.storagePrimaryClaims, name, gone)
 	}
 	s.merkle.rehash(touched)

@@ -72,7 +72,7 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 	}
 
 	f.backups = reduceBackups(s.backups, auth)
-	homes, cellHomes := reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth)
+	primaries, cellPrimaries := reduceStoragePrimaryClaims(s.storagePrimaryClaims, auth)
 	f.desired = perigee.NewDesired(perigee.Desired{
 		Cluster:       auth.genesis.Cluster,
 		Domain:        auth.genesis.Domain,
@@ -82,8 +82,8 @@ func reduceRecords(s *recordSet, auth *authState, old *reducedState, touched map
 		Web:           reduceTLSRecords(web, auth),
 		Purges:        reduceCachePurges(purges, s.maxCachePurges, auth),
 		Secrets:       secretsByFunction(f.functions),
-		Homes:         homes,
-		CellHomes:     cellHomes,
+		Homes:         primaries,
+		CellHomes:     cellPrimaries,
 		Digest:        s.merkle.root,
 		EndedPreviews: f.summarizePreviews(s.now),
 	})

@@ -117,12 +117,12 @@ func (r *Rollout) tallyCanaryResults(all *Rollouts, fn *perigee.Function, except
 		if p.ID == except || all.view.Desired.Revoked[p.ID] || rules.excludingRule(p.NodeClaims) != notExcluded {
 			continue
 		}
-		switch trial, explicit := p.Trials[r.Live]; {
-		case trial == perigee.TrialFailed:
+		switch result, explicit := p.Trials[r.Live]; {
+		case result == perigee.TrialFailed:
 			r.Failed = append(r.Failed, p.ID)
-		case trial == perigee.Trying && p.State != perigee.NodeLeft && !p.Draining: // do not wait for a node that shuts down gracefully
+		case result == perigee.Trying && p.State != perigee.NodeLeft && !p.Draining: // do not wait for a node that shuts down gracefully
 			trying = append(trying, p)
-		case trial == perigee.TrialNone && (explicit || p.Revisions[r.Live] >= perigee.Held): // a restarted node names its passes
+		case result == perigee.TrialNone && (explicit || p.Revisions[r.Live] >= perigee.Held): // a restarted node names its passes
 			r.Passed = append(r.Passed, p.ID)
 			if !slices.Contains(r.Region, p.Region) {
 				r.Region = append(r.Region, p.Region)

@@ -137,8 +137,8 @@ func newDistanceModel(p *Profile, fn *perigee.Function, v *perigee.View) *distan
 		rtts:     newRTTCache(v.Desired.Regions),
 		byRegion: map[string]map[perigee.Region]time.Duration{},
 	}
-	if homes := v.Desired.Homes[fn.Name]; len(homes) > 0 {
-		for _, id := range []perigee.NodeID{homes[0].Standby, homes[0].Node} { // the standby is the likely successor
+	if claims := v.Desired.Homes[fn.Name]; len(claims) > 0 {
+		for _, id := range []perigee.NodeID{claims[0].Standby, claims[0].Node} { // the standby is the likely successor
 			if n := v.Observed.Nodes[id]; n != nil && (n.State == perigee.NodeAlive || n.State == perigee.NodeSuspect) {
 				m.primary = n
 			}

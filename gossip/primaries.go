@@ -21,8 +21,8 @@ func claimantOf(e *recordEntry) claimant { return claimant{e.signer.ID, e.body.(
 // reduceStoragePrimaryClaims returns each node's latest claim to be the primary for a function's storage, and for each of its
 // further cells. Claims are sorted by descending number, then by node name. Timestamps cannot break ties, because they change
 // when a primary announces its standby.
-func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) (homes map[string][]*perigee.Home, cells map[perigee.CellKey][]*perigee.Home) {
-	homes, cells = make(map[string][]*perigee.Home, len(all)), map[perigee.CellKey][]*perigee.Home{}
+func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) (primaries map[string][]*perigee.Home, cells map[perigee.CellKey][]*perigee.Home) {
+	primaries, cells = make(map[string][]*perigee.Home, len(all)), map[perigee.CellKey][]*perigee.Home{}
 	for function, list := range all {
 		said, deleted := map[claimant]bool{}, deletedCellsBelow(list, auth)
 		for _, e := range slices.Backward(list) {
@@ -39,14 +39,14 @@ func reduceStoragePrimaryClaims(all map[string][]*recordEntry, auth *authState) 
 				Cells:   h.Cells,
 			}
 			if h.Cell == 0 {
-				homes[function] = insertClaim(homes[function], claim)
+				primaries[function] = insertClaim(primaries[function], claim)
 			} else if h.Number >= deleted {
 				key := perigee.CellKey{Function: function, Cell: h.Cell}
 				cells[key] = insertClaim(cells[key], claim)
 			}
 		}
 	}
-	return homes, cells
+	return primaries, cells
 }
 
 func insertClaim(claims []*perigee.Home, h *perigee.Home) []*perigee.Home {
