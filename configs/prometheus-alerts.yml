@@ -9,6 +9,22 @@
 # their severity from that metric.
 
 groups:
+  - name: perigee-status
+    rules:
+      # Every warning and critical problem of `perigee status`, except for the kinds that the rules below cover.
+      - alert: PerigeeProblem
+        expr: |
+          max by (job, function, kind, severity) (perigee_function_problem{
+            severity!="info",
+            kind!~"function_errors|function_unavailable|secret_missing|certificate_missing|rollout_failed|replica_ejected",
+            kind!~"split_errors|split_rolled_back|split_paused|schedule_failed|budget_spent|state_full|backup_forked"
+          })
+          or max by (job, subject, kind, severity) (perigee_node_problem{severity!="info", kind!~"node_down|region_down|backup_forked"})
+        for: 2m
+        annotations:
+          summary: "{{ $labels.function }}{{ $labels.subject }} has the problem {{ $labels.kind }}."
+          description: "Run `perigee status` to see the cause and the remedy."
+
   - name: perigee-functions
     rules:
       - alert: PerigeeFunctionErrors
@@ -151,7 +167,7 @@ groups:
       - alert: PerigeeScheduleFailed
         expr: |
           max by (job, function, schedule) (perigee_cron_last_run_failed) == 1
-          unless on (job, function) perigee_function_info{environment="preview"}
+          and on (job, function) perigee_function_problem{kind="schedule_failed", severity!="info"}
         for: 5m
         labels: {severity: warning}
         annotations:

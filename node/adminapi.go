@@ -23,6 +23,7 @@ func (n *Node) initAdminAPI(mux *http.ServeMux) {
 		Backups: &adminapi.Backups{
 			Member:     member,
 			Membership: n.membership,
+			Changes:    n.changes,
 			Journal:    n.history,
 			State:      n.state,
 			Replicator: n.replicator,

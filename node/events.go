@@ -1,12 +1,14 @@
 package node
 
 import (
+	"context"
 	"log/slog"
 	"net/http"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/edgeproxy"
+	"github.com/perigee-edge/perigee/internal/ops/problemevent"
 	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/events"
 	"github.com/perigee-edge/perigee/node/queue"
@@ -19,6 +21,9 @@ func (n *Node) initEvents() {
 	n.events = events.New(events.Config{
 		Self: n.ID(), View: n.View, Watch: n.state.WatchLed, Led: n.state.Led, Resting: n.triggersRest, State: n.state.Do, Written: n.state.Written,
 		Send: n.queue.Send, Rollout: n.rollouts.Of, Logger: n.log,
+		Problems: func(ctx context.Context, receiver *perigee.Revision) (problemevent.Observation, bool) {
+			return n.problems.Observe(ctx, receiver) // the feed is created later
+		},
 	})
 }
 

@@ -99,7 +99,7 @@ func TestMetricsDocMatchesExportedMetrics(t *testing.T) {
 	object.NewMetrics(&reg)
 	deploy.NewMetrics(&reg)
 	newUsageMetrics(&reg, testTable(t))
-	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), new(monitor.Monitor).Collector(nil))
+	reg.MustRegister(traffic.NewRecorder().Collector("fra"), newStateMetrics(nil), new(monitor.Feed).Collector(nil))
 	newBucketRequestMetrics(&reg)
 	newSQLMetrics(&reg, nil)
 	newBlobRequestMetrics(&reg)

@@ -25,13 +25,15 @@ func (n *Node) initMonitor(mux *http.ServeMux) {
 		Traffic:      n.traffic,
 		History:      n.history,
 		Backups:      n.backups,
+		Disposable:   n.cfg.Disposable,
 		Local:        n.localFacts,
 		Ejected:      n.proxy.Ejected,
 		RestoreErr:   n.backupLoader.Err,
 		SpentBudgets: n.budgets.Spent,
 		Certificates: func(ctx context.Context) []admin.CertStatus { return n.certIssuer.Status(ctx, n.webCerts) },
 	}
-	n.metricsRegistry.MustRegister(n.monitor.Collector(n.handedOver.Load))
+	n.problems = monitor.NewFeed(n.monitor)
+	n.metricsRegistry.MustRegister(n.problems.Collector(n.handedOver.Load))
 	mux.Handle("GET /problems", control.MembersOnly(n.monitor.ServeProblems))
 	mux.Handle("GET /backup-progress", control.MembersOnly(n.monitor.ServeBackupProgress))
 }
@@ -61,6 +63,7 @@ func (n *Node) localFacts(v *perigee.View, now time.Time) diagnosis.Local {
 		Arrivals:            n.gatewayChooser.Arrivals(v, now),
 		GeoDatabaseErrors:   n.geoLocator.Problems(),
 		QueueWarnings:       n.queue.Warnings(),
+		Schedules:           n.cron.Stats(),
 		WriteOverloads:      n.state.Groups().Overloads(now),
 		BufferRefusals:      n.state.Groups().Buffers().Refused(now),
 		LockedDatabases:     n.files.Set().Contended(now),

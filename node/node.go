@@ -147,6 +147,7 @@ type Node struct {
 
 	access         *access.Checker
 	monitor        *monitor.Monitor
+	problems       *monitor.Feed
 	adminAPI       *adminapi.API
 	meshAdmin      http.Handler // adminAPI for callers on the mesh port
 	adminSocket    *admin.Socket

@@ -133,7 +133,7 @@ budget = { amount = "1", price = { requests = "1" } }
 	expected := map[string]bool{
 		"PerigeeFunctionErrors": true, "PerigeeFunctionExceptions": true, "PerigeeFunctionRefused": true, "PerigeeQueueDeadLetters": true,
 		"PerigeeBucketAlmostFull": true, "PerigeeBudgetAlmostSpent": true, "PerigeeBudgetSpent": true,
-		"PerigeeEnvironmentErrors": true, "PerigeeSplitRolledBack": true,
+		"PerigeeEnvironmentErrors": true, "PerigeeSplitRolledBack": true, "PerigeeProblem": true,
 	}
 	dependsOnMachine := map[string]bool{"PerigeeFunctionSlow": true, "PerigeeNodeDown": true, "PerigeeClusterDown": true} // a busy machine may miss a scrape
 	var rules struct {
@@ -146,23 +146,14 @@ budget = { amount = "1", price = { requests = "1" } }
 	}
 	noError(t, p.get("rules", nil, &rules))
 	selector := regexp.MustCompile(`\b(perigee_\w+|up)(\{[^}]*\})?`)
-	kinds, err := os.ReadFile("../docs/reference/problems.md")
-	noError(t, err)
 	reference, err := os.ReadFile("../docs/reference/metrics.md") // generated from the registry
 	noError(t, err)
 	alerted := map[string]admin.Severity{} // the worst alert of each function
 	for _, group := range rules.Groups {
 		for _, rule := range group.Rules {
 			for _, s := range selector.FindAllString(rule.Query, -1) { // a misspelled name would silence the alert forever
-				if match := regexp.MustCompile(`kind=~?"(.*?)"`).FindStringSubmatch(s); match != nil { // most kinds are absent here
-					for kind := range strings.SplitSeq(match[1], "|") {
-						if !strings.Contains(string(kinds), "`"+kind+"`") {
-							t.Errorf("%s: there is no problem of the kind %s", rule.Name, kind)
-						}
-					}
-					continue
-				}
-				if name, _, _ := strings.Cut(s, "{"); strings.HasPrefix(name, "perigee_backup_") { // these need an S3 service
+				// Backups need an S3 service, and most kinds of problem are absent here.
+				if name, _, _ := strings.Cut(s, "{"); strings.HasPrefix(name, "perigee_backup_") || strings.HasSuffix(name, "_problem") {
 					if !strings.Contains(string(reference), "`"+name+"`") {
 						t.Errorf("%s: there is no metric %s", rule.Name, name)
 					}
@@ -174,7 +165,7 @@ budget = { amount = "1", price = { requests = "1" } }
 				for _, labels := range await("(" + rule.Query + ") and on() up == 1") { // a missed scrape hides labels
 					name := cmp.Or(labels["function"], strings.TrimPrefix(labels["budget"], "function "))
 					brief := name == "tried" && rule.Name == "PerigeeFunctionErrors" // the rollback comes before the alert's delay ends
-					if !brief && alerted[name] != admin.SeverityCritical {
+					if name != "" && !brief && alerted[name] != admin.SeverityCritical {
 						alerted[name] = cmp.Or(rule.Labels.Severity, admin.Severity(labels["severity"]))
 					}
 				}

@@ -100,6 +100,11 @@ func fullStores(v *perigee.View, g *replica.Group, c *replica.Summary) (problems
 				what, name, g.Name(), used*100/limit, perigee.Bytes(limit), kind))
 		}
 	}
+	for _, b := range c.Buckets {
+		if _, declared := storename.Find(m.State, b.Name); declared {
+			report("bucket", "state", storename.Declared(m.State, b.Name), b.Bytes, b.Limits.Size)
+		}
+	}
 	for _, d := range c.Databases {
 		if d.Removed.IsZero() && isFull(d.Size(), databaseLimit(d)) {
 			report("database", KindSQL, storename.Declared(m.SQL, d.Name), d.Size()-freeBytes(g, d.Name), databaseLimit(d))

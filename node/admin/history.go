@@ -83,6 +83,7 @@ func (c Change) Description() string {
 		ActionNodeJoin:        "added node " + target,
 		ActionNodeRemove:      "removed node " + target,
 		ActionRegionSet:       "defined region " + target,
+		ActionBackupCreate:    "took a backup from " + target,
 		ActionBackupEnable:    "enabled continuous backup to " + target,
 		ActionBackupDisable:   "disabled continuous backup to " + target,
 		ActionClusterInit:     "created the cluster",
@@ -152,6 +153,7 @@ const (
 	ActionNodeJoin       Action = "node_join"
 	ActionNodeRemove     Action = "node_remove"
 	ActionRegionSet      Action = "region_set"
+	ActionBackupCreate   Action = "backup_create" // Target is the node that wrote the file
 	ActionBackupEnable   Action = "backup_enable"
 	ActionBackupDisable  Action = "backup_disable"
 	ActionClusterInit    Action = "cluster_init"

@@ -132,6 +132,7 @@ const (
 	ProblemSandboxDown         ProblemKind = "sandbox_down"         // the service that runs a node's containers does not respond
 	ProblemRestore             ProblemKind = "restore"              // a restore is incomplete or has failed
 	ProblemEngineOutdated      ProblemKind = "engine_outdated"      // functions use another release's language engine
+	ProblemScheduleFailed      ProblemKind = "schedule_failed"      // the last run of a schedule failed
 	ProblemQueue               ProblemKind = "queue"                // a queue has undelivered messages
 	ProblemQueueExemption      ProblemKind = "queue_exemption"      // functions may send to a queue without its consent
 
@@ -140,7 +141,7 @@ const (
 	ProblemStateTwoPrimaries ProblemKind = "state_two_primaries" // two nodes accept writes to a function's state independently
 	ProblemStateRepaired     ProblemKind = "state_repaired"      // a node has recently discarded a damaged replica
 	ProblemStateSetAside     ProblemKind = "state_set_aside"     // a node has a superseded copy of a function's state
-	ProblemStateFull         ProblemKind = "state_full"          // a SQL database or a blob store is at or near its size limit
+	ProblemStateFull         ProblemKind = "state_full"          // a bucket, SQL database or blob store is at or near its size limit
 	ProblemStateRemoved      ProblemKind = "state_removed"       // a store with data is no longer declared, and will be deleted
 	ProblemWritesRefused     ProblemKind = "writes_refused"      // a function writes faster than its replicas can store
 	ProblemBuffersExhausted  ProblemKind = "buffers_exhausted"   // storage calls have waited in vain for memory
@@ -153,6 +154,7 @@ const (
 
 	ProblemObjectsInOneRegion ProblemKind = "objects_in_one_region" // the loss of a region would cut off Durable Objects
 
+	ProblemBackupMissing   ProblemKind = "backup_missing"   // stores have neither continuous backup nor a recent backup file
 	ProblemBackupBehind    ProblemKind = "backup_behind"    // continuous backup is incomplete, or lacks older changes
 	ProblemBackupUncovered ProblemKind = "backup_uncovered" // continuous backup omits data, or has been off since a restore
 	ProblemBackupForked    ProblemKind = "backup_forked"    // a destination has several histories, and awaits a choice

@@ -1,4 +1,4 @@
-// Package events turns bucket changes, deploys, node failures and webhooks into messages, which package
+// Package events turns bucket changes, deploys, node failures, problems and webhooks into messages, which package
 // node/queue delivers.
 //
 // The primary node of a function's state polls for events, and stores a cursor for each trigger in that state.
@@ -15,6 +15,8 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/ops/problemevent"
 	"github.com/perigee-edge/perigee/internal/ops/triggerset"
 	"github.com/perigee-edge/perigee/internal/storage/group"
 	"github.com/perigee-edge/perigee/node/queue"
@@ -41,6 +43,10 @@ type Config struct {
 	// Rollout returns the progress of a function's rollout, which decides whose triggers apply. If it is
 	// nil, those of the live revision do.
 	Rollout func(*perigee.View, *perigee.Function) *placement.Rollout
+
+	// Problems returns the problems that a revision may see, or false if they are not known yet. If it is nil, there are
+	// no problem events.
+	Problems func(context.Context, *perigee.Revision) (problemevent.Observation, bool)
 }
 
 // Runner produces the events for the triggers that are assigned to this node. Its methods are safe for
@@ -81,6 +87,8 @@ func (r *Runner) eventSourceFor(t *perigee.Trigger) eventSource {
 		return r.pollDeploys
 	case t.Event == perigee.EventNodeDied:
 		return r.pollDeadNodes
+	case t.Event == bundle.EventProblem && r.cfg.Problems != nil:
+		return (&problemSource{runner: r}).poll
 	}
 	return nil
 }

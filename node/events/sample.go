@@ -7,6 +7,9 @@ import (
 	"time"
 
 	"github.com/perigee-edge/perigee"
+	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/ops/problemevent"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/state"
 	"github.com/perigee-edge/perigee/webhook"
@@ -22,10 +25,23 @@ func Sample(fn *perigee.Function, t *perigee.Trigger, now time.Time) (m queue.Me
 		return newEventMessage(t, fn.Name, id, fn.Name, now, deployEvent{fn.Name, fn.Live.ID})
 	case t.Event == perigee.EventNodeDied:
 		return newEventMessage(t, fn.Name, id, "sample-1", now, nodeDiedEvent{"sample-1", "fra"})
+	case t.Event == bundle.EventProblem:
+		return newProblemMessage(t, fn.Name, sampleProblem(id, now), now)
 	case t.Webhook != "":
 		return sampleWebhook(t, fn.Name, id, now)
 	}
 	return queue.Message{ID: id, Header: cloudEventHeaders(t, fn.Name, "", now, "")}, nil
+}
+
+func sampleProblem(id string, now time.Time) problemevent.Event {
+	return problemevent.Event{Incident: id, State: problemevent.Started, Problem: admin.Problem{
+		Kind:     admin.ProblemNodeDown,
+		Severity: admin.SeverityWarning,
+		Subject:  admin.Subject{Node: "sample-1", Region: "fra"},
+		Message:  "sample-1 is dead (this is only a test)",
+		Command:  "perigee node ls",
+		Since:    now,
+	}}
 }
 
 // sampleWebhook imitates the test event of the trigger's webhook sender.

@@ -25,6 +25,8 @@ tests:
       - {series: 'perigee_queue_dead_messages', values: '0x60'}
       - {series: 'perigee_queue_waiting_messages', values: '9000-100x60'}
       - {series: 'perigee_cron_last_run_failed', values: '1x30 0x30'}
+      - {series: 'perigee_cron_last_run_failed{function="redeployed"}', values: '1x60'}
+      - {series: 'perigee_node_problem{subject="cluster",kind="drill",severity="info"}', values: '1x60'}
       - {series: 'perigee_bucket_bytes', values: '50x60'}
       - {series: 'perigee_bucket_limit_bytes', values: '100x60'}
       - {series: 'perigee_bucket_requests_total{outcome="invalid"}', values: '0+60x60'}
@@ -73,7 +75,11 @@ tests:
       - {series: 'perigee_function_problem{function="shop",kind="replica_ejected",severity="warning"}', values: '1x60'}
       - {series: 'perigee_queue_dead_messages', values: '2x60'}
       - {series: 'perigee_queue_waiting_messages', values: '900+100x60'}
-      - {series: 'perigee_cron_last_run_failed', values: '1x60'}
+      - {series: 'perigee_cron_last_run_failed{function="shop"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="schedule_failed",severity="warning"}', values: '1x60'}
+      - {series: 'perigee_function_problem{function="shop",kind="state_two_primaries",severity="critical"}', values: '1x60'}
+      - {series: 'perigee_node_problem{subject="cluster",kind="no_signer",severity="warning"}', values: '1x60'}
+      - {series: 'perigee_node_problem{subject="node fra-1",kind="node_down",severity="warning"}', values: '1x60'}
       - {series: 'perigee_sql_database_bytes', values: '95x60'}
       - {series: 'perigee_sql_database_limit_bytes', values: '100x60'}
       - {series: 'perigee_bucket_bytes', values: '95x60'}
@@ -99,6 +105,7 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 60m
         exp_samples:
+          - {labels: '{alertname="PerigeeProblem"}', value: 2}
           - {labels: '{alertname="PerigeeFunctionErrors"}', value: 1}
           - {labels: '{alertname="PerigeeEnvironmentErrors"}', value: 1}
           - {labels: '{alertname="PerigeeSplitErrors"}', value: 1}

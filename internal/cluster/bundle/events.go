@@ -5,6 +5,9 @@ import (
 	"github.com/perigee-edge/perigee/webhook"
 )
 
+// EventProblem is the event of a trigger that receives the starts and ends of the problems in `perigee status`.
+const EventProblem = "problem"
+
 // checkEventTrigger checks a state, event or webhook trigger and returns an ID for detecting duplicates.
 func (c *manifestChecker) checkEventTrigger(key string, m *perigee.Manifest, t *perigee.Trigger) (id string, ok bool) {
 	c.checkDeliveryOptions(key, t)
@@ -20,7 +23,7 @@ func (c *manifestChecker) checkEventTrigger(key string, m *perigee.Manifest, t *
 	if t.Prefix != "" && t.State == "" {
 		c.addProblem(key+".prefix", "prefix applies only to state triggers: remove it, or set the key state to a bucket name")
 	}
-	c.checkOneOf(key+".event", t.Event, perigee.EventDeploy, perigee.EventNodeDied)
+	c.checkOneOf(key+".event", t.Event, perigee.EventDeploy, perigee.EventNodeDied, EventProblem)
 	c.checkOneOf(key+".webhook", t.Webhook, webhook.Schemes()...)
 	if err := perigee.CheckEnvName(t.Secret); t.Webhook != "" && err != nil {
 		c.addProblem(key+".secret", "name the secret that signs the webhook, and set its value with `perigee secret set`: %v", err)

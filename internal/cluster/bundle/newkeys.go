@@ -119,6 +119,9 @@ var manifestKeyLevels = []struct {
 	{10, "route[].host with a wildcard", func(m *perigee.Manifest) bool {
 		return slices.ContainsFunc(m.Routes, func(r perigee.Route) bool { return routehost.IsWildcard(r.Host) })
 	}},
+	{10, `on[].event = "problem"`, func(m *perigee.Manifest) bool {
+		return slices.ContainsFunc(m.On, func(t perigee.Trigger) bool { return t.Event == EventProblem })
+	}},
 }
 
 // Every JavaScript engine after the first imports the host call, which nodes below level 4 do not provide. So does

@@ -8,7 +8,9 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/backup"
 	"github.com/perigee-edge/perigee/internal/cluster/bundle"
+	"github.com/perigee-edge/perigee/internal/ops/access"
 	"github.com/perigee-edge/perigee/internal/ops/history"
+	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
 	"github.com/perigee-edge/perigee/node/join"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -21,6 +23,7 @@ type Backups struct {
 	*Member
 
 	Membership *join.Membership
+	Changes    *history.Recorder
 	Journal    *history.Journal
 	State      *state.Service
 	Replicator *worker.Replicator
@@ -35,6 +38,7 @@ func (api *Backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 		api.Log.Warn("backup failed", "err", err)
 		panic(http.ErrAbortHandler)
 	}
+	api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: admin.ActionBackupCreate, Target: string(api.ID())})
 }
 
 // Write writes all records, then the bundles and the state that this node is allowed to hold. With

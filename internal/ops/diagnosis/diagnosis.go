@@ -1,8 +1,8 @@
 // Package diagnosis finds the problems that `perigee status` reports, with their causes and next steps. It is a pure
 // function of a Snapshot: it does no I/O and reads no clock. Package monitor gathers the facts.
 //
-// To report a new problem, write a rule and call it from Snapshot.Problems. If only one node can see the problem, also
-// add its facts to Local, and call the rule from Snapshot.LocalProblems.
+// To report a new problem, describe it in package problemkind, write a rule and call it from Snapshot.Problems. If only
+// one node can see the problem, also add its facts to Local, and call the rule from Snapshot.LocalProblems.
 package diagnosis
 
 import (
@@ -22,6 +22,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/sys/clustertime"
 	"github.com/perigee-edge/perigee/internal/sys/timeslice"
 	"github.com/perigee-edge/perigee/node/admin"
+	"github.com/perigee-edge/perigee/node/cron"
 	"github.com/perigee-edge/perigee/node/object"
 	"github.com/perigee-edge/perigee/node/queue"
 	"github.com/perigee-edge/perigee/node/worker"
@@ -109,6 +110,7 @@ type Local struct {
 
 	// Functions that run here
 	QueueWarnings    []queue.Warning
+	Schedules        []cron.Stats
 	WriteOverloads   []group.Overload
 	BufferRefusals   []string // function names
 	LockedDatabases  []pagedb.Contention
@@ -131,6 +133,7 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 		stoppedNodeProblems(s.View, s.Members),
 		s.processProblems(cmp.Or(s.NotReady, s.TakingOver)),
 		s.deployProblems(),
+		s.scheduleProblems(),
 		ingressProblems(s.View),
 		s.ownDNSProblems(),
 		s.ejectionProblems(),
@@ -148,16 +151,12 @@ func (s *Snapshot) Problems() (problems []admin.Problem, worries []string) {
 	), messages(warnings)
 }
 
-// FunctionProblems returns the problems that are exported as metrics of functions. It uses neither Local nor State.
-func (s *Snapshot) FunctionProblems() []admin.Problem {
-	return slices.Concat(s.outageWarnings(), s.deployProblems(), s.ejectionProblems())
-}
-
 // LocalProblems returns the problems that only this node can see, for the status of another node. It uses neither
 // Functions nor State.
 func (s *Snapshot) LocalProblems() []admin.Problem {
 	problems := slices.Concat(s.processProblems(s.NotReady), s.localWarnings(), s.ownDNSProblems(), s.ejectionProblems(), s.issuerProblems(), s.detourProblems(), s.linkProblems(), s.expiryProblems(), s.distantGatewayHints())
 	problems = append(problems, s.presentedCertificateProblems()...)
+	problems = append(problems, s.scheduleProblems()...)
 	if off := s.Clocks.Off.Abs(); off > gossip.MaxClockOff {
 		problems = append(problems, s.ownProblems(admin.ProblemClock, admin.SeverityCritical, "perigee node ls", []string{
 			fmt.Sprintf("the clock of %s differs from its peers' by %v, so it rejects all changes except revocations: correct the wrong clock (NTP)", s.Self.ID, off.Round(100*time.Millisecond)),

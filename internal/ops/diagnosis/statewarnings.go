@@ -112,7 +112,7 @@ func (s *StateSurvey) repairProblems() (out []admin.Problem) {
 	return out
 }
 
-// FullProblems reports the databases and blob stores of a function, or of all if function is "", that are nearly full.
+// FullProblems reports the stores of a function, or of all if function is "", that are nearly full.
 func (s *StateSurvey) FullProblems(function string) (out []admin.Problem) {
 	for _, report := range s.Reports {
 		for name, r := range replicasOf(report) {

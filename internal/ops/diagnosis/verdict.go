@@ -45,8 +45,8 @@ func severityRank(s admin.Severity) int {
 	return slices.Index([]admin.Severity{admin.SeverityInfo, admin.SeverityWarning, admin.SeverityCritical}, s)
 }
 
-// isAboutFunctions reports whether a problem lies with its functions, and not with a node or region that they use.
-func isAboutFunctions(p *admin.Problem) bool {
+// IsAboutFunctions reports whether a problem lies with its functions, and not with a node or region that they use.
+func IsAboutFunctions(p *admin.Problem) bool {
 	return len(p.Functions) > 0 && p.Subject.Node == "" && p.Subject.Region == ""
 }
 
@@ -61,7 +61,7 @@ func weighByEnvironment(d *perigee.Desired, problems []admin.Problem) []admin.Pr
 				limit = maxSeverity(fn)
 			}
 		}
-		if isAboutFunctions(p) && severityRank(limit) < severityRank(p.Severity) {
+		if IsAboutFunctions(p) && severityRank(limit) < severityRank(p.Severity) {
 			p.Severity = limit
 		}
 	}
@@ -75,10 +75,10 @@ func RestrictToScope(s *admin.Status, inScope func(function string) bool) {
 	for _, p := range s.Problems {
 		isWorry := slices.Contains(s.Worries, p.Message)
 		visible := slices.DeleteFunc(slices.Clone(p.Functions), func(name string) bool { return !inScope(name) })
-		if len(visible) == 0 && isAboutFunctions(&p) {
+		if len(visible) == 0 && IsAboutFunctions(&p) {
 			continue
 		}
-		if len(visible) < len(p.Functions) && isAboutFunctions(&p) {
+		if len(visible) < len(p.Functions) && IsAboutFunctions(&p) {
 			p.Message = strings.NewReplacer(strings.Join(p.Functions, ", "), Abbreviate(visible), Abbreviate(p.Functions), Abbreviate(visible)).Replace(p.Message)
 		}
 		hideHolders(&p, inScope)

@@ -4,12 +4,15 @@ import (
 	"context"
 	"encoding/json"
 	"fmt"
+	"maps"
 	"net/http"
+	"slices"
 	"sync"
 	"time"
 
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
+	"github.com/perigee-edge/perigee/internal/ops/diagnosis"
 	"github.com/perigee-edge/perigee/internal/ops/offsite/upload"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/control"
@@ -50,6 +53,24 @@ func (mon *Monitor) BackupStatusSince(ctx context.Context, since time.Time) admi
 		return nil
 	}, func(*perigee.Peer, error) {})
 	return mon.Backups.Status(reports)
+}
+
+// missingBackupHints reports data without a backup. The history knows when backup files were written.
+func (mon *Monitor) missingBackupHints(continuous admin.BackupStatus) []admin.Problem {
+	if mon.Disposable {
+		return nil
+	}
+
+	v := mon.Gossip.View()
+	recent := admin.HistoryQuery{Since: time.Now().Add(-diagnosis.BackupFileLifetime)}
+	isBackup := func(c *admin.Change) bool { return c.Action == admin.ActionBackupCreate }
+	writers := map[perigee.NodeID]perigee.NodeClaims{}
+	for _, c := range mon.History.Query(recent, isBackup).Changes {
+		if p := v.Observed.Nodes[perigee.NodeID(c.Target)]; p != nil {
+			writers[p.ID] = p.NodeClaims
+		}
+	}
+	return diagnosis.MissingBackupHints(v, continuous, slices.Collect(maps.Values(writers)))
 }
 
 // ServeBackupProgress handles GET /backup-progress from another node.

@@ -1,5 +1,5 @@
 // Package monitor gathers the facts for package diagnosis, from this node's components and from other nodes, and presents
-// the result as a status and as metrics. It works only on request, and leaves no goroutines running.
+// the result as a status, as metrics and for problem events. It works only on request. Feed.Run owns the only lasting goroutine.
 package monitor
 
 import (
@@ -44,6 +44,7 @@ type Monitor struct {
 	Traffic    *traffic.Service
 	History    *history.Journal
 	Backups    *upload.Service
+	Disposable bool // see node.Config
 
 	// Local reads the facts that only this node knows.
 	Local        func(v *perigee.View, now time.Time) diagnosis.Local
@@ -76,6 +77,7 @@ func (mon *Monitor) ClusterStatus(ctx context.Context, key perigee.KeyID) admin.
 	all.Wait()
 	s := mon.statusWith(survey)
 	s.Problems = slices.Concat(s.Problems, errorRates, budgets, certificates, fromPeers, diagnosis.BackupProblems(backups))
+	s.Problems = append(s.Problems, mon.missingBackupHints(backups)...)
 	for _, d := range backups.Destinations {
 		d.Functions, d.Error = nil, "" // the key may have a scope
 		s.Backups = append(s.Backups, d)

@@ -57,8 +57,9 @@ func (mon *Monitor) peerProblems(ctx context.Context) []admin.Problem {
 }
 
 // ServeProblems handles GET /problems from another node.
-func (mon *Monitor) ServeProblems(w http.ResponseWriter, _ *http.Request) {
-	control.WriteJSON(w, http.StatusOK, mon.localProblems())
+func (mon *Monitor) ServeProblems(w http.ResponseWriter, r *http.Request) {
+	asker, _ := control.PeerOf(r) // only members reach this handler
+	control.WriteJSON(w, http.StatusOK, diagnosis.ForNode(mon.Gossip.View(), mon.localProblems(), asker))
 }
 
 func (mon *Monitor) localProblems() []admin.Problem {

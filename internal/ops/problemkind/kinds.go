@@ -75,6 +75,7 @@ var All = []Kind{
 		Name:        "function_errors",
 		Severity:    "critical",
 		Description: "More than 5 % of a function's requests in the last five minutes, and at least seven, got a 5xx response.",
+		QuotesGuest: true,
 		Headline:    Headline{"function %s is failing", "%d functions are failing"},
 		Badge:       "Failing",
 		Alerts:      []string{"PerigeeFunctionErrors", "PerigeeEnvironmentErrors"},
@@ -113,7 +114,7 @@ var All = []Kind{
 	{
 		Name:        "state_full",
 		Severity:    "warning",
-		Description: "A SQL database or a blob store has used 90% of its `size`. Writes that would exceed it fail.",
+		Description: "A bucket, SQL database or blob store has used 90% of its `size`. Writes that would exceed it fail.",
 		Headline:    Headline{"a store of %s is nearly full", "%d functions have nearly full stores"},
 		Alerts:      []string{"PerigeeStoreAlmostFull", "PerigeeBucketAlmostFull"},
 	},
@@ -182,6 +183,7 @@ var All = []Kind{
 		Name:        "split_errors",
 		Severity:    "warning",
 		Description: "More than 5 % of the requests to a split's candidate fail, but fewer of the function's.",
+		QuotesGuest: true,
 		Headline:    Headline{"the traffic split of %s is failing", "%d traffic splits are failing"},
 		Badge:       "Split failing",
 		Alerts:      []string{"PerigeeSplitErrors"},
@@ -287,16 +289,19 @@ var All = []Kind{
 		Name:        "instance_failing",
 		Severity:    "warning",
 		Description: "In the last 5 minutes, a single instance has crashed or exceeded a limit, which closes its sockets with 1011.",
+		QuotesGuest: true,
 	},
 	{
 		Name:        "container_failing",
 		Severity:    "warning",
 		Description: "In the last 5 minutes, a container has exited, stopped responding, exceeded its memory or failed to start.",
+		QuotesGuest: true,
 	},
 	{
 		Name:        "container_files",
 		Severity:    "warning",
 		Description: "A container has written a database or uploads, which do not last, or keeps its files in memory because it cannot use the disk.",
+		QuotesGuest: true,
 	},
 	{
 		Name:        "sandbox_down",
@@ -314,6 +319,14 @@ var All = []Kind{
 		Name:        "engine_outdated",
 		Severity:    "warning",
 		Description: "Functions run on the language engine of another release.",
+	},
+	{
+		Name:        "schedule_failed",
+		Severity:    "warning",
+		Description: "The last run of a schedule failed. This ends with a successful run, a deploy, or after a day.",
+		Headline:    Headline{"a scheduled run of %s failed", "scheduled runs of %d functions failed"},
+		Badge:       "Schedule failed",
+		Alerts:      []string{"PerigeeScheduleFailed"},
 	},
 	{
 		Name:        "queue",
@@ -360,6 +373,7 @@ var All = []Kind{
 		Name:        "objects_failing",
 		Severity:    "warning",
 		Description: "In the last 5 minutes, a Durable Object has crashed, exceeded a limit, lost its storage, been overloaded, failed to start or had an alarm that was 10 seconds late. Or, in the last hour, an alarm was dropped after its last retry.",
+		QuotesGuest: true,
 	},
 	{
 		Name:        "state_few_nodes",
@@ -385,6 +399,11 @@ var All = []Kind{
 		Name:        "objects_in_one_region",
 		Severity:    "info",
 		Description: "The loss of a region would cut off the Durable Objects there.",
+	},
+	{
+		Name:        "backup_missing",
+		Severity:    "info",
+		Description: "A production function has stores, continuous backup is off, and no node that may hold them has written a backup file in the last 8 days.",
 	},
 	{
 		Name:        "backup_behind",

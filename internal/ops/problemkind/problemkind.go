@@ -13,6 +13,10 @@ type Kind struct {
 	Severity    string // the severities that it can have, in words
 	Description string // sentences in Markdown, without links
 
+	// QuotesGuest is set if the message can contain text from a function, such as an exception, a file name or the name of
+	// an object. Such a message stays within the function's residency.
+	QuotesGuest bool
+
 	// Headline names the problem in the summary of the status. Without one, the summary only counts it.
 	Headline Headline
 	// Badge labels the affected functions in the dashboard. Without one, a function's own problem gets a general label.
