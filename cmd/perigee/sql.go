@@ -108,7 +108,7 @@ func newSQLExec(t *clusterTarget) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			conn, statement := &sqltool.Conn{Database: db}, sqlapi.Statement{SQL: args[2]}
+			conn, statement := &sqltool.Conn{Database: db}, sqlapi.Statement{SQL: sqlapi.EndCommentsAtCR(args[2])}
 			defer conn.Close()
 			for _, param := range params {
 				value := []byte(strings.TrimSpace(param))

@@ -45,7 +45,7 @@ func (s *Shell) RunScript(ctx context.Context, script io.Reader) error {
 	in := bufio.NewReaderSize(script, batchBytes)
 	err := skipByteOrderMark(in)
 	for err == nil {
-		line, end := in.ReadString('\n')
+		line, end := readScriptLine(in)
 		if end != nil && end != io.EOF {
 			return end
 		}

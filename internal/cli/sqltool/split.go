@@ -6,6 +6,8 @@ import (
 	"errors"
 	"io"
 	"strings"
+
+	"github.com/perigee-edge/perigee/internal/storage/sqlapi"
 )
 
 // statement is one SQL statement of a script, without the comments before it.
@@ -43,6 +45,9 @@ func (s *splitter) idle() bool { return s.first == 0 && s.until == "" }
 func (s *splitter) feed(line string) (complete []statement) {
 	s.lines++
 	for line != "" {
+		if s.until == "" && strings.HasPrefix(line, "--") {
+			line = sqlapi.EndCommentsAtCR(line)
+		}
 		n, token := s.scan(line)
 		if token != "" && s.first == 0 && token != ";" {
 			s.first = s.lines
@@ -134,13 +139,38 @@ func skipByteOrderMark(in *bufio.Reader) error {
 	return nil
 }
 
+// readScriptLine is like ReadString for a line that ends with LF, CRLF or CR.
+func readScriptLine(in *bufio.Reader) (string, error) {
+	var line strings.Builder
+	for afterCR := false; ; {
+		next, err := in.Peek(1)
+		if err != nil || (afterCR && next[0] != '\n') {
+			return line.String(), err
+		}
+
+		// Neither call can fail, because the text is buffered.
+		text, _ := in.Peek(in.Buffered())
+		if i := bytes.IndexAny(text, "\r\n"); i >= 0 {
+			text = text[:i+1]
+		}
+		line.Write(text)
+		last := text[len(text)-1]
+		_, _ = in.Discard(len(text))
+
+		if last == '\n' {
+			return line.String(), nil
+		}
+		afterCR = last == '\r'
+	}
+}
+
 // eachStatement calls f for the statements of a script. terminated is false for a last one without a semicolon.
 func eachStatement(in *bufio.Reader, f func(s statement, terminated bool) error) error {
 	if err := skipByteOrderMark(in); err != nil {
 		return err
 	}
 	for split := new(splitter); ; {
-		line, end := in.ReadString('\n')
+		line, end := readScriptLine(in)
 		if end != nil && end != io.EOF {
 			return end
 		}

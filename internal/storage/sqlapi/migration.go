@@ -117,7 +117,7 @@ func ReadMigrations(dir fs.FS, pattern string) ([]Migration, error) {
 		if !utf8.Valid(text) || slices.Contains(text, 0) {
 			return nil, fmt.Errorf("%s is not UTF-8 text: save it with that encoding", name)
 		}
-		list = append(list, Migration{name, strings.TrimPrefix(string(text), "\ufeff")})
+		list = append(list, Migration{name, EndCommentsAtCR(strings.TrimPrefix(string(text), "\ufeff"))})
 	}
 	slices.SortFunc(list, func(a, b Migration) int {
 		return slices.CompareFunc(strings.Split(a.Name, "/"), strings.Split(b.Name, "/"), compareNames)
