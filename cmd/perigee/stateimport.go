@@ -51,9 +51,9 @@ func newStateImport(t *clusterTarget) *cobra.Command {
 	c := &cobra.Command{
 		Use: "import FUNCTION BUCKET", Short: "Import keys and values from standard input",
 		Long: "Import reads the JSON Lines format of `perigee state export`. Each record needs \"key\" and either\n" +
-			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. Import stops at\n" +
-			"the first invalid record; the records before it have been written. If the input exceeds a limit of the\n" +
-			"store, nothing is written. To check that first, input from a pipe is copied to the temporary directory.\n\n" +
+			"\"value\" or \"base64\". Existing keys are overwritten, and other keys are left alone. If any record is\n" +
+			"invalid, or the input exceeds a limit of the store, nothing is written. To check that first,\n" +
+			"input from a pipe is copied to the temporary directory.\n\n" +
 			"Imported values get a new ETag and modification time, so their TTL starts again. Records that have\n" +
 			"already expired according to their \"modified\" field and the bucket's TTL are skipped.\n\n" +
 			"With --undo-file, import first saves the data that it overwrites. Importing that file undoes the import.\n" +

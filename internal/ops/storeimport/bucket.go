@@ -35,14 +35,14 @@ type Bucket struct {
 	saved                     map[string]bool
 }
 
-// Import writes the records of an export, up to the first that it cannot read. If a key is repeated, the later record wins.
+// Import writes the records of an export, unless any of them is invalid. If a key is repeated, the later record wins.
 func (b *Bucket) Import(in io.Reader) error {
 	b.saved = map[string]bool{}
 	return withInput(in, func(open func() io.Reader) error {
 		var writes []write
-		invalid, err := b.each(open(), func(_ int, e importRecord) error {
+		err := b.each(open(), func(_ int, e importRecord) error {
 			if size := len(e.Data()); size > engine.MaxValue {
-				return fmt.Errorf("nothing was written: the value of %.80q has %d bytes, but the limit is %d: split it, or put it in a blob store", e.Key, size, engine.MaxValue)
+				return fmt.Errorf("the value of %.80q has %d bytes, but the limit is %d: split it, or put it in a blob store", e.Key, size, engine.MaxValue)
 			}
 			if b.Space.Limit > 0 {
 				writes = append(writes, write{e.Key, e.cost()})
@@ -50,29 +50,26 @@ func (b *Bucket) Import(in io.Reader) error {
 			return nil
 		})
 		if err != nil {
-			return err
+			return fmt.Errorf("nothing was written: %w", err)
 		}
-		if errors.Is(invalid, errLimit) {
-			return fmt.Errorf("nothing was written: %w", invalid)
-		}
+
 		passes, err := b.plan(writes, open)
 		if err != nil {
 			return err
 		}
 		for _, selects := range passes {
-			invalid, err = b.run(open(), selects, b.apply)
-			if err != nil {
+			if err := b.run(open(), selects, b.apply); err != nil {
 				return err
 			}
 		}
-		return invalid
+		return nil
 	})
 }
 
 func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
 	var equal sync.Map // only with a history does it matter which writes are skipped
 	if b.KeepsHistory && b.SkipEqual && b.Space.Limit > 0 {
-		_, err := b.run(open(), func(int) bool { return true }, func(e importRecord) error {
+		err := b.run(open(), func(int) bool { return true }, func(e importRecord) error {
 			present, err := b.read(e.Key)
 			equal.Store(e.Key, present.sameValue(e))
 			return err
@@ -93,39 +90,41 @@ func (b *Bucket) plan(writes []write, open func() io.Reader) ([]pass, error) {
 	})
 }
 
-// each calls f for the records that have not expired. invalid says why the input ended early, and err is that of f.
-func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) (invalid, err error) {
-	in, invalid := newImportReader(from)
-	if invalid != nil {
-		return invalid, nil
+// each calls f for the records that have not expired.
+func (b *Bucket) each(from io.Reader, f func(index int, e importRecord) error) error {
+	in, err := newImportReader(from)
+	if err != nil {
+		return err
 	}
+
 	b.Expired = 0
-	for index := 0; err == nil; {
-		switch e, invalid := in.next(); {
-		case invalid == io.EOF:
-			return nil, nil
-		case invalid != nil:
-			return invalid, nil
+	for index := 0; ; {
+		switch e, err := in.next(); {
+		case err == io.EOF:
+			return nil
+		case err != nil:
+			return err
 		case !e.Modified.IsZero() && e.Modified.Before(b.Oldest):
 			b.Expired++
 		default:
-			err = f(index, e)
+			if err := f(index, e); err != nil {
+				return err
+			}
 			index++
 		}
 	}
-	return nil, err
 }
 
 // run is like each, but concurrent.
-func (b *Bucket) run(from io.Reader, selects pass, f func(importRecord) error) (invalid, err error) {
+func (b *Bucket) run(from io.Reader, selects pass, f func(importRecord) error) error {
 	var requests keyedbatch.Batch
-	invalid, err = b.each(from, func(i int, e importRecord) error {
+	err := b.each(from, func(i int, e importRecord) error {
 		if !selects(i) {
 			return nil
 		}
 		return requests.Start(e.Key, func() error { return f(e) })
 	})
-	return invalid, cmp.Or(err, requests.Wait())
+	return cmp.Or(err, requests.Wait())
 }
 
 func (b *Bucket) apply(e importRecord) error {

@@ -37,9 +37,6 @@ type importRecord struct {
 // untyped is the type with which a value without one is read.
 const untyped = "application/octet-stream"
 
-// errLimit marks a record that is well-formed, but too large.
-var errLimit = errors.New("a limit is exceeded")
-
 // cost returns how much the record counts towards the size of its bucket.
 func (e importRecord) cost() int64 {
 	return (&store.Entry{Key: e.Key, Type: e.Type, Size: len(e.Data()), Removed: e.Deleted}).Cost()
@@ -72,7 +69,7 @@ func (r *importReader) next() (e importRecord, err error) {
 	case err == nil:
 		e, err = parseImportRecord(raw)
 	case r.input.N == 0:
-		err = fmt.Errorf("%w: the record has more than %d MiB", errLimit, maxImportRecord>>20)
+		err = fmt.Errorf("the record has more than %d MiB", maxImportRecord>>20)
 	case err == io.EOF:
 		return e, io.EOF
 	default:
@@ -122,9 +119,7 @@ func parseImportRecord(raw []byte) (e importRecord, err error) {
 		delete(fields, name)
 	}
 	switch {
-	case len(e.Key) > state.MaxKey:
-		return e, fmt.Errorf(`%w: "key" must have 1 to %d bytes`, errLimit, state.MaxKey)
-	case e.Key == "":
+	case e.Key == "" || len(e.Key) > state.MaxKey:
 		return e, fmt.Errorf(`"key" must have 1 to %d bytes`, state.MaxKey)
 	case e.Deleted && (e.Value != nil || e.Base64 != nil):
 		return e, errors.New(`a record with "deleted" cannot have a value`)

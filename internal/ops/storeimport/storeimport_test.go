@@ -17,7 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/state/engine"
 )
 
-func TestRecordsThatExceedALimitWriteNothing(t *testing.T) {
+func TestInvalidOrOversizedRecordsWriteNothing(t *testing.T) {
 	if testing.Short() {
 		t.Skip("skipped with -short because parsing the largest record is slow under the race detector")
 	}
@@ -26,6 +26,8 @@ func TestRecordsThatExceedALimitWriteNothing(t *testing.T) {
 	}
 	for want, last := range map[string]string{
 		"raise state.b.size": record("b", 900),
+		"invalid JSON":       `{"key":`,
+		"exactly one":        `{"key":"b"}`,
 		"put it in a blob":   record("b", engine.MaxValue+1),
 		`"key" must`:         record(strings.Repeat("k", state.MaxKey+1), 1),
 	} {
