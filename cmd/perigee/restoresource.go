@@ -151,6 +151,7 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 		return nil, err
 	}
 	d.Bucket = b.patience(cmd).Reading(d.Bucket)
+	running := o.Genesis
 	if b.fingerprint != "" {
 		o.Trust, o.Genesis = b.fingerprint, nil
 	}
@@ -158,8 +159,25 @@ func (b *backupFlags) openDestination(cmd *cobra.Command, t *clusterTarget, name
 	if err != nil {
 		return nil, err
 	}
+	if b.fingerprint != "" { // otherwise the newest epoch was chosen, or that of the running cluster
+		warnOfMissedEpochs(cmd, s, running)
+	}
 	heap.TuneForStreaming()
 	return []*restore.Source{s}, nil
+}
+
+// warnOfMissedEpochs names the backups that --fingerprint has passed over. They are not read in its place, because the
+// fingerprint does not vouch for them.
+func warnOfMissedEpochs(cmd *cobra.Command, s *restore.Source, running []byte) {
+	missed, err := s.Offsite.MissedEpochs(cmd.Context(), running)
+	if err != nil {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: cannot tell whether %s has a later backup of this cluster: %v\n", s.Path, err)
+	}
+
+	for _, e := range missed {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: this backup lacks the writes of epoch %d, from %s until %s, because each restore gives the cluster a new fingerprint: to get them, use --fingerprint %s instead\n",
+			e.Number, e.Began.Format(time.RFC3339), e.End.UTC().Format(time.RFC3339), e.Fingerprint)
+	}
 }
 
 // patience warns once for each outage.

@@ -2,6 +2,7 @@ package offsite
 
 import (
 	"context"
+	"slices"
 	"strconv"
 	"strings"
 	"time"
@@ -91,6 +92,19 @@ func (s *Site) Rivals(ctx context.Context) (rivals []Epoch, err error) {
 		}
 	}
 	return rivals, nil
+}
+
+// MissedEpochs returns the epochs whose writes the Reader lacks, although they began before its time. The one with the
+// newest write comes first. running is the genesis record of the cluster that is restored into, or nil. That cluster has
+// the writes of its own epoch.
+func (r *Reader) MissedEpochs(ctx context.Context, running []byte) ([]Epoch, error) {
+	rivals, err := r.site.Rivals(ctx)
+	rivals = slices.DeleteFunc(rivals, func(e Epoch) bool {
+		isRunning := running != nil && e.Fingerprint == Fingerprint(record.ID(running))
+		return isRunning || (!r.at.IsZero() && e.Began.After(r.at))
+	})
+	slices.SortFunc(rivals, func(a, b Epoch) int { return b.End.Compare(a.End) })
+	return rivals, err
 }
 
 // epochState identifies the contents of an epoch whose nodes have stopped.

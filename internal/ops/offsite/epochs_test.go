@@ -58,3 +58,33 @@ func TestEarlierEpochHasWhatItsSuccessorsNeverSaved(t *testing.T) {
 		}
 	})
 }
+
+func TestEarlierFingerprintNamesTheLaterEpoch(t *testing.T) {
+	withFixture(t, func(t *testing.T, f *fixture) {
+		f.segment(f.count(1))
+		time.Sleep(time.Minute)
+		heir := addCluster(t, f.bucket, f.Restored(f.Operator))
+		heir.segment(heir.count(2))
+		first, second := Fingerprint(f.site.epoch.ID), Fingerprint(heir.site.epoch.ID)
+
+		for name, c := range map[string]struct {
+			trust, want string
+			at          time.Time
+			running     []byte
+		}{
+			"first fingerprint":         {trust: first, want: second},
+			"second fingerprint":        {trust: second},
+			"a time before the restore": {trust: first, at: f.times[1]},
+			"into the restored cluster": {trust: first, running: heir.site.epoch.Raw},
+		} {
+			r := must(Open(t.Context(), f.bucket, Options{Key: f.Operator, Trust: c.trust, At: c.at}))
+			got := ""
+			for _, e := range must(r.MissedEpochs(t.Context(), c.running)) {
+				got += e.Fingerprint
+			}
+			if got != c.want {
+				t.Errorf("%s: got %q, want %q", name, got, c.want)
+			}
+		}
+	})
+}
