@@ -128,7 +128,11 @@ func (n *Node) Run(ctx context.Context) error {
 			n.finishWork(context.Background())
 			upgrades = nil // the listeners are closed
 		case program := <-upgrades:
-			if over := n.runUpgrade(ctx, program, slices.Concat(inner, dns)); over {
+			over, toStop := n.runUpgrade(ctx, program, slices.Concat(inner, dns))
+			if toStop != nil {
+				defer toStop.Stop(n.cfg.DrainTimeout + successorStopTimeout)
+			}
+			if over {
 				running = false
 				n.drainAfterUpgrade(ctx, health)
 			}
@@ -180,6 +184,7 @@ func (n *Node) finishWork(ctx context.Context) {
 		return
 	}
 	defer n.drained.Store(true)
+	n.outlastPredecessor(ctx)
 	n.log.Info("draining", "timeout", n.cfg.DrainTimeout)
 	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout)
 	defer cancel()

@@ -38,6 +38,7 @@ const (
 	// process is an older version that kills its successor after one minute.
 	oldReleaseTakeoverDeadline = 45 * time.Second
 	successorExitTimeout       = 5 * time.Second  // time for a failed successor to exit gracefully
+	successorStopTimeout       = 2 * time.Minute  // time for a successor to stop, besides drain_timeout
 	predecessorExitTimeout     = 10 * time.Second // time for the previous process to finish its last requests
 	rollbackRetryDelay         = time.Second      // delay between attempts to restart the old program
 	pendingWriteTimeout        = 5 * time.Second  // time for pending writes to respond that the node is restarting
@@ -194,18 +195,19 @@ func (n *Node) rejectAfterHandover(h http.Handler) http.Handler {
 }
 
 // runUpgrade hands the node over to a new process. It reports whether this process should exit, because the successor
-// is serving or ctx was canceled. If it returns false, nothing has changed.
+// is serving or ctx was canceled. If it returns false, nothing has changed. If the node was stopped during the handover,
+// it also returns the successor. The caller stops that last, because it has the stores that in-flight requests use.
 //
 // Only one process may own the data directory. This process therefore stops everything except request handling, which
 // continues with a frozen View until the successor is ready. If the successor fails after that point, the old program
 // is restarted until it succeeds.
-func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningComponent) (over bool) {
+func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningComponent) (over bool, toStop *handover.Successor) {
 	n.log.Info("upgrading", "program", program)
 	s, siblings, err := n.startSuccessor(ctx, program, "")
 	if err != nil {
 		n.log.Warn("upgrade failed, this process keeps serving", "err", err)
 		n.upgrade.setFailure(err.Error())
-		return false
+		return false, nil
 	}
 	n.releaseDataDir(inner, s)
 	trouble := ""
@@ -213,11 +215,15 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		if err = n.activateSuccessor(ctx, s); err == nil {
 			break
 		}
+		if ctx.Err() != nil {
+			closeAll(siblings)
+			return n.exitWithoutSuccessor(ctx), s
+		}
 		s.Terminate(successorExitTimeout)
 		n.closeSharedSockets(siblings)
 		n.log.Error("the new process failed during an upgrade; the old process keeps serving requests", "pid", s.PID(), "err", err)
 		if ctx.Err() != nil {
-			return n.exitWithoutSuccessor(ctx)
+			return n.exitWithoutSuccessor(ctx), nil
 		}
 		if trouble == "" {
 			trouble = fmt.Sprintf("%s did not take over: %v", program, err)
@@ -227,7 +233,7 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		for s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble) {
 			n.log.Error("failed to start a process of the previous version after a failed upgrade; this process keeps serving and retries", "err", err)
 			if backoff.Sleep(ctx, rollbackRetryDelay); ctx.Err() != nil {
-				return n.exitWithoutSuccessor(ctx)
+				return n.exitWithoutSuccessor(ctx), nil
 			}
 		}
 	}
@@ -245,7 +251,10 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		n.log.Warn("failed to notify the service manager of the new process", "err", err)
 	}
 	n.log.Info("the new process is serving", "pid", s.PID())
-	return true
+	if ctx.Err() != nil { // the signal was meant for the node, and its sender does not know the successor
+		return true, s
+	}
+	return true, nil
 }
 
 // runningExecutablePath returns a path to the running executable that works even if the file has been replaced.
@@ -331,14 +340,21 @@ func (n *Node) releaseDataDir(inner []runningComponent, successor *handover.Succ
 
 // activateSuccessor lets a successor open the directory, and waits until it is ready.
 func (n *Node) activateSuccessor(ctx context.Context, s *handover.Successor) error {
-	defer context.AfterFunc(ctx, func() { s.Terminate(successorExitTimeout) })()
 	if err := handover.Steer(n.cfg.Socket, handover.Steering{Prefix: s.Prefix}); err != nil { // mesh packets now go to the successor
 		return err
 	}
 	if err := s.SignalRelease(); err != nil {
 		return err
 	}
-	return s.AwaitReady(functionLoadTimeout, oldReleaseSuccessorTimeout)
+
+	ready := make(chan error, 1)
+	go func() { ready <- s.AwaitReady(functionLoadTimeout, oldReleaseSuccessorTimeout) }() // ends with the successor
+	select {
+	case err := <-ready:
+		return err
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
 }
 
 // exitWithoutSuccessor logs that this process is stopping in the middle of an upgrade, before a new process has taken
@@ -474,6 +490,20 @@ func (n *Node) notifyPredecessor(start func(string, func(context.Context) error)
 		}
 		return nil
 	})}
+}
+
+// outlastPredecessor delays a stop until the previous process has finished its requests. They use this process's stores,
+// and systemd kills all other processes when the main one exits.
+func (n *Node) outlastPredecessor(ctx context.Context) {
+	if !n.upgrade.overlapsPredecessor() {
+		return
+	}
+
+	n.log.Info("waiting for the previous process to finish its requests")
+	ctx, cancel := context.WithTimeout(ctx, n.cfg.DrainTimeout+predecessorExitTimeout)
+	defer cancel()
+	for n.upgrade.overlapsPredecessor() && backoff.Sleep(ctx, 50*time.Millisecond) {
+	}
 }
 
 // Command returns this process's argv, with the full path of the executable.

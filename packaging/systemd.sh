@@ -90,6 +90,7 @@ write_project() {
 	ln -s busybox image/root/bin/sh
 	printf '#!/bin/sh\nprintf "Content-Type: text/plain\\r\\n\\r\\n"\necho user $(id -u), limit $(cat /sys/fs/cgroup/memory.max)\n' |
 		install /dev/stdin image/root/www/cgi-bin/index.cgi
+	printf '#!/bin/sh\nbusybox sleep 777\nprintf "Content-Type: text/plain\\r\\n\\r\\nfinished"\n' | install /dev/stdin image/root/www/cgi-bin/held
 	tar -cf image/layer.tar -C image/root .
 	printf '{"os":"linux","architecture":"amd64","rootfs":{"type":"layers","diff_ids":["sha256:%.64s"]}}' "$(sha256sum image/layer.tar)" >image/config.json
 	echo '[{"Config":"config.json","RepoTags":["site:1"],"Layers":["layer.tar"]}]' >image/manifest.json
@@ -101,6 +102,7 @@ write_project() {
 		command = ["busybox", "httpd", "-f", "-p", "8080", "-h", "/www", "-u", "1000:1000"]
 		[limits]
 		memory = "64MiB"
+		timeout = "5m"
 	END
 }
 
@@ -136,8 +138,51 @@ test_node() {
 	expect 'user 1000' get /
 
 	step "  the upgraded node stops gracefully"
+	await one_node_process
+	stop_with_request_in_flight true
+
+	step "  a stop waits for the previous process"
+	systemctl start perigee
+	stop_with_request_in_flight systemctl reload perigee
+
+	step "  a stop during a second reload is graceful, although systemd skips ExecStop"
+	systemctl start perigee
+	await get /
+	systemctl reload perigee
+	await one_node_process
+	stop_with_request_in_flight begin_reload
+}
+
+node_processes() { pgrep --count --full 'perigee node run --config [^ ]*$'; }
+one_node_process() { [ "$(node_processes)" = 1 ]; }
+
+# begin_reload returns when the old process has given up the data directory.
+begin_reload() {
+	local old
+	old=$(main_pid perigee)
+	systemctl --no-block reload perigee
+	await fails grep -qE "FLOCK .* $old .*:$(stat --format %i /var/lib/perigee/lock) " /proc/locks
+	expect '^reloading$' systemctl show --value --property ActiveState perigee
+}
+
+# stop_with_request_in_flight starts a request, runs its arguments, and stops the node before the request is complete.
+stop_with_request_in_flight() {
+	local request sleeper
+	await get /
+	get /cgi-bin/held >response &
+	request=$!
+	await pgrep --full 'sleep 777'
+	sleeper=$(pgrep --full 'sleep 777')
+
+	"$@"
+	systemctl --no-block stop perigee
+	sleep 10 # long enough for a node that does not wait to exit
+	kill "$sleeper" && wait "$request" || fail "the stop cut the request off"
+	expect finished cat response
+
 	systemctl stop perigee
 	expect '^success$' systemctl show --value --property Result perigee
+	expect '^0$' fails node_processes
 }
 
 test_purge() {

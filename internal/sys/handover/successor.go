@@ -19,7 +19,7 @@ type syscallConner interface {
 	SyscallConn() (syscall.RawConn, error)
 }
 
-// Successor is the new process in a handover. Only Kill may be called concurrently with other methods.
+// Successor is the new process in a handover. Only Stop, Terminate and Kill may be called concurrently with other methods.
 type Successor struct {
 	Prefix ConnIDPrefix // prefix of the successor's QUIC connection IDs
 
@@ -149,6 +149,12 @@ func (s *Successor) receive(d time.Duration, is ...string) (message, error) {
 	case <-time.After(100 * time.Millisecond): // allow time to collect the exit status
 		return w, fmt.Errorf("wait for the new process: %w", err)
 	}
+}
+
+// Stop is like Terminate, but first tells the successor that it need not wait for this process.
+func (s *Successor) Stop(d time.Duration) {
+	s.channel.conn.Close()
+	s.Terminate(d)
 }
 
 // Terminate stops the successor gracefully, so that its exit is not recorded as a crash, and kills it after d.
