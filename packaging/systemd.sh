@@ -139,18 +139,18 @@ test_node() {
 
 	step "  the upgraded node stops gracefully"
 	await one_node_process
-	stop_with_request_in_flight true
+	stop_with_request_in_flight success true
 
 	step "  a stop waits for the previous process"
 	systemctl start perigee
-	stop_with_request_in_flight systemctl reload perigee
+	stop_with_request_in_flight success systemctl reload perigee
 
 	step "  a stop during a second reload is graceful, although systemd skips ExecStop"
 	systemctl start perigee
 	await get /
 	systemctl reload perigee
 	await one_node_process
-	stop_with_request_in_flight begin_reload
+	stop_with_request_in_flight exit-code begin_reload # that of the interrupted reload
 }
 
 node_processes() { pgrep --count --full 'perigee node run --config [^ ]*$'; }
@@ -165,7 +165,8 @@ begin_reload() {
 	expect '^reloading$' systemctl show --value --property ActiveState perigee
 }
 
-# stop_with_request_in_flight starts a request, runs its arguments, and stops the node before the request is complete.
+# stop_with_request_in_flight starts a request, runs a command, and stops the node before the request is complete. Its
+# arguments are the unit's expected result and the command.
 stop_with_request_in_flight() {
 	local request sleeper
 	await get /
@@ -174,14 +175,14 @@ stop_with_request_in_flight() {
 	await pgrep --full 'sleep 777'
 	sleeper=$(pgrep --full 'sleep 777')
 
-	"$@"
+	"${@:2}"
 	systemctl --no-block stop perigee
 	sleep 10 # long enough for a node that does not wait to exit
 	kill "$sleeper" && wait "$request" || fail "the stop cut the request off"
 	expect finished cat response
 
 	systemctl stop perigee
-	expect '^success$' systemctl show --value --property Result perigee
+	expect "^$1\$" systemctl show --value --property Result perigee
 	expect '^0$' fails node_processes
 }
 
