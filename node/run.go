@@ -130,7 +130,7 @@ func (n *Node) Run(ctx context.Context) error {
 		case program := <-upgrades:
 			over, toStop := n.runUpgrade(ctx, program, slices.Concat(inner, dns))
 			if toStop != nil {
-				defer toStop.Stop(n.cfg.DrainTimeout + successorStopTimeout)
+				defer toStop.Stop(n.cfg.DNSDrainTimeout + n.cfg.DrainTimeout + successorStopTimeout)
 			}
 			if over {
 				running = false
