@@ -50,7 +50,7 @@ func newStateMetrics(n *Node) *stateMetrics {
 		m.descs = append(m.descs, d)
 		return d
 	}
-	m.walBytes = desc("state_wal_bytes", "Size of the write-ahead logs of a function's replicas on this node; absent while they are empty.", "function")
+	m.walBytes = desc("function_wal_bytes", "Size of the write-ahead logs of a function's replicas on this node; absent while they are empty.", "function")
 	m.bucketKeys = desc("bucket_keys", "Keys in a bucket whose primary is this node.", "function", "bucket")
 	m.bucketBytes = desc("bucket_bytes", "Size of a bucket whose primary is this node.", "function", "bucket")
 	m.bucketLimit = desc("bucket_limit_bytes", "Size at which the bucket rejects writes.", "function", "bucket")
