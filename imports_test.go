@@ -86,7 +86,7 @@ var groups = map[string][]string{
 	"internal/cluster/objectaccess": {"internal/cluster/consent", "internal/cluster/storekind", "internal/storage/objectid"},
 
 	// The storage of a Durable Object is a set of host operations.
-	"internal/storage/objectdb": {"internal/sys/backoff", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
+	"internal/storage/objectdb": {"internal/sys/backoff", "internal/sys/buffers", "internal/storage", "internal/cluster/objectaccess", "internal/host/hostcall"},
 
 	// The place of a Durable Object depends on the calls that it makes.
 	"internal/storage/locality": {"internal/sys/backoff", "internal/cluster/defaults", "internal/storage", "internal/host/roundtrip", "placement"},
@@ -95,7 +95,7 @@ var groups = map[string][]string{
 	"internal/ops/restore": {"internal/sys", "internal/cluster", "internal/ops/objectapi", "internal/ops/offsite", "internal/ops/storeimport", "internal/storage", "gossip", "placement", "state", "node/admin", "node/join"},
 
 	// An import checks its input against the limits of the stores.
-	"internal/ops/storeimport": {"internal/cluster/backupscan", "internal/cluster/storekind", "internal/cluster/storename", "internal/storage", "state", "node/admin"},
+	"internal/ops/storeimport": {"internal/sys", "internal/cluster/backupscan", "internal/cluster/storekind", "internal/cluster/storename", "internal/storage", "state", "node/admin"},
 
 	// The region of a call depends on which callers rules apply.
 	"internal/cluster/clientregion": {"internal/cluster/callgraph", "placement"},

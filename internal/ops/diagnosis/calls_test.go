@@ -9,7 +9,7 @@ import (
 
 func TestStatusNamesStoreThatIsNoLongerShared(t *testing.T) {
 	function := func(name string, d perigee.Database) *perigee.Function {
-		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{SQL: map[string]perigee.Database{"main": d}}}}
+		return &perigee.Function{Name: name, Live: &perigee.Revision{Manifest: perigee.Manifest{Name: name, SQL: map[string]perigee.Database{"main": d}}}}
 	}
 	for want, other := range map[string]*perigee.Function{
 		"":                       function("shop", perigee.Database{AllowedFunctions: []string{"page"}}),
