@@ -41,6 +41,13 @@ func NameServerAddrs(p *perigee.Peer) (out []netip.Addr) {
 	for _, a := range publicAddrs(p, p.DNS) {
 		out = append(out, a.Addr())
 	}
+
+	// Behind 1:1 NAT, the listener has the machine's private address, and the node advertises the public one.
+	advertised := p.Addr.Addr().Unmap()
+	hasPrivateListener := len(p.Public) == 0 && len(out) == 1 && !IsPublic(out[0])
+	if hasPrivateListener && p.Gateway.Translated && IsPublic(advertised) {
+		return []netip.Addr{advertised}
+	}
 	return out
 }
 

@@ -173,3 +173,14 @@ func TestOnlyIssuersAllowedForHostPublishItsACMEDNSChallenge(t *testing.T) {
 		t.Errorf("challenges: %v", got)
 	}
 }
+
+func TestNameServerBehindNATHasItsPublicAddress(t *testing.T) {
+	for translated, want := range map[bool]string{true: "203.0.113.7", false: "10.0.0.7"} {
+		var p perigee.Peer
+		p.Addr, p.DNS = netip.MustParseAddrPort("203.0.113.7:7443"), "10.0.0.7:53"
+		p.Gateway.Translated = translated
+		if got := NameServerAddrs(&p); len(got) != 1 || got[0].String() != want {
+			t.Errorf("behind NAT %t: got %v, want %s", translated, got, want)
+		}
+	}
+}
