@@ -37,6 +37,8 @@ type decryptedCert struct {
 	cert     *tls.Certificate // nil if invalid or not encrypted for this node
 	imported bool             // imported by an operator
 	distrust func() string    // see whyUntrusted
+
+	exposedSince atomic.Pointer[time.Time] // when Worries first saw that an excluded node knows the key
 }
 
 // NewCerts returns an empty certificate set.
@@ -184,7 +186,7 @@ func (w *Certs) Worries(now time.Time) (out []string) {
 		if !isPresented(w.view().Desired, name.Name) {
 			continue
 		}
-		if ids := noLongerAllowedRecipients(w.view(), o.entry); len(ids) > 0 {
+		if ids := noLongerAllowedRecipients(w.view(), o.entry); len(ids) > 0 && !o.awaitsRotation(now) {
 			out = append(out, fmt.Sprintf("the private key for %s is known to %v, which may no longer hold it: import "+
 				"a new certificate unless `perigee cert ls` shows that one is being ordered", name.Name, ids))
 		}
@@ -202,4 +204,11 @@ func (w *Certs) Worries(now time.Time) (out []string) {
 		}
 	}
 	return out
+}
+
+// awaitsRotation notes that an excluded node knows the key, and reports whether an issuer is probably about to replace
+// it. That follows every removal of a node, and needs no attention.
+func (c *decryptedCert) awaitsRotation(now time.Time) bool {
+	c.exposedSince.CompareAndSwap(nil, &now)
+	return !c.imported && now.Sub(*c.exposedSince.Load()) < certArrivalTime
 }

@@ -24,3 +24,17 @@ func TestStatusWarnsBeforeImportedCertificateExpires(t *testing.T) {
 		}
 	}
 }
+
+func TestOnlyOrderedCertificatesGetTimeForKeyRotation(t *testing.T) {
+	now := time.Now()
+	ordered, imported := &decryptedCert{}, &decryptedCert{imported: true}
+	if !ordered.awaitsRotation(now) {
+		t.Error("reported before an order could finish")
+	}
+	if ordered.awaitsRotation(now.Add(certArrivalTime)) {
+		t.Error("an overdue rotation is not reported")
+	}
+	if imported.awaitsRotation(now) {
+		t.Error("an imported certificate is not reported at once")
+	}
+}
