@@ -143,7 +143,8 @@ func formatLastSeen(m gossip.Member) string {
 func (s *Snapshot) tcpFallbackWarning() []string {
 	switch {
 	case len(s.OverTCP) > 0:
-		return []string{fmt.Sprintf("UDP does not get through to %s, so traffic uses the slower TCP fallback: open UDP port %d in both directions", strings.Join(s.OverTCP, ", "), s.MeshPort)}
+		return []string{fmt.Sprintf("UDP does not get through to %s, so traffic uses the slower TCP fallback: open UDP port %d in both directions, "+
+			"and give any tunnel between the nodes an MTU of at least 1328", strings.Join(s.OverTCP, ", "), s.MeshPort)}
 	case s.TCPError != "":
 		return []string{"the TCP fallback is unavailable, so peers can reach this node only over UDP: " + s.TCPError}
 	}
