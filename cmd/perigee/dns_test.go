@@ -79,7 +79,7 @@ func TestDNSAdviceDoesNotUndoGeoDNS(t *testing.T) {
 	}
 }
 
-// fakeResolver has an address for each host, or "" if the lookup times out.
+// fakeResolver has the addresses of each host, or "" if the lookup times out.
 type fakeResolver map[string]string
 
 func (r fakeResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Addr, error) {
@@ -87,7 +87,12 @@ func (r fakeResolver) LookupNetIP(_ context.Context, _, host string) ([]netip.Ad
 	if addr == "" {
 		return nil, &net.DNSError{Name: host, IsNotFound: !known, IsTimeout: known}
 	}
-	return []netip.Addr{netip.MustParseAddr(addr)}, nil
+
+	var found []netip.Addr
+	for text := range strings.FieldsSeq(addr) {
+		found = append(found, netip.MustParseAddr(text))
+	}
+	return found, nil
 }
 
 func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
@@ -95,7 +100,11 @@ func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
 	nodes[0].Addr, nodes[0].HTTPS, nodes[0].State = netip.MustParseAddrPort("203.0.113.7:7443"), ":443", perigee.NodeAlive
 	nodes[1].Addr, nodes[1].HTTPS, nodes[1].State = netip.MustParseAddrPort("203.0.113.8:7443"), ":443", perigee.NodeDead
 	resolver := fakeResolver{"good.example": "::ffff:203.0.113.7", "stopped.example": "203.0.113.8", "old.example": "192.0.2.1", "slow.example": ""}
+	resolver["stale.example"] = "203.0.113.7 2001:db8::1"
+	resolver["nat64.example"] = "203.0.113.7 64:ff9b::203.0.113.7"
 	for host, want := range map[string]string{
+		"stale.example":   "also resolves to [2001:db8::1]",
+		"nat64.example":   "",
 		"good.example":    "",
 		"stopped.example": "",
 		"shop.internal":   "",
@@ -104,7 +113,7 @@ func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
 		"*.fn.example":    "*.fn.example.  A     203.0.113.7",
 	} {
 		got := dnsRecordProblems(t.Context(), resolver, nodes, "fn.example", map[string][]string{host: nil})
-		if (len(got) == 0) != (want == "") || want != "" && !strings.Contains(got[0].Message, want) {
+		if (len(got) == 0) != (want == "") || want != "" && !strings.Contains(got[host].Message, want) {
 			t.Errorf("%s: got %+v, want %q", host, got, want)
 		}
 	}

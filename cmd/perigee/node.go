@@ -171,6 +171,11 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 			if err == nil && !lose {
 				needsHandover, err = checkStateSurvives(ctx, p, id, lock.Silent, !now)
 			}
+			if err == nil {
+				for _, warning := range nameServerRemovalWarnings(id, nodes) {
+					fmt.Fprintln(cmd.ErrOrStderr(), "warning:", warning)
+				}
+			}
 			if err == nil && !now {
 				err = drainForRemoval(cmd.Context(), p, id, nodes, cmd.ErrOrStderr(), func() (err error) {
 					// The wait may outlast the lock, and other nodes may fail after the check above.
@@ -307,7 +312,7 @@ func lockRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, token 
 		if time.Since(began) > admin.RemovalLockLifetime+settleTimeout {
 			return lock, fmt.Errorf("the removal of %s is still in progress: try again when it has finished", lock.Busy)
 		}
-		show.ShowPending("waiting for the removal of %s", lock.Busy)
+		show.ShowPending("waiting for the removal of %s; if this one is urgent, interrupt that command", lock.Busy)
 		time.Sleep(settlePoll + mathrand.N(4*settlePoll)) // two attempts can each block the other; the next request notices a cancellation
 	}
 }

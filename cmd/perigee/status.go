@@ -44,7 +44,7 @@ func newStatus(t *clusterTarget) *cobra.Command {
 				return err
 			}
 			if !isDrill(s.Problems) { // its hosts must keep pointing at production
-				s.Problems = append(s.Problems, checkDNSRecords(cmd.Context(), p, s.Domain)...)
+				s.Health = withProblems(s.Health, checkDNSRecords(cmd.Context(), p, s.Domain))
 			}
 			t.completeAdvice(s.Problems)
 			if !t.jsonOutput {

@@ -3,15 +3,18 @@ package main
 import (
 	"context"
 	"errors"
+	"fmt"
 	"maps"
 	"net"
 	"net/netip"
 	"slices"
 	"strings"
+	"sync"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/perigee-edge/perigee/internal/cluster/routehost"
+	"github.com/perigee-edge/perigee/internal/sys/freshdns"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/node/webcert"
 )
@@ -26,7 +29,7 @@ const concurrentLookups = 16
 // checkDNSRecords looks the cluster's hosts up from this machine, as a client would. Before the first deploy, it checks the
 // domain's wildcard record.
 func checkDNSRecords(ctx context.Context, p *admin.Person, domain string) []admin.Problem {
-	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout)
+	ctx, cancel := context.WithTimeout(ctx, dnsLookupTimeout+outageCheckTimeout)
 	defer cancel()
 	nodes, err := p.Nodes(ctx)
 	if err != nil || len(publicGatewayAddrs(nodes)) == 0 {
@@ -45,13 +48,37 @@ func checkDNSRecords(ctx context.Context, p *admin.Person, domain string) []admi
 	if len(functions) == 0 {
 		hosts["*."+domain] = nil
 	}
-	problems := dnsRecordProblems(ctx, net.DefaultResolver, nodes, domain, hosts)
-	return append(problems, delegationProblems(ctx, net.DefaultResolver, nodes)...)
+
+	// A wrong delegation makes the hosts' lookups time out, so its check must not wait for them.
+	lookupCtx, cancelLookups := context.WithTimeout(ctx, dnsLookupTimeout)
+	defer cancelLookups()
+	var delegation []admin.Problem
+	var wg sync.WaitGroup
+	wg.Go(func() { delegation = delegationProblems(lookupCtx, freshdns.Resolver{}, nodes) })
+	records := dnsRecordProblems(lookupCtx, net.DefaultResolver, nodes, domain, hosts)
+	wg.Wait()
+	if len(delegation) == 0 && len(records) == 0 {
+		return nil
+	}
+
+	// The resolver may have cached a delegation that is gone, so all hosts are in doubt after a change to it.
+	certs, _ := p.Certs(ctx) // without them, all problems remain hints
+	suspects := launchedHosts(functions, certs)
+	if len(delegation) == 0 {
+		maps.DeleteFunc(suspects, func(host string, _ []string) bool { return records[host].Message == "" })
+	}
+	confirmOutages(ctx, freshdns.Resolver{}, nodes, domain, suspects, records)
+
+	problems := delegation
+	for _, host := range slices.Sorted(maps.Keys(records)) {
+		problems = append(problems, records[host])
+	}
+	return problems
 }
 
 // dnsRecordProblems reports the hosts that do not resolve to a node. hosts has the functions of each. The problems leave the
 // verdict alone, because a CDN, a load balancer or this machine's resolver can explain them.
-func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, domain string, hosts map[string][]string) []admin.Problem {
+func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, domain string, hosts map[string][]string) map[string]admin.Problem {
 	names := slices.Sorted(maps.Keys(hosts))
 	problems := make([]admin.Problem, len(names))
 	var lookups errgroup.Group
@@ -74,10 +101,17 @@ func dnsRecordProblems(ctx context.Context, resolver hostResolver, nodes []admin
 		})
 	}
 	_ = lookups.Wait() // none fails
-	return slices.DeleteFunc(problems, func(p admin.Problem) bool { return p.Message == "" })
+
+	byHost := map[string]admin.Problem{}
+	for i, p := range problems {
+		if p.Message != "" {
+			byHost[names[i]] = p
+		}
+	}
+	return byHost
 }
 
-// adviseOnHost returns "" if a host resolves to a node, even a stopped one, which is a problem of its own.
+// adviseOnHost returns "" if a host resolves only to nodes, even stopped ones, which are a problem of their own.
 func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.NodeStatus, host, target string) string {
 	found, err := resolver.LookupNetIP(ctx, "ip", routehost.Sample(host))
 	if failure, ok := errors.AsType[*net.DNSError](err); err != nil && !(ok && failure.IsNotFound) {
@@ -86,13 +120,30 @@ func adviseOnHost(ctx context.Context, resolver hostResolver, nodes []admin.Node
 	for i := range found {
 		found[i] = found[i].Unmap()
 	}
-	isFound := func(a netip.AddrPort) bool { return slices.Contains(found, a.Addr().Unmap()) }
-	if slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool { return isFound(n.Addr) || slices.ContainsFunc(n.Public, isFound) }) {
-		return ""
+
+	foreign := slices.DeleteFunc(slices.Clone(found), func(a netip.Addr) bool { return isNodeAddr(a, nodes) })
+	if len(foreign) < len(found) {
+		foreign = slices.DeleteFunc(foreign, nat64Prefix.Contains)
+		if len(foreign) == 0 {
+			return ""
+		}
+		return fmt.Sprintf("%s also resolves to %v, so some visitors may not reach this cluster: delete that record, or add the address to public_addresses if it is a node's", host, foreign)
 	}
+
 	advice := adviseOnRecords(host, target, found, nodes)
 	if len(found) > 0 {
 		advice += "ignore this if that address is your CDN or load balancer"
 	}
 	return strings.TrimSpace(advice)
+}
+
+// nat64Prefix has the addresses that the resolver of an IPv6-only network makes up for IPv4 hosts (RFC 6052).
+var nat64Prefix = netip.MustParsePrefix("64:ff9b::/96")
+
+func isNodeAddr(addr netip.Addr, nodes []admin.NodeStatus) bool {
+	matches := func(a netip.AddrPort) bool { return a.Addr().Unmap() == addr }
+	return slices.ContainsFunc(nodes, func(n admin.NodeStatus) bool {
+		listener, _ := netip.ParseAddrPort(n.HTTPS) // invalid for ":443"
+		return matches(n.Addr) || matches(listener) || slices.ContainsFunc(n.Public, matches)
+	})
 }

@@ -1,6 +1,6 @@
 // Package freshdns looks a host up at its authoritative name servers, as a CA does. The machine's resolver would hide a
 // new record until its cached answer expires, which often takes an hour. Answers are not authenticated, so they may
-// only decide when to try something.
+// only decide when to try or report something.
 package freshdns
 
 import (
@@ -34,6 +34,13 @@ const (
 	queryTimeout = 2 * time.Second
 	maxSteps     = 10 // aliases and delegations
 	maxServers   = 3  // tried per step
+
+	viaDelegation = " NS" // in Answer.Via
+)
+
+var (
+	errNoAnswer     = errors.New("no name server answers")
+	errTooManySteps = errors.New("too many aliases and delegations")
 )
 
 // Lookup returns the addresses of a host. It uses the machine's resolver if the name servers cannot be reached.
@@ -54,6 +61,60 @@ func (r Resolver) Lookup(ctx context.Context, host string) (Answer, error) {
 	return answer, err
 }
 
+// Outage says why no resolver can find a host.
+type Outage int
+
+// The results of Resolver.Outage.
+const (
+	NoOutage      Outage = iota // the host resolves, or this machine cannot tell
+	NoRecord                    // its name servers have no address for it
+	SilentServers               // its zone is delegated to servers that do not answer
+)
+
+// Outage checks whether a host is missing for everybody, and not just for this machine's resolver.
+func (r Resolver) Outage(ctx context.Context, host string) Outage {
+	answer, err := r.follow(ctx, dns.Fqdn(host))
+
+	// A socket's deadline can pass before the context notices.
+	deadline, limited := ctx.Deadline()
+	outOfTime := ctx.Err() != nil || (limited && !time.Now().Before(deadline))
+
+	switch {
+	case len(answer.Addrs) > 0 || outOfTime:
+		return NoOutage
+	case err == nil:
+		return NoRecord
+	case errors.Is(err, errNoAnswer) && strings.HasSuffix(answer.Via, viaDelegation):
+		return SilentServers // the parent has answered, so no firewall here blocks DNS
+	}
+	return NoOutage
+}
+
+// Delegation returns the name servers to which a zone is delegated, or none if it is not. A resolver would return the
+// zone's own NS records instead, as Delegation does only for a registered domain.
+func (r Resolver) Delegation(ctx context.Context, zone string) (names []string, err error) {
+	zone = dns.Fqdn(zone)
+	servers := r.serversOfDomain(ctx, zone)
+	for range maxSteps {
+		reply, err := r.ask(ctx, servers, zone, dns.TypeNS)
+		if err != nil {
+			return nil, err
+		}
+
+		for _, rr := range slices.Concat(reply.Answer, reply.Ns) {
+			if ns, ok := rr.(*dns.NS); ok && strings.EqualFold(ns.Hdr.Name, zone) {
+				names = append(names, strings.ToLower(strings.TrimSuffix(ns.Ns, ".")))
+			}
+		}
+		if len(names) > 0 || reply.Authoritative {
+			slices.Sort(names)
+			return slices.Compact(names), nil
+		}
+		servers = delegationIn(reply)
+	}
+	return nil, errTooManySteps
+}
+
 // follow walks from the name servers of a name's registered domain to its addresses.
 func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err error) {
 	servers := r.serversOfDomain(ctx, name)
@@ -72,7 +133,7 @@ func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err e
 			continue
 		}
 		if !reply.Authoritative {
-			answer.Via += " NS"
+			answer.Via += viaDelegation
 			servers = delegationIn(reply)
 			continue
 		}
@@ -88,7 +149,7 @@ func (r Resolver) follow(ctx context.Context, name string) (answer Answer, err e
 		}
 		return answer, err
 	}
-	return answer, errors.New("too many aliases and delegations")
+	return answer, errTooManySteps
 }
 
 func (r Resolver) serversOfDomain(ctx context.Context, name string) (servers []string) {
@@ -115,11 +176,14 @@ func (r Resolver) ask(ctx context.Context, servers []string, name string, kind u
 		if err != nil || reply.Truncated {
 			continue
 		}
+		if reply.RecursionAvailable && !reply.Authoritative {
+			continue // some networks redirect all queries to their own resolver
+		}
 		if reply.Rcode == dns.RcodeSuccess || reply.Rcode == dns.RcodeNameError {
 			return reply, nil
 		}
 	}
-	return nil, errors.New("no name server answers")
+	return nil, errNoAnswer
 }
 
 func aliasIn(reply *dns.Msg) string {

@@ -28,21 +28,32 @@ func serve(w dns.ResponseWriter, query *dns.Msg) {
 			reply.Answer = append(reply.Answer, rr)
 		}
 	}
+
+	switch {
+	case strings.HasSuffix(q.Name, "lame.shop.example."):
+		referral, _ := dns.NewRR("lame.shop.example. NS gone.example.")
+		reply.Authoritative, reply.Ns = false, []dns.RR{referral}
+	case q.Name == "intercepted.shop.example.":
+		reply.Authoritative, reply.RecursionAvailable = false, true
+	}
 	_ = w.WriteMsg(reply)
 }
 
-func TestLookupBypassesResolverCache(t *testing.T) {
+func startResolver(t *testing.T) Resolver {
 	socket, err := net.ListenPacket("udp", "127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
-	defer socket.Close()
+	t.Cleanup(func() { socket.Close() })
 	go dns.ActivateAndServe(nil, socket, dns.HandlerFunc(serve))
 
 	addr := socket.LocalAddr().String()
 	dial := func(context.Context, string, string) (net.Conn, error) { return net.Dial("udp", addr) }
-	r := Resolver{system: &net.Resolver{PreferGo: true, Dial: dial}, port: strings.TrimPrefix(addr, "127.0.0.1:")}
+	return Resolver{system: &net.Resolver{PreferGo: true, Dial: dial}, port: strings.TrimPrefix(addr, "127.0.0.1:")}
+}
 
+func TestLookupBypassesResolverCache(t *testing.T) {
+	r := startResolver(t)
 	for host, want := range map[string]string{
 		"www.shop.example":        "[192.0.2.2 2001:db8::2]",
 		"gone.shop.example":       "[]",
@@ -50,6 +61,30 @@ func TestLookupBypassesResolverCache(t *testing.T) {
 	} {
 		if got, err := r.Lookup(t.Context(), host); err != nil || fmt.Sprint(got.Addrs) != want {
 			t.Errorf("%s: got %v, %v, want %s", host, got, err, want)
+		}
+	}
+}
+
+func TestOutageNeedsProofFromNameServers(t *testing.T) {
+	r := startResolver(t)
+	for host, want := range map[string]Outage{
+		"www.shop.example":         NoOutage,
+		"gone.unreachable.example": NoOutage,
+		"intercepted.shop.example": NoOutage,
+		"gone.shop.example":        NoRecord,
+		"www.lame.shop.example":    SilentServers,
+	} {
+		if got := r.Outage(t.Context(), host); got != want {
+			t.Errorf("%s: got %d, want %d", host, got, want)
+		}
+	}
+}
+
+func TestDelegationComesFromParentZone(t *testing.T) {
+	r := startResolver(t)
+	for zone, want := range map[string]string{"lame.shop.example": "[gone.example]", "gone.shop.example": "[]"} {
+		if got, err := r.Delegation(t.Context(), zone); err != nil || fmt.Sprint(got) != want {
+			t.Errorf("%s: got %v, %v, want %s", zone, got, err, want)
 		}
 	}
 }
