@@ -1,11 +1,13 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"maps"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -130,7 +132,7 @@ func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, owner st
 	fmt.Fprintf(stderr, "starting an instance of %s to check the change\n", user.Name)
 	inside, err := t.viaResidency(ctx, p, user.Name, nil) // the program's output is subject to residency
 	if err == nil {
-		err = inside.TrySecrets(ctx, owner, values, policy)
+		err = hideValues(inside.TrySecrets(ctx, owner, values, policy), values)
 	}
 
 	// Without old values, a refusal protects nothing, and the cause may be that code or data is not restored yet.
@@ -143,6 +145,33 @@ func (t *clusterTarget) trySecrets(cmd *cobra.Command, p *admin.Person, owner st
 	}
 	fmt.Fprintf(stderr, "warning: %v\nwarning: the change is stored although its check failed, so %s may fail now or at its next start\n", err, user.Name)
 	return nil
+}
+
+// minHiddenBytes keeps values such as 1 and true from garbling a message.
+const minHiddenBytes = 8
+
+// hideValues replaces the values of secrets in an error, which may be nil. Parsers quote the input that they reject, a
+// mistyped URL still has the right password, and the command's output often ends up in the log of a CI job.
+func hideValues(err error, values map[string][]byte) error {
+	if err == nil {
+		return nil
+	}
+
+	names := map[string]string{} // by line, because a program's output is passed on in lines
+	for name, value := range values {
+		for line := range strings.Lines(string(value)) {
+			if line := strings.TrimSpace(line); len(line) >= minHiddenBytes {
+				names[line] = name
+			}
+		}
+	}
+
+	// One value may begin with another, so the longest comes first.
+	var pairs []string
+	for _, line := range slices.SortedFunc(maps.Keys(names), func(a, b string) int { return cmp.Compare(len(b), len(a)) }) {
+		pairs = append(pairs, line, "[value of "+names[line]+"]")
+	}
+	return errors.New(strings.NewReplacer(pairs...).Replace(err.Error()))
 }
 
 // awaitSecrets waits until the replicas use the values that were set after a time, and names those that do not. The values are
