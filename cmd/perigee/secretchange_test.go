@@ -101,7 +101,7 @@ func pickyCGI() string {
 
 const (
 	pickyScript = `const key = process.env.KEY;
-if (key.length > 9) throw new Error("bad key");
+if (key.length > 9) throw new Error("bad key " + key);
 export default { fetch: () => new Response("KEY=" + key) };`
 
 	pickyPython = `import os
@@ -218,4 +218,22 @@ func TestSecretCommandsSayWhereAChangeIsNotInUse(t *testing.T) {
 	s.SetPartitioned("lon", true)
 	defer s.SetPartitioned("lon", false)
 	s.expect(0, "secret set pay KEY --force --timeout 1ms", "last", "on lon-1: it does not respond")
+}
+
+func TestRollbackIsCheckedWithChangedSecrets(t *testing.T) {
+	s, dir := newOperatorShell(t, 1, enginetest.CodeDir(t)), t.TempDir()
+	write(t, filepath.Join(dir, "perigee.toml"), "name = 'pay'\nsecrets = ['KEY']\nsource = 'app.js'")
+	write(t, filepath.Join(dir, "app.js"), pickyScript)
+	s.expect(0, "secret set pay KEY --dir "+dir, "old")
+	s.expect(0, "deploy "+dir, "")
+	s.expect(1, "secret set pay KEY", "another-format", `bad key \[value of KEY\]`, "!another-format")
+
+	s.expect(0, "deploy --rollout all "+s.project("pay", "secrets = ['KEY']"), "")
+	s.expect(0, "secret set pay KEY", "another-format")
+	s.expect(1, "rollback pay", "", "nothing was changed.*does not start with the current secrets", "!another-format")
+	s.wantSecret("pay", "another-format")
+
+	s.expect(0, "secret set pay KEY --force", "old")
+	s.expect(0, "rollback pay", "")
+	s.wantSecret("pay", "old")
 }

@@ -41,7 +41,8 @@ type startResult struct {
 	Fault bool   `json:"fault,omitempty"` // the program is the cause, so another node would fare no better
 }
 
-// StartPromoted starts the containers that a batch of records makes live again. A node that fails does not hold up a rollback.
+// StartPromoted starts the containers that a batch of records makes live again, and tries other revisions whose secrets
+// have changed. A node that fails does not hold up a rollback.
 func (d *Deployer) StartPromoted(ctx context.Context, records ...[]byte) error {
 	v := d.gossip.View()
 	for _, raw := range records {
@@ -51,22 +52,36 @@ func (d *Deployer) StartPromoted(ctx context.Context, records ...[]byte) error {
 		}
 		fn := v.Desired.Functions[ptr.Function]
 		rev, _, known := d.gossip.RevisionByID(ptr.Function, record.RevisionID(ptr.Revision))
-		if fn == nil || !known || rev.ID == fn.Live.ID || rev.Manifest.Container == nil || d.gossip.Verify(records...) != nil {
+		if fn == nil || !known || rev.ID == fn.Live.ID || d.gossip.Verify(records...) != nil {
 			continue
 		}
+
 		next := &perigee.Function{Name: fn.Name, Live: rev, Placement: ptr.Placement}
-		got := d.startOnWarmReplicas(ctx, next, placement.NewPlanner(v).Plan(next))
 		switch {
-		case ctx.Err() != nil:
-			err = context.Cause(ctx)
-		case got.Fault && defaults.ClientProbes.AppliesTo(&rev.Manifest):
-			err = fmt.Errorf("revision %s does not start, so choose another or force it with --rollout all: %s", rev.ID, got.Error)
+		case rev.Manifest.Container != nil:
+			err = d.startPromotedContainer(ctx, v, next)
+		case needsSecretTrial(v.Desired, fn.Live, rev):
+			err = d.tryPromoted(ctx, v, next)
 		default:
+			continue
+		}
+
+		if ctx.Err() != nil {
+			err = context.Cause(ctx)
+		} else if err == nil {
 			err = d.checkNoConcurrentChange(next, raw)
 		}
 		if err != nil {
 			return fmt.Errorf("nothing was changed: %w", err)
 		}
+	}
+	return nil
+}
+
+func (d *Deployer) startPromotedContainer(ctx context.Context, v *perigee.View, next *perigee.Function) error {
+	got := d.startOnWarmReplicas(ctx, next, placement.NewPlanner(v).Plan(next))
+	if got.Fault && defaults.ClientProbes.AppliesTo(&next.Live.Manifest) {
+		return fmt.Errorf("revision %s does not start, so choose another or force it with --rollout all: %s", next.Live.ID, got.Error)
 	}
 	return nil
 }
@@ -174,8 +189,11 @@ func (d *Deployer) startHere(ctx context.Context, r startRequest) error {
 		return err
 	}
 	rev, _, known := d.gossip.RevisionByID(r.Function, r.Revision)
-	if !known || rev.Manifest.Container == nil {
-		return errors.New("the node knows no such revision of a container")
+	if !known {
+		return errors.New("the node knows no such revision")
+	}
+	if rev.Manifest.Container == nil {
+		return d.replicator.TryStart(ctx, rev)
 	}
 	return d.replicator.StartContainer(ctx, rev)
 }

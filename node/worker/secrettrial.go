@@ -26,14 +26,21 @@ func (r *Replicator) TrySecrets(ctx context.Context, fn *perigee.Function, chang
 		if !slices.ContainsFunc(changed, isUsed) {
 			continue
 		}
-		if err := r.tryRevision(ctx, rev, changed); err != nil {
+		if err := r.tryRevision(ctx, rev, changed, r.probeTrial); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, changed []perigee.Secret) error {
+// TryStart starts an instance of a revision with its stored secrets, and discards it. It sends no probe, because an outage
+// of an origin must not prevent a rollback.
+func (r *Replicator) TryStart(ctx context.Context, rev *perigee.Revision) error {
+	return r.tryRevision(ctx, rev, nil, func(*localRevision) error { return nil })
+}
+
+// tryRevision calls check with an instance that gets no requests from clients.
+func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, changed []perigee.Secret, check func(*localRevision) error) error {
 	defer r.UseRevision(rev)()
 	if err := r.Ensure(ctx, rev, perigee.Held, ""); err != nil {
 		return err
@@ -62,7 +69,11 @@ func (r *Replicator) tryRevision(ctx context.Context, rev *perigee.Revision, cha
 		return err
 	}
 	defer h.trial.Close()
-	if got := r.probeWithRetries(rev, h); got.failed {
+	return check(h)
+}
+
+func (r *Replicator) probeTrial(h *localRevision) error {
+	if got := r.probeWithRetries(h.rev, h); got.failed {
 		return probeFailure(got.summary)
 	}
 	return r.lifetimeCtx.Err()

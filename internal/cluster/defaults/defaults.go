@@ -77,7 +77,7 @@ var (
 
 	ConsumerConcurrency = add("0.7", consumesQueue, "Wrangler's `max_concurrency` sets how many batches of a queue are delivered at once", "It is ignored, and the limit is 16")
 
-	RefusedSecrets  = add("0.7", hasWasmSecrets, "`perigee secret set` and `import` refuse a value with which the function does not start or fails its probe", "They store it with a warning")
+	RefusedSecrets  = add("0.7", hasWasmSecrets, "`perigee secret set` and `import` refuse a value with which the function does not start or fails its probe, and a rollback refuses a revision that does not start with the current values", "The value is stored with a warning, and a rollback is not checked")
 	ScopedWildcards = add("0.7", hasWildcardConsent, "A `*` in `allowed_callers`, `allowed_senders` or `allowed_functions` matches only functions in the same environment", "It also matches their other environments and previews")
 )
 
