@@ -8,44 +8,46 @@ import (
 	"github.com/perigee-edge/perigee/internal/wasm/wasmbin/wasmtest"
 )
 
+// remove removes a function, and waits until the node has applied that.
+func (s operatorShell) remove(function, flags string) {
+	s.expect(0, "rm "+function+" "+flags, "")
+	err := s.eventually(func() error {
+		if s.Members()[0].View().Desired.Functions[function] != nil {
+			return errors.New("the function still exists")
+		}
+		return nil
+	})
+	if err != nil {
+		s.t.Fatal(err)
+	}
+}
+
 func TestOverrideLastsAsLongAsTheData(t *testing.T) {
 	s, backup := newOperatorShell(t, 1, t.TempDir()), filepath.Join(t.TempDir(), "nightly.backup")
-	remove := func(flags string) {
-		s.expect(0, "rm clinic "+flags, "")
-		err := s.eventually(func() error {
-			if s.Members()[0].View().Desired.Functions["clinic"] != nil {
-				return errors.New("the function still exists")
-			}
-			return nil
-		})
-		if err != nil {
-			t.Fatal(err)
-		}
-	}
 	const kept = "its placement override stays in effect"
 	dir := s.project("clinic", "[state.files]")
 	s.expect(0, "deploy "+dir, "")
 	s.expect(0, "state put clinic files k", "record")
 	s.expect(0, "placement set clinic --residency eu", "")
-	remove("--data")
+	s.remove("clinic", "--data")
 	s.expect(0, "deploy "+dir, "", "!loosens", "!"+kept)
 
 	s.expect(0, "state put clinic files k", "record")
 	s.expect(0, "backup create "+backup, "") // it predates the override
 	s.expect(0, "placement set clinic --residency eu", "")
 
-	remove("")
+	s.remove("clinic", "")
 	s.expect(1, "deploy "+s.project("clinic", "placement.forbid = ['lon']", "[state.files]"), "", "--placement keep")
 	s.expect(0, "deploy "+dir, "", kept)
 
 	s.expect(0, "restore "+backup+" --function clinic", "", "restored the code")
 	s.expect(0, "deploy "+dir, "", kept)
 
-	remove("")
+	s.remove("clinic", "")
 	s.expect(0, "restore "+backup+" --function clinic", "")
 	s.expect(0, "deploy "+dir, "", kept)
 
-	remove("")
+	s.remove("clinic", "")
 	s.expect(0, "deploy --placement manifest "+dir, "", "loosens the hard rule residency", "!"+kept)
 }
 
@@ -78,4 +80,13 @@ func TestWildcardOfPrivateFunctionRefusesCallsFromOtherEnvironments(t *testing.T
 	// The probe of a first deploy makes its call before the cluster knows the caller.
 	s.expect(0, "deploy "+dir, "", "/: 200")
 	s.expect(0, "deploy --env staging "+dir, "", "/: 403", "!reaches")
+}
+
+func TestRestoreOfRemovedFunctionNamesTheFunctionsThatItAdmits(t *testing.T) {
+	s, backup := newOperatorShell(t, 1, t.TempDir()), filepath.Join(t.TempDir(), "nightly.backup")
+	s.expect(0, "deploy "+s.project("shop", "state.orders.allowed_functions = ['agency']"), "")
+	s.expect(0, "backup create "+backup, "")
+	s.expect(0, "deploy --rollout all "+s.project("shop", "[state.orders]"), "")
+	s.remove("shop", "")
+	s.expect(0, "restore "+backup+" --function shop", "", "adds agency to state.orders.allowed_functions", "!adds a route")
 }

@@ -33,6 +33,8 @@ type Kind struct {
 	Strict bool
 	// BlocksRestore means that a restore refuses to lift the restriction, instead of asking.
 	BlocksRestore bool
+	// Consent restrictions are lists of the other functions and senders that are admitted.
+	Consent bool
 
 	lifted func(Change) []string // each result continues "this change ..."
 }
@@ -42,9 +44,9 @@ var Kinds = []Kind{
 	{Name: "hard rules", Strict: true, lifted: Change.hardRules},
 	{Name: "private", Strict: true, BlocksRestore: true, lifted: Change.private},
 	{Name: "workers_dev", Strict: true, lifted: Change.unpublished},
-	{Name: "callers", BlocksRestore: true, lifted: Change.callers},
-	{Name: "stores", lifted: Change.stores},
-	{Name: "queues", lifted: Change.queues},
+	{Name: "callers", BlocksRestore: true, Consent: true, lifted: Change.callers},
+	{Name: "stores", Consent: true, lifted: Change.stores},
+	{Name: "queues", Consent: true, lifted: Change.queues},
 	{Name: "wildcards", lifted: Change.wildcards},
 	{Name: "routes", lifted: Change.routes},
 	{Name: "outbound", lifted: Change.outbound},

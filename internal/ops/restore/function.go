@@ -208,12 +208,17 @@ func (f *functionRestore) warnOfOpenings() {
 	if !f.changesCode() {
 		return
 	}
-	kinds := opening.All
-	if f.newest.Live.ID == "" { // the record of a removal has no revision, and only the strict restrictions
-		kinds = opening.Strict
+
+	// The record of a removal has only the strict restrictions. Without a later backup, any consent may therefore have
+	// been withdrawn before the removal.
+	before, kinds := opening.InEffect(f.newest), opening.All
+	lastRevisionUnknown := f.newest.Live.ID == "" || len(f.source.Later) == 0
+	if f.live == nil && lastRevisionUnknown {
+		before = &perigee.Manifest{Placement: before.Placement, Private: before.Private, Unpublished: before.Unpublished}
+		kinds = func(k opening.Kind) bool { return k.Strict || k.Consent }
 	}
 
-	change := opening.Change{Before: opening.InEffect(f.newest), After: &f.manifest, Regions: f.source.Backup.Desired().Regions}
+	change := opening.Change{Before: before, After: &f.manifest, Regions: f.source.Backup.Desired().Regions}
 	for _, sentence := range change.Opens(kinds) {
 		f.Warn("%s", sentence)
 	}
