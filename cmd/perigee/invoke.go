@@ -17,6 +17,7 @@ import (
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/ops/traffic"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 )
 
@@ -67,7 +68,7 @@ func newInvoke(t *clusterTarget) *cobra.Command {
 // addressCandidate makes r go to the candidate of a function's traffic split.
 func addressCandidate(p *admin.Person, s *admin.FunctionStatus, r *http.Request) error {
 	if s.SplitStatus == nil {
-		return fmt.Errorf("%s has no traffic split: `perigee deploy --split 0` adds a candidate that gets no clients", s.Name)
+		return fmt.Errorf("%s has no traffic split: `perigee deploy --split 0%s` adds a candidate that gets no clients", s.Name, suggest.EnvironmentFlag(s.Live.Manifest.Environment))
 	}
 	if !s.SplitStatus.Running() {
 		return fmt.Errorf("the candidate of %s takes no requests: %s", s.Name, s.SplitStatus.Text())

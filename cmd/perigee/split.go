@@ -12,6 +12,7 @@ import (
 	"github.com/perigee-edge/perigee/edgeproxy"
 	"github.com/perigee-edge/perigee/internal/cli/display"
 	"github.com/perigee-edge/perigee/internal/cli/remote"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/node/admin"
 	"github.com/perigee-edge/perigee/placement"
 )
@@ -128,7 +129,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	case s != nil && s.State == placement.SplitRolledBack:
 		return errSplitRolledBack(name, s)
 	case wait > 0 && s == nil:
-		return fmt.Errorf("%s has no split to watch: start one with `perigee deploy --split PERCENT`", name)
+		return fmt.Errorf("%s has no split to watch: start one with `perigee deploy --split PERCENT%s`", name, suggest.EnvironmentFlag(f.Live.Manifest.Environment))
 	case wait > 0 && !s.Running():
 		return fmt.Errorf("%s: the split is still %s, so revision %s gets no traffic: see `perigee status`", name, s.State, s.Candidate)
 	case wait > 0 && s.CountsHidden:

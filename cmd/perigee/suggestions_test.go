@@ -106,3 +106,11 @@ func TestUndoCommandsNameEveryKindOfCluster(t *testing.T) {
 		}
 	}
 }
+
+func TestSuggestedDeployKeepsTheEnvironmentOfAFullName(t *testing.T) {
+	s := newOperatorShell(t, 1, t.TempDir())
+	s.expect(0, "deploy --env staging "+s.project("shop"), "")
+	for _, line := range []string{"promote shop-staging", "split shop-staging --wait 1s", "invoke shop-staging --candidate", "promote shop --env staging"} {
+		s.expect(1, line, "", `deploy --split \w+ --env staging`, "!--env.*--env")
+	}
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/perigee-edge/perigee"
 	"github.com/perigee-edge/perigee/internal/cluster/feature"
 	"github.com/perigee-edge/perigee/internal/cluster/record"
+	"github.com/perigee-edge/perigee/internal/sys/suggest"
 	"github.com/perigee-edge/perigee/placement"
 )
 
@@ -112,7 +113,8 @@ func (p *Person) splitToChange(ctx context.Context, name string) (*FunctionStatu
 	case err != nil:
 		return nil, err
 	case fn.SplitStatus == nil:
-		return nil, fmt.Errorf("%s has no traffic split: start one with `perigee deploy --split PERCENT`, or make an earlier revision live with `perigee promote %s REVISION`", name, name)
+		return nil, fmt.Errorf("%s has no traffic split: start one with `perigee deploy --split PERCENT%s`, or make an earlier revision live with `perigee promote %[1]s REVISION`",
+			name, suggest.EnvironmentFlag(fn.Live.Manifest.Environment))
 	case fn.SplitStatus.State == placement.SplitRolledBack:
 		return nil, fmt.Errorf("nothing was changed: %s: deploy a fix, or make it live anyway with `perigee promote %s %s --rollout all`", fn.SplitStatus.Text(), name, fn.SplitStatus.Candidate)
 	}

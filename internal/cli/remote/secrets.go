@@ -80,11 +80,8 @@ func MissingSecrets(ctx context.Context, p *admin.Person, m *perigee.Manifest) (
 
 // EnvironmentArgs returns the arguments that select a manifest's function in a suggested command.
 func EnvironmentArgs(m *perigee.Manifest) (function, flags string) {
-	switch e := m.Environment; {
-	case e.IsPreview():
-		return e.Of, " --preview " + suggest.Quote(e.Branch)
-	case e.Name != "":
-		return e.Of, " --env " + e.Name
+	if e := m.Environment; e.Name != "" {
+		return e.Of, suggest.EnvironmentFlag(e)
 	}
 	return m.Name, ""
 }

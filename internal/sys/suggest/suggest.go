@@ -10,6 +10,8 @@ import (
 	"regexp"
 	"slices"
 	"strings"
+
+	"github.com/perigee-edge/perigee"
 )
 
 // Command is a command that a message suggests.
@@ -53,6 +55,18 @@ func Complete(text string, flags Flags) string {
 		}
 	}
 	return out.String() + text[copied:]
+}
+
+// EnvironmentFlag returns the flag that selects an environment, with a leading space, or "" for production. A suggested
+// deploy needs it, because the user may have selected the environment by its function's full name.
+func EnvironmentFlag(e perigee.Environment) string {
+	switch {
+	case e.IsPreview():
+		return " --preview " + Quote(e.Branch)
+	case e.Name != "":
+		return " --env " + e.Name
+	}
+	return ""
 }
 
 var shellSafe = regexp.MustCompile(`^[\w@%+=:,./-]+$`)
