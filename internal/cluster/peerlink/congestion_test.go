@@ -249,6 +249,38 @@ func TestDeadPeerWithSpareConnectionsLeavesOneRequestUnanswered(t *testing.T) {
 	})
 }
 
+func TestRequestsOnSpareConnectionsFailSoonOnlyIfThePeerIsDead(t *testing.T) {
+	const requests = 12
+	for outage, want := range map[time.Duration]int{600 * time.Millisecond: 0, time.Hour: requests} {
+		synctest.Test(t, func(t *testing.T) {
+			w, a, _ := congestedPool(t)
+			ended := make(chan struct{}, requests)
+			for range requests {
+				body, upload := io.Pipe()
+				defer upload.Close()
+				r := request(t, "POST", "http://f/0", "")
+				r.Body, r.ContentLength = body, -1
+				go func() {
+					if resp, err := a.RoundTripHop("b", r); err == nil {
+						resp.Body.Close()
+					}
+					ended <- struct{}{}
+				}()
+				synctest.Wait()
+			}
+			time.Sleep(time.Second)
+
+			w.loseFrom(1, "a", "b")
+			defer time.AfterFunc(outage, func() { w.loseFrom(0) }).Stop()
+			hopCode(t, a, "b")
+			time.Sleep(2 * unresponsiveGracePeriod)
+			if len(ended) != want {
+				t.Errorf("outage of %v: %d requests have failed, want %d", outage, len(ended), want)
+			}
+		})
+	}
+}
+
 func TestCrowdedPeerGetsNoSpareConnections(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		w := newWAN(t)

@@ -326,6 +326,7 @@ func (l *Link) retireIfSilent(c *conn, seen uint64) {
 	}
 	l.log.Info("peer is unresponsive", "peer", string(c.claims.ID))
 	l.closeIfSilent(c, seen, unresponsiveGracePeriod)
+	l.closeSiblingsIfSilent(c)
 }
 
 // closeIfSilent closes the connection after a delay if its received packet count still equals seen.

@@ -194,6 +194,7 @@ func (l *Link) removeWhenClosed(c *conn, pools []*connPool) {
 	peerRestarted := errors.As(context.Cause(c.quicConn.Context()), new(*quic.StatelessResetError))
 	if peerRestarted && !c.retired.Load() {
 		c.retireSiblings()
+		l.closeSiblingsIfSilent(c)
 	}
 	for _, p := range pools {
 		p.removeConn(c, context.Cause(c.quicConn.Context()), time.Since(c.openedAt))

@@ -8,6 +8,8 @@ import (
 	"time"
 
 	"github.com/quic-go/quic-go"
+
+	"github.com/perigee-edge/perigee/internal/sys/backoff"
 )
 
 // This file adds spare connections to a congested pool; see congestion.go. Only the dialer can do that, so the other side
@@ -193,21 +195,58 @@ func (p *connPool) trimSpare(spare *conn, now time.Time) {
 // retireSiblings retires the whole pool of a connection whose peer has gone, if that pool has spares. Otherwise each of
 // them would fail a request before the pool dialed again.
 func (c *conn) retireSiblings() {
+	for _, o := range c.siblings() {
+		o.retired.Store(true)
+	}
+}
+
+// siblings returns the connections of c's pool that take the same path, including c. It returns none for a pool without spares.
+func (c *conn) siblings() []*conn {
 	p := c.pool.Load()
 	if p == nil {
-		return
+		return nil
 	}
 
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if !slices.ContainsFunc(p.conns, func(o *conn) bool { return o.spare.Load() }) {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(p.conns), func(o *conn) bool {
+		return o.relayed != c.relayed || tunnelOf(o.quicConn) != nil
+	})
+}
+
+// closeSiblingsIfSilent fails the requests on the retired siblings of a connection whose peer seems to have gone. No new
+// request tests those connections, so their requests would wait for the idle timeout. Loss can silence a few of them, so a
+// packet on any one keeps all open.
+func (l *Link) closeSiblingsIfSilent(c *conn) {
+	siblings := c.siblings()
+	if len(siblings) == 0 || !c.watchable { // without pings, silence proves nothing
 		return
 	}
-	for _, o := range p.conns {
-		if o.relayed == c.relayed && tunnelOf(o.quicConn) == nil {
-			o.retired.Store(true)
+	received := func() (packets uint64) {
+		for _, o := range siblings {
+			packets += o.packetsReceived()
 		}
+		return packets
 	}
+
+	seen := received()
+	end := time.Now().Add(unresponsiveGracePeriod + c.rtt() + l.starvation.slack())
+	l.spawn(func() {
+		for time.Now().Before(end) {
+			for _, o := range siblings {
+				l.sendPing(o, datagramPing)
+			}
+			if !backoff.Sleep(l.runCtx, pathTick) || received() != seen {
+				return
+			}
+		}
+		for _, o := range siblings {
+			o.close(closeCodeUnresponsive, "the peer stopped sending packets")
+		}
+	})
 }
 
 // lossExplainsDelay reports whether the peer has just replied on a congested pool. A late reply on one of its connections
