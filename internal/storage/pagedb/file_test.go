@@ -3,6 +3,7 @@ package pagedb_test
 import (
 	"context"
 	"errors"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -90,6 +91,37 @@ func TestLockWaitAndTransactionAreLimited(t *testing.T) {
 		w.expectError(busy.ReadPage(0, page), pagedb.ErrTimeout)
 		w.connect().expect("CREATE TABLE t (n)", "")
 		busy.End()
+	})
+}
+
+func TestEmptyingTheWALFailsNoWriter(t *testing.T) {
+	simulate(t, func(w *world) {
+		const limit = 300 * time.Millisecond
+		w.connect().expect("CREATE TABLE t (b)", "")
+		reader := w.file()
+		w.must(reader.Begin(w.t.Context(), false))
+
+		var writers sync.WaitGroup
+		defer writers.Wait()
+		defer reader.End()
+		for range 3 {
+			c := w.connect()
+			c.file.SetOptions(pagedb.Options{LockTimeout: limit, IdleTimeout: limit, Timeout: limit})
+			writers.Go(func() {
+				for range 30 {
+					if _, err := c.try("INSERT INTO t VALUES (randomblob(400000))"); err != nil {
+						w.t.Error(err)
+						return
+					}
+					time.Sleep(10 * time.Millisecond)
+				}
+			})
+		}
+
+		time.Sleep(5 * limit)
+		if !w.set.Open(w.group, "other", pagedb.Options{}).WouldWait() {
+			w.t.Error("a Durable Object would keep its CPU slot while it waits for the reader")
+		}
 	})
 }
 

@@ -64,6 +64,10 @@ func (f *File) SetAlarm(a store.Alarm) error {
 
 // WouldWait reports whether a writer's Begin is likely to block.
 func (f *File) WouldWait() bool {
+	if f.key.group.InGap() {
+		return true
+	}
+
 	f.set.mu.Lock()
 	d := f.set.databases[f.key]
 	f.set.mu.Unlock()

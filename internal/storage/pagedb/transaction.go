@@ -128,16 +128,29 @@ func (d *database) awaitLock(ctx context.Context, timeout, maxWait time.Duration
 func (d *database) endLockWait(ctx context.Context, cancel context.CancelCauseFunc, timeout, maxWait time.Duration) {
 	for waited := timeout; ; waited += timeout {
 		trips := d.trips.Load()
-		select {
-		case <-ctx.Done():
+		if !d.sleepOutsideGaps(ctx, timeout) {
 			return
-		case <-time.After(timeout):
 		}
 		if waited >= maxWait || d.trips.Load() == trips {
 			cancel(fmt.Errorf("%w: other transactions kept the write lock for %v", ErrBusy, waited))
 			return
 		}
 	}
+}
+
+// sleepOutsideGaps does not count the time in which the store empties its write-ahead log, because the holder of the write
+// lock cannot begin then. It returns false if ctx is done first.
+func (d *database) sleepOutsideGaps(ctx context.Context, remaining time.Duration) bool {
+	for remaining > 0 || d.group.InGap() {
+		before := d.group.GapTime()
+		select {
+		case <-ctx.Done():
+			return false
+		case <-time.After(max(remaining, time.Millisecond)):
+		}
+		remaining = d.group.GapTime() - before
+	}
+	return true
 }
 
 // NoteRoundTrip says that the transaction now waits for its client on another node. See Options.MaxLockWait.
@@ -172,7 +185,7 @@ func (d *database) holdLeadership() (hold func(), err error) {
 }
 
 // takeSnapshot makes the transaction see the committed pages, and also the unconfirmed ones if it has the write lock.
-func (f *File) takeSnapshot() (err error) {
+func (f *File) takeSnapshot() error {
 	f.dropSnapshot()
 	var top *batch
 	if d := f.db; d != nil && f.hold != nil { // before the view, so that no batch is missing from both
@@ -192,7 +205,7 @@ func (f *File) takeSnapshot() (err error) {
 		}
 		d.mu.Unlock()
 	}
-	if f.view, f.endView, err = f.source.Begin(); err != nil {
+	if err := f.openView(); err != nil {
 		return err
 	}
 	f.stored = databaseIn(f.view, f.key.name)
@@ -210,6 +223,19 @@ func (f *File) takeSnapshot() (err error) {
 	}
 	f.seen, f.lockedPages = cmp.Or(top, f.seen), f.pages
 	return f.view.Err()
+}
+
+// openView may wait while the store empties its write-ahead log. That time counts toward none of the transaction's limits.
+func (f *File) openView() (err error) {
+	asked := time.Now()
+	f.view, f.endView, err = f.source.Begin()
+	waited := time.Since(asked)
+
+	f.began, f.usedAt = f.began.Add(waited), f.usedAt.Add(waited)
+	if !f.heardAt.IsZero() {
+		f.heardAt = f.heardAt.Add(waited)
+	}
+	return err
 }
 
 func (f *File) dropSnapshot() {

@@ -185,6 +185,12 @@ func begin(db *store.DB, reportDamage func(*store.DB, error)) (*store.Tx, func()
 // WALBytes returns the size of the write-ahead log of this node's copy.
 func (g *Group) WALBytes() int64 { return g.db.Load().WALBytes() }
 
+// InGap is store.DB.InGap for this node's copy.
+func (g *Group) InGap() bool { return g.db.Load().InGap() }
+
+// GapTime is store.DB.GapTime for this node's copy. It returns to zero if the copy is replaced.
+func (g *Group) GapTime() time.Duration { return g.db.Load().GapTime() }
+
 // Verify checks the whole database for corruption. A damaged replica is replaced if the group has another member.
 func (g *Group) Verify() error {
 	db := g.db.Load()

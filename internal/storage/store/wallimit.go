@@ -30,6 +30,7 @@ type walLimiter struct {
 	attemptedAt int64 // the length of the log at the last attempt; only the writer uses it
 	running     atomic.Bool
 	gapEnded    atomic.Pointer[chan struct{}] // nil unless Begin must wait
+	gapTime     atomic.Int64                  // see GapTime
 }
 
 func (l *walLimiter) awaitGap() {
@@ -37,6 +38,12 @@ func (l *walLimiter) awaitGap() {
 		<-*ended
 	}
 }
+
+// InGap reports whether Begin would wait for the log to be emptied.
+func (db *DB) InGap() bool { return db.wal.gapEnded.Load() != nil }
+
+// GapTime returns how long all gaps so far have waited for readers, including the current one.
+func (db *DB) GapTime() time.Duration { return time.Duration(db.wal.gapTime.Load()) }
 
 // limitWAL is called by the writer with the used length of the log. It does not block.
 func (db *DB) limitWAL(length int64) {
@@ -77,7 +84,10 @@ func (db *DB) emptyWAL(patience time.Duration) {
 	defer close(ended)
 	defer db.wal.gapEnded.Store(nil)
 
+	earlierGaps := db.GapTime()
 	for gapBegan := time.Now(); !db.isClosed(); time.Sleep(gapPollInterval) {
+		db.wal.gapTime.Store(int64(earlierGaps + time.Since(gapBegan)))
+
 		began, hasReaders := db.oldestReader()
 		if !hasReaders || began.After(gapBegan) {
 			_, _ = db.checkpoint(false)
