@@ -116,13 +116,17 @@ func TestCommonAPIsStayWithinTheirFuel(t *testing.T) {
 	r, spec := open(t, runtime.Config{Dir: enginetest.CodeDir(t), Lines: func(runtime.Line) {}}), productionSpec(t, script)
 	shared := spec
 	shared.Isolation = "shared"
-	if err := errors.Join(r.Load(t.Context(), "isolated", spec), r.Load(t.Context(), "shared", shared)); err != nil {
+
+	// If a program's startup leaves the engine's table of names nearly full, each request that adds names pays for its
+	// growth. That is not the cost of an API, and it cannot also happen to a program with a few more names.
+	padded := productionSpec(t, script+"globalThis.names = Array.from({ length: 200 }, (_, i) => Symbol('name' + i));")
+	if err := errors.Join(r.Load(t.Context(), "isolated", spec), r.Load(t.Context(), "padded", padded), r.Load(t.Context(), "shared", shared)); err != nil {
 		t.Fatal(err)
 	}
 	for _, c := range cases {
 		fuel := c.limit + 1
 		for attempt := 0; attempt < 100 && fuel > c.limit; attempt++ { // A body that is a millisecond late takes a slower path.
-			id, req := perigee.RevisionID("isolated"), browserRequest("https://shop.example/"+c.name)
+			id, req := []perigee.RevisionID{"isolated", "padded"}[attempt%2], browserRequest("https://shop.example/"+c.name)
 			switch c.name {
 			case "shared":
 				id = "shared"
