@@ -120,9 +120,7 @@ func (r *run) split() {
 }
 
 func (r *run) changeSecret() {
-	value := r.product.setSecret()
-	r.awaitService() // the command does not wait for the replicas
-	r.product.finishRollout(secret, value)
+	r.product.finishRollout(secret, r.product.setSecret())
 }
 
 // preview checks that a preview starts with production's data, and keeps its writes and its secret to itself.
