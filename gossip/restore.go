@@ -126,6 +126,12 @@ func (p *Past) Until() record.HLC { return p.latestTimestamp }
 // RollBack makes an earlier revision of a function live in the new epoch started by genesis, and keeps the function's
 // current placement. It skips the stages of a rollout, in which the replaced revision would serve. It takes effect in Continue.
 func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID) error {
+	return p.Redeploy(genesis, operator, function, to, rolloutAllAtOnce, nil)
+}
+
+// Redeploy is RollBack with a choice of rollout, and with a placement override unless that is nil. Two calls for one
+// function conflict. It is internal to Perigee.
+func (p *Past) Redeploy(genesis []byte, operator ed25519.PrivateKey, function string, to perigee.RevisionID, rollout string, override *perigee.Policy) error {
 	first, err := record.Decode(genesis)
 	if err != nil {
 		return err
@@ -135,12 +141,13 @@ func (p *Past) RollBack(genesis []byte, operator ed25519.PrivateKey, function st
 		return fmt.Errorf("the backup has no revision %s of %s", to, function)
 	}
 	ptr := &record.Pointer{
-		Function: function,
-		Revision: l.digestByRevisionID[to],
-		Rollout:  rolloutAllAtOnce,
-		Past:     p.core.Past(function),
+		Function:  function,
+		Revision:  l.digestByRevisionID[to],
+		Rollout:   rollout,
+		Placement: override,
+		Past:      p.core.Past(function),
 	}
-	if !reflect.DeepEqual(fn.Policy(), &l.revisions[ptr.Revision].revision.Manifest.Placement) {
+	if override == nil && !reflect.DeepEqual(fn.Policy(), &l.revisions[ptr.Revision].revision.Manifest.Placement) {
 		ptr.Placement = fn.Policy()
 	}
 	_, raw, err := record.Sign(operator, first.Cluster, first.Epoch, first.HLC+1, p.core.Heads(function), ptr)

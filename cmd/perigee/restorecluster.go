@@ -69,6 +69,7 @@ func (r *restoreCommand) restoreCluster(cmd *cobra.Command, args []string) error
 		Drill:       r.drill,
 		Offsite:     source.Offsite,
 		Later:       source.Later,
+		Overrides:   source.LaterOverrides(),
 		Progress:    func(function string) { show.ShowPending("downloading %s", function) },
 	}
 	for _, older := range m.files[1:] { // its node may have been on the other side of a partition
@@ -138,9 +139,10 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 	}
 
 	var openings []string
+	overrides := source.LaterOverrides()
 	for _, fn := range source.Backup.Desired().ByName() {
 		newest, regions := source.Newest(fn.Name)
-		restored := &perigee.Function{Live: source.Serving(fn), Placement: fn.Policy()}
+		restored := &perigee.Function{Live: source.Serving(fn), Placement: cmp.Or(overrides[fn.Name], fn.Policy())}
 		change := opening.Change{Before: opening.InEffect(newest), After: opening.InEffect(restored), Regions: regions}
 		openings = append(openings, change.Opens(opening.All)...)
 
@@ -149,6 +151,10 @@ func (r *restoreCommand) checkLaterChanges(cmd *cobra.Command, source *restore.S
 				if err := source.CheckMachine(fn.Name); err != nil {
 					return fmt.Errorf("by a rule from after %s, %w", cmp.Or(r.at, "the fork"), err)
 				}
+			}
+			if overrides[fn.Name] != nil {
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s got the rule %s later, and its placement override stays in effect\n", fn.Name, rule)
+				continue
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s got the rule %s later: set it again with `perigee placement set` before other nodes join\n", fn.Name, rule)
 		}

@@ -35,6 +35,8 @@ type RestoreConfig struct {
 	Offsite *offsite.Reader
 	// Later has backups that may know of later changes. The keys that they revoke stay revoked, except for Operator.
 	Later []*Backup
+	// Overrides has the placement overrides from after the backup that stay in effect, by function. It is internal to Perigee.
+	Overrides map[string]*perigee.Policy
 	// Secrets has the values from Offsite that the operator wants to load. It is internal to Perigee.
 	Secrets []offsite.Secret
 	// Drill creates a copy that runs no triggers, reaches no other service and does not replace the original cluster.
@@ -171,23 +173,35 @@ func (cfg RestoreConfig) amendRecords(c *clusterBootstrap, out *Restored) (err e
 		out.NotRolledBack = append(out.NotRolledBack, f)
 		return true
 	})
+
+	redeploy := func(function string, rev perigee.RevisionID, rollout string) error {
+		return out.Backup.metadataHistory.Redeploy(c.firstNode.GenesisRecord, c.operatorKey, function, rev, rollout, cfg.Overrides[function])
+	}
 	for _, f := range out.Backup.Fallbacks {
-		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, f.Function, f.Serving); err != nil {
+		if err := redeploy(f.Function, f.Serving, placement.RolloutAll); err != nil {
 			return err
 		}
 	}
-	// A backup has neither the code of a split's candidate nor the nodes' verdict on it.
+
 	for _, fn := range out.Backup.metadataHistory.Desired().ByName() {
-		if hasFallback(out.Backup.Fallbacks, fn) || fn.Split == nil && !out.repeatsFinishedRollout(fn) {
+		if hasFallback(out.Backup.Fallbacks, fn) {
 			continue
 		}
-		if err := out.Backup.metadataHistory.RollBack(c.firstNode.GenesisRecord, c.operatorKey, fn.Name, fn.Live.ID); err != nil {
+
+		// A backup has neither the code of a split's candidate nor the nodes' verdict on it.
+		if fn.Split != nil || out.repeatsFinishedRollout(fn) {
+			err = redeploy(fn.Name, fn.Live.ID, placement.RolloutAll)
+		} else if cfg.Overrides[fn.Name] != nil {
+			err = redeploy(fn.Name, fn.Live.ID, fn.Rollout)
+		}
+		if err != nil {
 			return err
 		}
 		if fn.Split != nil {
 			out.EndedSplits = append(out.EndedSplits, fn.Name)
 		}
 	}
+
 	var later []*gossip.Past
 	for _, b := range cfg.Later {
 		later = append(later, b.metadataHistory)

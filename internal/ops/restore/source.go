@@ -108,6 +108,19 @@ func (s *Source) Newest(function string) (*perigee.Function, *perigee.Regions) {
 	return nil, s.Backup.Desired().Regions
 }
 
+// LaterOverrides returns the placement overrides with a hard rule that the backup lacks, by function. It leaves out those that
+// only loosen the backup's rules, because the restore may be meant to undo them.
+func (s *Source) LaterOverrides() map[string]*perigee.Policy {
+	overrides := map[string]*perigee.Policy{}
+	for name, saved := range s.Backup.Desired().Functions {
+		newest, regions := s.Newest(name)
+		if newest.Placement != nil && placement.Loosens(saved.Policy(), newest.Placement, regions) != "" {
+			overrides[name] = newest.Placement
+		}
+	}
+	return overrides
+}
+
 // CheckMachine returns an error unless a function's Rules allow its code and data on the Machine. For the name of a cell, its
 // jurisdiction applies too.
 func (s *Source) CheckMachine(function string) error {
