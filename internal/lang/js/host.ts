@@ -101,6 +101,16 @@ export function encodeText(text: string): Uint8Array {
   return bytes;
 }
 
+/** Decodes bytes with a decoder that is not fatal. That can only fail for lack of memory, but the engine blames the input. */
+export function decodeText(lenient: TextDecoder, bytes: Uint8Array): string {
+  try {
+    return lenient.decode(bytes);
+  } catch (error) {
+    if (!String(error).includes('Decoding failed')) throw error;
+    throw new RangeError(`out of memory for a text of ${bytes.length} bytes: raise limits.memory, or read less data at a time`);
+  }
+}
+
 /**
  * Prepares an operation that takes one string. The returned function costs a fraction of a call to host(). It returns a long
  * text as UTF-8 if keepsBytes accepts that.
@@ -253,7 +263,7 @@ function receive(keepsBytes?: (text: Uint8Array) => boolean): unknown {
   const payload = fits ? new Uint8Array(memory, address + Size.Header, length) : receiveParts(length);
   if (tag === Tag.Bytes) return fits ? new Uint8Array(payload) : payload;
   if (!fits && keepsBytes?.(payload)) return payload;
-  const text = decoder.decode(payload);
+  const text = fits ? decoder.decode(payload) : decodeText(decoder, payload);
   if (tag === Tag.String) return text;
   if (tag === Tag.JSON) return JSON.parse(text);
   const { code, message } = JSON.parse(text) as HostError;

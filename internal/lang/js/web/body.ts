@@ -1,4 +1,5 @@
 // The methods that Request and Response share (https://fetch.spec.whatwg.org/#body-mixin).
+import { decodeText } from '../host.ts';
 import type { Content } from './content.ts';
 import { state } from './define.ts';
 import type { Headers } from './headers.ts';
@@ -59,7 +60,7 @@ async function consumeText<T>(message: Body, convert: (text: string) => T): Prom
   const payload = message[state].content?.take() ?? '';
   if (typeof payload === 'string') return convert((payload[0] === '\ufeff' ? payload.slice(1) : payload).toWellFormed());
   const text = isSource(payload) ? payload.text?.() : null;
-  return typeof text === 'string' ? convert(text) : await consume(message, (bytes) => convert(decoder.decode(bytes)), payload);
+  return typeof text === 'string' ? convert(text) : await consume(message, (bytes) => convert(decodeText(decoder, bytes)), payload);
 }
 
 /** Returns a copy of a message's content. The message keeps the other copy. */

@@ -1,6 +1,6 @@
 // Sources are the runtime's internal byte streams. They cost a fraction of a ReadableStream, which is only created when
 // a program asks for one.
-import { isBytes, viewOf } from '../host.ts';
+import { decodeText, isBytes, viewOf } from '../host.ts';
 import { EngineStream } from '../runtime/engine.ts';
 
 export type Bytes = Uint8Array<ArrayBuffer>;
@@ -160,5 +160,5 @@ async function readRest(source: Source, all: Bytes, size: number): Promise<Bytes
 }
 
 export async function readText(payload: Payload | null): Promise<string> {
-  return decoder.decode(await readAll(payload ?? ''));
+  return decodeText(decoder, await readAll(payload ?? ''));
 }
