@@ -24,10 +24,11 @@ const (
 	LimitRate        = "rate"        // limits.rate
 
 	LimitNodeProcessor = "node-processor" // the node's adaptive limit on guests using the CPU concurrently
+	LimitNodeBuffers   = "node-buffers"   // the node's memory for large results and arguments of storage calls
 )
 
 func allLimitNames() []string {
-	return []string{LimitTimeout, LimitFuel, LimitMemory, LimitDepth, LimitResponse, LimitConcurrency, LimitNodeMemory, LimitRate, LimitNodeProcessor}
+	return []string{LimitTimeout, LimitFuel, LimitMemory, LimitDepth, LimitResponse, LimitConcurrency, LimitNodeMemory, LimitRate, LimitNodeProcessor, LimitNodeBuffers}
 }
 
 // exceededLimit returns the limit that made a request fail, or "". busy is the last rejection by an overloaded

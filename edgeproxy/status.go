@@ -33,7 +33,7 @@ const (
 type GuestError struct {
 	Kind   Fault
 	Detail string // human-readable description; may be empty
-	Limit  string // the exceeded limit, unless Kind implies it: LimitDepth or ""
+	Limit  string // the exceeded limit, unless Kind implies it: LimitDepth, LimitNodeMemory, LimitNodeBuffers or ""
 }
 
 // Error names the fault and the detail.
@@ -186,6 +186,12 @@ func errorResponseForGuest(e *GuestError, fn *perigee.Function) errorResponse {
 		pr.responsibleRule = fmt.Sprintf("timeout = %q", fn.Live.Manifest.Limits.Timeout)
 		pr.remedy = "Raise limits.timeout, or make the function faster. If other functions slow the node down, `perigee status` names them."
 	case FaultTrap:
+		if e.Limit == LimitNodeBuffers {
+			pr.status, pr.causeLabel = http.StatusServiceUnavailable, LimitNodeBuffers
+			pr.message = fmt.Sprintf("A storage call of the function %q was refused.", fn.Name)
+			pr.remedy = "The function has run in part. Try again later, transfer less data at a time, or raise memory in node.toml."
+			break
+		}
 		pr.message = fmt.Sprintf("The function %q crashed.", fn.Name)
 		pr.remedy = "`perigee logs " + fn.Name + "` shows where the function crashed."
 		if e.Limit == LimitDepth {

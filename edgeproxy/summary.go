@@ -120,7 +120,7 @@ func (v *requestState) failure() *RequestFailure {
 	switch Fault(pr.causeLabel) {
 	case FaultBudget:
 		f.Refused = true
-	case FaultTrap, FaultDeadline, FaultMemory, FaultFuel, FaultNoResponse, FaultTooLarge, FaultBad:
+	case FaultTrap, FaultDeadline, FaultMemory, FaultFuel, FaultNoResponse, FaultTooLarge, FaultBad, LimitNodeBuffers:
 		f.Exception = true
 	}
 	return f

@@ -5,6 +5,8 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -67,6 +69,10 @@ func TestEveryKindOfStoreWaitsForTheBufferBudget(t *testing.T) {
 	}
 	noError(t, get(primary, "/objects/query")) // places the object
 
+	if err := get(primary, "/huge"); !strings.Contains(fmt.Sprint(err), "bytes: raise limits.memory") {
+		t.Errorf("a result that the guest cannot decode: %v", err)
+	}
+
 	// With this size, one lease uses up the function's share.
 	budget, caller := node.StateOf(primary.Node()).Groups().Buffers(), buffers.Caller{Function: "report"}
 	budget.SetSize(2)
@@ -118,4 +124,17 @@ func TestEveryKindOfStoreWaitsForTheBufferBudget(t *testing.T) {
 		}
 		return nil
 	})
+
+	t.Log("the client learns of a refusal that the function does not catch")
+	var requests sync.WaitGroup
+	for _, gateway := range f.Members() {
+		for table, route := range map[string]string{"sql": "select", "state": "get", "blob": "get", "objects": "query"} {
+			if gateway != primary && (!largeCalls[table].onPrimary || table == "objects") { // an object's calls wait in turn
+				continue
+			}
+			path := "/" + table + "/" + route
+			requests.Go(func() { wantBufferRefusal(t, f.Client(gateway), "https://report.localhost"+path+"?uncaught") })
+		}
+	}
+	requests.Wait()
 }

@@ -99,6 +99,9 @@ type meteredWriter struct {
 	replaceNotFound func() bool // reports whether another response will replace one with status 404; may be nil
 	replaced        bool        // the original response is being discarded
 
+	explainsRefusal bool // errBufferRefusal may replace the response
+	headerWithheld  bool // it will, unless a body follows
+
 	unanswered    *atomic.Int32 // the localRevision.unanswered that counts this request; nil once it does not
 	stopHangWatch func()        // see Trials.watchForHang; may be nil
 }
@@ -143,7 +146,7 @@ func (m *meteredWriter) Unwrap() http.ResponseWriter { return m.ResponseWriter }
 
 // FlushError is for http.ResponseController. Flushing a discarded response would send its header.
 func (m *meteredWriter) FlushError() error {
-	if m.replaced {
+	if m.replaced || m.headerWithheld {
 		return nil
 	}
 	defer m.timeline.Begin(timeline.Transfer, "").End()
@@ -163,7 +166,11 @@ func (m *meteredWriter) WriteHeader(status int) {
 		if status < http.StatusInternalServerError { // an error counts until the canary run has recorded it
 			m.markAnswered()
 		}
+		m.headerWithheld = m.mayBeUncaughtRefusal(status)
 		m.beginResponse(status)
+	}
+	if m.headerWithheld {
+		return
 	}
 	if status == http.StatusSwitchingProtocols {
 		m.timeline.Stop()
@@ -192,6 +199,10 @@ func (m *meteredWriter) beginResponse(status int) {
 func (m *meteredWriter) Write(p []byte) (int, error) {
 	if m.replaced {
 		return len(p), nil
+	}
+	if m.headerWithheld {
+		m.headerWithheld = false
+		m.ResponseWriter.WriteHeader(m.status)
 	}
 	if m.remainingBytes >= 0 {
 		if m.remainingBytes -= int64(len(p)); m.remainingBytes <= 0 && !m.requestCounted {

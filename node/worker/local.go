@@ -143,6 +143,7 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		clients.Enter(region)
 		defer clients.Leave(region)
 	}
+	m.explainsRefusal = r.Header.Get(edgeproxy.HeaderTrigger) == "" // a trigger treats all exceptions alike
 	m.unanswered = &h.unanswered
 	m.unanswered.Add(1)
 	if !l.replicator.isSplitCandidate(h.rev) {
@@ -175,6 +176,9 @@ func (l *Local) invoke(ctx context.Context, fn *perigee.Function, rev perigee.Re
 		l.countResponse(h, guest != nil || m.status >= http.StatusInternalServerError)
 	}
 	res.Fuel, res.Exception = used.Fuel, used.Exception
+	if m.endedByRefusal(err) {
+		return res, errBufferRefusal
+	}
 	if err == nil && resident != nil && resident.Socket != nil {
 		spending.End() // the instance's lease accounts for the socket
 		spendingEnded = true

@@ -1,4 +1,4 @@
-// Each route moves 600,000 bytes; see buffers_test.go.
+// The routes of each store move 600,000 bytes; see buffers_test.go.
 import { DurableObject, env } from 'cloudflare:workers';
 
 const text = '0'.repeat(600_000);
@@ -37,13 +37,16 @@ const routes = {
   '/objects/list': () => env.REPORTS.getByName('a').list(),
   '/queue/send': async () => (await fetch('http://jobs.queue.internal/?delay=1h', { method: 'POST', body: text })).ok,
   '/cache/put': () => caches.default.put('https://example.com/', new Response(text, { headers: { 'cache-control': 'max-age=60' } })),
+  '/huge': () => env.DB.prepare('WITH n(i) AS (SELECT 1 UNION SELECT i + 1 FROM n WHERE i < 30) SELECT hex(zeroblob(500000)) FROM n').all(),
   '/small': () => Promise.all([env.VALUES.get('none'), env.DB.prepare('SELECT 1').run()]),
 };
 
 export default {
   /** @type {(request: Request) => Promise<Response>} */
   async fetch(request) {
-    const result = routes[new URL(request.url).pathname]?.();
+    const { pathname, search } = new URL(request.url);
+    const result = routes[pathname]?.();
+    if (search === '?uncaught') await result;
     return new Response(await result?.then((value) => (value === false ? 'wrong' : 'ok'), String));
   },
 };
