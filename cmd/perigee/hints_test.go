@@ -58,7 +58,7 @@ func TestFollowingEachHintSavesACrossing(t *testing.T) {
 		for _, quoted := range regexp.MustCompile("`(.*?)`").FindAllStringSubmatch(hint, -1) {
 			steps = append(steps, quoted[1])
 		}
-		if region, ok := strings.CutPrefix(steps[0], "perigee token create --region "); !ok {
+		if _, region, ok := strings.Cut(steps[0], " token create --region "); !ok {
 			deploy(steps...)
 		} else if _, err := c.Join(t.Context(), perigee.Region(region)); err != nil {
 			t.Fatal(err)
