@@ -125,7 +125,7 @@ func TestObjectsKeepTheirGuaranteesOnCluster(t *testing.T) {
 					return
 				case <-time.After(20 * time.Millisecond):
 				}
-				got := s.get(cluster.Members()[i%3], "/count")
+				got := s.bodyOf(cluster.Members()[i%3], http.MethodPost, "/count") // a gateway may repeat a GET on a slow machine
 				switch n, _ := strconv.Atoi(got); {
 				case n > count && n <= count+1+unknown:
 					count, unknown = n, 0
@@ -185,9 +185,14 @@ func (s objectSession) awaitVoters() (primary *devcluster.Member, others []*devc
 
 // get returns the body of a response, or the error. It may be called from any goroutine.
 func (s objectSession) get(m *devcluster.Member, path string) string {
+	return s.bodyOf(m, http.MethodGet, path)
+}
+
+func (s objectSession) bodyOf(m *devcluster.Member, method, path string) string {
 	client := s.cluster.Client(m)
 	defer client.CloseIdleConnections()
-	resp, err := client.Get("https://" + s.function + ".localhost" + path)
+	request, _ := http.NewRequest(method, "https://"+s.function+".localhost"+path, nil) // the URL is valid
+	resp, err := client.Do(request)
 	if err != nil {
 		return err.Error()
 	}
