@@ -25,7 +25,7 @@ func TestEmbeddedTableLocatesNetworksWhereTheyAreUsed(t *testing.T) {
 // The sample consists of the /24 networks that the reference places in the EU.
 func TestEmbeddedTableKeepsEuropeansInEurope(t *testing.T) {
 	if *referenceDatabase == "" {
-		t.Skip("needs a second database: make geo-accuracy REFERENCE=FILE")
+		t.Skip("differential test: run `make geo-accuracy REFERENCE=FILE` with a second database")
 	}
 	reference, _, err := readDatabase(*referenceDatabase, 0)
 	if err != nil {
