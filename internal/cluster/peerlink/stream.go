@@ -85,6 +85,13 @@ type receiveProgress struct {
 	finished  bool          // a finished frame has arrived
 }
 
+// declareLength records the length of the body that will be sent. A confirm frame may be written at the same time.
+func (s *stream) declareLength(bytes int64) {
+	s.writeMu.Lock()
+	defer s.writeMu.Unlock()
+	s.send.declared = bytes
+}
+
 // Write sends whole frames.
 func (s *stream) Write(p []byte) (n int, err error) {
 	s.writeMu.Lock()

@@ -60,7 +60,8 @@ func (x *clientStream) copyFrames(r *http.Request) error {
 	defer w.discard()
 	promised := int64(-1)
 	if r.ContentLength > 0 {
-		promised, x.stream.send.declared = r.ContentLength, r.ContentLength
+		promised = r.ContentLength
+		x.stream.declareLength(promised)
 	}
 	for total := int64(0); ; {
 		n, err := r.Body.Read(w.availableBuffer())
