@@ -28,7 +28,7 @@ const (
 	// congestionMemory is how long spare connections get new traffic after the last congestion.
 	congestionMemory = 30 * time.Second
 
-	initialWindow   = 32 * packetSize       // of quic-go
+	initialWindow   = 32 * packetSize       // the first window of a quic-go connection
 	collapsedWindow = initialWindow * 3 / 4 // below this, a new connection is faster
 )
 

@@ -70,7 +70,7 @@ type conn struct {
 
 	gauge          windowGauge
 	responseWindow atomic.Uint64            // the congestion window in the last window frame
-	peerIsCrowded  atomic.Bool              // that frame had windowCrowded
+	peerIsCrowded  atomic.Bool              // the last window frame had windowCrowded
 	pool           atomic.Pointer[connPool] // the pool that is keyed by the peer's ID; nil for inbound connections
 	spare          atomic.Bool              // gets new streams only during congestion
 

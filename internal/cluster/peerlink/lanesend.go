@@ -34,7 +34,7 @@ type laneSet struct {
 	parent *conn
 	primed atomic.Bool // one idle lane stays open as long as parent; see prime.go
 
-	congestion congestionMark // of the streams that this side sends
+	congestion congestionMark // concerns the streams that this side sends
 
 	mu sync.Mutex // guards the rest
 

@@ -17,7 +17,7 @@ func WatchLaterMessages(body io.ReadCloser, arrived func()) io.ReadCloser {
 type watchedBody struct {
 	io.ReadCloser
 	arrived func()
-	head    [messageHeadBytes]byte // of the first message
+	head    [messageHeadBytes]byte // the start of the first message
 	read    int64
 }
 
