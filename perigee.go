@@ -71,8 +71,8 @@ func CheckEnvName(s string) error {
 	const maxEnvName = 128
 	for i, r := range s {
 		digit := '0' <= r && r <= '9'
-		letter := 'a' <= r && r <= 'z' || 'A' <= r && r <= 'Z' || r == '_'
-		if !letter && (!digit || i == 0) || i >= maxEnvName {
+		letter := ('a' <= r && r <= 'z') || ('A' <= r && r <= 'Z') || r == '_'
+		if (!letter && (!digit || i == 0)) || i >= maxEnvName {
 			return fmt.Errorf("%.80q is not a valid name: use letters, digits and '_', and do not start with a digit", s)
 		}
 	}

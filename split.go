@@ -51,7 +51,7 @@ func (s *SplitSettings) Check() error {
 	}
 	kind, name, _ := strings.Cut(s.Key, ":")
 	isSeparator := func(c rune) bool { return c <= ' ' || c > '~' || strings.ContainsRune(`"(),/:;<=>?@[\]{}`, c) }
-	if s.Key != "" && (kind != "header" && kind != "cookie" || name == "" || len(name) > maxSplitKeyBytes || strings.ContainsFunc(name, isSeparator)) {
+	if s.Key != "" && ((kind != "header" && kind != "cookie") || name == "" || len(name) > maxSplitKeyBytes || strings.ContainsFunc(name, isSeparator)) {
 		return fmt.Errorf("invalid client key %.80q: use ip, header:NAME or cookie:NAME", s.Key)
 	}
 	return nil

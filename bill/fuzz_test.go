@@ -74,7 +74,7 @@ func checkQuantities(t *testing.T, tariff *Tariff, b *Bill, row *usage.Used) {
 		}
 		count := big.NewRat(1, unit.countsPerUnit)
 		used := new(big.Rat).Mul(new(big.Rat).SetUint64(unit.counter(&row.Counts)), count)
-		if c := billed.Cmp(used); c < 0 || c > 0 && unit.name != "gib_seconds" {
+		if c := billed.Cmp(used); c < 0 || (c > 0 && unit.name != "gib_seconds") {
 			t.Fatalf("billed %s %s, but %s were used", Decimal{billed}, unit.name, Decimal{used})
 		}
 		if unit.name != "gib_seconds" {

@@ -99,7 +99,7 @@ func (p *Purse) Take(ctx context.Context, waits func()) (reserved float64, err e
 			p.waitingRequests++
 			blocked = true
 		}
-		ask, empty, changed := p.needsLargerAllowance() && !p.lastIncreaseDenied || p.isEmpty() && !p.budgetExhausted, p.isEmpty(), p.changed
+		ask, empty, changed := (p.needsLargerAllowance() && !p.lastIncreaseDenied) || (p.isEmpty() && !p.budgetExhausted), p.isEmpty(), p.changed
 		p.mu.Unlock()
 		if ask {
 			p.requestAllowance()

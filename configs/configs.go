@@ -222,7 +222,7 @@ func (n Node) Check() error {
 	if n.MaxConnectionsPerIP < 1 {
 		ps.Add("max_connections_per_ip", "a limit of %d connections would block all clients: use a number like %d", n.MaxConnectionsPerIP, Default().MaxConnectionsPerIP)
 	}
-	if u, err := url.Parse(n.TraceEndpoint); n.TraceEndpoint != "" && (err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "") {
+	if u, err := url.Parse(n.TraceEndpoint); n.TraceEndpoint != "" && (err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "") {
 		ps.Add("trace_endpoint", `%.80q is not a valid collector URL: use one like "http://127.0.0.1:4318/v1/traces"`, n.TraceEndpoint)
 	}
 	if n.TraceOneOf < 0 {
@@ -396,7 +396,7 @@ func (n Node) checkNATS(ps *strict.Problems) {
 		key := fmt.Sprintf("nats_servers[%d]", i)
 		if u, err := url.Parse(s); strings.Contains(s, "@") {
 			ps.Add(key, "a password or token in a URL ends up in logs: leave it out, and name a file under nats_credentials")
-		} else if err != nil || u.Hostname() == "" || u.Scheme != "nats" && u.Scheme != "tls" {
+		} else if err != nil || u.Hostname() == "" || (u.Scheme != "nats" && u.Scheme != "tls") {
 			ps.Add(key, `invalid NATS server URL: write "tls://HOST:4222", or "nats://HOST:4222" without TLS`)
 		}
 	}

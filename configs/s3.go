@@ -35,7 +35,7 @@ func (n Node) checkS3(ps *strict.Problems) {
 		} else if slices.ContainsFunc(n.S3Services[:i], func(other S3Service) bool { return other.Name == s.Name }) {
 			ps.Add(key+"name", "another service is named %s too", s.Name)
 		}
-		if u, err := url.Parse(s.Endpoint); err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" || u.User != nil || len(u.Path) > 1 || u.RawQuery != "" {
+		if u, err := url.Parse(s.Endpoint); err != nil || u.Hostname() == "" || (u.Scheme != "https" && u.Scheme != "http") || u.User != nil || len(u.Path) > 1 || u.RawQuery != "" {
 			ps.Add(key+"endpoint", `invalid URL: write "https://HOST" or "https://HOST:PORT", without a bucket or credentials`)
 		}
 		if !s3BucketPattern.MatchString(s.Bucket) {

@@ -89,7 +89,7 @@ func (s placeScenario) run(t *testing.T) (harmed, pagesMoved int) {
 	visit := func(path string, n int, counts bool) {
 		r, began := request("GET", path, nil), time.Now()
 		r.RemoteAddr = fmt.Sprintf("192.0.2.%d:1", rand.IntN(200))
-		buggy := strings.HasPrefix(path, "/invoice/") || path == "/shop" && rand.Float64() < s.buggy
+		buggy := strings.HasPrefix(path, "/invoice/") || (path == "/shop" && rand.Float64() < s.buggy)
 		if s.buggy == oneBadClient && path == "/shop" && n%100 < 3 {
 			buggy, r.RemoteAddr = true, "192.0.2.255:1"
 		}
@@ -103,7 +103,7 @@ func (s placeScenario) run(t *testing.T) (harmed, pagesMoved int) {
 		switch {
 		case path == "/" && receipt.Region != "syd":
 			pagesMoved++
-		case counts && (rec.Code != 200 && !buggy || int(time.Since(began).Milliseconds()) > s.goodMillis):
+		case counts && ((rec.Code != 200 && !buggy) || int(time.Since(began).Milliseconds()) > s.goodMillis):
 			harmed++
 		}
 	}

@@ -28,7 +28,7 @@ const (
 // may reach the other one.
 func (v *requestState) usesReadsCookie() bool {
 	fn := v.view.Desired.Functions[v.fn.Name]
-	return v.fn.Live.Manifest.ReadsCookie || fn != nil && (fn.Live.Manifest.ReadsCookie || fn.Split != nil && fn.Split.Candidate.Manifest.ReadsCookie)
+	return v.fn.Live.Manifest.ReadsCookie || (fn != nil && (fn.Live.Manifest.ReadsCookie || (fn.Split != nil && fn.Split.Candidate.Manifest.ReadsCookie)))
 }
 
 // takeBookmarkCookies starts the Set of a client's request to a function with reads_cookie, and removes the cookies from

@@ -96,7 +96,7 @@ const (
 // renew, the fill is a background revalidation that no client waits for.
 func (v *requestState) joinOrStartCacheFill(q *cacheLookup, plan *cache.Plan, renew bool) (f *cacheFill, leads bool) {
 	c, key := v.proxy.responseCache, cacheFillKey{q.key, plan.Group}
-	shared := renew || !plan.Alone && !q.requestCacheControl.Impatient()
+	shared := renew || (!plan.Alone && !q.requestCacheControl.Impatient())
 	if shared {
 		c.mu.Lock()
 		defer c.mu.Unlock()

@@ -119,7 +119,7 @@ func (v *requestState) consultCache() (q *cacheLookup, plan cache.Plan, bypass c
 	if why := v.bypassReason(q); why != "" {
 		return q, plan, cache.Status{Forward: "bypass", Detail: why}
 	}
-	if r := v.clientRequest; r.Method != http.MethodGet && r.Method != http.MethodHead || v.body != nil || v.upgrade != nil {
+	if r := v.clientRequest; (r.Method != http.MethodGet && r.Method != http.MethodHead) || v.body != nil || v.upgrade != nil {
 		return q, plan, cache.Status{Forward: "method"}
 	}
 	return q, v.proxy.responseCache.store.Plan(q.key, q.header, q.requestCacheControl, time.Now()), bypass
@@ -256,7 +256,7 @@ func (v *requestState) invalidateCache(q *cacheLookup) {
 		if value == "" {
 			continue
 		}
-		if u, err := v.outRequest.URL.Parse(value); err == nil && (u.Host == "" || canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme) {
+		if u, err := v.outRequest.URL.Parse(value); err == nil && (u.Host == "" || (canonicalHost(u.Host) == q.key.Host && portOf(u.Host) == q.key.Port && u.Scheme == q.key.Scheme)) {
 			k := q.key
 			k.Target = u.RequestURI()
 			v.invalidateCacheKey(k, now)

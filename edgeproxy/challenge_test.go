@@ -35,7 +35,7 @@ func TestACMEChallengesServedOnlyForKnownHosts(t *testing.T) {
 	}
 	critical := false // the proof must be in a critical extension (RFC 8737)
 	for _, e := range conn.ConnectionState().PeerCertificates[0].Extensions {
-		critical = critical || e.Critical && e.Id.String() == "1.3.6.1.5.5.7.1.31"
+		critical = critical || (e.Critical && e.Id.String() == "1.3.6.1.5.5.7.1.31")
 	}
 	conn.Close()
 	if !critical {

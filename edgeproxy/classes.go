@@ -141,7 +141,7 @@ func (v *requestState) chooseRegion(candidates []placement.Candidate, stays bool
 		m.region.Choice = class.Guard(options, now)
 	}
 	list.apply(v, m.region.Choice, candidates)
-	return m.region.Index == 0 && (!m.region.Decided || len(candidates) > 1 && candidates[0].Region == candidates[1].Region)
+	return m.region.Index == 0 && (!m.region.Decided || (len(candidates) > 1 && candidates[0].Region == candidates[1].Region))
 }
 
 // optionList holds the candidates among which a class may choose: the first, and the replicas that prefer ranks with it.
@@ -155,7 +155,7 @@ func (l *optionList) fill(v *requestState, candidates []placement.Candidate, now
 	n := 0
 	for i := range candidates {
 		c := &candidates[i]
-		if i > 0 && (!c.Warm && !v.hasBundle(c.Node) || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node)) {
+		if i > 0 && ((!c.Warm && !v.hasBundle(c.Node)) || !placement.EquallyPreferred(v.fn, v.view, candidates[0].Node, c.Node)) {
 			continue
 		}
 		f := v.nodeStats(c.Node, now)
@@ -221,7 +221,7 @@ func (v *requestState) recordRegion(first *placement.Candidate, res replicastats
 	}
 	// The time until a hedge won is what the first region cost the client. Without it, hedges would hide a slow region.
 	outrun := v.receipt.Reason == string(placement.ReasonHedge) && status == replicastats.Answered
-	if !known || res.Diverted && !outrun || res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0 {
+	if !known || (res.Diverted && !outrun) || res.Canary || v.receipt.Start == StartCold || first.Score.Wait > 0 {
 		choice.class.Finish(choice.Choice, now)
 		return
 	}

@@ -43,7 +43,7 @@ func (v *requestState) waitForCacheFill(ctx context.Context, f *cacheFill, q *ca
 	if f.responseCache.store.Invalidated(q.key, e) { // this request may have joined after a purge
 		return nil, nil
 	}
-	if f.servesStaleOnError && e.Matches(q.header) || e.Shared(q.header, q.requestCacheControl, time.Now()) {
+	if (f.servesStaleOnError && e.Matches(q.header)) || e.Shared(q.header, q.requestCacheControl, time.Now()) {
 		return e, nil
 	}
 	return nil, nil
@@ -65,7 +65,7 @@ func (v *requestState) serveAsFillLeader(ctx context.Context, f *cacheFill, plan
 			return gone()
 		}
 	}
-	if f.pendingEntry != nil && isConditional(v.clientRequest.Header) || f.status == 0 {
+	if (f.pendingEntry != nil && isConditional(v.clientRequest.Header)) || f.status == 0 {
 		select {
 		case <-f.entryReady:
 		case <-ctx.Done():

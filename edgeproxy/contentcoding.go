@@ -49,7 +49,7 @@ func negotiateCoding(lines []string) contentCoding {
 		if w < 0 {
 			w = others
 		}
-		if w > bestWeight || w == bestWeight && w > 0 && best == codingIdentity {
+		if w > bestWeight || (w == bestWeight && w > 0 && best == codingIdentity) {
 			best, bestWeight = c, w
 		}
 	}

@@ -16,7 +16,7 @@ func (v *requestState) beginEarlyUpload() {
 		return
 	}
 	b, size := v.body, v.clientRequest.ContentLength
-	if b == nil || !b.chunked && (size <= maxReplayBufferBytes || size > maxEarlyUploadBytes) || v.clientRequest.Header.Get("Expect") != "" {
+	if b == nil || (!b.chunked && (size <= maxReplayBufferBytes || size > maxEarlyUploadBytes)) || v.clientRequest.Header.Get("Expect") != "" {
 		return
 	}
 	b.bufferMu.Lock()

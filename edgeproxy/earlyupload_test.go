@@ -59,7 +59,7 @@ func TestUploadThatWasSentEarlySurvivesRefusalButNeverRunsTwice(t *testing.T) {
 			r := request("POST", "/", bytes.NewReader(upload))
 			r.ContentLength = length
 			rec, _ := send(p, r)
-			if rec.Code != status || status == 200 && !bytes.Equal(rec.Body.Bytes(), upload) {
+			if rec.Code != status || (status == 200 && !bytes.Equal(rec.Body.Bytes(), upload)) {
 				t.Errorf("length %d, %s: got %d with %d bytes", length, code, rec.Code, rec.Body.Len())
 			}
 			equal(t, "memory afterwards", p.earlyUploads.Used(), 0)

@@ -84,7 +84,7 @@ func prefersJSON(accept []string) bool {
 			kind, params, _ := strings.Cut(part, ";")
 			kind = strings.ToLower(strings.TrimSpace(kind))
 			switch {
-			case kind == "application/json" || strings.HasPrefix(kind, "application/") && strings.HasSuffix(kind, "+json"):
+			case kind == "application/json" || (strings.HasPrefix(kind, "application/") && strings.HasSuffix(kind, "+json")):
 				jsonQ = max(jsonQ, parseQValue(params))
 			case strings.HasPrefix(kind, "text/"):
 				textQ = max(textQ, parseQValue(params))

@@ -91,7 +91,7 @@ func (v *requestState) discardUnreadBody(w http.ResponseWriter) {
 		return
 	}
 	v.stallGuard.setFinalReadDeadline(unreadBodyTimeout)
-	if v.body.state() == bodyUnread && v.clientRequest.Header.Get("Expect") != "" || !v.body.drain() { // the client sends no body without a 100 Continue
+	if (v.body.state() == bodyUnread && v.clientRequest.Header.Get("Expect") != "") || !v.body.drain() { // the client sends no body without a 100 Continue
 		closeConnAfterResponse(w)
 		v.clientSession.Linger()
 	}

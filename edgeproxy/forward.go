@@ -148,7 +148,7 @@ func (v *requestState) tryFirstCandidate(ctx context.Context, candidates []place
 			candidates[i+1].Reason = placement.ReasonNext
 			continue
 		}
-		if v.needsPrimary() && !v.isSignedURL() || v.upgrade != nil && v.fn.Live.Manifest.HasObjects() {
+		if (v.needsPrimary() && !v.isSignedURL()) || (v.upgrade != nil && v.fn.Live.Manifest.HasObjects()) {
 			return c.Node, v.runWatched(ctx, c, &tr)
 		}
 		return v.runRemote(ctx, c, &tr, candidates[i+1:])

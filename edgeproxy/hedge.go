@@ -194,7 +194,7 @@ func raceWithHedge(hops Hops, first *hopAttempt, after time.Duration, second fun
 	if !timer.Stop() {
 		<-ended
 	}
-	if late != nil && (won == late || won == nil && late.err == nil) {
+	if late != nil && (won == late || (won == nil && late.err == nil)) {
 		return late, first
 	}
 	return first, late

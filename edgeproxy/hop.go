@@ -103,7 +103,7 @@ func (p *Proxy) validateHop(r *http.Request, m *hopMeta, load perigee.Load) (*pe
 	case m.entryNode == p.cfg.Self, len(m.visitedNodes) != 1, slices.Contains(m.visitedNodes, p.cfg.Self):
 		p.log.Warn("rejected a request that looped or was forwarded more than once", "entry", m.entryNode, "function", m.function)
 		return nil, perigee.RefusedNotAllowed
-	case p.draining.Load() || self != nil && self.Draining:
+	case p.draining.Load() || (self != nil && self.Draining):
 		return nil, perigee.RefusedDraining
 	case self == nil, fn == nil: // reject, because the placement rules are unknown
 		return nil, perigee.RefusedNotHere
@@ -317,7 +317,7 @@ func (a *hopResponseWriter) WriteHeader(status int) {
 		a.switchProtocols()
 		status = http.StatusOK // hops signal an upgrade like extended CONNECT does
 	}
-	if a.wroteHeader || a.headerErr != nil || status >= 100 && status < 200 {
+	if a.wroteHeader || a.headerErr != nil || (status >= 100 && status < 200) {
 		return
 	}
 	if status < 200 || status > 599 {

@@ -21,7 +21,7 @@ import (
 func TestExpect100ContinueWaitsForGuestRead(t *testing.T) {
 	ca := newCA(t)
 	everyWay(t, func(t *testing.T, version int, how way) {
-		if how == fakeHop || how == quicHop && version == 2 { // the fake mesh reads bodies immediately; net/http hides the Expect header in HTTP/2
+		if how == fakeHop || (how == quicHop && version == 2) { // the fake mesh reads bodies immediately; net/http hides the Expect header in HTTP/2
 			return
 		}
 		var told atomic.Int64

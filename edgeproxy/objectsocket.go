@@ -17,7 +17,7 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 		return candidates, false
 	}
 	policy := v.fn.Policy()
-	if len(policy.Prefer) > 0 || policy.Near != "" && policy.Near != perigee.NearClient {
+	if len(policy.Prefer) > 0 || (policy.Near != "" && policy.Near != perigee.NearClient) {
 		return candidates, false
 	}
 	if candidates[0].Region == v.proxy.cfg.Region || v.socketEndsAt(candidates[0].Node) {
@@ -25,7 +25,7 @@ func (v *requestState) keepSocketInRegion(candidates []placement.Candidate, dema
 	}
 	demand.Steer = placement.Steer{Mode: placement.SteerForce, Place: string(v.proxy.cfg.Region)}
 	for _, c := range placement.Route(demand, v.view, func(id perigee.NodeID) placement.Fact { return v.nodeStats(id, now) }, now, 0).Candidates {
-		if f := v.nodeStats(c.Node, now); f.Failing || f.EjectedUntil.After(now) || c.Score.Wait > 0 || policy.Max > 0 && !v.hasBundle(c.Node) {
+		if f := v.nodeStats(c.Node, now); f.Failing || f.EjectedUntil.After(now) || c.Score.Wait > 0 || (policy.Max > 0 && !v.hasBundle(c.Node)) {
 			continue
 		}
 		switch {

@@ -169,7 +169,7 @@ func (v *requestState) endMeasurement(first *placement.Candidate, node perigee.N
 		p := v.view.Observed.Nodes[node]
 		res.Canary = p != nil && p.Trials[v.revisionOn(node)] == perigee.Trying
 	}
-	v.probedEjected = v.probedEjected || m.plan.ProbesEjected() && first.Reason == placement.ReasonProbe
+	v.probedEjected = v.probedEjected || (m.plan.ProbesEjected() && first.Reason == placement.ReasonProbe)
 	change := replicastats.Unchanged
 	m.stats.mu.Lock()
 	v.recordRegion(first, res, err, now)

@@ -87,5 +87,5 @@ func (w *primaryWatches) checkLater(view func() *perigee.View, key primaryKey) {
 // requests and closes its sockets itself. A suspicion is enough only if a failover confirms it.
 func (k primaryKey) isLost(v *perigee.View) bool {
 	homes, p := v.Desired.Homes[k.function], v.Observed.Nodes[k.node]
-	return len(homes) > 0 && homes[0].Node != k.node && (p == nil || p.State == perigee.NodeDead || k.wasPrimary && p.State == perigee.NodeSuspect)
+	return len(homes) > 0 && homes[0].Node != k.node && (p == nil || p.State == perigee.NodeDead || (k.wasPrimary && p.State == perigee.NodeSuspect))
 }

@@ -101,7 +101,7 @@ func (v *requestState) tryRememberedReplay(ctx context.Context, remembered *repl
 		v.meta.replayedFrom = known.from
 		err = v.tryCandidates(ctx)
 	}
-	if err == nil && v.response.status < http.StatusInternalServerError || errors.Is(err, errClientGone) || v.body.err() != nil {
+	if (err == nil && v.response.status < http.StatusInternalServerError) || errors.Is(err, errClientGone) || v.body.err() != nil {
 		return err
 	}
 	remembered.forget(known.key)

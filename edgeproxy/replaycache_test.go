@@ -50,7 +50,7 @@ func (w *tenantWorld) expect(t *testing.T, method, path, cookie, want string) {
 	r.Header.Set("Cookie", cookie)
 	rec, _ := send(w.gateway, r)
 	equal(t, method+" "+path+" "+cookie, fmt.Sprint(rec.Code, w.runs), want)
-	if rec.Code == 200 && w.home != "syd" && rec.Body.Len() == 0 || rec.Header().Get(headerReplayCache) != "" {
+	if (rec.Code == 200 && w.home != "syd" && rec.Body.Len() == 0) || rec.Header().Get(headerReplayCache) != "" {
 		t.Errorf("%s: the function was not told of the replay, or the client got %v", path, rec.Header())
 	}
 }

@@ -75,7 +75,7 @@ func (a *responseWriter) WriteHeader(status int) {
 		a.w.WriteHeader(status)
 		return
 	}
-	if a.status != 0 || a.headerErr != nil || status >= 100 && status < 200 && !a.isUpgrade(status) {
+	if a.status != 0 || a.headerErr != nil || (status >= 100 && status < 200 && !a.isUpgrade(status)) {
 		return
 	}
 	h := a.w.Header()

@@ -15,7 +15,7 @@ func (p *Proxy) RouteResults(function string) (out []placement.RouteResult) {
 	s := r.liveStats.Load()
 	inUse := map[perigee.Region]bool{} // results from other regions are out of date
 	for _, n := range p.cfg.View().Observed.Nodes {
-		inUse[n.Region] = inUse[n.Region] || n.Routable() && n.Revisions[s.revision] > perigee.Absent
+		inUse[n.Region] = inUse[n.Region] || (n.Routable() && n.Revisions[s.revision] > perigee.Absent)
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

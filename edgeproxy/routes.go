@@ -104,7 +104,7 @@ func (p *Proxy) Asked() iter.Seq2[string, uint64] {
 func (p *cachedCandidates) isFresh(fn *perigee.Function, v *perigee.View, now time.Time) bool {
 	age := now.Sub(p.computedAt)
 	return p.fn == fn && p.desired == v.Desired && age < maxCandidateCacheAge &&
-		(p.observed == v.Observed || age < minCandidateRebuildInterval && len(v.Observed.Nodes) > smallClusterSize)
+		(p.observed == v.Observed || (age < minCandidateRebuildInterval && len(v.Observed.Nodes) > smallClusterSize))
 }
 
 // countRequest counts a request and adds to the retry budget.
@@ -156,7 +156,7 @@ func (r *routingState) coldStartEstimate(now time.Time) time.Duration {
 // returns the number of candidates written to out, or 0 if the caller must use placement.Route.
 func (v *requestState) pickCachedCandidates(now time.Time, random float64, out []placement.Candidate) int {
 	elsewhere := v.meta.clientRegion != "" && v.meta.clientRegion != v.proxy.cfg.Region
-	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || elsewhere && v.dependsOnClientRegion() {
+	if v.regionSteering.Mode != placement.SteerNone || v.rollout != nil || (elsewhere && v.dependsOnClientRegion()) {
 		return 0
 	}
 	cached := &v.functionRouting.candidates

@@ -230,7 +230,7 @@ func (v *requestState) validateAndRoute() *errorResponse {
 	if v.excludingResidencyRule != "" {
 		return v.proxy.residencyError(r, v.host, v.excludingResidencyRule)
 	}
-	if r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0 || r.ProtoMajor == 3 && r.Proto != "HTTP/3.0" {
+	if (r.Method == http.MethodConnect && len(r.Header[pseudoHeaderProtocol]) > 0) || (r.ProtoMajor == 3 && r.Proto != "HTTP/3.0") {
 		return &errorResponse{
 			status: http.StatusNotImplemented, causeLabel: "protocol",
 			message: "The protocol requested with CONNECT is not supported.", remedy: "Only WebSocket is supported.",

@@ -362,7 +362,7 @@ func counter(t *testing.T, p *Proxy, name, label string) (sum float64) {
 	for line := range strings.Lines(metricsText(p)) {
 		series, value, _ := strings.Cut(strings.TrimSpace(line), " ")
 		bare, labels, _ := strings.Cut(series, "{")
-		if bare != name || label != "" && !strings.Contains(labels, `"`+label+`"`) {
+		if bare != name || (label != "" && !strings.Contains(labels, `"`+label+`"`)) {
 			continue
 		}
 		v, err := strconv.ParseFloat(value, 64)

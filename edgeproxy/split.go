@@ -35,7 +35,7 @@ func (v *requestState) applySplit(fn *perigee.Function) {
 	v.split = s
 	chosen := v.chosenRevision()
 	v.choseRevision = chosen == s.Candidate || chosen == s.Live
-	if chosen == s.Candidate || !v.choseRevision && s.Covers(v.proxy.cfg.Region, v.view.Desired.Regions) && s.Selects(v.splitClient(s.Key)) {
+	if chosen == s.Candidate || (!v.choseRevision && s.Covers(v.proxy.cfg.Region, v.view.Desired.Regions) && s.Selects(v.splitClient(s.Key))) {
 		v.fn, v.rollout = s.CandidateFunction(), nil
 	}
 }

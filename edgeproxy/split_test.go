@@ -122,7 +122,7 @@ func TestTrafficSplitIsStickyPerClient(t *testing.T) {
 		n := 0
 		for i := range clients {
 			got := getsCandidate(fra, clientAddress(i))
-			if got != getsCandidate(wdc, clientAddress(i)) || had[i] && !got {
+			if got != getsCandidate(wdc, clientAddress(i)) || (had[i] && !got) {
 				t.Fatalf("at %v%%, client %d changed its revision", percent, i)
 			}
 			if had[i] = got; got {

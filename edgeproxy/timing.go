@@ -62,7 +62,7 @@ func (v *requestState) formatServerTiming() string {
 
 func appendServerTimingParts(b []byte, parts []timeline.Part) []byte {
 	for _, p := range parts {
-		if p.Kind == timeline.Gateway || p.Calls == 0 && p.Duration < 100*time.Microsecond { // the first is "entry", the second 0.0
+		if p.Kind == timeline.Gateway || (p.Calls == 0 && p.Duration < 100*time.Microsecond) { // the first is "entry", the second 0.0
 			continue
 		}
 		b = append(append(b, ", "...), p.Kind.String()...)
@@ -122,7 +122,7 @@ func (v *requestState) breakdown(elapsed time.Duration) breakdown {
 	if t.workerTime > 0 {
 		b.network = v.receipt.Hop - t.workerTime
 	}
-	if t.local != nil || t.relayed && t.remote != "" { // the function's time is known, so only its response was left
+	if t.local != nil || (t.relayed && t.remote != "") { // the function's time is known, so only its response was left
 		b.rest = timeline.Transfer
 	}
 	return b

@@ -46,7 +46,7 @@ func (t *traceContext) parse(s string) bool {
 		return false
 	}
 	version, ok := parseHexByte(s[:2])
-	if !ok || version == 0xff || version == 0 && len(s) != size || version > 0 && len(s) > size && s[size] != '-' {
+	if !ok || version == 0xff || (version == 0 && len(s) != size) || (version > 0 && len(s) > size && s[size] != '-') {
 		return false
 	}
 	var id [16]byte

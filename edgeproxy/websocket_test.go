@@ -359,7 +359,7 @@ func TestWebSocketFrameBoundariesAreFoundAtAnyChunkSize(t *testing.T) {
 		for at := 0; at < len(stream); {
 			part := stream[at:min(len(stream), at+step)]
 			n := f.advance(part)
-			if at += n; n == 0 || n < len(part) && !ends[at] || f.atBoundary() != ends[at] {
+			if at += n; n == 0 || (n < len(part) && !ends[at]) || f.atBoundary() != ends[at] {
 				t.Fatalf("step %d: stops after %d bytes, between frames: %v", step, at, f.atBoundary())
 			}
 		}

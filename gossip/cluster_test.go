@@ -341,7 +341,7 @@ func TestFlappingNetworkLosesNoAcknowledgedRecord(t *testing.T) {
 		for round := range 12 {
 			cut := nodes[round%len(nodes)].self
 			oneWay := round%3 == 0
-			w.net.partition(func(a, b perigee.NodeID) bool { return b == cut || !oneWay && a == cut })
+			w.net.partition(func(a, b perigee.NodeID) bool { return b == cut || (!oneWay && a == cut) })
 			rev, ptr := w.deploy("operator", manifest(fmt.Sprintf("f%d", round)))
 			nodes[(round+round%2)%len(nodes)].submit(t, rev, ptr) // sometimes on the isolated node
 			acked = append(acked, rev, ptr)

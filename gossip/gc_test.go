@@ -251,7 +251,7 @@ func TestReturningNodeCannotResurrectObsoleteRecords(t *testing.T) {
 	if _, _, err := n.take(side); err != nil {
 		t.Fatal(err)
 	}
-	if heads := n.Heads("hello"); len(heads) != 2 || heads[1] != record.ID(side[1]) && heads[0] != record.ID(side[1]) {
+	if heads := n.Heads("hello"); len(heads) != 2 || (heads[1] != record.ID(side[1]) && heads[0] != record.ID(side[1])) {
 		t.Errorf("a deploy that the removal did not know of is lost: heads %v", heads)
 	}
 }
@@ -365,7 +365,7 @@ func TestNodesConvergeWhetherRevocationsArriveEarlyOrLate(t *testing.T) {
 			t.Fatalf("seed %d: what a node holds is no backup: %v", seed, err)
 		}
 		for _, d := range []*perigee.Desired{nodes[1].View().Desired, past.Desired()} {
-			if want, got := nodes[0].View().Desired.Functions["f"], d.Functions["f"]; (want == nil) != (got == nil) || want != nil && want.Head != got.Head {
+			if want, got := nodes[0].View().Desired.Functions["f"], d.Functions["f"]; (want == nil) != (got == nil) || (want != nil && want.Head != got.Head) {
 				t.Errorf("seed %d: one shows %+v, another %+v", seed, want, got)
 			}
 		}

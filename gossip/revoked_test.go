@@ -69,7 +69,7 @@ func TestRevokedKeysTokensAndNodesCannotWrite(t *testing.T) {
 			t.Run(fmt.Sprint(tt.name, " ", when), func(t *testing.T) {
 				root := n.core.Root()
 				_, err := n.Submit(t.Context(), w.signAt(at, tt.author, nil, tt.what))
-				if rule := RuleOf(err); rule != RuleRevoked && when != "in a year" || err == nil || n.core.Root() != root {
+				if rule := RuleOf(err); (rule != RuleRevoked && when != "in a year") || err == nil || n.core.Root() != root {
 					t.Errorf("refused by %q: %v", rule, err)
 				}
 			})

@@ -396,7 +396,7 @@ func TestClockSkewIsEstimatedFromPeerOffsets(t *testing.T) {
 	}
 	for clocks, peers := range map[int]int{0: 0, 1: 1, 2: 5} {
 		c := at(make([]int, clocks)...)
-		if !c.hasEnoughSamples(peers) || peers > 0 && at(make([]int, clocks-1)...).hasEnoughSamples(peers) {
+		if !c.hasEnoughSamples(peers) || (peers > 0 && at(make([]int, clocks-1)...).hasEnoughSamples(peers)) {
 			t.Errorf("with %d peers %d clocks are not what it takes to know", peers, clocks)
 		}
 	}

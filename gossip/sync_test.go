@@ -170,7 +170,7 @@ func TestSyncFindsDifferingRecordsWhenIDsDoNotFitInOneMessage(t *testing.T) {
 			lack, more, after = append(lack, l...), append(more, m...), last
 		}
 		found := slices.Equal(lack, []perigee.Digest{missing}) && slices.Equal(more, []perigee.Digest{extra})
-		if len(lack)+len(more) > 2 || rounds != 2 || name == "this release" && !found {
+		if len(lack)+len(more) > 2 || rounds != 2 || (name == "this release" && !found) {
 			t.Errorf("%s: after %d rounds %d are missing, %d extra", name, rounds, len(lack), len(more))
 		}
 	}
@@ -544,7 +544,7 @@ func FuzzReply(f *testing.F) {
 			}
 			return tell, err
 		})
-		if calls > 2000 || err != nil && strings.Contains(err.Error(), "does not end") {
+		if calls > 2000 || (err != nil && strings.Contains(err.Error(), "does not end")) {
 			t.Fatal("the comparison does not end")
 		}
 	})

@@ -92,7 +92,7 @@ func TestNodeStatusIsVerifiedBeforeUse(t *testing.T) {
 	for _, tt := range tests {
 		t.Run(tt.name, func(t *testing.T) {
 			_, kept, err := n.takeRow(tt.raw, time.Now())
-			if kept != tt.kept || (err == nil) != (tt.text == "") || err != nil && !strings.Contains(err.Error(), tt.text) {
+			if kept != tt.kept || (err == nil) != (tt.text == "") || (err != nil && !strings.Contains(err.Error(), tt.text)) {
 				t.Errorf("kept %v, %v, want %v and %q", kept, err, tt.kept, tt.text)
 			}
 		})
@@ -252,7 +252,7 @@ func TestRecordsArePushedMostlyToPeersInOwnRegion(t *testing.T) {
 		}
 		for i, p := range got {
 			chosen[p.ID]++
-			if near := p.Region == "fra"; near != (i < regionalFanout) || i == 0 && p.ID != "n01" {
+			if near := p.Region == "fra"; near != (i < regionalFanout) || (i == 0 && p.ID != "n01") {
 				t.Fatalf("chose %v: the first is the next by name, four are near, the fifth is far", got)
 			}
 		}

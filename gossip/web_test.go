@@ -99,7 +99,7 @@ func TestLatestCertificateForHostOrWildcardWins(t *testing.T) {
 	_, f := w.fold(wild, second, first)
 	for host, want := range map[string]uint64{"a.hello.com": 2, "b.hello.com": 3, "hello.com": 0, "a.b.hello.com": 0} {
 		e := f.desired.CertificateFor(host)
-		if (e == nil) != (want == 0) || e != nil && e.Version != want {
+		if (e == nil) != (want == 0) || (e != nil && e.Version != want) {
 			t.Errorf("%s: %+v, want version %d", host, e, want)
 		}
 		if e != nil && !e.Expires.Equal(time.Unix(1<<33, 0)) {

@@ -358,7 +358,7 @@ func (n *network) find(from *port, to netip.AddrPort) *port {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	p := n.ports[to]
-	if p == nil || p.claims.ID == n.deaf || n.blocked != nil && n.blocked(from.claims.ID, p.claims.ID) {
+	if p == nil || p.claims.ID == n.deaf || (n.blocked != nil && n.blocked(from.claims.ID, p.claims.ID)) {
 		return nil
 	}
 	select {

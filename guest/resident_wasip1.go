@@ -230,7 +230,7 @@ func (s *stream) write(values ...any) {
 		_, _ = callHost("stream.close", s.handle, closeInternalError, err.Error())
 		s.deliver(eventClose, nil)
 	}
-	for s.full = result == streamFull; (s.full || result == streamClosed && !s.hijacked) && !s.closed; {
+	for s.full = result == streamFull; (s.full || (result == streamClosed && !s.hijacked)) && !s.closed; {
 		<-s.changed
 	}
 }

@@ -83,7 +83,7 @@ func (w *response) WriteHeader(status int) {
 		switch {
 		case name == "Trailer" || strings.HasPrefix(name, http.TrailerPrefix):
 			continue
-		case name == "Content-Type" || name == "Content-Encoding" && firstValue(values) != "":
+		case name == "Content-Type" || (name == "Content-Encoding" && firstValue(values) != ""):
 			w.hasContentType = true
 		}
 		w.sink.writeHeader(name, values)

@@ -248,7 +248,7 @@ func TestAdminRoutesEnforcePermissionsAndResidency(t *testing.T) {
 				t.Errorf("%s needs privilege %d; with %d: %d %.300q", request, row.needs, level, status, text)
 			}
 		}
-		if status, text := send(outside); strings.Contains(text, private) || row.resident && status != 403 {
+		if status, text := send(outside); strings.Contains(text, private) || (row.resident && status != 403) {
 			t.Errorf("%s outside the residency: %d %.300q", request, status, text)
 		}
 	}

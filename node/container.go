@@ -16,7 +16,7 @@ var containerInitPrograms = []string{"tini", "docker-init", "dumb-init", "catato
 
 // isContainerMainProcess reports whether the container stops when the given process exits. initName names PID 1.
 func isContainerMainProcess(pid, parent int, initName string) bool {
-	return pid == 1 || parent == 1 && slices.Contains(containerInitPrograms, initName)
+	return pid == 1 || (parent == 1 && slices.Contains(containerInitPrograms, initName))
 }
 
 // initProcessName returns the name of PID 1, or "" if it is unknown.

@@ -76,7 +76,7 @@ func checkMesh(self perigee.NodeID, members []gossip.Member) error {
 			reached++
 		}
 	}
-	if peers > 0 && reached == 0 || 2*(reached+1) < peers+1 {
+	if (peers > 0 && reached == 0) || 2*(reached+1) < peers+1 {
 		return fmt.Errorf("isolated: this node reaches %d of %d peers", reached, peers)
 	}
 	return nil

@@ -66,7 +66,7 @@ func TestLogsFollowSurvivesNodeRestart(t *testing.T) {
 	eventually(t, time.Minute, "the line is kept, which may be after the answer", func() error {
 		kept := false
 		err := fra.Client().Logs(t.Context(), "talks", node.LogsQuery{}, func(e node.LogEvent) error {
-			kept = kept || e.Line != nil && e.Line.Request == first
+			kept = kept || (e.Line != nil && e.Line.Request == first)
 			return nil
 		})
 		if err == nil && !kept {
@@ -141,7 +141,7 @@ func TestFollowingLogsReturnsEarlierLinesEvenIfOneNodeIsDead(t *testing.T) {
 	})
 	found, caughtUp := false, errors.New("caught up")
 	err := wdc.Client().Logs(t.Context(), "talks", node.LogsQuery{Follow: true}, func(e node.LogEvent) error {
-		if found = found || e.Line != nil && e.Line.Request == id; e.CaughtUp {
+		if found = found || (e.Line != nil && e.Line.Request == id); e.CaughtUp {
 			return caughtUp
 		}
 		return nil

@@ -45,7 +45,7 @@ func primeLinks(ctx context.Context, self perigee.NodeID, view func() *perigee.V
 		v := view()
 		maps.DeleteFunc(primed, func(l primedLink, _ bool) bool {
 			p := v.Observed.Nodes[l.to]
-			return p == nil || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect
+			return p == nil || (p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect)
 		})
 		for _, l := range linksOfWrites(v, self) {
 			if primed[l] || len(primed) >= maxPrimedLinks {

@@ -170,7 +170,7 @@ budget = { amount = "1", price = { requests = "1" } }
 					}
 				}
 				delete(expected, rule.Name)
-			} else if series, err := p.query(rule.Query); err != nil || len(series) > 0 && !dependsOnMachine[rule.Name] {
+			} else if series, err := p.query(rule.Query); err != nil || (len(series) > 0 && !dependsOnMachine[rule.Name]) {
 				t.Errorf("%s: got %v and error %v, want no result", rule.Name, series, err)
 			}
 		}

@@ -51,7 +51,7 @@ func TestSignedURLsObeyHardRulesAndCountWithoutRunningTheFunction(t *testing.T) 
 				if resp.StatusCode != http.StatusOK {
 					return fmt.Errorf("%s: %s", resp.Status, text)
 				}
-				if receipt, _ := edgeproxy.ReceiptOf(resp.Header); receipt.Region != "fra" || name == "resident" && receipt.Entry != "fra" {
+				if receipt, _ := edgeproxy.ReceiptOf(resp.Header); receipt.Region != "fra" || (name == "resident" && receipt.Entry != "fra") {
 					t.Errorf("%s was served with %+v", name, receipt)
 				}
 				return err

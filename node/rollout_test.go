@@ -163,7 +163,7 @@ func TestDeployProbesFirstRouteOfRevisionWithoutHealthPath(t *testing.T) {
 			t.Errorf("%s: %+v, want %s", c.name, events, c.answer)
 		}
 		eventually(t, time.Minute, c.name+" is live", func() error {
-			if s := status(t, f.Operator(), c.function); s.Live.ID != d.Revision || s.Rollout != nil && s.Rollout.Stage == placement.StageStopped {
+			if s := status(t, f.Operator(), c.function); s.Live.ID != d.Revision || (s.Rollout != nil && s.Rollout.Stage == placement.StageStopped) {
 				return fmt.Errorf("%s is live: %s", s.Live.ID, s.Rollout.Text())
 			}
 			return nil

@@ -97,7 +97,7 @@ func (n *Node) Run(ctx context.Context) error {
 	if n.dns != nil { // DNS stops late so that its responses reflect the drain
 		dns = append(dns, start("dns", n.dns.Run))
 	}
-	if n.dns != nil || n.cfg.NearerGateway != "" && n.cfg.NearerGateway != "off" {
+	if n.dns != nil || (n.cfg.NearerGateway != "" && n.cfg.NearerGateway != "off") {
 		dns = append(dns, start("distances", n.clientLatencies.run))
 	}
 	n.readiness.markStarted(time.Now())

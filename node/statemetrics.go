@@ -114,7 +114,7 @@ func (m *stateMetrics) Collect(to chan<- prometheus.Metric) {
 	exported := map[[3]string]bool{} // a bucket is listed twice while it is converted from an earlier format
 	for _, b := range sumCells(buckets) {
 		id := [3]string{b.Function, b.Bucket, b.Kind}
-		if b.Kind == "" && strings.HasPrefix(b.Bucket, "_") || b.Location != "" || exported[id] {
+		if (b.Kind == "" && strings.HasPrefix(b.Bucket, "_")) || b.Location != "" || exported[id] {
 			continue
 		}
 		exported[id] = true

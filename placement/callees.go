@@ -162,7 +162,7 @@ func ConflictsWithCallees(fn *perigee.Function, v *perigee.View) bool {
 	conflictsIn := func(rule perigee.CallerRule) (conflict bool) {
 		run, _, _ := parseTerms(rule.Run, nil)
 		for id, p := range v.Observed.Nodes {
-			if v.Desired.Revoked[id] || own.excludingRuleFor(fn, p) != notExcluded || len(run) > 0 && !own.matchesAny(run, p.NodeClaims) {
+			if v.Desired.Revoked[id] || own.excludingRuleFor(fn, p) != notExcluded || (len(run) > 0 && !own.matchesAny(run, p.NodeClaims)) {
 				continue
 			}
 			if !slices.ContainsFunc(rules, func(r calleeRule) bool { return r.excludingRule(p.NodeClaims) != notExcluded }) {

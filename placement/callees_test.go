@@ -111,7 +111,7 @@ func TestOnlyCallFreePagesGetReplicasOutsideTheResidencyOfACallee(t *testing.T) 
 		coordinator := fleet.planner.scalingCoordinator(hashName(fn.Name))
 		coordinator.Optional = NewScaler(coordinator.ID).Step(v, fleet, noon)
 		got := NewFleet(v).Plan(fn).Holders
-		if slices.Contains(got, "syd-1") != (share > 0 && maxReplicas != 1) || !slices.Contains(got, "fra-1") && !slices.Contains(got, "ams-1") {
+		if slices.Contains(got, "syd-1") != (share > 0 && maxReplicas != 1) || (!slices.Contains(got, "fra-1") && !slices.Contains(got, "ams-1")) {
 			t.Errorf("share %v: replicas %v", share, got)
 		}
 	}

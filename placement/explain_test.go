@@ -23,7 +23,7 @@ func TestExplanationPredictsServingNodeAndReason(t *testing.T) {
 		report := ExplainRoute(w.demand, w.view, w.fact, noon)
 		for range 8 {
 			d := Route(w.demand, w.view, w.fact, noon, r.Float64())
-			if (d.Refusal == nil) != (report.Refusal == nil) || d.Refusal != nil && !reflect.DeepEqual(d.Refusal, report.Refusal) {
+			if (d.Refusal == nil) != (report.Refusal == nil) || (d.Refusal != nil && !reflect.DeepEqual(d.Refusal, report.Refusal)) {
 				t.Fatalf("world %d: refused %+v, explained %+v", i, d.Refusal, report.Refusal)
 			}
 			if d.Refusal != nil {
@@ -132,7 +132,7 @@ func TestWhatIfPredictsEffectOfNodeLoss(t *testing.T) {
 		t.Errorf("unsatisfied: %q", f.Unsatisfied)
 	}
 	for _, w := range f.Ways {
-		if w.Refused != "" || w.Runs != "ams" || w.Then < w.Now || w.From == "fra" && (w.RunsNow != "fra" || w.Then < w.Now+5*time.Millisecond) {
+		if w.Refused != "" || w.Runs != "ams" || w.Then < w.Now || (w.From == "fra" && (w.RunsNow != "fra" || w.Then < w.Now+5*time.Millisecond)) {
 			t.Errorf("clients in %s: %+v", w.From, w)
 		}
 	}

@@ -118,11 +118,11 @@ func TestPolicyCanRestrictWhereRequestRunsByClientRegion(t *testing.T) {
 				t.Errorf("%s for %s: AllowedFrom says no", c.Node, tt.caller)
 			}
 		}
-		if s := names(got); !strings.HasPrefix(s, strings.Fields(tt.want)[0]) || tt.entry != "syd-1" && strings.Contains(s, "syd") {
+		if s := names(got); !strings.HasPrefix(s, strings.Fields(tt.want)[0]) || (tt.entry != "syd-1" && strings.Contains(s, "syd")) {
 			t.Errorf("entry %s, caller %q: %s, want %s", tt.entry, tt.caller, s, tt.want)
 		}
 	}
-	if got := holders(v, policy); !strings.Contains(got, "sao-1") && !strings.Contains(got, "wdc-1") || !strings.Contains(got, "fra-1") && !strings.Contains(got, "ams-1") {
+	if got := holders(v, policy); (!strings.Contains(got, "sao-1") && !strings.Contains(got, "wdc-1")) || (!strings.Contains(got, "fra-1") && !strings.Contains(got, "ams-1")) {
 		t.Errorf("holders %s, want one for each rule", got)
 	}
 	// With no allowed node available, the request is refused instead of running elsewhere.

@@ -141,7 +141,7 @@ func routeViolation(w *world, d Decision) string {
 }
 
 func refusalViolation(w *world, r *Refusal) string {
-	if r.Status != 503 && r.Status != 403 || r.Cause == "" || r.Detail == "" {
+	if (r.Status != 503 && r.Status != 403) || r.Cause == "" || r.Detail == "" {
 		return fmt.Sprintf("refusal is incomplete: %+v", r)
 	}
 	if r.Rule != "" && !strings.Contains(r.Detail, strings.TrimPrefix(r.Rule, "force = ")) && r.Cause[:5] != "force" && w.demand.Steer.Mode != SteerForce {
@@ -251,7 +251,7 @@ func planViolation(w *world, p Plan) string {
 		}
 	}
 	degrade := policy.OnUnsatisfiable == perigee.OnDegrade
-	if (short || soft && !degrade) != (len(p.Unsatisfied) > 0) && len(seats) > 0 {
+	if (short || (soft && !degrade)) != (len(p.Unsatisfied) > 0) && len(seats) > 0 {
 		return fmt.Sprintf("short = %v, %v, unsatisfied = %q", short, soft, p.Unsatisfied)
 	}
 	if (soft && degrade) != (len(p.Relaxed) > 0) && len(seats) > 0 {
@@ -264,7 +264,7 @@ func planViolation(w *world, p Plan) string {
 		return "verdicts are not one a node, sorted"
 	}
 	for _, v := range p.Verdicts {
-		if v.Chosen != holds(v.Node) || v.Warm != warm(v.Node) || v.Warm && !v.Chosen || v.Reason.Text() == "" || v.Text() == "" {
+		if v.Chosen != holds(v.Node) || v.Warm != warm(v.Node) || (v.Warm && !v.Chosen) || v.Reason.Text() == "" || v.Text() == "" {
 			return fmt.Sprintf("verdict %+v does not fit the plan", v)
 		}
 	}
@@ -445,7 +445,7 @@ func TestAllowedAgreesWithNaiveImplementation(t *testing.T) {
 		for _, p := range w.view.Observed.Nodes {
 			rule, ok := Allowed(w.policy(), p.NodeClaims, w.view.Desired.Regions)
 			want := mayRun(w.policy(), p.NodeClaims, w.truth)
-			if ok && !want || sure && ok != want || ok != (rule == "") {
+			if (ok && !want) || (sure && ok != want) || ok != (rule == "") {
 				t.Fatalf("world %d: Allowed(%s) = %q, %v; plain reading %v\n%v", i, p.ID, rule, ok, want, w)
 			}
 		}

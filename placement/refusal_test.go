@@ -145,7 +145,7 @@ func TestRefusalHasStatusCauseAndExplanation(t *testing.T) {
 			switch n := got.Nearest; {
 			case (n == nil) != (tt.nearest.node == ""):
 				t.Errorf("nearest %+v, want %v", n, tt.nearest)
-			case n != nil && (n.Node != tt.nearest.node || tt.nearest.ms >= 0 && n.RTT != time.Duration(tt.nearest.ms*float64(time.Millisecond))):
+			case n != nil && (n.Node != tt.nearest.node || (tt.nearest.ms >= 0 && n.RTT != time.Duration(tt.nearest.ms*float64(time.Millisecond)))):
 				t.Errorf("nearest %+v, want %v", n, tt.nearest)
 			}
 		})

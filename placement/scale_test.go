@@ -302,7 +302,7 @@ func TestScalerRemovesReplicaOnlyAfterNewOneIsWarm(t *testing.T) {
 	}
 	s.loads = 0
 	s.seconds(5)
-	if s.in("syd") && s.in("fra") || !s.in("sao") {
+	if (s.in("syd") && s.in("fra")) || !s.in("sao") {
 		t.Errorf("sao is warm, and the holders are %v", s.optional())
 	}
 }

@@ -34,7 +34,7 @@ func TestTLSTerminatesAtNearestGatewayInResidency(t *testing.T) {
 	}
 	for host, want := range map[string]bool{"shop.example.com": false, "*.example.com": false, "other.example.com": true, "*.shop.example.com": true} {
 		rule, ok := placement.Terminates(v.Desired, host, nodes["wdc-1"].NodeClaims)
-		if ok != want || !ok && rule != `residency = ["eu"]` {
+		if ok != want || (!ok && rule != `residency = ["eu"]`) {
 			t.Errorf("wdc-1 ends %s: %v (%s), want %v", host, ok, rule, want)
 		}
 	}

@@ -68,7 +68,7 @@ func TestCompilerProcessHasResourceLimits(t *testing.T) {
 		}
 		return string(out), exit
 	}
-	if out, exit := run("memory"); exit == nil || !strings.Contains(out, "out of memory") && !strings.Contains(out, "failed to allocate") {
+	if out, exit := run("memory"); exit == nil || (!strings.Contains(out, "out of memory") && !strings.Contains(out, "failed to allocate")) {
 		t.Errorf("memory: %v\n%.500s", exit, out)
 	}
 	if out, exit := run("processor"); exit == nil || !strings.Contains(out, "SIGXCPU") {

@@ -292,7 +292,7 @@ func TestPythonWarmUpThatCachesRandomValuesIsDiscarded(t *testing.T) {
 		if err := r.Load(t.Context(), "py", programSpec(t, "app.py", code, source.Options{Warm: []string{"/"}}, nil)); err != nil {
 			t.Fatal(err)
 		}
-		if got := r.StartWarning("py"); strings.Contains(got, "warm is ignored") != warns || !warns && got != "" {
+		if got := r.StartWarning("py"); strings.Contains(got, "warm is ignored") != warns || (!warns && got != "") {
 			t.Errorf("%s: warning %q", expression, got)
 		}
 		a, _, errA := invoke(t, r, "py", get("/"))

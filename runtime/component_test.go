@@ -27,7 +27,7 @@ func TestComponentsThatDifferOnlyInDataShareCompiledCode(t *testing.T) {
 		id := perigee.RevisionID(strconv.Itoa(i))
 		wasm := wasmtest.AnswerComponent(text)
 		report, err := r.Admit(t.Context(), digest.Sum(wasm), wasm)
-		if err != nil || report.ABI != runtime.ABIComponent || i == 1 && report.Compile != 0 {
+		if err != nil || report.ABI != runtime.ABIComponent || (i == 1 && report.Compile != 0) {
 			t.Errorf("%s: %+v, %v", text, report, err)
 		}
 		load(t, r, id, wasm, perigee.Limits{})
@@ -112,7 +112,7 @@ func TestThirdPartyComponentsRespondAsOnOtherRuntimes(t *testing.T) {
 		w, usage, err := invoke(t, r, id, req)
 		got := []string{strconv.Itoa(w.Code), w.Header().Get("Content-Type"), strings.ReplaceAll(w.Body.String(), "\n", "~")}
 		asked++
-		if err != nil || usage.Start == runtime.StartFresh || got[0] != want[4] || got[2] != want[6] || want[5] != "" && got[1] != want[5] {
+		if err != nil || usage.Start == runtime.StartFresh || got[0] != want[4] || got[2] != want[6] || (want[5] != "" && got[1] != want[5]) {
 			failed++
 			t.Errorf("%s: %s %s: %q, %v; want %q", name, want[1], want[2], got, err, want[4:])
 		}

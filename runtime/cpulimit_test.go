@@ -28,7 +28,7 @@ func TestCPULimitCountsOnlyComputationWithoutProgress(t *testing.T) {
 			now = guestTimes{now.running + tt.each.running, now.idle + tt.each.idle, now.bytes + tt.each.bytes, now.queries + tt.each.queries}
 			stopped = c.update(now)
 		}
-		if stopped != tt.stopped || now.running+now.idle <= limit || tt.each.queries == 0 && now.running <= limit {
+		if stopped != tt.stopped || now.running+now.idle <= limit || (tt.each.queries == 0 && now.running <= limit) {
 			t.Errorf("%s: stopped is %t after %+v", name, stopped, now)
 		}
 	}

@@ -92,7 +92,7 @@ func (q *invocation) withClientContext(ctx context.Context, next http.Handler) h
 // abandonedResult replaces the result of a guest whose client has left before it had the whole response.
 func (q *invocation) abandonedResult(err error) error {
 	a, l := q.exchange.Answer, q.background
-	if a.Client.Err() == nil || err == errPreempted || l.delivered.Load() || err == nil && !a.Lost() {
+	if a.Client.Err() == nil || err == errPreempted || l.delivered.Load() || (err == nil && !a.Lost()) {
 		return err
 	}
 	if l.timedOut.Load() || isDeadline(context.Cause(l.request)) { // it was the timeout that broke the connection

@@ -70,7 +70,7 @@ func TestHostServicesCalledFromJavaScriptEnforceLimits(t *testing.T) {
 	}
 	// Whether the engine can throw an exception depends on which of its allocations reaches the memory limit.
 	w, _, err := invoke(t, r, "js", get("/collected"))
-	if guest, ok := errors.AsType[*runtime.GuestError](err); ok && guest.Kind != runtime.GuestMemory || !ok && !strings.HasPrefix(w.Body.String(), "caught ") {
+	if guest, ok := errors.AsType[*runtime.GuestError](err); (ok && guest.Kind != runtime.GuestMemory) || (!ok && !strings.HasPrefix(w.Body.String(), "caught ")) {
 		t.Errorf("/collected: got %.200q, %v; want an exception or the memory limit", w.Body, err)
 	}
 }

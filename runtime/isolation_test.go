@@ -207,7 +207,7 @@ func TestGoGuestStateIsResetBetweenRequests(t *testing.T) {
 	}
 	for range 3 {
 		w, usage, err := invoke(t, r, "s", get("/count"))
-		if err != nil || usage.Start != runtime.StartImage && usage.Start != runtime.StartShared {
+		if err != nil || (usage.Start != runtime.StartImage && usage.Start != runtime.StartShared) {
 			t.Errorf("%+v, %v", usage, err)
 		}
 		seen["count "+w.Body.String()] = true

@@ -114,7 +114,7 @@ func TestNextJSCodeIsLoadedAtStartupOnlyIfThatIsInvisible(t *testing.T) {
 		if err := r.Reload(t.Context(), "f", javaScriptProjectSpec(t, ".open-next/worker.js", openNextBuild(tt.page), tt.options)); err != nil {
 			t.Fatalf("%s: %v", tt.page, err)
 		}
-		if got := r.StartWarning("f"); !strings.Contains(got, tt.warning) || tt.warning == "" && got != "" {
+		if got := r.StartWarning("f"); !strings.Contains(got, tt.warning) || (tt.warning == "" && got != "") {
 			t.Errorf("%s: got the warning %q, want %q", tt.page, got, tt.warning)
 		}
 		seen := map[string]bool{}

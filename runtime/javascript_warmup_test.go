@@ -17,7 +17,7 @@ func expectWarmUp(t *testing.T, r *runtime.Runtime, entry, script, prefix, warni
 	if err := r.Reload(t.Context(), "f", spec); err != nil {
 		t.Fatal(err)
 	}
-	if got := r.StartWarning("f"); !strings.Contains(got, warning) || warning == "" && got != "" {
+	if got := r.StartWarning("f"); !strings.Contains(got, warning) || (warning == "" && got != "") {
 		t.Errorf("got the warning %q, want %q", got, warning)
 	}
 	bodies := map[string]bool{}

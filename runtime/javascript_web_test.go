@@ -145,7 +145,7 @@ func TestJavaScriptGuestServesRequestsAndFetchesFromOrigin(t *testing.T) {
 			"throws": "TypeError", "rejects": `{"code":7}`, "nothing": "not a Response", "logged": "RangeError: caught", "chosen": "",
 		} {
 			w, used, err := invoke(t, r, "js", get("/"+route))
-			if err != nil || w.Code != 500 || !strings.Contains(used.Exception, want) || want == "" && used.Exception != "" {
+			if err != nil || w.Code != 500 || !strings.Contains(used.Exception, want) || (want == "" && used.Exception != "") {
 				t.Errorf("%s: status %d, exception %q, %v; want 500 and %q", route, w.Code, used.Exception, err, want)
 			}
 		}
@@ -219,7 +219,7 @@ func TestJavaScriptThatDrawsRandomValuesAtStartupCausesWarning(t *testing.T) {
 		if errA != nil || errB != nil || a.Code != 200 || (a.Body.String() == b.Body.String()) != tt.shared {
 			t.Errorf("%s: got %q and %q (%v, %v), want shared = %v", tt.id, a.Body, b.Body, errA, errB, tt.shared)
 		}
-		if got := r.StartWarning(tt.id); !strings.Contains(got, tt.warning) || tt.warning == "" && got != "" {
+		if got := r.StartWarning(tt.id); !strings.Contains(got, tt.warning) || (tt.warning == "" && got != "") {
 			t.Errorf("%s: warning %q, want %q", tt.id, got, tt.warning)
 		}
 	}

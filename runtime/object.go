@@ -108,7 +108,7 @@ func (r *Runtime) startObject(ctx context.Context, id perigee.RevisionID, o *mai
 	}
 	wokenByAlarm := o.Mailbox.HasOnlyAlarms()
 	i, err := r.newObjectInstance(ctx, rev, func(b residentBudget) bool {
-		return b.exceeded() || wokenByAlarm && rev.alarmInstances.Load() >= urgentAlarmInstances && b.crowded()
+		return b.exceeded() || (wokenByAlarm && rev.alarmInstances.Load() >= urgentAlarmInstances && b.crowded())
 	})
 	if err != nil {
 		done()

@@ -102,7 +102,7 @@ func (q *invocation) checkStartupRandomness() error {
 	if d.Seed != 0 {
 		q.rev.randStates = findGoRandStates(q.memory(), d.Seed)
 	}
-	switch random := d.Others > d.Times || d.Seed != 0 && q.rev.randStates == nil; {
+	switch random := d.Others > d.Times || (d.Seed != 0 && q.rev.randStates == nil); {
 	case random && d.Times > 0:
 		return sharedValuesCause("draws random values and reads the time of day")
 	case random:

@@ -55,7 +55,7 @@ func TestPythonDiscardsPreloadedModuleThatUsesNetworkTimeOrRandomness(t *testing
 		if reason == "" {
 			want = "preloaded"
 		}
-		if err != nil || w.Body.String() != want || !strings.Contains(warning, reason) || reason == "" && warning != "" {
+		if err != nil || w.Body.String() != want || !strings.Contains(warning, reason) || (reason == "" && warning != "") {
 			t.Errorf("%q: body %q, want %q; warning %q; %v", reason, w.Body, want, warning, err)
 		}
 	}

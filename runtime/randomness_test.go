@@ -49,7 +49,7 @@ func TestRandomValuesDrawnAtGuestStartupDifferPerRequest(t *testing.T) {
 			}
 			seen[w.Body.String()], start = true, u.Start
 		}
-		if start != c.start && start != runtime.StartImage || len(seen) != map[bool]int{true: 4, false: 1}[c.different] {
+		if (start != c.start && start != runtime.StartImage) || len(seen) != map[bool]int{true: 4, false: 1}[c.different] {
 			t.Errorf("%s, isolation %q: %d different answers in 4 requests, start %q", c.name, c.isolation, len(seen), start)
 		}
 		r.Unload("f")

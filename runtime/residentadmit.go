@@ -50,7 +50,7 @@ func (r *Runtime) acquireHandshakeInstance(ctx context.Context, rev *revision, w
 // latter for a moment when they all wake, as they do when their sockets close.
 func lacksMemory(err error) bool {
 	overload, ok := errors.AsType[*Overload](err)
-	return err == mailbox.ErrNoMemory || ok && overload.Limit == LimitNodeMemory
+	return err == mailbox.ErrNoMemory || (ok && overload.Limit == LimitNodeMemory)
 }
 
 // residentRejection turns the failure of admitResident into an Overload.

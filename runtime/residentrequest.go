@@ -110,7 +110,7 @@ func (r *Runtime) invokeResident(ctx context.Context, rev *revision, b *mailbox.
 		err = &GuestError{Kind: GuestDeadline, Detail: fmt.Sprintf("still running after %v", waited)}
 	}
 	guest, _ := errors.AsType[*GuestError](err) // the instance may also have been ended for an earlier event's timeout
-	if queued && (errors.Is(err, mailbox.ErrWithdrawn) || guest != nil && guest.Kind == GuestDeadline) && q.posted.Withdraw() {
+	if queued && (errors.Is(err, mailbox.ErrWithdrawn) || (guest != nil && guest.Kind == GuestDeadline)) && q.posted.Withdraw() {
 		r.config.Metrics.overloadRejections.WithLabelValues(LimitNodeProcessor).Inc()
 		err = &Overload{Limit: LimitNodeProcessor, Detail: fmt.Sprintf("the single instance was busy for %v", waited)}
 	} else {

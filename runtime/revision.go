@@ -164,7 +164,7 @@ func (r *Runtime) loadAndRegister(ctx context.Context, id perigee.RevisionID, sp
 	}
 	r.mu.Lock()
 	old, ok := r.revisions[id]
-	if ok && !replace || r.closed {
+	if (ok && !replace) || r.closed {
 		r.mu.Unlock()
 		rev.unref()
 		return nil

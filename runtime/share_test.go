@@ -130,7 +130,7 @@ func TestBufferedBodiesCountTowardMemoryBudget(t *testing.T) {
 			time.Sleep(20 * time.Millisecond) // wait until the previous request's buffer is collected
 		}
 		var guest *runtime.GuestError
-		if c.fits && err != nil || !c.fits && (!errors.As(err, &guest) || guest.Limit != runtime.LimitNodeMemory) {
+		if (c.fits && err != nil) || (!c.fits && (!errors.As(err, &guest) || guest.Limit != runtime.LimitNodeMemory)) {
 			t.Errorf("%d: a body of %d KiB: %v", i, c.size>>10, err)
 		}
 	}

@@ -45,7 +45,7 @@ type sourceFS struct{ files, source fs.FS }
 
 // Open implements fs.FS.
 func (f sourceFS) Open(name string) (fs.File, error) {
-	if name == sourceDir || name == "." && f.files == nil {
+	if name == sourceDir || (name == "." && f.files == nil) {
 		return f.source.Open(".")
 	}
 	if below, ok := strings.CutPrefix(name, sourceDir+"/"); ok {

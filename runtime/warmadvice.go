@@ -47,7 +47,7 @@ func (q *invocation) noteCostlyPath() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	p := r.URL.Path
-	if len(a.paths) < maxCostlyPaths && !slices.Contains(a.paths, p) && plainPathPattern.MatchString(p) && (p == path.Clean(p) || p == path.Clean(p)+"/" && p != "//") {
+	if len(a.paths) < maxCostlyPaths && !slices.Contains(a.paths, p) && plainPathPattern.MatchString(p) && (p == path.Clean(p) || (p == path.Clean(p)+"/" && p != "//")) {
 		a.paths = append(a.paths, strings.Clone(p))
 	}
 }
@@ -75,7 +75,7 @@ func (r *Runtime) WarmAdvice(ctx context.Context, id perigee.RevisionID, measure
 	paths, measured, advice := slices.Clone(a.paths), a.measured, a.advice
 	a.mu.Unlock()
 	switch {
-	case measured == len(paths) || !measure && measured > 0:
+	case measured == len(paths) || (!measure && measured > 0):
 		return advice, nil
 	case !measure:
 		return fmt.Sprintf("GET %s takes much computation: `perigee show %s` measures how much of it the key warm would save", paths[0], rev.function), nil

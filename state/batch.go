@@ -164,7 +164,7 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 	if (o.Op == "put" || o.Op == "send") && (o.Value == nil) == (o.Base64 == nil) {
 		return op, badRequest("a %s operation needs either value or base64", o.Op)
 	}
-	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, func(c rune) bool { return c < ' ' && c != '\t' || c == 0x7f }) {
+	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, func(c rune) bool { return (c < ' ' && c != '\t') || c == 0x7f }) {
 		return op, badRequest("the fields type and id may have up to %d bytes each, and type must not contain control characters", maxAttributeBytes)
 	}
 	if op.Value = o.Base64; o.Value != nil {
@@ -209,7 +209,7 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 		}
 	case "check":
 		var tag *string
-		if json.Unmarshal(o.ETag, &tag) != nil || tag != nil && *tag == "" {
+		if json.Unmarshal(o.ETag, &tag) != nil || (tag != nil && *tag == "") {
 			return op, badRequest(`a check operation needs the field etag: the key's ETag, "*" if the key must exist, or null if it must not`)
 		}
 		if op.Kind = store.OpCheck; tag == nil {

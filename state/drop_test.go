@@ -17,7 +17,7 @@ func TestOnlyUndeclaredBucketCanBeDropped(t *testing.T) {
 	drop := func(want string) {
 		t.Helper()
 		_, err := w.node["ams-1"].Drop(t.Context(), function, "", "cart")
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Fatalf("got %v, want %q", err, want)
 		}
 	}

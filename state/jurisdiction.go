@@ -23,7 +23,7 @@ func (s *Service) CheckKeepsJurisdictions(ctx context.Context, next *perigee.Fun
 	v := s.cfg.View()
 	h, live := group.LatestHome(v, next.Name), v.Desired.Functions[next.Name]
 	_, ended := v.Desired.EndedPreviews[next.Name]
-	if h == nil || ended && live == nil || Lost(v, next.Name) {
+	if h == nil || (ended && live == nil) || Lost(v, next.Name) {
 		return nil
 	}
 	for _, j := range group.UnconfinedJurisdictions(v, next.Policy()) {

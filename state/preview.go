@@ -192,7 +192,7 @@ func (s *Service) keepDeclared(tx *store.Tx, source string, m *perigee.Manifest,
 func (s *Service) ownStores(m *perigee.Manifest) map[storeName]bool {
 	stores := map[storeName]bool{}
 	for _, own := range storekind.Own(m) {
-		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || own.External == perigee.StoreNATS && s.cfg.NATS.Local
+		stores[storeName{own.Kind.Listed, own.Stored}] = own.External == "" || (own.External == perigee.StoreNATS && s.cfg.NATS.Local)
 	}
 	return stores
 }

@@ -31,7 +31,7 @@ func (s *Service) inNATS(m *perigee.Manifest, name string) bool {
 
 // NeedsHome reports whether a function with the manifest stores data on the nodes.
 func (s *Service) NeedsHome(m *perigee.Manifest) bool {
-	return m.KeepsState() || s.cfg.NATS.Local && storekind.Any(m, storekind.Store.IsOwn)
+	return m.KeepsState() || (s.cfg.NATS.Local && storekind.Any(m, storekind.Store.IsOwn))
 }
 
 // declaredInNATS returns the declaration of the bucket that a request addresses, or nil if the bucket is on the nodes.

@@ -15,7 +15,7 @@ func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Su
 		return nil
 	}
 	for _, k := range s.describe(g.Name(), c, g.Status().Settings) {
-		if k.Until.IsZero() || !k.HasData() || k.Kind == "" && (k.Bucket == Schedules || k.Bucket == Events || k.Bucket == Webhooks) {
+		if k.Until.IsZero() || !k.HasData() || (k.Kind == "" && (k.Bucket == Schedules || k.Bucket == Events || k.Bucket == Webhooks)) {
 			continue
 		}
 		fate := fmt.Sprintf("will be deleted on %s: to keep it, declare it again or roll back", k.Until.Format(time.DateOnly))
@@ -29,7 +29,7 @@ func (s *Service) removedStores(v *perigee.View, g *replica.Group, c *replica.Su
 
 // HasData reports whether the store has any contents. One in an S3 service is assumed to have some.
 func (k Kept) HasData() bool {
-	return k.Keys > 0 || k.Kind == KindSQL && k.Bytes > 0 || k.Location != ""
+	return k.Keys > 0 || (k.Kind == KindSQL && k.Bytes > 0) || k.Location != ""
 }
 
 // Describe names the store with its size, as in "database main of shop (12.0 KiB)".

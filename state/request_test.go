@@ -100,7 +100,7 @@ func (w *world) requests(largest int) {
 			h = []string{name, value}
 		}
 		status, body, _ := w.ask(from, c.method, c.url, c.body, h...)
-		if status != c.status || !strings.Contains(body, c.want) || c.want == "" && status < 300 && body != "" {
+		if status != c.status || !strings.Contains(body, c.want) || (c.want == "" && status < 300 && body != "") {
 			t.Errorf("%d: %s %.80s %s from %s: %d %.200q, want %d %q", i, c.method, c.url, c.header, from, status, body, c.status, c.want)
 		}
 	}

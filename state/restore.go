@@ -117,7 +117,7 @@ func (s *Service) checkRestorable(function string) error {
 		return fmt.Errorf("%s may not store the state of %s (%s)", s.cfg.Self.ID, function, rule)
 	}
 	h := key.LatestHome(v)
-	if h != nil && !Lost(v, function) && !s.LostHere(function) || h == nil && (s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function))) {
+	if (h != nil && !Lost(v, function) && !s.LostHere(function)) || (h == nil && (s.groups.CellReplica(v, key) != nil || pathExists(restoredPath(s.cfg.Dir, function)))) {
 		return fmt.Errorf("the state of %s still has a primary or a standby and was not replaced: see `perigee state ls %s`", function, function)
 	}
 	return nil

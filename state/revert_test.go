@@ -157,7 +157,7 @@ func (r revertTrial) run(t *testing.T, sum *revertCounts) {
 				lost++
 			}
 		}
-		if lost > 0 || unreported || !forked && len(w.ownWrites(old)) > 0 {
+		if lost > 0 || unreported || (!forked && len(w.ownWrites(old)) > 0) {
 			t.Errorf("%+v: %d writes are lost, and the set-aside copies with writes are %v", r, lost, w.ownWrites(old))
 		}
 		w.settled(r.guarantee(r.after))

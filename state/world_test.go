@@ -200,7 +200,7 @@ func (w *world) settled(guarantee Guarantee) (nodes []perigee.NodeID) {
 	poll.NoError(w.t, time.Minute, "the replicas to settle", func() error {
 		h := w.home()
 		r, err := w.service(h.Node).Replication(w.t.Context(), function)
-		if err != nil || r.Changing || r.Guarantee != guarantee || r.Primary != h.Node || r.Warning != "" || len(r.Replicas) > 1 && h.Standby == "" {
+		if err != nil || r.Changing || r.Guarantee != guarantee || r.Primary != h.Node || r.Warning != "" || (len(r.Replicas) > 1 && h.Standby == "") {
 			return fmt.Errorf("%#v, %v", r, err)
 		}
 		nodes = nil

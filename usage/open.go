@@ -186,7 +186,7 @@ func loadTableFile(path string, h fileHeader, shared bool, report *Opened) (*Tab
 	}
 	t := &Table{storage: mem, rows: map[Key]*slot{}, slotCount: int(h.slotCount), createdAt: time.Unix(h.createdAt, 0).UTC()}
 	rest := slotAt(mem.data(), 0)
-	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || h.checksumState == rowChecksumsValid && rest.isCorrupt() {
+	if k, taken, damaged := rest.readKey(); !taken || k != (Key{}) || (h.checksumState == rowChecksumsValid && rest.isCorrupt()) {
 		if damaged || taken {
 			report.Damaged++
 		}
@@ -201,7 +201,7 @@ func loadTableFile(path string, h fileHeader, shared bool, report *Opened) (*Tab
 		if _, twice := t.rows[k]; taken && twice {
 			taken, damaged = false, true
 		}
-		if h.checksumState == rowChecksumsValid && (taken && s.isCorrupt() || !taken && s.keyChecksum != 0) {
+		if h.checksumState == rowChecksumsValid && ((taken && s.isCorrupt()) || (!taken && s.keyChecksum != 0)) {
 			taken, damaged = false, true
 		}
 		if damaged {

@@ -22,7 +22,7 @@ func (t *Table) rotateHour(now time.Time, early bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	h := t.currentHour.Load()
-	if t.closed || h == 0 || !early && !outsideHour(h, now) {
+	if t.closed || h == 0 || (!early && !outsideHour(h, now)) {
 		return
 	}
 	t.snapshots = append(t.snapshots, hourSnapshot{time.Unix(h, 0).UTC(), now.UTC(), t.rowsLocked()})

@@ -110,7 +110,7 @@ func waitWarmOnAllNodes(ctx context.Context, name string, rev perigee.RevisionID
 			}
 			has := false
 			for _, h := range s.Holders {
-				has = has || h.Node == m.ID && h.Warmth == perigee.Warm
+				has = has || (h.Node == m.ID && h.Warmth == perigee.Warm)
 			}
 			if !has {
 				return fmt.Errorf("node %s is not a warm replica; replicas: %v", m.ID, s.Holders)

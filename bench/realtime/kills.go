@@ -180,7 +180,7 @@ func (k *killRun) check(ctx context.Context, s server, method string) (floor, va
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if k.highest = max(k.highest, value); value < floor || method == "write" && value == floor {
+	if k.highest = max(k.highest, value); value < floor || (method == "write" && value == floor) {
 		r.stale++
 	}
 	if method == "read" {

@@ -160,7 +160,7 @@ func (c *backupCluster) startWriters(ctx context.Context) (stop func() []*logged
 			to := newClient(c.DataDir(i))
 			for n := 0; sleep(ctx, 20*time.Millisecond) == nil; n++ {
 				w := &loggedWrite{key: fmt.Sprintf("write-%d-%d", i, n), isRow: n%2 == 0, began: time.Now()}
-				if w.isRow && to.insert(ctx, w.key) == nil || !w.isRow && to.put(ctx, function, w.key) == nil {
+				if (w.isRow && to.insert(ctx, w.key) == nil) || (!w.isRow && to.put(ctx, function, w.key) == nil) {
 					w.acked = time.Now()
 					mu.Lock()
 					writes = append(writes, w)
@@ -195,7 +195,7 @@ func (c *backupCluster) findRestored(ctx context.Context, writes []*loggedWrite)
 		return errors.New("a read of a missing key succeeds, so no loss would be noticed")
 	}
 	for _, w := range writes {
-		w.restored = w.isRow && bytes.Contains(rows, strconv.AppendQuote(nil, w.key)) || !w.isRow && restored.get(ctx, function, w.key) == nil
+		w.restored = (w.isRow && bytes.Contains(rows, strconv.AppendQuote(nil, w.key))) || (!w.isRow && restored.get(ctx, function, w.key) == nil)
 	}
 	return nil
 }

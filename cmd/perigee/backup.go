@@ -132,7 +132,7 @@ type backupDownload struct {
 
 func (d *backupDownload) Read(p []byte) (int, error) {
 	n, err := d.Reader.Read(p)
-	d.broken = d.broken || err != nil && err != io.EOF
+	d.broken = d.broken || (err != nil && err != io.EOF)
 	return n, err
 }
 

@@ -38,7 +38,7 @@ func withinOneTypo(a, b string) bool {
 	for a != "" && b != "" && a[len(a)-1] == b[len(b)-1] {
 		a, b = a[:len(a)-1], b[:len(b)-1]
 	}
-	return len(a) <= 1 && len(b) <= 1 || len(a) == 2 && b == a[1:]+a[:1]
+	return (len(a) <= 1 && len(b) <= 1) || (len(a) == 2 && b == a[1:]+a[:1])
 }
 
 // confirmBackupName asks on a terminal whether a bare word is meant as a file.

@@ -160,7 +160,7 @@ func currentContext() (string, error) {
 		return "", errNoCurrentContext
 	}
 	file := filepath.Join(h, "current")
-	if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) || err != nil && !explicit {
+	if _, err := os.Lstat(file); errors.Is(err, fs.ErrNotExist) || (err != nil && !explicit) {
 		return "", errNoCurrentContext
 	}
 	b, err := os.ReadFile(file)

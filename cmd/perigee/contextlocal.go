@@ -51,5 +51,5 @@ func contextInUse(name, newConfig string) bool {
 		return false
 	}
 	c, err := loadContext(name)
-	return err != nil || c.Config == "" || c.Config != newConfig && exists(c.Config)
+	return err != nil || c.Config == "" || (c.Config != newConfig && exists(c.Config))
 }

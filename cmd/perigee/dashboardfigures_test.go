@@ -142,7 +142,7 @@ func reduceColors(from, to string) error {
 	var palette color.Palette
 	for _, c := range slices.SortedFunc(maps.Keys(counts), func(a, b color.Color) int { return counts[b] - counts[a] }) {
 		// Rare colors must differ more from the chosen ones, so that the edges of text get their share of the palette.
-		if len(palette) == 0 || len(palette) < 256 && (counts[c] > 1000 || colorDistance(c, palette.Convert(c)) > 20) {
+		if len(palette) == 0 || (len(palette) < 256 && (counts[c] > 1000 || colorDistance(c, palette.Convert(c)) > 20)) {
 			palette = append(palette, c)
 		}
 	}

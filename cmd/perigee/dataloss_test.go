@@ -19,7 +19,7 @@ func TestEveryCommandDeclaresWhetherItDestroysData(t *testing.T) {
 		for _, sub := range c.Commands() {
 			walk(sub)
 		}
-		if !c.Runnable() || c.HasSubCommands() && !strings.Contains(c.Use, " ") { // it only shows help
+		if !c.Runnable() || (c.HasSubCommands() && !strings.Contains(c.Use, " ")) { // it only shows help
 			return
 		}
 		name := commandName(c)

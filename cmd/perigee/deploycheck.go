@@ -56,7 +56,7 @@ func containerNodes(ctx context.Context, p *admin.Person, verdicts []placement.V
 // moveRoutesToDefaultHost prepares a copy that is deployed with --name. If another function already serves one of the copy's routes,
 // all routes move to the copy's default host, so that a staging copy receives no production traffic.
 func moveRoutesToDefaultHost(ctx context.Context, p *admin.Person, m *perigee.Manifest, path string, stderr io.Writer) error {
-	if original, err := loadProject(path, project.Options{}); len(m.Routes) == 0 || err == nil && original.Name == m.Name {
+	if original, err := loadProject(path, project.Options{}); len(m.Routes) == 0 || (err == nil && original.Name == m.Name) {
 		return nil
 	}
 	status, err := p.Status(ctx)

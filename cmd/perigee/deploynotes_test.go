@@ -57,7 +57,7 @@ func TestDeployNotesEachNewRiskOnce(t *testing.T) {
 	} {
 		tt.next.Name = "shop"
 		c := manifestChange{live: &tt.live, next: &tt.next, verdicts: tt.verdicts, lookup: lookup}
-		if got := strings.Join(c.notes(), "\n"); !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+		if got := strings.Join(c.notes(), "\n"); !strings.Contains(got, tt.want) || (tt.want == "" && got != "") {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 		c.live = c.next
@@ -84,7 +84,7 @@ func TestDeployNotesOtherFunctionsOnNewHost(t *testing.T) {
 		"another host": {[]admin.FunctionStatus{function("blog", "", "/login")}, ""},
 	} {
 		got := strings.Join(sharedHostNotes(&shop.Live.Manifest, tt.deployed, "edge.test"), "\n")
-		if !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+		if !strings.Contains(got, tt.want) || (tt.want == "" && got != "") {
 			t.Errorf("%s: got %q, want %q", name, got, tt.want)
 		}
 	}

@@ -113,7 +113,7 @@ func TestStatusReportsHostsThatDoNotPointAtCluster(t *testing.T) {
 		"*.fn.example":    "*.fn.example.  A     203.0.113.7",
 	} {
 		got := dnsRecordProblems(t.Context(), resolver, nodes, "fn.example", map[string][]string{host: nil})
-		if (len(got) == 0) != (want == "") || want != "" && !strings.Contains(got[host].Message, want) {
+		if (len(got) == 0) != (want == "") || (want != "" && !strings.Contains(got[host].Message, want)) {
 			t.Errorf("%s: got %+v, want %q", host, got, want)
 		}
 	}
@@ -133,7 +133,7 @@ func TestClusterInitPrintsRecordAndRedirectsOnlyOnStandardPorts(t *testing.T) {
 		dir := t.TempDir()
 		_, _, stderr := perigeeRun(strings.Fields("cluster init --region fra --domain fn.example --advertise 203.0.113.7:7443 --dir " + dir + " " + flags)...)
 		cfg, err := configs.Load(dir + "/node.toml")
-		if err != nil || cfg.RedirectHTTP != (want != "") || want != "" && cfg.HTTP != want || !strings.Contains(stderr, "*.fn.example.  A     203.0.113.7") {
+		if err != nil || cfg.RedirectHTTP != (want != "") || (want != "" && cfg.HTTP != want) || !strings.Contains(stderr, "*.fn.example.  A     203.0.113.7") {
 			t.Errorf("%s: got http = %q and redirect_http = %t, %v\n%s", flags, cfg.HTTP, cfg.RedirectHTTP, err, stderr)
 		}
 	}

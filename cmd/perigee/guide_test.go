@@ -160,7 +160,7 @@ func (r *guideReader) expect(command, comment string, env []string) string {
 			r.t.Log(output)
 			return stdout.String()
 		}
-		if !strings.Contains(command, " invoke ") && !strings.Contains(command, " tail ") || time.Now().After(deadline) {
+		if (!strings.Contains(command, " invoke ") && !strings.Contains(command, " tail ")) || time.Now().After(deadline) {
 			r.t.Fatalf("%s: %v, want %q\n%s", command, err, comment, output)
 		}
 	}

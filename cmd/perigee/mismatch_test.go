@@ -255,7 +255,7 @@ func TestBilledUsageMatchesResponseReceiptsWhenNodesAreKilled(t *testing.T) {
 		extra := (after - before) - (b.whole.Load() - whole)
 		more := (fuelAfter - fuelBefore) - (b.fuel.Load() - receipts)
 		// Each of the four clients had at most one request in flight, which may be counted although it got no response.
-		if lost == 0 || extra < 0 || extra > 4 || more < 0 || extra == 0 && more != 0 {
+		if lost == 0 || extra < 0 || extra > 4 || more < 0 || (extra == 0 && more != 0) {
 			t.Errorf("killed in the midst: %d requests were not answered, %d more were counted than answered, with %d more fuel", lost, extra, more)
 			mismatch += max(more, -more)
 		}

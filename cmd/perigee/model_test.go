@@ -238,7 +238,7 @@ func (m *releaseModel) withTraffic(f func() error) error {
 func (m *releaseModel) markTraffic(now time.Time) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.starved = m.starved || !m.lastSent.IsZero() && time.Since(m.lastSent) > modelCanary*2/3
+	m.starved = m.starved || (!m.lastSent.IsZero() && time.Since(m.lastSent) > modelCanary*2/3)
 	m.lastSent = now
 }
 
@@ -246,7 +246,7 @@ func (m *releaseModel) markTraffic(now time.Time) {
 func (m *releaseModel) excuseIfStarved() {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.starved || !m.lastSent.IsZero() && time.Since(m.lastSent) > modelCanary*2/3 {
+	if m.starved || (!m.lastSent.IsZero() && time.Since(m.lastSent) > modelCanary*2/3) {
 		m.starved = false
 		m.excuse(m.revisions...)
 		if !m.wasStarved {
@@ -282,7 +282,7 @@ func (m *releaseModel) observe() (serving *modelRevision, s *admin.FunctionStatu
 		}
 	}
 	if split := s.SplitStatus; split != nil && split.State != placement.SplitRolledBack {
-		if m.candidate = known(s.Split.Candidate); !split.Running() || m.candidate.kind != goodRevision && split.Percent > 0 {
+		if m.candidate = known(s.Split.Candidate); !split.Running() || (m.candidate.kind != goodRevision && split.Percent > 0) {
 			return nil, s, fmt.Errorf("the split is undecided: %s", split.Text())
 		}
 	}

@@ -89,7 +89,7 @@ func (m *releaseModel) checkDeployStatus(rev *modelRevision, code int) error {
 
 // deploy deploys a new revision. Clients send requests meanwhile if they could make a difference.
 func (m *releaseModel) deploy(kind revisionKind) error {
-	rev, dir := m.newRevision(kind, m.secret != "" && m.rng.IntN(2) == 0 || m.serving != nil && m.rng.IntN(8) == 0)
+	rev, dir := m.newRevision(kind, (m.secret != "" && m.rng.IntN(2) == 0) || (m.serving != nil && m.rng.IntN(8) == 0))
 	deploy := func() error {
 		node := m.anyNode()
 		code := m.command(m.c.t.Context(), node, "deploy", dir).code
@@ -240,7 +240,7 @@ func (m *releaseModel) switchTo(want *modelRevision, args ...string) error {
 		_, before, _ := m.observe()
 		result := m.run(append(args, "--json")...)
 		if result.code != 0 {
-			if want == m.serving || args[0] == "rollback" && before != nil && (before.Rollout != nil || before.Split != nil) {
+			if want == m.serving || (args[0] == "rollback" && before != nil && (before.Rollout != nil || before.Split != nil)) {
 				return fmt.Errorf("%s failed, although its target serves", args[0])
 			}
 			return m.expect(m.serving)
@@ -253,7 +253,7 @@ func (m *releaseModel) switchTo(want *modelRevision, args ...string) error {
 		err := m.c.eventually(func() error {
 			_, _, err := m.observe()
 			at := slices.IndexFunc(m.revisions, func(rev *modelRevision) bool { return rev.id == d.Revision })
-			if at < 0 || want != nil && m.revisions[at] != want {
+			if at < 0 || (want != nil && m.revisions[at] != want) {
 				return fmt.Errorf("%s named revision %s, want %v", args[0], d.Revision, want)
 			}
 			named = m.revisions[at]
@@ -328,8 +328,8 @@ func (m *releaseModel) setSecret() error {
 func (m *releaseModel) changeSecret() error {
 	if m.secret != "" && m.rng.IntN(3) > 0 {
 		result := m.run("secret", "rm", m.name, "KEY")
-		needed, warned := m.serving.needsSecret || m.candidate != nil && m.candidate.needsSecret, strings.Contains(result.stderr, "warning:")
-		if result.code != 0 || needed && !warned {
+		needed, warned := m.serving.needsSecret || (m.candidate != nil && m.candidate.needsSecret), strings.Contains(result.stderr, "warning:")
+		if result.code != 0 || (needed && !warned) {
 			return fmt.Errorf("secret rm exited with %d, needed: %v, warned: %v", result.code, needed, warned)
 		}
 		m.secret = ""

@@ -218,7 +218,7 @@ func newNodeRm(t *clusterTarget) *cobra.Command {
 // caches. It fails only if that fails or ctx is canceled, so the node cannot prevent its removal.
 func drainForRemoval(ctx context.Context, p *admin.Person, id perigee.NodeID, nodes []admin.NodeStatus, stderr io.Writer, keepLock func() error) error {
 	gone := nodes[slices.IndexFunc(nodes, func(n admin.NodeStatus) bool { return n.ID == id })]
-	if gone.Version == "" || gone.State != perigee.NodeAlive && gone.State != perigee.NodeSuspect {
+	if gone.Version == "" || (gone.State != perigee.NodeAlive && gone.State != perigee.NodeSuspect) {
 		return nil
 	}
 	for _, n := range nodes {

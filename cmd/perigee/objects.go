@@ -58,7 +58,7 @@ func (f *pageFlags) fetch(query url.Values, get func() (count int, next string, 
 		query.Set("after", next)
 		query.Set("limit", strconv.Itoa(min(cmp.Or(left, objectapi.MaxPage), objectapi.MaxPage)))
 		var count int
-		if count, next, err = get(); err != nil || next == "" || f.limit > 0 && count >= left {
+		if count, next, err = get(); err != nil || next == "" || (f.limit > 0 && count >= left) {
 			return next, err
 		}
 		left = max(0, left-count)

@@ -18,7 +18,7 @@ func newObjectsMove(t *clusterTarget) *cobra.Command {
 	c := t.objectCommand(&cobra.Command{
 		Use: "move FUNCTION CLASS OBJECT [NODE|REGION]", Short: "Move an object to a node or a region",
 		Args: func(_ *cobra.Command, args []string) error {
-			if auto && len(args) == 3 || !auto && len(args) == 4 {
+			if (auto && len(args) == 3) || (!auto && len(args) == 4) {
 				return nil
 			}
 			return usageErrorf("expected FUNCTION CLASS OBJECT, and then a node, a region or --auto")

@@ -314,7 +314,7 @@ func awaitPlacement(ctx context.Context, p *admin.Person, name string, before pe
 			return nil, err
 		}
 		waited := time.Since(start)
-		if s.Head != before && (wait.Satisfied(s) && len(excludedReplicas(s)) == 0 || waited >= wait.Timeout) || waited >= max(wait.Timeout, remote.RecordVisibilityTimeout) {
+		if (s.Head != before && ((wait.Satisfied(s) && len(excludedReplicas(s)) == 0) || waited >= wait.Timeout)) || waited >= max(wait.Timeout, remote.RecordVisibilityTimeout) {
 			return s, nil
 		}
 		show.ShowPending("warm on %s", remote.ReplicaReadiness(s))

@@ -230,7 +230,7 @@ func (m *restoredCluster) write(cmd *cobra.Command, set *nodeConfigFlags, cfg jo
 			if f.Offsite != nil && p.Rule == "" { // the download has failed
 				continue
 			}
-			if f.Backup.HasBundle(p.Bundle) || p.Kind == "state" && f.Backup.HasState(p.Function) {
+			if f.Backup.HasBundle(p.Bundle) || (p.Kind == "state" && f.Backup.HasState(p.Function)) {
 				pending.File = f.Path
 			}
 		}

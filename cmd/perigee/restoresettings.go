@@ -48,7 +48,7 @@ func settingsForBackup(n configs.Node) string {
 
 func withoutCredentials(address string) string {
 	u, err := url.Parse(address)
-	if err != nil || u.Host == "" && address != "" {
+	if err != nil || (u.Host == "" && address != "") {
 		return removedCredential
 	}
 	if u.User != nil {

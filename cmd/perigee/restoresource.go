@@ -199,7 +199,7 @@ func (b *backupFlags) locate(cmd *cobra.Command, t *clusterTarget, name string) 
 		switch {
 		case cfg.Endpoint == "" || cfg.Credentials == "":
 			return cfg, usageErrorf("%s needs --endpoint and --credentials", name)
-		case err != nil || u.Hostname() == "" || u.Scheme != "https" && u.Scheme != "http" || u.User != nil || len(u.Path) > 1:
+		case err != nil || u.Hostname() == "" || (u.Scheme != "https" && u.Scheme != "http") || u.User != nil || len(u.Path) > 1:
 			return cfg, usageErrorf("--endpoint: write https://HOST or https://HOST:PORT, without a bucket or credentials")
 		case !exists(cfg.Credentials):
 			return cfg, fmt.Errorf("--credentials: %s not found", cfg.Credentials)

@@ -136,7 +136,7 @@ func (r *runCommand) parse(args []string) error {
 		return usageErrorf("COMMAND is missing")
 	case handle == "":
 		return nil
-	case len(words) > 0 || r.attach != "" && r.stop != "" || r.node != "" || r.revision != "":
+	case len(words) > 0 || (r.attach != "" && r.stop != "") || r.node != "" || r.revision != "":
 		return usageErrorf("--attach and --stop take only the ID of a command and FUNCTION")
 	}
 	id, node, _ := strings.Cut(handle, "@")
@@ -275,7 +275,7 @@ func (r *runCommand) chooseReplica(ctx context.Context, p *admin.Person) error {
 	best, problem := -1, "none of its replicas is up"
 	for _, n := range nodes {
 		at := slices.IndexFunc(fn.Holders, func(h admin.Holder) bool { return h.Node == n.ID && h.Planned })
-		if r.node != "" && string(n.ID) != r.node || r.node == "" && at < 0 || n.State != perigee.NodeAlive || n.Draining {
+		if (r.node != "" && string(n.ID) != r.node) || (r.node == "" && at < 0) || n.State != perigee.NodeAlive || n.Draining {
 			continue
 		}
 		if !feature.Commands.InLevel(n.Manifests) {

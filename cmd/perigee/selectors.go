@@ -57,7 +57,7 @@ func checkSelectors(cmd *cobra.Command, args []string) error {
 			return usageErrorf("%s is empty", name)
 		}
 		if name == "FUNCTION" { // the name becomes part of a URL, where other characters could address something else
-			if slices.Contains(cellCommands, cmd.CommandPath()) || cmd.CommandPath() == "perigee state ls" && len(args) == 1 {
+			if slices.Contains(cellCommands, cmd.CommandPath()) || (cmd.CommandPath() == "perigee state ls" && len(args) == 1) {
 				arg = withoutCell(arg)
 			}
 			if err := perigee.CheckLabel(arg); err != nil {

@@ -99,7 +99,7 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 	progress := display.NewProgress(cmd.ErrOrStderr())
 	f, err := remote.PollFunction(cmd.Context(), p, name, wait, splitPollInterval, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
-		if s == nil || watched != "" && s.Candidate != watched {
+		if s == nil || (watched != "" && s.Candidate != watched) {
 			return true
 		}
 		if watched = s.Candidate; wait > 0 && (progress.IsTerminal || time.Since(shownAt) >= splitLogInterval) {

@@ -171,10 +171,10 @@ func selectBucket(buckets []state.Kept, primary perigee.NodeID, bucket, id strin
 	for _, k := range buckets {
 		inUse := k.Node == primary && (k.Role == state.KeptHome || k.Role == state.KeptRemoved)
 		switch {
-		case k.Bucket != bucket || id != "" && k.ID != id:
+		case k.Bucket != bucket || (id != "" && k.ID != id):
 		case k.Role == state.KeptNATS: // it may coexist with the local bucket that it replaced
 			return k, true
-		case inUse || id != "" && !ok: // the replicas of a bucket share its ID
+		case inUse || (id != "" && !ok): // the replicas of a bucket share its ID
 			found, ok = k, true
 		}
 	}

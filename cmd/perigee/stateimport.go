@@ -136,7 +136,7 @@ func (i *stateImport) selectStore(cmd *cobra.Command, fn *perigee.Function) erro
 // standard input. A script gets no file by default, because nobody would know of that copy of the data.
 func (i *stateImport) announceOverwriting(cmd *cobra.Command, fn *perigee.Function) (err error) {
 	k, found := storechange.Find(i.present, i.kind, i.stored)
-	if i.undoPath != "" || found && !k.HasData() {
+	if i.undoPath != "" || (found && !k.HasData()) {
 		return nil
 	}
 	confined := i.kind == state.KindObjects && len(remote.CellJurisdictions(i.present, i.function)) > 0

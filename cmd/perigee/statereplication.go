@@ -34,7 +34,7 @@ func awaitReplication(ctx context.Context, p *admin.Person, live *perigee.Revisi
 		if r, err = p.StateReplication(ctx, live.Manifest.Name); r != nil {
 			r.Changing = r.Changing || r.Revision != live.ID
 		}
-		if err == nil && (r == nil || !r.Changing) || time.Now().After(deadline) {
+		if (err == nil && (r == nil || !r.Changing)) || time.Now().After(deadline) {
 			return r, err
 		}
 		show.ShowPending("waiting for the replicas of its state")
@@ -283,7 +283,7 @@ func removalObstacle(function string, h admin.StateHome, id perigee.NodeID) stri
 		}
 	}
 	switch {
-	case !member || remaining > voters/2 || !voter && r.Primary != "":
+	case !member || remaining > voters/2 || (!voter && r.Primary != ""):
 		return ""
 	case r.Primary == "":
 		return fmt.Sprintf("%s has a replica of the state of %s, which has no primary: %s", id, function, h.Trouble)

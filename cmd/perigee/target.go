@@ -212,7 +212,7 @@ func (t *clusterTarget) loadLocalKey(config string) (ed25519.PrivateKey, error) 
 // connectLocally is like connectViaSocket, but connects to one of the node's last known peers if the node is not running.
 func (t *clusterTarget) connectLocally(ctx context.Context, path string) (*admin.Person, func(), error) {
 	p, done, errLocal := t.connectViaSocket(ctx, path)
-	if t.noFailover || !errors.Is(errLocal, fs.ErrNotExist) && !errors.Is(errLocal, syscall.ECONNREFUSED) {
+	if t.noFailover || (!errors.Is(errLocal, fs.ErrNotExist) && !errors.Is(errLocal, syscall.ECONNREFUSED)) {
 		return p, done, errLocal
 	}
 	cfg, errConfig := configs.Load(path)

@@ -162,7 +162,7 @@ func TestHeuristicFreshnessUsesLastModified(t *testing.T) {
 		{403, "Cache-Control: public\nLast-Modified: " + date(-100*time.Minute), 10 * time.Minute},
 	} {
 		e, _ := r.Judge(exchange(c.status, strings.Split(c.lines, "\n")...))
-		if (e != nil) != (c.left > 0) || e != nil && e.Left(epoch) != c.left {
+		if (e != nil) != (c.left > 0) || (e != nil && e.Left(epoch) != c.left) {
 			t.Errorf("%d %q: %+v, want %s", c.status, c.lines, e, c.left)
 		}
 	}

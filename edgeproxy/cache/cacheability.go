@@ -188,7 +188,7 @@ func explicitLifetime(h http.Header, c Control, answered time.Time) (d time.Dura
 }
 
 func (r *Rules) heuristicLifetime(h http.Header, c Control, x Exchange) time.Duration {
-	if !r.Heuristics || c.NoCache || !c.Public && !isHeuristicallyCacheable(x.Status) {
+	if !r.Heuristics || c.NoCache || (!c.Public && !isHeuristicallyCacheable(x.Status)) {
 		return 0
 	}
 	changed, err := http.ParseTime(http.Header(h).Get("Last-Modified"))

@@ -98,8 +98,8 @@ func (e *Entry) MayReplaceError(reqControl Control, now time.Time) bool {
 		return false
 	}
 	staleFor := -e.Left(now)
-	return e.cacheControl.StaleIfError.isSet() && staleFor <= e.cacheControl.StaleIfError.duration() ||
-		reqControl.StaleIfError.isSet() && staleFor <= reqControl.StaleIfError.duration()
+	return (e.cacheControl.StaleIfError.isSet() && staleFor <= e.cacheControl.StaleIfError.duration()) ||
+		(reqControl.StaleIfError.isSet() && staleFor <= reqControl.StaleIfError.duration())
 }
 
 // tagsOf reads the tags of a response.

@@ -95,7 +95,7 @@ func (s *Session) PassedFrom() (by perigee.NodeClaims, passed bool) {
 // First reports whether this is the connection's first request. Server-wide headers such as Alt-Svc need to be sent
 // only once.
 func (s *Session) First() bool {
-	return s == nil || !s.sawRequest.Load() && s.sawRequest.CompareAndSwap(false, true)
+	return s == nil || (!s.sawRequest.Load() && s.sawRequest.CompareAndSwap(false, true))
 }
 
 // GiveWay yields the CPU before an HTTP/1 request that immediately follows a response. A local client can send requests

@@ -77,7 +77,7 @@ func parseRecord(line string) (dns.RR, error) {
 	h := rr.Header()
 	h.Name = strings.ToLower(h.Name)
 	switch {
-	case h.Class != dns.ClassINET || h.Rrtype != dns.TypeTXT && h.Rrtype != dns.TypeCAA:
+	case h.Class != dns.ClassINET || (h.Rrtype != dns.TypeTXT && h.Rrtype != dns.TypeCAA):
 		return nil, errors.New("only TXT and CAA records are supported")
 	case strings.ContainsAny(h.Name, `*\`):
 		return nil, errors.New("wildcards and escapes are not supported in names")

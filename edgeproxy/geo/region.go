@@ -23,7 +23,7 @@ func (p Place) Region(regions *perigee.Regions) (perigee.Region, bool) {
 			continue
 		}
 		km := p.Point.DistanceKm(r.Point)
-		if best == "" || abroad && !foreign || km < near {
+		if best == "" || (abroad && !foreign) || km < near {
 			best, near, abroad = r.Code, km, foreign
 		}
 	}

@@ -22,7 +22,7 @@ func TestClientLocationMapsToNearestSuitableRegion(t *testing.T) {
 		{"no country", "XX", perigee.Point{}, ""},
 	} {
 		got, ok := Place{Country: c.country, Point: &c.at}.Region(catalogue)
-		if got != c.want && !(c.want == "jnb" && catalogueGroup(catalogue, got, "af")) || ok != (c.want != "") {
+		if (got != c.want && !(c.want == "jnb" && catalogueGroup(catalogue, got, "af"))) || ok != (c.want != "") {
 			t.Errorf("%s: region %q, %t, want %q", c.what, got, ok, c.want)
 		}
 	}

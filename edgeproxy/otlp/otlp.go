@@ -47,7 +47,7 @@ type Exporter struct {
 
 // New checks cfg. Nothing is sent before Run.
 func New(cfg Config) (*Exporter, error) {
-	if u, err := url.Parse(cfg.Endpoint); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" {
+	if u, err := url.Parse(cfg.Endpoint); err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Host == "" {
 		return nil, fmt.Errorf("invalid trace endpoint %q: expected a URL like %q", cfg.Endpoint, "http://127.0.0.1:4318/v1/traces")
 	}
 	if cfg.Every == 0 {

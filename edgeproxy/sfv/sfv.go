@@ -52,7 +52,7 @@ func AppendMillis(b []byte, d time.Duration) []byte {
 
 // isToken reports whether s is a token (RFC 9651, section 3.3.4): those start with a letter or '*'.
 func isToken(s string) bool {
-	if s == "" || !isAlpha(s[0]) && s[0] != '*' {
+	if s == "" || (!isAlpha(s[0]) && s[0] != '*') {
 		return false
 	}
 	for i := range len(s) {
@@ -159,11 +159,11 @@ func (p *parser) consumeWhile(pass func(byte) bool) string {
 }
 
 func (p *parser) parseKey() (string, error) {
-	if p.remaining == "" || !(p.remaining[0] >= 'a' && p.remaining[0] <= 'z') && p.remaining[0] != '*' {
+	if p.remaining == "" || (!(p.remaining[0] >= 'a' && p.remaining[0] <= 'z') && p.remaining[0] != '*') {
 		return "", fmt.Errorf("expected a key, found %.20q", p.remaining)
 	}
 	return p.consumeWhile(func(c byte) bool {
-		return c >= 'a' && c <= 'z' || isDigit(c) || c == '_' || c == '-' || c == '.' || c == '*'
+		return (c >= 'a' && c <= 'z') || isDigit(c) || c == '_' || c == '-' || c == '.' || c == '*'
 	}), nil
 }
 
@@ -208,7 +208,7 @@ func (p *parser) parseString() (Item, error) {
 			p.remaining = p.remaining[i+1:]
 			return Item{Kind: Text, Text: b.String()}, nil
 		case c == '\\':
-			if i++; i == len(p.remaining) || p.remaining[i] != '"' && p.remaining[i] != '\\' {
+			if i++; i == len(p.remaining) || (p.remaining[i] != '"' && p.remaining[i] != '\\') {
 				return Item{}, errors.New("bad escape in a string")
 			}
 			b.WriteByte(p.remaining[i])
@@ -242,7 +242,7 @@ func (p *parser) parseNumber() (Item, error) {
 }
 
 func (p *parser) parseBoolean() (Item, error) {
-	if len(p.remaining) < 2 || p.remaining[1] != '0' && p.remaining[1] != '1' {
+	if len(p.remaining) < 2 || (p.remaining[1] != '0' && p.remaining[1] != '1') {
 		return Item{}, errors.New("a boolean must be ?0 or ?1")
 	}
 	kind := True

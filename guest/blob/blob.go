@@ -123,7 +123,7 @@ func (s Store) Get(ctx context.Context, key string, o *GetOptions) (Object, io.R
 	switch {
 	case o == nil:
 		return s.read(ctx, c)
-	case o.Length < 0 || o.Length > 0 && o.Offset < 0:
+	case o.Length < 0 || (o.Length > 0 && o.Offset < 0):
 		return Object{}, nil, fmt.Errorf("blob %s: the length must be positive, and cannot be combined with a negative offset", s)
 	case o.Offset < 0:
 		c.byteRange = fmt.Sprintf("bytes=%d", o.Offset)

@@ -37,7 +37,7 @@ func awaitFreeHandle(ctx context.Context) error {
 		if handles.invocation != host.Invocations {
 			handles.invocation, handles.open, handles.waiting = host.Invocations, nil, 0
 		}
-		if len(handles.open) < maxOpenHandles || host.Places != nil && len(handles.open) < host.Places() {
+		if len(handles.open) < maxOpenHandles || (host.Places != nil && len(handles.open) < host.Places()) {
 			return nil
 		}
 		for _, b := range handles.open {

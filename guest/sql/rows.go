@@ -77,7 +77,7 @@ func (r *rows) ColumnTypeScanType(i int) reflect.Type {
 	switch {
 	case isInteger && declared == "BOOLEAN":
 		value = false
-	case (isInteger || isText && r.options.textToTime) && (isTimeType(declared) || declared == "TIME"):
+	case (isInteger || (isText && r.options.textToTime)) && (isTimeType(declared) || declared == "TIME"):
 		value = time.Time{}
 	}
 	return reflect.TypeOf(value)

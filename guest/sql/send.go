@@ -53,7 +53,7 @@ func post(ctx context.Context, database string, r request) (answer response, rea
 		return answer, false, err
 	}
 	status, body, err := send(ctx, http.MethodPost, "http://"+database+".sql.internal/run", body)
-	if err == nil && (json.Unmarshal(body, &answer) != nil || status != http.StatusOK && answer.Error == nil) {
+	if err == nil && (json.Unmarshal(body, &answer) != nil || (status != http.StatusOK && answer.Error == nil)) {
 		err = fmt.Errorf("unexpected response with status %d: %.200s", status, bytes.TrimSpace(body))
 	}
 	return answer, status == http.StatusOK, err
@@ -94,7 +94,7 @@ func findDatabase(name string) (string, error) {
 	}
 	var known []string
 	for _, d := range *declarations.Load() {
-		if d.Name == name || d.File != "" && path.Join("/", d.File) == path.Join("/", name) {
+		if d.Name == name || (d.File != "" && path.Join("/", d.File) == path.Join("/", name)) {
 			return d.Name, nil
 		}
 		known = append(known, strings.TrimSuffix(d.Name+" at "+d.File, " at "))

@@ -76,7 +76,7 @@ func numberParameters(query string) string {
 }
 
 func isNameRune(r rune) bool {
-	return r == '$' || r == '_' || r >= utf8.RuneSelf || '0' <= r && r <= '9' || 'a' <= r|0x20 && r|0x20 <= 'z'
+	return r == '$' || r == '_' || r >= utf8.RuneSelf || ('0' <= r && r <= '9') || ('a' <= r|0x20 && r|0x20 <= 'z')
 }
 
 func (o *options) encode(value driver.Value) (json.RawMessage, error) {
@@ -161,7 +161,7 @@ func isTimeType(declared string) bool {
 
 // convert applies the declared type of a column, in upper case, to a value.
 func (o *options) convert(value driver.Value, declared string) driver.Value {
-	isTime := isTimeType(declared) || o.dialect != Modernc && declared == "TIMESTAMP WITH TIME ZONE"
+	isTime := isTimeType(declared) || (o.dialect != Modernc && declared == "TIMESTAMP WITH TIME ZONE")
 	switch v := value.(type) {
 	case int64:
 		if isTime && o.integerToTime {
@@ -171,7 +171,7 @@ func (o *options) convert(value driver.Value, declared string) driver.Value {
 			return v > 0
 		}
 	case string:
-		if isTime || declared == "" && o.textToTime {
+		if isTime || (declared == "" && o.textToTime) {
 			if t, ok := o.parseTime(v); ok || o.dialect == Mattn { // That driver reads other text as the zero time.
 				return o.inLocation(t)
 			}
@@ -186,7 +186,7 @@ func (o *options) integerTime(n int64) time.Time {
 		return time.Unix(0, n)
 	case o.timeUnit == time.Microsecond:
 		return time.UnixMicro(n)
-	case n > 1e12 || n < -1e12 || o.timeUnit == time.Millisecond && o.dialect == Perigee:
+	case n > 1e12 || n < -1e12 || (o.timeUnit == time.Millisecond && o.dialect == Perigee):
 		return time.UnixMilli(n)
 	}
 	return time.Unix(n, 0)

@@ -15,7 +15,7 @@ import (
 
 // send sends a request for a key and converts error statuses to errors. fields holds extra "name: value" header lines.
 func (b Bucket) send(ctx context.Context, method, key, query, fields string, value []byte) (head string, body []byte, err error) {
-	if key == "" && (query == "" || method == http.MethodPut && query != bookmarkQuery) {
+	if key == "" && (query == "" || (method == http.MethodPut && query != bookmarkQuery)) {
 		return "", nil, fmt.Errorf("state %s: the key is empty", b)
 	}
 	u := url.URL{Scheme: "http", Host: string(b) + ".state.internal", Path: "/" + key, RawQuery: query}

@@ -40,7 +40,7 @@ func (h *fakeBucket) RoundTrip(r *http.Request) (*http.Response, error) {
 			beforeWrite()
 			etag = fmt.Sprintf(`"1-%d"`, h.version)
 		}
-		if want := r.Header.Get("If-Match"); want != "" && want != etag || r.Header.Get("If-None-Match") == "*" && h.version > 0 {
+		if want := r.Header.Get("If-Match"); (want != "" && want != etag) || (r.Header.Get("If-None-Match") == "*" && h.version > 0) {
 			w.WriteHeader(http.StatusPreconditionFailed)
 			break
 		}

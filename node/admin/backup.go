@@ -186,7 +186,7 @@ func (s BackupStatus) includesSecrets(service string, choice *bool) (bool, error
 	supported := s.WithSecrets != nil && len(s.OlderNodes) == 0
 	switch {
 	case choice == nil:
-		return slices.Contains(s.WithSecrets, service) || supported && !existed, nil
+		return slices.Contains(s.WithSecrets, service) || (supported && !existed), nil
 	case *choice && !supported:
 		return false, fmt.Errorf("secrets in a backup need release 0.6 on %s: upgrade all nodes first", cmp.Or(strings.Join(s.OlderNodes, ", "), "every node"))
 	}

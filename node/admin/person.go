@@ -270,7 +270,7 @@ func (p *Person) DeployWith(ctx context.Context, opt DeployOptions, m *perigee.M
 	same := live != nil && live.Live.Bundle == digest && len(old.Heads) == 1 && hasManifest(live.Live, m) && sameJSON(live.Placement, policy)
 	same = same && slices.ContainsFunc(live.Revisions, func(r RevisionStatus) bool { return r.ID == live.Live.ID && len(r.Nodes) > 0 }) // a lost bundle is sent again
 	same = same && !m.Environment.IsPreview()                                                                                           // every deploy extends a preview's lifetime
-	if same && !opt.Force && (live.Rollout == nil || live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll) {
+	if same && !opt.Force && (live.Rollout == nil || (live.Rollout.Stage != placement.StageStopped && opt.Rollout != placement.RolloutAll)) {
 		if live.Split != nil {
 			return p.abortSplit(ctx, live, opt)
 		}

@@ -24,7 +24,7 @@ func (p *Person) SetPlacement(ctx context.Context, name string, policy *perigee.
 		return Placed{}, fmt.Errorf("change the placement of %s: nothing was changed: concurrent changes conflict: "+
 			"resolve the conflict first with `perigee promote %s REVISION`", name, name)
 	}
-	if sameJSON(fn.Placement, policy) || fn.Placement == nil && sameJSON(fn.Policy(), policy) {
+	if sameJSON(fn.Placement, policy) || (fn.Placement == nil && sameJSON(fn.Policy(), policy)) {
 		return Placed{}, nil
 	}
 	ptr, err := currentPointer(fn)

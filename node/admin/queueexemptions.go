@@ -16,7 +16,7 @@ func (p *Person) withQueueExemptions(ctx context.Context, m *perigee.Manifest, l
 		was = &live.Live.Manifest
 	}
 	out := *m
-	if out.QueueExemptions = queueaccess.Carry(was, m); out.QueueExemptions == nil || was != nil && was.QueueExemptions != nil {
+	if out.QueueExemptions = queueaccess.Carry(was, m); out.QueueExemptions == nil || (was != nil && was.QueueExemptions != nil) {
 		return &out, nil
 	}
 	nodes, err := p.Nodes(ctx)

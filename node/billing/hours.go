@@ -130,7 +130,7 @@ func unreportedHours(responses map[perigee.NodeID]nodeUsage) map[perigee.NodeID]
 		for node, list := range a.StoredHours {
 			counter, there := responses[node]
 			for _, name := range list {
-				if seen[name] || there && !usage.Before(name, counter.CurrentHour) { // the hour was still open, so the node's own response includes it
+				if seen[name] || (there && !usage.Before(name, counter.CurrentHour)) { // the hour was still open, so the node's own response includes it
 					continue
 				}
 				seen[name] = true

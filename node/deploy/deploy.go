@@ -236,7 +236,7 @@ func (d *Deployer) proposedFunction(ctx context.Context, revision, pointer []byt
 	if err != nil {
 		return nil, fmt.Errorf("decode the record that makes the revision live: %w", err)
 	}
-	if ptr.Function != p.Manifest.Name || ptr.Revision != record.ID(revision) && !startsSplit(ptr, revision) {
+	if ptr.Function != p.Manifest.Name || (ptr.Revision != record.ID(revision) && !startsSplit(ptr, revision)) {
 		return nil, errors.New("the deploy's records do not match: the revision to make live is not the submitted revision")
 	}
 	fn := &perigee.Function{
@@ -501,7 +501,7 @@ func checkStoppedNodes(m *perigee.Manifest, v *perigee.View) error {
 			continue
 		}
 		fn := v.Desired.Functions[m.Name]
-		if p.Manifests > 0 || fn != nil && bundle.UnsupportedStorageKey(&fn.Live.Manifest, 0) != key {
+		if p.Manifests > 0 || (fn != nil && bundle.UnsupportedStorageKey(&fn.Live.Manifest, 0) != key) {
 			return fmt.Errorf("%s is down, and could lose data if it returns with a release that does not know the manifest key %s: "+
 				"start that node with this release, or remove it with `perigee node rm %[1]s`", p.ID, key)
 		}

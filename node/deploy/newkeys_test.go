@@ -24,7 +24,7 @@ func TestDeployWithNewManifestKeysIsRefusedUntilAllNodesAreUpgraded(t *testing.T
 		"route[].strip_prefix": {Routes: []perigee.Route{{Path: "/docs", StripPrefix: true}}},
 	} {
 		err := checkManifestKeysSupported(m, v)
-		if (err != nil) != (key != "") || err != nil && !(strings.Contains(err.Error(), "the manifest key "+key+" ") && strings.Contains(err.Error(), "on old-1, old-2:")) {
+		if (err != nil) != (key != "") || (err != nil && !(strings.Contains(err.Error(), "the manifest key "+key+" ") && strings.Contains(err.Error(), "on old-1, old-2:"))) {
 			t.Errorf("%q: %v", key, err)
 		}
 	}
@@ -42,7 +42,7 @@ func TestPlacementOverrideWithANewKeyIsRefusedUntilAllNodesAreUpgraded(t *testin
 	for level, refused := range map[uint32]bool{7: true, feature.Level: false} {
 		peer.Manifests = level
 		err := checkCanServe(v, fn, placement.Plan{Holders: []perigee.NodeID{peer.ID}})
-		if (err != nil) != refused || refused && !strings.Contains(err.Error(), "pin_exempt") {
+		if (err != nil) != refused || (refused && !strings.Contains(err.Error(), "pin_exempt")) {
 			t.Errorf("level %d: %v", level, err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestStorageKeysWaitForStoppedNodes(t *testing.T) {
 		v.Desired.Revoked = map[perigee.NodeID]bool{"old": removed}
 		for key, d := range map[string]perigee.Database{"": {}, "stored_as": {StoredAs: "b"}, "history_size": {HistorySize: perigee.MiB}} {
 			err := checkManifestKeysSupported(&perigee.Manifest{SQL: map[string]perigee.Database{"a": d}}, v)
-			if (err != nil) != (key != "" && !removed) || err != nil && !strings.Contains(err.Error(), key) {
+			if (err != nil) != (key != "" && !removed) || (err != nil && !strings.Contains(err.Error(), key)) {
 				t.Errorf("%q, removed %t: %v", key, removed, err)
 			}
 		}

@@ -86,7 +86,7 @@ func (d *Deployer) CheckPromotions(ctx context.Context, records ...[]byte) error
 			continue
 		}
 		if id == fn.Live.ID {
-			if ptr.Split == nil || fn.Split != nil && ptr.Split.Settings.Percent <= fn.Split.Percent {
+			if ptr.Split == nil || (fn.Split != nil && ptr.Split.Settings.Percent <= fn.Split.Percent) {
 				continue // no revision gains clients
 			}
 			id = record.RevisionID(ptr.Split.Revision)

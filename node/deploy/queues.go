@@ -15,7 +15,7 @@ func (d *Deployer) CheckQueueExemptions(records ...[]byte) error {
 	v := d.gossip.View()
 	for _, raw := range records {
 		rec, rev, err := decodeRecord[*record.Revision](raw)
-		if err != nil || rev.Manifest.QueueExemptions == nil && predatesQueueConsent(v) {
+		if err != nil || (rev.Manifest.QueueExemptions == nil && predatesQueueConsent(v)) {
 			continue
 		}
 		if err := queueaccess.CheckDeploy(&perigee.Revision{Manifest: rev.Manifest, Author: rec.Key}, v.Desired, d.gossip.InScope); err != nil {

@@ -48,7 +48,7 @@ func (d *Deployer) CheckSplitScope(records ...[]byte) error {
 			continue
 		}
 		fn := d.gossip.View().Desired.Functions[ptr.Function]
-		if author, _ := d.gossip.Person(rec.Key); author.Scope.PlacementOnly && (ptr.Split != nil || fn != nil && fn.Split != nil) {
+		if author, _ := d.gossip.Person(rec.Key); author.Scope.PlacementOnly && (ptr.Split != nil || (fn != nil && fn.Split != nil)) {
 			return &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("key %s may change where %s runs, and not its traffic split: ask an operator for a wider token", rec.Key, ptr.Function)}
 		}
 	}

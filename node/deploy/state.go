@@ -143,7 +143,7 @@ func nodesForNewPrimary(v *perigee.View, fn *perigee.Function, ids []perigee.Nod
 func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 	live := v.Desired.Functions[fn.Name]
 	h, err := state.Home(v, fn.Name)
-	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || live != nil && live.Live.ID == fn.Live.ID {
+	if err != nil || !fn.Live.Manifest.RunsAtPrimary() || (live != nil && live.Live.ID == fn.Live.ID) {
 		return ""
 	}
 	suits := func(p *perigee.Peer) bool { return p != nil && p.Routable() && mayServeAllCallers(v, fn, p) }
@@ -163,7 +163,7 @@ func primaryForCanary(v *perigee.View, fn *perigee.Function) perigee.NodeID {
 // check, and the state of a function that is not deployed is accessible only on its primary and standby.
 func (d *Deployer) nodesForFirstUpload(fn *perigee.Function, planned []perigee.NodeID) []perigee.NodeID {
 	v := d.gossip.View()
-	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State)+len(fn.Live.Manifest.SQL)+len(fn.Live.Manifest.Blobs) == 0 || live != nil && live.Live.ID == fn.Live.ID {
+	if live := v.Desired.Functions[fn.Name]; len(fn.Live.Manifest.State)+len(fn.Live.Manifest.SQL)+len(fn.Live.Manifest.Blobs) == 0 || (live != nil && live.Live.ID == fn.Live.ID) {
 		return planned
 	}
 	unsuitable := func(id perigee.NodeID) bool {

@@ -89,7 +89,7 @@ func (r *Runner) pollDeploys(_ context.Context, j eventSubscription, position st
 	since, added := r.triggers(j.function).DeployedSince(j.trigger)
 	for _, fn := range r.cfg.View().Desired.ByName() {
 		now[fn.Name] = fn.Head.String()
-		if err != nil || reported[fn.Name] == now[fn.Name] || position == "" && fn.Name != j.function {
+		if err != nil || reported[fn.Name] == now[fn.Name] || (position == "" && fn.Name != j.function) {
 			continue
 		}
 		if added && len(fn.Timeline) > 0 && fn.Timeline[0].At.Before(since) { // the function was deployed before the trigger existed
@@ -129,7 +129,7 @@ func (r *Runner) pollDeadNodes(_ context.Context, j eventSubscription, position 
 	}
 	for _, p := range v.Observed.ByID() {
 		id, last := string(p.ID), fmt.Sprintf("%d.%d", p.Incarnation, p.Seq)
-		if err != nil || p.State != perigee.NodeDead || reported[id] != "" && (p.Incarnation == 0 || reported[id] == last) {
+		if err != nil || p.State != perigee.NodeDead || (reported[id] != "" && (p.Incarnation == 0 || reported[id] == last)) {
 			continue
 		}
 		now[id] = last

@@ -198,7 +198,7 @@ func (b *Backup) summarize(bundles map[perigee.Digest]bool, kept map[string]bool
 		if kept[fn.Name] {
 			b.summarizeCells(fn.Name)
 		}
-		if engine := fn.Live.Manifest.Engine; allowed && (!bundles[fn.Live.Bundle] || !engine.IsZero() && !bundles[engine]) {
+		if engine := fn.Live.Manifest.Engine; allowed && (!bundles[fn.Live.Bundle] || (!engine.IsZero() && !bundles[engine])) {
 			b.Unfetched = append(b.Unfetched, fn.Name)
 		}
 	}

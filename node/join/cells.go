@@ -103,7 +103,7 @@ func (b *Backup) RebuildGroup(ctx context.Context, r *offsite.Reader, name, dir 
 func (b *Backup) completeRegistry(tx *store.Tx, function string) {
 	settings := tx.Settings()
 	for _, c := range b.publishedRegistry(function).Ready() {
-		if stored, known := settings.Cells.Find(c.Number); !known || stored.Pending && stored.Group <= c.Group { // a cell that has retired since has a higher one
+		if stored, known := settings.Cells.Find(c.Number); !known || (stored.Pending && stored.Group <= c.Group) { // a cell that has retired since has a higher one
 			settings.Cells, settings.Uses = settings.Cells.With(c), settings.Uses|store.Cells
 			tx.SetSettings(settings)
 		}
@@ -116,7 +116,7 @@ func (b *Backup) completeRegistry(tx *store.Tx, function string) {
 func (b *Backup) checkHistory(key group.Key, id uint64) error {
 	stored, _ := b.registry(key.Function).Find(key.Cell)
 	published, _ := b.publishedRegistry(key.Function).Find(key.Cell)
-	if id < stored.Group || stored.Group < published.Group && published.Group <= id {
+	if id < stored.Group || (stored.Group < published.Group && published.Group <= id) {
 		return fmt.Errorf("%w of %s that matches the rest of %s, whose state had been replaced but was not fully uploaded: choose another time with --at", offsite.ErrNoCopy, key, key.Function)
 	}
 	return nil

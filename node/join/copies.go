@@ -34,7 +34,7 @@ func (d Dir) readOrRestore(names []string, read func() error) (restored []string
 	for _, name := range names {
 		good, ok := d.readBackupCopy(name)
 		is, statErr := os.ReadFile(d.Path(name))
-		if !ok || statErr == nil && bytes.Equal(is, good) {
+		if !ok || (statErr == nil && bytes.Equal(is, good)) {
 			continue
 		}
 		if statErr == nil {
@@ -65,7 +65,7 @@ func (d Dir) updateBackupCopy(name string) {
 		_ = os.Remove(filepath.Join(d.Path(backupCopiesDir), name))
 		return
 	}
-	if old, ok := d.readBackupCopy(name); ok && bytes.Equal(old, b) || len(b) > maxBackupCopyBytes {
+	if old, ok := d.readBackupCopy(name); (ok && bytes.Equal(old, b)) || len(b) > maxBackupCopyBytes {
 		return
 	}
 	sum := digest.Sum(b)

@@ -131,7 +131,7 @@ func (s *joinSession) join(ctx context.Context, cfg JoinConfig, key ed25519.Priv
 			return m, reply, err
 		}
 		var serverErr *serverError
-		if try == maxJoinAttempts || ctx.Err() != nil || errors.As(err, &serverErr) && (!serverErr.IDTaken || cfg.ID != "") {
+		if try == maxJoinAttempts || ctx.Err() != nil || (errors.As(err, &serverErr) && (!serverErr.IDTaken || cfg.ID != "")) {
 			return nil, reply, err
 		}
 		if serverErr == nil { // the connection is gone

@@ -266,7 +266,7 @@ func (cfg RestoreConfig) writeRestoredData(ctx context.Context, c *clusterBootst
 			out.Missing = append(out.Missing, fn.Name)
 			out.Pending = append(out.Pending, Pending{fn.Name, "code", fn.Live.Bundle, rule})
 		}
-		if saved := out.Backup.HasState(fn.Name); saved && !allowed || !saved && state.AwaitsRestore(&perigee.View{Desired: now}, fn.Name) {
+		if saved := out.Backup.HasState(fn.Name); (saved && !allowed) || (!saved && state.AwaitsRestore(&perigee.View{Desired: now}, fn.Name)) {
 			out.Pending = append(out.Pending, Pending{Function: fn.Name, Kind: "state", Rule: rule})
 		} else {
 			out.Pending = append(out.Pending, out.Backup.pendingCells(fn.Name, out.firstNode)...)

@@ -167,7 +167,7 @@ func (s *Server) checkToken(ctx context.Context, id perigee.KeyID, public []byte
 		return t, again, newRequestError(http.StatusForbidden, "this token expired at %s: create another with `perigee token create`", t.Token.ExpiresAt().UTC().Format(time.RFC3339))
 	case t.Token.Signer != s.self:
 		p := s.gossip.View().Observed.Nodes[t.Token.Signer]
-		if p == nil || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect {
+		if p == nil || (p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect) {
 			return t, again, newRequestError(http.StatusServiceUnavailable, "only signer %s may redeem this token, and it is "+
 				"down: start it, or create a token for another signer", t.Token.Signer)
 		}

@@ -194,7 +194,7 @@ func (a *assembler) countBulkStreams(change int) {
 
 // endIfDone ends the receiver once no further frame can reach it.
 func (a *assembler) endIfDone(failed bool) {
-	if done := a.mainEnded && (len(a.tails) == 0 || a.bulkStreams == 0); a.ended || !done && !failed {
+	if done := a.mainEnded && (len(a.tails) == 0 || a.bulkStreams == 0); a.ended || (!done && !failed) {
 		return
 	}
 	a.ended = true

@@ -61,5 +61,5 @@ func (t *term) isClaimable(ref objectdb.Ref, head *callHead) bool {
 		return false
 	}
 	owned, err := t.service.cfg.Store.Owns(t.group, ref)
-	return errors.Is(err, objectdb.ErrMoving) || err == nil && !owned.Stored && !owned.Fixed
+	return errors.Is(err, objectdb.ErrMoving) || (err == nil && !owned.Stored && !owned.Fixed)
 }

@@ -199,7 +199,7 @@ func (c *connection) start() {
 
 // compatible returns a frame in the form that the primary can read.
 func (c *connection) compatible(f frame) frame {
-	if f.head == nil || !c.omitsClient && !c.predatesCells {
+	if f.head == nil || (!c.omitsClient && !c.predatesCells) {
 		return f
 	}
 	head := *f.head
@@ -229,7 +229,7 @@ func (c *connection) watch() {
 	l := c.link
 	for backoff.Sleep(c.ctx, heartbeatInterval/2) {
 		silence := c.in.silence()
-		if silence > lostAfter || silence > suspectAfter && l.router.service.cfg.Groups.CellPrimary(l.key) != c.primary {
+		if silence > lostAfter || (silence > suspectAfter && l.router.service.cfg.Groups.CellPrimary(l.key) != c.primary) {
 			return
 		}
 		l.router.mu.Lock()

@@ -60,7 +60,7 @@ func (o *object) acquire() error {
 	if c == nil && head != nil {
 		c = t.startClaim(o.ref, *head.offer)
 	}
-	if c == nil || unknown && head != nil && head.claimant != nil {
+	if c == nil || (unknown && head != nil && head.claimant != nil) {
 		return err
 	}
 	<-c.done

@@ -54,7 +54,7 @@ func (p *pipe) push(f frame) {
 	p.closed = p.closed || p.bytes+p.payloads.bytes > maxPipeBytes
 	switch {
 	case p.closed:
-	case p.splits && (size > maxInlineBytes || size > minPayloadBytes && p.bytes > backlogBytes):
+	case p.splits && (size > maxInlineBytes || (size > minPayloadBytes && p.bytes > backlogBytes)):
 		announcement := p.payloads.add(f)
 		f.Data = nil
 		p.frames, p.bytes = append(p.frames, announcement, f), p.bytes+2*frameOverhead

@@ -207,7 +207,7 @@ func (s *Service) budgetOf(function string) *messageBudget {
 }
 
 func (b *messageBudget) Reserve(bytes int64) bool {
-	if b.used.Add(bytes) > b.limit || b.node != nil && !b.node.Reserve(bytes) {
+	if b.used.Add(bytes) > b.limit || (b.node != nil && !b.node.Reserve(bytes)) {
 		b.used.Add(-bytes)
 		return false
 	}

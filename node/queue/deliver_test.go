@@ -94,7 +94,7 @@ func TestParseBatchRetriesRejectsUnknownIDsAndMalformedLists(t *testing.T) {
 		`{"retry":["2"]}`: "error", `{"retry":[1]}`: "error", `{"retry":true}`: "error", `{"retry":["1`: "error",
 	} {
 		got, err := parseBatchRetries([]byte(body), batch)
-		if (err != nil) != (want == "error") || err == nil && fmt.Sprint(got) != want {
+		if (err != nil) != (want == "error") || (err == nil && fmt.Sprint(got) != want) {
 			t.Errorf("%s: got %v, %v, want %s", body, got, err, want)
 		}
 	}

@@ -81,12 +81,12 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	err := r.scanMessages(ctx, fn.Name, "", func(e *engine.Entry, m *queue.Message) bool {
 		observe(e, m)
 		read++
-		more = counts != nil && read == maxMessagesScannedForOldest || time.Now().After(end)
+		more = (counts != nil && read == maxMessagesScannedForOldest) || time.Now().After(end)
 		return !more
 	})
 	for name := range counts { // a large backlog in one queue must not hide the others
 		live, dead := queue.Live(name)
-		if s := byName[live]; more && err == nil && (s == nil || !dead && s.Oldest == nil) {
+		if s := byName[live]; more && err == nil && (s == nil || (!dead && s.Oldest == nil)) {
 			err = r.scanMessages(ctx, fn.Name, queue.Prefix(name), func(e *engine.Entry, m *queue.Message) bool { observe(e, m); return false })
 		}
 	}
@@ -124,7 +124,7 @@ func (r *Runner) checkQueueExists(ctx context.Context, function, name string) er
 	}
 	for _, name := range []string{name, queue.Dead(name)} {
 		list, err := r.Peek(ctx, function, name, 1)
-		if len(list) > 0 || err != nil && httpStatusForError(err) != http.StatusBadRequest { // 400: the function has no queues
+		if len(list) > 0 || (err != nil && httpStatusForError(err) != http.StatusBadRequest) { // 400: the function has no queues
 			return err
 		}
 	}
@@ -205,7 +205,7 @@ func (r *Runner) rewriteMessages(ctx context.Context, function, queueName string
 	duringScan := func(at time.Time) bool { return at.After(began) && !at.After(time.Now()) } // a timestamp in the future was written before the clock was set back
 	failed := r.scanMessages(ctx, function, queue.Prefix(queueName), func(e *engine.Entry, m *queue.Message) bool {
 		named := slices.Contains(ids, m.EventID()) || slices.Contains(ids, cmp.Or(m.Header.Get("Ce-Id"), m.ID))
-		if len(ids) > 0 && !named || duringScan(e.Time) { // skip messages that arrived during the scan
+		if (len(ids) > 0 && !named) || duringScan(e.Time) { // skip messages that arrived during the scan
 			return true
 		}
 		var some []*engine.Entry

@@ -89,8 +89,8 @@ func (r *Runner) triggerForMessage(j queueID, triggers []triggerset.Trigger, m *
 	manifest, owner := triggerset.LastTriggerForQueue(fn, j.queueName)
 	key := queue.DecodeAttribute(m.Header.Get("Ce-Subject"))
 	for _, t := range triggers {
-		if t.UniqueQueueName() == j.queueName || manifest != nil && t.SameEventSource(owner) ||
-			manifest == nil && t.State != "" && t.Line() == j.queueName && strings.HasPrefix(key, t.Prefix) {
+		if t.UniqueQueueName() == j.queueName || (manifest != nil && t.SameEventSource(owner)) ||
+			(manifest == nil && t.State != "" && t.Line() == j.queueName && strings.HasPrefix(key, t.Prefix)) {
 			return t, true
 		}
 	}

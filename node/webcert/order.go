@@ -135,7 +135,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	s.mu.Lock()
 	orders := slices.Clone(o.recentOrders)
 	asked := o.renewalRequested
-	forced := asked || e != nil && keyKnownToExcludedNode(s.gossip.View(), e)
+	forced := asked || (e != nil && keyKnownToExcludedNode(s.gossip.View(), e))
 	s.mu.Unlock()
 
 	if old != nil && forced && c.From == s.acmeDirectoryURL() {
@@ -189,7 +189,7 @@ func (s *Issuer) orderIfDue(ctx context.Context, name string, o *certOrder, e *p
 	if err != nil {
 		s.uncountFailedOrder(ctx, name, o, counted, asked)
 		now := s.gossip.View().Desired.Web[s.accountEntryName()]
-		if now != nil && now.Version != shared.Version || account.Next != nil && acme.Refused(err) {
+		if (now != nil && now.Version != shared.Version) || (account.Next != nil && acme.Refused(err)) {
 			return fmt.Errorf("%w: the account key is being rotated: %w", errWaitingForIssuer, err)
 		}
 		if errors.Is(err, acme.ErrAccountLost) {

@@ -145,5 +145,5 @@ func (s *Issuer) isInCharge(view *perigee.View, name string) bool {
 	o := s.orders[name]
 	takenOver := o != nil && time.Now().Before(o.takenOverUntil)
 	s.mu.Unlock()
-	return s.responsibleIssuer(view, name) == s.self() || takenOver && s.mayIssue(view, name)
+	return s.responsibleIssuer(view, name) == s.self() || (takenOver && s.mayIssue(view, name))
 }

@@ -52,7 +52,7 @@ func (s *Issuer) rotateTicketKeys(ctx context.Context, view *perigee.View, now t
 		seen[scope] = true
 		name := perigee.WebName{Item: perigee.WebTickets, Name: scope}
 		old := view.Desired.Web[name]
-		if old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval)) || now.Before(s.lastTicketKeyRotation[scope].Add(ticketRotationRetryDelay)) {
+		if (old != nil && !keyKnownToExcludedNode(view, old) && now.Before(old.Created.Add(ticketKeyRotationInterval))) || now.Before(s.lastTicketKeyRotation[scope].Add(ticketRotationRetryDelay)) {
 			continue
 		}
 		s.lastTicketKeyRotation[scope] = now // lets the View catch up, and delays the retry after a failure

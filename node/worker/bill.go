@@ -185,7 +185,7 @@ func (m *meteredWriter) beginResponse(status int) {
 	}
 	u := m.readUsage()
 	bodyless := m.isHeadRequest || m.remainingBytes == 0 || status == http.StatusNoContent || status == http.StatusNotModified
-	if bodyless || m.remainingBytes > 0 && u.Final {
+	if bodyless || (m.remainingBytes > 0 && u.Final) {
 		m.recordUsage(u, usage.Counts{})
 	}
 	if rep, ok := m.ResponseWriter.(edgeproxy.Reporter); ok {

@@ -300,9 +300,9 @@ func (r *Replicator) newSpec(rev *perigee.Revision, b *bundle.Bundle) *guestSpec
 func (r *Replicator) loadAsCanary(ctx context.Context, spec *guestSpec) error {
 	rev := spec.rev
 	fn := r.gossip.View().Desired.Functions[rev.Manifest.Name]
-	first := fn == nil || fn.Live.ID == rev.ID && len(fn.Kept) == 0
+	first := fn == nil || (fn.Live.ID == rev.ID && len(fn.Kept) == 0)
 	forced := fn != nil && fn.Live.ID == rev.ID && fn.Rollout == placement.RolloutAll
-	ask := rev.Manifest.Health != "" || fn == nil || fn.Live.ID != rev.ID && !r.isSplitCandidate(rev) // a recorded revision was probed during its deploy
+	ask := rev.Manifest.Health != "" || fn == nil || (fn.Live.ID != rev.ID && !r.isSplitCandidate(rev)) // a recorded revision was probed during its deploy
 	if err := r.canaries.begin(rev.ID, first, ask, forced); err != nil {
 		return err
 	}

@@ -175,7 +175,7 @@ func TestStaticSiteServesFallbackForMissingPagesBut404ForAssets(t *testing.T) {
 		"/b.js": "404 gone", "/x/logo.png": "404 gone", "/.well-known/change-password": "404 gone", "/.env": "404 gone", "/x/.git/config": "404 gone",
 	} {
 		resp := askSite(s, "GET", path)
-		if got := fmt.Sprint(resp.StatusCode, " ", bodyOf(t, resp)); got != want || want[0] != '2' && resp.Header.Get("Etag") != "" {
+		if got := fmt.Sprint(resp.StatusCode, " ", bodyOf(t, resp)); got != want || (want[0] != '2' && resp.Header.Get("Etag") != "") {
 			t.Errorf("%s: %s %v, want %s", path, got, resp.Header, want)
 		}
 	}

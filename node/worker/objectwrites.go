@@ -57,7 +57,7 @@ type writingCaller struct {
 
 // Deliver implements mailbox.Peer.
 func (c *writingCaller) Deliver(f mailbox.Frame) {
-	if f.Kind != mailbox.FrameAck && !c.answered.Swap(true) || f.Ends() {
+	if (f.Kind != mailbox.FrameAck && !c.answered.Swap(true)) || f.Ends() {
 		c.noteWrite()
 	}
 	c.Peer.Deliver(f)

@@ -50,7 +50,7 @@ func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (pr
 	for _, route := range m.Routes {
 		own := strings.TrimSuffix(route.Path, "/")
 		rest, ok := strings.CutPrefix(r.URL.Path, own)
-		if !ok || rest != "" && rest[0] != '/' || len(own) <= longest {
+		if !ok || (rest != "" && rest[0] != '/') || len(own) <= longest {
 			continue
 		}
 		if isOnHost(route) {

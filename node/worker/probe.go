@@ -145,7 +145,7 @@ func (r *Replicator) probeServingRevision(next *localRevision, route perigee.Rou
 	if fn != nil {
 		fn = r.rollouts.On(view, fn, r.self().ID)
 	}
-	if fn == nil || fn.Live.ID == next.rev.ID && next.trial == nil {
+	if fn == nil || (fn.Live.ID == next.rev.ID && next.trial == nil) {
 		return 0, nil
 	}
 	timeout := healthProbeTimeout

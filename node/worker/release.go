@@ -82,7 +82,7 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for id, c := range r.pendingDeploys {
-		if _, known := targets[id]; known && liveDeployRecordDigest(view, c.fn.Name) != c.previousDeployRecord || now.After(c.expiresAt) {
+		if _, known := targets[id]; (known && liveDeployRecordDigest(view, c.fn.Name) != c.previousDeployRecord) || now.After(c.expiresAt) {
 			delete(r.pendingDeploys, id) // the deploy was recorded or has expired
 			r.needsBundleGC = true
 		}
@@ -99,8 +99,8 @@ func (r *Replicator) releaseUnneededRevisions(view *perigee.View, targets map[pe
 		switch {
 		case a.keepBundle && a.replicaState == perigee.Held && h.replicaState == perigee.Warm:
 			h.unneededSince = time.Time{}
-			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly || a.relieved && now.After(h.reservedUntil))
-		case a.keepBundle || r.pendingDeploys[id].fn != nil || (h.keepUntil.After(now) || r.leases.isLeased(id)) && r.placementAllows(view, h):
+			r.unloadIfIdleLocked(id, h, now, a.rollbackOnly || (a.relieved && now.After(h.reservedUntil)))
+		case a.keepBundle || r.pendingDeploys[id].fn != nil || ((h.keepUntil.After(now) || r.leases.isLeased(id)) && r.placementAllows(view, h)):
 			h.unneededSince = time.Time{}
 		case r.isFinishing(view, h, now):
 		case h.unneededSince.IsZero() && r.placementAllows(view, h):
@@ -136,9 +136,9 @@ func (r *Replicator) unloadIfIdleLocked(id perigee.RevisionID, h *localRevision,
 	idle := now.Sub(time.Unix(0, h.lastRequestUnixNanos.Load()))
 	busy := r.loadOf(id, h).InFlight > 0
 	if h.rev.Manifest.Container != nil { // an instance has its own idle time, and finishes its requests after Unload
-		busy = !rollbackOnly && r.containers.Running(id) || r.loadWaiters[id] > 0
+		busy = (!rollbackOnly && r.containers.Running(id)) || r.loadWaiters[id] > 0
 	}
-	if busy || r.leases.isLeased(id) || rollbackOnly && idle < r.unloadDelay || !rollbackOnly && r.idleStats.shouldStayLoaded(h, idle) {
+	if busy || r.leases.isLeased(id) || (rollbackOnly && idle < r.unloadDelay) || (!rollbackOnly && r.idleStats.shouldStayLoaded(h, idle)) {
 		return
 	}
 	r.unloadLocked(id, h)
@@ -206,7 +206,7 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 		layers[lease.layer] = true
 	}
 	for _, fn := range view.Desired.Functions {
-		if targets[fn.Live.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: fn.Live}) {
+		if targets[fn.Live.ID].keepBundle || (settling && r.placementAllows(view, &localRevision{rev: fn.Live})) {
 			need(fn.Live)
 		}
 		others := fn.Kept
@@ -214,7 +214,7 @@ func (r *Replicator) deleteUnusedBundlesLocked(view *perigee.View, targets map[p
 			others = append(slices.Clip(others), fn.Split.Candidate)
 		}
 		for _, rev := range others {
-			if targets[rev.ID].keepBundle || settling && r.placementAllows(view, &localRevision{rev: rev}) {
+			if targets[rev.ID].keepBundle || (settling && r.placementAllows(view, &localRevision{rev: rev})) {
 				need(rev)
 			}
 		}

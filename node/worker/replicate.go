@@ -318,7 +318,7 @@ func (r *Replicator) reconcile(now time.Time, checkDisk bool) (nextCanaryResult 
 		if h := r.lookup(mine.Live.ID); a.replicaState == perigee.Held && have == perigee.Held && !hasStandby(fn) && r.idleStats.expectsRequest(h, now) {
 			r.replicateInBackground(mine.Live, perigee.Warm, now)
 		}
-		if have < a.replicaState || checkDisk && a.replicaState > perigee.Absent && !r.store.HasRevision(mine.Live) {
+		if have < a.replicaState || (checkDisk && a.replicaState > perigee.Absent && !r.store.HasRevision(mine.Live)) {
 			r.replicateInBackground(mine.Live, a.replicaState, now)
 		}
 		here[mine] = plan
@@ -465,7 +465,7 @@ func (r *Replicator) replicateInBackground(rev *perigee.Revision, to perigee.War
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.stopped || r.replicationInProgress[rev.ID] || now.Before(r.backoffs[rev.ID].retryAt) || !onDisk && now.Sub(r.startedAt) < downloadStartupDelay {
+	if r.stopped || r.replicationInProgress[rev.ID] || now.Before(r.backoffs[rev.ID].retryAt) || (!onDisk && now.Sub(r.startedAt) < downloadStartupDelay) {
 		return
 	}
 	r.replicationInProgress[rev.ID] = true

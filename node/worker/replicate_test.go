@@ -569,7 +569,7 @@ func TestStaticFilesAreServedWithoutListings(t *testing.T) {
 		r := httptest.NewRequest("GET", "/", nil)
 		r.URL.Path = path
 		files.ServeHTTP(w, r)
-		if w.Code != want || want == 200 && w.Body.String() != "a" {
+		if w.Code != want || (want == 200 && w.Body.String() != "a") {
 			t.Errorf("%s: %d %q, want %d", path, w.Code, w.Body, want)
 		}
 	}

@@ -78,7 +78,7 @@ func (s *Secrets) Leave(d *perigee.Desired) {
 	files, err := os.ReadDir(s.keyDir)
 	for _, f := range files {
 		function, name, _ := strings.Cut(strings.TrimPrefix(f.Name(), atomicfile.TempPrefix), ".")
-		if outside(function) || len(files) >= maxKeyFilesBeforeCleanup && d.Secrets[function][name] == nil {
+		if outside(function) || (len(files) >= maxKeyFilesBeforeCleanup && d.Secrets[function][name] == nil) {
 			err = errors.Join(err, os.Remove(filepath.Join(s.keyDir, f.Name())))
 		}
 	}
@@ -232,7 +232,7 @@ func (s *Secrets) fetchKey(ctx context.Context, function string, e *perigee.Secr
 	var first, rest []perigee.NodeID
 	for _, p := range v.Observed.ByID() {
 		switch {
-		case p.ID == s.self.Claims().ID || p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect:
+		case p.ID == s.self.Claims().ID || (p.State != perigee.NodeAlive && p.State != perigee.NodeSuspect):
 		case env.SealedTo(p.ID):
 			first = append(first, p.ID)
 		case runsFunction(v, function, p):

@@ -29,7 +29,7 @@ func (l *Local) otherRevisionFile(ctx context.Context, name string, rev perigee.
 	view := l.replicator.gossip.View()
 	other := view.Desired.Functions[name]
 	s := l.replicator.rollouts.SplitOf(view, other)
-	if !s.Running() || r.Method != http.MethodGet && r.Method != http.MethodHead || r.ContentLength > 0 || isHTMLPagePath(r.URL.Path) {
+	if !s.Running() || (r.Method != http.MethodGet && r.Method != http.MethodHead) || r.ContentLength > 0 || isHTMLPagePath(r.URL.Path) {
 		return nil
 	}
 	if rev != s.Candidate {

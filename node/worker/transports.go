@@ -37,7 +37,7 @@ func (bs *bindings) newGuestTransports(rev *perigee.Revision, b *bundle.Bundle) 
 		o.originProxy.Environment = m.Environment
 		o.originProxy.AllowWait(longestWait(m))
 	}
-	if err != nil || len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" && m.Container == nil {
+	if err != nil || (len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs)+len(m.On) == 0 && m.Source == "" && m.Container == nil) {
 		return o, err
 	}
 	if o.outbound, err = e.Transport(m.Name, m.Outbound); err == nil {

@@ -304,7 +304,7 @@ func (t *Trials) finishDueCanaryRuns(now time.Time) {
 	t.mu.Lock()
 	for id, tr := range t.byRev {
 		over := now.Sub(tr.startedAt) >= t.duration
-		if tr.State != perigee.Trying || tr.startedAt.IsZero() || tr.isProbePending() || tr.requests < canaryRequestsToPass && !over {
+		if tr.State != perigee.Trying || tr.startedAt.IsZero() || tr.isProbePending() || (tr.requests < canaryRequestsToPass && !over) {
 			continue
 		}
 		if tr.failures > 0 && 2*tr.failures >= tr.requests && !tr.isFirstRevision {

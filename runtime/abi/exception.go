@@ -12,7 +12,7 @@ import (
 // and no ABI has another way to report it. Both conditions must hold: a 500 without a logged error is a status that the
 // function chose, and a logged error with another status was handled. The response of a wrapped handler never counts.
 func (x *Exchange) Exception() string {
-	if x.Answer.Status() != http.StatusInternalServerError && !x.Log.failed || x.Phase != Requesting {
+	if (x.Answer.Status() != http.StatusInternalServerError && !x.Log.failed) || x.Phase != Requesting {
 		return ""
 	}
 	return x.Log.exception

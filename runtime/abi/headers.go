@@ -88,7 +88,7 @@ const (
 )
 
 func isForbiddenHeader(name string) bool {
-	return slices.Contains(hopByHopHeaders, name) || name == "Content-Length" || strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader && name != replayHeader
+	return slices.Contains(hopByHopHeaders, name) || name == "Content-Length" || (strings.HasPrefix(name, reservedHeaderPrefix) && name != cdnCacheControlHeader && name != replayHeader)
 }
 
 // isForbiddenTrailer also rejects headers that recipients need before the body (RFC 9110, section 6.5.1).

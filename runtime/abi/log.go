@@ -93,7 +93,7 @@ func (l *Log) Renew() {
 // Enabled reports whether messages of a level are logged. The callback passed to Tag receives INFO and above,
 // regardless of the node's log level.
 func (l *Log) Enabled(level slog.Level) bool {
-	return l.onLine != nil && level >= slog.LevelInfo || l.out.Enabled(context.Background(), level)
+	return (l.onLine != nil && level >= slog.LevelInfo) || l.out.Enabled(context.Background(), level)
 }
 
 // Line logs one message of the guest.

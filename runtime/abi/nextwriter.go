@@ -25,7 +25,7 @@ func (w *NextWriter) WriteHeader(status int) {
 		w.answer.sendEarlyHints()
 		return
 	}
-	if w.wroteHeader || status < 200 && status != http.StatusSwitchingProtocols {
+	if w.wroteHeader || (status < 200 && status != http.StatusSwitchingProtocols) {
 		return
 	}
 	w.wroteHeader, w.answer.fromNext = true, true

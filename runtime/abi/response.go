@@ -130,7 +130,7 @@ func (a *Answer) loseIfGone() bool {
 
 // appendBody appends to the body without checking Limits.Response.
 func (a *Answer) appendBody(p []byte) error {
-	if a.discardWrites || len(p) > 0 && a.loseIfGone() {
+	if a.discardWrites || (len(p) > 0 && a.loseIfGone()) {
 		return nil
 	}
 	a.bytesWritten += int64(len(p))

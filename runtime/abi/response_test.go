@@ -150,7 +150,7 @@ func TestKnownExcessIsRefusedBeforeTheHeaders(t *testing.T) {
 	}{{"GET", "1048577", true}, {"GET", "1048576", false}, {"HEAD", "1048577", false}} {
 		a := abi.NewAnswer(httptest.NewRecorder(), tt.method, limits)
 		err := errors.Join(a.Header().Set("Content-Length", tt.length), a.Write(make([]byte, 40_000)), a.Flush())
-		if a.Sent() == tt.refused || (err != nil) != tt.refused || tt.refused && !strings.Contains(err.Error(), "max_response") {
+		if a.Sent() == tt.refused || (err != nil) != tt.refused || (tt.refused && !strings.Contains(err.Error(), "max_response")) {
 			t.Errorf("%s of %s bytes: headers sent: %v, %v", tt.method, tt.length, a.Sent(), err)
 		}
 	}

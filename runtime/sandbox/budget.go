@@ -82,7 +82,7 @@ func (b *memoryBudget) freeBytes() int64 {
 // fits reports whether a claim can be granted now. The caller holds mu.
 func (b *memoryBudget) fits(c *claim) bool {
 	a, left := c.account, b.free-c.bytes
-	if left < 0 || c.exceedsLimit() || c.kind == admitClaim && a.blocked > 0 {
+	if left < 0 || c.exceedsLimit() || (c.kind == admitClaim && a.blocked > 0) {
 		return false
 	}
 	return left >= b.owedBytes+c.headroom() || c.withinShare()

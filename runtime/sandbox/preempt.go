@@ -72,7 +72,7 @@ func (b *memoryBudget) chooseVictims(now time.Time) (aborts []func(), collect bo
 	missing, share := -b.free, b.totalBytes
 	for _, c := range b.queue {
 		waited := now.Sub(c.queuedAt)
-		if c.owed && (waited >= preemptBusyAfter || waited >= preemptAfter && c.account.running == 0) {
+		if c.owed && (waited >= preemptBusyAfter || (waited >= preemptAfter && c.account.running == 0)) {
 			missing += c.bytes
 			share = min(share, c.account.held+c.bytes)
 		}

@@ -64,7 +64,7 @@ func TestMemoryWrittenByOneLargeRequestIsEventuallyFreed(t *testing.T) {
 			t.Fatalf("request %d got a new instance", request)
 		}
 		memory, _ := i.Memory().Read(0, i.Memory().Size())
-		if memory[5] != 7 || memory[len(memory)-1] != 0 || (request == 1 || request > resetsPerRelease) && !bytes.Equal(memory, image) {
+		if memory[5] != 7 || memory[len(memory)-1] != 0 || ((request == 1 || request > resetsPerRelease) && !bytes.Equal(memory, image)) {
 			t.Fatalf("request %d sees the writes of an earlier one", request)
 		}
 		if memory[5], memory[len(memory)-1] = 1, 1; request == 0 {

@@ -28,7 +28,7 @@ type Version struct {
 
 // Before reports whether v is older than other.
 func (v Version) Before(other Version) bool {
-	return v.Number < other.Number || v.Number == other.Number && v.Seq < other.Seq
+	return v.Number < other.Number || (v.Number == other.Number && v.Seq < other.Seq)
 }
 
 // The first byte of a message gives its format, which distinguishes values from tombstones.
@@ -66,7 +66,7 @@ var errCorrupt = errors.New("the stored entry is corrupt")
 
 // decode parses a message that the server stored with the given sequence number and time.
 func decode(key string, b []byte, seq uint64, stored time.Time) (*Entry, error) {
-	if len(b) == 0 || b[0]&^flagSkipChangeFeed != formatValue && b[0]&^flagSkipChangeFeed != formatTombstone {
+	if len(b) == 0 || (b[0]&^flagSkipChangeFeed != formatValue && b[0]&^flagSkipChangeFeed != formatTombstone) {
 		return nil, fmt.Errorf("read %.80q: %w", key, errCorrupt)
 	}
 	e := &Entry{Key: key, Removed: b[0]&^flagSkipChangeFeed == formatTombstone, Quiet: b[0]&flagSkipChangeFeed != 0, Seq: seq}

@@ -11,7 +11,7 @@ import (
 const hexDigits = "0123456789ABCDEF"
 
 func isSubjectSafe(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '-' || c == '_'
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9') || c == '-' || c == '_'
 }
 
 // keyToSubject encodes a key as a subject.

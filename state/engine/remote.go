@@ -79,7 +79,7 @@ func (r *Remote) Open(info Info) (*RemoteBucket, error) { return r.openBucket(in
 func (r *Remote) openBucket(info Info, apply bool) (*RemoteBucket, error) {
 	id := RemoteID(info.Function, info.Name)
 	if cached, ok := r.buckets.Load(id); ok {
-		if b := cached.(*RemoteBucket); !apply || b.overrideLimits && b.manifestLimits == info.Limits {
+		if b := cached.(*RemoteBucket); !apply || (b.overrideLimits && b.manifestLimits == info.Limits) {
 			return b, nil
 		}
 	}

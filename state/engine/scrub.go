@@ -104,7 +104,7 @@ func (b *Bucket) deleteTombstones(ctx context.Context, old map[string]*tombstone
 		} else if b.Info().Limits.History > 0 {
 			err = b.purge(subject, t.sequence)
 		}
-		if _, gone := errors.AsType[*server.ApiError](err); err != nil && !gone || ctx.Err() != nil {
+		if _, gone := errors.AsType[*server.ApiError](err); (err != nil && !gone) || ctx.Err() != nil {
 			return err
 		}
 	}

@@ -41,7 +41,7 @@ const (
 func DetectMissingAdapter(wasm []byte) (config Config, ok bool) {
 	contains := func(text string) bool { return bytes.Contains(wasm, []byte(text)) }
 	if slices.ContainsFunc([]string{"handle_request", "wasi:http/", "net/http/cgi.", "GATEWAY_INTERFACE", "QUERY_STRING", "PATH_INFO"}, contains) ||
-		!contains(httpServeSymbol) && !contains(lambdaImportPath+".") {
+		(!contains(httpServeSymbol) && !contains(lambdaImportPath+".")) {
 		return config, false
 	}
 	_, text, _ := bytes.Cut(wasm, []byte(buildInfoStart))
@@ -54,7 +54,7 @@ func DetectMissingAdapter(wasm []byte) (config Config, ok bool) {
 		config.Package = "."
 	}
 	for _, s := range info.Settings {
-		if s.Key == "-tags" || s.Key == "-ldflags" && safeLinkerFlagsPattern.MatchString(s.Value) {
+		if s.Key == "-tags" || (s.Key == "-ldflags" && safeLinkerFlagsPattern.MatchString(s.Value)) {
 			config.Flags = append(config.Flags, s.Key+"="+s.Value)
 		}
 	}

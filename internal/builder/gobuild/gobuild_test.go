@@ -42,7 +42,7 @@ func TestGoModuleBuiltWithoutHTTPAdapterIsDetected(t *testing.T) {
 		httpServeSymbol: true, lambdaImportPath + ".Start": true, "main.main": false,
 		httpServeSymbol + " handle_request": false, httpServeSymbol + " net/http/cgi.Serve": false,
 	} {
-		if config, got := DetectMissingAdapter(module(symbols, "-s")); got != want || got && config.Package != "example.com/cmd/web" {
+		if config, got := DetectMissingAdapter(module(symbols, "-s")); got != want || (got && config.Package != "example.com/cmd/web") {
 			t.Errorf("%s: got %+v, %t", symbols, config, got)
 		}
 	}

@@ -182,7 +182,7 @@ func (w *folderWriter) copyFile(out io.Writer, e entry) error {
 		w.binaries[platform] = e.path
 	}
 	n, err := w.buffer.WriteTo(out)
-	if errors.Is(err, tar.ErrWriteTooLong) || err == nil && n != e.Size() {
+	if errors.Is(err, tar.ErrWriteTooLong) || (err == nil && n != e.Size()) {
 		return fmt.Errorf("%s changed while it was packed: try again, or list it in %s", e.path, ignoreFile)
 	}
 	return err

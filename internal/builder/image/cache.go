@@ -157,7 +157,7 @@ func (c cache) prune() {
 	var total int64
 	for _, f := range files {
 		total += f.Size()
-		if age := time.Since(f.ModTime()); age > cacheRetention || total > cacheBytes && age > cacheGraceTime {
+		if age := time.Since(f.ModTime()); age > cacheRetention || (total > cacheBytes && age > cacheGraceTime) {
 			_ = os.Remove(filepath.Join(string(c), f.Name()))
 		}
 	}

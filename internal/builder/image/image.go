@@ -176,7 +176,7 @@ func processOf(m *perigee.Manifest, config v1.Config) (p bundle.Process, err err
 func portOf(m *perigee.Manifest, config v1.Config) (int, error) {
 	port := m.Container.Port
 	if text, ok := m.Env["PORT"]; ok {
-		if parsePort(text) == 0 || port != 0 && port != parsePort(text) {
+		if parsePort(text) == 0 || (port != 0 && port != parsePort(text)) {
 			return 0, fmt.Errorf("env.PORT is %q, but that variable tells the program its container.port: remove it", text)
 		}
 		return parsePort(text), nil

@@ -116,7 +116,7 @@ func (v variants) addLayout(dir, tag string) error {
 			tags = append(tags, t)
 		}
 	}
-	if tag == "" && len(tags) > 1 || tag != "" && !slices.Contains(tags, tag) {
+	if (tag == "" && len(tags) > 1) || (tag != "" && !slices.Contains(tags, tag)) {
 		return errChooseTag(tags)
 	}
 	if tag == "" && len(tags) == 1 { // entries without a tag are left over from earlier builds

@@ -21,7 +21,7 @@ func TestProjectKeepsTheDefaultsOfItsRelease(t *testing.T) {
 		for release, texts := range map[string][2]string{"0.3": {tt.before, tt.now}, "0.4": {tt.now, tt.before}} {
 			tt.project["perigee.toml"] = fmt.Sprintf("compatibility = %q", release)
 			summary, script, err := describe(tt.project.write(t))
-			if got := fmt.Sprint(summary, script, err); !strings.Contains(got, texts[0]) || texts[1] != "" && strings.Contains(got, texts[1]) {
+			if got := fmt.Sprint(summary, script, err); !strings.Contains(got, texts[0]) || (texts[1] != "" && strings.Contains(got, texts[1])) {
 				t.Errorf("%s: got %s and error %v, want %q and not %q", release, summary, err, texts[0], texts[1])
 			}
 		}
@@ -80,7 +80,7 @@ func TestConditionIsAcceptedOnlyIfItAlwaysHolds(t *testing.T) {
 	} {
 		project := samProject("Condition: C", "", "", "")
 		project["template.yaml"] += "\nParameters: {Stage: {Default: a}, Only: {AllowedValues: [a]}}\nConditions:\n  Yes: !Equals [a, a]\n  C: " + condition
-		if _, err := Load(project.write(t), Options{}); (err == nil) != want || err != nil && !strings.Contains(err.Error(), "Condition is") {
+		if _, err := Load(project.write(t), Options{}); (err == nil) != want || (err != nil && !strings.Contains(err.Error(), "Condition is")) {
 			t.Errorf("%s: got error %v, want accepted: %v", condition, err, want)
 		}
 	}

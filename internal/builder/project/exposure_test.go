@@ -85,7 +85,7 @@ func TestIgnoredKeysOfAWSOrVercelConfigAreListedInWarning(t *testing.T) {
 		p, err := Load(tt.project.write(t), Options{})
 		if err != nil {
 			t.Errorf("%v: %v", tt.project, err)
-		} else if got := strings.Join(p.warnings, "\n"); !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+		} else if got := strings.Join(p.warnings, "\n"); !strings.Contains(got, tt.want) || (tt.want == "" && got != "") {
 			t.Errorf("got warnings %q, want %q", got, tt.want)
 		}
 	}
@@ -163,7 +163,7 @@ func TestInvalidFunctionNamesAreRejectedRatherThanRewritten(t *testing.T) {
 		{files{"serverless.yml": "service: café"}, Options{}, false},
 		{wranglerProject(`"name": "магазин"`), Options{Name: "shop"}, true},
 	} {
-		if _, err := Load(tt.project.write(t), tt.options); (err == nil) != tt.valid || err != nil && !strings.Contains(err.Error(), foreignNameAdvice) {
+		if _, err := Load(tt.project.write(t), tt.options); (err == nil) != tt.valid || (err != nil && !strings.Contains(err.Error(), foreignNameAdvice)) {
 			t.Errorf("%v: got error %v, want valid: %v", tt.project, err, tt.valid)
 		}
 	}

@@ -105,7 +105,7 @@ func shareProgram(functions []templateFunction) bool {
 // selectFunction removes all functions but the one that the project is named after, if they cannot be deployed together.
 func (t *lambdaTemplate) selectFunction(p *Project) {
 	all := t.functions()
-	if !hasImage(all) && p.Manifest.Container == nil || shareProgram(all) {
+	if (!hasImage(all) && p.Manifest.Container == nil) || shareProgram(all) {
 		return
 	}
 	name, selected := cmp.Or(p.options.Name, p.Manifest.Name), ""

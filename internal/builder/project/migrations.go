@@ -46,7 +46,7 @@ func (p *Project) applyWranglerMigrations(c *wrangler.Config, d1 wrangler.D1Data
 		clean := func(written string) string { return path.Clean(strings.ReplaceAll(written, `\`, "/")) }
 		dir := clean(cmp.Or(d1.MigrationsDir, defaultMigrationsDir))
 		pattern, within := strings.CutPrefix(clean(d1.MigrationsPattern), dir+"/")
-		if !within && dir != "." || !doublestar.ValidatePattern(pattern) {
+		if (!within && dir != ".") || !doublestar.ValidatePattern(pattern) {
 			return fmt.Errorf("d1_databases: the migrations_pattern of %s must be a glob pattern that starts with its migrations_dir, such as %q", d1.Binding, path.Join(dir, sqlapi.FolderMigrations))
 		}
 		files.pattern = pattern
@@ -161,7 +161,7 @@ func (p *Project) skippedMigrationNote(database string, list []sqlapi.Migration)
 	nested, _ := fs.Glob(os.DirFS(dir), "[^.]*/*.sql")
 	skipped := slices.DeleteFunc(append(flat, nested...), func(name string) bool { // a folder may also have a down.sql
 		return slices.ContainsFunc(list, func(m sqlapi.Migration) bool {
-			return m.Name == name || path.Dir(name) != "." && path.Dir(m.Name) == path.Dir(name)
+			return m.Name == name || (path.Dir(name) != "." && path.Dir(m.Name) == path.Dir(name))
 		})
 	})
 	switch pattern := p.wranglerMigrations[database].pattern; {

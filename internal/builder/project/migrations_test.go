@@ -26,7 +26,7 @@ func TestMigrationsInFoldersAreSelectedAsWranglerDoes(t *testing.T) {
 	} {
 		project := files{tt.file: tt.text, "a.js": "export default {}", "db/10_b/migration.sql": "", "db/9_a/migration.sql": "", "db/9_a/down.sql": ""}
 		packed, message := packedMigrations(t, project.write(t), tt.release)
-		if packed != tt.packed || !strings.Contains(message, tt.message) || tt.message == "" && strings.Contains(message, "not applied") {
+		if packed != tt.packed || !strings.Contains(message, tt.message) || (tt.message == "" && strings.Contains(message, "not applied")) {
 			t.Errorf("%s with release %q: got %q and the message %q", tt.text, tt.release, packed, message)
 		}
 	}

@@ -107,7 +107,7 @@ func (p *Project) bindObjects() error {
 			config.Namespaces[key] = namespace
 		}
 		for _, name := range m.Objects[key].Bindings {
-			if other := p.bindingByName(name).Type; p.hasVariable(name) || other != "" && other != bindObject { // the manifest check reports the rest
+			if other := p.bindingByName(name).Type; p.hasVariable(name) || (other != "" && other != bindObject) { // the manifest check reports the rest
 				return fmt.Errorf("objects: env.%s is already defined, so it cannot be a binding of the class %s: rename one of them", name, key)
 			}
 			config.Bindings = append(config.Bindings, binding{Name: name, Type: bindObject, Resource: key})

@@ -98,7 +98,7 @@ func Load(path string, o Options) (*Project, error) {
 	if err := checkEnvironmentOption(o.Environment); err != nil {
 		return nil, err
 	}
-	if found := exists(path); found && source.IsPython(path) && !isDir(path) || !found && pyproject.IsReference(path) {
+	if found := exists(path); (found && source.IsPython(path) && !isDir(path)) || (!found && pyproject.IsReference(path)) {
 		return loadPython(path, o)
 	}
 	if !IsSourceFile(path) {
@@ -193,10 +193,10 @@ func loadAs(dir, file string, o Options, release string) (*Project, error) {
 		p.choosesSteer = isWritten("steer")
 		p.AssumesCompatibility = m.Compatibility == "" && o.Compatibility == ""
 		defaults.Select(m, cmp.Or(m.Compatibility, release))
-		if p.realDir, err = realPath(dir); err != nil || m.Container == nil && m.Wasm != "" && m.Source == "" {
+		if p.realDir, err = realPath(dir); err != nil || (m.Container == nil && m.Wasm != "" && m.Source == "") {
 			return p, nil // a module needs no detection, and a missing directory is reported below
 		}
-		if m.Container != nil || m.Source == "" && file == "" && wrangler.Find(dir) == "" {
+		if m.Container != nil || (m.Source == "" && file == "" && wrangler.Find(dir) == "") {
 			err = p.detectLambdaContainer(isWritten)
 		}
 		if err != nil || m.Container != nil {
@@ -341,7 +341,7 @@ func (p *Project) nameAfterPath(file string) error {
 		return nil
 	}
 	name := strings.TrimSuffix(filepath.Base(file), filepath.Ext(file))
-	if file == "" || name == "app" || name == "index" || name == "main" || source.IsPython(file) && filepath.Dir(file) != "." {
+	if file == "" || name == "app" || name == "index" || name == "main" || (source.IsPython(file) && filepath.Dir(file) != ".") {
 		name = filepath.Base(p.realDir)
 	}
 	m.Name = toDNSLabel(name)
@@ -402,7 +402,7 @@ func (p *Project) checkFunctionName(key, name string) error {
 // toDNSLabel converts a name from another platform to the form of Perigee's function, bucket and queue names.
 func toDNSLabel(name string) string {
 	return strings.Trim(strings.Map(func(r rune) rune {
-		if r >= 'a' && r <= 'z' || r >= '0' && r <= '9' {
+		if (r >= 'a' && r <= 'z') || (r >= '0' && r <= '9') {
 			return r
 		}
 		return '-'

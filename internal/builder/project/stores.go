@@ -37,5 +37,5 @@ func (p *Project) storeWithBinding(kind *storekind.Kind, binding string) string 
 // production's.
 func (p *Project) hasOwnResourceIDs() bool {
 	e := p.options.Environment
-	return e.Name == "" || p.Manifest.Wrangler.Environment != "" && !e.IsPreview()
+	return e.Name == "" || (p.Manifest.Wrangler.Environment != "" && !e.IsPreview())
 }

@@ -55,7 +55,7 @@ func (p *Project) entryImport(dir string) string {
 	from, errFrom := filepath.Abs(dir)
 	to, errTo := filepath.Abs(filepath.Join(p.Dir, strings.TrimSuffix(p.entryFile, ext)))
 	relative, err := filepath.Rel(from, to)
-	if ext != ".ts" && ext != ".tsx" || errors.Join(errFrom, errTo, err) != nil {
+	if (ext != ".ts" && ext != ".tsx") || errors.Join(errFrom, errTo, err) != nil {
 		return ""
 	}
 	return "./" + filepath.ToSlash(relative) + ".js"

@@ -71,7 +71,7 @@ func (p *Project) detectVercel() error {
 	} else if !isDir(p.Dir, "api") {
 		return nil
 	} else if !exists(p.Dir, ".vercel") && !exists(p.Dir, "index.html") {
-		if err := p.detectEntry(); err != nil || p.entryFile != "" && !strings.HasPrefix(p.entryFile, "api/") {
+		if err := p.detectEntry(); err != nil || (p.entryFile != "" && !strings.HasPrefix(p.entryFile, "api/")) {
 			return err
 		}
 		p.entryFile, p.Manifest.Include = "", slices.DeleteFunc(p.Manifest.Include, func(name string) bool { return name == "public" })

@@ -36,7 +36,7 @@ func (p *Project) readVercelIgnore() (vercelIgnore, error) {
 // excludes reports whether the rules list a path or one of its parents.
 func (v vercelIgnore) excludes(name string, isDir bool) bool {
 	ignored, _ := v.rules.Match(name, isDir)
-	return ignored || strings.Contains(strings.Trim(name, "/"), "/") && v.excludes(path.Dir(name), true)
+	return ignored || (strings.Contains(strings.Trim(name, "/"), "/") && v.excludes(path.Dir(name), true))
 }
 
 var globCharacterPattern = regexp.MustCompile(`[\\*?\[\] ]`)

@@ -304,7 +304,7 @@ func (s *session) checkExtendedConnect(m *devcluster.Member) {
 		_, err = to.Write(append(socket.Frame(socket.OpText, []byte("x")), socket.CloseFrame(4000, "")...))
 		s.check(err)
 		const want = "\x81\x05first\x81\x031 x\x88\x02\x0f\xa0"
-		if got, err := io.ReadAll(resp.Body); err != nil || string(got) != want && string(got) != strings.Replace(want, "\x81\x031 x", "", 1) { // A slow reply loses against the close.
+		if got, err := io.ReadAll(resp.Body); err != nil || (string(got) != want && string(got) != strings.Replace(want, "\x81\x031 x", "", 1)) { // A slow reply loses against the close.
 			s.t.Errorf("HTTP/%d through %s: %s %q, %v", version, m.ID(), resp.Status, got, err)
 		}
 		to.Close()

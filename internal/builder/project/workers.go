@@ -245,7 +245,7 @@ func (p *Project) applyWranglerTriggers(c *wrangler.Config) error {
 		p.addTrigger(t, trigger{Name: expression, HandlerRequired: true})
 	}
 	for _, q := range c.Queues.Consumers {
-		if q.Queue == "" || q.Type != "" && q.Type != "worker" {
+		if q.Queue == "" || (q.Type != "" && q.Type != "worker") {
 			return fmt.Errorf("queues.consumers: queue %q of type %q is not supported: name a queue and export a queue() handler", q.Queue, q.Type)
 		}
 		t := perigee.Trigger{Queue: toDNSLabel(q.Queue), Path: "/queues/" + toDNSLabel(q.Queue), Batch: cmp.Or(q.MaxBatchSize, defaultWorkersBatchSize), Retry: defaultWorkersRetries}

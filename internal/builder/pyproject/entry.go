@@ -59,7 +59,7 @@ func Root(dir string) string {
 	for !IsProject(dir) && !exists(dir, "perigee.toml") && !exists(dir, ".git") && (!exists(dir, LibDir) || exists(dir, LibDir, "__init__.py")) {
 		parent := filepath.Dir(dir)
 		isSourceDir := slices.Contains([]string{"src", "app", "api"}, filepath.Base(dir)) && IsProject(parent)
-		if isHomeOrTempDir(parent) || !isSourceDir && !exists(dir, "__init__.py") {
+		if isHomeOrTempDir(parent) || (!isSourceDir && !exists(dir, "__init__.py")) {
 			break
 		}
 		dir = parent
@@ -88,7 +88,7 @@ func Detect(dir string) (file, attribute string) {
 	}
 	file = findConventionalAppFile(dir)
 	// In a package, a file with a conventional name may be something else, such as a Flask blueprint named main.
-	if IsProject(dir) && (file == "" || path.Dir(file) != "." && !fileMatches(entryPointNamePattern, dir, file)) {
+	if IsProject(dir) && (file == "" || (path.Dir(file) != "." && !fileMatches(entryPointNamePattern, dir, file))) {
 		file = cmp.Or(findAppDefinition(dir), file)
 	}
 	return file, ""

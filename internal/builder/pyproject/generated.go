@@ -43,7 +43,7 @@ func (c *collector) addFlaskInstanceFolder() {
 		if isWithinDir(name, folder) {
 			return
 		}
-		isUsed = isUsed || path.Ext(name) == ".py" && !isWithinDir(name, LibDir) && bytes.Contains(content, []byte(".instance_path"))
+		isUsed = isUsed || (path.Ext(name) == ".py" && !isWithinDir(name, LibDir) && bytes.Contains(content, []byte(".instance_path")))
 	}
 	if isUsed {
 		c.Files[folder+"/.keep"] = []byte{}

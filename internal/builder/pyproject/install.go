@@ -166,7 +166,7 @@ func localPackageChanged(site string, since time.Time) (changed bool) {
 				return fs.SkipDir
 			}
 			info, err := entry.Info()
-			changed = changed || err == nil && info.ModTime().After(since)
+			changed = changed || (err == nil && info.ModTime().After(since))
 			return err
 		})
 		changed = changed || err != nil

@@ -118,7 +118,7 @@ func TestBundleGetsProjectCodeAndDataButNoCredentials(t *testing.T) {
 			if names := strings.Join(slices.Sorted(maps.Keys(got.Files)), " "); names != c.want {
 				t.Errorf("files = %s, want %s", names, c.want)
 			}
-			if text := strings.Join(got.Warnings, "\n"); !strings.Contains(text, c.warning) || c.warning == "" && text != "" {
+			if text := strings.Join(got.Warnings, "\n"); !strings.Contains(text, c.warning) || (c.warning == "" && text != "") {
 				t.Errorf("warnings = %q, want %q", text, c.warning)
 			}
 		})
@@ -186,7 +186,7 @@ func TestUnsupportedPydanticVersionIsRejected(t *testing.T) {
 	for core, supported := range map[string]bool{"2.50.0": true, "2.50.5": true, "2.50.10": false, "2.33.2": false, "2.50.0b1": false} {
 		dir := write(t, files{"app.py": "", "lib/pydantic_core-" + core + ".dist-info/METADATA": ""})
 		_, err := Collect(t.Context(), Config{Dir: dir, Entry: "app.py", Engine: testEngine})
-		if supported != (err == nil) || err != nil && !strings.Contains(err.Error(), "pydantic==2.14.4") {
+		if supported != (err == nil) || (err != nil && !strings.Contains(err.Error(), "pydantic==2.14.4")) {
 			t.Errorf("core %s: %v", core, err)
 		}
 	}

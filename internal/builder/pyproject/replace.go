@@ -43,7 +43,7 @@ func (c *collector) withholdReplacedPackages(r *requirements) {
 				continue
 			}
 			name := normalizePackageName(match[1])
-			isPydantic := c.EnginePydantic && (name == "pydantic" && !strings.HasPrefix(match[3], "1.") || name == "pydantic-core")
+			isPydantic := c.EnginePydantic && ((name == "pydantic" && !strings.HasPrefix(match[3], "1.")) || name == "pydantic-core")
 			if !isPydantic && name != "psycopg2" && name != "psycopg2-binary" {
 				kept = append(kept, line)
 				continue
@@ -86,7 +86,7 @@ func (c *collector) explainPinnedPydantic(r *requirements) error {
 func (c *collector) replacePydantic(ctx context.Context) error {
 	installed := c.vendoredVersions()
 	unsupported := c.Engine.checkPydantic(installed)
-	if !c.EnginePydantic || unsupported == nil && (installed["pydantic"] != "" || !c.declared["pydantic"]) {
+	if !c.EnginePydantic || (unsupported == nil && (installed["pydantic"] != "" || !c.declared["pydantic"])) {
 		return unsupported
 	}
 	return c.replacePackages(ctx, "pydantic=="+c.Engine.Pydantic)
@@ -124,7 +124,7 @@ func (c *collector) replacePsycopg2(ctx context.Context) error {
 func (c *collector) needsPsycopg2(name string, installed packageVersions) bool {
 	top, _, _ := strings.Cut(strings.TrimPrefix(name, LibDir+"/"), "/")
 	isPackage := isWithinDir(name, LibDir) || installed[normalizePackageName(top)] != ""
-	if path.Ext(name) != ".py" || isPackage && (top == "django" || strings.Contains(name, "psycopg")) || !bytes.Contains(c.Files[name], []byte("psycopg2")) {
+	if path.Ext(name) != ".py" || (isPackage && (top == "django" || strings.Contains(name, "psycopg"))) || !bytes.Contains(c.Files[name], []byte("psycopg2")) {
 		return false
 	}
 	imports := psycopg2ImportPattern.FindAllSubmatch(c.Files[name], -1)

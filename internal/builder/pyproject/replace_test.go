@@ -30,7 +30,7 @@ func TestUseOfPsycopg2OutsideDjangoIsRefusedNamingTheFile(t *testing.T) {
 		{"shop/tests/helpers.py", "import psycopg2", ""},
 	} {
 		got := outcome(t, files{tt.file: tt.text, "lib/psycopg2_binary-2.9.dist-info/METADATA": "", "lib/psycopg-3.3.dist-info/METADATA": "", "lib/psycopg2/_psycopg.so": ""})
-		if !strings.HasPrefix(got, tt.want) || tt.want == "" && got != "" {
+		if !strings.HasPrefix(got, tt.want) || (tt.want == "" && got != "") {
 			t.Errorf("%s with %q: got %q, want %q", tt.file, tt.text, got, tt.want)
 		}
 	}
@@ -61,7 +61,7 @@ func TestWarningsNameUnsupportedPackagesAndOtherPythonVersions(t *testing.T) {
 		{pyprojectFile, "[project]\nrequires-python = '>=3.10,<3.13'", "asks for Python >=3.10,<3.13"},
 		{pyprojectFile, "[tool.poetry.dependencies]\npython = '^3.9'", ""},
 	} {
-		if got := outcome(t, files{tt.file: tt.text}); !strings.Contains(got, tt.want) || tt.want == "" && got != "" {
+		if got := outcome(t, files{tt.file: tt.text}); !strings.Contains(got, tt.want) || (tt.want == "" && got != "") {
 			t.Errorf("%s with %q: got %q, want %q", tt.file, tt.text, got, tt.want)
 		}
 	}

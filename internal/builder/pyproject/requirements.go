@@ -150,7 +150,7 @@ func (r *requirements) readPyproject() error {
 func (r *requirements) addPoetryDependencies(dependencies map[string]any) error {
 	for _, name := range slices.Sorted(maps.Keys(dependencies)) {
 		details, _ := dependencies[name].(map[string]any)
-		if _, isList := dependencies[name].([]any); isList || len(r.lockedVersions) == 0 || details != nil && details["version"] == nil {
+		if _, isList := dependencies[name].([]any); isList || len(r.lockedVersions) == 0 || (details != nil && details["version"] == nil) {
 			return errUnsupportedDeclaration
 		}
 		if details["optional"] == true {
@@ -209,7 +209,7 @@ func (r *requirements) workspaceLockFile() string {
 		matches := func(pattern string) bool {
 			prefix, _, recursive := strings.Cut(filepath.Clean(pattern), "**")
 			ok, _ := filepath.Match(prefix, member) // uv rejects invalid patterns
-			return ok || recursive && strings.HasPrefix(member, prefix)
+			return ok || (recursive && strings.HasPrefix(member, prefix))
 		}
 		if workspace := config.Tool.UV.Workspace; slices.ContainsFunc(workspace.Members, matches) && !slices.ContainsFunc(workspace.Exclude, matches) {
 			return up + "uv.lock"

@@ -122,7 +122,7 @@ func (c *collector) visit(d walkState, entry fs.DirEntry) error {
 	switch {
 	case forbidden != "" && ignored != reasonPerigeeignore:
 		c.Omitted[name] = forbidden
-	case forbidden != "" || ignored != "" && !leadsToIncluded:
+	case forbidden != "" || (ignored != "" && !leadsToIncluded):
 		c.Omitted[name] = ignored
 	case err != nil:
 		return err
@@ -166,7 +166,7 @@ func (c *collector) ignoreReason(d walkState, file, name string, isDir bool) str
 // resolveLink returns the target of a symbolic link, or the reason why it must not be followed.
 func (d walkState) resolveLink(link string) (target, reason string) {
 	target, err := filepath.EvalSymlinks(link)
-	if err != nil || slices.Contains(d.ancestorDirs, target) || d.root != "" && !isWithinDir(target, d.root) {
+	if err != nil || slices.Contains(d.ancestorDirs, target) || (d.root != "" && !isWithinDir(target, d.root)) {
 		return "", reasonBadSymlink
 	}
 	for at := target; d.root != "" && at != d.root && reason == ""; at = filepath.Dir(at) {

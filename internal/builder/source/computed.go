@@ -79,7 +79,7 @@ func (p *resolver) addComputedModules(program *Program) bool {
 		if found := p.addFilesReadBy(file, code, computes); computes {
 			files = append(files, found...)
 			owners[p.dir], owners[p.packageDir(file)] = true, true
-			wantsAll = wantsAll || !inNodeModules(file) && opaqueRequirePattern.Match(code) && !bytes.Contains(code, []byte("readdir"))
+			wantsAll = wantsAll || (!inNodeModules(file) && opaqueRequirePattern.Match(code) && !bytes.Contains(code, []byte("readdir")))
 			for _, m := range requirePrefixPattern.FindAllSubmatch(code, -1) {
 				prefixes = append(prefixes, string(m[1])+string(m[2]))
 			}
@@ -92,7 +92,7 @@ func (p *resolver) addComputedModules(program *Program) bool {
 	for _, dir := range slices.Sorted(maps.Keys(owners)) {
 		for _, name := range dependenciesOf(dir) {
 			hasPrefix := slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(name, prefix) })
-			if hasPrefix || dir == p.dir && (wantsAll || slices.Contains(viewEngines, name)) {
+			if hasPrefix || (dir == p.dir && (wantsAll || slices.Contains(viewEngines, name))) {
 				p.addPackage(program, dir, name)
 			}
 			for _, specifier := range mentioned[name] {

@@ -144,7 +144,7 @@ func (d *denoResolver) setup(b esbuild.PluginBuild) {
 			return result, nil
 		}
 		switch scheme, _, ok := strings.Cut(specifier, ":"); {
-		case !ok || scheme != "npm" && scheme != "jsr" && scheme != "https" && scheme != "http":
+		case !ok || (scheme != "npm" && scheme != "jsr" && scheme != "https" && scheme != "http"):
 			if specifier == a.Path {
 				return r, nil
 			}

@@ -17,7 +17,7 @@ func restoreLocalNames(lines [][]byte, mappings []map[int]nameMapping) {
 	// A file is a run of lines that starts with the comment that holds its path.
 	start := 0
 	for i := 1; i <= len(lines); i++ {
-		if i == len(lines) || len(lines[i-1]) == 0 && bytes.HasPrefix(lines[i], []byte("// ")) && startsNewSource(mappings, start, i) {
+		if i == len(lines) || (len(lines[i-1]) == 0 && bytes.HasPrefix(lines[i], []byte("// ")) && startsNewSource(mappings, start, i)) {
 			restoreLocalNamesInFile(lines[start:i], mappings[start:i])
 			start = i
 		}

@@ -43,7 +43,7 @@ func (p *resolver) deferMissingModules(problems []esbuild.Message) bool {
 // isNeeded reports whether a missing module is a mistake: the project depends on it, or its entry file always loads it.
 func (p *resolver) isNeeded(file, line, name string) bool {
 	isUnconditional := !strings.HasPrefix(line, " ") && !strings.HasPrefix(line, "\t") && !strings.HasPrefix(line, "if")
-	return file == p.entryFile && isUnconditional || slices.ContainsFunc(dependenciesOf(p.dir), func(dependency string) bool {
+	return (file == p.entryFile && isUnconditional) || slices.ContainsFunc(dependenciesOf(p.dir), func(dependency string) bool {
 		return name == dependency || strings.HasPrefix(name, dependency+"/")
 	})
 }

@@ -120,6 +120,6 @@ func inNodeModules(file string) bool {
 func isBuildOutput(dir, file string) bool {
 	rel, _ := filepath.Rel(dir, filepath.Dir(file)) // cannot fail: both paths are absolute
 	return slices.ContainsFunc(strings.Split(filepath.ToSlash(rel), "/"), func(name string) bool {
-		return name == "dist" || name == "build" || name == "out" || len(name) > 2 && name[0] == '.'
+		return name == "dist" || name == "build" || name == "out" || (len(name) > 2 && name[0] == '.')
 	})
 }

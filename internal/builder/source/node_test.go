@@ -44,7 +44,7 @@ func TestBundlerResolvesImportsLikeNodeJS(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			packages["app.js"] = c.entry
 			p, err := Bundle(write(t, packages), "app.js", Options{})
-			if (err != nil) != (c.err != "") || err != nil && !strings.Contains(err.Error(), c.err) {
+			if (err != nil) != (c.err != "") || (err != nil && !strings.Contains(err.Error(), c.err)) {
 				t.Fatalf("got error %v, want %q", err, c.err)
 			}
 			if err == nil && !strings.Contains(string(p.Files[scriptName]), c.script) {

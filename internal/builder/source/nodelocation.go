@@ -86,7 +86,7 @@ func isDefinedByProject(use string, defines map[string]string) bool {
 	}
 	use = strings.Replace(use, "?.", ".", 1)
 	for name := range defines {
-		if name == "import.meta" || use != "import.meta" && strings.HasPrefix(name+".", use+".") {
+		if name == "import.meta" || (use != "import.meta" && strings.HasPrefix(name+".", use+".")) {
 			return true
 		}
 	}

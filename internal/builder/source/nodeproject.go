@@ -74,7 +74,7 @@ func rejectUncompiledNestJS(a esbuild.OnResolveArgs) (r esbuild.OnResolveResult,
 
 // deferredImportError returns the error message for an import that should fail only if the program reaches it, or "".
 func deferredImportError(b esbuild.PluginBuild, a esbuild.OnResolveArgs) string {
-	if a.PluginData != nil || a.Kind != esbuild.ResolveJSRequireCall && a.Kind != esbuild.ResolveJSDynamicImport {
+	if a.PluginData != nil || (a.Kind != esbuild.ResolveJSRequireCall && a.Kind != esbuild.ResolveJSDynamicImport) {
 		return ""
 	}
 	// A server that renders a Vite app imports Vite itself in development only.

@@ -79,7 +79,7 @@ func containsWord(text []byte, word string) bool {
 			return false
 		}
 		c := text[i]
-		return c == '_' || c == '$' || '0' <= c && c <= '9' || 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z'
+		return c == '_' || c == '$' || ('0' <= c && c <= '9') || ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z')
 	}
 	for at := 0; ; at += len(word) {
 		i := bytes.Index(text[at:], []byte(word))

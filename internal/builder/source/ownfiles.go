@@ -69,7 +69,7 @@ func (p *resolver) addFilesReadBy(file string, code []byte, computes bool) (file
 		if isFile(target+".js") && !isFile(target) {
 			target += ".js"
 		}
-		if !Contains(home, target) || target == home && name != "." || !isPackage && assetFolderPattern.MatchString(p.guestPath(target)+"/") {
+		if !Contains(home, target) || (target == home && name != ".") || (!isPackage && assetFolderPattern.MatchString(p.guestPath(target)+"/")) {
 			continue
 		}
 		sizes, total := p.listFoundFiles(target, isPackage)
@@ -104,7 +104,7 @@ func (p *resolver) listFoundFiles(top string, isPackage bool) (files []foundFile
 		if skipped && e.IsDir() {
 			return fs.SkipDir
 		}
-		if skipped || !e.Type().IsRegular() || unreadFilePattern.MatchString(file) || !isPackage && !scriptFilePattern.MatchString(file) {
+		if skipped || !e.Type().IsRegular() || unreadFilePattern.MatchString(file) || (!isPackage && !scriptFilePattern.MatchString(file)) {
 			return nil
 		}
 		if info, err := os.Stat(file); err == nil && p.checkInsideProject(file) == nil {

@@ -46,5 +46,5 @@ func patternList(script []byte) []byte {
 // precedesExpression reports whether a slash after this text would begin a literal instead of being a division.
 func precedesExpression(text []byte) bool {
 	text = bytes.TrimRight(text, " \n")
-	return len(text) > 0 && bytes.IndexByte([]byte("(=,:[!&|?>;{"), text[len(text)-1]) >= 0 || bytes.HasSuffix(text, []byte("return"))
+	return (len(text) > 0 && bytes.IndexByte([]byte("(=,:[!&|?>;{"), text[len(text)-1]) >= 0) || bytes.HasSuffix(text, []byte("return"))
 }

@@ -24,7 +24,7 @@ func Root(dir string) string {
 	root, found := dir, false
 	for at := range Ancestors(dir) {
 		isPackage := slices.ContainsFunc(packageRootFiles, func(name string) bool { return isFile(filepath.Join(at, name)) })
-		if isPackage && !found || found && isWorkspaceMember(at, root) || IsSupabaseFunctions(at) {
+		if (isPackage && !found) || (found && isWorkspaceMember(at, root)) || IsSupabaseFunctions(at) {
 			root, found = at, found || isPackage
 		}
 	}

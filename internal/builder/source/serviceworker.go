@@ -35,7 +35,7 @@ func (p *resolver) isServiceWorker(entry string, inputs []string) bool {
 	inputs = slices.DeleteFunc(slices.Clone(inputs), func(file string) bool { return file != entry && slices.Contains(p.includedFiles, file) })
 	own := slices.DeleteFunc(slices.Clone(inputs), inNodeModules)
 	return anyFileMatches(own, topLevelListenerPattern) ||
-		len(exports) == 0 && !anyFileMatches(own, serverStartPattern) && anyFileMatches(inputs, listenerPattern)
+		(len(exports) == 0 && !anyFileMatches(own, serverStartPattern) && anyFileMatches(inputs, listenerPattern))
 }
 
 // exportedNames lists the exports of an ES module that has been bundled without errors.

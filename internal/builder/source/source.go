@@ -90,7 +90,7 @@ func Bundle(dir, file string, o Options) (*Program, error) {
 		preferNodePackageBuilds: o.Platform.Node || isNodeEntry(entry),
 		missingModules:          map[missingModule]bool{}, computedModules: map[string]computedModule{},
 	}
-	if o.Command || o.Platform.Functions == nil && !slices.Contains(o.Platform.Modules, "lambda") {
+	if o.Command || (o.Platform.Functions == nil && !slices.Contains(o.Platform.Modules, "lambda")) {
 		p.mainFile = entry
 	}
 	program, err := p.bundleUntilComplete(name, o)

@@ -64,7 +64,7 @@ func TestBundleErrorsNameLocationAndRemedy(t *testing.T) {
 		if err := os.Symlink(outside, filepath.Join(dir, "link.ts")); err != nil {
 			t.Fatal(err)
 		}
-		if _, err := Bundle(dir, "app.ts", Options{}); err == nil || !strings.Contains(err.Error(), tt.want) || !strings.Contains(err.Error(), "app.ts:") && !strings.Contains(tt.want, "outside") {
+		if _, err := Bundle(dir, "app.ts", Options{}); err == nil || !strings.Contains(err.Error(), tt.want) || (!strings.Contains(err.Error(), "app.ts:") && !strings.Contains(tt.want, "outside")) {
 			t.Errorf("%s: %v; want %q", name, err, tt.want)
 		}
 	}

@@ -23,7 +23,7 @@ var (
 
 // Has reports whether the configuration selects a behavior.
 func (c *Config) Has(b Behavior) bool {
-	return slices.Contains(c.CompatibilityFlags, b.enable) || c.CompatibilityDate >= b.since && !slices.Contains(c.CompatibilityFlags, b.disable)
+	return slices.Contains(c.CompatibilityFlags, b.enable) || (c.CompatibilityDate >= b.since && !slices.Contains(c.CompatibilityFlags, b.disable))
 }
 
 var harmlessFlags = slices.Concat(

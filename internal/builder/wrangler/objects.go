@@ -53,7 +53,7 @@ func (c *Config) Classes() ([]Class, error) {
 		}
 		indexes := make([]int, len(leaving))
 		for i, name := range leaving {
-			if indexes[i] = find(name); slices.Contains(leaving[:i], name) || indexes[i] < 0 && created[name] > 0 {
+			if indexes[i] = find(name); slices.Contains(leaving[:i], name) || (indexes[i] < 0 && created[name] > 0) {
 				return nil, fmt.Errorf("migrations: %q deletes or renames the class %s, which no longer exists: correct the name", m.Tag, name)
 			} else if indexes[i] < 0 {
 				indexes[i] = create(name)

@@ -12,7 +12,7 @@ func moveUnsafeRateLimits(keys map[string]any) {
 	unsafe, _ := keys["unsafe"].(map[string]any)
 	bindings, _ := unsafe["bindings"].([]any)
 	limits, isList := keys["ratelimits"].([]any)
-	if len(bindings) == 0 || !isList && keys["ratelimits"] != nil {
+	if len(bindings) == 0 || (!isList && keys["ratelimits"] != nil) {
 		return
 	}
 	var others []any

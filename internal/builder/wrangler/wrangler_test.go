@@ -35,7 +35,7 @@ func FuzzLoad(f *testing.F) {
 		if again, err := Load(dir, environment, []string{"AI"}); err != nil || again.Name != c.Name || !slices.Equal(again.Warnings, c.Warnings) {
 			t.Fatalf("first got %+v, then %+v and the error %v", c, again, err)
 		}
-		if _, listed, err := Environments(dir); err != nil || environment != "" && !slices.Contains(listed, environment) {
+		if _, listed, err := Environments(dir); err != nil || (environment != "" && !slices.Contains(listed, environment)) {
 			t.Fatalf("loaded the environment %q, but the list is %q with the error %v", environment, listed, err)
 		}
 	})

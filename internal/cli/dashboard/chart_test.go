@@ -42,7 +42,7 @@ func TestMapShowsEveryRegion(t *testing.T) {
 		}
 		regions[n].Health = bad
 		for _, m := range drawMap(regions, nil).Markers {
-			if m.X < 20 || m.X > mapWidth-20 || m.Y < 20 || m.Y > mapHeight-20 || m.Health == bad && m.Label == nil {
+			if m.X < 20 || m.X > mapWidth-20 || m.Y < 20 || m.Y > mapHeight-20 || (m.Health == bad && m.Label == nil) {
 				t.Errorf("with %d regions, %s is at %v, %v with the label %v", n+1, m.Code, m.X, m.Y, m.Label)
 			}
 		}

@@ -54,7 +54,7 @@ func (s *Server) serveFault(w http.ResponseWriter, r *http.Request) {
 	exists := func(code perigee.Region) bool {
 		return slices.ContainsFunc(v.Nodes, func(n nodeRow) bool { return n.Region == code })
 	}
-	if err != nil || !v.loadNodes() || !exists(from) || to != "" && !exists(to) || from == to {
+	if err != nil || !v.loadNodes() || !exists(from) || (to != "" && !exists(to)) || from == to {
 		http.Error(w, "expected failed=true or false, and one or two different regions of the cluster", http.StatusBadRequest)
 		return
 	}

@@ -72,7 +72,7 @@ func functionsPage(v *visit) page {
 	l.Environments = slices.Compact(l.Environments)
 	environment := v.Query.Get("environment")
 	l.Rows = slices.DeleteFunc(l.Rows, func(r functionRow) bool {
-		return !strings.Contains(r.Name, text) || environment != "" && r.Environment != environment
+		return !strings.Contains(r.Name, text) || (environment != "" && r.Environment != environment)
 	})
 	l.sort(v.Query.Get("sort"))
 
@@ -141,7 +141,7 @@ func newFunctionRow(f *admin.FunctionStatus, stats admin.TrafficStats, status *a
 	serving := false
 	for _, h := range f.Holders {
 		up := h.State == perigee.NodeAlive || h.State == perigee.NodeSuspect
-		serving = serving || up && h.Warmth > perigee.Absent
+		serving = serving || (up && h.Warmth > perigee.Absent)
 		if h.Planned {
 			r.Wanted++
 			if up && h.Warmth >= h.Wanted {

@@ -81,12 +81,12 @@ func isLoopbackHost(hostPort string) bool {
 		host = strings.Trim(hostPort, "[]")
 	}
 	addr, err := netip.ParseAddr(host)
-	return strings.EqualFold(host, "localhost") || err == nil && addr.IsLoopback()
+	return strings.EqualFold(host, "localhost") || (err == nil && addr.IsLoopback())
 }
 
 // isOwnRequest reports whether a request comes from one of the dashboard's pages or follows a link to one.
 func isOwnRequest(r *http.Request) bool {
-	if origin := r.Header.Get("Origin"); origin != "" || r.Method != http.MethodGet && r.Method != http.MethodHead {
+	if origin := r.Header.Get("Origin"); origin != "" || (r.Method != http.MethodGet && r.Method != http.MethodHead) {
 		return origin == "http://"+r.Host
 	}
 	site := r.Header.Get("Sec-Fetch-Site")

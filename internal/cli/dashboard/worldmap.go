@@ -87,7 +87,7 @@ func drawMap(regions []*region, routes []route) worldMap {
 	for _, r := range routes {
 		from, to := at[r.From], at[r.To]
 		switch {
-		case from.region == nil || to.region == nil || from.X == to.X && from.Y == to.Y:
+		case from.region == nil || to.region == nil || (from.X == to.X && from.Y == to.Y):
 		case len(m.Arcs) == maxArcs:
 			m.Omitted++
 		default:

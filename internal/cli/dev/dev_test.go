@@ -20,7 +20,7 @@ func TestParseAddressAcceptsIPOrLocalhostWithOptionalPort(t *testing.T) {
 		"::1": "::1 ", "[::]": ":: ", "[::1]:0": "::1 0", "3000": "", "example.com:80": "", ":http": "", ":65536": "", "127.0.0.1:": "",
 	} {
 		a, err := ParseAddress(flag)
-		if got := a.ip.String() + " " + a.httpPort; (err != nil) != (want == "") || err == nil && got != want {
+		if got := a.ip.String() + " " + a.httpPort; (err != nil) != (want == "") || (err == nil && got != want) {
 			t.Errorf("ParseAddress(%q) = %q, %v, want %q", flag, got, err, want)
 		}
 	}

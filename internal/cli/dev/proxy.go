@@ -121,7 +121,7 @@ func (f *functionProxy) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			replaceOrigin(resp.Header, "Location", public, local)
 			f.warmAdvisor.observe(r, resp.StatusCode)
 			if id := receiptIDPattern.FindStringSubmatch(resp.Header.Get("Perigee-Receipt")); resp.StatusCode == http.StatusInternalServerError && (resp.ContentLength == 0 || pages) && id != nil {
-				if text := strings.Join(f.awaitLogLines(r.Context(), id[1]), "\n"); resp.ContentLength == 0 && text != "" || strings.Contains(text, "Traceback") {
+				if text := strings.Join(f.awaitLogLines(r.Context(), id[1]), "\n"); (resp.ContentLength == 0 && text != "") || strings.Contains(text, "Traceback") {
 					return functionLogError(text)
 				}
 			}

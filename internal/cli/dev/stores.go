@@ -200,7 +200,7 @@ func (k *keptStores) save(ctx context.Context, last bool) error {
 	for _, store := range slices.Concat(s.Databases, s.Blobs, s.Objects) {
 		path, version := k.file(store.Function, store.Kind, store.Bucket), versionOf(s, store)
 		saved, loaded := k.saved[path]
-		if !loaded || store.Location != "" || !isAtPrimary(store) || saved == version && !(last && store.Kind == state.KindBlob) {
+		if !loaded || store.Location != "" || !isAtPrimary(store) || (saved == version && !(last && store.Kind == state.KindBlob)) {
 			continue
 		}
 		if failure := k.saveFile(ctx, s, store, path); failure != nil {

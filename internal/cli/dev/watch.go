@@ -59,7 +59,7 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 		case <-ctx.Done():
 			return nil
 		case <-poll.C:
-			if d.awaitingSecrets != nil && len(d.unsetSecrets(d.awaitingSecrets)) == 0 || len(changed) == 0 && d.inputsChanged() {
+			if (d.awaitingSecrets != nil && len(d.unsetSecrets(d.awaitingSecrets)) == 0) || (len(changed) == 0 && d.inputsChanged()) {
 				d.deploy(ctx)
 			}
 		case e := <-w.Events:

@@ -52,7 +52,7 @@ func TestNewPrimaryRunsMissedScheduleOnce(t *testing.T) {
 			return err
 		}
 		runs := list[0].Runs
-		if len(runs) < 2 || runs[0].Ended.IsZero() || runs[0].Status != http.StatusOK || runs[0].Node != other && runs[0].Node != home {
+		if len(runs) < 2 || runs[0].Ended.IsZero() || runs[0].Status != http.StatusOK || (runs[0].Node != other && runs[0].Node != home) {
 			return fmt.Errorf("runs: %+v", runs)
 		}
 		return nil

@@ -46,7 +46,7 @@ func (f *Cluster) Deploy(ctx context.Context, manifest, module string) error {
 	}
 	for {
 		s, _, err := f.Operator().Function(ctx, m.Name)
-		if err != nil || s.Live.ID == d.Revision && s.Ready() {
+		if err != nil || (s.Live.ID == d.Revision && s.Ready()) {
 			return err
 		}
 		time.Sleep(10 * time.Millisecond)

@@ -42,7 +42,7 @@ func TestReceiptNamesNodeThatExplainRoutePredicts(t *testing.T) {
 	}{
 		{"the client's place", perigee.Policy{Pin: []string{"fra", "syd"}, Callers: []perigee.CallerRule{{From: []string{"eu"}, Run: []string{"eu"}}, {From: []string{"as"}, Run: []string{"syd"}}}},
 			func(client int, _ perigee.Region, r edgeproxy.Receipt) bool {
-				return r.Region == "fra" && client < 4 || r.Region == "syd" && client > 1
+				return (r.Region == "fra" && client < 4) || (r.Region == "syd" && client > 1)
 			}},
 		{"a preference", perigee.Policy{Pin: []string{"wdc", "syd"}, Prefer: []string{"syd"}}, nil},
 		{"what is nearly as near", perigee.Policy{Pin: []string{"fra"}}, nil},

@@ -103,7 +103,7 @@ func onDisk(t *testing.T, dir node.Dir, text string) (found bool) {
 			return nil // the file was deleted meanwhile
 		}
 		b, err := os.ReadFile(path)
-		found = found || err == nil && bytes.Contains(b, []byte(text))
+		found = found || (err == nil && bytes.Contains(b, []byte(text)))
 		return nil
 	})
 	if err != nil {

@@ -99,7 +99,7 @@ func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee
 	defer show.ClearPending()
 	start := time.Now()
 	s, err := PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(s *admin.FunctionStatus) bool {
-		if RolloutStopped(s, id) || s.Live.ID == id && (wait.Satisfied(s) && !CanaryPending(s) || time.Since(start) >= wait.Timeout) {
+		if RolloutStopped(s, id) || (s.Live.ID == id && ((wait.Satisfied(s) && !CanaryPending(s)) || time.Since(start) >= wait.Timeout)) {
 			return true
 		}
 		if wait.Satisfied(s) && CanaryPending(s) {
@@ -119,7 +119,7 @@ func AwaitRevision(ctx context.Context, p *admin.Person, name string, id perigee
 // first revision.
 func CanaryPending(s *admin.FunctionStatus) bool {
 	r := s.Rollout
-	if r == nil || r.Before == "" && (s.Function == nil || len(s.Kept) == 0) || r.Stage == placement.StageStopped {
+	if r == nil || (r.Before == "" && (s.Function == nil || len(s.Kept) == 0)) || r.Stage == placement.StageStopped {
 		return false
 	}
 	against := 0 // includes the results that Rollout lacks, because Holders can be more recent
@@ -139,7 +139,7 @@ func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate per
 	return PollFunction(ctx, p, name, max(wait.Timeout, RecordVisibilityTimeout), 100*time.Millisecond, func(f *admin.FunctionStatus) bool {
 		s := f.SplitStatus
 		if s == nil || s.Candidate != candidate {
-			return f.Live.ID == candidate && s == nil || time.Since(start) >= RecordVisibilityTimeout
+			return (f.Live.ID == candidate && s == nil) || time.Since(start) >= RecordVisibilityTimeout
 		}
 		nodes, err := p.Nodes(ctx)
 		if err != nil {
@@ -152,7 +152,7 @@ func awaitSplit(ctx context.Context, p *admin.Person, name string, candidate per
 			}
 		}
 		show.ShowPending("warm on %s", ReplicaReadiness(f))
-		return s.State == placement.SplitRolledBack || s.Running() && wait.Satisfied(f) || time.Since(start) >= wait.Timeout
+		return s.State == placement.SplitRolledBack || (s.Running() && wait.Satisfied(f)) || time.Since(start) >= wait.Timeout
 	})
 }
 

@@ -149,7 +149,7 @@ func FuzzSplitterAgreesWithSQLite(f *testing.F) {
 				if err == nil {
 					defer prepared.Close()
 				}
-				if err == nil && tail != "" || err != nil && terminated && strings.Contains(err.Error(), "incomplete input") {
+				if (err == nil && tail != "") || (err != nil && terminated && strings.Contains(err.Error(), "incomplete input")) {
 					t.Errorf("%q is not one statement: tail %q, %v", s.sql, tail, err)
 				}
 				return nil

@@ -80,7 +80,7 @@ func (s *splitter) scan(line string) (n int, token string) {
 		}
 		n, s.until = n+len(s.until), ""
 		return n, ""
-	case c == ' ' || c >= '\t' && c <= '\r':
+	case c == ' ' || (c >= '\t' && c <= '\r'):
 		return 1, ""
 	case strings.HasPrefix(line, "--"):
 		return len(line), ""
@@ -100,7 +100,7 @@ func (s *splitter) scan(line string) (n int, token string) {
 }
 
 func isWordByte(c byte) bool {
-	return c >= 0x80 || c == '_' || c == '$' || c >= '0' && c <= '9' || c|0x20 >= 'a' && c|0x20 <= 'z'
+	return c >= 0x80 || c == '_' || c == '$' || (c >= '0' && c <= '9') || (c|0x20 >= 'a' && c|0x20 <= 'z')
 }
 
 // advance reports whether a token ends the statement.

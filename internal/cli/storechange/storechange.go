@@ -183,7 +183,7 @@ func lowerLimit(s store, live, next *perigee.Manifest) string {
 	case storekind.SQL:
 		was, is := live.SQL[s.Name], storename.Index(next.SQL)[s.Stored]
 		// The default size depends on the database, so a change from or to it may lower the limit.
-		if cmp.Or(is.History, defaultHistory) < cmp.Or(was.History, defaultHistory) || is.HistorySize < was.HistorySize || was.HistorySize == 0 && is.HistorySize != 0 {
+		if cmp.Or(is.History, defaultHistory) < cmp.Or(was.History, defaultHistory) || is.HistorySize < was.HistorySize || (was.HistorySize == 0 && is.HistorySize != 0) {
 			return "gets other limits for its history, so the rollout deletes any earlier versions beyond them, except for undo points"
 		}
 	}

@@ -123,7 +123,7 @@ func (t *runner) awaitRoutes(ctx context.Context, from *devcluster.Member) error
 		if right && last.path == checkoutPath {
 			checkouts = append(checkouts, last.duration)
 		}
-		if !seen[last.path] || right && !settled[last.path] {
+		if !seen[last.path] || (right && !settled[last.path]) {
 			fmt.Fprintf(t.out, "after %2.0f s: %-9s ran on %s in %s (%s)\n", time.Since(began).Seconds(), last.path, last.receipt.Node, display.MillisRounded(last.duration), last.receipt.Reason)
 		}
 		seen[last.path], settled[last.path] = true, settled[last.path] || right

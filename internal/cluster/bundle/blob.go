@@ -60,7 +60,7 @@ func (b *blobReader) Read(p []byte) (int, error) {
 	b.h.Write(p[:n])
 	b.remaining -= int64(n)
 	ended := b.remaining <= 0 || errors.Is(err, io.EOF)
-	if isMediaError(err) || ended && digest.FromHash(b.h) != b.wantDigest {
+	if isMediaError(err) || (ended && digest.FromHash(b.h) != b.wantDigest) {
 		b.err = b.onCorrupt()
 		return 0, b.err
 	}

@@ -182,7 +182,7 @@ func (c *manifestChecker) checkSource(m *perigee.Manifest) {
 func (c *manifestChecker) checkStaticPage(key, name string, m *perigee.Manifest) {
 	switch err := checkPath(name); {
 	case name == "":
-	case m.Files == "" || m.Next != "" && m.Next != upstreamStaticFiles:
+	case m.Files == "" || (m.Next != "" && m.Next != upstreamStaticFiles):
 		c.addProblem(key, `this key requires static files: set the key files to their directory, and leave the key next at its default, "files"`)
 	case err != nil:
 		c.addProblem(key, "%v", err)
@@ -306,7 +306,7 @@ func (c *manifestChecker) checkRateLimit(l *perigee.RateLimit) {
 	if l.Requests == 0 && *l != (perigee.RateLimit{}) {
 		c.addProblem("limits.rate.requests", "this key is required by the other keys of limits.rate: set it, or remove them")
 	}
-	if l.Per < 0 || l.Per > maxRateWindow || l.Per > 0 && l.Per < minRateWindow {
+	if l.Per < 0 || l.Per > maxRateWindow || (l.Per > 0 && l.Per < minRateWindow) {
 		c.addProblem("limits.rate.per", `%s is out of range: use "1s" to "24h"`, l.Per)
 	}
 	if l.Burst < 0 || l.Burst > maxRateLimitRequests {
@@ -350,7 +350,7 @@ func isHeaderName(s string) bool {
 		return false
 	}
 	for _, c := range s {
-		if !(c >= 'a' && c <= 'z' || c >= 'A' && c <= 'Z' || c >= '0' && c <= '9' || c == '-') {
+		if !((c >= 'a' && c <= 'z') || (c >= 'A' && c <= 'Z') || (c >= '0' && c <= '9') || c == '-') {
 			return false
 		}
 	}

@@ -40,5 +40,5 @@ func readIgnoreList(dir fs.FS, extra string) (ignoreList, error) {
 func (l ignoreList) ignores(name string, isDir bool) bool {
 	name = strings.ToLower(name)
 	ignored, matched := l.rules.Match(name, isDir)
-	return ignored || !matched && name == ignoreFile
+	return ignored || (!matched && name == ignoreFile)
 }

@@ -34,7 +34,7 @@ func (c *manifestChecker) checkObjects(m *perigee.Manifest) {
 	namespaces, bindings := map[string]string{}, map[string]string{}
 	for _, name := range slices.Sorted(maps.Keys(m.Objects)) {
 		key, class := "objects."+name, m.Objects[name]
-		if parts := objectKeyPattern.FindStringSubmatch(name); parts == nil || parts[1] != "" && class.Function == "" || parts[2] != "" && !class.Deleted {
+		if parts := objectKeyPattern.FindStringSubmatch(name); parts == nil || (parts[1] != "" && class.Function == "") || (parts[2] != "" && !class.Deleted) {
 			c.addProblem(key, "%s is not a valid class name: use the name of an export, in ASCII letters, digits and underscores", quote(name))
 		}
 		for _, binding := range class.Bindings {

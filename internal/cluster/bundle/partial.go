@@ -285,7 +285,7 @@ func (s *Store) readSliceWithProof(d perigee.Digest, f vfs.File, size int64, i i
 	}
 	tree, err := s.treeCache.getOrCompute(d, func() ([]byte, error) {
 		tree, got, err := digest.Tree(io.NewSectionReader(f, 0, size), size)
-		if isMediaError(err) || err == nil && got != d {
+		if isMediaError(err) || (err == nil && got != d) {
 			err = s.quarantine(d, f)
 		}
 		return tree, err

@@ -21,7 +21,7 @@ func (c *manifestChecker) checkPlatformCompatKeys(m *perigee.Manifest) {
 	if a.IsZero() {
 		return
 	}
-	if m.Source == "" || m.Files == "" || m.Next != "" && m.Next != upstreamStaticFiles {
+	if m.Source == "" || m.Files == "" || (m.Next != "" && m.Next != upstreamStaticFiles) {
 		c.addProblem("assets", `[assets] needs the keys source and files, and the key next must be "files"`)
 	}
 	if m.Fallback != "" || m.NotFound != "" {

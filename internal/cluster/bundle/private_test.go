@@ -16,7 +16,7 @@ func TestInconsistentPrivateFunctionSettingsAreRejected(t *testing.T) {
 		"private = true\n[[on]]\nqueue = 'q'\nkey = 'x'":                        "for external senders",
 	} {
 		m, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\n"+text))
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got the error %v, want %q", text, err, want)
 		}
 		if err == nil && UnsupportedManifestKey(m, 5) != "private" {
@@ -33,7 +33,7 @@ func TestAllowedSendersWithUnknownQueueOrBadNameAreRejected(t *testing.T) {
 		"q = ['fn:shop']":        "not a function name",
 	} {
 		m, err := ParseManifest("f.toml", []byte("name = 'a'\nwasm = 'a.wasm'\non = [{ queue = 'q' }]\n[allowed_senders]\n"+text))
-		if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+		if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 			t.Errorf("%q: got the error %v, want %q", text, err, want)
 		}
 		if err == nil && UnsupportedManifestKey(m, 6) != "allowed_senders" {

@@ -152,7 +152,7 @@ func (s *archiveScanner) readEntryHeader() (name string, size int64, err error) 
 		return "", 0, errInvalidPaxHeader
 	}
 	name, size, kind, err = s.readHeaderBlock()
-	if errors.Is(err, errEndOfArchive) || err == nil && (kind != tarTypeRegular || name != longNamePlaceholder) {
+	if errors.Is(err, errEndOfArchive) || (err == nil && (kind != tarTypeRegular || name != longNamePlaceholder)) {
 		return "", 0, fmt.Errorf("entry %s: a pax header for a long path must be followed by a tar entry with the placeholder name %q", quote(long), longNamePlaceholder)
 	}
 	return long, size, err

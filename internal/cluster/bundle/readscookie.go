@@ -13,7 +13,7 @@ func (c *manifestChecker) checkReadsCookie(m *perigee.Manifest) {
 	}
 	used := defaults.HasLocalReads(m) || callgraph.UsesOthers(m)
 	for _, d := range m.SQL { // JavaScript chooses local reads in its code
-		used = used || d.Reads == "" && d.File == "" && m.Source != ""
+		used = used || (d.Reads == "" && d.File == "" && m.Source != "")
 	}
 	if !used {
 		c.addProblem("reads_cookie", `the function has no local reads, so it sees all writes already: add reads = "local", or remove this key`)

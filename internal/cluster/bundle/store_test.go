@@ -125,7 +125,7 @@ func TestStorePutRejectsWrongDigestOrSize(t *testing.T) {
 		{"source fails", t.Context(), d, size, io.MultiReader(bytes.NewReader(b[:100]), iotest.ErrReader(broken)), "broken", broken},
 	} {
 		err := s.Put(tt.ctx, tt.d, tt.size, tt.r)
-		if err == nil || !strings.Contains(err.Error(), tt.want) || tt.is != nil && !errors.Is(err, tt.is) {
+		if err == nil || !strings.Contains(err.Error(), tt.want) || (tt.is != nil && !errors.Is(err, tt.is)) {
 			t.Errorf("%s: got %v, want %q in it", tt.name, err, tt.want)
 		}
 		if s.Has(tt.d) {

@@ -8,7 +8,7 @@ import (
 
 // ContainerDisk returns the limit for the files that an instance writes to the disk, or 0 if they are in memory.
 func ContainerDisk(m *perigee.Manifest) perigee.Bytes {
-	if m.Container.Files == perigee.FilesInMemory || hasDefaultFiles(m) && !FilesOnDisk.AppliesTo(m) {
+	if m.Container.Files == perigee.FilesInMemory || (hasDefaultFiles(m) && !FilesOnDisk.AppliesTo(m)) {
 		return 0
 	}
 	return cmp.Or(m.Container.Disk, perigee.DefaultContainerDisk)
@@ -25,7 +25,7 @@ func omitsProtocol(m *perigee.Manifest) bool { return hasImage(m) && m.Container
 func omitsPort(m *perigee.Manifest) bool     { return listensOnPort(m) && m.Container.Port == 0 }
 
 func listensOnPort(m *perigee.Manifest) bool {
-	return omitsProtocol(m) || hasImage(m) && (m.Container.Protocol == perigee.ProtocolHTTP || m.Container.Protocol == perigee.ProtocolH2C)
+	return omitsProtocol(m) || (hasImage(m) && (m.Container.Protocol == perigee.ProtocolHTTP || m.Container.Protocol == perigee.ProtocolH2C))
 }
 
 func hasDefaultFiles(m *perigee.Manifest) bool {

@@ -8,7 +8,7 @@ import (
 // ReadsLocally reports whether a database or a blob store has local reads. declared is its own reads key, which applies
 // with every compatibility value.
 func ReadsLocally(m *perigee.Manifest, declared string) bool {
-	return declared == "local" || declared == "" && m.Reads == "local" && WideLocalReads.AppliesTo(m)
+	return declared == "local" || (declared == "" && m.Reads == "local" && WideLocalReads.AppliesTo(m))
 }
 
 // HasLocalReads reports whether a function or any of its stores asks for local reads.

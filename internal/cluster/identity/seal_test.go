@@ -93,7 +93,7 @@ func TestSealedSecretOpensOnlyForRecipients(t *testing.T) {
 			}
 			gotA, errA := a.Unseal(e, secretContext)
 			gotB, errB := b.Unseal(e, secretContext)
-			if errA == nil && !bytes.Equal(gotA, text) || errB == nil && !bytes.Equal(gotB, text) || errA == nil && errB == nil {
+			if (errA == nil && !bytes.Equal(gotA, text)) || (errB == nil && !bytes.Equal(gotB, text)) || (errA == nil && errB == nil) {
 				t.Errorf("bit %d of byte %d: %q, %q", i%8, i, gotA, gotB)
 			}
 		}

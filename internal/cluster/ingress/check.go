@@ -130,7 +130,7 @@ func Probe(ctx context.Context, a netip.AddrPort) error {
 		return nil
 	}
 	var op *net.OpError
-	if errors.As(err, &op) && op.Op == "remote error" || errors.As(err, new(*tls.CertificateVerificationError)) {
+	if (errors.As(err, &op) && op.Op == "remote error") || errors.As(err, new(*tls.CertificateVerificationError)) {
 		return nil // a gateway's alert, or the certificate of a load balancer that terminates TLS
 	}
 	return err

@@ -144,7 +144,7 @@ func TestParseNetworkAcceptsPrefixAddressOrEndpoint(t *testing.T) {
 		"127.0.0.1:443": "127.0.0.1:443",
 	} {
 		n, err := ParseNetwork(s)
-		if err != nil || !n.Contains(netip.MustParseAddrPort(has)) || n.IsSingleEndpoint() != strings.Contains(s, ":4") && !strings.HasPrefix(s, "[") && n.Port != 0 {
+		if err != nil || !n.Contains(netip.MustParseAddrPort(has)) || (n.IsSingleEndpoint() != strings.Contains(s, ":4") && !strings.HasPrefix(s, "[") && n.Port != 0) {
 			t.Errorf("%s: %+v, %v", s, n, err)
 		}
 		if n.Contains(netip.MustParseAddrPort("[2001:db8::1]:9")) {
@@ -184,11 +184,11 @@ func FuzzOrigin(f *testing.F) {
 			return
 		}
 		for _, c := range []byte(o.Host) {
-			if c >= 0x80 || c >= 'A' && c <= 'Z' {
+			if c >= 0x80 || (c >= 'A' && c <= 'Z') {
 				t.Fatalf("%q goes to the host %q", target, o.Host)
 			}
 		}
-		if r.Allows(o) && !r.IsAnyHost() && (o.Scheme != r.Scheme || o.Port != r.Port || !strings.HasSuffix(o.Host, r.Host) || !r.MatchSubdomains && o.Host != r.Host) {
+		if r.Allows(o) && !r.IsAnyHost() && (o.Scheme != r.Scheme || o.Port != r.Port || !strings.HasSuffix(o.Host, r.Host) || (!r.MatchSubdomains && o.Host != r.Host)) {
 			t.Fatalf("%s allows %s", r, o)
 		}
 	})

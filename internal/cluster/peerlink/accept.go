@@ -65,7 +65,7 @@ func (l *Link) handlerFor(p protocol) http.Handler {
 }
 
 func (l *Link) supportsProtocol(p protocol) bool {
-	return p == protoControl || p == protoLane || p == protoRelay && l.cfg.Members != nil || l.handlerFor(p) != nil
+	return p == protoControl || p == protoLane || (p == protoRelay && l.cfg.Members != nil) || l.handlerFor(p) != nil
 }
 
 // serverTLS selects a TLS configuration by the client's ALPN offer. Each protocol authenticates clients differently, so

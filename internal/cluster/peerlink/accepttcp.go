@@ -262,7 +262,7 @@ func (l *Link) closeIdleTunnels(now time.Time) {
 		case t.retired.Load():
 			limit = min(limit, l.cfg.DialTimeout) // a handshake on it may be under way
 		}
-		if idle >= limit || t.retired.Load() && !used[t] && now.Sub(t.openedAt) >= limit {
+		if idle >= limit || (t.retired.Load() && !used[t] && now.Sub(t.openedAt) >= limit) {
 			t.close()
 		}
 	}

@@ -329,7 +329,7 @@ func TestRevokedOrMismatchedKeyIsRefused(t *testing.T) {
 	b, _ := m.node("b", func(c *Config) {
 		c.Admin, c.Control = http.HandlerFunc(stallUntilDone), http.HandlerFunc(accepting)
 		c.AllowKey = func(id perigee.NodeID, key ed25519.PublicKey) error {
-			if id == "" && ended.Load() || id != "" && !key.Equal(bound) {
+			if (id == "" && ended.Load()) || (id != "" && !key.Equal(bound)) {
 				return errors.New("not this key")
 			}
 			return nil

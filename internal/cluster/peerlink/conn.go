@@ -224,7 +224,7 @@ func (r *connRegistry) add(c *conn, limit int) bool {
 	defer r.mu.Unlock()
 	if !c.outbound {
 		guest := !c.proto.betweenNodes()
-		if r.inboundCount[c.proto] >= limit || guest && r.nonMembersBySource[c.sourceNetwork()] >= max(1, limit/4) {
+		if r.inboundCount[c.proto] >= limit || (guest && r.nonMembersBySource[c.sourceNetwork()] >= max(1, limit/4)) {
 			return false
 		}
 		r.inboundCount[c.proto]++

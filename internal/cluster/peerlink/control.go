@@ -77,7 +77,7 @@ func (l *Link) withControlConn(ctx context.Context, key poolKey, open func(*conn
 		if c, err = l.getConn(ctx, p); err != nil {
 			return err
 		}
-		if err = open(c); err == nil || ctx.Err() != nil || !isConnErr(err) && !errors.Is(err, errConnBlocked) {
+		if err = open(c); err == nil || ctx.Err() != nil || (!isConnErr(err) && !errors.Is(err, errConnBlocked)) {
 			break
 		}
 	}

@@ -66,7 +66,7 @@ type pingMessage struct {
 func (m pingMessage) encode() []byte { return append([]byte{m.kind, m.flags}, m.process[:]...) }
 
 func decodePing(b []byte) (m pingMessage, ok bool) {
-	if len(b) < 6 || b[0] != datagramPing && b[0] != datagramPong {
+	if len(b) < 6 || (b[0] != datagramPing && b[0] != datagramPong) {
 		return m, false
 	}
 	return pingMessage{b[0], b[1], processID(b[2:])}, true
@@ -91,7 +91,7 @@ func (e envelope) encode() []byte {
 // decodeEnvelope returns an envelope whose packet refers to b.
 func decodeEnvelope(b []byte) (e envelope, ok bool) {
 	size := len(b) - envelopeHeaderSize
-	if size < 1 || size > relayedPacketSize || b[0] != datagramForward && b[0] != datagramDeliver {
+	if size < 1 || size > relayedPacketSize || (b[0] != datagramForward && b[0] != datagramDeliver) {
 		return e, false
 	}
 	return envelope{b[0], nodeKey(binary.BigEndian.Uint64(b[1:])), processID(b[9:]), processID(b[13:]), b[envelopeHeaderSize:]}, true

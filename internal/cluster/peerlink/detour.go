@@ -156,7 +156,7 @@ func (t *routeTable) awaitDetour(ctx context.Context, peer perigee.NodeID, delay
 		}
 		var active, imminent bool
 		t.with(peer, func(r *route) { active, imminent = r.active, !r.doubtSince.IsZero() && r.proven(time.Now()) })
-		if active || expired == nil && !imminent {
+		if active || (expired == nil && !imminent) {
 			return
 		}
 		timer.Reset(detourPollPeriod)
@@ -282,7 +282,7 @@ func (l *Link) clearDialBackoff(peer perigee.NodeID) {
 	l.poolsMu.RLock()
 	defer l.poolsMu.RUnlock()
 	for key, p := range l.pools {
-		if key.node == peer || known && key.addr == addr {
+		if key.node == peer || (known && key.addr == addr) {
 			p.mu.Lock()
 			p.backoff, p.retryAt = 0, time.Time{}
 			p.mu.Unlock()
@@ -298,7 +298,7 @@ func (l *Link) admitPath(c *conn) error {
 	from, relayed := c.quicConn.RemoteAddr().(relayAddr)
 	switch {
 	case !relayed:
-	case !c.proto.isShared() && c.proto != protoLane || c.claims.ID != from.peer:
+	case (!c.proto.isShared() && c.proto != protoLane) || c.claims.ID != from.peer:
 		return errors.New("a relay carries only the connections between two members")
 	case c.outbound && c.proto.isShared():
 		if _, active := l.routes.detourTo(from.peer); !active { // the direct path recovered during the handshake

@@ -97,7 +97,7 @@ func (p *post) send(t *testing.T, a *Link) (perigee.RefuseCode, time.Duration) {
 // expect sends the request and checks its outcome, and its duration unless want is 0.
 func (p *post) expect(t *testing.T, a *Link, code perigee.RefuseCode, want time.Duration) {
 	t.Helper()
-	if got, took := p.send(t, a); got != code || want > 0 && (took < want || took > want+10*time.Millisecond) {
+	if got, took := p.send(t, a); got != code || (want > 0 && (took < want || took > want+10*time.Millisecond)) {
 		t.Errorf("got %q after %v, want %q after %v", got, took, code, want)
 	}
 }

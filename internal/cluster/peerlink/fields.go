@@ -195,7 +195,7 @@ var tokenChars = func() (set [2]uint64) {
 // validHeaderValue reports whether s has no control character but tab.
 func validHeaderValue(s string) bool {
 	for i := range len(s) {
-		if c := s[i]; c < ' ' && c != '\t' || c == 0x7f {
+		if c := s[i]; (c < ' ' && c != '\t') || c == 0x7f {
 			return false
 		}
 	}

@@ -174,7 +174,7 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		if !c.lossExplainsDelay() {
 			h.pool.doubt()
 		}
-		if ctx.Value(noAcceptTimeoutKey{}) != nil || !h.idempotent && !x.withdraw() {
+		if ctx.Value(noAcceptTimeoutKey{}) != nil || (!h.idempotent && !x.withdraw()) {
 			l.retireIfSilent(c, seen)
 			_ = x.stream.SetDeadline(time.Time{}) // never fails
 		}

@@ -43,7 +43,7 @@ var errWindowBudget = errors.New("the memory for receive windows is used up")
 func (ls *laneSet) requestOwn(s *stream, needed bool) {
 	ls.mu.Lock()
 	defer ls.mu.Unlock()
-	if ls.dialing >= warmLanes || !needed && ls.dialing+len(ls.receiving)-ls.spares >= warmLanes || time.Now().Before(ls.retryAt) {
+	if ls.dialing >= warmLanes || (!needed && ls.dialing+len(ls.receiving)-ls.spares >= warmLanes) || time.Now().Before(ls.retryAt) {
 		return
 	}
 	ls.dialing++

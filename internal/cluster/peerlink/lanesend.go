@@ -147,7 +147,7 @@ func (ls *laneSet) offer(lane *sendLane, id quic.StreamID) {
 		ls.common = append(ls.common, lane)
 	}
 	s := ls.senders[id]
-	taken := lane.common || s != nil && s.offeredLane.CompareAndSwap(nil, lane)
+	taken := lane.common || (s != nil && s.offeredLane.CompareAndSwap(nil, lane))
 	ls.mu.Unlock()
 	if !taken {
 		ls.park(lane)
@@ -210,7 +210,7 @@ func (ls *laneSet) closeIdle(now time.Time) {
 			limit = min(limit, spareTimeout)
 		}
 		stays := ls.primed.Load() && i == len(ls.idle)-1
-		if lane.unwanted || !lane.alive() || !stays && now.Sub(lane.idleSince) >= limit {
+		if lane.unwanted || !lane.alive() || (!stays && now.Sub(lane.idleSince) >= limit) {
 			expired = append(expired, lane)
 		} else {
 			kept = append(kept, lane)

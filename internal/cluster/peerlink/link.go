@@ -366,7 +366,7 @@ func (l *Link) closeConnIfIdle(c *conn, standby bool, now time.Time, every time.
 	case !c.proto.betweenNodes():
 		limit /= 10
 	}
-	if c.idleDuration(now) >= limit || c.proto == protoJoin && now.Sub(c.openedAt) >= maxJoinDuration {
+	if c.idleDuration(now) >= limit || (c.proto == protoJoin && now.Sub(c.openedAt) >= maxJoinDuration) {
 		c.close(closeCodeUnused, reasonUnused)
 	}
 

@@ -73,7 +73,7 @@ func (l *Link) getConn(ctx context.Context, p *connPool) (*conn, error) {
 	for range 3 { // a new connection may close before it is used
 		p.mu.Lock()
 		c, alive := p.leastLoadedConn()
-		more := c == nil || alive < p.maxConns && c.streams.Load() >= p.streamsPerConn
+		more := c == nil || (alive < p.maxConns && c.streams.Load() >= p.streamsPerConn)
 		if c != nil && p.congestion.recent() && tunnelOf(c.quicConn) == nil {
 			c, more = cmp.Or(p.widestConn(), c), false // growPool dials instead
 		}

@@ -220,7 +220,7 @@ func (r *relayNet) checkLegs(now time.Time) (expired []*leg) {
 		}
 		for _, leg := range n.legs {
 			_, unanswered := leg.pings.pending()
-			if leg.outbound && unused || leg.retired.Load() || unanswered > legDeadAfterPings && leg.overdue(now.Add(-2*r.link.starvation.slack())) {
+			if (leg.outbound && unused) || leg.retired.Load() || (unanswered > legDeadAfterPings && leg.overdue(now.Add(-2*r.link.starvation.slack()))) {
 				expired = append(expired, leg)
 			} else {
 				r.link.ping(leg.conn, now, interval)

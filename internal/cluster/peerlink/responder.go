@@ -190,7 +190,7 @@ func (w *responder) sendEarlyHints() {
 func (w *responder) Refuse(code perigee.RefuseCode, l perigee.Load, limit string) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
-	if w.acceptOrRefusalSent && w.requiresAccept || w.status != 0 || w.finished {
+	if (w.acceptOrRefusalSent && w.requiresAccept) || w.status != 0 || w.finished {
 		return
 	}
 	w.acceptOrRefusalSent, w.refused, w.finished = true, true, true

@@ -115,7 +115,7 @@ func (r *route) relayWorks(now time.Time) bool {
 // only the other process.
 func (r *route) nextHop(process processID, now time.Time) perigee.NodeID {
 	i := slices.IndexFunc(r.returnPaths, func(p returnPath) bool { return p.process == process })
-	if len(r.returnPaths) == 0 || r.relayWorks(now) && (i < 0 || process == r.process) {
+	if len(r.returnPaths) == 0 || (r.relayWorks(now) && (i < 0 || process == r.process)) {
 		return r.via
 	}
 	return r.returnPaths[max(i, 0)].via
@@ -188,7 +188,7 @@ func (t *routeTable) recordAnswer(r *route, via perigee.NodeID, process processI
 	switch {
 	case via == r.via && r.relayWorks(now):
 		r.rtt = min(rtt, r.rtt+(rtt-r.rtt)/16) // rises slowly, so that a burst of traffic does not change the relay
-	case !r.relayWorks(now) || rtt < r.rtt-r.rtt/16-time.Millisecond-r.slack || via == r.peer && rtt < r.rtt+r.rtt/16:
+	case !r.relayWorks(now) || rtt < r.rtt-r.rtt/16-time.Millisecond-r.slack || (via == r.peer && rtt < r.rtt+r.rtt/16):
 		if r.active && via != r.via {
 			t.link.log.Info("changed the relay to a peer", "peer", string(r.peer), "relay", string(via), "rtt", rtt)
 		}
@@ -239,7 +239,7 @@ func (t *routeTable) maintain(now time.Time, conns []*conn) {
 		case !r.active && inDoubt && r.proven(now) && now.Sub(r.provenAt) >= directHeadStart+r.slack && now.Sub(r.doubtSince) >= minDirectSilence:
 			t.startDetour(r, now)
 		}
-		if r.active || inDoubt && r.proven(now) {
+		if r.active || (inDoubt && r.proven(now)) {
 			t.retryDirect(r, now)
 		}
 		switch {

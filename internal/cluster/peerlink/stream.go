@@ -138,7 +138,7 @@ func (s *stream) adaptToBacklog(now time.Time) error {
 	}
 	p := &s.send
 	knownLarge := p.declared > streamWindow && !p.enlisted
-	if p.written < p.nextCheck && !knownLarge || s.conn.lanes == nil || p.declared > 0 && p.declared <= streamWindow {
+	if (p.written < p.nextCheck && !knownLarge) || s.conn.lanes == nil || (p.declared > 0 && p.declared <= streamWindow) {
 		return nil
 	}
 	backlog := knownLarge || 2*p.blocked >= now.Sub(p.since)
@@ -306,7 +306,7 @@ func (s *stream) noteBacklog() {
 		starved = 2*r.waited > elapsed && (hasOwnLane || r.read >= bufferedByClientBytes)
 		r.since, r.readSince, r.waited = now, r.read, 0
 	}
-	if (starved || s.in == nil && r.read < speedSampleBytes) && !s.laneRequested.Load() {
+	if (starved || (s.in == nil && r.read < speedSampleBytes)) && !s.laneRequested.Load() {
 		s.conn.lanes.requestOwn(s, starved)
 	}
 	if s.in == nil && !s.laneRequested.Load() {

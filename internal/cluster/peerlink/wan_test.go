@@ -162,7 +162,7 @@ func (w *wan) expectPath(from *Link, to, relay perigee.NodeID, rtt time.Duration
 	w.t.Helper()
 	for i := range 2 {
 		took, got, err := w.post(from, to)
-		if err != nil || i == 1 && (got != relay || took < rtt || took > rtt+10*time.Millisecond) {
+		if err != nil || (i == 1 && (got != relay || took < rtt || took > rtt+10*time.Millisecond)) {
 			w.t.Fatalf("request %d to %s: relay %q, %v, %v; want relay %q and %v", i, to, got, took, err, relay, rtt)
 		}
 	}

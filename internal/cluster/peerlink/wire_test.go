@@ -229,7 +229,7 @@ func TestSenderSkipsOptionalFramesAndRejectsMalformedOnes(t *testing.T) {
 			if err == nil {
 				body, err = io.ReadAll(resp.Body)
 			}
-			if got := code(err); got != tt.want || got == "ok" && string(body) != "abc" {
+			if got := code(err); got != tt.want || (got == "ok" && string(body) != "abc") {
 				t.Errorf("got %q with %q, want %q", got, body, tt.want)
 			}
 			if n := inUse(a); n != 0 {

@@ -239,7 +239,7 @@ func TestDecodeRejectsMalformedRecords(t *testing.T) {
 				t.Fatal(err)
 			}
 			_, err = Decode(b)
-			if tt.want == "" && err != nil || tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want)) {
+			if (tt.want == "" && err != nil) || (tt.want != "" && (err == nil || !strings.Contains(err.Error(), tt.want))) {
 				t.Errorf("Decode: %v, want %q", err, tt.want)
 			}
 		})

@@ -237,7 +237,7 @@ func TestPreviewAgreesWithTheChoicesOfAClass(t *testing.T) {
 					inTrials++
 				}
 				got := w.Choose(w.options, Request{Client: w.client(), Safe: true}, w.now, chance)
-				if begins := w.trial != running || got.Probe && got.probation != nil; got.Index != want.Index && !begins {
+				if begins := w.trial != running || (got.Probe && got.probation != nil); got.Index != want.Index && !begins {
 					t.Fatalf("chose %+v, previewed %+v", got, want)
 				}
 				region := w.options[got.Index].Region

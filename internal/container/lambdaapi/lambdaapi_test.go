@@ -120,7 +120,7 @@ func TestInstanceSurvivesEveryKindOfResult(t *testing.T) {
 		if err := <-done; kindOf(err) != c.kind || !strings.HasPrefix(e.Exception, c.exception) {
 			t.Errorf("%s: got the error %v and the exception %q", c.name, err, e.Exception)
 		}
-		if c.kind == "" && (w.Code != c.status || c.exception == "" && w.Body.String() != c.body) {
+		if c.kind == "" && (w.Code != c.status || (c.exception == "" && w.Body.String() != c.body)) {
 			t.Errorf("%s: got %d %q", c.name, w.Code, w.Body)
 		}
 		if got := rt.post(path, "", strings.NewReader("1"), nil); got != http.StatusBadRequest {
@@ -303,7 +303,7 @@ func FuzzResultBecomesValidResponseOrGuestError(f *testing.F) {
 		if response != nil {
 			err = writeResponse(w, response)
 		}
-		if err != nil && !errors.As(err, new(*abi.GuestError)) || w.Code < 200 || w.Code > 599 {
+		if (err != nil && !errors.As(err, new(*abi.GuestError))) || w.Code < 200 || w.Code > 599 {
 			t.Errorf("got status %d, %v", w.Code, err)
 		}
 	})

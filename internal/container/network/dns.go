@@ -135,7 +135,7 @@ func (n *Network) addressOf(name string) (netip.Addr, error) {
 	}
 	rules := n.config.Egress.Rules()
 	listed := slices.ContainsFunc(rules, func(r origin.Rule) bool {
-		return r.IsAnyHost() || r.Scheme != origin.Function && r.Allows(origin.Origin{Scheme: r.Scheme, Host: o.Host, Port: r.Port})
+		return r.IsAnyHost() || (r.Scheme != origin.Function && r.Allows(origin.Origin{Scheme: r.Scheme, Host: o.Host, Port: r.Port}))
 	})
 	if !listed || strings.HasSuffix(o.Host, internalSuffix) {
 		return n.names.assign(o.Host, nil), nil

@@ -70,7 +70,7 @@ func (n *Network) forward(conn *net.TCPConn, to origin.Origin) error {
 		return n.relay(conn, conn, to)
 	}
 	isInternal := strings.HasSuffix(to.Host, internalSuffix)
-	expectsHTTP := isInternal && to.Port == 80 || !isInternal && n.allows(to, "https", "http", origin.HTTP2)
+	expectsHTTP := (isInternal && to.Port == 80) || (!isInternal && n.allows(to, "https", "http", origin.HTTP2))
 	timeout := denialTimeout
 	if expectsHTTP {
 		timeout = firstByteTimeout

@@ -99,7 +99,7 @@ func (c cluster) awaitLog(name, text string) {
 	c.t.Helper()
 	c.await("the log line "+text, func() (found bool) {
 		err := c.Operator().Logs(c.t.Context(), name, admin.LogsQuery{}, func(e admin.LogEvent) error {
-			found = found || e.Line != nil && strings.Contains(e.Line.Text, text)
+			found = found || (e.Line != nil && strings.Contains(e.Line.Text, text))
 			return nil
 		})
 		return found && err == nil

@@ -51,7 +51,7 @@ func (e *Executor) Stopped() map[perigee.RevisionID]uint32 {
 	stopped := map[perigee.RevisionID]uint32{}
 	for id, p := range e.pools {
 		stalled := p.isStalledLocked()
-		if !p.loaded || p.isUpLocked() && !stalled {
+		if !p.loaded || (p.isUpLocked() && !stalled) {
 			continue
 		}
 		cost := cmp.Or(p.startTime, assumedStartTime)

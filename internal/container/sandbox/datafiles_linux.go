@@ -53,7 +53,7 @@ func (l *writableLayer) findData(created time.Time, q DataQuery) (found Data, er
 		case e.is(unix.S_IFDIR):
 			return !scratchDir.MatchString(e.path)
 		case !e.is(unix.S_IFREG) || e.Size == 0 || modified.Before(created):
-		case databaseFile.MatchString(e.path) || e.Size%sqliteMinPageBytes == 0 && e.startsWith(sqliteMagic):
+		case databaseFile.MatchString(e.path) || (e.Size%sqliteMinPageBytes == 0 && e.startsWith(sqliteMagic)):
 			found.Databases = addPath(found.Databases, name)
 		case modified.After(q.Ready):
 			found.Uploads = addPath(found.Uploads, uploadDirOf(e.path))

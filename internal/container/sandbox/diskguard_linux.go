@@ -89,7 +89,7 @@ func (g *diskGuard) check(space diskSpace) {
 	}
 	for _, l := range g.layers {
 		l.growth += max(g.last.free-space.free, 0)
-		matters := l.size+l.growth > l.limit || space.isLow() && l.growth > negligibleBytes
+		matters := l.size+l.growth > l.limit || (space.isLow() && l.growth > negligibleBytes)
 		if !l.measuring && !l.killed && (matters || time.Now().After(l.dueAt)) {
 			l.measuring, l.growth = true, 0
 			go g.measure(l) // a layer with many files must not delay the others

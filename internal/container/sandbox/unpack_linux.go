@@ -128,7 +128,7 @@ func filterEntries(w *tar.Writer, r *tar.Reader, declared int64, ids idMapping, 
 // acceptedHeader returns the header to extract, or nil to skip the entry. It drops devices, which a container cannot open,
 // and extended attributes, which overlayfs would take as instructions.
 func acceptedHeader(h *tar.Header, ids idMapping) (*tar.Header, error) {
-	if leavesRoot(h.Name) || h.Typeflag == tar.TypeLink && leavesRoot(h.Linkname) {
+	if leavesRoot(h.Name) || (h.Typeflag == tar.TypeLink && leavesRoot(h.Linkname)) {
 		return nil, fmt.Errorf("the entry %.200q leaves the image's root directory", h.Name)
 	}
 	owner := func(id int) int {

@@ -52,7 +52,7 @@ func TestUploadArrivesWholeWithOrWithoutRoom(t *testing.T) {
 	}{{dir, 0, true}, {dir, blockSize, true}, {dir, 20*blockSize + 1, true}, {dir, 22 * blockSize, false}, {filepath.Join(dir, "missing"), 2 * blockSize, false}} {
 		data := content(c.size)
 		body, size, err := newPool(t, c.dir, 20).Receive("f", iotest.HalfReader(bytes.NewReader(data)))
-		if err != nil || c.fits && size != int64(c.size) || !c.fits && size != -1 {
+		if err != nil || (c.fits && size != int64(c.size)) || (!c.fits && size != -1) {
 			t.Fatalf("%+v: size %d, %v", c, size, err)
 		}
 		expectContent(t, body, data, nil)

@@ -179,7 +179,7 @@ func trimHTMLSuffixes(name string) (stem string, isFolder bool) {
 func (rt *Router) canonicalPath(page string) string {
 	stem, isFolder := trimHTMLSuffixes(page)
 	mode := rt.config.HTMLHandling
-	if stem == "" || mode == "force-trailing-slash" || isFolder && mode != "drop-trailing-slash" {
+	if stem == "" || mode == "force-trailing-slash" || (isFolder && mode != "drop-trailing-slash") {
 		return stem + "/"
 	}
 	return stem

@@ -37,7 +37,7 @@ func TestAnyHostCoversOnlyPublicHTTPOrigins(t *testing.T) {
 		if err == nil {
 			resp.Body.Close()
 		}
-		if denied, ok := errors.AsType[*DeniedError](err); rule == "" && err != nil || rule != "" && (!ok || denied.Rule != rule) {
+		if denied, ok := errors.AsType[*DeniedError](err); (rule == "" && err != nil) || (rule != "" && (!ok || denied.Rule != rule)) {
 			t.Errorf("%s: got %v, want the rule %q", target, err, rule)
 		}
 	}

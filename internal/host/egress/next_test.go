@@ -358,7 +358,7 @@ func TestOriginFailuresMapToGatewayErrors(t *testing.T) {
 		}
 		rec := httptest.NewRecorder()
 		next.ServeHTTP(rec, httptest.NewRequest("GET", "/", nil))
-		if b := rec.Body.String(); rec.Code != tt.status || !strings.Contains(b, tt.text) || tt.status > 500 && !strings.Contains(b, tt.next) || strings.Count(b, "127.0.0.1") > strings.Count(tt.next, "127.0.0.1") {
+		if b := rec.Body.String(); rec.Code != tt.status || !strings.Contains(b, tt.text) || (tt.status > 500 && !strings.Contains(b, tt.next)) || strings.Count(b, "127.0.0.1") > strings.Count(tt.next, "127.0.0.1") {
 			t.Errorf("%s: %d %s", tt.next, rec.Code, b)
 		}
 		next.Close()

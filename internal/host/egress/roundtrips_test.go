@@ -37,7 +37,7 @@ func TestRoundTripsIncludeConnectionSetup(t *testing.T) {
 		t.Helper()
 		trace, to := &roundtrip.Trace{}, "host:a.test:"+port
 		run(roundtrip.With(t.Context(), trace))
-		if steps, connects := trace.Finish(); !maps.Equal(steps, map[string]int{to: want}) || len(connects) != handshakes || handshakes > 0 && connects[to] == 0 {
+		if steps, connects := trace.Finish(); !maps.Equal(steps, map[string]int{to: want}) || len(connects) != handshakes || (handshakes > 0 && connects[to] == 0) {
 			t.Errorf("%s: %v with the handshakes %v, want %d and %d", what, steps, connects, want, handshakes)
 		}
 	}

@@ -55,7 +55,7 @@ func TestObfuscatedForbiddenAddressesAreDenied(t *testing.T) {
 		e := newEgress(t, Config{Resolver: c.resolver})
 		tr := newTransport(t, e, c.allowed...)
 		listed += len(c.allowed)
-		if _, err := get(t, tr, c.url); err == nil || !strings.Contains(err.Error(), "invalid URL escape") && !strings.Contains(err.Error(), "invalid host") {
+		if _, err := get(t, tr, c.url); err == nil || (!strings.Contains(err.Error(), "invalid URL escape") && !strings.Contains(err.Error(), "invalid host")) {
 			denied(t, c.url, err)
 		}
 		// Test the address guard alone, with a resolver that accepts all of these notations.

@@ -94,7 +94,7 @@ func (s *argon2State) fillSegment(c *Call, pass, slice, lane int) {
 	laneSize := len(s.blocks) / s.lanes
 	size := laneSize / argon2Slices
 	isFirst := pass == 0 && slice == 0
-	isIndependent := s.variant == argon2i || s.variant == argon2id && pass == 0 && slice < argon2Slices/2
+	isIndependent := s.variant == argon2i || (s.variant == argon2id && pass == 0 && slice < argon2Slices/2)
 	var addresses, zero argon2Block
 	counter := argon2Block{uint64(pass), uint64(lane), uint64(slice), uint64(len(s.blocks)), uint64(s.passes), uint64(s.variant)}
 	for i := range size {

@@ -66,7 +66,7 @@ func cryptBlocks(mode string, block cipher.Block, iv, data []byte, encrypt, padd
 		data = append(data, bytes.Repeat([]byte{byte(n)}, n)...)
 	}
 	switch {
-	case len(data)%aes.BlockSize != 0 || padded && len(data) == 0:
+	case len(data)%aes.BlockSize != 0 || (padded && len(data) == 0):
 		return nil, errBlockLength
 	case mode == "ecb":
 		crypt := block.Decrypt
@@ -170,7 +170,7 @@ func (c *Call) xorAEADKeyStream(offset int, data []byte) error {
 
 func (c *Call) newAEAD() (cipher.AEAD, error) {
 	switch mode, n := c.String(cipherModeArgIndex), len(c.Bytes(cipherIVArgIndex)); {
-	case n == 0 || n > maxNonceSize || mode == modeChaCha && n != chacha20poly1305.NonceSize:
+	case n == 0 || n > maxNonceSize || (mode == modeChaCha && n != chacha20poly1305.NonceSize):
 		return nil, errInvalidIV
 	case mode == modeChaCha:
 		return chacha20poly1305.New(c.Bytes(cipherKeyArgIndex))

@@ -35,7 +35,7 @@ func LacksCoding(coding string, start []byte, whole bool) bool {
 		return !isSkippableFrame && !mayStartWith(start, "\x28\xb5\x2f\xfd")
 	case "deflate": // browsers also accept it without zlib's header
 		isZlib := start[0]&0x8f == 8 && (len(start) == 1 || (int(start[0])<<8|int(start[1]))%31 == 0)
-		return isText(start) || !isZlib && failsToDecode(flate.NewReader(bytes.NewReader(start)), whole)
+		return isText(start) || (!isZlib && failsToDecode(flate.NewReader(bytes.NewReader(start)), whole))
 	case "br": // it has no magic number
 		return isText(start) || failsToDecode(brotli.NewReader(bytes.NewReader(start)), whole)
 	}
@@ -56,7 +56,7 @@ func mayStartWith(start []byte, magic string) bool {
 func isText(b []byte) bool {
 	for rest := b; utf8.FullRune(rest); {
 		r, n := utf8.DecodeRune(rest)
-		if r == utf8.RuneError || r < ' ' && r != '\n' && r != '\r' && r != '\t' {
+		if r == utf8.RuneError || (r < ' ' && r != '\n' && r != '\r' && r != '\t') {
 			return false
 		}
 		rest = rest[n:]

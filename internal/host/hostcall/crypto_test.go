@@ -80,7 +80,7 @@ func TestAuthenticatedCiphersRejectTampering(t *testing.T) {
 
 func TestUnpadRejectsInvalidPadding(t *testing.T) {
 	for tail, valid := range map[string]bool{"\x01": true, "\x03\x03\x03": true, "\x00": false, "\x11": false, "\x02\x03\x03": false} {
-		if plain, err := unpad(append(make([]byte, 16), tail...)); (err == nil) != valid || valid && len(plain) != 16 {
+		if plain, err := unpad(append(make([]byte, 16), tail...)); (err == nil) != valid || (valid && len(plain) != 16) {
 			t.Errorf("%q: got %d bytes, %v", tail, len(plain), err)
 		}
 	}

@@ -125,7 +125,7 @@ func (d *decompressor) decode(in *bufio.Reader) error {
 	}
 	var r io.Reader
 	switch format := d.options.format; {
-	case format == formatGzip || format == formatGzipOrZlib && first[0] == 0x1f:
+	case format == formatGzip || (format == formatGzipOrZlib && first[0] == 0x1f):
 		return d.decodeGzip(in)
 	case format == formatRawDeflate:
 		r = flate.NewReaderDict(in, d.options.dictionary)

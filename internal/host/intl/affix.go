@@ -22,7 +22,7 @@ func splitNumberPattern(pattern string) (prefix, digits, suffix string) {
 // of the minus sign.
 func signedAffixes(pattern, sign string, approximate bool) (prefix, suffix string) {
 	_, negative, _ := strings.Cut(pattern, ";")
-	useNegative := negative != "" && sign == "-" || strings.Contains(negative, "-") && (sign != "" || approximate)
+	useNegative := (negative != "" && sign == "-") || (strings.Contains(negative, "-") && (sign != "" || approximate))
 	if approximate {
 		sign = "~" + sign
 	}

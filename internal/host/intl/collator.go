@@ -147,7 +147,7 @@ func (c *collator) buildSortKey(text string) (key []byte) {
 	if c.sensitivity == "accent" || c.sensitivity == "variant" {
 		key = append(key, rest[:tertiaries]...)
 	}
-	if c.sensitivity == "case" || c.sensitivity == "variant" && c.upperFirst {
+	if c.sensitivity == "case" || (c.sensitivity == "variant" && c.upperFirst) {
 		key = c.appendCaseLevel(key, text)
 	}
 	if c.sensitivity == "variant" {

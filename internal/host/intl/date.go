@@ -121,10 +121,10 @@ func readDateComponentOptions(o *optionReader, styled bool) dateSkeleton {
 func withDefaultDateFields(s dateSkeleton, method string) dateSkeleton {
 	hasDate := slices.ContainsFunc([]dateField{year, month, weekday, day}, s.has)
 	hasTime := slices.ContainsFunc([]dateField{dayPeriod, hour, minute, second, subsecond}, s.has)
-	if !hasDate && (method == "toLocaleDateString" || !hasTime && method != "toLocaleTimeString") {
+	if !hasDate && (method == "toLocaleDateString" || (!hasTime && method != "toLocaleTimeString")) {
 		s.addFields(year, month, day)
 	}
-	if !hasTime && (method == "toLocaleTimeString" || !hasDate && method == "toLocaleString") {
+	if !hasTime && (method == "toLocaleTimeString" || (!hasDate && method == "toLocaleString")) {
 		s.addFields(hour, minute, second)
 	}
 	return s
@@ -241,7 +241,7 @@ func (f *dateFormat) flexibleDayPeriod(names string, t time.Time) string {
 	}
 	for _, period := range data.Children(rules) {
 		from, before := data.Get(rules, period, "from"), data.Get(rules, period, "before")
-		if from <= now && now < before || from > before && (from <= now || now < before) {
+		if (from <= now && now < before) || (from > before && (from <= now || now < before)) {
 			return f.cldrValue(names + period)
 		}
 	}

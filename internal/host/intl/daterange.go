@@ -110,7 +110,7 @@ func (f *dateFormat) intervalPattern(want dateSkeleton, differing dateField) dat
 // the padding.
 func withoutZeroPadding(s dateSkeleton) dateSkeleton {
 	for _, unit := range []dateField{month, weekday, day} {
-		if width := s[unit].width; width == 2 || unit == weekday && width == 3 {
+		if width := s[unit].width; width == 2 || (unit == weekday && width == 3) {
 			s[unit].width = 1
 		}
 	}

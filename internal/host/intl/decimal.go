@@ -63,7 +63,7 @@ func (d decimal) scaleByPowerOfTen(n int) decimal {
 // round rounds to a multiple of increment × 10^exponent.
 func (d decimal) round(exponent, increment int, mode string) decimal {
 	scale := d.pointPosition - len(d.digits) - exponent
-	if d.digits == "" || scale >= 0 && increment == 1 {
+	if d.digits == "" || (scale >= 0 && increment == 1) {
 		return d
 	}
 	value, _ := new(big.Int).SetString(d.digits+zeroDigits(scale), 10)
@@ -128,7 +128,7 @@ func readDigitOptions(o *optionReader, minFraction, maxFraction int, compact boo
 	}
 	hasFraction := o.has("minimumFractionDigits") || o.has("maximumFractionDigits")
 	p.roundToSignificantDigits = p.roundingPriority != "auto" || o.has("minimumSignificantDigits") || o.has("maximumSignificantDigits")
-	p.roundToFractionDigits = p.roundingPriority != "auto" || !p.roundToSignificantDigits && (hasFraction || !compact)
+	p.roundToFractionDigits = p.roundingPriority != "auto" || (!p.roundToSignificantDigits && (hasFraction || !compact))
 	if p.roundToSignificantDigits {
 		p.minSignificantDigits = o.intOption("minimumSignificantDigits", 1, 1, 21)
 		p.maxSignificantDigits = o.intOption("maximumSignificantDigits", 21, p.minSignificantDigits, 21)

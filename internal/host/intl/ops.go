@@ -67,7 +67,7 @@ func formatDate(f *dateFormat, c *hostcall.Call) (formatParts, error) {
 	const maxTime = 8.64e15 // the range of a JavaScript Date
 	at := func(i int) time.Time { return time.UnixMilli(int64(c.Float(i))) }
 	valid := func(i int) bool { return math.Abs(c.Float(i)) <= maxTime }
-	if !valid(2) || c.Has(3) && !valid(3) {
+	if !valid(2) || (c.Has(3) && !valid(3)) {
 		return nil, rangeError("Invalid time value")
 	}
 	if c.Has(3) {

@@ -169,7 +169,7 @@ func (c patternCandidate) withRequestedWidths(want dateSkeleton) datePattern {
 		if f == weekday {
 			wanted.width = max(3, wanted.width)
 		}
-		if !c.skeletonFromCLDR || declared.width != wanted.width && t.isNumeric() == declared.isNumeric() {
+		if !c.skeletonFromCLDR || (declared.width != wanted.width && t.isNumeric() == declared.isNumeric()) {
 			p[i].width = wanted.width
 		}
 		if f == dayPeriod || f == zoneName {

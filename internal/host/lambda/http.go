@@ -96,7 +96,7 @@ func spellHeaders(r *http.Request, o Options) map[string][]string {
 	all, spelled := r.Header.Clone(), map[string][]string{}
 	all.Set("Host", r.Host)
 	for name, values := range all {
-		if o.Gateway != "" || r.ProtoMajor > 1 && !slices.Contains(rewrittenHeaders, name) {
+		if o.Gateway != "" || (r.ProtoMajor > 1 && !slices.Contains(rewrittenHeaders, name)) {
 			name = strings.ToLower(name)
 		}
 		spelled[name] = values

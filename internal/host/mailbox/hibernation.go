@@ -61,13 +61,13 @@ func (m *Mailbox) CancelYield() bool {
 func (m *Mailbox) maySleepLocked(tolerated Work) bool {
 	o := m.object
 	leaving := o.draining || o.yielding
-	if o.asleep || o.blockedUpTo != 0 || !leaving && len(o.queue) > 0 || !o.draining && len(m.queue) > 0 {
+	if o.asleep || o.blockedUpTo != 0 || (!leaving && len(o.queue) > 0) || (!o.draining && len(m.queue) > 0) {
 		return false
 	}
 	for _, s := range m.streams {
 		switch ch := s.channel; {
 		case ch == nil || !ch.incoming:
-			if tolerated < PendingWork && (!o.draining || ch != nil && !ch.socket) {
+			if tolerated < PendingWork && (!o.draining || (ch != nil && !ch.socket)) {
 				return false
 			}
 		case ch.started && !ch.ended && ch.hibernatable == nil && !(ch.socket && leaving):

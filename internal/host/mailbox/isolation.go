@@ -86,7 +86,7 @@ func (s *stream) isAcceptedSocketLocked() bool {
 
 // observeLocked updates the activity. The guest's goroutine calls it when the guest has nothing to compute.
 func (m *Mailbox) observeLocked() {
-	m.activity.calling = m.outgoing > 0 || m.guest.Calling != nil && m.guest.Calling()
+	m.activity.calling = m.outgoing > 0 || (m.guest.Calling != nil && m.guest.Calling())
 	if !m.activity.calling {
 		m.activity.messages = 0
 	}
@@ -95,7 +95,7 @@ func (m *Mailbox) observeLocked() {
 // isolatedQueueLocked is nextQueueLocked during an isolation. It moves the first event that starts no new work to the front.
 func (m *Mailbox) isolatedQueueLocked() *[]event {
 	at := slices.IndexFunc(m.queue, func(e event) bool { return !e.fromClient && e.kind != kindRequest && e.kind != kindStop })
-	if at < 0 || m.object != nil && m.object.asleep {
+	if at < 0 || (m.object != nil && m.object.asleep) {
 		return nil
 	}
 	e := m.queue[at]

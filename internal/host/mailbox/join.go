@@ -18,7 +18,7 @@ func (m *Mailbox) joinOp(c *hostcall.Call) (any, error) {
 	m.mu.Lock()
 	client, object := m.streams[clientHandle], m.streams[objectHandle]
 	isUnread := func(s *stream) bool { return s.channel != nil && s.channel.socket && s.channel.parking }
-	valid := (object == nil || isUnread(object)) && (client == nil || client != object && (isUnread(client) || client.conn != nil && client.hijacked == nil))
+	valid := (object == nil || isUnread(object)) && (client == nil || (client != object && (isUnread(client) || (client.conn != nil && client.hijacked == nil))))
 	m.mu.Unlock()
 	if !valid {
 		return nil, errors.New("only WebSockets that have not been used can be joined")

@@ -226,7 +226,7 @@ func (m *Mailbox) nextQueueLocked() *[]event {
 	if m.admitsCallLocked() && (len(m.queue) == 0 || o.queue[0].postedAt.Before(m.queue[0].postedAt)) {
 		return &o.queue
 	}
-	if len(m.queue) == 0 || o != nil && o.asleep {
+	if len(m.queue) == 0 || (o != nil && o.asleep) {
 		return nil
 	}
 	return &m.queue

@@ -111,7 +111,7 @@ func (m *Mailbox) Detach(cause *Reset) (tookEvent bool) {
 			m.removeLocked(s)
 		case !ch.incoming:
 			s.endChannelLocked(CloseFrame(socket.CloseAbnormal, ""))
-		case ch.started && (ch.hibernatable == nil || cause != nil && !overloaded):
+		case ch.started && (ch.hibernatable == nil || (cause != nil && !overloaded)):
 			s.endChannelLocked(end)
 		}
 	}

@@ -91,7 +91,7 @@ func encodeHead(r *http.Request, target string, q *Request) []byte {
 	if header == nil {
 		header = http.Header{}
 	}
-	if proto := header.Get("X-Forwarded-Proto"); proto == "https" || proto == "" && r.TLS != nil {
+	if proto := header.Get("X-Forwarded-Proto"); proto == "https" || (proto == "" && r.TLS != nil) {
 		scheme = "https"
 	}
 	delete(header, "Host")

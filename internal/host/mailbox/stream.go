@@ -235,7 +235,7 @@ func (s *stream) reserveDecoded() bool {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.streams[s.handle] == nil || more > 0 && !m.config.Budget.Reserve(more) {
+	if m.streams[s.handle] == nil || (more > 0 && !m.config.Budget.Reserve(more)) {
 		return false
 	}
 	m.config.Budget.Release(max(0, -more))

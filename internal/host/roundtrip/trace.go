@@ -187,7 +187,7 @@ func (t *Trace) Connected(destination string, took time.Duration) {
 	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if old, ok := t.connects[destination]; t.finished || ok && old <= took || !ok && len(t.connects) == maxDestinations {
+	if old, ok := t.connects[destination]; t.finished || (ok && old <= took) || (!ok && len(t.connects) == maxDestinations) {
 		return
 	}
 	if t.connects == nil {

@@ -150,7 +150,7 @@ func (c *Conn) readMessages() error {
 		if err == nil && m.Text && !utf8.Valid(m.Data) {
 			err = websocket.CloseError{Code: CloseInvalidText, Reason: "a text message is not valid UTF-8"}
 		}
-		if err != nil || !wanted && !c.awaitNext() {
+		if err != nil || (!wanted && !c.awaitNext()) {
 			if c.budget.Release(reserved); err != nil {
 				return err
 			}

@@ -157,7 +157,7 @@ func (api *Backups) FailedRolloutFallbacks() (list []backup.Fallback) {
 		if r == nil || r.Before == "" {
 			continue
 		}
-		if canary := v.Observed.Nodes[r.Canary]; r.Stage == placement.StageStopped || canary != nil && canary.Trials[r.Live] == perigee.Trying {
+		if canary := v.Observed.Nodes[r.Canary]; r.Stage == placement.StageStopped || (canary != nil && canary.Trials[r.Live] == perigee.Trying) {
 			list = append(list, backup.Fallback{Function: fn.Name, Failed: fn.Live.ID, Serving: r.Before})
 		}
 	}

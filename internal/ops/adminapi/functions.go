@@ -158,7 +158,7 @@ func (api *Functions) secretStatus(function string) []admin.SecretStatus {
 			return chosen == e && slices.Contains(rev.Manifest.SecretNames(), e.Name)
 		}
 		s := admin.SecretStatus{Secret: *e, Sealed: []perigee.NodeID{}, Used: slices.ContainsFunc(users, func(fn *perigee.Function) bool {
-			return needs(fn.Live) || fn.Split != nil && needs(fn.Split.Candidate)
+			return needs(fn.Live) || (fn.Split != nil && needs(fn.Split.Candidate))
 		})}
 		if env, err := identity.ParseEnvelope(e.Sealed); err == nil {
 			for _, w := range env.Keys {

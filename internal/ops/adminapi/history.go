@@ -39,7 +39,7 @@ func (api *History) serveHistory(r *http.Request) (any, error) {
 		}
 	}
 	mayRead := func(function string) bool {
-		return caller.Role == record.TokenOperator || function != "" && caller.Scope.AllowsFunction(function)
+		return caller.Role == record.TokenOperator || (function != "" && caller.Scope.AllowsFunction(function))
 	}
 	if q.Function != "" && !mayRead(q.Function) {
 		return nil, &gossip.RefusedError{Rule: gossip.RuleScope, Text: fmt.Sprintf("this key may not deploy %q, so it may not see its history: ask an operator for a wider token", q.Function)}

@@ -37,7 +37,7 @@ func (api *Objects) moveObject(o objectRequest, ref objectdb.Ref) (any, error) {
 		if err == nil && !auto {
 			to, err = api.ensureCellAt(o, place, owner.Key, ref.Jurisdiction())
 		}
-		if err != nil || auto && !owner.Fixed {
+		if err != nil || (auto && !owner.Fixed) {
 			return nil, err
 		}
 		return nil, api.Activity.move(ctx, owner.Key, moveRequest{ref, to.Cell, placement})

@@ -108,7 +108,7 @@ func (api *Removals) setRemovalLocks(ctx context.Context, node perigee.NodeID, t
 	var mu sync.Mutex // guards lock
 	// AskAll fails only for an unknown node name, and none is given.
 	_ = control.AskAll(ctx, api.Gossip.Members(), "", func(ctx context.Context, p *perigee.Peer) error {
-		if p.ID == api.ID() || unasked && p.ID == node || v.Desired.Revoked[p.ID] || p.Version != "" && !feature.Supports(p, feature.RemovalLock) {
+		if p.ID == api.ID() || (unasked && p.ID == node) || v.Desired.Revoked[p.ID] || (p.Version != "" && !feature.Supports(p, feature.RemovalLock)) {
 			return nil
 		}
 		ctx, cancel := monitor.LimitIfSuspect(ctx, p)

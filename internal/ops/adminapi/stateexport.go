@@ -20,7 +20,7 @@ func (api *State) serveStateExport(w http.ResponseWriter, r *http.Request) {
 	cell := r.URL.Query().Get("cell")
 	namespace, isNamespace := strings.CutPrefix(id, state.KindObjects+":")
 	inService := !strings.Contains(id, "@")
-	if isNamespace && (node == "-" || cell == "" && inService && group.HasCells(api.View(), function)) {
+	if isNamespace && (node == "-" || (cell == "" && inService && group.HasCells(api.View(), function))) {
 		api.exportObjects(w, r, function, namespace)
 		return
 	}

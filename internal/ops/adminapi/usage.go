@@ -57,7 +57,7 @@ func (api *Usage) serveUsage(r *http.Request) (any, error) {
 		report.Nodes = append(report.Nodes, admin.UsageNode{Node: p.ID, Region: p.Region, Since: u.Since, At: u.At})
 		for i := range u.Rows {
 			row := &u.Rows[i]
-			if may(row.Function) != nil || function != "" && row.Function != function {
+			if may(row.Function) != nil || (function != "" && row.Function != function) {
 				continue
 			}
 			if s := sums[row.Key]; s != nil {
@@ -150,7 +150,7 @@ func (api *Usage) serveBudgets(r *http.Request) (any, error) {
 	may, seen := api.Access.ForRequest(r), []billing.State{}
 	for _, s := range states {
 		kind, name, _ := strings.Cut(s.Budget, " ")
-		if kind == perigee.BudgetAccount && api.Access.MayReadAccount(r, name) || kind == perigee.BudgetFunction && may(name) == nil {
+		if (kind == perigee.BudgetAccount && api.Access.MayReadAccount(r, name)) || (kind == perigee.BudgetFunction && may(name) == nil) {
 			seen = append(seen, s)
 		}
 	}

@@ -76,7 +76,7 @@ func (s *Service) save(v *perigee.View, now time.Time) {
 		return true
 	})
 	s.file.savedAt = now
-	if s.cfg.File == "" || s.file.content != nil && maps.Equal(content, s.file.content) {
+	if s.cfg.File == "" || (s.file.content != nil && maps.Equal(content, s.file.content)) {
 		return
 	}
 	if err := atomicfile.SaveMap(s.cfg.File, content); err != nil {

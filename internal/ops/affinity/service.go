@@ -119,7 +119,7 @@ func New(cfg Config) *Service {
 func Measures(fn *perigee.Function) bool {
 	m := &fn.Live.Manifest
 	makesCalls := len(m.Outbound)+len(m.State)+len(m.SQL)+len(m.Blobs) > 0 || strings.Contains(m.Next, ":") ||
-		m.KeepsState() && m.Isolation != "single" && defaults.MeasuredObjectRoutes.AppliesTo(m)
+		(m.KeepsState() && m.Isolation != "single" && defaults.MeasuredObjectRoutes.AppliesTo(m))
 	return makesCalls && fn.Policy().Near == ""
 }
 
@@ -156,7 +156,7 @@ func (s *Service) Record(name string, r routestats.Request, handshakes map[strin
 		if f.handshakes == nil {
 			f.handshakes = map[string]time.Duration{}
 		}
-		if old, ok := f.handshakes[to]; ok && took < old || !ok && len(f.handshakes) < routestats.MaxDestinations {
+		if old, ok := f.handshakes[to]; (ok && took < old) || (!ok && len(f.handshakes) < routestats.MaxDestinations) {
 			f.handshakes[to] = took
 		}
 	}
@@ -289,7 +289,7 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 			f.usedAt = now
 		}
 		fn, t, dormant := v.Desired.Functions[f.name], f.current.Load(), now.Sub(f.usedAt) > dormantAfter
-		if fn == nil || !HasProfile(fn) || dormant && !t.hasTrips || now.Sub(f.usedAt) > forgetAfter {
+		if fn == nil || !HasProfile(fn) || (dormant && !t.hasTrips) || now.Sub(f.usedAt) > forgetAfter {
 			s.functions.Delete(f.name)
 			return true
 		}
@@ -301,7 +301,7 @@ func (s *Service) dueFunctions(v *perigee.View, now time.Time) (due []*function)
 		}
 		if membersChanged && t.hasTrips && f.sentTo != "" { // a new collector needs the profile before the next visitor does
 			id := collectorOf(v, f.name)
-			f.handOver = f.handOver || id != "" && id != f.sentTo
+			f.handOver = f.handOver || (id != "" && id != f.sentTo)
 		}
 		if dormant && !f.handOver {
 			return true

@@ -89,7 +89,7 @@ func forkProblems(d admin.BackupDestination) (out []admin.Problem) {
 		}
 		functions = slices.Compact(slices.Sorted(slices.Values(functions)))
 		text, severity, flag := DescribeFork(f), admin.SeverityCritical, "--history NUMBER"
-		if len(functions) > 1 || len(functions) == 1 && f.Function == "" {
+		if len(functions) > 1 || (len(functions) == 1 && f.Function == "") {
 			text += " (this affects " + Abbreviate(functions) + ")"
 		}
 		// Records that are missing, such as a revocation, do not come back with the data of a function.
@@ -119,7 +119,7 @@ func DescribeFork(f admin.BackupFork) string {
 }
 
 func isBackupBehind(p admin.BackupProgress, interval time.Duration) bool {
-	return time.Duration(p.Lag) > interval+maxBackupLag || p.Error != "" && time.Duration(p.Lag) > maxFailingBackupLag
+	return time.Duration(p.Lag) > interval+maxBackupLag || (p.Error != "" && time.Duration(p.Lag) > maxFailingBackupLag)
 }
 
 func describeLag(p admin.BackupProgress) string {

@@ -31,7 +31,7 @@ func TestBackupIsReportedOnlyIfBehindOrPartial(t *testing.T) {
 		for _, p := range BackupProblems(c.status) {
 			got += string(p.Severity) + ": " + p.Message
 		}
-		if !strings.HasPrefix(got, c.want) || c.want == "" && got != "" {
+		if !strings.HasPrefix(got, c.want) || (c.want == "" && got != "") {
 			t.Errorf("%+v gives %q, want %q", c.status, got, c.want)
 		}
 	}

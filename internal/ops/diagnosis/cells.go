@@ -17,7 +17,7 @@ import (
 // Groups returns the sorted groups that a filter selects: all for "", those of a function, or one such as chat@3.
 func (s *StateSurvey) Groups(filter string) []group.Key {
 	keys := slices.DeleteFunc(group.Keys(s.View), func(key group.Key) bool {
-		return key.Cell == 0 && key.LatestHome(s.View) == nil || filter != "" && filter != key.Function && filter != key.String()
+		return (key.Cell == 0 && key.LatestHome(s.View) == nil) || (filter != "" && filter != key.Function && filter != key.String())
 	})
 	slices.SortFunc(keys, func(a, b group.Key) int {
 		return cmp.Or(cmp.Compare(a.Function, b.Function), cmp.Compare(a.Cell, b.Cell))

@@ -112,7 +112,7 @@ func TestRegionLossHintNamesTheObjectsAndARemedyThatEndsIt(t *testing.T) {
 	fn := v.Desired.Functions["shop"]
 	expect := func(want string) {
 		t.Helper()
-		if got := strings.Join(messages(RegionLossHints(v, fn)), ""); !strings.Contains(got, want) || want == "" && got != "" {
+		if got := strings.Join(messages(RegionLossHints(v, fn)), ""); !strings.Contains(got, want) || (want == "" && got != "") {
 			t.Errorf("got %q, want %q", got, want)
 		}
 	}

@@ -22,7 +22,7 @@ func TestStatusWarnsWhenNodeClockDiffersFromPeers(t *testing.T) {
 		{gossip.Clocks{Waiting: 3, Until: now.Add(time.Hour)}, "3 records are deferred"},
 	} {
 		got := clockWarnings(c.clocks, now)
-		if c.want == "" && got != nil || c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want)) {
+		if (c.want == "" && got != nil) || (c.want != "" && (len(got) != 1 || !strings.Contains(got[0], c.want))) {
 			t.Errorf("%+v: %q, want %q", c.clocks, got, c.want)
 		}
 	}

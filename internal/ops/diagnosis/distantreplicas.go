@@ -236,5 +236,5 @@ func (o ownStore) followsFunction(m *perigee.Manifest) bool {
 }
 
 func (o ownStore) readsLocally(m *perigee.Manifest) bool {
-	return o.reads == "local" || m.Reads == "local" && o.followsFunction(m)
+	return o.reads == "local" || (m.Reads == "local" && o.followsFunction(m))
 }

@@ -45,7 +45,7 @@ func TestDistantReplicaHintOffersOnlyUsableRemedies(t *testing.T) {
 		m = &fn.Live.Manifest
 		c.change()
 		got := strings.Join(messages(s.DistantReplicaHints(fn)), "")
-		if (got == "") != (c.has == "") || got != "" && (!strings.Contains(got, c.has) || strings.Contains(got, c.lacks)) {
+		if (got == "") != (c.has == "") || (got != "" && (!strings.Contains(got, c.has) || strings.Contains(got, c.lacks))) {
 			t.Errorf("%s: got %q, want %q without %q", name, got, c.has, c.lacks)
 		}
 	}

@@ -120,7 +120,7 @@ func withoutExplainedErrors(problems []admin.Problem) []admin.Problem {
 	for _, p := range problems {
 		switch p.Kind {
 		case admin.ProblemBudgetSpent, admin.ProblemFunctionUnavailable, admin.ProblemSecretMissing, admin.ProblemRestore:
-			explained[p.Subject.Function] = explained[p.Subject.Function] || p.Severity == admin.SeverityCritical && p.Subject.Function != ""
+			explained[p.Subject.Function] = explained[p.Subject.Function] || (p.Severity == admin.SeverityCritical && p.Subject.Function != "")
 		}
 	}
 	return slices.DeleteFunc(problems, func(p admin.Problem) bool {

@@ -38,7 +38,7 @@ func (s *Snapshot) outageWarnings() (out []admin.Problem) {
 
 // isOpening reports whether the restored data of a group is on a node already, so that the operator only has to wait.
 func (s *Snapshot) isOpening(name string) bool {
-	return s.HasRestored != nil && s.HasRestored(name) || s.State != nil && s.State.IntactCopy(name) != ""
+	return (s.HasRestored != nil && s.HasRestored(name)) || (s.State != nil && s.State.IntactCopy(name) != "")
 }
 
 const openingAdvice = "its data has arrived and is being opened: if this persists, see the node's log"

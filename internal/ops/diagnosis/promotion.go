@@ -24,8 +24,8 @@ func (s *StateSurvey) ChoosePromotion(function string, h admin.StateHome, at per
 	}
 	_, homeErr := state.Home(s.View, function) // set if the placement forbids the primary
 	switch {
-	case primary == "" || force && (at != primary || s.RivalPrimaries(function) != nil):
-	case at == primary || at == "" && h.Replication.Guarantee == state.GuaranteeMajority:
+	case primary == "" || (force && (at != primary || s.RivalPrimaries(function) != nil)):
+	case at == primary || (at == "" && h.Replication.Guarantee == state.GuaranteeMajority):
 		return primary, false, nil
 	case homeErr == nil:
 		return "", false, fmt.Errorf("its primary %s is up: use `perigee state move %s NODE`, which loses no writes, or --force to fail over anyway", primary, function)

@@ -52,7 +52,7 @@ func (s *StateSurvey) RivalPrimaries(function string) []perigee.NodeID {
 func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 	for _, id := range slices.Sorted(maps.Keys(s.Reports)) {
 		for _, c := range s.Reports[id].SetAside {
-			if function != "" && c.Function != function || s.isPartOfOtherCopy(c) {
+			if (function != "" && c.Function != function) || s.isPartOfOtherCopy(c) {
 				continue
 			}
 			var inService state.LocalReplica

@@ -52,7 +52,7 @@ func (s *StateSurvey) ReplicaOn(id perigee.NodeID, function string) state.LocalR
 func (s *StateSurvey) canVote(id perigee.NodeID, function string) bool {
 	_, reported := s.Reports[id]
 	r := s.ReplicaOn(id, function)
-	return s.isUp(id) && (!reported || r.HasCopy() && !r.Faulty && !r.Outdated && !r.Abstains)
+	return s.isUp(id) && (!reported || (r.HasCopy() && !r.Faulty && !r.Outdated && !r.Abstains))
 }
 
 // copies returns the running nodes that have a copy. Intact copies come first, and among them the most recent.
@@ -120,7 +120,7 @@ func (s *StateSurvey) replication(function string) *state.Replication {
 	for i, c := range r.Replicas {
 		r.Replicas[i].Current = c.Current && s.isUp(c.Node)
 	}
-	if up, voters := s.countVoters(r, function); !s.isUp(r.Primary) || voters > 1 && up <= voters/2 {
+	if up, voters := s.countVoters(r, function); !s.isUp(r.Primary) || (voters > 1 && up <= voters/2) {
 		r.Primary, r.WriteLatency, r.Warning = "", 0, ""
 	}
 	return r

@@ -90,7 +90,7 @@ func TestStorageReplicaFailuresAreReportedWithCauseAndRemedy(t *testing.T) {
 		if got := messages(s.warnings(time.Now())); len(got) != min(len(c.warning), 1) || !strings.Contains(strings.Join(got, ""), c.warning) {
 			t.Errorf("%s: warnings %q, want %q", name, got, c.warning)
 		}
-		if at, needed, err := s.ChoosePromotion("shop", s.Home("shop"), "", false); needed != (c.promote != "") || needed && at != c.promote {
+		if at, needed, err := s.ChoosePromotion("shop", s.Home("shop"), "", false); needed != (c.promote != "") || (needed && at != c.promote) {
 			t.Errorf("%s: promote %q, %v, %v; want %q", name, at, needed, err, c.promote)
 		}
 		if lost, _ := s.Lost("shop"); lost {
@@ -161,7 +161,7 @@ func TestStatusSuggestsAutomaticMovesOnlyForPrimariesOfEarlierReleases(t *testin
 	for chooser, want := range map[string]int{"": 0, "auto": 0, "operator": 0, "unknown": 1} {
 		s.ReplicaOn("a", "shop").Replication.Chooser = chooser
 		got := s.placementHints()
-		if len(got) != want || want > 0 && (got[0].Severity != admin.SeverityInfo || !strings.Contains(got[0].Message, "`perigee state move shop --auto`")) {
+		if len(got) != want || (want > 0 && (got[0].Severity != admin.SeverityInfo || !strings.Contains(got[0].Message, "`perigee state move shop --auto`"))) {
 			t.Errorf("chosen by %q: %+v", chooser, got)
 		}
 	}

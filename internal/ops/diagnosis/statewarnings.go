@@ -73,7 +73,7 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 		if f.outage {
 			kind, severity = admin.ProblemStateUnavailable, admin.SeverityCritical
 		}
-		if len(names) > maxRepeatedWarnings && strings.Contains(f.text, subject) || !strings.ContainsAny(f.text, subject+argument) {
+		if (len(names) > maxRepeatedWarnings && strings.Contains(f.text, subject)) || !strings.ContainsAny(f.text, subject+argument) {
 			function := "FUNCTION"
 			if all := functionsOf(names); len(all) == 1 {
 				function = all[0]

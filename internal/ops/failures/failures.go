@@ -80,7 +80,7 @@ func (m *Minutes) Ended(latest []*admin.Request, lastChange time.Time) bool {
 	if outage.Errors >= MinErrors { // the Window dilutes a short outage
 		share = max(share, outage.Share())
 	}
-	return !lastError.IsZero() && lastError.Before(lastChange) || recovered(newestFirst, share)
+	return (!lastError.IsZero() && lastError.Before(lastChange)) || recovered(newestFirst, share)
 }
 
 // recovered reports whether the most recent requests are numerous enough to tell, and almost all of them succeeded.

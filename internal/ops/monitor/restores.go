@@ -50,7 +50,7 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 				need.Engines = append(need.Engines, l.Digest)
 			}
 		}
-		if need.Lost && fn.Live.Manifest.KeepsState() || state.AwaitsRestore(v, fn.Name) {
+		if (need.Lost && fn.Live.Manifest.KeepsState()) || state.AwaitsRestore(v, fn.Name) {
 			need.Pending = append(need.Pending, "state")
 		}
 		if !need.State && len(need.Bundles) == 0 {

@@ -43,7 +43,7 @@ func (s *Segment) HasTally() bool { return s.Copy.Parts != tally{} }
 // The segment must have a copy, and be a result of Head, Append, Adopt or Earlier.
 func (st Stream) Audit(ctx context.Context, last *Segment) error {
 	if st.history != FirstHistory { // a reader finds the stream only through this mark
-		if _, err := st.site.fetch(ctx, st.forkKey(forkBegan), maxHeaderBytes); errors.Is(err, errMissing) || err != nil && asDamage(err) == nil {
+		if _, err := st.site.fetch(ctx, st.forkKey(forkBegan), maxHeaderBytes); errors.Is(err, errMissing) || (err != nil && asDamage(err) == nil) {
 			return err
 		}
 	}

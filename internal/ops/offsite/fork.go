@@ -110,7 +110,7 @@ func (s *Site) readFork(ctx context.Context, e blob.BucketEntry) (Fork, error) {
 		return known.(Fork), nil
 	}
 	o, err := s.fetch(ctx, s.dir+forksDir+e.Name, maxHeaderBytes)
-	if asDamage(err) != nil || err == nil && o.Fork == nil { // damage must not hide a history
+	if asDamage(err) != nil || (err == nil && o.Fork == nil) { // damage must not hide a history
 		return Fork{Began: e.Modified, OtherEnd: e.Modified}, nil
 	} else if err != nil {
 		return Fork{}, err
@@ -140,7 +140,7 @@ func (f Fork) Delete(ctx context.Context) error {
 // readForks finds the forks that matter for the Reader's time and history.
 func (r *Reader) readForks(ctx context.Context) error {
 	all, err := r.site.Forks(ctx)
-	r.resolved = slices.DeleteFunc(slices.Clone(all), func(f Fork) bool { return f.Ended.IsZero() || !r.at.IsZero() && r.at.Before(f.Ended) })
+	r.resolved = slices.DeleteFunc(slices.Clone(all), func(f Fork) bool { return f.Ended.IsZero() || (!r.at.IsZero() && r.at.Before(f.Ended)) })
 	r.forks = slices.DeleteFunc(all, func(f Fork) bool {
 		named := f.Stream.history == r.history && (r.at.IsZero() || !r.at.Before(f.Began))
 		return !named && !f.covers(r.at)
@@ -172,7 +172,7 @@ func (r *Reader) checkHistory(ctx context.Context) error {
 		}
 		return fmt.Errorf("the fork was resolved at %s, and history 1 has had the chosen data since: for the writes that it had before, use --history 1 --at %s; for the chosen data, leave out --history",
 			formatTime(last.Ended), formatTime(at))
-	case exists || r.history == FirstHistory || r.history == AllHistories || r.history == 0 && len(r.forks) == 0:
+	case exists || r.history == FirstHistory || r.history == AllHistories || (r.history == 0 && len(r.forks) == 0):
 		return nil
 	case len(r.forks) == 0:
 		return fmt.Errorf("the backup has no history %d as of that time: leave out --history", r.history)

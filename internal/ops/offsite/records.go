@@ -85,7 +85,7 @@ func (r *Reader) readCluster(ctx context.Context) error {
 		}
 		// The side of a fork that has stopped may have the only copy of some records.
 		outdated := spans[0].last.Time.Sub(sp.last.Time) > mergeWindow && !slices.ContainsFunc(r.forks, func(f Fork) bool { return f.Stream.name == sp.name })
-		if read[sp.last.Records] && !sp.more || outdated {
+		if (read[sp.last.Records] && !sp.more) || outdated {
 			continue
 		}
 		var node nodeContents

@@ -50,7 +50,7 @@ func (st Stream) scan(ctx context.Context, limit uint64, page int, visit func(se
 			after = e.Name
 			name, claim, claimed := strings.Cut(e.Name, claimSeparator)
 			number := parseNumber(name)
-			if number == 0 || number > limit || claimed && termOf(claim) == 0 {
+			if number == 0 || number > limit || (claimed && termOf(claim) == 0) {
 				continue
 			}
 			if !visit(segmentEntry{e, number, claim}) {

@@ -117,7 +117,7 @@ func FuturePrimary(ctx context.Context, p *admin.Person, m *perigee.Manifest, j 
 	}
 	nodes = slices.DeleteFunc(nodes, func(n admin.NodeStatus) bool {
 		_, ok := allowed(&m.Placement, n.NodeClaims, regions)
-		return !ok || n.State != perigee.NodeAlive || j != objectid.Anywhere && !slices.Contains(regions.Groups(n.Region), j.Group())
+		return !ok || n.State != perigee.NodeAlive || (j != objectid.Anywhere && !slices.Contains(regions.Groups(n.Region), j.Group()))
 	})
 	if len(nodes) == 0 && j != objectid.Anywhere {
 		return "", fmt.Errorf("no running node may store the objects of %s with the jurisdiction %q: see `perigee node ls`", m.Name, j)

@@ -59,7 +59,7 @@ func (p Progress) Remaining(needs []admin.RestoreNeed) (out []admin.RestoreNeed)
 	for _, n := range needs {
 		n.State = n.State && !p[deliveredItem{function: n.Function}]
 		n.Pending = slices.DeleteFunc(slices.Clone(n.Pending), func(kind string) bool {
-			return kind == "state" && !n.State || kind == "code" && p[deliveredItem{n.Function, n.Bundles[0]}]
+			return (kind == "state" && !n.State) || (kind == "code" && p[deliveredItem{n.Function, n.Bundles[0]}])
 		})
 		n.Bundles = slices.DeleteFunc(slices.Clone(n.Bundles), func(d perigee.Digest) bool { return p[deliveredItem{n.Function, d}] })
 		out = append(out, n)

@@ -84,7 +84,7 @@ func (c *Cluster) LoadSecrets(ctx context.Context, s *Source, function string) (
 		return nil, err
 	}
 	selected := func(fn *perigee.Function) bool {
-		return fn.Name == function || function == "" && s.Machine.Cluster.Functions[fn.Name] != nil
+		return fn.Name == function || (function == "" && s.Machine.Cluster.Functions[fn.Name] != nil)
 	}
 	var errs []error
 	for _, secret := range secrets {

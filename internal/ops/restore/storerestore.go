@@ -37,7 +37,7 @@ func SelectStore(m *perigee.Manifest, selector string) (o StoreOptions, err erro
 	}
 	var matches []string
 	for _, s := range storekind.All(m) {
-		if s.Name != name || s.Kind == storekind.Objects || qualified && s.Kind.Table != table {
+		if s.Name != name || s.Kind == storekind.Objects || (qualified && s.Kind.Table != table) {
 			continue
 		}
 		matches, o = append(matches, s.Key()), StoreOptions{Live: m, Kind: s.Kind.Listed, Name: name, Stored: s.Stored}

@@ -92,7 +92,7 @@ type faultyTransport struct {
 func (f faultyTransport) RoundTrip(r *http.Request) (*http.Response, error) {
 	f.mu.Lock()
 	matches := f.fault.request != "" && regexp.MustCompile(f.fault.request).MatchString(r.Method+" "+r.URL.RequestURI())
-	fails, late := matches || f.tripped && f.fault.lasts, matches && f.fault.late
+	fails, late := matches || (f.tripped && f.fault.lasts), matches && f.fault.late
 	f.tripped = f.tripped || matches
 	f.mu.Unlock()
 	if !fails {

@@ -130,7 +130,7 @@ func (b *Bucket) run(from io.Reader, selects pass, f func(importRecord) error) e
 func (b *Bucket) apply(e importRecord) error {
 	if b.Undo != nil || b.SkipEqual {
 		present, err := b.read(e.Key)
-		if err != nil || b.SkipEqual && present.sameValue(e) {
+		if err != nil || (b.SkipEqual && present.sameValue(e)) {
 			return err
 		}
 		if err := b.save(present); err != nil {

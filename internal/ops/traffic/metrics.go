@@ -72,7 +72,7 @@ func (ts functionTotals) labeledFunctions() int {
 func (ts functionTotals) update(functions map[string]*perigee.Function) {
 	crowded := len(functions) > maxLabeledFunctions
 	for label, t := range ts {
-		if label != labelOther && label != labelUnrouted && (functions[label] == nil || crowded && t.stats.requests() == 0) {
+		if label != labelOther && label != labelUnrouted && (functions[label] == nil || (crowded && t.stats.requests() == 0)) {
 			delete(ts, label)
 		}
 	}

@@ -104,7 +104,7 @@ func (t *clusterTail) run(ctx context.Context) {
 			t.sendBacklog()
 		}
 		if len(incoming) == 0 || t.out.err != nil {
-			if t.out.flush() != nil || t.caughtUp && !t.filter.query.Follow {
+			if t.out.flush() != nil || (t.caughtUp && !t.filter.query.Follow) {
 				return
 			}
 		}

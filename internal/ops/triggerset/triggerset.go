@@ -70,7 +70,7 @@ func ForFunction(v *perigee.View, fn *perigee.Function, rollout func(*perigee.Vi
 		return s
 	}
 	r := rollout(v, fn)
-	if r == nil || r.Stage != placement.StageOne && r.Stage != placement.StageStopped {
+	if r == nil || (r.Stage != placement.StageOne && r.Stage != placement.StageStopped) {
 		return s
 	}
 	i := slices.IndexFunc(fn.Kept, func(rev *perigee.Revision) bool { return rev.ID == r.Before })

@@ -222,7 +222,7 @@ func (m *HTTPMetadata) headers() map[string]*string {
 
 func isHeaderValue(text string) bool {
 	for _, c := range []byte(text) {
-		if c < ' ' && c != '\t' || c == 0x7f {
+		if (c < ' ' && c != '\t') || c == 0x7f {
 			return false
 		}
 	}

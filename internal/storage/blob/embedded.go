@@ -100,7 +100,7 @@ func (e embedded) look(ctx context.Context, req *request) (*reply, error) {
 	switch {
 	case err != nil:
 		return nil, err
-	case e.mover == "" && (out.Place == nil && e.declaration.Store != "" || out.Place != nil && out.Place.Location != ""):
+	case e.mover == "" && ((out.Place == nil && e.declaration.Store != "") || (out.Place != nil && out.Place.Location != "")):
 		return nil, &movedError{}
 	}
 	return out, nil

@@ -148,7 +148,7 @@ func (l *located) run(ctx context.Context, written []string, attempt func(Store)
 		if _, moved := errors.AsType[*movedError](err); moved {
 			continue
 		}
-		if p.Location == "" || p.leased() || written != nil && err != nil {
+		if p.Location == "" || p.leased() || (written != nil && err != nil) {
 			return err
 		}
 		if written != nil {

@@ -258,7 +258,7 @@ func (m *mover) catchUp(ctx context.Context) error {
 		}
 		paused := time.Since(pausedAt) < 3*time.Second // the primary ends a pause after five
 		switch {
-		case !paused && (len(keys) <= fewChanges || round >= maxCatchUpRounds && len(keys) < maxKeys):
+		case !paused && (len(keys) <= fewChanges || (round >= maxCatchUpRounds && len(keys) < maxKeys)):
 			if pausedAt, err = time.Now(), step(store.PauseWrites); err == nil && m.from.Location != "" {
 				backoff.Sleep(ctx, time.Second) // for the writes that the service is working on
 			}
@@ -337,7 +337,7 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 	}
 	defer body.Close()
 	if skipEqual {
-		if c, err := headOrNil(ctx, m.dest, key); err != nil || c != nil && c.ETag == o.ETag && c.HTTP == o.HTTP && maps.Equal(c.Custom, o.Custom) {
+		if c, err := headOrNil(ctx, m.dest, key); err != nil || (c != nil && c.ETag == o.ETag && c.HTTP == o.HTTP && maps.Equal(c.Custom, o.Custom)) {
 			return err
 		}
 	}

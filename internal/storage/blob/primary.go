@@ -96,7 +96,7 @@ func (s *Service) propose(ctx context.Context, g *replica.Group, c *group.Call, 
 	op.Bucket = c.Name
 	command := &store.Command{Ops: splitIntoChunks(op)}
 	id, err := hex.DecodeString(c.Request.Header.Get(group.HeaderRequestID))
-	if err != nil || copy(command.ID[:], id) != len(command.ID) || !req.Op.Kind.IsBlobOp() && !req.Op.Kind.IsSigningKeyOp() {
+	if err != nil || copy(command.ID[:], id) != len(command.ID) || (!req.Op.Kind.IsBlobOp() && !req.Op.Kind.IsSigningKeyOp()) {
 		return store.Result{}, group.Errorf(http.StatusBadRequest, "invalid blob request")
 	}
 	if req.isBulky() {

@@ -60,7 +60,7 @@ func TestCheckAcceptsServicesThatOnlyBackupsCanUse(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := b.Check(t.Context()); (err == nil) != usable || usable && b.Conditional() != (status == http.StatusPreconditionFailed) {
+		if err := b.Check(t.Context()); (err == nil) != usable || (usable && b.Conditional() != (status == http.StatusPreconditionFailed)) {
 			t.Errorf("status %d: conditional = %v: %v", status, b.Conditional(), err)
 		}
 		if s := newS3Service("vault", c, nil); s.check(t.Context()) == nil || s.backupOnly.Load() != usable {

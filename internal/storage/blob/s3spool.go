@@ -26,7 +26,7 @@ func newSpoolSpace(dir string, full func() error) *spoolSpace {
 
 // create returns a file that is already deleted, or nil if there is no room.
 func (s *spoolSpace) create(size int64) (file *os.File, release func()) {
-	if s.full != nil && s.full() != nil || !s.bytes.TryAcquire(size) {
+	if (s.full != nil && s.full() != nil) || !s.bytes.TryAcquire(size) {
 		return nil, func() {}
 	}
 	file, err := os.CreateTemp(s.dir, "upload-")

@@ -107,7 +107,7 @@ func (s s3Store) Put(ctx context.Context, key string, body io.Reader, size int64
 		switch refused := errors.Is(err, ErrPrecondition) || errors.Is(err, ErrNotFound); {
 		case refused && exact:
 			return nil, ErrPrecondition
-		case refused && (b.rest != nil && !b.rest.canRepeat() || attempt == 5):
+		case refused && ((b.rest != nil && !b.rest.canRepeat()) || attempt == 5):
 			return nil, unavailable("nothing was written, because %.80q changed during the upload: upload it again", key)
 		case refused:
 			continue
@@ -207,7 +207,7 @@ func (s s3Store) PutPart(ctx context.Context, key, id string, number int, body i
 
 // uploadName also refuses an ID that a service could take for a path.
 func (s s3Store) uploadName(key, id string) (string, error) {
-	if strings.ContainsAny(id, `/\`) && strings.Contains(id, "..") || onlyDots(id) {
+	if (strings.ContainsAny(id, `/\`) && strings.Contains(id, "..")) || onlyDots(id) {
 		return "", ErrNoSuchUpload
 	}
 	return s.nameOf(key)

@@ -32,7 +32,7 @@ func TestOtherFunctionUsesAStoreOnlyWhileItsOwnerConsents(t *testing.T) {
 			}
 		}
 		err := sharing.CheckDeploy(w.View(), m, []perigee.NodeID{node})
-		if (err == nil) != (status == http.StatusOK) || err != nil && !strings.Contains(err.Error(), text) {
+		if (err == nil) != (status == http.StatusOK) || (err != nil && !strings.Contains(err.Error(), text)) {
 			t.Errorf("a deploy of %s to %s: %v", m.Name, node, err)
 		}
 	}

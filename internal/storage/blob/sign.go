@@ -92,7 +92,7 @@ func parseGrant(key string, q url.Values, now time.Time) (signedurl.Grant, error
 		return g, invalid("cannot sign the method %.20q: use GET or PUT", method)
 	case errSeconds != nil || seconds < 1 || seconds > maxURLSeconds:
 		return g, invalid("invalid lifetime %.20q: use 1 to %d whole seconds, which is a week", q.Get("expiresIn"), maxURLSeconds)
-	case errAbsent != nil || q.Has("ifAbsent") && q.Get("ifAbsent") == "":
+	case errAbsent != nil || (q.Has("ifAbsent") && q.Get("ifAbsent") == ""):
 		return g, invalid("invalid ifAbsent: use true or false")
 	case g.Upload && (errSize != nil || maxSize < 1):
 		return g, invalid("a URL for uploads needs a maximum size, as a positive number of bytes")

@@ -68,7 +68,7 @@ func (e embedded) upload(ctx context.Context, key string, body io.Reader, size i
 	}
 
 	const extraBytes = maxWholeBytes - store.BlobChunkBytes
-	mayGain := size < 0 || size >= store.BlobChunkBytes && size <= maxWholeBytes
+	mayGain := size < 0 || (size >= store.BlobChunkBytes && size <= maxWholeBytes)
 	if !mayGain || len(feature.Lacking(e.cfg.View(), feature.WholeBlobs)) > 0 || !e.budget.TryAcquire(extraBytes) {
 		return e.uploadChunks(ctx, key, body, size, args, finish)
 	}

@@ -18,7 +18,7 @@ import (
 func CellAt(v *perigee.View, function string, anchor perigee.NodeID, j objectid.Jurisdiction) (found Key, ok bool) {
 	directory, hasDirectory := Directory(v, function, j)
 	for _, c := range Cells(v, function) {
-		suits := c.Jurisdiction == j || c.Cell == 0 && hasDirectory && directory == 0
+		suits := c.Jurisdiction == j || (c.Cell == 0 && hasDirectory && directory == 0)
 		switch {
 		case suits && c.Anchor == anchor:
 			return c.Key, true
@@ -149,11 +149,11 @@ func (s *Service) preferredAfterFork(key Key, settings store.Settings, wasAside 
 // operator's choice stands while that node is a candidate.
 func (p memberPlanner) nearAnchor(candidates []replicaCandidate) (replicaCandidate, bool) {
 	isChosen := func(c replicaCandidate) bool { return string(c.ID) == p.status.Settings.Primary }
-	if p.anchor == "" || p.status.Settings.Chooser == store.ChosenByOperator && slices.ContainsFunc(candidates, isChosen) {
+	if p.anchor == "" || (p.status.Settings.Chooser == store.ChosenByOperator && slices.ContainsFunc(candidates, isChosen)) {
 		return replicaCandidate{}, false
 	}
 	near := slices.DeleteFunc(slices.Clone(candidates), func(c replicaCandidate) bool {
-		return c.unreachableOrDiskFull || c.avoided || c.ID != p.anchor && c.Region != p.anchorRegion
+		return c.unreachableOrDiskFull || c.avoided || (c.ID != p.anchor && c.Region != p.anchorRegion)
 	})
 	if len(near) == 0 {
 		return replicaCandidate{}, false
@@ -177,7 +177,7 @@ func (p memberPlanner) isCloserToAnchor(c, preferred replicaCandidate) bool {
 // otherwise "". An election ignores distances, so it may have chosen the farthest voter.
 func (p memberPlanner) nearerStandIn(chosen []replicaCandidate, isReady func(replicaCandidate) bool) (nearest perigee.NodeID) {
 	const minGain = 20 * time.Millisecond // less is not worth another handover
-	if p.key.Cell != 0 || p.anchor == "" || chosen[0].canLead && chosen[0].Region == p.anchorRegion {
+	if p.key.Cell != 0 || p.anchor == "" || (chosen[0].canLead && chosen[0].Region == p.anchorRegion) {
 		return ""
 	}
 	shortest := estimateRTT(p.view, p.anchorRegion, p.self.Region) - minGain

@@ -60,7 +60,7 @@ func HasCells(v *perigee.View, function string) bool {
 // CellService.EnsureCell creates it.
 func Directory(v *perigee.View, function string, j objectid.Jurisdiction) (cell uint16, ok bool) {
 	cell, ok = registryOf(v, function).Directory(byte(j))
-	return cell, ok && checkDirectory(v, function, j) == nil || residesIn(v, function, j)
+	return cell, (ok && checkDirectory(v, function, j) == nil) || residesIn(v, function, j)
 }
 
 // checkDirectory returns an error if cell 0 is the directory of a jurisdiction that it may now leave. CheckKeepsCells cannot
@@ -164,5 +164,5 @@ func (key Key) jurisdictionRule(v *perigee.View, node perigee.NodeClaims) string
 // stores them, or if there is no other copy to fail over to.
 func (s *Service) KeepsCommits(g *replica.Group) bool {
 	status := g.Status()
-	return status.Voters() > 1 || len(status.Members) == 1 && len(status.Target.Voters)+len(status.Target.Learners) <= 1
+	return status.Voters() > 1 || (len(status.Members) == 1 && len(status.Target.Voters)+len(status.Target.Learners) <= 1)
 }

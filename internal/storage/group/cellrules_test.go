@@ -44,7 +44,7 @@ func FuzzParseKey(f *testing.F) {
 	}
 	f.Fuzz(func(t *testing.T, text string) {
 		key, err := ParseKey(text)
-		if KeyNamed(text).String() != text || err == nil && (key.String() != text || strings.ContainsAny(key.Function, "/.@")) {
+		if KeyNamed(text).String() != text || (err == nil && (key.String() != text || strings.ContainsAny(key.Function, "/.@"))) {
 			t.Errorf("%q is parsed as %#v", text, key)
 		}
 	})

@@ -39,7 +39,7 @@ func clockDiffers(p *perigee.Peer) bool {
 // clockIsUnsettled reports whether this node's clock may be wrong although clockDiffers is still false on other nodes.
 func (s *Service) clockIsUnsettled() bool {
 	verdict, age := s.cfg.Clock.Verdict()
-	return verdict == clustertime.Uncompared || verdict != clustertime.Trusted && age < clockSettleTime
+	return verdict == clustertime.Uncompared || (verdict != clustertime.Trusted && age < clockSettleTime)
 }
 
 // awaitClock delays a call that arrives just after a start or a jump of the clock, until the clock has been compared.

@@ -40,7 +40,7 @@ type trafficMeter struct {
 // parseOperation reverses formatOperation. It returns nil for invalid text.
 func parseOperation(text string) *placement.StateOperation {
 	trip, region, ok := strings.Cut(text, ";")
-	if !ok || region != "" && perigee.CheckLabel(region) != nil {
+	if !ok || (region != "" && perigee.CheckLabel(region) != nil) {
 		return nil
 	}
 	return &placement.StateOperation{Region: perigee.Region(region), Trip: trip == "true"}

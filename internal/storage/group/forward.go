@@ -35,7 +35,7 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 	watch := time.AfterFunc(maxRetryPause, func() {
 		for deadline := time.Now().Add(timeout - maxRetryPause); time.Now().Before(deadline); {
 			v := s.cfg.View()
-			if now := s.primaryOf(v, key); election != 0 && (now != primary && now != node || s.latestElection(v, key) > election) {
+			if now := s.primaryOf(v, key); election != 0 && ((now != primary && now != node) || s.latestElection(v, key) > election) {
 				if c.RepeatIfRefused && (!c.Repeatable || !c.ReadOnly) { // the node probably still answers, and nothing else has the result
 					select {
 					case <-answered:

@@ -168,7 +168,7 @@ func RunsEarlierRelease(v *perigee.View, id perigee.NodeID) bool {
 func (s *Service) isSuperseded(v *perigee.View, key Key, status replica.Status) bool {
 	h := key.LatestHome(v)
 	if key.Cell != 0 {
-		return key.isFenced(v, status.Group) || h != nil && IDOf(h) > status.Group
+		return key.isFenced(v, status.Group) || (h != nil && IDOf(h) > status.Group)
 	}
 	if h == nil || IDOf(h) != status.Group {
 		return h != nil && IDOf(h) > status.Group && (h.Standby != "" || !outweighs(status, IDOf(h), s.cfg.Self.ID))

@@ -22,7 +22,7 @@ func TestNewLeaderAnnouncesItselfEvenWithVeryLargeRaftTerm(t *testing.T) {
 	for i, term := range []uint64{2, maxHomeTerm - 1, maxHomeTerm, maxHomeTerm + 1, 1 << raftTermBits, 1<<raftTermBits + 1, 1 << 40} {
 		leader, status := nodes[i%2], replica.Status{Group: group, Term: term}
 		next := &perigee.Home{Node: leader, Number: homeNumber(h, group, term)}
-		if !homeRecordIsOutdated(h, status, leader) || h != nil && next.Number <= h.Number || IDOf(next) != group {
+		if !homeRecordIsOutdated(h, status, leader) || (h != nil && next.Number <= h.Number) || IDOf(next) != group {
 			t.Fatalf("term %d: %+v does not supersede %+v", term, next, h)
 		}
 		if h = next; homeRecordIsOutdated(h, status, leader) {

@@ -51,7 +51,7 @@ func (s *Service) ledGroup(v *perigee.View, key Key) (id uint64, ok bool) {
 		if _, allowed := key.mayKeep(v, self); allowed && g.Reads() && s.primaryOf(v, key) == self.ID && !v.Desired.Revoked[self.ID] {
 			return g.Status().Group, true
 		}
-	} else if h, err := key.Home(v); err == nil && h.Node == self.ID && (IsLegacyHome(h) || st == nil && (s.Upgrading() || s.dirReleased.Load())) {
+	} else if h, err := key.Home(v); err == nil && h.Node == self.ID && (IsLegacyHome(h) || (st == nil && (s.Upgrading() || s.dirReleased.Load()))) {
 		return IDOf(h), true // the data is not converted yet, or the other process of an upgrade has it
 	}
 	return 0, false

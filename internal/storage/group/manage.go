@@ -56,7 +56,7 @@ func (s *Service) mayStop(g *replica.Group) bool {
 		return h.Node != self || time.Since(status.Leaderless) > primaryDownWait
 	}
 	// A standby that is taking over needs this node's vote to complete the change.
-	return h.Node != self && !(me.Voter && status.Voters() == 2) || !isAvailable(v, v.Observed.Nodes[status.Leader])
+	return (h.Node != self && !(me.Voter && status.Voters() == 2)) || !isAvailable(v, v.Observed.Nodes[status.Leader])
 }
 
 // Promote makes this node's copy of a function's state the primary without the consent of the other replicas. It is for
@@ -140,7 +140,7 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 			if cancel(); err == nil {
 				return true
 			}
-		} else if force || status.Voters() == 1 && status.Leader != s.cfg.Self.ID {
+		} else if force || (status.Voters() == 1 && status.Leader != s.cfg.Self.ID) {
 			return false
 		} else if status.Leader != "" && g.Confirmed().After(began) {
 			return true
@@ -167,7 +167,7 @@ func (s *Service) serveStandbyTakeover(r *http.Request, peer perigee.NodeClaims)
 		return respondWithOutcome(r, errors.New("the standby lacks writes that the primary's damaged copy has"))
 	}
 	// Only a replica knows whether converted state is asynchronous.
-	if status := g.Status(); status.Abstains || r.URL.Query().Get("applied") == "0" && s.replicatesAsync(v, key, status) {
+	if status := g.Status(); status.Abstains || (r.URL.Query().Get("applied") == "0" && s.replicatesAsync(v, key, status)) {
 		return respondWithOutcome(r, errors.New("the standby may lack acknowledged writes"))
 	}
 	return respondWithOutcome(r, s.Promote(r.Context(), key, false))

@@ -65,7 +65,7 @@ func (s *Service) Move(ctx context.Context, key Key, to perigee.NodeID) error {
 		} else if time.Since(began) > failoverWait { // it was copying until now
 			failingSince = time.Now()
 		}
-		repeat := deposed || unreachable || answered && refusal.Status == http.StatusMisdirectedRequest
+		repeat := deposed || unreachable || (answered && refusal.Status == http.StatusMisdirectedRequest)
 		if !repeat || time.Since(failingSince) > s.retryTimeLimit(key, &retryError{unreachable: unreachable}) || !backoff.Sleep(ctx, maxRetryPause) {
 			if silence != nil && !unreachable {
 				return fmt.Errorf("%w; before that, %w", err, silence)
@@ -128,15 +128,15 @@ func (s *Service) copyForMove(ctx context.Context, key Key, to perigee.NodeID) (
 			return choice{}, RetryLater("%s is not the primary of this state: see `perigee status`", s.cfg.Self.ID)
 		}
 		status := g.Status()
-		if latest, ok := s.moves.Load(key); ok && *latest.(*perigee.NodeID) != to || !ok && status.Settings.Primary != string(to) {
+		if latest, ok := s.moves.Load(key); (ok && *latest.(*perigee.NodeID) != to) || (!ok && status.Settings.Primary != string(to)) {
 			return choice{}, errors.New("another move has replaced this one")
 		}
 		future := s.planAfterMove(key, status, to)
 		lacksCopy := func(node perigee.NodeID) bool {
 			m := status.Member(node)
-			return m == nil || !m.Current && (node == to || !m.Voter)
+			return m == nil || (!m.Current && (node == to || !m.Voter))
 		}
-		if to == s.cfg.Self.ID || future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy) {
+		if to == s.cfg.Self.ID || (future.Leader == to && !lacksCode(v, key.Function, s.cfg.Self.ID, to) && !slices.ContainsFunc(future.Voters, lacksCopy)) {
 			return choice{Node: perigee.NodeID(status.Settings.Primary), Chooser: status.Settings.Chooser, Moved: status.Settings.Moved}, nil
 		}
 		if lacksCopy(to) || !lacksCode(v, key.Function, s.cfg.Self.ID, to) {
@@ -221,7 +221,7 @@ func (s *Service) awaitTakeover(ctx context.Context, key Key, to perigee.NodeID)
 		if h := key.LatestHome(v); leads && h != nil && h.Node == to {
 			return nil
 		}
-		if leads = leads || s.CellReplica(v, key) == nil && s.leadsUnannounced(ctx, key, to); !leads {
+		if leads = leads || (s.CellReplica(v, key) == nil && s.leadsUnannounced(ctx, key, to)); !leads {
 			followingAt = time.Now()
 		}
 		err := s.checkDestination(v, key, to)

@@ -317,7 +317,7 @@ func (s *CellService) awaitMembers(ctx context.Context, key Key, group uint64) e
 			return fmt.Errorf("%s no longer has the cell", s.cfg.Self.ID)
 		}
 		status := g.Status()
-		if status.Settled && len(status.Target.Voters) > 0 || status.Leader != "" && status.Leader != s.cfg.Self.ID {
+		if (status.Settled && len(status.Target.Voters) > 0) || (status.Leader != "" && status.Leader != s.cfg.Self.ID) {
 			return s.groups.announcePrimary(ctx, g) // with its standby
 		}
 		if !backoff.Sleep(ctx, leaderPollInterval) {

@@ -108,7 +108,7 @@ func (w *world) stopAt(step string) (reached <-chan struct{}, resume func()) {
 		return failIf(strings.Contains(r.URL.Path, "/"+step) && strings.Contains(r.URL.Path, "@"))
 	}))
 	w.onClaim.Store(new(func(_ perigee.NodeID, key group.Key, h perigee.Home) error {
-		return failIf(step == "pending" || step == "announce" && key.Cell != 0 || step == "ready" && len(h.Cells.Ready()) > 0)
+		return failIf(step == "pending" || (step == "announce" && key.Cell != 0) || (step == "ready" && len(h.Cells.Ready()) > 0))
 	}))
 	return signal, func() {
 		w.onRequest.Store(nil)

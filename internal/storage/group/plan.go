@@ -127,7 +127,7 @@ func (p memberPlanner) candidates(t *replica.Target) (list []replicaCandidate) {
 			}
 		}
 		if m.Node == p.self.ID {
-			c.NodeClaims, c.canLead = p.self, !p.leaderIsStopping && (peer == nil || !peer.Full && !peer.Draining)
+			c.NodeClaims, c.canLead = p.self, !p.leaderIsStopping && (peer == nil || (!peer.Full && !peer.Draining))
 		}
 		if _, ok := mayStoreOn(p.view, p.key, m.Node); !ok || p.view.Desired.Revoked[m.Node] {
 			t.Forbidden = append(t.Forbidden, m.Node)
@@ -196,7 +196,7 @@ func (p memberPlanner) preferredPrimary(candidates []replicaCandidate) replicaCa
 func (p memberPlanner) nearestUnchosen(candidates, chosen []replicaCandidate, survive string) replicaCandidate {
 	sharing := func(c replicaCandidate, domain string) (n int) {
 		for _, other := range chosen {
-			if other.Region == c.Region && (domain == perigee.SurviveRegion || domain == perigee.SurviveZone && other.Zone == c.Zone) {
+			if other.Region == c.Region && (domain == perigee.SurviveRegion || (domain == perigee.SurviveZone && other.Zone == c.Zone)) {
 				n++
 			}
 		}
@@ -263,7 +263,7 @@ func (p memberPlanner) chooseLeader(chosen []replicaCandidate) perigee.NodeID {
 func (p memberPlanner) withoutWrongClocks(chosen []replicaCandidate) []replicaCandidate {
 	rest := slices.Clone(chosen)
 	for i, c := range rest {
-		if p.clockDisputed && c.ID != p.self.ID && !p.moving || !p.clockDisputed && c.clockDiffers {
+		if (p.clockDisputed && c.ID != p.self.ID && !p.moving) || (!p.clockDisputed && c.clockDiffers) {
 			rest[i].canLead = false
 		}
 	}

@@ -105,7 +105,7 @@ func (s *Service) serveWithoutReplica(v *perigee.View, c *Call) (*http.Response,
 	if h == nil || h.Node != s.cfg.Self.ID {
 		return nil, RetryLater("%s is not the primary of the state of %s", s.cfg.Self.ID, c.Key())
 	}
-	if c.Cell != 0 || !IsLegacyHome(h) && !s.legacy.Pending() {
+	if c.Cell != 0 || (!IsLegacyHome(h) && !s.legacy.Pending()) {
 		if h.Standby == "" && s.hasDamagedCopy(c.Key()) {
 			return nil, Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(c.Key(), h.Node))
 		}
@@ -169,7 +169,7 @@ func Propose(ctx context.Context, g *replica.Group, ops ...store.Op) error {
 // StorageError converts an error of this node's replica into one for a client.
 func (s *Service) StorageError(function string, g *replica.Group, err error) error {
 	status := g.Status()
-	sole := len(status.Members) == 1 || status.Voters() == 1 && errors.Is(status.Fault, store.ErrDiskFull)
+	sole := len(status.Members) == 1 || (status.Voters() == 1 && errors.Is(status.Fault, store.ErrDiskFull))
 	switch {
 	case errors.Is(err, store.ErrDamaged) && sole, errors.Is(status.Fault, store.ErrDamaged) && sole && !status.IsLeader:
 		return Errorf(http.StatusServiceUnavailable, "%s", damagedCopyText(KeyOf(g), s.cfg.Self.ID))

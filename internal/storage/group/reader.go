@@ -241,7 +241,7 @@ func (s *Service) ReadReplicas(function string) map[string]ReadReplica {
 	for _, entry := range s.readers.Range {
 		r := entry.(*reader)
 		db, age, confirmed := r.confirmedCopy()
-		if _, ok := db.(*replica.ReadReplica); !ok || function != "" && function != r.function {
+		if _, ok := db.(*replica.ReadReplica); !ok || (function != "" && function != r.function) {
 			continue
 		}
 		out := ReadReplica{Node: s.cfg.Self.ID, Current: confirmed && age <= MaxStaleness, Copy: db}

@@ -143,7 +143,7 @@ func (s *Service) localReplication(v *perigee.View, key Key) (Replication, error
 			continue
 		}
 		r.Replicas = append(r.Replicas, Replica{Node: m.Node, Voter: m.Voter, Current: m.Current})
-		r.Changing = r.Changing || !m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node)
+		r.Changing = r.Changing || (!m.Current && m.SilentSince.IsZero() && !slices.Contains(target.Full, m.Node))
 		if rtt := s.rtt(v, m.Node); m.Current && (m.Voter || status.Voters() == 1) && (r.WriteLatency == 0 || rtt < r.WriteLatency) {
 			r.WriteLatency = rtt
 		}
@@ -197,7 +197,7 @@ func replicationWarning(v *perigee.View, key Key, status replica.Status, target 
 	if fn.Live.Manifest.Replication == perigee.ReplicationAsync && len(status.Settings.Cells.Ready()) > 0 {
 		return fmt.Sprintf("the state of %s replicates synchronously while the IDs of some Durable Objects need further cells: delete those objects, or remove replication = %q", key, perigee.ReplicationAsync)
 	}
-	if size := len(status.Members); size == 1 || size == 2 && target.WaitForLearner {
+	if size := len(status.Members); size == 1 || (size == 2 && target.WaitForLearner) {
 		for _, p := range v.Observed.ByID() {
 			if _, ok := key.MayStore(v, p.NodeClaims); ok && RunsEarlierRelease(v, p.ID) && !v.Desired.Revoked[p.ID] {
 				return fmt.Sprintf("the state of %s is not replicated to %s, which runs an earlier release; any copy there is outdated: upgrade %[2]s", key, p.ID)
@@ -213,7 +213,7 @@ func survivalWarning(v *perigee.View, key Key, fn *perigee.Function, status repl
 	survive, voters := fn.Policy().Survive, map[string]int{}
 	for _, m := range status.Members {
 		p := v.Observed.Nodes[m.Node]
-		if p == nil || !m.Voter || !status.Settled || status.Voters() < 3 || survive != perigee.SurviveRegion && survive != perigee.SurviveZone {
+		if p == nil || !m.Voter || !status.Settled || status.Voters() < 3 || (survive != perigee.SurviveRegion && survive != perigee.SurviveZone) {
 			continue
 		}
 		domain := string(p.Region)

@@ -201,14 +201,14 @@ func LegacyReplication(v *perigee.View, function string) *Replication {
 func (s *Service) LostHere(key Key) bool {
 	v := s.cfg.View()
 	h := key.LatestHome(v)
-	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) || h.Standby != "" && !v.Desired.Revoked[h.Standby] {
+	if h == nil || h.Node != s.cfg.Self.ID || IsLegacyHome(h) || (h.Standby != "" && !v.Desired.Revoked[h.Standby]) {
 		return false
 	}
 	if _, err := s.OpenExisting(); err != nil {
 		return false
 	}
 	g := s.CellReplica(v, key)
-	return g == nil && !s.legacy.Pending() || g != nil && errors.Is(g.Status().Fault, store.ErrDamaged)
+	return (g == nil && !s.legacy.Pending()) || (g != nil && errors.Is(g.Status().Fault, store.ErrDamaged))
 }
 
 // hasDamagedCopy reports whether this node has given up a damaged replica, which may be partly readable.
@@ -246,6 +246,6 @@ func (s *Service) repairs(v *perigee.View, st *Storage, function string) []repli
 	return slices.DeleteFunc(st.Replicas.Repairs(), func(r replica.Repair) bool {
 		key := KeyNamed(r.Name)
 		h := key.LatestHome(v)
-		return !key.isSelectedBy(function) || h == nil || h.Node == s.cfg.Self.ID && s.CellReplica(v, key) == nil
+		return !key.isSelectedBy(function) || h == nil || (h.Node == s.cfg.Self.ID && s.CellReplica(v, key) == nil)
 	})
 }

@@ -153,7 +153,7 @@ func lacksCode(v *perigee.View, function string, leader, node perigee.NodeID) bo
 // has not opened its replicas yet.
 func (s *Service) MayLeadCell(v *perigee.View, key Key) bool {
 	h, self := key.LatestHome(v), s.cfg.Self
-	if h == nil || h.Node != self.ID && h.Standby != self.ID && s.CellReplica(v, key) == nil {
+	if h == nil || (h.Node != self.ID && h.Standby != self.ID && s.CellReplica(v, key) == nil) {
 		return false
 	}
 	_, allowed := key.MayStore(v, self)

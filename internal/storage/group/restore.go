@@ -75,7 +75,7 @@ func (s *Service) OnHold(v *perigee.View, g *replica.Group) bool {
 		return false
 	}
 	runsAlone := OriginalID(fn.Live) == r.Revision && fn.Split == nil && s.cfg.Fallback(v, fn) == nil
-	return r.Revision != "" && !runsAlone || lacksCells(v, g)
+	return (r.Revision != "" && !runsAlone) || lacksCells(v, g)
 }
 
 // lacksCells ignores the cells with a jurisdiction, which may have to be restored from another place.
@@ -119,7 +119,7 @@ func isFenced(fn *perigee.Function, r store.Restore, id perigee.RevisionID) bool
 }
 
 func isCurrent(fn *perigee.Function, id perigee.RevisionID) bool {
-	return OriginalID(fn.Live) == id || fn.Split != nil && OriginalID(fn.Split.Candidate) == id
+	return OriginalID(fn.Live) == id || (fn.Split != nil && OriginalID(fn.Split.Candidate) == id)
 }
 
 func errFenced(function string, id perigee.RevisionID) error {

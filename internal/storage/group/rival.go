@@ -47,7 +47,7 @@ func (s *Service) checkRivals(ctx context.Context, g *replica.Group, h *perigee.
 		if errors.Is(err, replica.ErrCannotCompare) {
 			err = s.checkFollows(ctx, g, node)
 		}
-		if errors.Is(err, replica.ErrForked) || err != nil && g.Status().Voters() == 1 {
+		if errors.Is(err, replica.ErrForked) || (err != nil && g.Status().Voters() == 1) {
 			return fmt.Errorf("compare with the copy on %s: %w", node, err)
 		}
 	}

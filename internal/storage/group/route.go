@@ -134,7 +134,7 @@ func (s *Service) mayHaveMissedSuccessor(key Key, h *perigee.Home) bool {
 func (s *Service) retryTimeLimit(key Key, failure *retryError) time.Duration {
 	v := s.cfg.View()
 	h := key.LatestHome(v)
-	if h == nil || primaryAndStandbyRemoved(v, h) || IsLegacyHome(h) && failure.unreachable { // an earlier release would apply a repeated write twice
+	if h == nil || primaryAndStandbyRemoved(v, h) || (IsLegacyHome(h) && failure.unreachable) { // an earlier release would apply a repeated write twice
 		return 0
 	}
 	if _, ok := mayStoreOn(v, key, h.Node); !ok && len(availableNodes(v, key)) == 0 {
@@ -188,7 +188,7 @@ func (s *Service) serveStale(v *perigee.View, c *Call) *http.Response {
 	}
 	status, confirmed := g.Status(), g.Confirmed()
 	age := time.Since(confirmed)
-	if !status.HasData || confirmed.IsZero() || age > c.MaxAge || status.Voters() == 1 && g.Reads() { // a sole voter can serve a current read without a round trip anyway
+	if !status.HasData || confirmed.IsZero() || age > c.MaxAge || (status.Voters() == 1 && g.Reads()) { // a sole voter can serve a current read without a round trip anyway
 		return nil
 	}
 	resp, err := c.Kind.ServeStale(g, c)
@@ -243,7 +243,7 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 		switch {
 		case h == nil && key.Cell != 0 && time.Since(began) < newCellWait && backoff.Sleep(ctx, maxRetryPause):
 			continue
-		case h == nil || homeErr != nil && primary == h.Node:
+		case h == nil || (homeErr != nil && primary == h.Node):
 			return body, homeErr
 		case primary == s.cfg.Self.ID:
 			body, err = local()
@@ -251,7 +251,7 @@ func askPrimary[T any](ctx context.Context, s *Service, key Key, local func() (T
 			body, err = remote(s.cfg.Bulk(primary))
 		}
 		p, answered := errors.AsType[*StatusError](err)
-		if err == nil || answered && p.Status != http.StatusMisdirectedRequest {
+		if err == nil || (answered && p.Status != http.StatusMisdirectedRequest) {
 			return body, err
 		}
 		if time.Since(began) > s.retryTimeLimit(key, &retryError{unreachable: !answered && primary != s.cfg.Self.ID}) || !backoff.Sleep(ctx, maxRetryPause) {

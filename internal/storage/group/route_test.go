@@ -85,7 +85,7 @@ func TestOnlyRepeatableCallIsResentAfterLostResponse(t *testing.T) {
 		if !slices.Equal(received, want) {
 			t.Errorf("repeatable=%v: the primary received %q, want %q", repeatable, received, want)
 		}
-		if repeatable && err != nil || !repeatable && (err == nil || !strings.Contains(err.Error(), "may or may not have been applied")) {
+		if (repeatable && err != nil) || (!repeatable && (err == nil || !strings.Contains(err.Error(), "may or may not have been applied"))) {
 			t.Errorf("repeatable=%v: %v", repeatable, err)
 		}
 	}

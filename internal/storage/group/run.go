@@ -97,7 +97,7 @@ func (r *reconciler) reconcile(now time.Time, ticked bool) {
 			}
 		}
 	}
-	if all || ticked && r.legacy.Pending() || len(changed) > 0 || len(r.replicaMissingSince) > 0 && ticked {
+	if all || (ticked && r.legacy.Pending()) || len(changed) > 0 || (len(r.replicaMissingSince) > 0 && ticked) {
 		r.findMissingReplicas(v, st, now)
 	}
 	if st == nil {
@@ -170,7 +170,7 @@ func (r *reconciler) checkGroup(v *perigee.View, g *replica.Group, now time.Time
 				}
 			})
 		}
-		if last := r.upkeep[key]; changed || last.rollingOut || last.appliedLogIndex != status.Applied || !last.nextCheckAt.IsZero() && now.After(last.nextCheckAt) {
+		if last := r.upkeep[key]; changed || last.rollingOut || last.appliedLogIndex != status.Applied || (!last.nextCheckAt.IsZero() && now.After(last.nextCheckAt)) {
 			r.upkeep[key] = r.startUpkeep(v, g, now, last)
 		}
 	case errors.Is(status.Fault, store.ErrDamaged) && h != nil && h.Node == r.cfg.Self.ID && h.Standby != "": // the primary's copy is too damaged for a normal leadership transfer
@@ -196,7 +196,7 @@ func standbyOf(h *perigee.Home, status replica.Status, self perigee.NodeID) (sta
 			score = 3
 		case named:
 			score = 2
-		case m.Voter || h != nil && h.Node == m.Node: // this member has had a complete copy of the state
+		case m.Voter || (h != nil && h.Node == m.Node): // this member has had a complete copy of the state
 			score = 1
 		}
 		if score > best {
@@ -306,7 +306,7 @@ func (r *reconciler) findMissingReplicas(v *perigee.View, st *Storage, now time.
 	missing := map[Key]time.Time{}
 	for _, key := range Keys(v) {
 		h := key.LatestHome(v)
-		if h == nil || h.Node != r.cfg.Self.ID || st != nil && st.Replicas.Group(key.String()) != nil {
+		if h == nil || h.Node != r.cfg.Self.ID || (st != nil && st.Replicas.Group(key.String()) != nil) {
 			continue
 		}
 		if missing[key] = r.replicaMissingSince[key]; missing[key].IsZero() {

@@ -146,7 +146,7 @@ func (s *Service) otherProcess() http.RoundTripper {
 func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 	r := c.Request
 	h, toPredecessor := c.Key().LatestHome(s.cfg.View()), !s.dirReleased.Load()
-	if h == nil || toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h)) {
+	if h == nil || (toPredecessor && (c.Kind.NewFeatures(r) != "" || !IsLegacyHome(h))) {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	}
 	if err := c.awaitLeases(); err != nil {
@@ -159,7 +159,7 @@ func (s *Service) forwardToOtherProcess(c *Call) (*http.Response, error) {
 		return checkRedirect(resp)
 	}
 	failure := RetryLater("%s is being upgraded, and the process that has the state did not answer: %v", s.cfg.Self.ID, err)
-	if dial, ok := errors.AsType[*net.OpError](err); (toPredecessor || c.RepeatIfRefused && !c.Repeatable) && !c.ReadOnly && !(ok && dial.Op == "dial") {
+	if dial, ok := errors.AsType[*net.OpError](err); (toPredecessor || (c.RepeatIfRefused && !c.Repeatable)) && !c.ReadOnly && !(ok && dial.Op == "dial") {
 		return nil, UnavailableError(c, failure) // the write cannot be retried, because it has no request ID or an earlier release ignores that
 	}
 	return nil, failure
@@ -175,7 +175,7 @@ func (s *Service) relayToSuccessor(r *http.Request, peer perigee.NodeClaims) (*h
 	out.RequestURI, out.URL.Scheme, out.URL.Host, out.Host = "", "http", "perigee", "perigee"
 	out.Header.Set(headerPeer, string(claims))
 	resp, err := s.otherProcess().RoundTrip(out)
-	if dial, ok := errors.AsType[*net.OpError](err); err != nil && (ok && dial.Op == "dial" || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get(HeaderRequestID) != "") {
+	if dial, ok := errors.AsType[*net.OpError](err); err != nil && ((ok && dial.Op == "dial") || r.Method == http.MethodGet || r.Method == http.MethodHead || r.Header.Get(HeaderRequestID) != "") {
 		return nil, RetryLater("%s is being upgraded", s.cfg.Self.ID)
 	} else if err != nil {
 		return nil, Errorf(http.StatusServiceUnavailable, "%s is being upgraded, and its new process did not answer: %v", s.cfg.Self.ID, err)

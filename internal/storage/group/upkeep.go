@@ -55,7 +55,7 @@ func (s *Service) cleanUp(ctx context.Context, st *Storage) {
 	for _, stored := range unused {
 		h := KeyNamed(stored.Name).LatestHome(v)
 		_, allowed := KeyNamed(stored.Name).MayStore(v, s.cfg.Self)
-		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || s.cfg.Clock.Trusted() && time.Since(stored.Since) > damagedCopyRetention) {
+		if stored.Damaged && h != nil && h.Node != s.cfg.Self.ID && (!allowed || (s.cfg.Clock.Trusted() && time.Since(stored.Since) > damagedCopyRetention)) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))
 		} else if s.isRedundant(v, stored) || isAbandonedAttempt(stored) || isVacantPredecessor(v, stored) {
 			err = errors.Join(err, st.Replicas.DeleteUnused(stored))

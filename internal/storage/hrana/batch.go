@@ -66,7 +66,7 @@ func (st *stream) extend(ctx context.Context, first *prepared, steps []step, at 
 	}
 	for i := at + 1; i < len(steps) && len(call) < maxCallSteps && steps[i].Condition.onlyRequires(i-1); i++ {
 		p, e := st.prepare(ctx, steps[i].Stmt, st.readOnly || first.readOnly)
-		if e != nil || size+p.size > maxCallBytes || p.Controls && !(begins && p.endsTransaction()) {
+		if e != nil || size+p.size > maxCallBytes || (p.Controls && !(begins && p.endsTransaction())) {
 			break
 		}
 		call, size = append(call, p), size+p.size

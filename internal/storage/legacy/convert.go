@@ -83,7 +83,7 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 	buckets, err := s.Buckets(function)
 	v := s.cfg.View()
 	h, g := group.LatestHome(v, function), s.groups.ReplicaOf(v, function)
-	if err != nil || len(buckets) == 0 || h == nil || g != nil && g.Status().Group > group.IDOf(h) { // the new group is not announced yet
+	if err != nil || len(buckets) == 0 || h == nil || (g != nil && g.Status().Group > group.IDOf(h)) { // the new group is not announced yet
 		return err
 	}
 	converted, err := s.cfg.Converted(st, function)
@@ -91,12 +91,12 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 		return err
 	}
 	_, allowed := group.MayStore(v, function, s.cfg.Self)
-	waiting := g == nil && h.Node == s.cfg.Self.ID || group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID
-	copyOutdated := !waiting && (g != nil && g.Status().HasData || !allowed || s.groups.Clock().Trusted() && time.Since(h.Since) > copyRetention)
+	waiting := (g == nil && h.Node == s.cfg.Self.ID) || (group.IsLegacyHome(h) && h.Standby == s.cfg.Self.ID)
+	copyOutdated := !waiting && ((g != nil && g.Status().HasData) || !allowed || (s.groups.Clock().Trusted() && time.Since(h.Since) > copyRetention))
 	for _, b := range buckets {
 		switch role := b.Info().Role; {
 		case slices.Contains(converted, b.ID()):
-		case role == RoleSetAside || role == RolePrimary && (g != nil || h.Node != s.cfg.Self.ID):
+		case role == RoleSetAside || (role == RolePrimary && (g != nil || h.Node != s.cfg.Self.ID)):
 			db, err := s.convertBuckets(ctx, st, []*engine.Bucket{b})
 			if err != nil {
 				return err

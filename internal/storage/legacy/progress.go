@@ -147,7 +147,7 @@ func (s *Reader) confirmPrimary(ctx context.Context, v *perigee.View, function s
 	standby := v.Observed.Nodes[h.Standby]
 	down := standby != nil && (standby.State == perigee.NodeDead || standby.State == perigee.NodeLeft)
 	tookOver := slices.ContainsFunc(kept, func(k keptBucket) bool { return k.Role != "set aside" && k.Number > h.Number })
-	if waited := time.Since(s.openedAt) > unreachableStandbyWait; !waited && (tookOver || err != nil && !down) {
+	if waited := time.Since(s.openedAt) > unreachableStandbyWait; !waited && (tookOver || (err != nil && !down)) {
 		return ErrStandbyMayBePromoted
 	}
 	return nil

@@ -84,7 +84,7 @@ func (l *layout) choose(ref objectdb.Ref, from perigee.Region, hint string) (_ C
 	reason := "its first call came from " + string(cmp.Or(from, l.primary))
 	if l.pinned || l.startsAtPrimary(ref.Namespace) {
 		directory, exists := group.Directory(l.view, l.function, l.jurisdiction)
-		if l.jurisdiction == objectid.Anywhere || exists && (l.pinned || directory == 0) {
+		if l.jurisdiction == objectid.Anywhere || (exists && (l.pinned || directory == 0)) {
 			return Choice{}, site{}, false
 		}
 		from, reason = "", "this is the nearest place to the primary in its jurisdiction"

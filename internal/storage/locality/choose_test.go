@@ -53,7 +53,7 @@ func TestNewObjectStartsWhereItsCallerWaitsLeast(t *testing.T) {
 		}
 		w.ChangePeer("fra-0", func(p *perigee.Peer) { p.Objects = c.flags })
 		got, ok := w.chooser().Choose(room("lobby", c.jurisdiction), c.from, c.hint)
-		if viewtest.Claims(got.Anchor).Region != c.want || ok != (c.want != "") || ok && got.Fixed != (c.hint != "") {
+		if viewtest.Claims(got.Anchor).Region != c.want || ok != (c.want != "") || (ok && got.Fixed != (c.hint != "")) {
 			t.Errorf("%s: got %+v, %t; want %q", name, got, ok, c.want)
 		}
 	}

@@ -136,7 +136,7 @@ func (l *layout) explain(v verdict, w *window) string {
 // permits reports whether a move is worth its cost now, and returns the move's number in its series.
 func (v verdict) permits(o objectdb.Ownership, sockets int, now time.Time) (series int, ok bool) {
 	var rest time.Duration
-	if o.Series > 1 || o.Series == 1 && sockets > 0 {
+	if o.Series > 1 || (o.Series == 1 && sockets > 0) {
 		rest = min(firstRest<<min(max(o.Series-2, 0), 8), maxRest)
 	}
 	since := now.Sub(time.UnixMilli(o.Time)).Abs() // a clock that was far ahead must not hold the object for good

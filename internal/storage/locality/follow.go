@@ -60,7 +60,7 @@ func (m *Meter) read(now time.Time) (recent counts, due bool) {
 	}
 	m.events.nextRound(now)
 	m.traffic.advance(now)
-	m.settled = m.settled || m.isNewLocked() && now.Sub(m.bornAt) > settleTime
+	m.settled = m.settled || (m.isNewLocked() && now.Sub(m.bornAt) > settleTime)
 	return recent, !m.moving && !now.Before(m.retryAt) && (now.Sub(m.usedAt) < windowLength || m.isNewLocked() || m.wanted != "")
 }
 
@@ -102,7 +102,7 @@ func (s *Service) review(m *Meter, now time.Time) (keep bool) {
 		default: // a later round has room
 		}
 	}
-	return m.isNewLocked() || m.displaced != nil || m.failures > 0 || !isLocal && !l.pinned
+	return m.isNewLocked() || m.displaced != nil || m.failures > 0 || (!isLocal && !l.pinned)
 }
 
 // isBusyLocked reports whether a move must wait for the object's events.

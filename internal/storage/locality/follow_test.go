@@ -138,7 +138,7 @@ func TestRepeatedMovesAndFailuresBecomeRare(t *testing.T) {
 			w.locked(func() { w.moveErr = err })
 			ref := w.store("lobby", "fra-1", plain)
 			repeat(2*time.Hour, 10*time.Second, func(i int) { w.call(ref, regions[i/30%2], 0) })
-			if n := w.moves(); n < 2 || n > 12 || err == nil && n > 5 {
+			if n := w.moves(); n < 2 || n > 12 || (err == nil && n > 5) {
 				t.Errorf("%d attempts for 23 changes of the traffic, with the error %v", n, err)
 			}
 		})

@@ -93,7 +93,7 @@ func anchorsFor(v *perigee.View, fn *perigee.Function, j objectid.Jurisdiction) 
 			continue
 		}
 		c, exists := group.CellAt(v, fn.Name, p.ID, j)
-		if exists && isServing(v, c, p) || !exists && group.CheckNewCell(v, fn.Name, p.ID, j) == nil {
+		if (exists && isServing(v, c, p)) || (!exists && group.CheckNewCell(v, fn.Name, p.ID, j) == nil) {
 			nodes, ids = append(nodes, p), append(ids, p.ID)
 		}
 	}

@@ -62,7 +62,7 @@ func (s *Service) carryOut(ctx context.Context, next move) error {
 		return err
 	}
 	o, ok, err := s.check(next) // an operator may have moved it meanwhile
-	if !ok || to == m.cell && !next.Fixed {
+	if !ok || (to == m.cell && !next.Fixed) {
 		return err
 	}
 	return s.move(ctx, m.meterKey, o.Size, to.Cell, objectdb.Placement{Reason: next.Reason, Fixed: next.Fixed, Series: o.Series}, next.ifBusy)

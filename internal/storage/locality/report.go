@@ -92,9 +92,9 @@ func (s *Service) report(now time.Time) map[string]perigee.ObjectFlags {
 	addRecent(perigee.ObjectsOverloaded, s.overloadedAt, overloadLifetime)
 	s.mu.Unlock()
 	for key, c := range s.classes {
-		c.bound = c.toData > boundRatio*c.incoming || c.bound && c.toData > freeRatio*c.incoming
+		c.bound = c.toData > boundRatio*c.incoming || (c.bound && c.toData > freeRatio*c.incoming)
 		switch {
-		case !places(key.function) || c.bound && now.Sub(c.usedAt) > boundLifetime:
+		case !places(key.function) || (c.bound && now.Sub(c.usedAt) > boundLifetime):
 			delete(s.classes, key)
 		case c.bound:
 			flags[key.String()] = perigee.ObjectsMeasured | perigee.ObjectsBound

@@ -87,7 +87,7 @@ func (st *Storage) Alarm() (int64, error) {
 // SetAlarm replaces the alarm. The time 0 deletes it.
 func (st *Storage) SetAlarm(unixMilli int64) error {
 	a, err := st.storedAlarm()
-	if err != nil || a.Time == 0 && unixMilli == 0 {
+	if err != nil || (a.Time == 0 && unixMilli == 0) {
 		return err
 	}
 	a = newAlarm(unixMilli)
@@ -139,7 +139,7 @@ type alarmTimer struct {
 func (a *alarmTimer) expect(at time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	if at.IsZero() || !a.next.IsZero() && !at.Before(a.next) {
+	if at.IsZero() || (!a.next.IsZero() && !at.Before(a.next)) {
 		return
 	}
 	a.next = at
@@ -180,7 +180,7 @@ func (t *term) attempt(a Alarm) (settled bool) {
 	}
 	var stored store.Alarm
 	err := t.group.View(func(tx *store.Tx) error { stored = tx.ObjectDetails(tx.Database(a.database())).Alarm; return nil })
-	if err == nil && stored.Token != a.Token || t.check() != nil {
+	if (err == nil && stored.Token != a.Token) || t.check() != nil {
 		return true
 	}
 	if err := t.propose(t.ctx, store.Op{Kind: store.OpRetryAlarm, Bucket: a.database(), Delta: a.Token}); err != nil {

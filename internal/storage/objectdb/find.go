@@ -95,7 +95,7 @@ func (s *Service) askForOwner(ctx context.Context, ref Ref) (Owner, error) {
 	birth, _ := ref.origin()
 	_, hasBirthCell := group.FindCell(v, group.Key{Function: ref.Function, Cell: birth})
 	switch {
-	case !hasDirectory || birth != 0 && !hasBirthCell:
+	case !hasDirectory || (birth != 0 && !hasBirthCell):
 		return Owner{}, errNotStored(ref)
 	case len(cells) == 0: // the command explains why the function has no state
 		return Owner{Key: group.Main(ref.Function)}, nil

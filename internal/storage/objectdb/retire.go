@@ -43,7 +43,7 @@ func (l lifecycle) RetireAfter() (time.Duration, bool) {
 	s.mu.Lock()
 	open := len(l.open) > 0
 	s.mu.Unlock()
-	if open || s.anyInUse != nil && s.anyInUse(l.group) {
+	if open || (s.anyInUse != nil && s.anyInUse(l.group)) {
 		return 0, false
 	}
 	return l.cells.RetireAfter(l.key)

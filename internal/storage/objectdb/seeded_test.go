@@ -174,7 +174,7 @@ func (s *seededRun) observe(c *testCell, e *event) {
 		}
 		s.view(c.key.Cell, func(tx *store.Tx) {
 			row := tx.Owner(name)
-			o.owners[c.key.Cell] = !tx.Ownership().Forked && (row.State == store.Owned || row.State == store.Unlisted && c.key.Cell == o.birth)
+			o.owners[c.key.Cell] = !tx.Ownership().Forked && (row.State == store.Owned || (row.State == store.Unlisted && c.key.Cell == o.birth))
 			s.note("checks for two owners", c.key, name[:10], "op", op.Kind, "state", row.State, "epoch", row.Epoch, "at", row.Location)
 		})
 		if first := slices.Index(o.owners[:], true); slices.Contains(o.owners[first+1:], true) {

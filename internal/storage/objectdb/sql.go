@@ -24,7 +24,7 @@ func (st *Storage) Exec(ctx context.Context, script sqlapi.Statement) (*sqlapi.R
 		return nil, err
 	}
 	// A pragma that precedes the first write runs outside the transaction, where foreign_keys has an effect.
-	if traits.Writes && traits.Verb != "PRAGMA" || traits.Pragma && strings.Contains(strings.ToLower(script.SQL), "defer_foreign_keys") {
+	if (traits.Writes && traits.Verb != "PRAGMA") || (traits.Pragma && strings.Contains(strings.ToLower(script.SQL), "defer_foreign_keys")) {
 		if err := st.beginWrite(ctx); err != nil {
 			return nil, err
 		}

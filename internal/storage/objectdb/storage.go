@@ -111,7 +111,7 @@ func (st *Storage) Context() context.Context { return st.ctx }
 // broken fails the storage, and returns the first cause of that.
 func (st *Storage) broken(err error) error {
 	refusal, _ := errors.AsType[*group.StatusError](err)
-	if errors.Is(err, pagedb.ErrFull) || errors.Is(err, store.ErrDiskFull) || refusal != nil && refusal.Status == http.StatusInsufficientStorage {
+	if errors.Is(err, pagedb.ErrFull) || errors.Is(err, store.ErrDiskFull) || (refusal != nil && refusal.Status == http.StatusInsufficientStorage) {
 		st.term.noSpace.Add(1)
 	}
 	switch {
@@ -213,7 +213,7 @@ func (st *Storage) Commit() {
 }
 
 func (st *Storage) commit() (modified bool, err error) {
-	if err := context.Cause(st.ctx); err != nil || !st.written && !st.session.InTransaction() {
+	if err := context.Cause(st.ctx); err != nil || (!st.written && !st.session.InTransaction()) {
 		return false, err
 	}
 	if st.session.InTransaction() {

@@ -50,7 +50,7 @@ func (t *Ticket) Err() error {
 }
 
 // Ready reports whether the output may leave now.
-func (t *Ticket) Ready() bool { return t == nil || t.isDone() && t.err == nil }
+func (t *Ticket) Ready() bool { return t == nil || (t.isDone() && t.err == nil) }
 
 // Wait returns nil once the output may leave.
 func (t *Ticket) Wait(ctx context.Context) error {

@@ -110,7 +110,7 @@ func Parse(namespace, text string) (ID, error) {
 		return ID{}, err
 	}
 	kind, j := id[kindAt], id.Jurisdiction()
-	known := kind == kindUnique || kind == kindNamed && id.Cell() == 0
+	known := kind == kindUnique || (kind == kindNamed && id.Cell() == 0)
 	if !known || j > FedRAMP || id.complete(namespace, kind, j, id.Cell()) != id {
 		return ID{}, ErrNamespace
 	}
@@ -128,7 +128,7 @@ func (id ID) Cell() uint16 { return binary.BigEndian.Uint16(id[cellAt:]) }
 
 // ApparentJurisdiction is Jurisdiction for bytes that have not been validated. It returns Anywhere if they cannot be an ID.
 func (id ID) ApparentJurisdiction() Jurisdiction {
-	if kind := id[kindAt]; kind != kindUnique && kind != kindNamed || id.Jurisdiction() > FedRAMP {
+	if kind := id[kindAt]; (kind != kindUnique && kind != kindNamed) || id.Jurisdiction() > FedRAMP {
 		return Anywhere
 	}
 	return id.Jurisdiction()

@@ -26,7 +26,7 @@ func decide(rows map[uint16]store.Owner, states map[uint16]store.Ownership, gene
 		case cell == winner:
 		case o.State == store.Owned && o.Epoch < epoch && states[cell].Forked:
 			corrections[cell] = sealedAfter(o.Epoch)
-		case o.State == store.Owned || o.State == store.Sealed && o.Epoch > epoch:
+		case o.State == store.Owned || (o.State == store.Sealed && o.Epoch > epoch):
 			corrections[cell] = unlisted
 		}
 	}

@@ -111,7 +111,7 @@ func (d *departures) release() error {
 	destination, birth := cells[d.route.Peer], cells[d.route.Birth]
 	for ; len(d.waiting) > 0; d.waiting = d.waiting[1:] {
 		h := d.waiting[0]
-		if age := time.Since(h.at); age < releaseDelay || destination.Lagging && age < laggingWait {
+		if age := time.Since(h.at); age < releaseDelay || (destination.Lagging && age < laggingWait) {
 			break
 		}
 		if destination.BackedUp < h.adopted || birth.BackedUp < h.pointed {

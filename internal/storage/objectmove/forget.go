@@ -20,7 +20,7 @@ func (c *Cell) forgetStep() (time.Duration, error) {
 			if c.cfg.Group.Now().Sub(since) < c.cfg.ForgetAfter {
 				break
 			}
-			if o.Birth == c.number && state.IsHeld(c.cfg.Group.Now()) || c.cfg.Instances.InUse(o.Object) {
+			if (o.Birth == c.number && state.IsHeld(c.cfg.Group.Now())) || c.cfg.Instances.InUse(o.Object) {
 				continue
 			}
 			byBirth[o.Birth] = append(byBirth[o.Birth], store.Owner{Object: o.Object, Birth: o.Birth})

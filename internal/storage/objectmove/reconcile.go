@@ -37,7 +37,7 @@ func (c *Cell) suspect() {
 func (c *Cell) reconcileStep() (time.Duration, error) {
 	state, err := c.state()
 	doubt := c.doubt.Swap(false)
-	if err != nil || !doubt && !needsReconciliation(state) {
+	if err != nil || (!doubt && !needsReconciliation(state)) {
 		return finished, err
 	}
 	members, err := c.cfg.Peers.Members(c.ctx)

@@ -76,7 +76,7 @@ func (r *retirement) isDue() bool {
 // isNeeded reports whether another cell may depend on this one. So may a lagging replica, if it is promoted.
 func (r *retirement) isNeeded() bool {
 	members, err := r.cfg.Peers.Members(r.ctx)
-	if err != nil || members[0] == r.number && len(members) > 1 { // a directory goes last
+	if err != nil || (members[0] == r.number && len(members) > 1) { // a directory goes last
 		return true
 	}
 	cells, err := r.askAll(members, &Request{Verb: Describe, Partners: true})

@@ -145,7 +145,7 @@ func (d *database) propose(b *batch) error {
 		}
 		d.set.overwrites.add(d.group, len(diff))
 		op, large := p.operation(diff, staged), len(p.remaining) > 0
-		for err == nil && staged == 0 && (stored.IsStaging() || large && stored.IsMerging()) {
+		for err == nil && staged == 0 && (stored.IsStaging() || (large && stored.IsMerging())) {
 			if err = d.send(store.Op{Kind: store.OpTidyDatabase}, false); err == nil {
 				err = d.group.View(func(tx *store.Tx) error { stored = databaseIn(tx, d.name); return nil })
 			}

@@ -34,7 +34,7 @@ func ParseBookmark(text string) (Bookmark, error) {
 
 // Before reports whether b is an earlier version than other.
 func (b Bookmark) Before(other Bookmark) bool {
-	return b.Number < other.Number || b.Number == other.Number && b.Version < other.Version
+	return b.Number < other.Number || (b.Number == other.Number && b.Version < other.Version)
 }
 
 // Bookmark returns the version that the last transaction has read or written. It is valid once Wait has succeeded.
@@ -81,7 +81,7 @@ func (f *File) resolve(p Point) (Bookmark, error) {
 			return b, fmt.Errorf("%w: bookmark %s is from before a promotion or the restore of a backup, or from another database: give a time instead", ErrNoHistory, b)
 		}
 		isTarget := func(u store.UndoPoint) bool { return u.Version == b.Version }
-		if b.Version < d.Oldest && !slices.ContainsFunc(f.view.UndoPoints(d), isTarget) || b.Version > d.Version {
+		if (b.Version < d.Oldest && !slices.ContainsFunc(f.view.UndoPoints(d), isTarget)) || b.Version > d.Version {
 			return b, fmt.Errorf("%w: its bookmarks range from %s to %s", ErrNoHistory, Bookmark{b.Number, d.Oldest}, f.bookmark)
 		}
 		return b, nil

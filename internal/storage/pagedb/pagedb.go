@@ -177,7 +177,7 @@ func (s *Set) Expire(now time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	for key, d := range s.databases {
-		if d.users.Load() == 0 && (now.Sub(d.usedAt) > idleLifetime || !d.isCurrent() || store.IsObject(key.name) && now.Sub(d.usedAt) > idleObjectLifetime) {
+		if d.users.Load() == 0 && (now.Sub(d.usedAt) > idleLifetime || !d.isCurrent() || (store.IsObject(key.name) && now.Sub(d.usedAt) > idleObjectLifetime)) {
 			delete(s.databases, key)
 		}
 	}

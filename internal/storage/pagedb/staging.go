@@ -40,7 +40,7 @@ type stagedPart struct {
 
 // add returns once a part has its place in the log, or has failed to get one.
 func (s *staging) add(op store.Op, needsSpace bool) error {
-	for len(s.inFlight) >= s.window || len(s.inFlight) > 0 && s.inFlight[0].isDone() {
+	for len(s.inFlight) >= s.window || (len(s.inFlight) > 0 && s.inFlight[0].isDone()) {
 		oldest := s.inFlight[0]
 		<-oldest.done
 		if oldest.applied && (s.fastest == 0 || oldest.took < s.fastest) {

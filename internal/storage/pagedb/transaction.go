@@ -55,7 +55,7 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 	t.began = time.Now()
 	f.transaction, f.last, f.usedAt = t, t.db, t.began
 	repeated := f.hasReceipt() && f.db.isCommitting(f.receipt) // before the view, so that no batch is missing from both
-	if err = f.takeSnapshot(); err == nil && (repeated || f.hasReceipt() && f.view.HasReceipt(f.receipt)) {
+	if err = f.takeSnapshot(); err == nil && (repeated || (f.hasReceipt() && f.view.HasReceipt(f.receipt))) {
 		err = ErrRepeated
 	}
 	if err != nil {
@@ -446,5 +446,5 @@ func (u unknownOutcome) Error() string {
 }
 
 func (u unknownOutcome) Is(target error) bool {
-	return target == ErrUnknown || target == store.ErrDiskFull && errors.Is(u.cause, target)
+	return target == ErrUnknown || (target == store.ErrDiskFull && errors.Is(u.cause, target))
 }

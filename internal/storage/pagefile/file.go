@@ -116,12 +116,12 @@ func (f *File) begin(write bool, proof replica.Proof) (err error) {
 		switch {
 		case s.ctx.Err() != nil && err != nil:
 			return context.Cause(s.ctx)
-		case errors.Is(err, errOtherPrimary) || connected && needsOtherPrimary(err):
+		case errors.Is(err, errOtherPrimary) || (connected && needsOtherPrimary(err)):
 			if f.disconnect(); reroutes == maxReroutes {
 				return err
 			}
 			reroutes++
-		case !errors.Is(err, pagedb.ErrBusy) || limit >= 0 && time.Since(began) >= limit:
+		case !errors.Is(err, pagedb.ErrBusy) || (limit >= 0 && time.Since(began) >= limit):
 			return err
 		}
 	}

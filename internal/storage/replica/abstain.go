@@ -61,7 +61,7 @@ func (g *Group) ignores(from perigee.NodeID, e envelope, m *pb.Message) bool {
 		own := g.history().encode()
 		g.host.spawn(func() { g.checkLeader(from, own, e.applied) })
 	}
-	return g.withholds(m) || !a.pointless.Load() && !g.host.witness.hasChecked(from)
+	return g.withholds(m) || (!a.pointless.Load() && !g.host.witness.hasChecked(from))
 }
 
 // checkLeader ends the first step if a node leads without this replica. An earlier release has to be taken at its word.

@@ -147,7 +147,7 @@ func (c *cluster) plan(self perigee.NodeID, s Status) Target {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	t := c.target
-	if m := s.Member(t.Leader); len(t.Voters) > 0 && (t.Leader == "" || m != nil && m.Leaving) {
+	if m := s.Member(t.Leader); len(t.Voters) > 0 && (t.Leader == "" || (m != nil && m.Leaving)) {
 		if t.Leader = t.Voters[0]; slices.Contains(t.Voters, self) {
 			t.Leader = self
 		}

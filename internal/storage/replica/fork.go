@@ -79,7 +79,7 @@ func (h *history) looksOlderThan(other *history) bool {
 	case mine: // both have, which takes a sole voter that lived twice; its present life is the one that has forgotten
 		for _, c := range slices.Backward(h.Lineage.Changes) {
 			if other.has(c.position) {
-				return c.Sole == h.ID || slices.Contains(h.Members, c.Sole) && !slices.Contains(other.Members, c.Sole)
+				return c.Sole == h.ID || (slices.Contains(h.Members, c.Sole) && !slices.Contains(other.Members, c.Sole))
 			}
 		}
 		return false
@@ -114,13 +114,13 @@ func (g *Group) isForeign(p position, term uint64) bool {
 // isForkOf reports whether this replica and another one have different histories. other may be nil.
 func (g *Group) isForkOf(other *history) bool {
 	own := g.history()
-	return other != nil && own.Applied > 0 && (g.isForeign(other.tip(), other.Term) || !own.has(other.tip()) && !other.has(own.tip()))
+	return other != nil && own.Applied > 0 && (g.isForeign(other.tip(), other.Term) || (!own.has(other.tip()) && !other.has(own.tip())))
 }
 
 // resolveFork acts on a comparison of two copies. It returns ErrForked unless they agree or the other one gives way.
 func (g *Group) resolveFork(own, other *history, node perigee.NodeID) error {
 	switch {
-	case other == nil || !other.GaveWay && !g.isForkOf(other):
+	case other == nil || (!other.GaveWay && !g.isForkOf(other)):
 		return nil
 	case other.GaveWay || other.givesWayTo(own):
 		if g.state.Config.isSoleVoter(other.ID) && !g.orphaned {

@@ -256,7 +256,7 @@ func (g *Group) fail(err error) {
 func (g *Group) isDispensable() bool {
 	other := func(id uint64) bool { return id != g.id }
 	config := g.state.Config
-	return !config.isVoter(g.id) || hasMajority(config.Voters, other) && (!config.isJoint() || hasMajority(config.Outgoing, other))
+	return !config.isVoter(g.id) || (hasMajority(config.Voters, other) && (!config.isJoint() || hasMajority(config.Outgoing, other)))
 }
 
 // restart builds the Raft node from the disk.

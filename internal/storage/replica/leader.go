@@ -171,13 +171,13 @@ func (g *Group) progress(member uint64) (progress tracker.Progress) {
 
 // responsive reports whether a member's node answers and still has the replica.
 func (g *Group) responsive(id uint64) bool {
-	return id == g.id || !g.lost[id] && g.host.peer(g.state.Config.Nodes[id]).responsive()
+	return id == g.id || (!g.lost[id] && g.host.peer(g.state.Config.Nodes[id]).responsive())
 }
 
 // isCurrent reports whether a member follows the log closely.
 func (g *Group) isCurrent(id uint64) bool {
 	p := g.progress(id)
-	return id == g.id || g.receivesEntries(id) && !g.reports[id].damaged && p.State == tracker.StateReplicate && p.Match >= g.recentCommit
+	return id == g.id || (g.receivesEntries(id) && !g.reports[id].damaged && p.State == tracker.StateReplicate && p.Match >= g.recentCommit)
 }
 
 func (g *Group) receivesEntries(id uint64) bool { return g.responsive(id) && !g.isPaused(id) }
@@ -190,7 +190,7 @@ func (g *Group) isForbidden(id uint64) bool {
 func (g *Group) isPaused(id uint64) bool {
 	config := g.state.Config
 	full := func(id uint64) bool { return id != g.id && slices.Contains(g.target.Full, config.Nodes[id]) }
-	return full(id) && (!config.isVoter(id) || !config.isJoint() && hasMajority(config.Voters, func(id uint64) bool { return !full(id) && g.responsive(id) }))
+	return full(id) && (!config.isVoter(id) || (!config.isJoint() && hasMajority(config.Voters, func(id uint64) bool { return !full(id) && g.responsive(id) })))
 }
 
 func hasMajority(voters []uint64, ok func(uint64) bool) bool {

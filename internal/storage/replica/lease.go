@@ -90,7 +90,7 @@ func (g *Group) requestLease() {
 		}
 		epoch, generation := g.host.peer(g.nodeOf(id)).lease.peerState()
 		r := g.leaseRequests[id]
-		if epoch == 0 || r != nil && r.generation == generation && (r.granted || time.Since(r.sentAt) < leaseRetryDelay) {
+		if epoch == 0 || (r != nil && r.generation == generation && (r.granted || time.Since(r.sentAt) < leaseRetryDelay)) {
 			continue
 		}
 		g.leaseNumber++
@@ -110,7 +110,7 @@ func (g *Group) dropLease() {
 func (g *Group) holdsLease() bool {
 	return g.mayLease() && hasMajority(g.state.Config.Voters, func(id uint64) bool {
 		r := g.leaseRequests[id]
-		return id == g.id || r != nil && r.granted && !g.lost[id] && g.host.peer(g.nodeOf(id)).lease.isRenewed(r.generation)
+		return id == g.id || (r != nil && r.granted && !g.lost[id] && g.host.peer(g.nodeOf(id)).lease.isRenewed(r.generation))
 	})
 }
 

@@ -70,7 +70,7 @@ type Origin struct {
 
 // loadLineage reads a replica's lineage. If an earlier release wrote the state last, it starts one from the log.
 func loadLineage(tx *store.Tx, state *persistentState, terms []termStart) (l lineage) {
-	if state.Applied == 0 || state.HasLineage && tx.Meta(lineageRecord, &l) {
+	if state.Applied == 0 || (state.HasLineage && tx.Meta(lineageRecord, &l)) {
 		return l
 	}
 	l.Terms, state.LastWrite = []position{{Index: state.Compacted, Term: state.CompactedTerm, Mark: markUnknown}}, state.Applied
@@ -136,7 +136,7 @@ func (l *lineage) has(p position, applied uint64) bool {
 	own := l.at(p.Index)
 	sameStart := own.Start == p.Start || min(own.Start, p.Start) == 0
 	sameMark := own.Mark == p.Mark || min(own.Mark, p.Mark) <= markUnknown
-	return p.Index <= applied && (own.Term == 0 || own.Term == p.Term && sameStart && sameMark)
+	return p.Index <= applied && (own.Term == 0 || (own.Term == p.Term && sameStart && sameMark))
 }
 
 // lastChange returns the last change of the voters, or the zero value if none is known.

@@ -70,8 +70,8 @@ func (g *Group) reconfigure() {
 		complete = complete && id != raft.None && (g.isCurrent(id) || config.isVoter(id))
 	}
 	for _, id := range config.Learners {
-		if g.lost[id] || g.isForbidden(id) && !(g.wantsLearner() && g.awaitsReplacements()) || !slices.Contains(wanted, config.Nodes[id]) && complete {
-			g.reduced = g.reduced || g.target.Overlap && g.isForbidden(id) && config.isSoleVoter(g.id) && g.isCopying()
+		if g.lost[id] || (g.isForbidden(id) && !(g.wantsLearner() && g.awaitsReplacements())) || (!slices.Contains(wanted, config.Nodes[id]) && complete) {
+			g.reduced = g.reduced || (g.target.Overlap && g.isForbidden(id) && config.isSoleVoter(g.id) && g.isCopying())
 			g.proposeChange(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{change(pb.ConfChangeRemoveNode, id)}})
 			return
 		}
@@ -140,7 +140,7 @@ func (g *Group) nextVoters() []uint64 {
 func (g *Group) isCopying() bool {
 	return slices.ContainsFunc(slices.Concat(g.target.Voters, g.target.Learners), func(node perigee.NodeID) bool {
 		id := g.memberOn(node)
-		return id == raft.None || !g.state.Config.isVoter(id) && g.responsive(id) && !g.isCurrent(id)
+		return id == raft.None || (!g.state.Config.isVoter(id) && g.responsive(id) && !g.isCurrent(id))
 	})
 }
 

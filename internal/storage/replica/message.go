@@ -26,7 +26,7 @@ func (g *Group) send(node perigee.NodeID, e envelope) {
 
 func (g *Group) sendRaft(m *pb.Message) {
 	node := g.nodeOf(m.GetTo())
-	withheld := node == "" || g.lost[m.GetTo()] || (m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap) && g.isPaused(m.GetTo())
+	withheld := node == "" || g.lost[m.GetTo()] || ((m.GetType() == pb.MsgApp || m.GetType() == pb.MsgSnap) && g.isPaused(m.GetTo()))
 	if m.GetType() == pb.MsgSnap {
 		g.sendSnapshot(m, node, withheld || g.isForbidden(m.GetTo()))
 		return
@@ -60,7 +60,7 @@ func (g *Group) trimProbes(messages []*pb.Message) {
 		if m.GetType() != pb.MsgApp || size <= maxProbeBytes {
 			continue
 		}
-		if from, ok := resentFrom[m.GetTo()]; ok && from <= m.GetIndex() || g.progress(m.GetTo()).State == tracker.StateProbe {
+		if from, ok := resentFrom[m.GetTo()]; (ok && from <= m.GetIndex()) || g.progress(m.GetTo()).State == tracker.StateProbe {
 			m.Entries = nil
 			continue
 		}
@@ -122,7 +122,7 @@ func (g *Group) receive(from perigee.NodeID, e envelope) {
 	case kindHello:
 		if !member && g.state.Applied > 0 {
 			g.send(from, envelope{kind: kindRemoved, to: e.from, payload: g.history().encode()})
-		} else if g.isLeader() || g.ticker == nil && g.node.BasicStatus().Lead == e.from {
+		} else if g.isLeader() || (g.ticker == nil && g.node.BasicStatus().Lead == e.from) {
 			g.wake()
 		}
 	case kindRemoved: // member IDs are never reused, so a later configuration without this one is final
@@ -177,7 +177,7 @@ func (g *Group) receiveRaft(from perigee.NodeID, e envelope) {
 
 // isRoutine reports whether a message is an ordinary response, which must not keep a leader awake.
 func isRoutine(m *pb.Message) bool {
-	return m.GetType() == pb.MsgHeartbeatResp || m.GetType() == pb.MsgAppResp && !m.GetReject()
+	return m.GetType() == pb.MsgHeartbeatResp || (m.GetType() == pb.MsgAppResp && !m.GetReject())
 }
 
 // detectRollback ends a replica whose files have lost entries that it once acknowledged. That happens when a data

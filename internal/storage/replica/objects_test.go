@@ -151,7 +151,7 @@ func hasAlarms(g *replica.Group) bool {
 		return true
 	}
 	summary, err := g.Summary()
-	return err != nil || len(summary.Namespaces) > 0 && summary.Namespaces[0].Alarms > 0
+	return err != nil || (len(summary.Namespaces) > 0 && summary.Namespaces[0].Alarms > 0)
 }
 
 func (tr *objectTrial) expectNoViolation(t *testing.T) {
@@ -213,7 +213,7 @@ func (in *instance) list(prefix string) (values map[string]string, err error) {
 // wakeAt sets the alarm, unless it is earlier.
 func (in *instance) wakeAt(unixMilli int64) error {
 	at, err := in.Alarm()
-	if err != nil || at != 0 && at <= unixMilli {
+	if err != nil || (at != 0 && at <= unixMilli) {
 		return err
 	}
 	return in.SetAlarm(unixMilli)

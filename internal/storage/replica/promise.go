@@ -35,7 +35,7 @@ func (p *promise) noteLeader(node perigee.NodeID, term uint64) {
 
 func (g *Group) grantLease(leader uint64, m leaseMessage) {
 	follows := g.currentVote().For == Leadership{g.group, m.Term} && g.node.BasicStatus().Lead == leader
-	if twin := g.host.cfg.HasTwin; !follows || !g.state.Config.isVoter(leader) || twin != nil && twin() {
+	if twin := g.host.cfg.HasTwin; !follows || !g.state.Config.isVoter(leader) || (twin != nil && twin()) {
 		return
 	}
 	g.promise.noteLeader(g.nodeOf(leader), m.Term)
@@ -76,7 +76,7 @@ func (g *Group) holdsVote(m *pb.Message) bool {
 		return false
 	}
 	g.withdrawPromise() // already for a pre-vote, so that the wait overlaps with it
-	if m.GetType() != pb.MsgVote && m.GetType() != pb.MsgVoteResp || !g.isBound() {
+	if (m.GetType() != pb.MsgVote && m.GetType() != pb.MsgVoteResp) || !g.isBound() {
 		return false
 	}
 	if g.promise.heldVotes == nil {

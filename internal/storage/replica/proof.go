@@ -157,7 +157,7 @@ func (g *Group) answerOnceApplied(answer chan<- reply) {
 // Leadership from before the proposal.
 func (g *Group) Committed(leader Leadership) Confirmation {
 	s := g.status.Load()
-	c := Confirmation{Waited: s.Voters() > 1 || s.Target.WaitForLearner && len(s.Members) > 1 && !s.LearnerDropped}
+	c := Confirmation{Waited: s.Voters() > 1 || (s.Target.WaitForLearner && len(s.Members) > 1 && !s.LearnerDropped)}
 	if g.Leadership() == leader {
 		c.Leader, c.Proved = leader, true
 	}

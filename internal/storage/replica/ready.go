@@ -195,7 +195,7 @@ func (g *Group) compact(tx *store.Tx, next *persistentState) {
 	cost := 0
 	tx.ScanLogBackward(func(index, term uint64, size int) bool {
 		cost += size + entryCost
-		if index > next.Applied || cost <= retainedLog || index > needed && cost <= maxLog || g.isHeld(index, cost) {
+		if index > next.Applied || cost <= retainedLog || (index > needed && cost <= maxLog) || g.isHeld(index, cost) {
 			return true
 		}
 		next.Compacted, next.CompactedTerm = index, term

@@ -78,7 +78,7 @@ func (g *Group) Propose(ctx context.Context, c *store.Command) (store.Result, er
 		return store.Result{}, fmt.Errorf("%w: it has %d bytes, but the limit is %d", ErrInvalidCommand, len(data), store.MaxCommandBytes)
 	}
 	g.enqueue(func() {
-		if !g.isLeader() || g.holdsWrites || g.isUnverified() || term != 0 && term != g.leaderTerm {
+		if !g.isLeader() || g.holdsWrites || g.isUnverified() || (term != 0 && term != g.leaderTerm) {
 			answer <- reply{err: ErrNotProposed}
 			return
 		}
@@ -284,7 +284,7 @@ func (g *Group) releaseRequests() {
 	g.holdsReplies.Store(g.waitsForLearner() && len(g.writers)+len(g.held) > 0)
 	g.readRounds = slices.DeleteFunc(g.readRounds, func(r readRound) bool {
 		// Raft confirms a round when a member responds, which may never happen after the other voters were removed.
-		ready := r.index != 0 && r.index <= g.state.Applied || g.soleVoter.Load()
+		ready := (r.index != 0 && r.index <= g.state.Applied) || g.soleVoter.Load()
 		if ready {
 			answerAll(r.readers, reply{})
 		}

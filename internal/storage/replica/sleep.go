@@ -140,7 +140,7 @@ func (g *Group) peerChanged(node perigee.NodeID, silent bool) {
 		g.replan()
 		return
 	}
-	if leader := g.node.BasicStatus().Lead; leader == raft.None || g.nodeOf(leader) != node || !silent && g.ticker != nil {
+	if leader := g.node.BasicStatus().Lead; leader == raft.None || g.nodeOf(leader) != node || (!silent && g.ticker != nil) {
 		return
 	}
 	g.wake()

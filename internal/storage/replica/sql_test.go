@@ -234,7 +234,7 @@ func (tr *sqlTrial) judge(id, sql string, run func() (row string, err error)) bo
 	default:
 		_, err := fmt.Sscan(row, &position, &seen, &drift)
 		tr.mu.Lock()
-		if earlier, ok := tr.observed[seen]; err != nil || drift != 0 || position < latest || id != "" && seen != id || ok && earlier != position {
+		if earlier, ok := tr.observed[seen]; err != nil || drift != 0 || position < latest || (id != "" && seen != id) || (ok && earlier != position) {
 			err = fmt.Errorf("%s saw %q after position %d was acknowledged", sql, row, latest)
 		}
 		tr.latest, tr.observed[seen] = max(tr.latest, position), position

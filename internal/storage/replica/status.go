@@ -137,7 +137,7 @@ func (g *Group) Confirmed() time.Time {
 	}
 	at := time.Unix(0, nanos)
 	for _, m := range s.Members { // a write would have woken this replica
-		if s.Asleep && !s.behind && g.undelivered.Load() == 0 && m.Node != g.host.cfg.Self && (m.Node == s.Leader || s.IsLeader && m.Voter) {
+		if s.Asleep && !s.behind && g.undelivered.Load() == 0 && m.Node != g.host.cfg.Self && (m.Node == s.Leader || (s.IsLeader && m.Voter)) {
 			if sent := g.host.peer(m.Node).receivedUpTo(); sent.After(at) {
 				at = sent
 			}

@@ -162,7 +162,7 @@ func (h *Host) noteMarks(from perigee.NodeID, payload []byte) {
 		w.Abstaining = abstaining
 		w.saveSoon()
 	}
-	if len(w.checked) == 0 || theirs.Run != 0 && theirs.Run != w.Peers[from].Run {
+	if len(w.checked) == 0 || (theirs.Run != 0 && theirs.Run != w.Peers[from].Run) {
 		w.saveSoon()
 	}
 	if w.checked[from] = true; theirs.Run != 0 {

@@ -201,7 +201,7 @@ func (c *call) deleteObjects() (*http.Response, error) {
 	var out struct{ Deleted []deleted }
 	var keys []string
 	for _, o := range in.Object {
-		if o.ETag+o.Size+o.LastModifiedTime != "" || o.Version != "" && o.Version != "null" {
+		if o.ETag+o.Size+o.LastModifiedTime != "" || (o.Version != "" && o.Version != "null") {
 			return nil, notImplemented("versions or conditions in a deletion")
 		}
 		keys = append(keys, o.Key)

@@ -43,7 +43,7 @@ func (t *Traits) Add(script string) {
 		is := func(keyword string) bool { return strings.EqualFold(token, keyword) }
 		switch position++; {
 		case token == ";":
-			if !inTrigger || beforePrevious == ";" && strings.EqualFold(previous, "END") {
+			if !inTrigger || (beforePrevious == ";" && strings.EqualFold(previous, "END")) {
 				position, inTrigger = 0, false
 			}
 		case position == 1:
@@ -101,7 +101,7 @@ func StatementEnd(script string) int {
 		case token != ";":
 			position++
 			inTrigger = inTrigger || startsTrigger(previous, token)
-		case position > 0 && (!inTrigger || beforePrevious == ";" && strings.EqualFold(previous, "END")):
+		case position > 0 && (!inTrigger || (beforePrevious == ";" && strings.EqualFold(previous, "END"))):
 			return offset + 1
 		}
 		previous, beforePrevious = token, previous
@@ -157,5 +157,5 @@ func tokens(sql string) iter.Seq2[string, int] {
 }
 
 func isWordByte(c byte) bool {
-	return c >= 0x80 || c == '_' || c == '$' || c >= '0' && c <= '9' || c|0x20 >= 'a' && c|0x20 <= 'z'
+	return c >= 0x80 || c == '_' || c == '$' || (c >= '0' && c <= '9') || (c|0x20 >= 'a' && c|0x20 <= 'z')
 }

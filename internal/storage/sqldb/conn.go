@@ -171,7 +171,7 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 		if head.Write && head.Token == "" {
 			head.Token = rand.Text()
 		}
-		head.MayCommit = traits.Commits || head.Write && !traits.OnlyBegins() && (!c.inTransaction || traits.Controls && traits.Count > 1)
+		head.MayCommit = traits.Commits || (head.Write && !traits.OnlyBegins() && (!c.inTransaction || (traits.Controls && traits.Count > 1)))
 		if head.MayCommit {
 			if r := c.awaitOtherReadings(ctx, traits); r != nil {
 				return r
@@ -179,7 +179,7 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 		}
 		c.keepAlive(head.Token)
 		send := c.send
-		if head.MayCommit && head.Write && len(body) <= maxRepeatedBytes && (!head.Resume || c.inTransaction && endsTransaction(traits)) {
+		if head.MayCommit && head.Write && len(body) <= maxRepeatedBytes && (!head.Resume || (c.inTransaction && endsTransaction(traits))) {
 			send = c.sendWithReceipt
 		}
 		r, answered := send(ctx, head, request, body)
@@ -239,7 +239,7 @@ func (c *Conn) checkTransaction(request *sqlapi.Request, traits sqlapi.Traits) *
 func isRollback(t sqlapi.Traits) bool { return t.Count == 1 && t.Verb == "ROLLBACK" && !t.Partial }
 
 func endsTransaction(t sqlapi.Traits) bool {
-	return isRollback(t) || t.Count == 1 && (t.Verb == "COMMIT" || t.Verb == "END")
+	return isRollback(t) || (t.Count == 1 && (t.Verb == "COMMIT" || t.Verb == "END"))
 }
 
 // emptyReply is the reply to a ROLLBACK that has nothing left to do.

@@ -78,7 +78,7 @@ func (m *migrator) orphans(changed sqlapi.Mentions) (map[string]orphans, error) 
 	found := map[string]orphans{}
 	for _, key := range keys {
 		table, parent := fmt.Sprint(key[0]), fmt.Sprint(key[1])
-		if _, done := found[table]; done || !changed.Has(table) && !changed.Has(parent) {
+		if _, done := found[table]; done || (!changed.Has(table) && !changed.Has(parent)) {
 			continue
 		}
 		rows, err := m.query("SELECT count(*), group_concat(DISTINCT parent) FROM pragma_foreign_key_check(?)", table)

@@ -249,14 +249,14 @@ func (s *session) proofFor(c *call) replica.Proof {
 // confirm waits until the outcome of a call may leave, or tells a caller with an output gate to ask later.
 // head.Confirmation has the leadership from before the call.
 func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, head *replyHead) (err error) {
-	if out.Began || out.Committed || s.leased && (s.Locked() || c.request.Traits().Writes) {
+	if out.Began || out.Committed || (s.leased && (s.Locked() || c.request.Traits().Writes)) {
 		s.confirmed, s.leased = false, false
 	}
 	head.Restarted = out.Began
 	switch {
 	case out.NeedsWrite:
 		return nil
-	case !out.Committed && (out.Cause != nil || out.Discarded && out.Error != nil):
+	case !out.Committed && (out.Cause != nil || (out.Discarded && out.Error != nil)):
 		out.Results = nil
 		return out.Cause
 	case out.Error == nil && s.InTransaction() && c.request.Traits().OnlyBegins(): // the answer reveals nothing
@@ -271,7 +271,7 @@ func (s *session) confirm(ctx context.Context, c *call, out *sqlrun.Outcome, hea
 	}
 	if s.Locked() && !out.Committed {
 		head.Reading = s.file.Reading()
-		if c.Gated && (head.Reading.Pending || !proved && !g.LeadsAlone()) {
+		if c.Gated && (head.Reading.Pending || (!proved && !g.LeadsAlone())) {
 			head.Unconfirmed = true
 			return nil
 		}
@@ -389,7 +389,7 @@ func (s *Service) serveReplica(db group.Copy, gc *group.Call) (*http.Response, e
 	defer ses.Close()
 	out := runWithTimeout(gc.Request.Context(), ses, c)
 	// An error of SQLite may be due to a migration that has not arrived yet.
-	if out.Cause != nil || out.Error != nil && out.Error.Reason != sqlapi.Limit {
+	if out.Cause != nil || (out.Error != nil && out.Error.Reason != sqlapi.Limit) {
 		return nil, errAskPrimary
 	}
 	return respond(gc, s.replyOf(replyHead{NeedsWrite: out.NeedsWrite, Replica: true}, out, file.Bookmark().String(), false), nil)

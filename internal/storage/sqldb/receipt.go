@@ -33,7 +33,7 @@ func (c *Conn) sendWithReceipt(ctx context.Context, head callHead, request *sqla
 	}
 	head.Repeated = true
 	// Most failures say nothing about the first attempt.
-	if again, ok := c.send(ctx, head, request, body); ok && (!again.Failed || head.Resume && again.Reason == sqlapi.TransactionLost) {
+	if again, ok := c.send(ctx, head, request, body); ok && (!again.Failed || (head.Resume && again.Reason == sqlapi.TransactionLost)) {
 		return again, true
 	}
 	return r, false

@@ -280,7 +280,7 @@ func TestMigrationsApplyOnceAndCompletelyOrNotAtAll(t *testing.T) {
 	for _, n := range w.nodes {
 		deploys.Go(func() {
 			report, err := n.Migrate(t.Context(), "shop", "main", "", all)
-			if applied.Add(int64(len(report.Applied))); err != nil || len(report.Applied) > 0 && report.Before == "" {
+			if applied.Add(int64(len(report.Applied))); err != nil || (len(report.Applied) > 0 && report.Before == "") {
 				t.Errorf("report = %+v, %v", report, err)
 			}
 		})

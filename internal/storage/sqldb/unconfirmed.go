@@ -113,7 +113,7 @@ func (c *Conn) noteReading(r *reply, traits sqlapi.Traits) {
 	gate := &c.guest.gate
 	if u := c.unconfirmed; u != nil {
 		toldLost := (r.Reason == sqlapi.TransactionLost || r.Reason == sqlapi.UnknownOutcome) && !isRollback(traits)
-		if r.Settled && !r.Restarted || toldLost && !u.Pending {
+		if (r.Settled && !r.Restarted) || (toldLost && !u.Pending) {
 			u.timer.Stop()
 			gate.decide(u, nil)
 		}

@@ -134,7 +134,7 @@ func (s *Service) newGroupCall(ctx context.Context, key sqlrun.Key, c *call, bod
 	}
 	return &group.Call{
 		Kind: s.kind, Function: key.Function, Name: key.Database, Request: r.WithContext(context.WithValue(ctx, callKey{}, c)),
-		Repeatable: c.Close || c.Repeated || !c.MayCommit && !c.Resume, RepeatIfRefused: true, ReadOnly: !c.MayCommit,
+		Repeatable: c.Close || c.Repeated || (!c.MayCommit && !c.Resume), RepeatIfRefused: true, ReadOnly: !c.MayCommit,
 		LocalRead: c.request.Replica && !c.Write && !c.Resume && !c.forwarded,
 	}
 }

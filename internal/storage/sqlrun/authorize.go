@@ -127,7 +127,7 @@ func isSetting(name string) bool {
 
 func checkSettings(values map[string]int) *sqlapi.Error {
 	for name, value := range values {
-		if !isSetting(name) || value != 0 && value != 1 {
+		if !isSetting(name) || (value != 0 && value != 1) {
 			return sqlapi.Errorf(sqlapi.CodeMisuse, sqlapi.Invalid, "pragmas: %.40q cannot be set to %d", name, value)
 		}
 	}

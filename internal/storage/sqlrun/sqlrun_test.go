@@ -244,7 +244,7 @@ func TestLimitsRollBackAndLeaveTheDatabaseUsable(t *testing.T) {
 		{"SELECT '" + strings.Repeat("x", maxStatementBytes) + "'", "SQLITE_TOOBIG", 0},
 	} {
 		out := c.expectCall(Call{Request: script("BEGIN; INSERT INTO t VALUES (1);" + tt.sql), Fuel: tt.fuel}, tt.want)
-		if out.Fuel <= tt.fuel || tt.fuel > 0 && out.Fuel > tt.fuel+2*fuelPerTick {
+		if out.Fuel <= tt.fuel || (tt.fuel > 0 && out.Fuel > tt.fuel+2*fuelPerTick) {
 			t.Errorf("%.40s used %d fuel", tt.sql, out.Fuel)
 		}
 		if !out.Discarded {

@@ -160,7 +160,7 @@ func (s *scratchFile) grow(size int64) error {
 		limit = maxAdminScratchBytes
 	}
 	const checkEvery = 16 << 20
-	if c.scratchBytes+more > limit || size/checkEvery > s.size/checkEvery && c.pool.cfg.Full != nil && c.pool.cfg.Full() != nil {
+	if c.scratchBytes+more > limit || (size/checkEvery > s.size/checkEvery && c.pool.cfg.Full != nil && c.pool.cfg.Full() != nil) {
 		return errScratchFull
 	}
 	switch {

@@ -106,7 +106,7 @@ func (tx *Tx) applyToKey(b *Bucket, op *Op, now time.Time) (OpResult, Failure) {
 		current = latest
 	}
 	switch {
-	case op.Kind == OpInsert && (current != nil || latest != nil && latest.Removed && latest.Type == "" && now.Sub(latest.Time) < b.Limits.tombstoneAge()):
+	case op.Kind == OpInsert && (current != nil || (latest != nil && latest.Removed && latest.Type == "" && now.Sub(latest.Time) < b.Limits.tombstoneAge())):
 		return OpResult{}, Succeeded
 	case op.Kind == OpAdd && current != nil:
 		current.Value = tx.Value(b, current.Position)

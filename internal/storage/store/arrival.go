@@ -169,7 +169,7 @@ func (c *ownerChange) beginCopy() (number uint64, failure Failure) {
 func (c *ownerChange) continueCopy(kind OpKind) (ticket uint64, failure Failure) {
 	key := c.tx.objectKey(c.Objects[0].Object)
 	a, ok := c.tx.findArrival(key, "copy", c.Copy)
-	if !ok || c.Part != nil && c.Part.Round < a.round { // a late part would undo a later round
+	if !ok || (c.Part != nil && c.Part.Round < a.round) { // a late part would undo a later round
 		return 0, ConditionFailed
 	}
 	d := c.tx.objectAt(arrivalKey(key, a.Copy))

@@ -176,7 +176,7 @@ func (tx *Tx) ReadBlob(token string, offset, length int64) []byte {
 		return nil
 	}
 	b := tx.findBlob("WHERE token = ?", token)
-	if b == nil || b.state != blobPublished && b.state != blobGarbage || b.ETag == "" || offset < 0 || length <= 0 || length > b.Size-offset {
+	if b == nil || (b.state != blobPublished && b.state != blobGarbage) || b.ETag == "" || offset < 0 || length <= 0 || length > b.Size-offset {
 		return nil
 	}
 	data := make([]byte, 0, length)
@@ -216,7 +216,7 @@ func (c *BlobConditions) Hold(current *Blob) bool {
 	}
 	matches := func(tags []string) bool { return slices.Contains(tags, "*") || slices.Contains(tags, current.ETag) }
 	// As in HTTP, a condition on the entity tag takes precedence over the corresponding one on the time.
-	unchanged := matches(c.Match) || len(c.Match) == 0 && (c.Before == nil || current.Uploaded < *c.Before)
+	unchanged := matches(c.Match) || (len(c.Match) == 0 && (c.Before == nil || current.Uploaded < *c.Before))
 	changed := !matches(c.NotMatch) && (len(c.NotMatch) > 0 || c.After == nil || current.Uploaded > *c.After)
 	return unchanged && changed
 }

@@ -116,7 +116,7 @@ func TestSalvageKeepsIntactBlobsOnly(t *testing.T) {
 	view(t, s.db, func(tx *Tx) {
 		for i := range 3 {
 			b := tx.Blob(tx.BlobStore("files"), fmt.Sprint(i))
-			if (b == nil) != (i == 1) || b != nil && !bytes.Equal(tx.ReadBlob(b.Token, 0, b.Size), blobData(byte(i), BlobChunkBytes+9999)) {
+			if (b == nil) != (i == 1) || (b != nil && !bytes.Equal(tx.ReadBlob(b.Token, 0, b.Size), blobData(byte(i), BlobChunkBytes+9999))) {
 				t.Errorf("object %d: %+v", i, b)
 			}
 		}

@@ -53,7 +53,7 @@ func (blobExtension) grows(op *Op) bool {
 }
 
 func (blobExtension) isUserWrite(op *Op) bool {
-	return op.Kind >= OpBlobPut && op.Kind <= OpBlobComplete || op.Kind == OpBlobMove && op.Blob.Step == SwitchOver
+	return (op.Kind >= OpBlobPut && op.Kind <= OpBlobComplete) || (op.Kind == OpBlobMove && op.Blob.Step == SwitchOver)
 }
 
 func (blobExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failure) {

@@ -67,7 +67,7 @@ func (tx *Tx) applyBlobMove(s *BlobStore, args *BlobOp, now time.Time) Failure {
 		}
 		return Succeeded
 	case BeginMove:
-		if args.Epoch != s.Epoch || args.Location == s.Location || m.Phase == Cleaning || m.Phase == Copying && m.Other != args.Location {
+		if args.Epoch != s.Epoch || args.Location == s.Location || m.Phase == Cleaning || (m.Phase == Copying && m.Other != args.Location) {
 			return BlobMoveConflict
 		}
 		*m = BlobMove{Phase: Copying, Other: args.Location, Mover: args.Mover}

@@ -64,7 +64,7 @@ func salvageBlob(from, to *DB, s *BlobStore, b *Blob) (intact bool, err error) {
 					chunk = tx.ReadBlob(b.Token, target.Size, min(BlobChunkBytes, b.Size-target.Size))
 					return nil
 				})
-				if done = errors.Is(err, ErrDamaged) || err == nil && chunk == nil; done {
+				if done = errors.Is(err, ErrDamaged) || (err == nil && chunk == nil); done {
 					break
 				} else if err != nil {
 					return err

@@ -87,7 +87,7 @@ func (tx *Tx) applyBlobOp(op *Op, now time.Time) Failure {
 	}
 	s := tx.BlobStore(op.Bucket)
 	if s == nil {
-		if op.Kind == OpBlobMove || op.Kind == OpBlobAbort || op.Kind == OpBlobLifecycle && op.Blob.Step != DeclareBlobStore {
+		if op.Kind == OpBlobMove || op.Kind == OpBlobAbort || (op.Kind == OpBlobLifecycle && op.Blob.Step != DeclareBlobStore) {
 			return NoSuchBlobStore
 		}
 		s = &BlobStore{Name: op.Bucket, Created: now, Location: op.Blob.Location}

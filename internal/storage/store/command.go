@@ -169,14 +169,14 @@ func (c *Command) Validate() error {
 func (c *Command) Grows() bool {
 	return slices.ContainsFunc(c.Ops, func(op Op) bool {
 		e := extensionOf(op.Kind)
-		return op.Kind == OpPut || op.Kind == OpAdd || op.Kind == OpInsert || e != nil && e.grows(&op)
+		return op.Kind == OpPut || op.Kind == OpAdd || op.Kind == OpInsert || (e != nil && e.grows(&op))
 	})
 }
 
 // IsUserWrite reports whether the operation changes a function's data, as opposed to maintaining the database.
 func (op *Op) IsUserWrite() bool {
 	e := extensionOf(op.Kind)
-	return op.Kind <= OpTombstone || e != nil && e.isUserWrite(op)
+	return op.Kind <= OpTombstone || (e != nil && e.isUserWrite(op))
 }
 
 // Matches reports whether a list of entity tags selects a value, which may be nil (RFC 9110, section 13.1).
@@ -187,7 +187,7 @@ func Matches(tags []string, current *Entry) bool {
 // Evaluate returns the entry that a put, delete, add or check writes, given the key's current value or nil. The entry is
 // nil if there is nothing to write. It has no version or time yet.
 func (op *Op) Evaluate(current *Entry) (*Entry, OpResult, Failure) {
-	if len(op.IfMatch) > 0 && !Matches(op.IfMatch, current) || Matches(op.IfNoneMatch, current) {
+	if (len(op.IfMatch) > 0 && !Matches(op.IfMatch, current)) || Matches(op.IfNoneMatch, current) {
 		if current == nil {
 			return nil, OpResult{}, ConditionFailed
 		}

@@ -189,7 +189,7 @@ func (tx *Tx) saveDatabase(d *Database) {
 
 // ReadPage fills page, which has PageSize bytes. Pages beyond the end are zero.
 func (tx *Tx) ReadPage(d *Database, number uint32, page []byte) {
-	if number >= d.Pages || !(d.merging && tx.readPageRow(d.overlayRow(number), page)) && !tx.readPageRow(d.pageRow(number), page) {
+	if number >= d.Pages || (!(d.merging && tx.readPageRow(d.overlayRow(number), page)) && !tx.readPageRow(d.pageRow(number), page)) {
 		clear(page)
 	}
 }
@@ -255,7 +255,7 @@ func (tx *Tx) changesAfter(d *Database, version uint64, diffs bool) iter.Seq[Cha
 		for row := range tx.query("SELECT version, time, pages, iif(?, diff, NULL) FROM changes WHERE position >= ? AND position < ? ORDER BY position DESC",
 			diffs, d.changeRow(0), d.changeRow(d.nextChange)) {
 			c := Change{uint64(row.ColumnInt64(0)), time.UnixMilli(row.ColumnInt64(1)).UTC(), uint32(row.ColumnInt64(2)), row.ColumnBlob(3, nil)}
-			if c.Version <= version || c.Version <= d.Version && !yield(c) {
+			if c.Version <= version || (c.Version <= d.Version && !yield(c)) {
 				return
 			}
 		}

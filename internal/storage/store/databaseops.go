@@ -64,11 +64,11 @@ func (databaseExtension) validate(op *Op) error {
 	c := op.Pages
 	_, _, object := ParseObjectDatabase(op.Bucket)
 	switch {
-	case op.Bucket == "" || IsObject(op.Bucket) && (!object || op.Kind > OpTidyDatabase):
+	case op.Bucket == "" || (IsObject(op.Bucket) && (!object || op.Kind > OpTidyDatabase)):
 		return errors.New("an operation names no database")
 	case op.Kind != OpStagePages && op.Kind != OpCommitPages:
 		return nil
-	case c == nil || c.Staged < 0 || c.Pages > MaxPages || c.Reset && c.Staged > 0 || !object && (c.Reset || c.Alarm != nil):
+	case c == nil || c.Staged < 0 || c.Pages > MaxPages || (c.Reset && c.Staged > 0) || (!object && (c.Reset || c.Alarm != nil)):
 		return errors.New("invalid change of pages")
 	}
 	return c.Diff.validate()
@@ -95,7 +95,7 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		if d, failure = tx.resetObject(d, op, now); failure != Succeeded {
 			return OpResult{}, failure
 		}
-	} else if e.grows(op) && (!op.Pages.follows(d, op.Kind) || d == nil && IsObject(op.Bucket)) {
+	} else if e.grows(op) && (!op.Pages.follows(d, op.Kind) || (d == nil && IsObject(op.Bucket))) {
 		return OpResult{}, VersionChanged
 	}
 	if d == nil {

@@ -151,7 +151,7 @@ func (tx *Tx) trimHistory(d *Database, now time.Time, budget int) int {
 	limits := tx.HistoryLimits(d)
 	for budget > 0 {
 		first, ok := tx.endOfHistory(d, "ASC")
-		if !ok || first.version > d.Version || first.version > d.Oldest && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age {
+		if !ok || first.version > d.Version || (first.version > d.Oldest && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age) {
 			break
 		}
 		if d.Oldest = max(d.Oldest, first.version); first.time.After(d.OldestTime) {

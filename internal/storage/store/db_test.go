@@ -323,7 +323,7 @@ func TestBitFlipsAreReportedAsDamage(t *testing.T) {
 			t.Run(fmt.Sprintf("byte %d bit %d", bit/8, bit%8), func(t *testing.T) {
 				db := d.flip(t, bit)
 				missing, err := d.read(t, db)
-				if missing > 0 || (err != nil || i < len(header)) && !errors.Is(err, ErrDamaged) {
+				if missing > 0 || ((err != nil || i < len(header)) && !errors.Is(err, ErrDamaged)) {
 					t.Fatalf("%d keys are missing, and the error is %v", missing, err)
 				}
 				if verifyErr := db.Verify(); (err != nil || verifyErr != nil) && !errors.Is(verifyErr, ErrDamaged) {

@@ -28,7 +28,7 @@ type Version struct {
 
 // Before reports whether v is an earlier write than other.
 func (v Version) Before(other Version) bool {
-	return v.Number < other.Number || v.Number == other.Number && v.Seq < other.Seq
+	return v.Number < other.Number || (v.Number == other.Number && v.Seq < other.Seq)
 }
 
 // ETag returns the version as an HTTP entity tag.
@@ -51,7 +51,7 @@ func Expiry(mediaType string) (at time.Time, ok bool) {
 
 // HasValue reports whether e is a value that has not expired. e may be nil.
 func (e *Entry) HasValue(l Limits, now time.Time) bool {
-	if e == nil || e.Removed || l.Age > 0 && now.Sub(e.Time) > l.Age {
+	if e == nil || e.Removed || (l.Age > 0 && now.Sub(e.Time) > l.Age) {
 		return false
 	}
 	at, expires := Expiry(e.Type)

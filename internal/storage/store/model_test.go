@@ -106,19 +106,19 @@ func (m *model) applyToKey(op Op, now time.Time) (r OpResult, failure Failure) {
 	b := m.buckets[op.Bucket]
 	latest, live := b.latest(op.Key), b.hasValue(op.Key, now)
 	tombstoneAge := cmp.Or(b.limits.TombstoneAge, 7*24*time.Hour)
-	if op.Kind == OpInsert && (live || latest.Removed && latest.Type == "" && now.Before(latest.Time.Add(tombstoneAge))) {
+	if op.Kind == OpInsert && (live || (latest.Removed && latest.Type == "" && now.Before(latest.Time.Add(tombstoneAge)))) {
 		return r, failure
 	}
 	matches := func(tags []string) bool {
 		return live && (slices.Contains(tags, "*") || slices.Contains(tags, latest.Version.ETag()))
 	}
-	if op.IfMatch != nil && !matches(op.IfMatch) || matches(op.IfNoneMatch) {
+	if (op.IfMatch != nil && !matches(op.IfMatch)) || matches(op.IfNoneMatch) {
 		if live {
 			r = OpResult{Version: latest.Version, Time: latest.Time.UnixMilli()}
 		}
 		return r, ConditionFailed
 	}
-	if op.Kind == OpCheck || op.Kind == OpDelete && !live {
+	if op.Kind == OpCheck || (op.Kind == OpDelete && !live) {
 		return r, failure
 	}
 	e := modelEntry{Entry: Entry{Key: op.Key, Type: op.Type, Value: op.Value, Quiet: op.Quiet, Time: now, Position: b.next}}

@@ -33,7 +33,7 @@ func (tx *Tx) AdoptCopy(from *Tx, o Owner, cell uint16, now time.Time) {
 	tx.use(Databases | Objects | Owners)
 	key, h := tx.createObjectKey(o.Object, now), from.CopyHeader(o.Object)
 	row := tx.ownerAt(key, o.Object)
-	if h == nil || row.Epoch > o.Epoch || row.State == Unlisted && tx.objectAt(key) != nil {
+	if h == nil || row.Epoch > o.Epoch || (row.State == Unlisted && tx.objectAt(key) != nil) {
 		return
 	}
 	c := &ownerChange{tx: tx, self: cell, now: now, state: tx.Ownership()}

@@ -37,7 +37,7 @@ func (objectExtension) grows(*Op) bool       { return false }
 func (objectExtension) isUserWrite(*Op) bool { return false }
 
 func (objectExtension) validate(op *Op) error {
-	if _, _, ok := ParseObjectDatabase(op.Bucket); op.Bucket == "" || op.Kind == OpRetryAlarm && !ok {
+	if _, _, ok := ParseObjectDatabase(op.Bucket); op.Bucket == "" || (op.Kind == OpRetryAlarm && !ok) {
 		return errors.New("an operation names no object or namespace")
 	}
 	return nil
@@ -94,7 +94,7 @@ func (tx *Tx) hasMaxObjects() bool {
 }
 
 // keepsObject reports whether a change gives an object pages or an alarm.
-func (c *PageChange) keepsObject() bool { return c.Pages > 0 || c.Alarm != nil && c.Alarm.Time != 0 }
+func (c *PageChange) keepsObject() bool { return c.Pages > 0 || (c.Alarm != nil && c.Alarm.Time != 0) }
 
 // commitObject applies the parts of OpCommitPages that only objects have, after the database was saved.
 func (tx *Tx) commitObject(d *Database, op *Op, now time.Time) {

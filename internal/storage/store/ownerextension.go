@@ -87,10 +87,10 @@ func (ownerExtension) nextSweep(*Tx) time.Time { return time.Time{} }
 func (ownerExtension) validate(op *Op) error {
 	invalid := errors.New("invalid operation on the ownership of objects")
 	m := op.Owners
-	if m == nil || len(m.Objects) > MaxOwnerBatch || op.Kind == OpCopyPart && m.Part == nil {
+	if m == nil || len(m.Objects) > MaxOwnerBatch || (op.Kind == OpCopyPart && m.Part == nil) {
 		return invalid
 	}
-	if (op.Kind < OpReserve || m.Header != nil) && len(m.Objects) != 1 || m.Header != nil && !m.Header.isValid() {
+	if ((op.Kind < OpReserve || m.Header != nil) && len(m.Objects) != 1) || (m.Header != nil && !m.Header.isValid()) {
 		return invalid
 	}
 	for _, o := range m.Objects {

@@ -49,7 +49,7 @@ func (c *ownerChange) tick() uint64 {
 }
 
 func (c *ownerChange) owns(row Owner, birth uint16) bool {
-	return row.State == Owned || row.State == Unlisted && birth == c.self
+	return row.State == Owned || (row.State == Unlisted && birth == c.self)
 }
 
 func (c *ownerChange) seal(key []byte, row, arg Owner) {

@@ -152,7 +152,7 @@ func (tx *Tx) ScanKeys(b *Bucket, prefix, from string, limit int, now time.Time)
 		}
 		e := scanEntry(row)
 		hasValue := e.HasValue(b.Limits, now)
-		if examined++; hasValue && len(list) == limit || examined > maxScannedRows {
+		if examined++; (hasValue && len(list) == limit) || examined > maxScannedRows {
 			return list, e.Key
 		}
 		if hasValue {

@@ -30,7 +30,7 @@ func FuzzSnapshotSettings(f *testing.F) {
 	f.Fuzz(func(t *testing.T, start []byte) {
 		s, err := SnapshotSettings(start)
 		_, found := s.Cells.Find(3)
-		if !found && (bytes.Equal(start, whole) || err == nil && bytes.HasPrefix(whole, start)) {
+		if !found && (bytes.Equal(start, whole) || (err == nil && bytes.HasPrefix(whole, start))) {
 			t.Errorf("%d bytes of the snapshot give no cells: %v", len(start), err)
 		}
 	})

@@ -234,7 +234,7 @@ func (tx *Tx) firstUndoPoint(d *Database) (p UndoPoint, ok bool) {
 func (tx *Tx) deleteUndoPoints(d *Database, now time.Time, budget int) int {
 	for budget > 0 {
 		p, ok := tx.firstUndoPoint(d)
-		if !ok || !d.dropped && p.Expires.After(now) {
+		if !ok || (!d.dropped && p.Expires.After(now)) {
 			break
 		}
 		budget = tx.deleteRows("undo_pages", p.pageRow(0), p.pageRow(MaxPages), budget)

@@ -195,7 +195,7 @@ func TestAwaitReadyWaitsWhileSuccessorMakesProgress(t *testing.T) {
 			if err == nil {
 				err = s.AwaitReady(c.stall, c.silent)
 			}
-			if (err == nil) != (c.want == "") || err != nil && !strings.Contains(err.Error(), c.want) {
+			if (err == nil) != (c.want == "") || (err != nil && !strings.Contains(err.Error(), c.want)) {
 				t.Errorf("%v, want %q", err, c.want)
 			}
 			s.Terminate(time.Minute)

@@ -61,5 +61,5 @@ func gcPercentFor(floor, live uint64) int {
 
 // gcPercentDiffers reports whether two GOGC values differ enough to justify a stop-the-world pause.
 func gcPercentDiffers(a, b int) bool {
-	return max(a, b)*10 > min(a, b)*11 || min(a, b) == defaultGCPercent && a != b
+	return max(a, b)*10 > min(a, b)*11 || (min(a, b) == defaultGCPercent && a != b)
 }

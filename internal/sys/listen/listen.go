@@ -49,7 +49,7 @@ func UDP(addr string) (net.PacketConn, error) {
 // ipv6Wildcard returns the address to use instead of a wildcard address on a machine without IPv4.
 func ipv6Wildcard(addr string) (_ netip.AddrPort, ok bool) {
 	host, port, err := net.SplitHostPort(addr)
-	if err != nil || host != "" && host != "0.0.0.0" && host != "::" || !ipv6Only() {
+	if err != nil || (host != "" && host != "0.0.0.0" && host != "::") || !ipv6Only() {
 		return netip.AddrPort{}, false
 	}
 	wildcard, err := netip.ParseAddrPort("[::]:" + port)

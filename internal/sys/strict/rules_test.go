@@ -45,7 +45,7 @@ func TestDeepNestingIsRefused(t *testing.T) {
 		{DecodeThirdPartyTOML, "a.b = '" + dots + brackets + "'", false},
 	} {
 		err := tt.decode("f", []byte(tt.text), new(any))
-		if (err != nil) != tt.tooDeep || err != nil && !strings.Contains(err.Error(), "levels deep") {
+		if (err != nil) != tt.tooDeep || (err != nil && !strings.Contains(err.Error(), "levels deep")) {
 			t.Errorf("%.40q: got error %v, want too deep: %v", tt.text, err, tt.tooDeep)
 		}
 	}

@@ -218,7 +218,7 @@ func TestReadFileEnforcesSizeLimit(t *testing.T) {
 		if err := os.WriteFile(path, make([]byte, tt.size), 0o600); err != nil {
 			t.Fatal(err)
 		}
-		if b, err := ReadFile(path); (err == nil) != tt.ok || tt.ok && len(b) != tt.size {
+		if b, err := ReadFile(path); (err == nil) != tt.ok || (tt.ok && len(b) != tt.size) {
 			t.Errorf("%d bytes: read %d, error %v", tt.size, len(b), err)
 		}
 	}

@@ -187,7 +187,7 @@ func (t *Timeline) lock() bool {
 func (t *Timeline) charge(elapsed time.Duration) {
 	replicating := false
 	for i := range t.entries {
-		replicating = replicating || t.entries[i].kind == Replicas && t.entries[i].open > 0
+		replicating = replicating || (t.entries[i].kind == Replicas && t.entries[i].open > 0)
 	}
 	pays := func(e *entry) bool {
 		switch {

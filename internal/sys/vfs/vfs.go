@@ -53,7 +53,7 @@ type File interface {
 
 // SameFile reports whether a and b describe the same underlying file.
 func SameFile(a, b fs.FileInfo) bool {
-	return os.SameFile(a, b) || a.Sys() != nil && a.Sys() == b.Sys()
+	return os.SameFile(a, b) || (a.Sys() != nil && a.Sys() == b.Sys())
 }
 
 // NotExist reports whether an error says that there is no such file.

@@ -138,7 +138,7 @@ func (a app) expect(path string, status int, want string) {
 		return
 	}
 	receipt := resp.Header.Get("Perigee-Receipt")
-	if resp.StatusCode != status || !strings.Contains(body, want) || status == http.StatusOK && !strings.Contains(receipt, "entry=fra, region=wdc") {
+	if resp.StatusCode != status || !strings.Contains(body, want) || (status == http.StatusOK && !strings.Contains(receipt, "entry=fra, region=wdc")) {
 		a.t.Errorf("GET %s: got %d %.500q (%s), want %d %q", path, resp.StatusCode, body, receipt, status, want)
 	}
 }

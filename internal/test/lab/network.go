@@ -104,11 +104,11 @@ func (n *network) send(from *switchPort, data *[]byte, now time.Time) bool {
 
 // route determines a packet's destination and arrival time. The caller holds mu.
 func (n *network) route(from *switchPort, p packet, now time.Time) (inFlightPacket, bool) {
-	if p.source() != from.private || from.nat != nil && !from.nat.translateOutbound(p, now) {
+	if p.source() != from.private || (from.nat != nil && !from.nat.translateOutbound(p, now)) {
 		return inFlightPacket{}, false
 	}
 	to := n.switchPortsByAddr[p.destination()]
-	if to == nil || to == from || p.proto() == protoUDP && (from.noUDP || to.noUDP) {
+	if to == nil || to == from || (p.proto() == protoUDP && (from.noUDP || to.noUDP)) {
 		return inFlightPacket{}, false
 	}
 	l := n.linkLocked(from, to)

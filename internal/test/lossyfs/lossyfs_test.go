@@ -117,7 +117,7 @@ func TestRenameBetweenDirectoriesIsAtomic(t *testing.T) {
 		must(t, err)
 		found, _ := filepath.Glob(dir + "/*/file") // the pattern is valid
 		must(t, unmount())
-		if len(found) != 1 || synced && found[0] != dir+"/new/file" {
+		if len(found) != 1 || (synced && found[0] != dir+"/new/file") {
 			t.Fatalf("seed %d, synced %t: found %q", seed, synced, found)
 		}
 		if !synced {

@@ -38,7 +38,7 @@ func KillNode(ctx context.Context, perigee, dir string, seed uint64, n int, log 
 		return k.KillResult, err
 	}
 	// On a busy machine every kill may come before the first acknowledgment, which would test nothing.
-	for k.KillResult.Kills < n || k.Acked == 0 && k.KillResult.Kills < 10*n {
+	for k.KillResult.Kills < n || (k.Acked == 0 && k.KillResult.Kills < 10*n) {
 		if err := k.round(ctx); err != nil {
 			return k.KillResult, fmt.Errorf("after %d kills: %w", k.KillResult.Kills, err)
 		}

@@ -182,7 +182,7 @@ func (m *nodeProcess) upgrade(ctx context.Context, program string) error {
 		}
 		// A node responds with 409 while its previous process is still draining. It uses the same status for permanent
 		// failures, so those are reported only after the timeout.
-		if status != http.StatusConflict && status != http.StatusServiceUnavailable || time.Since(began) > waitTimeout {
+		if (status != http.StatusConflict && status != http.StatusServiceUnavailable) || time.Since(began) > waitTimeout {
 			return err
 		}
 		backoff.Sleep(ctx, 20*time.Millisecond)
@@ -223,7 +223,7 @@ func hasExited(pid int) bool {
 	b, err := os.ReadFile(filepath.Join(dir, "stat"))
 	_, after, _ := strings.Cut(string(b), ") ")
 	threads, _ := os.ReadDir(filepath.Join(dir, "task"))
-	return err != nil || strings.HasPrefix(after, "Z") && len(threads) <= 1
+	return err != nil || (strings.HasPrefix(after, "Z") && len(threads) <= 1)
 }
 
 // responds returns a check that succeeds once a node answers on its admin socket.

@@ -85,7 +85,7 @@ const releasedRestartMessage = "the node restarts: try again"
 // deploy's response has already started, with an error code.
 func rejectedByRestart(status int, err error) bool {
 	return err != nil && (status == http.StatusServiceUnavailable || errors.Is(err, admin.ErrRestarting) ||
-		status == http.StatusOK && strings.HasSuffix(err.Error(), releasedRestartMessage))
+		(status == http.StatusOK && strings.HasSuffix(err.Error(), releasedRestartMessage)))
 }
 
 // Names of the functions used to test deploys, placement changes, canary results and buckets.

@@ -70,7 +70,7 @@ func TestLinkErrorNamesRuleThatUnsupportedComponentBreaks(t *testing.T) {
 	} {
 		_, err := Link(tt.b, everything)
 		var e *wasmbin.Error
-		if !errors.As(err, &e) || tt.rule != "" && e.Rule != tt.rule || !strings.Contains(e.Detail, tt.words) {
+		if !errors.As(err, &e) || (tt.rule != "" && e.Rule != tt.rule) || !strings.Contains(e.Detail, tt.words) {
 			t.Errorf("%s: %v; want %s with %q", name, err, tt.rule, tt.words)
 		}
 	}

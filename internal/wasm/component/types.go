@@ -162,7 +162,7 @@ func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 func (r *typeReader) readValueType() *typeShape {
 	start := r.Pos
 	i := r.U32()
-	if r.Pos == start+1 && i >= typeString || int64(i) >= int64(len(r.types)) {
+	if (r.Pos == start+1 && i >= typeString) || int64(i) >= int64(len(r.types)) {
 		return nil
 	}
 	return &r.types[i]

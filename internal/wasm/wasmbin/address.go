@@ -60,5 +60,5 @@ func hideHighConstants(out, body Encoder) Encoder {
 // by zero forwards its other operand, and a store's address is also the other one. This exempts most negative constants,
 // such as masks and decrements, which stay immediate operands in the machine code.
 func consumesTopOperand(op byte) bool {
-	return op >= opFirstNumeric && op <= opLastNumeric || op >= opFirstStore && op <= opLastStore
+	return (op >= opFirstNumeric && op <= opLastNumeric) || (op >= opFirstStore && op <= opLastStore)
 }

@@ -82,7 +82,7 @@ func (m *boundsCheckMerger) step(r *Reader) {
 		if op < opFirstStore {
 			m.compute(0)
 		}
-	case op == opGlobalGet || op >= opI32Const && op <= opF64Const:
+	case op == opGlobalGet || (op >= opI32Const && op <= opF64Const):
 		r.skipImmediates(kind)
 		m.compute(0)
 	case op == opGlobalSet || op == opDrop:

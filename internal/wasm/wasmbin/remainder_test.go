@@ -78,7 +78,7 @@ func TestArm64RemainderRewriteGivesSameResultsAsGo(t *testing.T) {
 						if err == nil || !strings.Contains(err.Error(), "divide by zero") {
 							t.Errorf("%s: %v, %v, want a trap", what, got, err)
 						}
-					} else if want := o.want(x, y); err != nil || got[0] != uint64(want) && (o.sig == "II:I" || uint32(got[0]) != uint32(want)) {
+					} else if want := o.want(x, y); err != nil || (got[0] != uint64(want) && (o.sig == "II:I" || uint32(got[0]) != uint32(want))) {
 						t.Errorf("%s: %v, %v, want %d", what, got, err, want)
 					}
 				}

@@ -55,7 +55,7 @@ func TestSIMDOpcodeWithOverlongEncodingIsRefused(t *testing.T) {
 		m.Func(":", 0, Const(0), 0x04, 0x40, 0x00, 0xfd, opcode, smuggled, 0x1a, 0x0b)
 		_, err := wasmbin.Rewrite(m.Bytes())
 		var e *wasmbin.Error
-		if accepted && err != nil || !accepted && (!errors.As(err, &e) || e.Rule != "leb128") {
+		if (accepted && err != nil) || (!accepted && (!errors.As(err, &e) || e.Rule != "leb128")) {
 			t.Errorf("opcode %x: %v", opcode, err)
 		}
 	}

@@ -81,7 +81,7 @@ func (f *funcRewriter) scanInstruction(p *rewritePoint) (cost int64, found bool)
 		return instructionFuel, true
 	case immPrefixFC:
 		bulk := f.scanFCInstruction(p)
-		f.hasInlineBulkOps = f.hasInlineBulkOps || bulk && p.labelOrFuncIndex == 0
+		f.hasInlineBulkOps = f.hasInlineBulkOps || (bulk && p.labelOrFuncIndex == 0)
 		return instructionFuel, bulk
 	}
 	f.skipImmediates(kind)

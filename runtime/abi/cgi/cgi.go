@@ -125,7 +125,7 @@ func (c *Call) Serve(ctx context.Context, start api.Function) error {
 	c.Phase = abi.Requesting
 	_, err := start.Call(ctx)
 	var exit *sys.ExitError
-	if c.Err() != nil || err != nil && !errors.As(err, &exit) {
+	if c.Err() != nil || (err != nil && !errors.As(err, &exit)) {
 		return err
 	}
 	switch {

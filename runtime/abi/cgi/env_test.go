@@ -80,7 +80,7 @@ func TestEnvironmentIsDerivedFromRequest(t *testing.T) {
 				names[n] = true
 			}
 			for want := range strings.SplitSeq(tc.want, " | ") {
-				if not, ok := strings.CutPrefix(want, "-"); ok && names[not] || !ok && !slices.Contains(env, want) {
+				if not, ok := strings.CutPrefix(want, "-"); (ok && names[not]) || (!ok && !slices.Contains(env, want)) {
 					t.Errorf("want %s in %q", want, env)
 				}
 			}

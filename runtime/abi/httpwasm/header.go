@@ -71,7 +71,7 @@ func (c *Call) requestHeaderValues(name string) []string {
 	switch {
 	case name == "Host":
 		return []string{r.Host}
-	case name == "Content-Length" && (r.ContentLength > 0 || r.ContentLength == 0 && methodExpectsBody(r.Method)):
+	case name == "Content-Length" && (r.ContentLength > 0 || (r.ContentLength == 0 && methodExpectsBody(r.Method))):
 		return []string{strconv.FormatInt(r.ContentLength, 10)}
 	case name == "Transfer-Encoding" && r.ContentLength < 0:
 		return []string{"chunked"}

@@ -35,7 +35,7 @@ func parseRequestHead(text string, maxFields int) (r *http.Request, length int64
 			return nil, 0, fmt.Errorf("the request has more than %d headers", maxFields)
 		case !found || !abi.Token(name):
 			return nil, 0, fmt.Errorf("header %.40q: want a name, a colon and a value", line)
-		case strings.ContainsFunc(value, func(c rune) bool { return c < 0x20 && c != '\t' || c == 0x7f }):
+		case strings.ContainsFunc(value, func(c rune) bool { return (c < 0x20 && c != '\t') || c == 0x7f }):
 			return nil, 0, fmt.Errorf("header %.40q has a control character in its value", name)
 		}
 		switch key := http.CanonicalHeaderKey(name); key {

@@ -104,7 +104,7 @@ func checkOpenable(t resolvedPath, oflags uint32, rights uint64, writable bool) 
 		return errnoLoop
 	case oflags&openDirectory != 0 && !t.info.IsDir():
 		return errnoNotDir
-	case t.info.IsDir() && (oflags&(openTruncate|openCreate) != 0 || oflags&openDirectory == 0 && rights&rightWrite != 0):
+	case t.info.IsDir() && (oflags&(openTruncate|openCreate) != 0 || (oflags&openDirectory == 0 && rights&rightWrite != 0)):
 		return errnoIsDir
 	case t.info.IsDir(), writable:
 		return errnoSuccess

@@ -154,7 +154,7 @@ func (s *System) writeEventIfReady(out, sub []byte, start *clockReadings, waited
 	var e errno
 	var bytes uint64
 	user, tag := littleEndian.Uint64(sub), sub[8]
-	if tag != eventClock && s.pendingSocket(sub) != nil || s.waitsForClient(sub) {
+	if (tag != eventClock && s.pendingSocket(sub) != nil) || s.waitsForClient(sub) {
 		return false
 	}
 	d := s.descriptorAt(uint64(littleEndian.Uint32(sub[16:])))

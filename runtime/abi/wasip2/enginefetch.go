@@ -186,7 +186,7 @@ func takeValue(c *Call, call *hostcall.Call) (any, error) {
 	}
 	f := getResource[*jsFetch](c, handle)
 	head, err := f.openResponse(c)
-	if err != nil || head.Status != http.StatusOK && head.Status != http.StatusNotFound {
+	if err != nil || (head.Status != http.StatusOK && head.Status != http.StatusNotFound) {
 		return head, err
 	}
 	text, err := c.readSmallText(f.body, head.Length)

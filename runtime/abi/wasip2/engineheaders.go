@@ -113,7 +113,7 @@ func (c *Call) headerList(h http.Header) [][2]string {
 
 // decodeHeaderValue makes each byte one character, as in the Fetch standard, unless the program expects UTF-8 and gets it.
 func (c *Call) decodeHeaderValue(value string) string {
-	if isASCII(value) || c.hasUTF8Headers() && utf8.ValidString(value) {
+	if isASCII(value) || (c.hasUTF8Headers() && utf8.ValidString(value)) {
 		return value
 	}
 	characters := make([]rune, len(value))

@@ -33,9 +33,9 @@ type Startup struct {
 func (c *Call) Startup() Startup {
 	s := c.startup
 	// Top-level code that waits for a connection is still running when the snapshot is taken.
-	s.RandomTopLevel = s.RandomTopLevel || c.inTopLevel && c.usedRandom
+	s.RandomTopLevel = s.RandomTopLevel || (c.inTopLevel && c.usedRandom)
 	// So may be work that a warm-up request has left in the background.
-	s.RandomWarmUp = s.RandomWarmUp || c.afterWarmUp && c.usedRandom
+	s.RandomWarmUp = s.RandomWarmUp || (c.afterWarmUp && c.usedRandom)
 	return s
 }
 

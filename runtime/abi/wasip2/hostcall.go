@@ -115,7 +115,7 @@ func hostCall(c *Call, p []uint64) {
 	}
 	h, step, length := c.hostCalls, p[0], int(p[2])
 	window := c.Room(c.mod, uint32(p[1]), frameBufferBytes)
-	if step > frameStepReadReply || step != frameStepBeginRequest && length > frameBufferBytes {
+	if step > frameStepReadReply || (step != frameStepBeginRequest && length > frameBufferBytes) {
 		c.Trap("invalid host call: transfer step %d is unknown or its length of %d bytes is out of range", step, length)
 	}
 	switch step {

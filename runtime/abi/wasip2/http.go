@@ -92,7 +92,7 @@ func requestHeader(r *http.Request) http.Header {
 		}
 	}
 	expected := r.Method == http.MethodPost || r.Method == http.MethodPut || r.Method == http.MethodPatch
-	if r.ContentLength > 0 || r.ContentLength == 0 && expected {
+	if r.ContentLength > 0 || (r.ContentLength == 0 && expected) {
 		h["Content-Length"] = []string{strconv.FormatInt(r.ContentLength, 10)}
 	}
 	return h

@@ -143,7 +143,7 @@ func (c *Call) PollsOneSource() bool { return c.pollsOneSource }
 
 // flushResponse flushes the response written so far.
 func (c *Call) flushResponse() {
-	if c.responseSet && (c.Answer.Waits() || c.jsClientExchange.flushHeadersOnWait && !c.Answer.Sent()) {
+	if c.responseSet && (c.Answer.Waits() || (c.jsClientExchange.flushHeadersOnWait && !c.Answer.Sent())) {
 		c.Await(func() { c.Must(c.Answer.Flush()) })
 	}
 }

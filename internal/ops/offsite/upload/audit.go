@@ -86,7 +86,7 @@ func (a *auditor) next() (p place, due bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	head := a.saved.head
-	return a.saved, head != nil && head.HasTally() && (head.Copy.ID != a.audited || requested && a.damage == nil)
+	return a.saved, head != nil && head.HasTally() && (head.Copy.ID != a.audited || (requested && a.damage == nil))
 }
 
 func (a *auditor) step(ctx context.Context) error {

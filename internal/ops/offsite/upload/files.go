@@ -75,7 +75,7 @@ func (u *fileUploader) scan(ctx context.Context, slots *semaphore.Weighted) {
 		for rev, d := range keptFiles(fn) {
 			switch f := old[d]; {
 			case next[d] != nil:
-			case f != nil && (f.report().Complete || f.report().Lag > 0 && u.d.cfg.Files.HasFile(f.revision, d)):
+			case f != nil && (f.report().Complete || (f.report().Lag > 0 && u.d.cfg.Files.HasFile(f.revision, d))):
 				next[d] = f
 			case u.d.cfg.Files.HasFile(rev, d):
 				next[d] = u.start(ctx, slots, rev, d)

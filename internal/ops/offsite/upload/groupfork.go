@@ -59,7 +59,7 @@ func (u *groupUploader) findPlace(ctx context.Context, first place) (place, erro
 		}
 	}
 	has, err := u.has(ctx, first.head.Position)
-	if has || len(u.open) == 0 && succeeds(u.replica.Status(), u.lowestGroup(), first.head.Position) {
+	if has || (len(u.open) == 0 && succeeds(u.replica.Status(), u.lowestGroup(), first.head.Position)) {
 		return first, err
 	}
 	return empty, err

@@ -117,7 +117,7 @@ func (u *recordUploader) step(ctx context.Context) error {
 		}
 	}
 	at, due := u.head.CopyDue(u.d.sealer.Edition, u.d.settings.Retention)
-	if u.saved.Load() == nil || damaged || due && time.Now().After(at) {
+	if u.saved.Load() == nil || damaged || (due && time.Now().After(at)) {
 		return u.writeCopy(ctx)
 	}
 	items, now, next := u.compare(u.saved.Load())

@@ -54,7 +54,7 @@ func changeTime(raw []byte) record.HLC {
 func (u *recordUploader) hasReached(head *offsite.Segment, started time.Time) bool {
 	return head.Changed == 0 || slices.ContainsFunc(u.d.cfg.Records(), func(raw []byte) bool {
 		at := changeTime(raw)
-		return at == head.Changed || at > head.Changed && at.Time().Before(started)
+		return at == head.Changed || (at > head.Changed && at.Time().Before(started))
 	})
 }
 

@@ -79,7 +79,7 @@ func secretProgress(v *perigee.View, b gossip.Backup, fn *perigee.Function, repo
 				saved, checked = true, checked || !r.Records.Checking
 			}
 		}
-		all.Checking = all.Checking || saved && !checked
+		all.Checking = all.Checking || (saved && !checked)
 		if !saved {
 			all = worst(all, unreported(b, s.Created, "no running node has uploaded its secret "+name+": if this lasts, set the secret again"))
 		}

@@ -88,7 +88,7 @@ func (d *destination) groupsBehind() map[string]offsite.Lag {
 	behind := map[string]offsite.Lag{}
 	for name, u := range d.groupUploaders() {
 		p := u.report()
-		if lag := time.Duration(p.Lag); lag > d.settings.Interval+60*d.cfg.Interval || p.Error != "" && lag > 10*d.cfg.Interval {
+		if lag := time.Duration(p.Lag); lag > d.settings.Interval+60*d.cfg.Interval || (p.Error != "" && lag > 10*d.cfg.Interval) {
 			behind[name] = offsite.Lag{Since: time.Now().Add(-lag).UTC(), Cause: cmp.Or(p.Error, "its upload had not finished")}
 		}
 	}

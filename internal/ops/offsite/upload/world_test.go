@@ -261,7 +261,7 @@ type flakyBucket struct {
 }
 
 func (b *flakyBucket) Create(ctx context.Context, key string, data []byte) error {
-	if b.down.Load() || b.copiesDown.Load() && strings.Contains(key, function+"/copies/") {
+	if b.down.Load() || (b.copiesDown.Load() && strings.Contains(key, function+"/copies/")) {
 		return errors.New("out of order")
 	}
 	return b.Bucket.Create(ctx, key, data)

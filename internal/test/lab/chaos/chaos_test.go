@@ -253,7 +253,7 @@ func (r *run) problems(via *cluster.Member, wanted ...admin.ProblemKind) ([]admi
 	health, err := via.Client.Health(r.Context())
 	return slices.DeleteFunc(health.Problems, func(p admin.Problem) bool {
 		return p.Severity == admin.SeverityInfo || p.Kind == admin.ProblemFunctionErrors || p.Kind == admin.ProblemReplicaEjected || p.Kind == admin.ProblemTransport ||
-			p.Kind == admin.ProblemStateRepaired && !slices.Contains(wanted, p.Kind)
+			(p.Kind == admin.ProblemStateRepaired && !slices.Contains(wanted, p.Kind))
 	}), err
 }
 

@@ -18,7 +18,7 @@ func (s *story) answersThrough(from *cluster.Member, name, relay string) {
 	s.Helper()
 	s.until(time.Minute, fmt.Sprintf("%s reaches %s through %q", from.ID, name, relay), func() error {
 		_, receipt, err := get(s.Context(), from, name)
-		if err == nil && (strings.Contains(receipt, "relay=") != (relay != "") || relay != "" && !strings.Contains(receipt, "relay="+relay)) {
+		if err == nil && (strings.Contains(receipt, "relay=") != (relay != "") || (relay != "" && !strings.Contains(receipt, "relay="+relay))) {
 			err = fmt.Errorf("the receipt is %s", receipt)
 		}
 		return err

@@ -92,7 +92,7 @@ func TestStateNeverReachesNodeOutsideResidency(t *testing.T) {
 
 	refused := func(_ any, err error) {
 		t.Helper()
-		if err == nil || !strings.Contains(err.Error(), "may not handle") && !strings.Contains(err.Error(), "may not store") && !strings.Contains(err.Error(), "send the request through fra-1") {
+		if err == nil || (!strings.Contains(err.Error(), "may not handle") && !strings.Contains(err.Error(), "may not store") && !strings.Contains(err.Error(), "send the request through fra-1")) {
 			t.Errorf("for Washington: %v", err)
 		}
 	}
@@ -185,7 +185,7 @@ func TestFullDiskRefusesStateWrites(t *testing.T) {
 	s.must(err)
 	for range 3 {
 		// SQLite reports the full disk until the node's own check has noticed it.
-		if _, err := s.cart(mad, "PUT", "full", value); err == nil || !strings.Contains(err.Error(), "takes no writes") && !strings.Contains(err.Error(), "the disk is full") {
+		if _, err := s.cart(mad, "PUT", "full", value); err == nil || (!strings.Contains(err.Error(), "takes no writes") && !strings.Contains(err.Error(), "the disk is full")) {
 			t.Errorf("on a full disk: %v", err)
 		} else {
 			t.Log(err)

@@ -380,7 +380,7 @@ func Byzantine(now time.Time) (tried, accepted []string, err error) {
 		}
 		fell := after != before
 		for _, raw := range a.Records {
-			fell = fell || !a.RecordsMayBeStored && core.Holds(record.ID(raw)) != held[record.ID(raw)]
+			fell = fell || (!a.RecordsMayBeStored && core.Holds(record.ID(raw)) != held[record.ID(raw)])
 		}
 		tried = append(tried, a.Name)
 		if fell {

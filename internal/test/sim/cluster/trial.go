@@ -164,7 +164,7 @@ func (t *faultTrial) partition() {
 		side[n] = t.rng.IntN(2) == 0
 	}
 	oneWay := t.rng.IntN(4) == 0
-	t.isLinkCut = func(from, to *Node) bool { return side[from] && !side[to] || !oneWay && !side[from] && side[to] }
+	t.isLinkCut = func(from, to *Node) bool { return (side[from] && !side[to]) || (!oneWay && !side[from] && side[to]) }
 	t.afterRandomDelay(3*time.Second, func() { t.isLinkCut = nil })
 }
 
@@ -210,14 +210,14 @@ func (t *faultTrial) checkInvariants() {
 	}
 	past, replaced := t.ancestors(func(id perigee.Digest) bool { return t.signedChanges[id].acked || first.core.Holds(id) })
 	for id, c := range t.signedChanges {
-		needed := c.acked && (!replaced[id] || !t.garbageCollectedRecords[id] && t.retainedForRollback(id, past, replaced))
+		needed := c.acked && (!replaced[id] || (!t.garbageCollectedRecords[id] && t.retainedForRollback(id, past, replaced)))
 		for _, n := range t.nodes {
 			head := slices.Contains(n.core.Heads(c.function), id)
 			what := fmt.Sprintf("%s of %s on %s", id, c.function, n.id)
 			switch {
 			case head && replaced[id]:
 				t.result.Resurrected = append(t.result.Resurrected, what)
-			case needed && (!replaced[id] && !head || !n.core.Holds(id) || !c.revision.IsZero() && !n.core.Holds(c.revision)):
+			case needed && ((!replaced[id] && !head) || !n.core.Holds(id) || (!c.revision.IsZero() && !n.core.Holds(c.revision))):
 				t.result.Lost = append(t.result.Lost, what)
 			case c.acked && !needed && !n.core.Holds(id):
 				t.result.GarbageCollectedRecords++
@@ -291,7 +291,7 @@ func (t *faultTrial) retainedForRollback(id perigee.Digest, past map[perigee.Dig
 				later[o.revision] = true
 			}
 		}
-		some = some || len(later) < retainedRevisions && !later[mine.revision] && mine.revision != t.signedChanges[by].revision
+		some = some || (len(later) < retainedRevisions && !later[mine.revision] && mine.revision != t.signedChanges[by].revision)
 	}
 	return some
 }

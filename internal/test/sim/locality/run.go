@@ -74,11 +74,11 @@ type outcome struct {
 
 func (o *outcome) isWorse() bool {
 	moreErrors := o.errors/o.requests - o.nearest.errors
-	return moreErrors > 0.01 || moreErrors > -1e-6 && o.latency/o.requests > 1.1*o.nearest.latency+5
+	return moreErrors > 0.01 || (moreErrors > -1e-6 && o.latency/o.requests > 1.1*o.nearest.latency+5)
 }
 
 func (o *outcome) isHarmful(s *site) bool {
-	return s.errors > 0.5 && o.nearest.errors < 0.25 || s.errors >= o.nearest.errors && s.latency >= 2*o.nearest.latency
+	return (s.errors > 0.5 && o.nearest.errors < 0.25) || (s.errors >= o.nearest.errors && s.latency >= 2*o.nearest.latency)
 }
 
 type flight struct {

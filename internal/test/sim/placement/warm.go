@@ -89,7 +89,7 @@ func chooseReplica(holders []perigee.NodeID, i int, pools map[perigee.NodeID]*lo
 		at, _ := v.Desired.Regions.Lookup(v.Observed.Nodes[id].Region)
 		way := from.Point.EstimateRTT(at.Point)
 		_, has := pools[id].lastRequest[i]
-		if best == "" || has && !loaded || has == loaded && way < least {
+		if best == "" || (has && !loaded) || (has == loaded && way < least) {
 			best, least, loaded = id, way, has
 		}
 	}
@@ -108,7 +108,7 @@ func (p *loadedFunctions) recordRequest(i int, now time.Time) {
 	} else if len(p.lastRequest) >= maxLoadedFunctions {
 		longest, at := time.Duration(-1), 0
 		for k, last := range p.lastRequest {
-			if idle := now.Sub(last); idle > longest || idle == longest && k < at {
+			if idle := now.Sub(last); idle > longest || (idle == longest && k < at) {
 				longest, at = idle, k
 			}
 		}

@@ -78,7 +78,7 @@ func newCallWorld(t *testing.T, rng *rand.Rand, seen map[string]int) *callWorld 
 		holders, possible, planned := planner.Plan(fn).Holders, false, false
 		for _, p := range w.view.Observed.ByID() {
 			allowed, holds := w.allowed(fn.Policy(), p.NodeClaims), slices.Contains(holders, p.ID)
-			if holds || allowed && rng.IntN(2) == 0 { // as if left by an earlier plan
+			if holds || (allowed && rng.IntN(2) == 0) { // as if left by an earlier plan
 				p.Revisions[fn.Live.ID] = perigee.Warm
 			}
 			if allowed && w.acceptedByCallees(fn, p.NodeClaims) {

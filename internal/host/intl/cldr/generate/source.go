@@ -60,7 +60,7 @@ func (s *cldrSource) unpack(file string) error {
 			return err
 		}
 		name := strings.TrimSuffix(strings.TrimPrefix(header.Name, "package/"), ".json")
-		if s.files[name] != nil || strings.HasPrefix(name, "main/") && !isIncludedLocale(path.Base(path.Dir(name))) {
+		if s.files[name] != nil || (strings.HasPrefix(name, "main/") && !isIncludedLocale(path.Base(path.Dir(name)))) {
 			continue
 		}
 		if s.files[name], err = io.ReadAll(files); err != nil {

@@ -127,8 +127,8 @@ func buildLocaleTable(src *cldrSource, name string) table {
 	// Drop the entries that equal their fallback: plural forms fall back to "other", and symbols to the currency code.
 	maps.DeleteFunc(t, func(key, value string) bool {
 		dir, last := path.Split(key)
-		return slices.Contains([]string{"zero", "one", "two", "few", "many"}, last) && value == t[dir+"other"] ||
-			last == "symbol" && value == path.Base(dir)
+		return (slices.Contains([]string{"zero", "one", "two", "few", "many"}, last) && value == t[dir+"other"]) ||
+			(last == "symbol" && value == path.Base(dir))
 	})
 	return t
 }
