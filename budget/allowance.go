@@ -161,7 +161,8 @@ func (p *Purse) Question(now time.Time) Question {
 	if !p.needsLargerAllowance() {
 		return q
 	}
-	if p.lastIncreaseRequested *= 2; now.Sub(p.increaseRequestedAt) > time.Second || p.lastIncreaseRequested < p.idleBalance() {
+	p.lastIncreaseRequested *= 2
+	if now.Sub(p.increaseRequestedAt) > time.Second || p.lastIncreaseRequested < p.idleBalance() {
 		p.lastIncreaseRequested = p.idleBalance()
 	}
 	p.lastIncreaseRequested = min(max(p.lastIncreaseRequested, float64(p.waitingRequests)*p.expectedCost()), max(p.monthlyLimit, p.idleBalance()))

@@ -329,7 +329,8 @@ func (f *cacheFill) Write(p []byte) (int, error) {
 
 // cancelWithoutClientsLocked arranges for the cache fill to be canceled as soon as no client is waiting for it.
 func (f *cacheFill) cancelWithoutClientsLocked() {
-	if f.runsWithoutClients = false; f.clientCount == 0 {
+	f.runsWithoutClients = false
+	if f.clientCount == 0 {
 		f.cancel()
 	}
 }
@@ -438,7 +439,8 @@ func (f *cacheFill) addClient() {
 func (f *cacheFill) removeClient() {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.clientCount--; f.clientCount > 0 || f.runsWithoutClients || f.finished {
+	f.clientCount--
+	if f.clientCount > 0 || f.runsWithoutClients || f.finished {
 		return
 	}
 	if !f.recordingBody {

@@ -27,7 +27,8 @@ func (g *drainGate) enter() bool {
 func (g *drainGate) leave() {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if g.inProgress--; g.closed && g.inProgress == 0 {
+	g.inProgress--
+	if g.closed && g.inProgress == 0 {
 		close(g.drained)
 	}
 }

@@ -27,7 +27,8 @@ func clientFromForwardedHeaders(h http.Header, peer netip.Addr, trusted []netip.
 			if !ok {
 				return client, lastForwardedProto(h)
 			}
-			if client = a; !conn.Within(trusted, a) {
+			client = a
+			if !conn.Within(trusted, a) {
 				return client, lastForwardedProto(h)
 			}
 		}

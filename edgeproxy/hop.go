@@ -179,7 +179,8 @@ func (p *Proxy) runHop(hw hopResponder, r *http.Request, m *hopMeta, fn *perigee
 		r.Header["Upgrade"] = []string{m.upgradeProtocol}
 	}
 	m.addGuestHeaders(r.Header, p.cfg.Region, r.Host)
-	if r.RemoteAddr = ""; m.clientIP != "" {
+	r.RemoteAddr = ""
+	if m.clientIP != "" {
 		r.RemoteAddr = net.JoinHostPort(m.clientIP, "0")
 	}
 	r.RequestURI = r.URL.RequestURI()

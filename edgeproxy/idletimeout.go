@@ -107,7 +107,8 @@ func (noDeadlineContext) Deadline() (time.Time, bool) { return time.Time{}, fals
 func writeInChunks(p []byte, write func([]byte) (int, error)) (n int, err error) {
 	for {
 		wrote, err := write(p[n:min(len(p), n+writeChunkSize)])
-		if n += wrote; err != nil || n >= len(p) {
+		n += wrote
+		if err != nil || n >= len(p) {
 			return n, err
 		}
 	}

@@ -205,7 +205,8 @@ func (x *passthroughBody) markActive() { x.lastActiveNanos.Store(time.Now().Unix
 // Read returns the client's data that follows the ClientHello.
 func (x *passthroughBody) Read(b []byte) (int, error) {
 	n, err := x.conn.Read(b)
-	if x.markActive(); err != nil {
+	x.markActive()
+	if err != nil {
 		x.clientClosed.Store(true)
 	}
 	return n, err

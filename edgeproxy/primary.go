@@ -90,7 +90,8 @@ func (v *requestState) tryPrimary(ctx context.Context) error {
 			}
 			return v.noPrimary(why)
 		}
-		if v.setLiveFunction(view, fn); !v.needsPrimary() {
+		v.setLiveFunction(view, fn)
+		if !v.needsPrimary() {
 			return v.tryCandidates(ctx)
 		}
 	}

@@ -430,7 +430,8 @@ func (v *requestState) prepareOutRequest(ctx context.Context, w http.ResponseWri
 	r := v.clientRequest
 	header := forwardableHeaders(r.Header)
 	ctx = v.takeBookmarkCookies(ctx, header)
-	if v.outRequestStorage = *r; ctx != r.Context() {
+	v.outRequestStorage = *r
+	if ctx != r.Context() {
 		v.outRequestStorage = *r.WithContext(ctx)
 	}
 	v.outRequest = &v.outRequestStorage
@@ -494,7 +495,8 @@ func (p *Proxy) clientOf(r *http.Request, s *conn.Session) (_ *conn.Remote, prot
 		if reported != "" {
 			proto = reported
 		}
-		if a = (&conn.Remote{IP: ip}); ip.IsValid() {
+		a = (&conn.Remote{IP: ip})
+		if ip.IsValid() {
 			a.Text = ip.String()
 		}
 	}

@@ -68,7 +68,8 @@ func (s *stallGuard) init(w http.ResponseWriter, protoMajor int, limit time.Dura
 func (s *stallGuard) beforeWrite(n int) error {
 	s.idleCtx.markWaiting()
 	s.writing.Store(true)
-	if s.unflushedBytes += n; s.isHTTP1 || s.unflushedBytes >= http2WriteBufferBytes {
+	s.unflushedBytes += n
+	if s.isHTTP1 || s.unflushedBytes >= http2WriteBufferBytes {
 		s.extendWriteDeadline()
 	}
 	if s.writesAborted.Load() {

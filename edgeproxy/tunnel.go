@@ -39,12 +39,14 @@ func (t *webSocketTunnel) Write(p []byte) (n int, err error) {
 			return len(p), nil // discard data after the close frame
 		}
 		for end < len(p) {
-			if end += t.frames.advance(p[end:]); t.closeRequested && t.frames.atBoundary() {
+			end += t.frames.advance(p[end:])
+			if t.closeRequested && t.frames.atBoundary() {
 				break
 			}
 		}
 		k, err := t.send(p[n:end])
-		if n += k; err != nil {
+		n += k
+		if err != nil {
 			return n, err
 		}
 		if t.closeRequested && t.frames.atBoundary() {

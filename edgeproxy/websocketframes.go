@@ -16,14 +16,16 @@ func (f *frameTracker) advance(p []byte) (n int) {
 		if f.payloadRemaining == 0 {
 			f.header[f.headerBytes] = p[n]
 			n++
-			if f.headerBytes++; f.headerBytes < frameHeaderSize(f.header[:f.headerBytes]) {
+			f.headerBytes++
+			if f.headerBytes < frameHeaderSize(f.header[:f.headerBytes]) {
 				continue
 			}
 			f.payloadRemaining, f.headerBytes = framePayloadSize(f.header[:]), 0
 		}
 		k := int(min(f.payloadRemaining, uint64(len(p)-n)))
 		n += k
-		if f.payloadRemaining -= uint64(k); f.payloadRemaining == 0 {
+		f.payloadRemaining -= uint64(k)
+		if f.payloadRemaining == 0 {
 			break
 		}
 	}

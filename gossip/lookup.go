@@ -119,7 +119,8 @@ func (g *Gossip) Clocks() (c Clocks) {
 	}
 	for _, w := range g.core.deferredRecords.byID {
 		if due := w.entry.rec.HLC.Time().Add(-maxReplicatedClockSkew); !w.unknownAuthor {
-			if c.Waiting++; c.Until.IsZero() || due.Before(c.Until) {
+			c.Waiting++
+			if c.Until.IsZero() || due.Before(c.Until) {
 				c.Until = due
 			}
 		}

@@ -40,7 +40,8 @@ func (c *requestContext) getOrCreate() context.Context {
 func (c *requestContext) finish() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.finished = true; c.cancel != nil {
+	c.finished = true
+	if c.cancel != nil {
 		c.cancel()
 	}
 	if c.unwatch != nil {

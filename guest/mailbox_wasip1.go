@@ -62,7 +62,8 @@ func callHost(values ...any) ([]byte, error) {
 		case int:
 			b = binary.LittleEndian.AppendUint64(header(tagNumber, 8), math.Float64bits(float64(v)))
 		case bool:
-			if b = append(header(tagBool, 1), 0); v {
+			b = append(header(tagBool, 1), 0)
+			if v {
 				b[len(b)-1] = 1
 			}
 		}

@@ -83,7 +83,8 @@ func (s *stream) deliver(kind int, data []byte) {
 		s.readErr = io.ErrUnexpectedEOF
 	case eventClose:
 		s.closed = true
-		if delete(streams, s.handle); !s.hijacked { // As in net/http, a hijacked connection does not affect the context.
+		delete(streams, s.handle)
+		if !s.hijacked { // As in net/http, a hijacked connection does not affect the context.
 			s.cancel()
 		}
 	}
@@ -165,7 +166,8 @@ func (s *stream) Read(p []byte) (int, error) {
 		return 0, io.EOF
 	default:
 		n := copy(p, chunk)
-		if s.inbox[0] = chunk[n:]; n == len(chunk) {
+		s.inbox[0] = chunk[n:]
+		if n == len(chunk) {
 			s.inbox = s.inbox[1:]
 		}
 		return n, nil
@@ -210,7 +212,8 @@ func (s *stream) send(p []byte, last bool) {
 	if !s.responded {
 		s.responded = true
 		s.write("request.respond", s.handle, s.status, s.head, s.body, last && len(p) == 0)
-		if s.head, s.body = nil, nil; len(p) == 0 {
+		s.head, s.body = nil, nil
+		if len(p) == 0 {
 			return
 		}
 	}

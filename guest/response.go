@@ -147,7 +147,8 @@ func (w *response) Flush() {
 
 // FlushError is Flush for http.ResponseController.
 func (w *response) FlushError() error {
-	if w.Flush(); w.disconnected {
+	w.Flush()
+	if w.disconnected {
 		return errDisconnected
 	}
 	return nil

@@ -69,7 +69,8 @@ func handleRequest() uint64 {
 	requestRand = nil
 	host.Invocations++
 	x := preallocatedExchange
-	if preallocatedExchange = nil; x == nil {
+	preallocatedExchange = nil
+	if x == nil {
 		x = newHostExchange()
 	}
 	n := requestHead(unsafe.Pointer(unsafe.SliceData(x.rawRequestHead)), uint32(len(x.rawRequestHead)))

@@ -232,7 +232,8 @@ func (n *Node) runUpgrade(ctx context.Context, program string, inner []runningCo
 		}
 		for s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble); err != nil; s, siblings, err = n.startSuccessor(ctx, runningExecutablePath(n.cfg.Command[0]), trouble) {
 			n.log.Error("failed to start a process of the previous version after a failed upgrade; this process keeps serving and retries", "err", err)
-			if backoff.Sleep(ctx, rollbackRetryDelay); ctx.Err() != nil {
+			backoff.Sleep(ctx, rollbackRetryDelay)
+			if ctx.Err() != nil {
 				return n.exitWithoutSuccessor(ctx), nil
 			}
 		}

@@ -95,7 +95,8 @@ func (b *crashLoopBreaker) hasCrashed(module perigee.Digest) bool {
 func (b *crashLoopBreaker) endLoad(module perigee.Digest) {
 	b.mu.Lock()
 	defer b.mu.Unlock()
-	if b.loads[module]--; b.loads[module] == 0 {
+	b.loads[module]--
+	if b.loads[module] == 0 {
 		delete(b.loads, module)
 		_ = os.Remove(filepath.Join(b.dir, compileRecordFileName(module)))
 	}

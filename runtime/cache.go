@@ -53,7 +53,8 @@ func (r *Runtime) evictCodeCache(justCompiled perigee.Digest) {
 		}
 		total -= e.size
 		for _, name := range e.files { // the compile record is removed first, so an interruption leaves only orphans
-			if uses[name]--; uses[name] == 0 {
+			uses[name]--
+			if uses[name] == 0 {
 				errs = append(errs, os.Remove(name))
 			}
 		}

@@ -55,7 +55,8 @@ func (r *Runtime) RunCommand(ctx context.Context, id perigee.RevisionID, spec Sp
 		spec.Limits.Memory = perigee.DefaultMemory
 	}
 	// A module starts with the network available, as a process would. An engine can only start from an image.
-	if spec.Isolation = "fresh"; spec.Program != nil {
+	spec.Isolation = "fresh"
+	if spec.Program != nil {
 		spec.Isolation = "image"
 	}
 	rev, err := r.buildRevision(ctx, id, spec)

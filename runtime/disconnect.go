@@ -27,7 +27,8 @@ func (q *invocation) detach(ctx context.Context) (_ context.Context, release fun
 		q.scope.NoteInput()
 		l.abandon()
 	})
-	if q.background = l; q.rev.outlivesClient {
+	q.background = l
+	if q.rev.outlivesClient {
 		q.outliveClient()
 	}
 	stop := context.AfterFunc(ctx, func() {
@@ -53,7 +54,8 @@ const maxAbandonedTime = 15 * time.Minute
 
 // abandon starts the timeout of a guest whose client has left.
 func (l *backgroundWork) abandon() {
-	if l.startTimeout(); l.timeout == 0 && !l.delivered.Load() {
+	l.startTimeout()
+	if l.timeout == 0 && !l.delivered.Load() {
 		late := time.AfterFunc(maxAbandonedTime, func() { l.end(errDeadline) })
 		context.AfterFunc(l.guest, func() { late.Stop() })
 	}

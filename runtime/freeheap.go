@@ -64,7 +64,8 @@ func (h guestHeap) freeChunks(at int64) (free [][]byte, chunks int) {
 		if size <= 0 || size%chunkAlignment != 0 || head&chunkPreviousInUse != previous || end > int64(len(h)) {
 			return free, chunks
 		}
-		if previous = chunkPreviousInUse; head&chunkInUse == 0 {
+		previous = chunkPreviousInUse
+		if head&chunkInUse == 0 {
 			last := end+heapTrailerBytes == int64(len(h)) && h.word(end+4) == heapTrailerBytes
 			if h.word(h.word(at+8)+12) != at || h.word(h.word(at+12)+8) != at {
 				unlinked++
@@ -72,7 +73,8 @@ func (h guestHeap) freeChunks(at int64) (free [][]byte, chunks int) {
 			if !last && (h.word(end) != size || unlinked > 1) {
 				return free, chunks
 			}
-			if previous = 0; size > freeChunkHeaderBytes {
+			previous = 0
+			if size > freeChunkHeaderBytes {
 				free = append(free, h[at+freeChunkHeaderBytes:end])
 			}
 		}

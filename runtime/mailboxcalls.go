@@ -78,7 +78,8 @@ func (q *invocation) newMailboxCalls() *mailboxCalls {
 }
 
 func (c *mailboxCalls) Write(p []byte) (int, error) {
-	if c.reply = nil; len(c.request)+len(p) > maxMailboxCall {
+	c.reply = nil
+	if len(c.request)+len(p) > maxMailboxCall {
 		c.request = nil
 		return 0, errors.New("the host call is too large")
 	}

@@ -77,7 +77,8 @@ func (r *Runtime) RunObject(ctx context.Context, id perigee.RevisionID, o *mailb
 		case cause := <-s.object.stopping:
 			s.finishCalls()
 			s.kill(cause)
-			if <-s.ended; errors.Is(s.result, mailbox.ErrAsleep) {
+			<-s.ended
+			if errors.Is(s.result, mailbox.ErrAsleep) {
 				return cause
 			}
 			return s.result

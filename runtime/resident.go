@@ -192,7 +192,8 @@ func (s *resident) await(f func()) {
 	s.awaitsOnlyEvents.Store(false)
 	now := time.Now()
 	s.runningSince.Store(now.UnixNano())
-	if wake(s.busy); now.Sub(s.renewedAt) >= renewalInterval {
+	wake(s.busy)
+	if now.Sub(s.renewedAt) >= renewalInterval {
 		s.renew(now)
 	}
 }
@@ -262,7 +263,8 @@ func (s *resident) publishUsage() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.usage.Fuel, s.usage.Guest, s.usage.MemoryPages = i.Fuel(), time.Since(s.q.started)-i.Waited()+s.q.scope.Computed(), int(i.MemorySize()/pageBytes)
-	if s.usage.MemoryBytes = i.Reserved(); s.object != nil {
+	s.usage.MemoryBytes = i.Reserved()
+	if s.object != nil {
 		s.usage.MemoryPages = min(s.usage.MemoryPages, int(s.usage.MemoryBytes/pageBytes))
 	}
 }
@@ -322,7 +324,8 @@ func (s *resident) supervise() {
 			if err := meter.record(); err != nil {
 				s.stop(websocket.CloseOverloaded, "the function's budget is spent")
 			}
-			if busy = nil; working {
+			busy = nil
+			if working {
 				timer.Reset(busyInterval)
 			} else {
 				busy = s.busy

@@ -132,7 +132,8 @@ func (q *residentRequest) rejectVersion(w http.ResponseWriter) (Usage, error) {
 		m.Meter(q.usage)
 	}
 	err := q.setHead(http.StatusUpgradeRequired, [][2]string{{"Sec-WebSocket-Version", "13"}})
-	if q.result.Final = true; err == nil {
+	q.result.Final = true
+	if err == nil {
 		err = q.answer.Finish()
 	}
 	return q.usage(), err
@@ -151,10 +152,12 @@ func (q *residentRequest) copyResponse(ctx context.Context) error {
 		if err != nil {
 			return err
 		}
-		if q.meter(); out.Failure != "" {
+		q.meter()
+		if out.Failure != "" {
 			return &GuestError{Kind: GuestTrap, Detail: "the response failed: " + out.Failure}
 		}
-		if q.result.Final = out.Last; out.Socket != nil {
+		q.result.Final = out.Last
+		if out.Socket != nil {
 			return q.switchProtocols(out)
 		}
 		if out.Status != 0 {
@@ -162,7 +165,8 @@ func (q *residentRequest) copyResponse(ctx context.Context) error {
 				return err
 			}
 			// An event stream never ends by itself, and its client reconnects to the next instance.
-			if q.result.Exception = out.Exception; strings.HasPrefix(q.answer.Header().Map().Get("Content-Type"), "text/event-stream") {
+			q.result.Exception = out.Exception
+			if strings.HasPrefix(q.answer.Header().Map().Get("Content-Type"), "text/event-stream") {
 				stop = q.resident.mailbox.Stopping()
 			}
 		}

@@ -83,7 +83,8 @@ func (b residentBudget) makeRoom(keep *resident) bool {
 
 // Reserve implements socket.Budget.
 func (b residentBudget) Reserve(bytes int64) bool {
-	if b.count(bytes); b.exceeded() || !b.rev.module.Reserve(bytes) {
+	b.count(bytes)
+	if b.exceeded() || !b.rev.module.Reserve(bytes) {
 		b.count(-bytes)
 		return false
 	}
@@ -209,7 +210,8 @@ func (t *residents) add(s *resident) (replaced *resident) {
 	if s.key != "" || s.object != nil {
 		s.recency = t.droppable.PushBack(s)
 	}
-	if t.all[s] = struct{}{}; s.key != "" {
+	t.all[s] = struct{}{}
+	if s.key != "" {
 		replaced, t.byKey[s.key] = t.byKey[s.key], s
 	}
 	return replaced
@@ -218,13 +220,15 @@ func (t *residents) add(s *resident) (replaced *resident) {
 func (t *residents) remove(s *resident) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	if delete(t.all, s); t.byKey[s.key] == s {
+	delete(t.all, s)
+	if t.byKey[s.key] == s {
 		delete(t.byKey, s.key)
 	}
 	if s.recency != nil {
 		t.droppable.Remove(s.recency)
 	}
-	if t.ended++; t.ended >= burstInstances && t.quiet == nil {
+	t.ended++
+	if t.ended >= burstInstances && t.quiet == nil {
 		t.quiet = time.AfterFunc(quietAfterBurst, t.returnMemory)
 	} else if t.quiet != nil {
 		t.quiet.Reset(quietAfterBurst)

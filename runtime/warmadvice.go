@@ -118,7 +118,8 @@ func (r *Runtime) measureWarmGain(ctx context.Context, rev *revision, paths []st
 			continue
 		}
 		gain := float64(cold[p]) / float64(warm[p])
-		if gains = append(gains, fmt.Sprintf("%.1f times less for GET %s", gain, p)); gain >= minWarmGain {
+		gains = append(gains, fmt.Sprintf("%.1f times less for GET %s", gain, p))
+		if gain >= minWarmGain {
 			worthwhile = append(worthwhile, p)
 		}
 	}

@@ -167,7 +167,8 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 	if len(o.Type) > maxAttributeBytes || len(o.ID) > maxAttributeBytes || strings.ContainsFunc(o.Type, func(c rune) bool { return (c < ' ' && c != '\t') || c == 0x7f }) {
 		return op, badRequest("the fields type and id may have up to %d bytes each, and type must not contain control characters", maxAttributeBytes)
 	}
-	if op.Value = o.Base64; o.Value != nil {
+	op.Value = o.Base64
+	if o.Value != nil {
 		op.Value = []byte(*o.Value)
 	}
 	if o.Op == "send" {
@@ -212,7 +213,8 @@ func (s *Service) batchOpToStoreOp(r *http.Request, function, defaultBucket stri
 		if json.Unmarshal(o.ETag, &tag) != nil || (tag != nil && *tag == "") {
 			return op, badRequest(`a check operation needs the field etag: the key's ETag, "*" if the key must exist, or null if it must not`)
 		}
-		if op.Kind = store.OpCheck; tag == nil {
+		op.Kind = store.OpCheck
+		if tag == nil {
 			op.IfNoneMatch = []string{"*"}
 		} else if op.IfMatch = []string{*tag}; *tag != "*" {
 			op.IfMatch[0] = `"` + strings.Trim(strings.TrimPrefix(*tag, "W/"), `"`) + `"`

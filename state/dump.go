@@ -197,7 +197,8 @@ func readDumpPart(tx *store.Tx, next map[string]uint64, entries *bytes.Buffer) (
 					return header, err
 				}
 			}
-			if one.Entries, one.Next = one.Entries+len(list), more; more == 0 {
+			one.Entries, one.Next = one.Entries+len(list), more
+			if more == 0 {
 				one.Next = b.Next
 			}
 		}

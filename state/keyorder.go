@@ -121,7 +121,8 @@ func (x *keyIndex) update(k keyspace, directory string, deadline time.Time) erro
 		for _, e := range page {
 			changes[e.Key], x.nextLogPosition = e.HasValue(k.limits(), k.now()), max(x.nextLogPosition, e.Position+1)
 		}
-		if x.appliedEntries += len(page); next == 0 {
+		x.appliedEntries += len(page)
+		if next == 0 {
 			return nil
 		}
 		x.nextLogPosition = next
@@ -137,7 +138,8 @@ func (x *keyIndex) apply(changes map[string]bool) {
 	merged, rest := make([]string, 0, len(x.keys)+len(changes)), x.keys
 	for _, key := range slices.Sorted(maps.Keys(changes)) {
 		i, found := slices.BinarySearch(rest, key)
-		if merged, rest = append(merged, rest[:i]...), rest[i:]; found {
+		merged, rest = append(merged, rest[:i]...), rest[i:]
+		if found {
 			rest = rest[1:]
 		}
 		if changes[key] {

@@ -72,7 +72,8 @@ func (b bucketReader) serveList(r *http.Request) (*http.Response, error) {
 			if at.skipToLastVersion = at.skipToLastVersion && !at.lastVersion.Before(e.Version); at.skipToLastVersion {
 				continue
 			}
-			if at.lastVersion = e.Version; b.hasValue(e) && returned.recordIfNew(e, start) {
+			at.lastVersion = e.Version
+			if b.hasValue(e) && returned.recordIfNew(e, start) {
 				out.Keys = append(out.Keys, toListedKey(e))
 			}
 		}

@@ -96,7 +96,8 @@ func serveMessageRead(k localKeyspace, r *http.Request) (*http.Response, error) 
 	for _, e := range list {
 		err = errors.Join(err, wire.EncodeEntry(e).Write(&body))
 	}
-	if from = max(from, next); next == 0 && k.bucket != nil {
+	from = max(from, next)
+	if next == 0 && k.bucket != nil {
 		from = k.bucket.Next
 	}
 	h := http.Header{headerNextPosition: {strconv.FormatUint(from, 10)}, headerHasMore: {strconv.FormatBool(next > 0)}}

@@ -58,7 +58,8 @@ func (s *Service) openRemote(function, name string, declared perigee.Bucket) (*e
 	}
 	open := s.nats.Open
 	if m, frozen := s.manifestFor(s.cfg.View(), function, name); m != nil && s.inNATS(m, name) {
-		if declared = storename.Index(m.State)[name]; !frozen {
+		declared = storename.Index(m.State)[name]
+		if !frozen {
 			open = s.nats.Bucket
 		}
 	}
@@ -142,7 +143,8 @@ func (s *Service) writeRemote(ctx context.Context, b *engine.RemoteBucket, op *s
 			if err != nil {
 				return store.OpResult{}, 0, err
 			}
-			if expected = new(uint64); latest != nil {
+			expected = new(uint64)
+			if latest != nil {
 				*expected = latest.Position
 			}
 			if latest.HasValue(keys.limits(), keys.now()) {

@@ -202,7 +202,8 @@ func (r *Restorer) Close() {
 	for _, l := range r.databases {
 		incomplete := l.snapshot != nil
 		_ = l.close() // fails only for an incomplete snapshot
-		if l.db.Close(); incomplete {
+		l.db.Close()
+		if incomplete {
 			_ = os.RemoveAll(l.db.Dir()) // the caller is already reporting why the restore failed
 		}
 	}

@@ -68,7 +68,8 @@ func (s *Service) bucketChanges(v *perigee.View, function string, buckets []*sto
 	for _, b := range buckets {
 		limits, declared := b.Limits, false
 		if m, frozen := s.manifestFor(v, function, b.Name); m != nil {
-			if limits, declared = s.declaredLimits(m, b.Name); frozen {
+			limits, declared = s.declaredLimits(m, b.Name)
+			if frozen {
 				size := s.sizeDuringRollout(v, function, b.Name, limits.Size)
 				limits = b.Limits
 				limits.Size = size

@@ -181,7 +181,8 @@ func usageSince(before map[Key]Counts, r *hourSnapshot) map[time.Time][]Used {
 			was = Counts{}
 		}
 		c.subtract(was)
-		if c.PeakPages = 0; c == (Counts{}) {
+		c.PeakPages = 0
+		if c == (Counts{}) {
 			continue
 		}
 		h := r.hour

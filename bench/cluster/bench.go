@@ -195,7 +195,8 @@ func measureRequests(ctx context.Context, f *devcluster.Cluster, m *perigee.Mani
 		holds := slices.Contains(s.Plan.Holders, member.ID())
 		name := "request_hop"
 		if holds {
-			if name = "request_local"; member.ID() != s.Plan.Holders[0] {
+			name = "request_local"
+			if member.ID() != s.Plan.Holders[0] {
 				continue
 			}
 		}

@@ -72,7 +72,8 @@ func measure(ctx context.Context, l language, count int) error {
 	ctx, cancel := context.WithCancel(ctx)
 	started, err := serve.StartNodeWithCode(ctx, serve.Binary{}, dir, addr, codeDir)
 	defer func() {
-		if cancel(); started != nil && started.Process != nil {
+		cancel()
+		if started != nil && started.Process != nil {
 			_ = started.Process.Wait()
 		}
 	}()

@@ -81,7 +81,8 @@ func measureEngine(ctx context.Context, name string, e *engine.Engine, config wa
 		start := time.Now()
 		_, err = m.ExportedFunction(component.InitializeExport).Call(call.Context(ctx))
 		took := time.Since(start)
-		if x.Log.Close(); err != nil || output.Len() == 0 {
+		x.Log.Close()
+		if err != nil || output.Len() == 0 {
 			return "", 0, fmt.Errorf("the workload printed %q and ended with %v", &output, errors.Join(x.Err(), err))
 		}
 		return output.String(), took, nil

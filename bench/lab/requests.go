@@ -159,7 +159,8 @@ func measureReplicaKill(ctx context.Context, b *benchEnv) error {
 	failed, onVictim := 0, 0
 	for _, r := range responses { // log the first few failures
 		if r.err != nil {
-			if failed++; failed > 5 {
+			failed++
+			if failed > 5 {
 				continue
 			}
 			logf("kill: a request that began %v after the kill failed after %v: %v", r.began.Sub(killed).Round(time.Millisecond), r.latency.Round(time.Millisecond), r.err)

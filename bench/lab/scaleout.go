@@ -72,7 +72,8 @@ func measureScaleOut(ctx context.Context, b *benchEnv) error {
 func latencies(all []response) []time.Duration {
 	took := make([]time.Duration, len(all))
 	for i, r := range all {
-		if took[i] = r.latency; r.err != nil {
+		took[i] = r.latency
+		if r.err != nil {
 			took[i] = time.Hour
 		}
 	}
@@ -92,7 +93,8 @@ func recoveryTime(all []response, since time.Time, limit time.Duration) time.Dur
 	}
 	good := 0
 	for i, in := range slots {
-		if good++; len(in) > 0 && stats.NearestRank(latencies(in), 0.99) > limit {
+		good++
+		if len(in) > 0 && stats.NearestRank(latencies(in), 0.99) > limit {
 			good = 0
 		}
 		if good == int(requiredStableP99Duration/p99Window) {

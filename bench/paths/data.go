@@ -52,7 +52,8 @@ func measureRouteWithData(ctx context.Context, binary string) error {
 	pages, away := 0, 0
 	for _, v := range visits {
 		if v.Path == paths.Page {
-			if pages++; v.RanIn != "syd" {
+			pages++
+			if v.RanIn != "syd" {
 				away++
 			}
 		}

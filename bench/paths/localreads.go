@@ -54,7 +54,8 @@ func measureLocalReads(ctx context.Context, binary string) error {
 			durations = append(durations, time.Since(one.began))
 			one.value, err = strconv.Atoi(r.Body)
 		}
-		if reads = append(reads, one); !r.Local || r.RanIn != "syd" {
+		reads = append(reads, one)
+		if !r.Local || r.RanIn != "syd" {
 			remote++
 		}
 	}

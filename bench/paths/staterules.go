@@ -51,7 +51,8 @@ func measureStateRules(ctx context.Context, binary string) error {
 		if err := errors.Join(err, errOld, errRecent); err != nil {
 			return err
 		}
-		if bytesOutside = max(bytesOutside, old+recent); r.RanIn == "syd" {
+		bytesOutside = max(bytesOutside, old+recent)
+		if r.RanIn == "syd" {
 			ranOutside++
 		}
 	}

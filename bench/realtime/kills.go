@@ -180,14 +180,16 @@ func (k *killRun) check(ctx context.Context, s server, method string) (floor, va
 	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if k.highest = max(k.highest, value); value < floor || (method == "write" && value == floor) {
+	k.highest = max(k.highest, value)
+	if value < floor || (method == "write" && value == floor) {
 		r.stale++
 	}
 	if method == "read" {
 		r.reads++
 		return floor, value, nil
 	}
-	if r.writes++; k.issued[value] {
+	r.writes++
+	if k.issued[value] {
 		r.duplicates++
 	}
 	k.issued[value] = true

@@ -109,7 +109,8 @@ func copyWithFlip(image, dir string, offset, bit int, powerCut bool) error {
 	if err != nil {
 		return err
 	}
-	if wal[offset] ^= 1 << bit; powerCut {
+	wal[offset] ^= 1 << bit
+	if powerCut {
 		err = os.Remove(filepath.Join(filepath.Dir(path), "synced"))
 	}
 	return errors.Join(err, os.WriteFile(path, wal, 0o600))

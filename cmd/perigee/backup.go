@@ -101,7 +101,8 @@ func downloadBackup(ctx context.Context, path string, download func(context.Cont
 			return nil, errors.Join(interruption, err)
 		}
 		b, err := saveBackup(path, r)
-		if r.Close(); !errors.Is(err, errBackupInterrupted) || attempt == backupAttempts || ctx.Err() != nil {
+		r.Close()
+		if !errors.Is(err, errBackupInterrupted) || attempt == backupAttempts || ctx.Err() != nil {
 			return b, err
 		}
 		interruption = err

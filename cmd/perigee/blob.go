@@ -80,7 +80,8 @@ func newBlobLs(t *clusterTarget) *cobra.Command {
 				for _, o := range page.Objects {
 					out.AddRow(strconv.Quote(o.Key), display.Size(perigee.Bytes(o.Size)), display.Age(time.UnixMilli(o.Uploaded)), o.ETag)
 				}
-				if all = append(all, page.Objects...); page.Cursor == "" {
+				all = append(all, page.Objects...)
+				if page.Cursor == "" {
 					return t.printTable(cmd, all, out)
 				}
 				query.Set("cursor", page.Cursor)
@@ -244,7 +245,8 @@ func newBlobMove(t *clusterTarget) *cobra.Command {
 				return fmt.Sprintf("copied %s (%s)", display.Plural(int(m.Objects), "object"), display.Size(perigee.Bytes(m.Bytes)))
 			}
 			moved, err := p.MoveBlobs(cmd.Context(), args[0], args[1], to, abortUploads, func(m admin.BlobMove) { progress.ShowPending("%s", describe(m)) })
-			if progress.ClearPending(); err != nil {
+			progress.ClearPending()
+			if err != nil {
 				return err
 			}
 			setting := fmt.Sprintf("store = %q", to)

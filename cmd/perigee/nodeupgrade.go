@@ -111,7 +111,8 @@ func (r *nodeRunner) checkConfig(t *clusterTarget, cmd *cobra.Command) error {
 	if err := r.openConfiguredFiles(); err != nil {
 		return err
 	}
-	if r.accessLog.Close(); logMissing && r.accessLog.file != nil { // the node must create the file as its own user
+	r.accessLog.Close()
+	if logMissing && r.accessLog.file != nil { // the node must create the file as its own user
 		os.Remove(r.accessLog.file.Name())
 	}
 	if err := r.nodeConfig().CheckFiles(); err != nil {

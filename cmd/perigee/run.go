@@ -178,7 +178,8 @@ func (r *runCommand) execute(cmd *cobra.Command) (info command.Info, err error) 
 		if at.Start {
 			fmt.Fprintf(stderr, "running as %s, with revision %s\n", handle, s.Revision)
 		}
-		if at.Start, at.From = false, s.Next; r.stop != "" {
+		at.Start, at.From = false, s.Next
+		if r.stop != "" {
 			return
 		}
 		if s.Withheld && !incomplete {

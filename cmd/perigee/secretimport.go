@@ -92,7 +92,8 @@ func readSecretsFile(cmd *cobra.Command, file string) (map[string][]byte, error)
 		case len(e.Value) > identity.MaxPlaintextBytes:
 			problem = fmt.Sprintf("the value has more than %d bytes", identity.MaxPlaintextBytes)
 		}
-		if values[e.Name] = []byte(e.Value); problem != "" {
+		values[e.Name] = []byte(e.Value)
+		if problem != "" {
 			problems = append(problems, strict.Problem{File: file, Line: e.Line, Column: 1, Key: e.Name, Text: problem})
 		}
 	}

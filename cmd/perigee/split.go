@@ -102,7 +102,8 @@ func showSplit(t *clusterTarget, cmd *cobra.Command, name string, wait time.Dura
 		if s == nil || (watched != "" && s.Candidate != watched) {
 			return true
 		}
-		if watched = s.Candidate; wait > 0 && (progress.IsTerminal || time.Since(shownAt) >= splitLogInterval) {
+		watched = s.Candidate
+		if wait > 0 && (progress.IsTerminal || time.Since(shownAt) >= splitLogInterval) {
 			shownAt = time.Now()
 			progress.ShowPending("watching revision %s: %d requests, %d errors", watched, s.Total.Candidate.Requests, s.Total.Candidate.Errors)
 		}

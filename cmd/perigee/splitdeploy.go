@@ -78,7 +78,8 @@ func (f *splitFlags) apply(cmd *cobra.Command, s *perigee.SplitSettings) {
 		s.MaxErrors = f.maxErrors.value
 	}
 	if cmd.Flags().Changed("split-key") {
-		if s.Key = f.key; strings.EqualFold(f.key, "ip") {
+		s.Key = f.key
+		if strings.EqualFold(f.key, "ip") {
 			s.Key = ""
 		}
 	}

@@ -49,7 +49,8 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 	show := display.NewProgress(cmd.ErrOrStderr())
 	show.ShowPending("checking %s", source)
 	converted, err := sqltool.Convert(cmd.Context(), path, cmd.InOrStdin(), scratch)
-	if show.ClearPending(); err == nil && converted.Tables == 0 {
+	show.ClearPending()
+	if err == nil && converted.Tables == 0 {
 		err = errors.New("it has no tables")
 	}
 	if err != nil {
@@ -80,7 +81,8 @@ func (t *clusterTarget) importDatabase(cmd *cobra.Command, db sqltool.Database, 
 		return err
 	}
 	result, err := db.Import(cmd.Context(), &progressReader{Reader: file, show: show, verb: "sent", shown: time.Now()})
-	if show.ClearPending(); err != nil {
+	show.ClearPending()
+	if err != nil {
 		return err
 	}
 	return t.printResult(cmd, result, "imported %s (%s) into %s\n%s", display.Plural(converted.Tables, "table"), display.Size(perigee.Bytes(info.Size())), db, replacementHint(db, result))
@@ -111,7 +113,8 @@ type progressReader struct {
 
 func (r *progressReader) Read(p []byte) (int, error) {
 	n, err := r.Reader.Read(p)
-	if r.bytes += perigee.Bytes(n); time.Since(r.shown) > progressInterval {
+	r.bytes += perigee.Bytes(n)
+	if time.Since(r.shown) > progressInterval {
 		r.show.ShowPending("%s %s", r.verb, display.Size(r.bytes))
 		r.shown = time.Now()
 	}
@@ -153,7 +156,8 @@ func newSQLExport(t *clusterTarget) *cobra.Command {
 				return writeExport(cmd.Context(), download, cmd.OutOrStdout(), dump)
 			}
 			err = atomicfile.WriteFunc(args[2], func(f *os.File) error { return errors.Join(writeExport(cmd.Context(), download, f, dump), f.Sync()) })
-			if download.show.ClearPending(); err != nil {
+			download.show.ClearPending()
+			if err != nil {
 				return err
 			}
 			return t.printResult(cmd, map[string]any{"file": args[2], "bytes": int64(download.bytes)}, "exported %s (%s) to %s\n", db, display.Size(download.bytes), args[2])

@@ -226,7 +226,8 @@ func checkStateSurvives(ctx context.Context, p *admin.Person, id perigee.NodeID,
 			if why := removalObstacle(function, h, id); why != "" && willDrain && canHandOver(h.Replication, id) {
 				needsHandover = true
 			} else if why != "" {
-				if blocked = append(blocked, function); reason == "" {
+				blocked = append(blocked, function)
+				if reason == "" {
 					reason = why
 				}
 				changing = changing && h.Replication != nil && h.Replication.Changing

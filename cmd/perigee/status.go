@@ -83,7 +83,8 @@ func printHealth(w io.Writer, h admin.Health) {
 	}
 	printed := map[admin.ProblemKind]int{}
 	for _, p := range h.Problems {
-		if printed[p.Kind]++; printed[p.Kind] > maxProblemsPerKind {
+		printed[p.Kind]++
+		if printed[p.Kind] > maxProblemsPerKind {
 			continue
 		}
 		fmt.Fprintf(w, "%-9s %s\n", p.Severity, strings.ReplaceAll(p.Message, "\n", "\n          "))

@@ -49,7 +49,8 @@ func newTail(t *clusterTarget) *cobra.Command {
 			if cmd.Flags().Changed("id") {
 				return lookUpRequest(cmd, t, q.Function, id)
 			}
-			if q.Follow = !noFollow; noFollow && !cmd.Flags().Changed("last") {
+			q.Follow = !noFollow
+			if noFollow && !cmd.Flags().Changed("last") {
 				q.Last = defaultLastRequests
 			}
 			return tailRequests(cmd, t, q)

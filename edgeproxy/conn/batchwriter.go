@@ -58,7 +58,8 @@ func (g *batchWriter) Write(p []byte) (n int, err error) {
 		part := p[n:min(len(p), n+maxBatchBytes-len(g.queued))]
 		g.queued = append(g.queued, part...)
 		g.dataReady.Signal()
-		if n += len(part); n == len(p) {
+		n += len(part)
+		if n == len(p) {
 			return n, nil
 		}
 	}

@@ -155,7 +155,8 @@ func (w *frameScanner) scan(p []byte, each func(http2.FrameHeader)) {
 		}
 		n := copy(w.header[w.headerBytes:], p)
 		p = p[n:]
-		if w.headerBytes += n; w.headerBytes < len(w.header) {
+		w.headerBytes += n
+		if w.headerBytes < len(w.header) {
 			return
 		}
 		w.headerBytes = 0

@@ -119,7 +119,8 @@ func (c *Limiter) EnterClient(client netip.Prefix) bool {
 func (c *Limiter) LeaveClient(client netip.Prefix) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.openConnsByClient[client]--; c.openConnsByClient[client] == 0 {
+	c.openConnsByClient[client]--
+	if c.openConnsByClient[client] == 0 {
 		delete(c.openConnsByClient, client)
 	}
 }

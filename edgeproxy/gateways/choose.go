@@ -88,7 +88,8 @@ func (c *Chooser) regionsByRTT(v *perigee.View, serving []regionGateways, place 
 	list := make([]regionGateways, len(serving))
 	at, known := c.clientCoordinates(v, place)
 	for i, a := range serving {
-		if a.rtt = math.MaxInt64; known && a.coordinates != nil {
+		a.rtt = math.MaxInt64
+		if known && a.coordinates != nil {
 			a.rtt = at.EstimateRTT(*a.coordinates)
 		}
 		a.estimate = a.rtt

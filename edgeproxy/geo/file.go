@@ -156,7 +156,8 @@ func validateSampleRecords(r *maxminddb.Reader, db database) (sample Place, err 
 			return Place{}, fmt.Errorf("the geolocation database is damaged: %w", err)
 		}
 		sample = sample.merge(p)
-		if n++; n == maxSampledNetworks {
+		n++
+		if n == maxSampledNetworks {
 			break
 		}
 	}

@@ -119,7 +119,8 @@ func ParseDictionary(s string) (map[string]Item, error) {
 		if v.Partial, err = p.parseParameters(); err != nil {
 			return nil, fmt.Errorf("%s: %w", key, err)
 		}
-		if d[key] = v; len(d) > maxDictionaryMembers {
+		d[key] = v
+		if len(d) > maxDictionaryMembers {
 			return nil, fmt.Errorf("the dictionary has more than %d keys", maxDictionaryMembers)
 		}
 		p.remaining = strings.TrimLeft(p.remaining, " \t")
@@ -208,7 +209,8 @@ func (p *parser) parseString() (Item, error) {
 			p.remaining = p.remaining[i+1:]
 			return Item{Kind: Text, Text: b.String()}, nil
 		case c == '\\':
-			if i++; i == len(p.remaining) || (p.remaining[i] != '"' && p.remaining[i] != '\\') {
+			i++
+			if i == len(p.remaining) || (p.remaining[i] != '"' && p.remaining[i] != '\\') {
 				return Item{}, errors.New("bad escape in a string")
 			}
 			b.WriteByte(p.remaining[i])

@@ -112,7 +112,8 @@ func (b *responseBody) call(wait func(syscall.RawConn, func(uintptr) bool) error
 			return true
 		}
 		code := f()
-		if n = int(max(code, 0)); code < 0 && code != errCodeWouldBlock {
+		n = int(max(code, 0))
+		if code < 0 && code != errCodeWouldBlock {
 			err = hostError(code)
 		}
 		return code != errCodeWouldBlock

@@ -220,7 +220,8 @@ func (c *conn) run(ctx context.Context, query string, args []driver.NamedValue, 
 		Statements: []boundStatement{s}, Connection: c.name, Transaction: c.inTransaction, Pragmas: c.pragmas, Types: wantTypes,
 	})
 	if err != nil {
-		if c.discard = true; ctx.Err() != nil {
+		c.discard = true
+		if ctx.Err() != nil {
 			return nil, ctx.Err()
 		}
 		return nil, fmt.Errorf("sql %s: %w", c.database, err)

@@ -36,7 +36,8 @@ func (o *options) bind(query string, args []driver.NamedValue) (s boundStatement
 			s.Named[arg.Name] = value
 		}
 	}
-	if s.SQL = query; o.dialect != Mattn && len(s.Params) > 0 {
+	s.SQL = query
+	if o.dialect != Mattn && len(s.Params) > 0 {
 		s.SQL = numberParameters(query)
 	}
 	return s, nil

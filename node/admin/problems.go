@@ -181,7 +181,8 @@ func NewHealth(problems []Problem) Health {
 	if len(h.Problems) == 0 || h.Problems[0].Severity == SeverityInfo {
 		return h
 	}
-	if h.Verdict = VerdictDegraded; h.Problems[0].Severity == SeverityCritical {
+	h.Verdict = VerdictDegraded
+	if h.Problems[0].Severity == SeverityCritical {
 		h.Verdict = VerdictCritical
 	}
 	h.Summary = summarize(h.Problems)

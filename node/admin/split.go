@@ -128,7 +128,8 @@ func (p *Person) ChangeSplit(ctx context.Context, name string, change func(*peri
 		return Deployed{}, err
 	}
 	settings := fn.Split.SplitSettings
-	if change(&settings); sameJSON(settings, fn.Split.SplitSettings) {
+	change(&settings)
+	if sameJSON(settings, fn.Split.SplitSettings) {
 		return Deployed{Revision: fn.Split.Candidate.ID}, nil
 	}
 	if err := p.CheckSplit(ctx, fn, &settings); err != nil {

@@ -231,7 +231,8 @@ func (r *Runner) claimAndRun(ctx context.Context, function string, s *schedule.S
 			over = true
 			switch status {
 			case 0: // interrupted: release the lease for the next primary
-				if e.Seen = (time.Time{}); ctx.Err() == nil {
+				e.Seen = (time.Time{})
+				if ctx.Err() == nil {
 					r.log.Warn("scheduled run was canceled because it could not renew its lease", "function", function, "slot", scheduledAt)
 				}
 			case http.StatusServiceUnavailable:

@@ -35,7 +35,8 @@ func (d *Deployer) awaitRecordsOnReplica(ctx context.Context, fn *perigee.Functi
 		if err == nil || otherCanServe {
 			return nil
 		}
-		if backoff.Sleep(ctx, recordsRetryDelay); ctx.Err() != nil {
+		backoff.Sleep(ctx, recordsRetryDelay)
+		if ctx.Err() != nil {
 			return fmt.Errorf("revision %s is recorded, but its replica %s has not confirmed that, so it may not serve yet (%w): see `perigee status`", fn.Live.ID, first, err)
 		}
 	}

@@ -84,7 +84,8 @@ func (d *Deployer) runRelease(ctx context.Context, fn *perigee.Function, on peri
 		if !started && s.Withheld {
 			event(admin.StepOutput, "", fmt.Appendf(nil, "its output may not pass through %s, which is outside the residency: read it with `perigee run --attach %s %s`\n", d.self, handle, fn.Name))
 		}
-		if started = true; s.Lost > 0 {
+		started = true
+		if s.Lost > 0 {
 			event(admin.StepOutput, "", fmt.Appendf(nil, "\n[%d bytes of output were lost]\n", s.Lost))
 		}
 		for _, c := range s.Output {

@@ -134,7 +134,8 @@ func (r *Runner) watchTrigger(ctx context.Context, j eventSubscription, find eve
 		if err == nil && !idle.noNewEvents(ctx, j, find, written) {
 			var position string
 			position, more, err = r.enqueueNewEvents(ctx, j, find)
-			if idle = nil; err == nil && !more {
+			idle = nil
+			if err == nil && !more {
 				idle = &lastEmptyPoll{position, written}
 			}
 		}

@@ -65,7 +65,8 @@ func Join(ctx context.Context, cfg JoinConfig) (perigee.NodeClaims, error) {
 		if !errors.Is(err, peerlink.ErrBusy) && !errors.Is(err, errNodeTooSlow) && !shouldRetry(err) {
 			break
 		}
-		if backoff.Sleep(ctx, serverBusyRetryDelay/2+rand.N(serverBusyRetryDelay)); ctx.Err() != nil {
+		backoff.Sleep(ctx, serverBusyRetryDelay/2+rand.N(serverBusyRetryDelay))
+		if ctx.Err() != nil {
 			break
 		}
 	}

@@ -129,7 +129,8 @@ func (f *logStream) forward(events []admin.LogEvent) error {
 func (f *logStream) streamClosed(id perigee.NodeID, err error) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if delete(f.awaitingBacklog, id); len(f.awaitingBacklog) == 0 {
+	delete(f.awaitingBacklog, id)
+	if len(f.awaitingBacklog) == 0 {
 		_ = f.flushBacklogLocked()
 	}
 	if err != nil && !f.reportedUnavailable[id] {

@@ -234,7 +234,8 @@ func (l *Logs) readLogs(ctx context.Context, p *perigee.Peer, q Query, emit func
 		if e.Error != "" {
 			return errors.New(e.Error)
 		}
-		if e.Node = p.ID; e.Line != nil {
+		e.Node = p.ID
+		if e.Line != nil {
 			e.Line.Node, e.Line.Region, e.Line.Function = p.ID, p.Region, q.Function
 		}
 		idleTimer.Stop() // a slow client must not trigger the peer's idle timeout

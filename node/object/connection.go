@@ -77,7 +77,8 @@ func (l *link) connect() (*connection, error) {
 		resp.Body.Close()
 	}
 	if err != nil {
-		if conn.cancel(); conn.out != nil {
+		conn.cancel()
+		if conn.out != nil {
 			conn.out.Close()
 		}
 		return nil, err
@@ -162,7 +163,8 @@ func (s *Service) serveLink(_ context.Context, g *replica.Group, c *group.Call) 
 		return nil, replica.ErrNotLeader
 	}
 	if isLocal {
-		if local.done = true; local.conn.out != nil {
+		local.done = true
+		if local.conn.out != nil {
 			local.conn.out.Close()
 		}
 		local.conn.out, local.conn.fromSession = newPipe(session), session.out

@@ -215,7 +215,8 @@ func (b *messageBudget) Reserve(bytes int64) bool {
 }
 
 func (b *messageBudget) Release(bytes int64) {
-	if b.used.Add(-bytes); b.node != nil {
+	b.used.Add(-bytes)
+	if b.node != nil {
 		b.node.Release(bytes)
 	}
 }

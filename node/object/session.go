@@ -222,7 +222,8 @@ type servedCall struct {
 func (c *servedCall) Deliver(f mailbox.Frame) {
 	switch {
 	case f.Kind == mailbox.FrameMessage:
-		if c.messages.Add(1); c.object.outputWaits.Load() {
+		c.messages.Add(1)
+		if c.object.outputWaits.Load() {
 			c.heldMessages.Add(1)
 		}
 	case f.Kind == mailbox.FrameUpgrade:
@@ -244,7 +245,8 @@ func (c *servedCall) receive(f mailbox.Frame) {
 			c.observe(eventMessage, time.Now(), f)
 		}
 	}
-	if c.port.Deliver(f); f.Ends() {
+	c.port.Deliver(f)
+	if f.Ends() {
 		c.finish(mailbox.CloseFrame(socket.CloseNormal, ""))
 		c.abandoned()
 		c.callerLeft.Store(true)
@@ -302,7 +304,8 @@ func (c *servedCall) finish(last mailbox.Frame) {
 	}
 	c.object.clients.Leave(c.head.client)
 	c.release()
-	if c.release = nil; c.socket {
+	c.release = nil
+	if c.socket {
 		c.observe(eventClose, time.Now(), mailbox.Frame{})
 	} else if last.Kind != mailbox.FrameRefused {
 		c.observe(eventCall+eventKind(c.opening-mailbox.FrameCall), c.started, last)

@@ -240,7 +240,8 @@ func (t *term) retire(o *object) bool {
 	if !o.mailbox.Empty() || o.pause.Load() != nil {
 		return false
 	}
-	if delete(t.objects, o.ref); len(t.objects) == 0 {
+	delete(t.objects, o.ref)
+	if len(t.objects) == 0 {
 		t.stopWatch()
 		t.stopWatch = nil
 	}

@@ -126,7 +126,8 @@ func (c *consumer) run(ctx, runnerCtx context.Context) {
 		}
 		c.sendDueMessages(ctx, func() bool { return more || mayHaveChanged(written) })
 		c.flushBatch(ctx)
-		if from, lastErr = next, ""; !more {
+		from, lastErr = next, ""
+		if !more {
 			firstScan, readUpTo = false, written
 			c.waitForWork(ctx, written)
 		}

@@ -86,7 +86,8 @@ func (c *consumer) postWithOverloadRetry(ctx, runnerCtx context.Context, r deliv
 		if !r.Overloaded || time.Since(began) > maxOverloadWait {
 			return a
 		}
-		if trigger.Wait(ctx, nil, pause); ctx.Err() != nil || c.cfg.Resting() {
+		trigger.Wait(ctx, nil, pause)
+		if ctx.Err() != nil || c.cfg.Resting() {
 			return a
 		}
 	}

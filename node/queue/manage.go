@@ -92,7 +92,8 @@ func (r *Runner) List(ctx context.Context, fn *perigee.Function) []Status {
 	}
 	var out []Status
 	for name, s := range byName {
-		if s.More = more && counts == nil; more && counts != nil {
+		s.More = more && counts == nil
+		if more && counts != nil {
 			s.Waiting, s.Dead = counts[name], counts[queue.Dead(name)]
 		}
 		if err != nil {

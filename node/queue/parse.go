@@ -78,7 +78,8 @@ func parseMessages(h http.Header, body []byte) ([]Message, error) {
 		size := len(m.ID)
 		for name, values := range m.Header {
 			value := strings.Join(values, ",")
-			if size += len(name) + len(value); !utf8.ValidString(value) {
+			size += len(name) + len(value)
+			if !utf8.ValidString(value) {
 				return nil, httpErrorf(http.StatusBadRequest, "header %.40s is not valid UTF-8: percent-encode its UTF-8 bytes", name)
 			}
 		}

@@ -68,7 +68,8 @@ func (r *Runner) discoverStoredQueues(ctx context.Context, function string, f *f
 			f.names[name] = true
 		}
 		r.mu.Unlock()
-		if from = next; !more {
+		from = next
+		if !more {
 			<-ctx.Done()
 		}
 	}

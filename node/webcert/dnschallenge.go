@@ -75,7 +75,8 @@ func (s *Issuer) awaitNameServers(ctx context.Context, domain, value string) err
 		if err == nil {
 			return nil
 		}
-		if backoff.Sleep(ctx, nameServerPollInterval); ctx.Err() != nil {
+		backoff.Sleep(ctx, nameServerPollInterval)
+		if ctx.Err() != nil {
 			return fmt.Errorf("send the DNS challenge to the name servers of %s: %w", domain, err)
 		}
 	}

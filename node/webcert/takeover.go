@@ -87,7 +87,8 @@ func (s *Issuer) handOver(ctx context.Context, name string, o *certOrder) {
 	for _, id := range issuersAfter(s.gossip.View(), name, s.self()) {
 		ctx, cancel := context.WithTimeout(ctx, takeoverTimeout)
 		_, err := control.Post(ctx, s.controlTransport(id), path, nil)
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			taker = id
 			break
 		}
@@ -126,7 +127,8 @@ func (s *Issuer) takeOver(name string, renew bool) error {
 		o = &certOrder{}
 		s.orders[name] = o
 	}
-	if o.takenOverUntil = time.Now().Add(takeoverDuration); renew {
+	o.takenOverUntil = time.Now().Add(takeoverDuration)
+	if renew {
 		o.renewalRequested, o.NextAttempt = true, time.Time{}
 	}
 	s.mu.Unlock()

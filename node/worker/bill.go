@@ -205,7 +205,8 @@ func (m *meteredWriter) Write(p []byte) (int, error) {
 		m.ResponseWriter.WriteHeader(m.status)
 	}
 	if m.remainingBytes >= 0 {
-		if m.remainingBytes -= int64(len(p)); m.remainingBytes <= 0 && !m.requestCounted {
+		m.remainingBytes -= int64(len(p))
+		if m.remainingBytes <= 0 && !m.requestCounted {
 			m.recordUsage(m.readUsage(), usage.Counts{})
 		}
 	}

@@ -140,7 +140,8 @@ func (r *Replicator) Use(d perigee.Digest) (release func()) {
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.bundleRefCounts[d]--; r.bundleRefCounts[d] == 0 {
+		r.bundleRefCounts[d]--
+		if r.bundleRefCounts[d] == 0 {
 			delete(r.bundleRefCounts, d)
 		}
 	}

@@ -49,7 +49,8 @@ func (t *environmentNames) RoundTrip(r *http.Request) (*http.Response, error) {
 	*function = t.resolve(*function)
 	out, u := r.WithContext(r.Context()), *r.URL
 	u.Host = strings.Join(labels, ".")
-	if out.URL = &u; out.Host == r.URL.Host {
+	out.URL = &u
+	if out.Host == r.URL.Host {
 		out.Host = u.Host
 	}
 	return t.next.RoundTrip(out)

@@ -148,7 +148,8 @@ func (r *Replicator) trackWaiter(id perigee.RevisionID) (done func()) {
 	return func() {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		if r.loadWaiters[id]--; r.loadWaiters[id] == 0 {
+		r.loadWaiters[id]--
+		if r.loadWaiters[id] == 0 {
 			delete(r.loadWaiters, id)
 		}
 	}

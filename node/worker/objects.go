@@ -96,7 +96,8 @@ func (t *residentLeases) keepLoaded(id perigee.RevisionID) (release func()) {
 	return func() {
 		t.mu.Lock()
 		defer t.mu.Unlock()
-		if t.objects[id]--; t.objects[id] == 0 {
+		t.objects[id]--
+		if t.objects[id] == 0 {
 			delete(t.objects, id)
 		}
 	}

@@ -54,7 +54,8 @@ func routePrefixToStrip(m *perigee.Manifest, domain string, r *http.Request) (pr
 			continue
 		}
 		if isOnHost(route) {
-			if longest, prefix = len(own), ""; route.StripPrefix {
+			longest, prefix = len(own), ""
+			if route.StripPrefix {
 				prefix = own
 			}
 		}

@@ -50,7 +50,8 @@ func (s *transferLimiter) release(to perigee.NodeID) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.total--
-	if s.byPeer[to]--; s.byPeer[to] == 0 {
+	s.byPeer[to]--
+	if s.byPeer[to] == 0 {
 		delete(s.byPeer, to)
 	}
 }

@@ -159,7 +159,8 @@ func (m *splitMeter) count(candidate perigee.RevisionID, phase string, client ui
 	if toCandidate {
 		side, i = &one.Candidate, 1
 	}
-	if side.Requests = 1; failed {
+	side.Requests = 1
+	if failed {
 		side.Errors = 1
 	}
 	m.mu.Lock()
@@ -175,7 +176,8 @@ func (m *splitMeter) count(candidate perigee.RevisionID, phase string, client ui
 	if len(c.clients[i]) < minClientsToLimit && !slices.Contains(c.clients[i], client) {
 		c.clients[i] = append(c.clients[i], client)
 	}
-	if c.total.Add(one); phase != c.phase {
+	c.total.Add(one)
+	if phase != c.phase {
 		return
 	}
 	period := splitPeriod(now)

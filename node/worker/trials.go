@@ -117,7 +117,8 @@ func OpenTrials(dir string, duration time.Duration, log *slog.Logger) (*Trials, 
 			continue
 		}
 		tr.State = perigee.Untried
-		if tr.Crashes++; tr.Crashes >= maxCanaryNodeCrashes {
+		tr.Crashes++
+		if tr.Crashes >= maxCanaryNodeCrashes {
 			tr.State, tr.Reason = perigee.TrialFailed, fmt.Sprintf("the node crashed %d times during the revision's canary run", tr.Crashes)
 			log.Error("revision quarantined", "revision", id, "err", tr.Reason)
 		}

@@ -244,7 +244,8 @@ func (f *Flow) nextWaiterIndex(now time.Time) int {
 	case !f.queue[newest].noFailover:
 		return newest // older requests are unlikely to finish on time
 	}
-	if f.standingQueueAdmissions++; f.standingQueueAdmissions%admissionsPerOldestPick == 0 {
+	f.standingQueueAdmissions++
+	if f.standingQueueAdmissions%admissionsPerOldestPick == 0 {
 		return 0
 	}
 	i := slices.IndexFunc(f.queue, func(w *Waiter) bool { return now.Sub(w.queuedAt) <= maxWaitForTimelyResponse })

@@ -24,7 +24,8 @@ const unmeteredStackBytes = 256 << 10
 func (i *Instance) growCallDepth(left int64) int64 {
 	more := int64(wasmbin.DepthIncrement)
 	more *= max(1, (more-1-left)/more)
-	if i.grantedCallDepth += more; i.grantedCallDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
+	i.grantedCallDepth += more
+	if i.grantedCallDepth > wasmbin.MaxDepth+i.module.options.ExtraDepth {
 		panic(ErrTooDeep)
 	}
 	need := i.doubledStackBytes() + (more-wasmbin.DepthIncrement)<<10 // allow for a single frame larger than DepthIncrement

@@ -150,7 +150,8 @@ func (e *Engine) evictIdleInstances(need int64) {
 	available := e.memoryBudget.freeBytes()
 	e.mu.Lock()
 	for m := range e.modules {
-		if available += m.pool.reservedBytes(); available >= need {
+		available += m.pool.reservedBytes()
+		if available >= need {
 			break
 		}
 	}

@@ -246,7 +246,8 @@ const resetsPerRelease = 256
 
 // restoreMemory resets the instance's memory, b, to the image.
 func (i *Instance) restoreMemory(t *dirtyPageTracker, b []byte) (err error) {
-	if i.resets++; i.resets%resetsPerRelease == 0 && !i.hasCopyOfImage {
+	i.resets++
+	if i.resets%resetsPerRelease == 0 && !i.hasCopyOfImage {
 		i.privateBytes = 0
 		i.dirtyPages.forget()
 		return t.release(b)

@@ -33,7 +33,8 @@ func (c *refCounted[K, V]) acquire(key K, create func() (V, error)) (V, error) {
 		if err != nil {
 			return value, err
 		}
-		if e = (&refCountedEntry[V]{value: value}); c.entries == nil {
+		e = (&refCountedEntry[V]{value: value})
+		if c.entries == nil {
 			c.entries = map[K]*refCountedEntry[V]{}
 		}
 		c.entries[key] = e
@@ -47,7 +48,8 @@ func (c *refCounted[K, V]) release(key K) (last bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	e := c.entries[key]
-	if e.users--; e.users == 0 {
+	e.users--
+	if e.users == 0 {
 		delete(c.entries, key)
 	}
 	return e.users == 0

@@ -192,7 +192,8 @@ func (e *Engine) loadBuckets(found map[string]*Bucket) error {
 			e.buckets[b.id] = b
 			e.mu.Unlock()
 		}
-		if offset += len(page.Streams); len(page.Streams) == 0 || offset >= page.Total {
+		offset += len(page.Streams)
+		if len(page.Streams) == 0 || offset >= page.Total {
 			return nil
 		}
 	}

@@ -112,7 +112,8 @@ func (b *RemoteBucket) filter(prefix string) string {
 			for subject := range answer.State.Subjects {
 				b.key(subject)
 			}
-			if offset += len(answer.State.Subjects); offset >= answer.Total || len(answer.State.Subjects) == 0 {
+			offset += len(answer.State.Subjects)
+			if offset >= answer.Total || len(answer.State.Subjects) == 0 {
 				return
 			}
 		}

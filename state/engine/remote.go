@@ -273,7 +273,8 @@ func (b *RemoteBucket) Put(e *Entry, after *uint64) (uint64, error) {
 		return 0, err
 	}
 	m := nats.NewMsg(subject)
-	if m.Data = e.Value; e.Type != "" {
+	m.Data = e.Value
+	if e.Type != "" {
 		m.Header.Set("Content-Type", e.Type)
 	}
 	if e.Removed {

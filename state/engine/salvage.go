@@ -67,7 +67,8 @@ func (b *Bucket) salvage(maxBytes int, afterCrash bool) error {
 		if err != nil {
 			return err
 		}
-		if maxBytes -= blk.size; blk.corruptBytes == 0 {
+		maxBytes -= blk.size
+		if blk.corruptBytes == 0 {
 			continue
 		}
 		if err := b.invalidateIndex(); err != nil {

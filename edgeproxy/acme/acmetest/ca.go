@@ -425,7 +425,8 @@ func (ca *CA) validateChallenge(o *order, kind, token string) {
 		}
 		ca.mu.Lock()
 		defer ca.mu.Unlock()
-		if o.status = "ready"; err != nil {
+		o.status = "ready"
+		if err != nil {
 			o.status, o.errorDetail = "invalid", err.Error()
 		}
 	}()

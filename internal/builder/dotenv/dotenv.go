@@ -113,7 +113,8 @@ func parseQuoted(text string) (value, rest string, err error) {
 		if i < 0 { // the following lines may be part of the value, so they cannot be used
 			return "", "", fmt.Errorf("the closing %s is missing or follows a backslash", quote)
 		}
-		if end += 1 + i; text[end-1] != '\\' {
+		end += 1 + i
+		if text[end-1] != '\\' {
 			break
 		}
 		escaped = true

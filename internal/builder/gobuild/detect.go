@@ -50,7 +50,8 @@ func DetectMissingAdapter(wasm []byte) (config Config, ok bool) {
 	if !found || err != nil {
 		return config, false
 	}
-	if config.Package = info.Path; info.Path == "command-line-arguments" {
+	config.Package = info.Path
+	if info.Path == "command-line-arguments" {
 		config.Package = "."
 	}
 	for _, s := range info.Settings {

@@ -82,7 +82,8 @@ func (p *Project) addCommands(program *source.Program) error {
 		line, _ := script.(string)
 		if commands, err := command.Parse(line); err == nil && len(commands) == 1 && pkg.Scripts["pre"+name] == nil && pkg.Scripts["post"+name] == nil {
 			if file, rest := p.commandFile(commands[0]); file != "" {
-				if index.Scripts[name] = append([]string{file}, rest...); p.Manifest.Commands == nil && databaseScriptPattern.MatchString(name) {
+				index.Scripts[name] = append([]string{file}, rest...)
+				if p.Manifest.Commands == nil && databaseScriptPattern.MatchString(name) {
 					required[file] = false
 				}
 			}

@@ -37,7 +37,8 @@ func (p *Project) applyWranglerDatabases(c *wrangler.Config) error {
 		if earlier, seen := idOf[name]; seen && earlier != id {
 			return fmt.Errorf("d1_databases: two databases with different IDs have the name %q: add [sql.OTHER] with binding = %q to %s", name, d1.Binding, bundle.ManifestName)
 		}
-		if idOf[name] = id; id != "" {
+		idOf[name] = id
+		if id != "" {
 			byID[id] = name
 		}
 		d := m.SQL[name]

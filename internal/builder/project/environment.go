@@ -126,10 +126,12 @@ func (p *Project) nameFunction(ownName string) (err error) {
 	}
 	m, e := p.Manifest, p.options.Environment
 	m.Name = cmp.Or(p.options.Name, m.Name)
-	if p.ProductionName = m.Name; e.Name == "" || m.Name == "" {
+	p.ProductionName = m.Name
+	if e.Name == "" || m.Name == "" {
 		return nil
 	}
-	if e.Of, m.Name = m.Name, ownName; ownName == "" {
+	e.Of, m.Name = m.Name, ownName
+	if ownName == "" {
 		m.Name, err = e.FunctionName()
 	}
 	if e.IsPreview() {

@@ -37,7 +37,8 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 		if declared.Function != "" {
 			continue
 		}
-		if declared.Deleted = declared.Deleted || class.Deleted; class.Namespace != key {
+		declared.Deleted = declared.Deleted || class.Deleted
+		if class.Namespace != key {
 			declared.Namespace = cmp.Or(declared.Namespace, class.Namespace)
 		}
 		objects[key] = declared
@@ -58,7 +59,8 @@ func (p *Project) applyWranglerObjects(c *wrangler.Config) error {
 			key = toDNSLabel(b.Script) + "." + b.Class
 			class = objects[key]
 			// A section under Wrangler's env names the function that it means. The top level names production's.
-			if class.Function = toDNSLabel(b.Script); p.options.Environment.Name != "" && m.Wrangler.Environment == "" {
+			class.Function = toDNSLabel(b.Script)
+			if p.options.Environment.Name != "" && m.Wrangler.Environment == "" {
 				class.Function = bundle.RequiredCounterpart(class.Function, p.options.Environment)
 			}
 		}
@@ -87,7 +89,8 @@ func (p *Project) ignoresClass(c *wrangler.Config, class string) bool {
 	}
 	for _, b := range c.DurableObjects.Bindings {
 		if b.Class == class && c.Implements(b) {
-			if bound = true; !slices.Contains(ignore, b.Name) {
+			bound = true
+			if !slices.Contains(ignore, b.Name) {
 				return false
 			}
 		}

@@ -72,7 +72,8 @@ func (p *Project) applyWranglerBuild(c *wrangler.Config) error {
 		p.entryFile = cmp.Or(p.findScript(p.entryFile), p.entryFile)
 	}
 	if m.Build == "" && c.Build.Command != "" {
-		if m.Build = c.Build.Command; c.Build.Cwd != "" {
+		m.Build = c.Build.Command
+		if c.Build.Cwd != "" {
 			m.Build = "cd '" + strings.ReplaceAll(c.Build.Cwd, "'", `'\''`) + "' && " + m.Build
 		}
 	}

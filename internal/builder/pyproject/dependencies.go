@@ -42,7 +42,8 @@ func (c *collector) addDependencies(ctx context.Context) error {
 }
 
 func (c *collector) addDeclaredPackages(ctx context.Context, declared *requirements) error {
-	if c.withholdReplacedPackages(declared); declared.file == "" {
+	c.withholdReplacedPackages(declared)
+	if declared.file == "" {
 		return nil
 	}
 	site, err := c.install(ctx, declared)

@@ -138,7 +138,8 @@ func (r *requirements) readPyproject() error {
 	if len(tool.Poetry.Source)+len(tool.PDM.Source) > 0 {
 		return errUnsupportedDeclaration
 	}
-	if delete(tool.Poetry.Dependencies, "python"); len(tool.Poetry.Dependencies) > 0 {
+	delete(tool.Poetry.Dependencies, "python")
+	if len(tool.Poetry.Dependencies) > 0 {
 		return r.addPoetryDependencies(tool.Poetry.Dependencies)
 	}
 	r.needsUV = slices.Contains(config.Project.Dynamic, "dependencies") || exists(r.dir, "uv.toml") ||

@@ -184,7 +184,8 @@ func (c *collector) addFile(name string, size int64, read func() ([]byte, error)
 		c.omitNativeModule(name)
 		return nil
 	}
-	if c.totalBytes += size; size < 0 || c.totalBytes > maxProjectBytes || len(c.Files) >= maxProjectFiles {
+	c.totalBytes += size
+	if size < 0 || c.totalBytes > maxProjectBytes || len(c.Files) >= maxProjectFiles {
 		return fmt.Errorf("the project exceeds %d MiB or %d files at %s: list files that the app does not need in .perigeeignore", maxProjectBytes>>20, maxProjectFiles, name)
 	}
 	content, err := read()

@@ -69,7 +69,8 @@ func (p *resolver) includedFilesModule() (string, error) {
 		if backupscan.File(file) {
 			return "", fmt.Errorf("cannot include %s, which %s: %s", file, backupscan.Reason, backupscan.Advice)
 		}
-		if size += info.Size(); size > maxIncludedBytes {
+		size += info.Size()
+		if size > maxIncludedBytes {
 			return "", fmt.Errorf(`the included files exceed %d MiB: in perigee.toml, serve static files with "files" and list only the others in "include"`, maxIncludedBytes>>20)
 		}
 		content, err := os.ReadFile(file)

@@ -51,7 +51,8 @@ func declareModuleLocation(text, file string, isMain bool, loader esbuild.Loader
 
 	n = 0
 	text = importMetaPattern.ReplaceAllStringFunc(strings.TrimPrefix(text, "\ufeff"), func(use string) string {
-		if n++; !strings.Contains(parsed, fmt.Sprintf("PERIGEE_CODE_%d_", n)) {
+		n++
+		if !strings.Contains(parsed, fmt.Sprintf("PERIGEE_CODE_%d_", n)) {
 			return use
 		}
 		if rest, ok := strings.CutPrefix(use, "require"); ok && !exportsRequirePattern.MatchString(text) {

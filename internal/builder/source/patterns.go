@@ -27,7 +27,8 @@ func patternList(script []byte) []byte {
 		if i < 0 {
 			break
 		}
-		if at += i; !precedesExpression(script[:at]) {
+		at += i
+		if !precedesExpression(script[:at]) {
 			continue
 		}
 		m := regExpLiteral.FindSubmatch(script[at:min(len(script), at+maxListedPatternBytes)])

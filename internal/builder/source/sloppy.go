@@ -48,7 +48,8 @@ func extractSloppyModules(script []byte, firstLine int) (prelude string, rest []
 	count := 0
 	for ; ; count++ {
 		before, marked, found := bytes.Cut(script, []byte(sloppyBegin))
-		if rest = append(rest, before...); !found {
+		rest = append(rest, before...)
+		if !found {
 			break
 		}
 		marked, script, found = bytes.Cut(marked, []byte(sloppyEnd))
@@ -134,7 +135,8 @@ func mayHaveSloppySyntax(text string) bool {
 			if i < 0 {
 				break
 			}
-			if at += i; sloppySyntaxPattern.MatchString(text[max(0, at-1):min(len(text), at+maxMatchBytes)]) {
+			at += i
+			if sloppySyntaxPattern.MatchString(text[max(0, at-1):min(len(text), at+maxMatchBytes)]) {
 				return true
 			}
 		}

@@ -39,7 +39,8 @@ func (c *Config) Classes() ([]Class, error) {
 	}
 	create := func(name string) int {
 		namespace := name
-		if created[name]++; created[name] > 1 {
+		created[name]++
+		if created[name] > 1 {
 			namespace = fmt.Sprintf("%s~%d", name, created[name])
 		}
 		classes = append(classes, Class{Name: name, Namespace: namespace})

@@ -108,7 +108,8 @@ func (q query[T]) refresh(s *Server, e *entry) {
 	s.cache.mu.Lock()
 	defer s.cache.mu.Unlock()
 	now := time.Now()
-	if e.err, e.expires = err, now.Add(retryDelay); err == nil {
+	e.err, e.expires = err, now.Add(retryDelay)
+	if err == nil {
 		e.value, e.at, e.expires = value, now, now.Add(q.ttl)
 	}
 	close(e.loading)

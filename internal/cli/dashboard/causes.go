@@ -58,7 +58,8 @@ func newCauseList(sample result[[]*admin.Request], from time.Time, t *traffic, c
 	l := causeList{Sample: sample, Others: max(0, len(causes)-maxCauses)}
 	var oldestError time.Time
 	for _, c := range causes {
-		if l.Total += c.Count; c.Latest.Status >= 500 && (oldestError.IsZero() || c.First.Before(oldestError)) {
+		l.Total += c.Count
+		if c.Latest.Status >= 500 && (oldestError.IsZero() || c.First.Before(oldestError)) {
 			oldestError = c.First
 		}
 	}

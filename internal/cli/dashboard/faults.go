@@ -38,7 +38,8 @@ func (v *visit) faultSwitches(m *worldMap) *faultSwitches {
 		s.Regions = append(s.Regions, faultSwitch{Label: a.City, From: a.Code, Failed: faults.RegionStopped(a.Code)})
 		for _, b := range regions[i+1:] {
 			link := faultSwitch{fmt.Sprintf("%s–%s", a.Code, b.Code), a.Code, b.Code, faults.LinkCut(a.Code, b.Code)}
-			if s.Links = append(s.Links, link); link.Failed {
+			s.Links = append(s.Links, link)
+			if link.Failed {
 				m.drawCut(a.Code, b.Code)
 			}
 		}

@@ -54,7 +54,8 @@ func placementTab(v *visit, f *admin.FunctionStatus) page {
 	ask, flags, err := v.parseWhatIf()
 	if t.Asked = flags != ""; t.Asked {
 		p.Commands = append(p.Commands, "what-if"+flags)
-		if t.Outcome.Err = err; err == nil {
+		t.Outcome.Err = err
+		if err == nil {
 			t.Outcome = query[placement.Outcome]{"simulation", flags, 2 * v.refreshInterval(), func(ctx context.Context, c Cluster) (placement.Outcome, error) {
 				return c.WhatIf(ctx, ask)
 			}}.load(v)

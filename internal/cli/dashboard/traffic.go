@@ -72,10 +72,12 @@ func (v *visit) regions() []*region {
 			r.Code, r.City = n.Region, n.City
 			byCode[n.Region], list = r, append(list, r)
 		}
-		if r.Nodes++; n.Up() {
+		r.Nodes++
+		if n.Up() {
 			r.Up++
 		}
-		if r.Health = cmp.Or(r.Health, good); n.State != perigee.NodeAlive {
+		r.Health = cmp.Or(r.Health, good)
+		if n.State != perigee.NodeAlive {
 			r.Health = warning
 		}
 	}

@@ -89,7 +89,8 @@ func (v *visit) wait(done <-chan struct{}, hasFallback bool) {
 // loadNodes loads the nodes and regions. It reports false if the cluster has never responded.
 func (v *visit) loadNodes() bool {
 	nodes := query[[]admin.NodeStatus]{"nodes", "", 2 * time.Second, v.server.queryNodes}.load(v)
-	if v.Unreachable = nodes.Err; !nodes.OK {
+	v.Unreachable = nodes.Err
+	if !nodes.OK {
 		return false
 	}
 	var version strings.Builder
@@ -106,7 +107,8 @@ func (v *visit) loadNodes() bool {
 	v.catalogue = perigee.BuiltinRegions().With(regions.Value...)
 	for _, n := range nodes.Value {
 		row := nodeRow{NodeStatus: n, City: v.City(n.Region)}
-		if v.Nodes = append(v.Nodes, row); n.Self {
+		v.Nodes = append(v.Nodes, row)
+		if n.Self {
 			v.Self = row
 		}
 	}
@@ -153,7 +155,8 @@ func (v *visit) Path() string { return localURL(v.request.URL.EscapedPath(), nil
 func (v *visit) With(name string, value any) string {
 	q := maps.Clone(v.Query)
 	q.Del("page")
-	if q.Set(name, fmt.Sprint(value)); q.Get(name) == "" {
+	q.Set(name, fmt.Sprint(value))
+	if q.Get(name) == "" {
 		q.Del(name)
 	}
 	return localURL(v.Path(), q)

@@ -79,7 +79,8 @@ func (f *functionProxy) setDeployResult(err error) {
 	}
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.deployError = ""; err != nil {
+	f.deployError = ""
+	if err != nil {
 		f.deployError = err.Error()
 	}
 }

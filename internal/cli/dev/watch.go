@@ -72,7 +72,8 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 				}
 			}
 			changed[e.Name] = true
-			if quiet.Reset(pause); len(changed) == 1 {
+			quiet.Reset(pause)
+			if len(changed) == 1 {
 				quiet.Reset(sourceFileDebounceDelay)
 			}
 		case err := <-w.Errors:
@@ -91,7 +92,8 @@ func (d *session) redeployOnChange(ctx context.Context, w *fsnotify.Watcher) err
 // trackInputs records the files of a bundle. They are polled, because the watcher does not see those in other packages of
 // a workspace or in hidden build directories such as .output. After a failed bundle, the previous list stays.
 func (d *session) trackInputs(p *project.Project) {
-	if d.project = p; p.Inputs != nil {
+	d.project = p
+	if p.Inputs != nil {
 		d.inputModTimes = map[string]time.Time{}
 	}
 	for _, file := range p.Inputs {

@@ -93,7 +93,8 @@ func withLocal(ctx context.Context, path, parameters string, use func(*sqlite3.C
 	if err := errors.Join(errDDL, errDML, fts5.Register(c), rtree.Register(c)); err != nil {
 		return err
 	}
-	if err = use(c); ctx.Err() != nil {
+	err = use(c)
+	if ctx.Err() != nil {
 		return ctx.Err()
 	}
 	return err

@@ -178,7 +178,8 @@ func (c *Conn) Run(ctx context.Context, request sqlapi.Request) (*sqlapi.Respons
 		c.Close()
 		return nil, errors.Join(ctx.Err(), fmt.Errorf("the connection to %s ended before its response: a write may or may not have been committed", c.Database))
 	}
-	if c.InTransaction, c.pragmas = response.Transaction, response.Pragmas; response.Error != nil {
+	c.InTransaction, c.pragmas = response.Transaction, response.Pragmas
+	if response.Error != nil {
 		return response, response.Error
 	}
 	return response, nil

@@ -49,7 +49,8 @@ func dump(c *sqlite3.Conn, w *bufio.Writer) error {
 		case strings.Contains(sql[strings.LastIndexByte(sql, '\n')+1:], "--"):
 			sql += "\n" // or the comment would swallow the semicolon
 		}
-		if fmt.Fprint(w, sql, ";\n"); kind != "table" {
+		fmt.Fprint(w, sql, ";\n")
+		if kind != "table" {
 			return nil
 		}
 		return dumpRows(c, w, name)

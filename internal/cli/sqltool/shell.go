@@ -49,7 +49,8 @@ func (s *Shell) RunScript(ctx context.Context, script io.Reader) error {
 		if end != nil && end != io.EOF {
 			return end
 		}
-		if err = s.feed(ctx, line); end != nil {
+		err = s.feed(ctx, line)
+		if end != nil {
 			s.pending = append(s.pending, s.split.flush()...)
 		}
 		if err == nil && (in.Buffered() == 0 || len(s.pending) >= batchStatements || s.size >= batchBytes) { // a writer may wait for the results
@@ -155,7 +156,8 @@ func (s *Shell) feed(ctx context.Context, line string) error {
 
 func (s *Shell) send(ctx context.Context) error {
 	batch := s.pending
-	if s.pending, s.size = nil, 0; len(batch) == 0 {
+	s.pending, s.size = nil, 0
+	if len(batch) == 0 {
 		return nil
 	}
 	request := sqlapi.Request{Objects: s.Output.JSON}

@@ -55,7 +55,8 @@ func (s *splitter) feed(line string) (complete []statement) {
 		if s.first != 0 {
 			s.text.WriteString(line[:n])
 		}
-		if line = line[n:]; token != "" && s.advance(token) {
+		line = line[n:]
+		if token != "" && s.advance(token) {
 			complete = append(complete, s.flush()...)
 		}
 	}

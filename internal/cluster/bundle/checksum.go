@@ -24,7 +24,8 @@ func (s *blockChecksums) Write(b []byte) (int, error) {
 	for rest := b; len(rest) > 0; {
 		part := rest[:min(len(rest), checksumBlockSize-s.bytesInBlock)]
 		s.currentCRC = crc32.Update(s.currentCRC, crc32cTable, part)
-		if s.bytesInBlock += len(part); s.bytesInBlock == checksumBlockSize {
+		s.bytesInBlock += len(part)
+		if s.bytesInBlock == checksumBlockSize {
 			s.finishBlock()
 		}
 		rest = rest[len(part):]

@@ -195,7 +195,8 @@ func (s *archiveScanner) readHeaderBlock() (name string, size int64, kind byte, 
 // copyContent copies the contents of an entry, and checks their padding.
 func (s *archiveScanner) copyContent(to io.Writer, size int64) error {
 	n, err := io.CopyN(to, s.r, size)
-	if s.offset += n; err != nil {
+	s.offset += n
+	if err != nil {
 		return explainUnexpectedEOF(err)
 	}
 	var pad [tarBlockSize]byte

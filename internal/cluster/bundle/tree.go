@@ -56,7 +56,8 @@ func (t *fileTree) add(path string, offset, size int64) error {
 		return fmt.Errorf("the path does not sort after the preceding %s: files must be sorted and unique", quote(t.lastPath))
 	}
 	t.lastPath = path
-	if t.totalBytes += perigee.Bytes(size); t.totalBytes > t.limits.Files {
+	t.totalBytes += perigee.Bytes(size)
+	if t.totalBytes > t.limits.Files {
 		return fmt.Errorf("the total size of the files exceeds the limit of %s", t.limits.Files)
 	}
 	parent := t.nodes["."]
@@ -87,7 +88,8 @@ func (t *fileTree) ensureDir(parent *treeNode, path string) (*treeNode, error) {
 }
 
 func (t *fileTree) insert(parent *treeNode, path string, n *treeNode) (*treeNode, error) {
-	if t.entryCount++; t.entryCount > t.limits.Entries {
+	t.entryCount++
+	if t.entryCount > t.limits.Entries {
 		return nil, fmt.Errorf("there are more than %d files and directories, the most that is allowed", t.limits.Entries)
 	}
 	fold := strings.Map(foldRune, path)

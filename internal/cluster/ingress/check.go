@@ -91,7 +91,8 @@ func (d *verdict) record(err error) {
 		}
 	}
 	if (err == nil) != (d.failure == "") {
-		if d.contrary++; d.contrary < checksToChange {
+		d.contrary++
+		if d.contrary < checksToChange {
 			return
 		}
 	}

@@ -59,7 +59,8 @@ func publicAddrs(p *perigee.Peer, listener string) []netip.AddrPort {
 	}
 	addr, port := p.Addr.Addr(), uint16(HTTPSPort)
 	if a, err := netip.ParseAddrPort(listener); err == nil {
-		if port = a.Port(); !a.Addr().IsUnspecified() {
+		port = a.Port()
+		if !a.Addr().IsUnspecified() {
 			addr = a.Addr()
 		}
 	}

@@ -47,7 +47,8 @@ func (d *handshakeLimiter) release(from netip.Addr) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.total--
-	if d.bySource[from]--; d.bySource[from] == 0 {
+	d.bySource[from]--
+	if d.bySource[from] == 0 {
 		delete(d.bySource, from)
 	}
 }
@@ -112,7 +113,8 @@ func (l *Link) acceptTunnel(raw net.Conn, conf *tls.Config) (*tunnel, error) {
 	if p < 0 {
 		return nil, errors.New("no supported ALPN protocol was negotiated")
 	}
-	if t.proto = protocol(p); t.betweenNodes() {
+	t.proto = protocol(p)
+	if t.betweenNodes() {
 		var ok bool
 		if t.claims, ok = identity.PeerClaims(conn.ConnectionState()); !ok {
 			return nil, errors.New("no node certificate")
@@ -170,7 +172,8 @@ func (l *Link) checkTunnelLimits(t *tunnel) error {
 		case o.outbound || o.betweenNodes() != t.betweenNodes():
 			continue
 		case t.betweenNodes() && o.claims.ID == t.claims.ID:
-			if near++; quiet == nil || o.lastActivity.Load() < quiet.lastActivity.Load() {
+			near++
+			if quiet == nil || o.lastActivity.Load() < quiet.lastActivity.Load() {
 				quiet = o
 			}
 		case !t.betweenNodes() && sourceNetworkOf(o.remote) == sourceNetworkOf(t.remote):

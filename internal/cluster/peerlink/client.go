@@ -64,7 +64,8 @@ func Dial(ctx context.Context, addr string, tlsConf *tls.Config) (*Client, error
 		_ = socket.Close()
 		return nil, err
 	}
-	if c.socket = socket; c.conn.proto == protoAdmin { // the proofs of a join are bound to its connection
+	c.socket = socket
+	if c.conn.proto == protoAdmin { // the proofs of a join are bound to its connection
 		c.redial = tlsConf
 	}
 	return c, nil
@@ -300,7 +301,8 @@ func (c *Client) TLS() tls.ConnectionState { return c.conn.quicConn.ConnectionSt
 func (c *Client) Close() (err error) {
 	c.once.Do(func() {
 		c.mu.Lock()
-		if c.redial = nil; c.successor != nil {
+		c.redial = nil
+		if c.successor != nil {
 			err = c.successor.Close()
 		}
 		c.mu.Unlock()

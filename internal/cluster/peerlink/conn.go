@@ -251,7 +251,8 @@ func (r *connRegistry) remove(c *conn) bool {
 		r.inboundCount[c.proto]--
 	}
 	if !c.proto.betweenNodes() {
-		if r.nonMembersBySource[c.sourceNetwork()]--; r.nonMembersBySource[c.sourceNetwork()] <= 0 {
+		r.nonMembersBySource[c.sourceNetwork()]--
+		if r.nonMembersBySource[c.sourceNetwork()] <= 0 {
 			delete(r.nonMembersBySource, c.sourceNetwork())
 		}
 		return true

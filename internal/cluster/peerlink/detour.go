@@ -129,7 +129,8 @@ func (l *Link) dialDirect(key poolKey, peer perigee.NodeID, rtt time.Duration) (
 		if err == nil || isHandshakeRejection(err) {
 			close(settled)
 		}
-		if <-watched; err == nil {
+		<-watched
+		if err == nil {
 			l.routes.directConnected(peer)
 		}
 		return q, err
@@ -168,7 +169,8 @@ func (t *routeTable) doubt(peer perigee.NodeID, since time.Time) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	r, now := t.route(peer), time.Now()
-	if r.doubtRenewed, r.lastUsed = now, now; r.doubtSince.IsZero() && !r.active {
+	r.doubtRenewed, r.lastUsed = now, now
+	if r.doubtSince.IsZero() && !r.active {
 		r.doubtSince, r.provenAt, r.retryAt, r.searches = since, time.Time{}, now, 0
 		t.search(r, now)
 	}
@@ -200,7 +202,8 @@ func (t *routeTable) retryDirect(r *route, now time.Time) {
 		}
 		c, err := l.dialDirect(key, peer, 0)
 		t.mu.Lock()
-		if r.retrying = false; err != nil {
+		r.retrying = false
+		if err != nil {
 			if active {
 				r.failedDialAt = now
 			}
@@ -225,7 +228,8 @@ func (t *routeTable) retryDirectSoon(peer perigee.NodeID) {
 // directAnswered records a pong on a direct connection.
 func (t *routeTable) directAnswered(peer perigee.NodeID) {
 	t.with(peer, func(r *route) {
-		if r.doubtSince = (time.Time{}); r.active {
+		r.doubtSince = (time.Time{})
+		if r.active {
 			r.retryAt = time.Time{}
 		}
 	})
@@ -234,7 +238,8 @@ func (t *routeTable) directAnswered(peer perigee.NodeID) {
 // directConnected records a handshake on the direct path.
 func (t *routeTable) directConnected(peer perigee.NodeID) {
 	t.with(peer, func(r *route) {
-		if r.doubtSince = (time.Time{}); r.active {
+		r.doubtSince = (time.Time{})
+		if r.active {
 			t.endDetour(r, "peer is reachable directly again")
 		}
 	})
@@ -256,7 +261,8 @@ func (t *routeTable) startDetour(r *route, now time.Time) {
 		}
 		// Callers repeat control calls, and recent requests, on a new connection. Older requests such as WebSockets
 		// cannot be repeated, so they get the idle timeout to see the path recover.
-		if c.retire(); c.watchable && (c.proto == protoControl || c.lastUse.Load() > troubleSince.UnixNano()) {
+		c.retire()
+		if c.watchable && (c.proto == protoControl || c.lastUse.Load() > troubleSince.UnixNano()) {
 			l.spawn(func() { l.closeUnlessAnswered(c) })
 		}
 	}

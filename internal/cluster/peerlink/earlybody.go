@@ -38,7 +38,8 @@ func (x *clientStream) permitStart(confirm bool) bool {
 	x.permissionMu.Lock()
 	defer x.permissionMu.Unlock()
 	if x.permission == startWithheld {
-		if x.permission = startPermitted; confirm {
+		x.permission = startPermitted
+		if confirm {
 			w := frameWriter{w: x.stream}
 			w.writeFrame(frameConfirm, func(b []byte) []byte { return b })
 			_ = w.flush() // reading the response reports the error

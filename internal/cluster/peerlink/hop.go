@@ -204,7 +204,8 @@ func (h *hop) send(c *conn) (_ *clientStream, failure error) {
 		close(accepted)
 		closeBody(r)
 	case hasBody(r):
-		if x.deferUpload(r); head.flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
+		x.deferUpload(r)
+		if head.flags&flagExpectContinue == 0 || !a.supportsExpectContinue {
 			x.startUpload()
 		}
 	case head.flags&flagNoBody == 0:

@@ -34,7 +34,8 @@ func (s *stream) leaveLaneIfQuiet() {
 	}
 	defer s.writeMu.Unlock()
 	p := &s.send
-	if p.quiet.running = false; p.closed || s.Context().Err() != nil || s.ownLane() == nil {
+	p.quiet.running = false
+	if p.closed || s.Context().Err() != nil || s.ownLane() == nil {
 		return
 	}
 	s.mu.Lock()

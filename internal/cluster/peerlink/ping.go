@@ -53,7 +53,8 @@ func (l *Link) ping(c *conn, now time.Time, interval time.Duration) {
 	p.mu.Lock()
 	due := p.unanswered > 0 || now.Sub(p.lastSent) >= interval-pathTick/2
 	if due {
-		if p.unanswered++; p.unanswered == 1 {
+		p.unanswered++
+		if p.unanswered == 1 {
 			p.pendingSince = now
 		}
 		p.lastSent = now
@@ -118,7 +119,8 @@ func (l *Link) readPings(c *conn) {
 			return
 		}
 		if m, ok := decodePing(b); ok {
-			if l.handlePing(c, m); m.kind == datagramPong {
+			l.handlePing(c, m)
+			if m.kind == datagramPong {
 				l.routes.directAnswered(c.claims.ID)
 			}
 		}
@@ -173,7 +175,8 @@ func (l *Link) pingDirectPaths(now time.Time, conns []*conn) {
 			}
 		}
 		since, unanswered := w.conn.pings.pending()
-		if *budget--; *budget < 0 && unanswered == 0 {
+		*budget--
+		if *budget < 0 && unanswered == 0 {
 			continue
 		}
 		if w.conn.overdue(now.Add(-l.starvation.slack())) {

@@ -134,7 +134,8 @@ func (r *relayNet) dial(n *neighbor, delay time.Duration) bool {
 			opened = r.addLeg(c)
 		}
 		r.mu.Lock()
-		if n.dialing, n.failedAt = false, (time.Time{}); err != nil {
+		n.dialing, n.failedAt = false, (time.Time{})
+		if err != nil {
 			n.failedAt = time.Now()
 		}
 		n.notify()
@@ -187,7 +188,8 @@ func (r *relayNet) serveLeg(c *leg) {
 			r.mu.Lock()
 			c.process, c.flags = m.process, m.flags|c.flags&flagHandedOver
 			r.mu.Unlock()
-			if l.handlePing(c.conn, m); m.flags&flagBehindNAT != 0 && !c.outbound {
+			l.handlePing(c.conn, m)
+			if m.flags&flagBehindNAT != 0 && !c.outbound {
 				l.routes.examine(id)
 			}
 		}

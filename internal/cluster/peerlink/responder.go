@@ -112,7 +112,8 @@ func (w *responder) sendAccepted(l perigee.Load) bool {
 	if w.acceptOrRefusalSent {
 		return false
 	}
-	if w.writeAccepted(l); w.hasRequestBody {
+	w.writeAccepted(l)
+	if w.hasRequestBody {
 		_ = w.w.flush() // the next write reports the error
 	} else {
 		w.acceptFlushTimer = time.AfterFunc(acceptFlushDelay, w.flushAccepted)

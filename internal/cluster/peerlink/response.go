@@ -61,7 +61,8 @@ func (x *clientStream) handleInterimResponse(ctx context.Context, payload string
 	if c.err == nil && (status < 100 || status > 199) {
 		c.fail("status")
 	}
-	if x.interimResponseCount++; c.err == nil && x.interimResponseCount > maxSkippedFrames {
+	x.interimResponseCount++
+	if c.err == nil && x.interimResponseCount > maxSkippedFrames {
 		return newFormatError("more than %d interim (1xx) responses", maxSkippedFrames)
 	}
 	if c.err != nil {
@@ -103,7 +104,8 @@ func (x *clientStream) Read(p []byte) (int, error) {
 	}
 	n, err := x.read(p)
 	if x.bodyRemaining >= 0 {
-		if x.bodyRemaining -= int64(n); x.bodyRemaining < 0 {
+		x.bodyRemaining -= int64(n)
+		if x.bodyRemaining < 0 {
 			err = newFormatError("response body exceeds its declared length")
 		}
 	}

@@ -274,7 +274,8 @@ func (t *routeTable) probe(r *route, now time.Time) {
 func (t *routeTable) sendProbe(r *route, via perigee.NodeID, now time.Time) {
 	p := routeProbe{kind: routeProbeRequest, sentAt: time.Since(t.epoch)}
 	if via == r.via {
-		if r.probedAt = now; r.pendingSince.IsZero() {
+		r.probedAt = now
+		if r.pendingSince.IsZero() {
 			r.pendingSince = now
 		}
 		if r.active {
@@ -317,7 +318,8 @@ func relayCandidates(members []perigee.NodeID, rtt func(perigee.NodeID) (time.Du
 	rest, distance := members[2*homeRelays:], map[perigee.NodeID]time.Duration{}
 	for _, id := range rest {
 		d, known := rtt(id)
-		if distance[id] = d; !known {
+		distance[id] = d
+		if !known {
 			distance[id] = time.Hour
 		}
 	}

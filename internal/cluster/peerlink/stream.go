@@ -213,7 +213,8 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 	}
 	if old := s.ownLane(); old != nil {
 		window := old.quicConn.ConnectionStats().CongestionWindow
-		if s.send.replacements++; s.send.replacedWindow > 0 && window >= 2*s.send.replacedWindow {
+		s.send.replacements++
+		if s.send.replacedWindow > 0 && window >= 2*s.send.replacedWindow {
 			s.send.replacements = 0
 		}
 		s.send.replacedWindow = window
@@ -249,7 +250,8 @@ func (s *stream) moveTo(lane *sendLane, now time.Time) error {
 func (s *stream) Close() error {
 	s.writeMu.Lock()
 	defer s.writeMu.Unlock()
-	if s.send.closed = true; s.out != nil {
+	s.send.closed = true
+	if s.out != nil {
 		return s.writeFrame(frameFinished)
 	}
 	return s.Stream.Close()
@@ -328,7 +330,8 @@ func (s *stream) follow(payload string) error {
 	defer cancel()
 	s.mu.Lock()
 	deadline := s.readDeadline
-	if s.interruptClaim = cancel; s.readCanceled {
+	s.interruptClaim = cancel
+	if s.readCanceled {
 		cancel()
 	}
 	s.mu.Unlock()
@@ -347,7 +350,8 @@ func (s *stream) follow(payload string) error {
 		return err
 	}
 	if old := s.inLane; old != nil {
-		if s.in.CancelRead(quic.StreamErrorCode(ResetNone)); !old.common {
+		s.in.CancelRead(quic.StreamErrorCode(ResetNone))
+		if !old.common {
 			go old.close(closeCodeUnused, "the lane was replaced")
 		}
 	}
@@ -377,7 +381,8 @@ func (s *stream) CancelRead(code quic.StreamErrorCode) {
 func (s *stream) SetReadDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.readDeadline = t; s.in != nil {
+	s.readDeadline = t
+	if s.in != nil {
 		return s.in.SetReadDeadline(t)
 	}
 	return s.Stream.SetReadDeadline(t)
@@ -387,7 +392,8 @@ func (s *stream) SetReadDeadline(t time.Time) error {
 func (s *stream) SetWriteDeadline(t time.Time) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.writeDeadline = t; s.out != nil {
+	s.writeDeadline = t
+	if s.out != nil {
 		return s.out.SetWriteDeadline(t)
 	}
 	return s.Stream.SetWriteDeadline(t)

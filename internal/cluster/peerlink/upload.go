@@ -65,7 +65,8 @@ func (x *clientStream) copyFrames(r *http.Request) error {
 	}
 	for total := int64(0); ; {
 		n, err := r.Body.Read(w.availableBuffer())
-		if total += int64(n); promised >= 0 && (total > promised || (err == io.EOF && total < promised)) {
+		total += int64(n)
+		if promised >= 0 && (total > promised || (err == io.EOF && total < promised)) {
 			return errors.New("request body length does not match Content-Length")
 		}
 		if werr := w.commitBytes(n); werr != nil {

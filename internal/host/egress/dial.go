@@ -100,7 +100,8 @@ func (t *Transport) dialHTTP(ctx context.Context, network, address string) (net.
 	guard := &t.egress.publicGuard
 	o, err := origin.FromTCPAddress(address)
 	for _, rule := range t.outboundRules {
-		if o.Scheme = rule.Scheme; err == nil && !rule.IsAnyHost() && rule.Scheme != origin.TCP && rule.Allows(o) {
+		o.Scheme = rule.Scheme
+		if err == nil && !rule.IsAnyHost() && rule.Scheme != origin.TCP && rule.Allows(o) {
 			guard = &t.egress.guard
 		}
 	}

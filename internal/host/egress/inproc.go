@@ -168,7 +168,8 @@ func (w *inProcessWriter) WriteHeader(status int) {
 // if the response has not started; future deadlines are not enforced. It may be called from any goroutine.
 func (w *inProcessWriter) SetWriteDeadline(t time.Time) error {
 	over := isPast(t)
-	if w.writeDeadlinePassed.Store(over); over && w.headersSent.Load() {
+	w.writeDeadlinePassed.Store(over)
+	if over && w.headersSent.Load() {
 		w.pipe.CloseWithError(os.ErrDeadlineExceeded)
 	}
 	return nil

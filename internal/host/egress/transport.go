@@ -301,7 +301,8 @@ type limitedResponseBody struct {
 func (b *limitedResponseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	b.metrics.receivedBytes.Add(float64(n))
-	if b.remainingBytes -= int64(n); b.remainingBytes < 0 {
+	b.remainingBytes -= int64(n)
+	if b.remainingBytes < 0 {
 		n, err = 0, &LimitError{"the response body is too large"}
 	}
 	if err != nil {

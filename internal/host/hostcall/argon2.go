@@ -100,7 +100,8 @@ func (s *argon2State) fillSegment(c *Call, pass, slice, lane int) {
 	for i := range size {
 		if i%len(addresses) == 0 {
 			c.Charge(argon2FuelPerKiBPass * min(len(addresses), size-i))
-			if counter[6]++; isIndependent {
+			counter[6]++
+			if isIndependent {
 				addresses.compress(&zero, &counter, false)
 				addresses.compress(&zero, &addresses, false)
 			}

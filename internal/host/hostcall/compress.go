@@ -99,7 +99,8 @@ func (z *compressor) write(c *Call, data []byte, flush flushMode) error {
 	if _, err := z.writer.Write(data); err != nil {
 		return err
 	}
-	if z.unflushedBytes += len(data); flush == flushNone && z.unflushedBytes < maxUnflushedBytes {
+	z.unflushedBytes += len(data)
+	if flush == flushNone && z.unflushedBytes < maxUnflushedBytes {
 		return nil
 	}
 	z.unflushedBytes = 0

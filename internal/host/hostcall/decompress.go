@@ -107,7 +107,8 @@ func (d *decompressor) Read(p []byte) (int, error) {
 
 // Write gives the decoder's output to the guest.
 func (d *decompressor) Write(p []byte) (int, error) {
-	if d.outputBytes += int64(len(p)); d.outputBytes > d.maxOutputBytes {
+	d.outputBytes += int64(len(p))
+	if d.outputBytes > d.maxOutputBytes {
 		return 0, Errorf("ERR_BUFFER_TOO_LARGE", "the decompressed data exceeds %d KiB, a quarter of limits.memory: use a stream or raise the limit", d.maxOutputBytes>>10)
 	}
 	for piece := range slices.Chunk(p, maxCodecOutputBytes) {

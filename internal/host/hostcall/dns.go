@@ -36,7 +36,8 @@ func dnsQuery(c *Call) (any, error) {
 	if s.host.Resolve == nil {
 		return nil, Errorf("EACCES", "cannot look up %s: list it under outbound in perigee.toml", name)
 	}
-	if s.dnsQueryCount++; s.dnsQueryCount > maxDNSQueriesPerRequest {
+	s.dnsQueryCount++
+	if s.dnsQueryCount > maxDNSQueriesPerRequest {
 		return nil, Errorf("EMFILE", "one request may make at most %d DNS queries", maxDNSQueriesPerRequest)
 	}
 	c.Charge(dnsQueryFuel)

@@ -215,7 +215,8 @@ func httpResponse(result []byte, o Options) (Response, error) {
 	headerBytes := 0
 	for name, values := range proxy.MultiValueHeaders {
 		for _, value := range values {
-			if headerBytes += len(name) + len(value) + len(": \r\n"); headerBytes > maxMultiValueHeaderBytes {
+			headerBytes += len(name) + len(value) + len(": \r\n")
+			if headerBytes > maxMultiValueHeaderBytes {
 				return Response{}, fmt.Errorf("malformed Lambda proxy response: multiValueHeaders exceed %d bytes", maxMultiValueHeaderBytes)
 			}
 			resp.Header.Add(name, string(value))

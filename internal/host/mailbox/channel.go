@@ -48,7 +48,8 @@ func (s *stream) Deliver(f Frame) {
 	case ch.ended:
 		return
 	case f.Kind == FrameAck:
-		if ch.unread -= f.Code; ch.wantsRoom && ch.unread <= callWindow/2 {
+		ch.unread -= f.Code
+		if ch.wantsRoom && ch.unread <= callWindow/2 {
 			ch.wantsRoom = false
 			s.postLocked(kindWritable, "")
 		}
@@ -60,11 +61,13 @@ func (s *stream) Deliver(f Frame) {
 		f = CloseFrame(socket.CloseOverloaded, noMemoryReason)
 		ch.peer.Deliver(f)
 	}
-	if ch.ended = f.Ends(); ch.parking {
+	ch.ended = f.Ends()
+	if ch.parking {
 		ch.parked = append(ch.parked, f)
 		return
 	}
-	if s.postFrameLocked(f); f.Kind == FrameUpgrade {
+	s.postFrameLocked(f)
+	if f.Kind == FrameUpgrade {
 		ch.socket, ch.parking = true, true
 	}
 }
@@ -136,7 +139,8 @@ func (s *stream) consumeLocked(e event) {
 
 func (s *stream) acknowledgeLocked(cost int) {
 	ch := s.channel
-	if ch.consumed += cost; ch.consumed >= ackThreshold && !ch.paused && !ch.ended {
+	ch.consumed += cost
+	if ch.consumed >= ackThreshold && !ch.paused && !ch.ended {
 		ch.peer.Deliver(Frame{Kind: FrameAck, Code: ch.consumed})
 		ch.consumed = 0
 	}
@@ -180,7 +184,8 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 		if ch.socket && ch.incoming {
 			m.bytesOut.Add(int64(len(f.Data)))
 		}
-		if ch.unread += f.cost(); ch.unread > callWindow && !ch.socket {
+		ch.unread += f.cost()
+		if ch.unread > callWindow && !ch.socket {
 			result, ch.wantsRoom = socket.Full, true
 		}
 	}
@@ -193,7 +198,8 @@ func (s *stream) sendSharedFrame(f Frame, shared bool) socket.SendResult {
 	m.output(check, cost, func() {
 		m.mu.Lock()
 		defer m.mu.Unlock()
-		if ch.peer.Deliver(f); f.Kind == FrameClose && tellGuest {
+		ch.peer.Deliver(f)
+		if f.Kind == FrameClose && tellGuest {
 			s.postFrameLocked(f)
 		} else if f.Ends() {
 			m.removeLocked(s)
@@ -236,7 +242,8 @@ func (s *stream) releaseChannelLocked() {
 		m.config.Messages.Release(h.reservedBytes)
 		h.reservedBytes = 0
 	}
-	if ch.parked, ch.ended = nil, true; !ch.incoming {
+	ch.parked, ch.ended = nil, true
+	if !ch.incoming {
 		m.outgoing--
 	}
 	m.channels--

@@ -67,7 +67,8 @@ func (m *Mailbox) open(c *hostcall.Call, stub Stub, first Frame, isFetch bool) (
 	if len(first.Data) > socket.MaxMessage {
 		return nil, hostcall.Errorf(hostcall.CodeRange, "the arguments of a call to a Durable Object are larger than 32 MiB: send a stream instead")
 	}
-	if first.Kind, first.Data = FrameCall, bytes.Clone(first.Data); isFetch {
+	first.Kind, first.Data = FrameCall, bytes.Clone(first.Data)
+	if isFetch {
 		first.Kind = FrameFetch
 	}
 	if len(stub.Name) > maxNameBytes { // as on Cloudflare, the object then does not learn its name
@@ -110,7 +111,8 @@ func (s *stream) channelSendOp(c *hostcall.Call) (socket.SendResult, error) {
 	if c.Bool(3) {
 		f.Kind = FrameLast
 	} else if c.Bool(4) {
-		if f.Kind = FrameUpgrade; !s.channel.incoming || s.channel.opening != FrameFetch {
+		f.Kind = FrameUpgrade
+		if !s.channel.incoming || s.channel.opening != FrameFetch {
 			return socket.Closed, errNoUpgrade
 		}
 	}

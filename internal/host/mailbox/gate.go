@@ -70,7 +70,8 @@ func (g *Gate) pass(check Check, cost int, release func()) bool {
 		g.failed = true // a later output must not overtake this one
 		return false
 	}
-	if g.held = append(g.held, out); !g.running {
+	g.held = append(g.held, out)
+	if !g.running {
 		g.running = true
 		g.releasing.Go(g.releaseHeld)
 	}

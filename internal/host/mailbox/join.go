@@ -89,14 +89,16 @@ func (j *joint) Deliver(f Frame) {
 	switch f.Kind {
 	case FrameMessage:
 		j.conn.Send(socket.Message{Data: f.Data, Text: f.Text})
-		if j.consumed += f.cost(); j.consumed >= ackThreshold {
+		j.consumed += f.cost()
+		if j.consumed >= ackThreshold {
 			j.object.Deliver(Frame{Kind: FrameAck, Code: j.consumed})
 			j.consumed = 0
 		}
 	case FrameAck:
 		j.mu.Lock()
 		defer j.mu.Unlock()
-		if j.unread -= f.Code; j.waiting && j.unread < socketWindow {
+		j.unread -= f.Code
+		if j.waiting && j.unread < socketWindow {
 			j.waiting = false
 			j.conn.Next()
 		}

@@ -159,7 +159,8 @@ var lastHandle atomic.Int64
 
 func (m *Mailbox) addLocked(s *stream) {
 	s.mailbox, s.handle = m, int(lastHandle.Add(1))
-	if m.streams[s.handle] = s; s.channel != nil {
+	m.streams[s.handle] = s
+	if s.channel != nil {
 		m.channels++
 	}
 }
@@ -169,15 +170,18 @@ func (m *Mailbox) removeLocked(s *stream) {
 	if m.streams[s.handle] == nil {
 		return
 	}
-	if delete(m.streams, s.handle); s.channel != nil {
+	delete(m.streams, s.handle)
+	if s.channel != nil {
 		s.releaseChannelLocked()
 		return
 	}
 	m.config.Budget.Release(s.reservedBytes)
-	if s.reservedBytes = 0; s.request == nil {
+	s.reservedBytes = 0
+	if s.request == nil {
 		return
 	}
-	if m.incoming--; m.incoming > 0 {
+	m.incoming--
+	if m.incoming > 0 {
 		return
 	}
 	if m.closeCode != 0 {
@@ -254,7 +258,8 @@ func (m *Mailbox) take() (e event, ok bool) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	queue := m.lookLocked()
-	if m.lastSent = nil; queue == nil {
+	m.lastSent = nil
+	if queue == nil {
 		return e, false
 	}
 	e, (*queue)[0], *queue, m.dialed = (*queue)[0], event{}, (*queue)[1:], 0

@@ -97,7 +97,8 @@ func (m *Mailbox) nextOp(c *hostcall.Call) (any, error) {
 	if !ok {
 		return 0, nil
 	}
-	if m.current = e; m.guest.BeginEvent != nil && e.kind != kindIdle {
+	m.current = e
+	if m.guest.BeginEvent != nil && e.kind != kindIdle {
 		m.guest.BeginEvent(e.requestID)
 	}
 	if p := e.alarmPeer(); p != nil {
@@ -209,7 +210,8 @@ func (s *stream) sendOp(c *hostcall.Call) (socket.SendResult, error) {
 		return socket.Closed, errors.New("a text message must be valid UTF-8")
 	}
 	var shared bool
-	if m.Data, shared = s.mailbox.keep(m.Data); s.channel != nil {
+	m.Data, shared = s.mailbox.keep(m.Data)
+	if s.channel != nil {
 		return s.sendSharedFrame(Frame{Kind: FrameMessage, Data: m.Data, Text: m.Text}, shared), nil
 	}
 	if s.mailbox.object != nil {

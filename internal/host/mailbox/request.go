@@ -67,7 +67,8 @@ func (m *Mailbox) Post(r *http.Request, target, id string) (*Request, error) {
 	q.stream = &stream{request: q, requestID: id}
 	head := encodeHead(r, target, q)
 	if q.upgrade {
-		if q.stream.reservedBytes = socketBytes; !m.config.Budget.Reserve(socketBytes) {
+		q.stream.reservedBytes = socketBytes
+		if !m.config.Budget.Reserve(socketBytes) {
 			return nil, ErrNoMemory
 		}
 	}
@@ -187,7 +188,8 @@ func (q *Request) End(interrupt func()) {
 	defer s.mailbox.config.Timelines.Leave(q.timeline)
 	s.mailbox.mu.Lock()
 	readDone, unclaimed := q.readDone, q.output.Socket
-	if q.body = nil; s.conn == nil {
+	q.body = nil
+	if s.conn == nil {
 		if !q.taken { // A guest that is behind must not work for clients that have left.
 			q.dequeueLocked()
 		} else if !q.complete || s.hijacked != nil {
@@ -225,7 +227,8 @@ func (q *Request) respondLocked(status int, header [][2]string, exception string
 		if !q.upgrade {
 			return errNoUpgrade
 		}
-		if s.conn = socket.New(s, m.config.Budget); m.closeCode != 0 {
+		s.conn = socket.New(s, m.config.Budget)
+		if m.closeCode != 0 {
 			s.conn.Close(m.closeCode, m.closeReason)
 		}
 		if s.hijacked != nil {
@@ -244,7 +247,8 @@ func (q *Request) writeLocked(p []byte, last bool) (socket.SendResult, error) {
 		return socket.Closed, errNotWritable
 	}
 	q.output.Body, q.output.Last, q.complete = append(q.output.Body, p...), last, last
-	if q.notifyLocked(); !last && len(q.output.Body) >= chunkBytes {
+	q.notifyLocked()
+	if !last && len(q.output.Body) >= chunkBytes {
 		q.wantsRoom = true
 		return socket.Full, nil
 	}
@@ -284,7 +288,8 @@ func (q *Request) readLocked() {
 		n, err := io.ReadAtLeast(body, b, 1)
 		s.mailbox.mu.Lock()
 		defer s.mailbox.mu.Unlock()
-		if q.readDone = nil; err != nil && err != io.EOF {
+		q.readDone = nil
+		if err != nil && err != io.EOF {
 			s.postLocked(kindError, err.Error())
 		} else {
 			s.postLocked(kindBytes, b[:n])

@@ -37,7 +37,8 @@ func (c *closeCheck) read(r io.Reader, p []byte) (int, error) {
 			}
 		} else {
 			part := p[at:][:min(c.remaining, uint64(n-at))]
-			if at, c.remaining = at+len(part), c.remaining-uint64(len(part)); c.isClose() {
+			at, c.remaining = at+len(part), c.remaining-uint64(len(part))
+			if c.isClose() {
 				c.payload = append(c.payload, part...)
 			}
 		}

@@ -43,7 +43,8 @@ func (c *Conn) Dial(ctx context.Context, outbound http.RoundTripper, h Handshake
 	t := &clientTransport{outbound: outbound, responded: h.Responded}
 	client := &http.Client{Transport: t, CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }}
 	ws, resp, err := websocket.Dial(dialCtx, h.URL, &websocket.DialOptions{HTTPClient: client, HTTPHeader: h.Header, Subprotocols: h.Protocols})
-	if cancel(); err != nil {
+	cancel()
+	if err != nil {
 		if t.err != nil {
 			err = t.err // without the library's prefixes
 		} else if resp != nil && resp.StatusCode != http.StatusSwitchingProtocols {

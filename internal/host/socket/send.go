@@ -161,7 +161,8 @@ func (c *Conn) writeQueue() {
 	code, reason := c.closeCode, c.closeReason
 	c.queue, c.writing, c.backlogged = nil, code != 0, false
 	c.mu.Unlock()
-	if signal(c.flushed); code == 0 {
+	signal(c.flushed)
+	if code == 0 {
 		return
 	}
 	if code != CloseAbnormal {
@@ -176,7 +177,8 @@ func (c *Conn) write(m Message, stalled *time.Timer) error {
 	if m.Text {
 		kind = websocket.MessageText
 	}
-	if stalled.Reset(stallTimeout); len(m.Data) <= fragmentBytes {
+	stalled.Reset(stallTimeout)
+	if len(m.Data) <= fragmentBytes {
 		return c.ws.Write(context.Background(), kind, m.Data)
 	}
 	w, err := c.ws.Writer(context.Background(), kind)

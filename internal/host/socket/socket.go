@@ -151,7 +151,8 @@ func (c *Conn) readMessages() error {
 			err = websocket.CloseError{Code: CloseInvalidText, Reason: "a text message is not valid UTF-8"}
 		}
 		if err != nil || (!wanted && !c.awaitNext()) {
-			if c.budget.Release(reserved); err != nil {
+			c.budget.Release(reserved)
+			if err != nil {
 				return err
 			}
 			continue
@@ -181,7 +182,8 @@ func (c *Conn) readMessage() (m Message, reserved int64, err error) {
 		}
 		var n int
 		n, err = r.Read(m.Data[len(m.Data):cap(m.Data)])
-		if m.Data = m.Data[:len(m.Data)+n]; err == io.EOF {
+		m.Data = m.Data[:len(m.Data)+n]
+		if err == io.EOF {
 			return m, reserved, nil
 		}
 	}

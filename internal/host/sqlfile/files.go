@@ -182,7 +182,8 @@ func (f *FS) commit(t *transaction) error {
 		return t.file.Commit()
 	})
 	f.dropJournal(t)
-	if t.writer = false; err != nil {
+	t.writer = false
+	if err != nil {
 		return f.failed(t.database, err, syscall.EIO)
 	}
 	return nil

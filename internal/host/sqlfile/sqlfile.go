@@ -262,7 +262,8 @@ func (f *FS) declaredSize(name string) (int64, error) {
 		// os.path.exists would return false, after which many programs create their tables again.
 		f.guest.Fail(fmt.Errorf("cannot tell whether database %s exists: %w", database, err))
 	}
-	if f.returnFile(database, file); pages == 0 {
+	f.returnFile(database, file)
+	if pages == 0 {
 		return 0, fs.ErrNotExist
 	}
 	return int64(pages) * PageSize, nil

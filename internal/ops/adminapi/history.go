@@ -56,7 +56,8 @@ func (api *History) serveHistory(r *http.Request) (any, error) {
 		return (mayRead(c.Function) || c.Key == caller.Key) && (q.Key == "" || q.Key == string(c.Key) || q.Key == nameOf(c.Key))
 	})
 	for i, c := range h.Changes {
-		if h.Changes[i].KeyName = nameOf(c.Key); c.Function == "" {
+		h.Changes[i].KeyName = nameOf(c.Key)
+		if c.Function == "" {
 			h.Changes[i].TargetName = nameOf(perigee.KeyID(c.Target))
 		}
 	}

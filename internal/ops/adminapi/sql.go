@@ -184,7 +184,8 @@ func (api *SQL) sqlCommand(operation string, action admin.Action) http.HandlerFu
 		if action != "" {
 			api.Changes.RecordStateCommand(access.CallerKey(r), admin.Change{Action: action, Function: c.Function, Target: c.Database, Detail: history.Printable(c.At)})
 		}
-		if w.Header().Set("Content-Type", "application/json"); operation == sqladmin.Export {
+		w.Header().Set("Content-Type", "application/json")
+		if operation == sqladmin.Export {
 			w.Header().Set("Content-Type", "application/vnd.sqlite3")
 		}
 		if _, err := io.Copy(control.PacedWriter(w), result); err != nil { // the client must not mistake a partial export for a complete one

@@ -82,7 +82,8 @@ func (api *State) serveState(r *http.Request) (any, error) {
 	for name, fn := range survey.View.Desired.Functions {
 		if len(fn.Live.Manifest.State) > 0 && (function == "" || function == name) && checkAccess(name) == nil {
 			list, err := api.State.KeptInNATS(&fn.Live.Manifest)
-			if out.Buckets = append(out.Buckets, list...); err != nil {
+			out.Buckets = append(out.Buckets, list...)
+			if err != nil {
 				out.NATS = err.Error()
 			}
 		}

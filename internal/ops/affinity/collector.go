@@ -58,7 +58,8 @@ func (c *collector) isUnused(now time.Time) bool {
 func (c *collector) receive(v *perigee.View, fn *perigee.Function, from perigee.NodeID, r report, callee func(string) *placement.Profile, now time.Time) answer {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	if c.askedAt = now; r.IsCallee {
+	c.askedAt = now
+	if r.IsCallee {
 		c.calledAt = now
 	}
 	if c.revision != fn.Live.ID { // the routes stay where they are until the new code behaves differently

@@ -91,7 +91,8 @@ func (c *collector) noteHandshake(to string, id perigee.NodeID, took time.Durati
 func (c *collector) update(to string, d *distance, rtt time.Duration, now time.Time) {
 	if d.confirmed && !placement.SameDistance(d.rtt, rtt) {
 		for _, other := range c.hosts[to] {
-			if other.inDoubt = true; rtt != placement.Unreachable {
+			other.inDoubt = true
+			if rtt != placement.Unreachable {
 				other.failures = 0
 			}
 		}
@@ -148,7 +149,8 @@ func listedScheme(m *perigee.Manifest, destination string) string {
 	}
 	for _, entry := range append([]string{m.Next}, m.Outbound...) {
 		rule, err := origin.ParseRule(entry)
-		if o.Scheme = rule.Scheme; err == nil && !rule.IsAnyHost() && rule.Allows(o) {
+		o.Scheme = rule.Scheme
+		if err == nil && !rule.IsAnyHost() && rule.Allows(o) {
 			return rule.Scheme
 		}
 	}
@@ -193,7 +195,8 @@ func (c *collector) noteProbe(id perigee.NodeID, hosts []string, found map[strin
 		if rtt, ok := found[to]; ok && c.hosts[to][id] != nil {
 			d := c.hosts[to][id]
 			c.update(to, d, max(rtt, placement.Unreachable), now)
-			if d.confirmed = true; rtt >= 0 {
+			d.confirmed = true
+			if rtt >= 0 {
 				d.failures = 0
 			}
 		}

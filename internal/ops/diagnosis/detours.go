@@ -35,7 +35,8 @@ func (s *Snapshot) detourProblems() (out []admin.Problem) {
 			if d.Relay == "" {
 				path = fmt.Sprintf("%s over a connection that %[1]s has opened", d.Peer)
 			}
-			if paths = append(paths, fmt.Sprintf("%s (%v)", path, d.RTT.Round(time.Millisecond))); d.Since.Before(p.Since) {
+			paths = append(paths, fmt.Sprintf("%s (%v)", path, d.RTT.Round(time.Millisecond)))
+			if d.Since.Before(p.Since) {
 				p.Since = d.Since
 			}
 		}

@@ -51,7 +51,8 @@ func RegionProblems(v *perigee.View, members []gossip.Member) (out []admin.Probl
 		}
 		var names []string
 		for _, m := range nodes {
-			if names = append(names, string(m.ID)); m.Seen.After(p.Since) {
+			names = append(names, string(m.ID))
+			if m.Seen.After(p.Since) {
 				p.Since = m.Seen
 			}
 		}
@@ -174,7 +175,8 @@ func fewStateNodesProblems(v *perigee.View) (out []admin.Problem) {
 		allowed := 0
 		for _, p := range v.Observed.Nodes {
 			if _, ok := group.MayStore(v, fn.Name, p.NodeClaims); ok && !v.Desired.Revoked[p.ID] {
-				if allowed++; allowed == nodesForFailover {
+				allowed++
+				if allowed == nodesForFailover {
 					break
 				}
 			}

@@ -64,7 +64,8 @@ func (s *StateSurvey) asideProblems(function string) (out []admin.Problem) {
 			}
 			text, critical := c.Describe(id, inService.Origin)
 			p := stateProblem(admin.ProblemStateSetAside, admin.SeverityWarning, []string{c.Function}, text)
-			if p.Since = c.Since; critical {
+			p.Since = c.Since
+			if critical {
 				p.Severity = admin.SeverityCritical
 			}
 			out = append(out, p)

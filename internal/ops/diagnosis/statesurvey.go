@@ -153,7 +153,8 @@ func (s *StateSurvey) countVoters(r *state.Replication, function string) (up, al
 		if !c.Voter {
 			continue
 		}
-		if all++; s.canVote(c.Node, function) {
+		all++
+		if s.canVote(c.Node, function) {
 			up++
 		}
 	}

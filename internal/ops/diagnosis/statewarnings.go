@@ -26,7 +26,8 @@ func (s *StateSurvey) warnings(now time.Time) (out []admin.Problem) {
 	for id, report := range s.Reports {
 		for _, text := range report.Warnings {
 			p := stateProblem(admin.ProblemStateDegraded, admin.SeverityWarning, nil, text)
-			if p.Subject.Node = id; s.View.Observed.Nodes[id] != nil {
+			p.Subject.Node = id
+			if s.View.Observed.Nodes[id] != nil {
 				p.Subject = nodeSubject(s.View.Observed.Nodes[id])
 			}
 			out = append(out, p)

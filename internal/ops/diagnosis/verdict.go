@@ -83,7 +83,8 @@ func RestrictToScope(s *admin.Status, inScope func(function string) bool) {
 		}
 		hideHolders(&p, inScope)
 		p.Functions = visible
-		if problems = append(problems, p); isWorry {
+		problems = append(problems, p)
+		if isWorry {
 			worries = append(worries, p.Message)
 		}
 	}

@@ -50,7 +50,8 @@ func Causes(requests []*admin.Request) []Cause {
 			index[k], causes = len(causes), append(causes, Cause{Latest: r, First: r.Time})
 		}
 		c := &causes[index[k]]
-		if c.Count++; r.Time.After(c.Latest.Time) {
+		c.Count++
+		if r.Time.After(c.Latest.Time) {
 			c.Latest = r
 		} else if r.Time.Before(c.First) {
 			c.First = r.Time

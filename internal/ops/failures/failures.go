@@ -69,7 +69,8 @@ func (m *Minutes) Ended(latest []*admin.Request, lastChange time.Time) bool {
 		if r.Status >= 500 {
 			c.Errors, lastError = 1, r.Time
 		}
-		if newestFirst[len(latest)-1-i] = c; !lastError.IsZero() {
+		newestFirst[len(latest)-1-i] = c
+		if !lastError.IsZero() {
 			sinceFirstError.Add(c)
 		}
 		if c.Errors > 0 {
@@ -88,7 +89,8 @@ func (m *Minutes) Ended(latest []*admin.Request, lastChange time.Time) bool {
 func recovered(newestFirst []Counts, share float64) bool {
 	var recent Counts
 	for _, c := range newestFirst {
-		if recent.Add(c); float64(recent.Requests)*share >= expectedErrors {
+		recent.Add(c)
+		if float64(recent.Requests)*share >= expectedErrors {
 			return recent.Share() <= recoveredShare
 		}
 	}

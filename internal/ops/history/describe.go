@@ -26,7 +26,8 @@ func describe(a gossip.Applied) *entry {
 		e.Function = p.Function
 		e.describeDeployment(a)
 	case *record.Secret:
-		if e.Action, e.Function, e.Target = admin.ActionSecretSet, p.Function, p.Name; len(p.Sealed) == 0 {
+		e.Action, e.Function, e.Target = admin.ActionSecretSet, p.Function, p.Name
+		if len(p.Sealed) == 0 {
 			e.Action = admin.ActionSecretRemove
 		}
 	case *record.Purge:
@@ -42,7 +43,8 @@ func describe(a gossip.Applied) *entry {
 			e.Detail = "resolves a fork"
 		}
 	case *record.Genesis:
-		if e.Action = admin.ActionClusterInit; p.PreviousGenesis != nil {
+		e.Action = admin.ActionClusterInit
+		if p.PreviousGenesis != nil {
 			e.Action = admin.ActionClusterRestore
 		}
 	case *record.Token:

@@ -96,7 +96,8 @@ func (j *Journal) save() (err error) {
 	} else {
 		err = j.appendLines(encode(j.unsaved))
 	}
-	if j.mustRewrite = err != nil; err == nil {
+	j.mustRewrite = err != nil
+	if err == nil {
 		j.unsaved, j.linesOnDisk = nil, lines
 	}
 	return err

@@ -166,7 +166,8 @@ func (j *Journal) trim() {
 	})-1)
 	j.entries = slices.DeleteFunc(j.entries, func(e *entry) bool {
 		if !e.Time.Before(cutoff) {
-			if remaining[e.Key]--; remaining[e.Key] < perKey {
+			remaining[e.Key]--
+			if remaining[e.Key] < perKey {
 				return false
 			}
 		}

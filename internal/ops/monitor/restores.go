@@ -40,7 +40,8 @@ func (r *Restores) PendingWith(survey *diagnosis.StateSurvey) []admin.RestoreNee
 			if r.BundleAvailable(v, rev) {
 				continue
 			}
-			if need.Bundles = append(need.Bundles, rev.Bundle); rev == fn.Live {
+			need.Bundles = append(need.Bundles, rev.Bundle)
+			if rev == fn.Live {
 				need.Pending = []string{"code"}
 			}
 			if !rev.Manifest.Engine.IsZero() {

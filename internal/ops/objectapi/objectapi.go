@@ -125,7 +125,8 @@ func (p *Page) Merge(active []Object, after string, limit int) {
 			p.Objects = append(p.Objects, o)
 		}
 	}
-	if slices.SortFunc(p.Objects, compare); len(p.Objects) > limit {
+	slices.SortFunc(p.Objects, compare)
+	if len(p.Objects) > limit {
 		p.Objects, p.Next = p.Objects[:limit], p.Objects[limit-1].ID
 	}
 }

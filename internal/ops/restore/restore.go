@@ -130,7 +130,8 @@ func (d *nodeTransfer) run(ctx context.Context, id perigee.NodeID, dial Dialer) 
 		current.write(part)
 		return ctx.Err()
 	})
-	if finish(err); err != nil {
+	finish(err)
+	if err != nil {
 		return err
 	}
 	return d.scanBackup(ctx, func(o admin.RestoreNeed) []perigee.Digest { return o.Bundles }, nil)

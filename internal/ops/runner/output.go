@@ -115,7 +115,8 @@ func (o *output) discardIfUnattended() {
 func (o *output) read(ctx context.Context, from int64, withhold bool) (s command.Status) {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if from = min(max(from, 0), o.end); !withhold {
+	from = min(max(from, 0), o.end)
+	if !withhold {
 		o.acked, o.readAt = max(o.acked, from), time.Now()
 		o.notify()
 	}
@@ -128,7 +129,8 @@ func (o *output) read(ctx context.Context, from int64, withhold bool) (s command
 	s.Lost, s.Next = max(0, o.start-from), max(o.start, from)
 	offset, limit := o.start, s.Next+maxReplyBytes
 	for _, c := range o.chunks {
-		if offset += int64(len(c.Data)); offset > s.Next && s.Next < limit {
+		offset += int64(len(c.Data))
+		if offset > s.Next && s.Next < limit {
 			c.Data = slices.Clip(c.Data[len(c.Data)-int(offset-s.Next):])
 			s.Output, s.Next = append(s.Output, c), offset
 		}

@@ -205,7 +205,8 @@ func (r *Runner) execute(ctx context.Context, j *run) {
 		err = context.Cause(ctx)
 	}
 	r.mu.Lock()
-	if j.Info.Ended, j.Info.Exit, j.Commands = time.Now().UTC(), exit, nil; err != nil {
+	j.Info.Ended, j.Info.Exit, j.Commands = time.Now().UTC(), exit, nil
+	if err != nil {
 		j.Info.Error = err.Error()
 	}
 	info, runs := j.Info, r.runs[j.Info.Function]
@@ -232,7 +233,8 @@ func (r *Runner) forget(obsolete func(*run) bool) {
 				kept = append(kept, j)
 			}
 		}
-		if r.runs[name] = kept; kept == nil {
+		r.runs[name] = kept
+		if kept == nil {
 			delete(r.runs, name)
 		}
 	}
@@ -295,7 +297,8 @@ func (r *Runner) Poll(ctx context.Context, function, id string, at command.Curso
 	s := j.output.read(ctx, at.From, !mayRead(j.Residency))
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if s.Info = j.Info; s.Withheld {
+	s.Info = j.Info
+	if s.Withheld {
 		s.Info = s.Info.Public()
 	}
 	return s, nil

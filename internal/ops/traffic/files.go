@@ -79,7 +79,8 @@ func (f *files) load(add func([]block)) error {
 			continue
 		}
 		content, readErr := os.ReadFile(filepath.Join(f.dir, name))
-		if err = errors.Join(err, readErr); len(content) > offset {
+		err = errors.Join(err, readErr)
+		if len(content) > offset {
 			blocks, size := decodeRecords(content[offset:])
 			f.loaded[name] += size
 			add(blocks)

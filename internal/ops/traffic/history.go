@@ -115,7 +115,8 @@ func (r *Recorder) query(q *selection, visible func(function string) bool) (_ ta
 			continue
 		}
 		for k, s := range open {
-			if k.minute = minute - minute%q.Step; selected(k.function) {
+			k.minute = minute - minute%q.Step
+			if selected(k.function) {
 				for i, g := range q.Groups {
 					result[i].at(k.project(g)).merge(s)
 				}

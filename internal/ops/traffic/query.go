@@ -78,7 +78,8 @@ func parseSelection(v url.Values, now time.Time) (selection, error) {
 		}
 		q.Groups = append(q.Groups, admin.Grouping(g))
 	}
-	if q.To = minuteOf(to.Add(time.Minute - time.Nanosecond)); to.IsZero() || !to.Before(now.Truncate(time.Second)) {
+	q.To = minuteOf(to.Add(time.Minute - time.Nanosecond))
+	if to.IsZero() || !to.Before(now.Truncate(time.Second)) {
 		to, q.To = now, minuteOf(now)+1
 	}
 	if from.IsZero() {
@@ -121,7 +122,8 @@ func (s *Service) traffic(ctx context.Context, q selection, only perigee.NodeID,
 				s.cache.put(name, earlier, now)
 			}
 		}
-		if sum.add(earlier); sum.tables.size() > maxRows {
+		sum.add(earlier)
+		if sum.tables.size() > maxRows {
 			return nil, errTooManyRows
 		}
 	}

@@ -153,7 +153,8 @@ func (s *Service) serveNodeTail(w http.ResponseWriter, r *http.Request) {
 	peer, _ := control.PeerOf(r)
 	out := newEventWriter(w)
 	err = s.localTail(r.Context(), filter, perigee.KeyID(r.URL.Query().Get("key")), peer, func(events []admin.TailEvent) error {
-		if out.write(events...); len(events) == 0 {
+		out.write(events...)
+		if len(events) == 0 {
 			out.heartbeat()
 		}
 		return out.flush()
@@ -186,7 +187,8 @@ func (s *Service) readNode(ctx context.Context, p *perigee.Peer, filter *Filter,
 		if !in.Scan() {
 			return cmp.Or(context.Cause(ctx), in.Err(), errors.New("the node closed the stream"))
 		}
-		if idle.Stop(); len(in.Bytes()) == 0 { // a slow client must not trigger the idle timeout
+		idle.Stop()
+		if len(in.Bytes()) == 0 { // a slow client must not trigger the idle timeout
 			continue
 		}
 		var e admin.TailEvent
@@ -226,7 +228,8 @@ func (w *eventWriter) write(events ...admin.TailEvent) {
 
 // heartbeat writes an empty line, so that both sides notice a lost connection.
 func (w *eventWriter) heartbeat() {
-	if w.beginWrite(); w.err == nil {
+	w.beginWrite()
+	if w.err == nil {
 		w.err = w.buffer.WriteByte('\n')
 	}
 }

@@ -120,7 +120,8 @@ func (t *clusterTail) run(ctx context.Context) {
 				}
 			}
 		case <-tick.C:
-			if t.out.heartbeat(); t.caughtUp && t.filter.query.Follow {
+			t.out.heartbeat()
+			if t.caughtUp && t.filter.query.Follow {
 				t.reportWithheld()
 				t.connect(ctx, &readers, incoming)
 			}
@@ -168,7 +169,8 @@ func (t *clusterTail) connect(ctx context.Context, readers *sync.WaitGroup, inco
 func (t *clusterTail) receive(m nodeEvents) {
 	n := t.nodes[m.node]
 	if m.ended {
-		if n.connected = false; m.err != nil {
+		n.connected = false
+		if m.err != nil {
 			t.reportFailure(m.node, m.err)
 		}
 		return
@@ -192,7 +194,8 @@ func (t *clusterTail) receive(m nodeEvents) {
 // reportFailure reports each outage of a node once.
 func (t *clusterTail) reportFailure(id perigee.NodeID, err error) {
 	n := t.nodes[id]
-	if n.caughtUp = true; !n.failed {
+	n.caughtUp = true
+	if !n.failed {
 		n.failed = true
 		t.send(admin.TailEvent{Node: id, Error: printable(err.Error())})
 	}
@@ -207,7 +210,8 @@ func (t *clusterTail) reportWithheld() {
 			names = append(names, name)
 		}
 	}
-	if slices.Sort(names); len(names) > 0 && !slices.Equal(names, t.withheld) {
+	slices.Sort(names)
+	if len(names) > 0 && !slices.Equal(names, t.withheld) {
 		t.out.write(admin.TailEvent{Node: t.cfg.Self.ID, Withheld: names})
 	}
 	t.withheld = names

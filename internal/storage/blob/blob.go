@@ -193,7 +193,8 @@ func checkKeys(keys ...string) error {
 func (m *Metadata) check() error {
 	size := 0
 	for _, value := range m.HTTP.headers() {
-		if size += len(*value); !isHeaderValue(*value) {
+		size += len(*value)
+		if !isHeaderValue(*value) {
 			return invalid("the HTTP metadata %.80q has a control character", *value)
 		}
 	}

@@ -242,7 +242,8 @@ func (l *located) List(ctx context.Context, o ListOptions) (page *Page, err erro
 			return nil, err
 		}
 	}
-	if o.Limit = cmp.Or(o.Limit, maxKeys); o.HTTP || o.Custom {
+	o.Limit = cmp.Or(o.Limit, maxKeys)
+	if o.HTTP || o.Custom {
 		o.Limit = min(o.Limit, maxKeysWithDetails)
 	}
 	if err := l.run(ctx, nil, func(s Store) (err error) { page, err = s.List(ctx, o); return err }); err != nil {

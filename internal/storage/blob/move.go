@@ -135,7 +135,8 @@ func (m *mover) moveTo(ctx context.Context, to string) (err error) {
 	if m.source, err = m.reach(m.from.Location); err != nil {
 		return err
 	}
-	if m.dest = (embedded{m.located, m.id}); to != "" {
+	m.dest = (embedded{m.located, m.id})
+	if to != "" {
 		if err := m.checkService(ctx, to, m.policy); err != nil {
 			return err
 		}
@@ -227,7 +228,8 @@ func (m *mover) checkUploads(ctx context.Context) error {
 	var count int64
 	if s, ok := m.source.(s3Store); ok {
 		uploads, err := s.unfinishedUploads(ctx)
-		if count = int64(len(uploads)); err != nil {
+		count = int64(len(uploads))
+		if err != nil {
 			return err
 		}
 	} else if out, err := m.call(ctx, m.storeID, &request{Read: readChanges}); err != nil {
@@ -354,7 +356,8 @@ func (m *mover) copyKey(ctx context.Context, key string, skipEqual bool, maxSize
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if m.objects, m.bytes = m.objects+1, m.bytes+o.Size; m.Progress != nil {
+	m.objects, m.bytes = m.objects+1, m.bytes+o.Size
+	if m.Progress != nil {
 		m.Progress(m.objects, m.bytes)
 	}
 	return nil

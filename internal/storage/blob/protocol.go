@@ -97,7 +97,8 @@ func (s *Service) call(ctx context.Context, id storeID, req *request) (_ *reply,
 		}
 		var data []byte
 		data, err = readMessage(resp.Body, resp.ContentLength)
-		if resp.Body.Close(); err != nil {
+		resp.Body.Close()
+		if err != nil {
 			continue
 		}
 		if resp.StatusCode != http.StatusOK {

@@ -145,7 +145,8 @@ func (s *s3Service) check(ctx context.Context) error {
 	s.backupOnly.Store(err != nil && s.suitsBackups(ctx))
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.failure, s.inDoubt, s.checkedAt = err, false, time.Now(); err != nil {
+	s.failure, s.inDoubt, s.checkedAt = err, false, time.Now()
+	if err != nil {
 		return unavailable("the S3 service %s is unusable: %v", s.name, err)
 	}
 	s.verified.Store(true)

@@ -62,7 +62,8 @@ func (s *Service) applyUpkeep(ctx context.Context, g *replica.Group, now time.Ti
 		}
 		ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 		_, err = s.cfg.Groups.Write(ctx, g, &store.Command{ID: store.NewRequestID(g.Now()), Ops: ops[:1]}, false)
-		if cancel(); err != nil {
+		cancel()
+		if err != nil {
 			return err
 		}
 	}

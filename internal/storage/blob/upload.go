@@ -37,7 +37,8 @@ func (e embedded) Put(ctx context.Context, key string, body io.Reader, size int6
 	err := e.upload(ctx, key, body, size, store.BlobOp{Upload: object.Version, Conditions: o.OnlyIf}, func(last *store.BlobOp) {
 		object.Checksums = map[string]string{"md5": last.ETag}
 		maps.Copy(object.Checksums, o.Checksums)
-		if last.Uploaded = time.Now().UnixMilli(); o.original != nil {
+		last.Uploaded = time.Now().UnixMilli()
+		if o.original != nil {
 			last.ETag, last.Uploaded = o.original.ETag, o.original.Uploaded
 		}
 		last.Metadata = object.encode()

@@ -124,7 +124,8 @@ func (l *readerLoop) use(db localCopy) {
 	l.mu.Lock()
 	l.copy, l.confirmations = db, nil
 	l.mu.Unlock()
-	if l.stopFeed(); l.readReplica != nil {
+	l.stopFeed()
+	if l.readReplica != nil {
 		l.readReplica.Erase()
 		l.log.Info("removed a read replica", "function", l.function)
 	}

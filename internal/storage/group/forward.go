@@ -62,7 +62,8 @@ func (s *Service) forward(node perigee.NodeID, c *Call, hasAlternative bool) (*h
 			resp.Body.Close()
 		}
 		err = cmp.Or(cause, err)
-		if cancel(nil); r.Context().Err() != nil {
+		cancel(nil)
+		if r.Context().Err() != nil {
 			return nil, context.Cause(r.Context())
 		}
 		return nil, &retryError{text: fmt.Sprintf("the state of %s is on %s, which can't be reached from %s: %v", key, node, s.cfg.Self.ID, err), unreachable: !errors.Is(err, errNewElection), unanswered: true}

@@ -75,7 +75,8 @@ func (c *changedFunctionSet) add(function string) {
 	if c.functions == nil {
 		c.functions = map[string]bool{}
 	}
-	if c.functions[function] = true; c.added != nil {
+	c.functions[function] = true
+	if c.added != nil {
 		close(c.added)
 		c.added = nil
 	}

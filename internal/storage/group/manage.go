@@ -137,7 +137,8 @@ func (s *Service) hasWorkingPrimary(ctx context.Context, g *replica.Group, force
 		if status.IsLeader {
 			probe, cancel := context.WithTimeout(ctx, primaryDownWait)
 			err := g.Barrier(probe)
-			if cancel(); err == nil {
+			cancel()
+			if err == nil {
 				return true
 			}
 		} else if force || (status.Voters() == 1 && status.Leader != s.cfg.Self.ID) {

@@ -99,7 +99,8 @@ func (s *Service) moveAsPrimary(ctx context.Context, key Key, next choice) (err 
 	if err != nil {
 		return err
 	}
-	if before.Yields = next.Yields; before == next {
+	before.Yields = next.Yields
+	if before == next {
 		return s.awaitTakeover(ctx, key, to)
 	}
 	if err = s.prefer(ctx, key, next); err == nil {

@@ -79,7 +79,8 @@ func (s *Service) serveLocal(c *Call) (*http.Response, error) {
 	c.started = true
 	resp, err := serveInOneTerm(ctx, g, c)
 	if _, final := errors.AsType[*StatusError](err); err == nil || final {
-		if s.count(c); err == nil {
+		s.count(c)
+		if err == nil {
 			resp.Header.Set(headerBookmark, PositionOf(g).String())
 		}
 		return resp, err

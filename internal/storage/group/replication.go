@@ -220,7 +220,8 @@ func survivalWarning(v *perigee.View, key Key, fn *perigee.Function, status repl
 		if survive == perigee.SurviveZone && p.Zone != "" {
 			domain += "/" + p.Zone
 		}
-		if voters[domain]++; voters[domain] > 1 {
+		voters[domain]++
+		if voters[domain] > 1 {
 			return fmt.Sprintf("a majority of the replicas of the state of %s is in %s, so losing that %s needs `perigee state promote` and can lose writes: allow a node in a third %[3]s", key, domain, survive)
 		}
 	}

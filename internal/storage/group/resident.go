@@ -91,7 +91,8 @@ func (s *Service) TrackSocket(function string, from perigee.Region, messages fun
 		t.mu.Lock()
 		defer t.mu.Unlock()
 		s.countMessages(function, socket)
-		if delete(t.byFunction[function], socket); len(t.byFunction[function]) == 0 {
+		delete(t.byFunction[function], socket)
+		if len(t.byFunction[function]) == 0 {
 			delete(t.byFunction, function)
 		}
 	}

@@ -73,7 +73,8 @@ func ErrorResponse(r *http.Request, err error) *http.Response {
 			h.Set(headerProof, confirmed.header)
 		}
 	} else if retry, ok := errors.AsType[*retryError](err); ok {
-		if status = http.StatusMisdirectedRequest; retry.primary != "" {
+		status = http.StatusMisdirectedRequest
+		if retry.primary != "" {
 			h.Set(headerPrimary, string(retry.primary))
 		}
 	}

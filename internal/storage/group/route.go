@@ -88,7 +88,8 @@ func (s *Service) routeToPrimary(c *Call) (*http.Response, error) {
 		if waited >= limit {
 			return nil, UnavailableError(c, s.explainLostMajority(key, retry))
 		}
-		if hint = retry.primary; !backoff.Sleep(r.Context(), delay) {
+		hint = retry.primary
+		if !backoff.Sleep(r.Context(), delay) {
 			return nil, context.Cause(r.Context())
 		}
 	}

@@ -228,7 +228,8 @@ func (s *Service) announcePrimary(ctx context.Context, g *replica.Group) (err er
 		}
 		number = max(number, numberAfter(h))
 	} else if h != nil && h.Node == self && IDOf(h) == status.Group {
-		if number = max(number, h.Number); status.Voters() == 1 { // an old copy must not gain on its successor
+		number = max(number, h.Number)
+		if status.Voters() == 1 { // an old copy must not gain on its successor
 			number = h.Number
 		}
 	}

@@ -191,7 +191,8 @@ func (s *Service) Route(c *Call) (*http.Response, error) {
 	}
 	if b != bookmark.Unknown {
 		session.mu.Lock()
-		if session.seen = bookmark.Later(session.seen, b); session.requirements == requirements {
+		session.seen = bookmark.Later(session.seen, b)
+		if session.requirements == requirements {
 			session.required = bookmark.Position{}
 		}
 		session.mu.Unlock()

@@ -45,7 +45,8 @@ func (s *Reader) ConvertNow(ctx context.Context, function string) error {
 		generation = current[0].Info().Number + 1
 		fallthrough
 	case h != nil && h.Node == s.cfg.Self.ID && (group.IsLegacyHome(h) || wasPrimary):
-		if s.recordConversion(function, false, nil); h != nil {
+		s.recordConversion(function, false, nil)
+		if h != nil {
 			if err := s.confirmPrimary(ctx, v, function, h); err != nil {
 				return err
 			}
@@ -67,7 +68,8 @@ func (s *Reader) convertToGroup(ctx context.Context, st *group.Storage, function
 		defer st.Replicas.Discard(db)
 		err = s.groups.CreateGroup(st, group.Main(function), generation, db)
 	}
-	if s.convertMu.Unlock(); err != nil {
+	s.convertMu.Unlock()
+	if err != nil {
 		return err
 	}
 	s.cfg.Logger.Info("converted state to the format of this release", "function", function, "buckets", len(buckets), "dur", time.Since(began))
@@ -102,7 +104,8 @@ func (s *Reader) retireBuckets(ctx context.Context, st *group.Storage, function 
 				return err
 			}
 			err = st.Replicas.KeepAside(function, db)
-			if st.Replicas.Discard(db); err != nil {
+			st.Replicas.Discard(db)
+			if err != nil {
 				return err
 			}
 		case !copyOutdated:
@@ -152,7 +155,8 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 		b := tx.Bucket(info.Name)
 		if b == nil {
 			b = tx.CreateBucket(store.Bucket{Name: info.Name, Label: from.ID(), Limits: limits, Created: time.Unix(info.Since, 0)})
-			if b.Limits.History = 1 << 10; info.Removed > 0 { // raise the history limit so that no entry is evicted during the copy
+			b.Limits.History = 1 << 10
+			if info.Removed > 0 { // raise the history limit so that no entry is evicted during the copy
 				b.Removed = time.Unix(info.Removed, 0)
 			}
 		}
@@ -177,7 +181,8 @@ func (s *Reader) copyBucket(ctx context.Context, from *engine.Bucket, to *store.
 			digest.add(e)
 			size += len(e.Key) + e.Size + 64
 		}
-		if total += size; total > MaxLowDiskBytes {
+		total += size
+		if total > MaxLowDiskBytes {
 			err = s.cfg.Full()
 		}
 		return size, errors.Join(err, context.Cause(ctx))

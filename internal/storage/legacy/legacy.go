@@ -124,7 +124,8 @@ func (s *Reader) Open() error {
 		}
 	}
 	_, err = os.Stat(s.dir)
-	if s.hasUnconvertedData.Store(err == nil); errors.Is(err, fs.ErrNotExist) {
+	s.hasUnconvertedData.Store(err == nil)
+	if errors.Is(err, fs.ErrNotExist) {
 		return nil
 	}
 	return err
@@ -151,7 +152,8 @@ func (s *Reader) Buckets(function string) (list []*engine.Bucket, err error) {
 func (s *Reader) Close() {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.engineClosed = true; s.engine != nil {
+	s.engineClosed = true
+	if s.engine != nil {
 		s.engine.Close()
 	}
 }

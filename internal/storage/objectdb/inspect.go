@@ -137,7 +137,8 @@ func (in inspection) list() (Page, error) {
 	var after *ID
 	if in.After != nil {
 		id, err := ParseID(*in.After)
-		if after = &id; err != nil {
+		after = &id
+		if err != nil {
 			return Page{}, group.Errorf(http.StatusBadRequest, "%v", err)
 		}
 	}

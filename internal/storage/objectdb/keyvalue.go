@@ -134,7 +134,8 @@ func (st *Storage) Delete(ctx context.Context, key string) (found bool, err erro
 	}); err != nil {
 		return false, err
 	}
-	if st.values.set(key, ""); found {
+	st.values.set(key, "")
+	if found {
 		st.noteWrite()
 	}
 	return found, nil
@@ -184,7 +185,8 @@ func (st *Storage) List(ctx context.Context, r Range, each func(key, value []byt
 			return true
 		})
 	})
-	if st.guest.owed += int64(size) * fuelPerByte; err == nil && size > maxListBytes {
+	st.guest.owed += int64(size) * fuelPerByte
+	if err == nil && size > maxListBytes {
 		return fmt.Errorf("the result of list() is larger than %d MiB: read it in parts, with limit and startAfter", maxListBytes>>20)
 	}
 	return err

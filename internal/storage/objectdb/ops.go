@@ -79,7 +79,8 @@ func sqlError(e *sqlapi.Error) error {
 	if e.Code == sqlapi.CodeFull && e.Reason == "" {
 		text += " (delete data, or raise size in the class's [objects] section)"
 	}
-	if text += ": " + e.Name; e.ExtendedName != e.Name {
+	text += ": " + e.Name
+	if e.ExtendedName != e.Name {
 		text += " (extended: " + e.ExtendedName + ")"
 	}
 	return errors.New(text)

@@ -191,14 +191,16 @@ func (st *Storage) beginWrite(ctx context.Context) error {
 
 // noteWrite makes later outputs wait for the open transaction.
 func (st *Storage) noteWrite() {
-	if st.written = true; !st.explicit { // an output inside an explicit transaction would wait for itself
+	st.written = true
+	if !st.explicit { // an output inside an explicit transaction would wait for itself
 		st.gate.expectCommit()
 	}
 }
 
 // Commit ends the turn. It hands the implicit transaction to the group, and does not wait for it.
 func (st *Storage) Commit() {
-	if st.gate.endTurn(); !st.active || len(st.savepoints) > 0 {
+	st.gate.endTurn()
+	if !st.active || len(st.savepoints) > 0 {
 		return
 	}
 	modified, err := st.commit()

@@ -268,7 +268,8 @@ func checkLimit(pages, limit int64) error {
 func (f *File) writable() *layer {
 	if f.dirty == nil {
 		f.dirty = newLayer(f.tempFile())
-		if f.dirty.name = f.options.Name; f.pages == 0 && store.IsObject(f.key.name) {
+		f.dirty.name = f.options.Name
+		if f.pages == 0 && store.IsObject(f.key.name) {
 			f.dirty.floor = 0 // an empty object may be deleted at any time, so the commit must not build on it
 		}
 	}

@@ -205,7 +205,8 @@ func (f *File) DeltaSince(history, version uint64) (Delta, error) {
 		for ; end > c.PagesBefore && len(listed) <= maxDeltaPages; end-- { // the diff omits added pages
 			add(end - 1)
 		}
-		if changes++; changes > maxDeltaChanges || len(listed) > maxDeltaPages {
+		changes++
+		if changes > maxDeltaChanges || len(listed) > maxDeltaPages {
 			delta.Changed, delta.Reset = nil, true
 			break
 		}

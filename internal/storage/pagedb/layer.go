@@ -81,7 +81,8 @@ func (l *layer) write(number uint32, page []byte) (err error) {
 
 // truncate cuts off the pages from count up to the previous count.
 func (l *layer) truncate(count, previous uint32) {
-	if l.floor = min(l.floor, count); int(previous-count) > len(l.pages) {
+	l.floor = min(l.floor, count)
+	if int(previous-count) > len(l.pages) {
 		maps.DeleteFunc(l.pages, func(number uint32, _ location) bool { return number >= count })
 		return
 	}

@@ -62,7 +62,8 @@ func (f *File) Begin(ctx context.Context, write bool) (err error) {
 		f.end()
 		return err
 	}
-	if f.history = historyOf(f.db, f.bookmark.Number, f.stored); f.pages > 0 {
+	f.history = historyOf(f.db, f.bookmark.Number, f.stored)
+	if f.pages > 0 {
 		f.shift = uint32(f.history)
 	}
 	f.checkDeadlines()
@@ -200,7 +201,8 @@ func (f *File) takeSnapshot() error {
 		d.mu.Unlock()
 	} else if d != nil {
 		d.mu.Lock()
-		if f.commits = d.commits; len(d.batches) > 0 {
+		f.commits = d.commits
+		if len(d.batches) > 0 {
 			f.commits = outdated
 		}
 		d.mu.Unlock()
@@ -258,7 +260,8 @@ func (f *File) Reserve() error {
 	if d == nil {
 		return ErrReadOnly
 	}
-	if f.wantsLock = true; !d.tryLock() {
+	f.wantsLock = true
+	if !d.tryLock() {
 		return ErrBusy
 	}
 	d.mu.Lock()
@@ -272,7 +275,8 @@ func (f *File) Reserve() error {
 	if errors.Is(err, replica.ErrNotLeader) {
 		return ErrBusy
 	}
-	if f.wantsLock, f.hold = false, hold; err != nil {
+	f.wantsLock, f.hold = false, hold
+	if err != nil {
 		return err
 	}
 	if len(f.layers) > 0 { // a reader that commits again and again would collect them
@@ -408,7 +412,8 @@ func (f *File) Wait(ctx context.Context) error {
 	err := f.outcome(ctx)
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if f.seen, f.written = nil, nil; err != nil && f.active {
+	f.seen, f.written = nil, nil
+	if err != nil && f.active {
 		f.fail(err)
 	}
 	return err

@@ -51,12 +51,14 @@ func (c *pageCache) advance(t target, from position, r *reply) {
 	defer c.mu.Unlock()
 	d := c.databases[t]
 	if d == nil {
-		if d = (&cachedDatabase{pages: map[uint32]cachedPage{}}); c.databases == nil {
+		d = (&cachedDatabase{pages: map[uint32]cachedPage{}})
+		if c.databases == nil {
 			c.databases = map[target]*cachedDatabase{}
 		}
 		c.databases[t] = d
 	}
-	if d.usedAt = time.Now(); d.history == r.History && d.version >= r.Version {
+	d.usedAt = time.Now()
+	if d.history == r.History && d.version >= r.Version {
 		return
 	}
 	c.pages -= len(d.pages)
@@ -103,7 +105,8 @@ func (c *pageCache) evict() {
 	}
 	for number := range largest.pages {
 		delete(largest.pages, number)
-		if c.pages--; c.pages <= maxCachedPages-maxReadPages {
+		c.pages--
+		if c.pages <= maxCachedPages-maxReadPages {
 			return
 		}
 	}

@@ -117,7 +117,8 @@ func (f *File) begin(write bool, proof replica.Proof) (err error) {
 		case s.ctx.Err() != nil && err != nil:
 			return context.Cause(s.ctx)
 		case errors.Is(err, errOtherPrimary) || (connected && needsOtherPrimary(err)):
-			if f.disconnect(); reroutes == maxReroutes {
+			f.disconnect()
+			if reroutes == maxReroutes {
 				return err
 			}
 			reroutes++

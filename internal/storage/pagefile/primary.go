@@ -44,7 +44,8 @@ func (p *primaryFile) begin(ctx context.Context, b beginning) error {
 	if ok {
 		p.confirmed = accepted
 	}
-	if p.unconfirmed = !ok && b.Confirmed != p.file.History(); b.Write {
+	p.unconfirmed = !ok && b.Confirmed != p.file.History()
+	if b.Write {
 		return nil
 	}
 	err := p.settle(ctx)

@@ -136,7 +136,8 @@ func (f *remoteFile) send(r *request, flush bool) error {
 	}
 	f.watchdog.Reset(stallTimeout)
 	_, err := f.out.writer.Write(f.unsent)
-	if f.watchdog.Stop(); err != nil {
+	f.watchdog.Stop()
+	if err != nil {
 		return f.lose(err)
 	}
 	f.unsent = f.unsent[:0]
@@ -213,7 +214,8 @@ func (f *remoteFile) keepPages(r *reply) {
 	f.makeRoom(len(r.Numbers))
 	for i, number := range r.Numbers {
 		page := bytes.Clone(r.Data[i*pagedb.PageSize:][:pagedb.PageSize]) // one cached page must not keep the whole reply alive
-		if f.recent[number] = page; f.isShared(number) {
+		f.recent[number] = page
+		if f.isShared(number) {
 			f.cache.put(f.target, f.at, number, page)
 		}
 	}

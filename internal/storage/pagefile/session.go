@@ -88,7 +88,8 @@ func (s *Session) Invalidate() {
 func (s *Session) Close() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.closed = true; s.stopWatch != nil {
+	s.closed = true
+	if s.stopWatch != nil {
 		s.stopWatch()
 	}
 	for len(s.snapshots) > 0 {
@@ -137,7 +138,8 @@ func (s *Session) connect(f *File, b beginning) error {
 		return remote.start(resp.Body, from)
 	}
 	defer cancel(nil)
-	if remote.out.abandon(); err != nil {
+	remote.out.abandon()
+	if err != nil {
 		return err
 	}
 	defer resp.Body.Close()

@@ -18,7 +18,8 @@ func (g *Group) scheduleErasure() {
 	g.erasureDue = true
 	time.AfterFunc(erasureDelay, func() {
 		g.enqueue(func() {
-			if g.erasureDue = false; g.node == nil { // restart schedules it again
+			g.erasureDue = false
+			if g.node == nil { // restart schedules it again
 				return
 			}
 			if err := g.erase(); errors.Is(err, store.ErrDamaged) {

@@ -128,7 +128,8 @@ func (h *Host) KeepAside(name string, db *store.DB) error {
 // install writes the Raft state into a staged database, syncs it, and moves it into a subdirectory.
 func (h *Host) install(db *store.DB, subdir, name string, state persistentState) (*store.DB, error) {
 	err := db.Update(true, func(tx *store.Tx) error { tx.SetMeta(stateRecord, state); return nil })
-	if db.Close(); err != nil {
+	db.Close()
+	if err != nil {
 		return nil, err
 	}
 	if err := atomicfile.SyncDir(db.Dir()); err != nil {

@@ -144,7 +144,8 @@ func (g *Group) concede(own history, node perigee.NodeID) {
 	for range concedeAttempts {
 		ctx, cancel := context.WithTimeout(g.host.ctx, compareTimeout)
 		_, err := g.host.cfg.Call(ctx, node, CallCompare, g.name, bytes.NewReader(own.encode()))
-		if cancel(); err == nil {
+		cancel()
+		if err == nil {
 			return
 		}
 		select {

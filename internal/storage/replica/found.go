@@ -101,7 +101,8 @@ func (h *Host) promote(name string, group, number uint64, complete bool) (lostKe
 		if g == nil || !g.Status().HasData || g.group >= group {
 			return fmt.Errorf("%s has no current copy of the state of %s", h.cfg.Self, name)
 		}
-		if g.end(keepFiles); g.disposition != keepFiles {
+		g.end(keepFiles)
+		if g.disposition != keepFiles {
 			return ErrClosed
 		}
 		g.outlastPromise()
@@ -147,7 +148,8 @@ func (h *Host) fork(tx *store.Tx, state persistentState, number uint64, origin O
 // applyRemainingLog applies the entries that follow an index in the log of from. It returns the index of the last one.
 func applyRemainingLog(from, tx *store.Tx, applied uint64) (uint64, error) {
 	for _, e := range from.ReadLog(applied+1, math.MaxInt64, math.MaxInt64) {
-		if applied = e.Index; isCommand(e.Type, e.Data) {
+		applied = e.Index
+		if isCommand(e.Type, e.Data) {
 			c, err := store.DecodeCommand(e.Data)
 			if err != nil {
 				return 0, err

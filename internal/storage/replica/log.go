@@ -104,7 +104,8 @@ type termStart struct{ index, term uint64 }
 func loadLog(g *Group, tx *store.Tx) *raftLog {
 	l := &raftLog{g: g, last: g.state.Compacted}
 	tx.ScanLogBackward(func(index, term uint64, _ int) bool {
-		if l.last = max(l.last, index); len(l.terms) == 0 || l.terms[len(l.terms)-1].term != term {
+		l.last = max(l.last, index)
+		if len(l.terms) == 0 || l.terms[len(l.terms)-1].term != term {
 			l.terms = append(l.terms, termStart{term: term})
 		}
 		l.terms[len(l.terms)-1].index = index
@@ -132,7 +133,8 @@ func (l *raftLog) written(entries []*pb.Entry) {
 		l.unapplied = append(slices.DeleteFunc(l.unapplied, func(e *pb.Entry) bool { return e.GetIndex() >= first }), entries...)
 	}
 	for _, e := range entries {
-		if l.last = e.GetIndex(); len(l.terms) == 0 || l.terms[len(l.terms)-1].term != e.GetTerm() {
+		l.last = e.GetIndex()
+		if len(l.terms) == 0 || l.terms[len(l.terms)-1].term != e.GetTerm() {
 			l.terms = append(l.terms, termStart{e.GetIndex(), e.GetTerm()})
 		}
 	}
@@ -156,7 +158,8 @@ func (l *raftLog) Entries(first, end, maxBytes uint64) (entries []*pb.Entry, err
 	if len(l.unapplied) > 0 && first >= l.unapplied[0].GetIndex() {
 		offset, size := l.unapplied[0].GetIndex(), uint64(0)
 		for _, e := range l.unapplied[first-offset : end-offset] {
-			if size += uint64(len(e.Data)) + 32; size > maxBytes && len(entries) > 0 {
+			size += uint64(len(e.Data)) + 32
+			if size > maxBytes && len(entries) > 0 {
 				break
 			}
 			entries = append(entries, e)

@@ -130,7 +130,8 @@ func (g *Group) nextVoters() []uint64 {
 		g.reduced = g.target.Overlap && g.isCopying()
 		voters = slices.DeleteFunc(slices.Clone(config.Voters), func(id uint64) bool { return g.isForbidden(id) || !g.isCurrent(id) })
 	}
-	if slices.Sort(voters); slices.Equal(voters, slices.Sorted(slices.Values(config.Voters))) {
+	slices.Sort(voters)
+	if slices.Equal(voters, slices.Sorted(slices.Values(config.Voters))) {
 		return nil
 	}
 	return voters

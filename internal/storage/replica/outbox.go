@@ -66,7 +66,8 @@ func (o *outbox) flush() {
 		return
 	}
 	start := !o.running
-	if o.running = true; o.signal == nil {
+	o.running = true
+	if o.signal == nil {
 		o.signal = make(chan struct{}, 1)
 	}
 	signal := o.signal

@@ -90,7 +90,8 @@ func (h *Host) receiveMessages(from perigee.NodeID, body io.Reader) error {
 		if e.kind == kindPing {
 			h.noteMarks(from, e.payload)
 		}
-		if p.noteMessage(e); e.kind != kindPing {
+		p.noteMessage(e)
+		if e.kind != kindPing {
 			e.sent = p.estimateSent()
 			h.deliver(from, e)
 		}
@@ -106,7 +107,8 @@ func (p *peer) noteMessage(e envelope) {
 	if e.kind == kindPing {
 		p.echo.note(e)
 		changed = changed || restarted || p.leaving != (e.flags&flagLeaving != 0)
-		if p.incarnation, p.leaving = e.from, e.flags&flagLeaving != 0; e.flags&flagAnswer == 0 {
+		p.incarnation, p.leaving = e.from, e.flags&flagLeaving != 0
+		if e.flags&flagAnswer == 0 {
 			p.asked = p.heard
 		}
 	}
@@ -153,7 +155,8 @@ func (h *Host) watchPeers() {
 		delete(nodes, h.cfg.Self)
 		for node := range nodes {
 			p := h.peer(node)
-			if p.ping(0); p.fellSilent() {
+			p.ping(0)
+			if p.fellSilent() {
 				p.notifyGroups(true)
 			}
 		}

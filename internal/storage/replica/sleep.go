@@ -18,7 +18,8 @@ import (
 const sleepAfterTicks = 30
 
 func (g *Group) wake() {
-	if g.idleTicks = 0; g.ticker == nil {
+	g.idleTicks = 0
+	if g.ticker == nil {
 		// One message wakes all followers. With equal intervals, they would tick in step and often split their votes.
 		g.ticker = time.NewTicker(tickInterval - rand.N(tickInterval/10))
 		g.publish()
@@ -27,7 +28,8 @@ func (g *Group) wake() {
 
 // sleepIfIdle puts the group to sleep if it has had no requests for a while, and all reachable members are up to date.
 func (g *Group) sleepIfIdle() {
-	if g.idleTicks++; g.idleTicks < sleepAfterTicks || g.pending() || g.changing || g.state.Applied != g.raftLog.last {
+	g.idleTicks++
+	if g.idleTicks < sleepAfterTicks || g.pending() || g.changing || g.state.Applied != g.raftLog.last {
 		return
 	}
 	if g.node.HasReady() { // a heartbeat that follows the sleep message would wake the members again
@@ -36,11 +38,13 @@ func (g *Group) sleepIfIdle() {
 	common := min(g.state.Applied, g.heldAfter())
 	for id := range g.state.Config.Nodes {
 		match := g.progress(id).Match
-		if common = min(common, match); match != g.state.Applied && g.receivesEntries(id) {
+		common = min(common, match)
+		if match != g.state.Applied && g.receivesEntries(id) {
 			return
 		}
 	}
-	if g.replan(); g.idleTicks == 0 { // a member may have caught up since the last plan
+	g.replan()
+	if g.idleTicks == 0 { // a member may have caught up since the last plan
 		return
 	}
 	for id, node := range g.state.Config.Nodes {
@@ -53,7 +57,8 @@ func (g *Group) sleepIfIdle() {
 
 // followIntoSleep also applies to a member that is behind because its disk is full. It would otherwise wake the leader.
 func (g *Group) followIntoSleep(e envelope) {
-	if g.guarded(g.advance); g.node == nil { // the last heartbeat may have arrived together with this message
+	g.guarded(g.advance)
+	if g.node == nil { // the last heartbeat may have arrived together with this message
 		return
 	}
 	common, _ := binary.Uvarint(e.payload)
@@ -82,7 +87,8 @@ func (g *Group) sleep(common uint64, upToDate bool) {
 	if g.ticker != nil {
 		g.ticker.Stop()
 	}
-	if g.ticker, g.sleepsBehind = nil, !upToDate; upToDate {
+	g.ticker, g.sleepsBehind = nil, !upToDate
+	if upToDate {
 		clear(g.routes)
 	}
 	g.publish()
@@ -125,7 +131,8 @@ func (g *Group) reclaim() {
 
 // tickLearner makes a learner, which never campaigns, notice that its leader has gone.
 func (g *Group) tickLearner() {
-	if g.idleTicks++; g.idleTicks > electionTicks {
+	g.idleTicks++
+	if g.idleTicks > electionTicks {
 		_ = g.node.ForgetLeader() // never fails for a follower
 	}
 }

@@ -47,7 +47,8 @@ func (g *Group) sendSnapshot(m *pb.Message, node perigee.NodeID, withheld bool) 
 		}
 		if err != nil {
 			g.log.Debug("cannot send a snapshot", "peer", node, "err", err)
-			if result = raft.SnapshotFailure; errors.Is(err, store.ErrDamaged) {
+			result = raft.SnapshotFailure
+			if errors.Is(err, store.ErrDamaged) {
 				g.reportDamage(db, err)
 			}
 			select {
@@ -59,7 +60,8 @@ func (g *Group) sendSnapshot(m *pb.Message, node perigee.NodeID, withheld bool) 
 			if g.node != sender {
 				return
 			}
-			if g.node.ReportSnapshot(header.To, result); !withheld {
+			g.node.ReportSnapshot(header.To, result)
+			if !withheld {
 				g.wake()
 			}
 		})

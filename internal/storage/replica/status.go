@@ -171,7 +171,8 @@ func (g *Group) currentStatus() Status {
 		} else if s.IsLeader {
 			p := g.host.peer(m.Node)
 			m.Current, m.Lost = g.isCurrent(id), g.lost[id]
-			if m.SilentSince, m.Leaving = p.state(); p.responsive() {
+			m.SilentSince, m.Leaving = p.state()
+			if p.responsive() {
 				m.SilentSince = time.Time{}
 			}
 		}

@@ -155,7 +155,8 @@ func (h *Host) noteMarks(from perigee.NodeID, payload []byte) {
 		w.Forgotten, w.announced = appendBounded(w.Forgotten, own.Run, maxRuns), mark{}
 		var abstaining []uint64
 		for _, g := range h.Groups() {
-			if g.abstain(from); g.abstention.active.Load() {
+			g.abstain(from)
+			if g.abstention.active.Load() {
 				abstaining = append(abstaining, g.id)
 			}
 		}
@@ -165,7 +166,8 @@ func (h *Host) noteMarks(from perigee.NodeID, payload []byte) {
 	if len(w.checked) == 0 || (theirs.Run != 0 && theirs.Run != w.Peers[from].Run) {
 		w.saveSoon()
 	}
-	if w.checked[from] = true; theirs.Run != 0 {
+	w.checked[from] = true
+	if theirs.Run != 0 {
 		w.Peers[from] = theirs
 	}
 }

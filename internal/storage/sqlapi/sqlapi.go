@@ -98,7 +98,8 @@ func (r *Response) AppendJSON(b []byte) []byte {
 			b = append(b, ',')
 		}
 		b = append(b, `{"rows":`...)
-		if b = append(b, result.Rows...); len(result.Rows) == 0 {
+		b = append(b, result.Rows...)
+		if len(result.Rows) == 0 {
 			b = append(b, "[]"...)
 		}
 		result.Rows = nil
@@ -171,10 +172,12 @@ const (
 // Errorf returns an Error with a result code, which may be an extended one.
 func Errorf(code int, reason, format string, args ...any) *Error {
 	e := &Error{Message: fmt.Sprintf(format, args...), Code: code & 0xff, ExtendedCode: code, Offset: -1, Reason: reason}
-	if e.Name = "SQLITE_" + strconv.Itoa(e.Code); e.Code < len(codeNames) {
+	e.Name = "SQLITE_" + strconv.Itoa(e.Code)
+	if e.Code < len(codeNames) {
 		e.Name = "SQLITE_" + codeNames[e.Code]
 	}
-	if e.ExtendedName = e.Name; extendedNames[code] != "" {
+	e.ExtendedName = e.Name
+	if extendedNames[code] != "" {
 		e.ExtendedName += "_" + extendedNames[code]
 	}
 	return e

@@ -65,7 +65,8 @@ func (t *Traits) Add(script string) {
 }
 
 func (t *Traits) addVerb(verb string) {
-	if t.Count++; t.Count == 1 {
+	t.Count++
+	if t.Count == 1 {
 		t.Verb = verb
 	}
 	switch verb {
@@ -119,7 +120,8 @@ func tokens(sql string) iter.Seq2[string, int] {
 		for i := 0; i < len(sql); {
 			start, c := i, sql[i]
 			skipTo := func(from int, end string) {
-				if i = len(sql); from < len(sql) {
+				i = len(sql)
+				if from < len(sql) {
 					if n := strings.Index(sql[from:], end); n >= 0 {
 						i = from + n + len(end)
 					}

@@ -184,7 +184,8 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 		}
 		r, answered := send(ctx, head, request, body)
 		if !answered {
-			if c.token = head.Token; c.inTransaction {
+			c.token = head.Token
+			if c.inTransaction {
 				c.lost = !endsTransaction(traits)
 			}
 			c.release()
@@ -198,7 +199,8 @@ func (c *Conn) deliver(ctx context.Context, request *sqlapi.Request, traits sqla
 			head.Write, head.Resume = true, r.Held
 			continue
 		}
-		if c.state = r.State; r.RolledBack && isRollback(traits) {
+		c.state = r.State
+		if r.RolledBack && isRollback(traits) {
 			return c.emptyReply()
 		}
 		return r

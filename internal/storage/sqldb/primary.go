@@ -104,7 +104,8 @@ func (s *Service) servePrimary(_ context.Context, g *replica.Group, gc *group.Ca
 	in, out := io.Pipe()
 	go func() {
 		_, _ = out.Write([]byte{' '}) // flushes the head of the response; a failure shows in the next write
-		if <-done; err != nil {
+		<-done
+		if err != nil {
 			answer = &reply{replyHead: replyHead{Refused: err.Error()}}
 		}
 		message, _ := answer.encode()

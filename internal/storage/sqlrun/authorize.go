@@ -115,7 +115,8 @@ func (c *conn) authorizePragma(name string, hasArgument bool) sqlite3.Authorizer
 
 func (c *conn) allowVacuum(allowed bool) {
 	attached := 0
-	if c.vacuuming = allowed; allowed {
+	c.vacuuming = allowed
+	if allowed {
 		attached = 1
 	}
 	c.sqlite.Limit(sqlite3.LIMIT_ATTACHED, attached)

@@ -76,7 +76,8 @@ func (r *run) adopt() {
 	if err == nil && r.call.MaxPages != 0 { // SQLite raises it to the size of a larger database
 		err = c.sqlite.Exec(fmt.Sprintf("PRAGMA max_page_count = %d", r.call.MaxPages))
 	}
-	if c.trusted, c.stale, c.maxPages = false, false, r.call.MaxPages; err != nil {
+	c.trusted, c.stale, c.maxPages = false, false, r.call.MaxPages
+	if err != nil {
 		r.fail(err, 0)
 		r.out.Discarded = true
 	}

@@ -62,7 +62,8 @@ func (r *run) chargeSlice() {
 	if charge := r.pool.cfg.ChargeCPU; charge != nil && r.yield == nil && r.call.Guest == nil {
 		charge(r.key.Function, took)
 	}
-	if r.out.Computed += took; took > longestCountedTick {
+	r.out.Computed += took
+	if took > longestCountedTick {
 		r.out.Fuel += int64(took.Seconds() * FuelPerSecond)
 	}
 }
@@ -85,7 +86,8 @@ func (r *run) check() error {
 		if r.call.Guest != nil {
 			r.pool.settleMemory(r.conn) // many guests may be waiting for their turn
 			err := r.call.Guest.Yield(r.out.Fuel)
-			if r.pool.grantMemory(r.conn); err != nil {
+			r.pool.grantMemory(r.conn)
+			if err != nil {
 				r.slice.start()
 				return err
 			}

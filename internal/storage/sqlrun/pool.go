@@ -179,7 +179,8 @@ func (p *Pool) evictLocked(matches func(*conn) bool) bool {
 func (p *Pool) forgetLocked(c *conn) {
 	p.open--
 	p.reserveLocked(c, 0)
-	if p.byFunction[c.key.Function]--; p.byFunction[c.key.Function] == 0 {
+	p.byFunction[c.key.Function]--
+	if p.byFunction[c.key.Function] == 0 {
 		delete(p.byFunction, c.key.Function)
 		delete(p.memoryOf, c.key.Function)
 	}

@@ -68,7 +68,8 @@ func (r *run) guarded() (inTransaction bool) {
 	r.totalAtStart = c.sqlite.TotalChanges()
 	c.sqlite.SetLastInsertRowID(r.call.State.LastRowID)
 	r.adopt()
-	if r.applySettings(r.call.State.Pragmas); r.call.Direct == nil {
+	r.applySettings(r.call.State.Pragmas)
+	if r.call.Direct == nil {
 		r.statements()
 	} else if r.ok() {
 		r.call.Direct(Direct{r})
@@ -135,7 +136,8 @@ func (r *run) statements() {
 		r.internal("SELECT 1 FROM sqlite_schema LIMIT 1") // loads the current schema
 	}
 	for i := 0; i < len(r.call.Statements) && r.ok(); i++ {
-		if r.script(&r.call.Statements[i]); r.out.Error != nil {
+		r.script(&r.call.Statements[i])
+		if r.out.Error != nil {
 			r.out.Error.Statement = i
 		}
 	}
@@ -203,7 +205,8 @@ func (r *run) script(s *sqlapi.Statement) {
 	params, first := s.Params, len(r.out.Results)
 	for at := 0; r.ok(); {
 		token, skipped := sqlapi.FirstToken(s.SQL[at:])
-		if at += skipped; token == "" {
+		at += skipped
+		if token == "" {
 			break
 		}
 		if r.snapshotEnded && !r.restart(false) {

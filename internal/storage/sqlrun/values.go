@@ -116,7 +116,8 @@ func (r *run) rows(stmt *sqlite3.Stmt) (result sqlapi.Result, count int64) {
 	defer func() { r.partsBytes = 0 }()
 	b, room := []byte{'['}, maxResultBytes-r.resultBytes
 	for ; more && len(b) <= room; more = r.next(stmt) {
-		if count++; count > 1 {
+		count++
+		if count > 1 {
 			b = append(b, ',')
 		}
 		b = append(b, opening)

@@ -203,7 +203,8 @@ func (s *scratchFile) Size() (int64, error) { return s.size, nil }
 
 func (s *scratchFile) Close() error {
 	s.conn.scratchBytes -= s.size
-	if s.size = 0; s.disk != nil {
+	s.size = 0
+	if s.disk != nil {
 		return s.disk.Close()
 	}
 	return nil

@@ -190,7 +190,8 @@ func (tx *Tx) deleteRow(b *Bucket, e *Entry) {
 }
 
 func (tx *Tx) countKeys(b *Bucket, key string, delta int) {
-	if b.Keys += delta; delta != 0 && b.Limits.Counted {
+	b.Keys += delta
+	if delta != 0 && b.Limits.Counted {
 		tx.countPrefix(b, key, delta)
 	}
 }
@@ -202,7 +203,8 @@ func (tx *Tx) countPrefix(b *Bucket, key string, delta int) {
 
 // recount rebuilds or deletes a bucket's counts when Limits.Counted changes.
 func (tx *Tx) recount(b *Bucket, counted bool) {
-	if tx.exec("DELETE FROM counts WHERE bucket = ?", b.id); !counted {
+	tx.exec("DELETE FROM counts WHERE bucket = ?", b.id)
+	if !counted {
 		return
 	}
 	for row := range tx.query("SELECT key FROM entries WHERE position >= ? AND position < ? AND flags & ? = 0", b.rowID(0), b.rowID(b.Next), flagRemoved|flagSuperseded) {

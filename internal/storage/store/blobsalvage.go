@@ -31,7 +31,8 @@ func salvageBlobs(from, to *DB) (lost int, err error) {
 		case b == nil:
 			return lost, noteLostBlobs(to, stores, copies)
 		}
-		if id, gap = b.id+1, 0; b.state != blobPublished || copies[b.store] == nil {
+		id, gap = b.id+1, 0
+		if b.state != blobPublished || copies[b.store] == nil {
 			continue
 		}
 		if intact, err := salvageBlob(from, to, copies[b.store], b); err != nil {
@@ -72,7 +73,8 @@ func salvageBlob(from, to *DB, s *BlobStore, b *Blob) (intact bool, err error) {
 				tx.exec("INSERT INTO blob_chunks VALUES (?, ?)", target.chunkID(target.Size/BlobChunkBytes), chunk)
 				target.Size, s.Pending = target.Size+int64(len(chunk)), s.Pending+int64(len(chunk))
 			}
-			if tx.saveBlob(target, s.Created); target.Size == b.Size {
+			tx.saveBlob(target, s.Created)
+			if target.Size == b.Size {
 				done, intact = true, true
 				tx.publish(s, target, b.Uploaded, s.Created)
 			}

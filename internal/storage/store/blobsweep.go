@@ -75,7 +75,8 @@ func (tx *Tx) nextToSweep(s *BlobStore, urgent bool, now time.Time) *Blob {
 
 // sweepBlob takes one step in deleting a blob: it deletes its last chunk, or a part that has none left, or its row.
 func (tx *Tx) sweepBlob(s *BlobStore, b *Blob, budget *sweepBudget, now time.Time) {
-	if budget.rows--; b.state != blobGarbage {
+	budget.rows--
+	if b.state != blobGarbage {
 		tx.discardBlob(s, b, now)
 		return
 	}

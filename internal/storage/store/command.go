@@ -206,7 +206,8 @@ func (op *Op) Evaluate(current *Entry) (*Entry, OpResult, Failure) {
 		if err != nil {
 			return nil, OpResult{}, NotInteger
 		}
-		if sum += old; (sum > old) != (op.Delta > 0) {
+		sum += old
+		if (sum > old) != (op.Delta > 0) {
 			return nil, OpResult{}, Overflow
 		}
 		if _, expires := Expiry(current.Type); expires { // a counter for a time window keeps its deadline

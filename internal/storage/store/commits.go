@@ -106,7 +106,8 @@ func (cs *commits) verify(c *conn, dir string) error {
 		return fmt.Errorf("%w: its write-ahead log ends at commit %d, but commit %d had been written", ErrDamaged, last.number, want)
 	}
 	if first {
-		if cs.next = (stamp{last.key, last.number + 1, want}); last.number == 0 {
+		cs.next = (stamp{last.key, last.number + 1, want})
+		if last.number == 0 {
 			_, _ = rand.Read(cs.next.key[:]) // never fails
 		}
 		cs.committed.Store(last.number)
@@ -169,7 +170,8 @@ func (cs *commits) write(c *conn, dir string, f func(*Tx) error) error {
 		if err := f(tx); err != nil {
 			return err
 		}
-		if tx.flushBuckets(); c.sqlite.TotalChanges() != before {
+		tx.flushBuckets()
+		if c.sqlite.TotalChanges() != before {
 			written = cs.next
 			cs.next.number++ // even if the commit fails, because it may be in the log all the same
 			tx.setRecord(stampName, written.encode())
@@ -179,7 +181,8 @@ func (cs *commits) write(c *conn, dir string, f func(*Tx) error) error {
 	if err != nil || written.number == 0 {
 		return err
 	}
-	if cs.committed.Store(written.number); c.durable {
+	cs.committed.Store(written.number)
+	if c.durable {
 		cs.next.synced, written.synced = written.number, written.number
 		cs.noteSynced(dir, written)
 	}

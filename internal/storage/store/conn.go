@@ -92,7 +92,8 @@ func (c *conn) setDurable(durable bool) error {
 	if durable == c.durable {
 		return nil
 	}
-	if c.durable = durable; durable {
+	c.durable = durable
+	if durable {
 		return classify(c.sqlite.Exec("PRAGMA synchronous = FULL"))
 	}
 	return classify(c.sqlite.Exec("PRAGMA synchronous = NORMAL"))

@@ -129,7 +129,8 @@ func (e databaseExtension) apply(tx *Tx, op *Op, now time.Time) (OpResult, Failu
 		tx.forgetHistory(d, now)
 		d.erasing = true
 	}
-	if tx.saveDatabase(d); d.object != nil && op.Kind == OpCommitPages {
+	tx.saveDatabase(d)
+	if d.object != nil && op.Kind == OpCommitPages {
 		tx.commitObject(d, op, now)
 	}
 	return OpResult{}, Succeeded
@@ -193,7 +194,8 @@ func (tx *Tx) changePages(d *Database, c *PageChange, stage bool, now time.Time)
 	page := make([]byte, PageSize)
 	for number, runs := range c.Diff.Pages() {
 		tx.ReadPage(d, number, page)
-		if runs.Apply(page); stage && number < d.Pages {
+		runs.Apply(page)
+		if stage && number < d.Pages {
 			tx.writePageRow(d.overlayRow(number), page)
 		} else {
 			tx.writePage(d, number, page)

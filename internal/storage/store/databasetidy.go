@@ -154,7 +154,8 @@ func (tx *Tx) trimHistory(d *Database, now time.Time, budget int) int {
 		if !ok || first.version > d.Version || (first.version > d.Oldest && !tx.historyExceeds(d, limits.Size) && now.Sub(first.time) <= limits.Age) {
 			break
 		}
-		if d.Oldest = max(d.Oldest, first.version); first.time.After(d.OldestTime) {
+		d.Oldest = max(d.Oldest, first.version)
+		if first.time.After(d.OldestTime) {
 			d.OldestTime = first.time
 		}
 		budget -= tx.foldChange(d, first)

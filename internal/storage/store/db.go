@@ -256,7 +256,8 @@ func (db *DB) markUsed() error {
 	if db.closed {
 		return ErrClosed
 	}
-	if db.used = db.timer != nil; db.timer == nil {
+	db.used = db.timer != nil
+	if db.timer == nil {
 		db.timer = time.AfterFunc(idleTimeout, db.closeIfIdle)
 	}
 	return nil
@@ -265,7 +266,8 @@ func (db *DB) markUsed() error {
 func (db *DB) closeIfIdle() {
 	db.mu.Lock()
 	used := db.used && db.timer != nil
-	if db.used = false; used {
+	db.used = false
+	if used {
 		db.timer.Reset(idleTimeout)
 	}
 	db.mu.Unlock()

@@ -74,7 +74,8 @@ func scanRuns(data, page []byte) (length int) {
 			return 0
 		}
 		from, m := binary.Uvarint(data[length+n:])
-		if length += n + m; m <= 0 || words > pageWords || from > pageWords-words || int(words)*wordBytes > len(data)-length {
+		length += n + m
+		if m <= 0 || words > pageWords || from > pageWords-words || int(words)*wordBytes > len(data)-length {
 			return 0
 		}
 		if page != nil {

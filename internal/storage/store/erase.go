@@ -77,7 +77,8 @@ func truncateLog(c *sqlite3.Conn) (done bool, err error) {
 		return false, classify(err)
 	}
 	_, _, err = c.WALCheckpoint("main", sqlite3.CHECKPOINT_TRUNCATE)
-	if done = err == nil; errors.Is(err, sqlite3.BUSY) {
+	done = err == nil
+	if errors.Is(err, sqlite3.BUSY) {
 		err = nil
 	}
 	return done, classify(errors.Join(err, c.Exec(setBusyTimeout)))

@@ -48,7 +48,8 @@ func (tx *Tx) deleteAged(b *Bucket, now time.Time) int {
 		if now.Sub(e.Time) <= b.Limits.Age {
 			break
 		}
-		if aged = append(aged, e); row.ColumnInt(2)&(flagSuperseded|flagRemoved) == 0 {
+		aged = append(aged, e)
+		if row.ColumnInt(2)&(flagSuperseded|flagRemoved) == 0 {
 			current = append(current, e)
 		}
 	}

@@ -63,7 +63,8 @@ func extensionOf(kind OpKind) extension {
 func (c *Command) Extensions() (set Extension) {
 	for i := range c.Ops {
 		if e := extensionOf(c.Ops[i].Kind); e != nil {
-			if set |= e.layout().bit; IsObject(c.Ops[i].Bucket) {
+			set |= e.layout().bit
+			if IsObject(c.Ops[i].Bucket) {
 				set |= Objects
 			}
 			if pages := c.Ops[i].Pages; pages != nil && pages.NoHistory {

@@ -23,7 +23,8 @@ func (tx *Tx) ReadLog(first, end, maxBytes uint64) (entries []LogEntry) {
 	const encodingOverhead = 32 // so that the limit also holds for the entries as Raft encodes them
 	size := uint64(0)
 	for row := range tx.query("SELECT position, term, type, data FROM log WHERE position >= ? AND position < ?", first, end) {
-		if size += uint64(len(row.ColumnRawBlob(3))) + encodingOverhead; size > maxBytes && len(entries) > 0 {
+		size += uint64(len(row.ColumnRawBlob(3))) + encodingOverhead
+		if size > maxBytes && len(entries) > 0 {
 			break
 		}
 		entries = append(entries, LogEntry{uint64(row.ColumnInt64(0)), uint64(row.ColumnInt64(1)), row.ColumnInt(2), row.ColumnBlob(3, nil)})

@@ -102,7 +102,8 @@ func (tx *Tx) commitObject(d *Database, op *Op, now time.Time) {
 	if c.Alarm != nil || c.Reset || c.Staged > 0 {
 		before := tx.ObjectDetails(d)
 		after := before
-		if after.Name = cmp.Or(op.Key, before.Name); c.Alarm != nil {
+		after.Name = cmp.Or(op.Key, before.Name)
+		if c.Alarm != nil {
 			after.Alarm, after.Retries, after.Due = *c.Alarm, 0, c.Alarm.At()
 		}
 		tx.setObjectDetails(d.object, before, after)
@@ -173,7 +174,8 @@ func (objectExtension) salvage(from, to *DB) (lost int, err error) {
 	}
 	for _, n := range sources {
 		missing := int(n.Objects - s.whole[n.id])
-		if lost += missing; missing > 0 {
+		lost += missing
+		if missing > 0 {
 			err = errors.Join(err, to.noteLoss(Loss{Objects, n.Name, missing}))
 		}
 	}
@@ -222,7 +224,8 @@ func (s *objectSalvage) nextObject(tx *Tx) error {
 	case err != nil || source == nil:
 		return io.EOF
 	}
-	if s.lastID, s.gap = source.id, 0; source.object == nil || s.targets[namespaceOf(source.object)] == nil {
+	s.lastID, s.gap = source.id, 0
+	if source.object == nil || s.targets[namespaceOf(source.object)] == nil {
 		return nil
 	}
 	var details ObjectDetails

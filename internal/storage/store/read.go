@@ -127,7 +127,8 @@ func (tx *Tx) indexedRows(b *Bucket, r Range, low, high []byte) (rowIDs []int64,
 	}
 	matched := 0
 	for row := range tx.query("SELECT position FROM entries INDEXED BY by_key WHERE bucket = ? AND key >= ? AND key < ?", b.id, low, high) {
-		if matched++; matched > maxIndexedRows {
+		matched++
+		if matched > maxIndexedRows {
 			return nil, false
 		}
 		if id := row.ColumnInt64(0); id >= b.rowID(r.From) {
@@ -152,7 +153,8 @@ func (tx *Tx) ScanKeys(b *Bucket, prefix, from string, limit int, now time.Time)
 		}
 		e := scanEntry(row)
 		hasValue := e.HasValue(b.Limits, now)
-		if examined++; (hasValue && len(list) == limit) || examined > maxScannedRows {
+		examined++
+		if (hasValue && len(list) == limit) || examined > maxScannedRows {
 			return list, e.Key
 		}
 		if hasValue {

@@ -45,7 +45,8 @@ func Salvage(from, to *DB) (lostKeys int, err error) {
 			}
 			position, limit, gap = 0, min(2*limit, 1000), 1
 			for _, e := range page {
-				if tx.Import(target, *e.Entry); e.superseded {
+				tx.Import(target, *e.Entry)
+				if e.superseded {
 					tx.exec("UPDATE entries SET flags = flags | ? WHERE position = ?", flagSuperseded, target.rowID(e.Position))
 				}
 				position, size = e.Position+1, size+e.Size+entryOverhead

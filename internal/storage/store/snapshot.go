@@ -178,7 +178,8 @@ func readColumn(in *bufio.Reader) (value any, size int, err error) {
 			return nil, 0, fmt.Errorf("a column has %d bytes, but the limit is %d", n, maxColumnBytes)
 		}
 		data := make([]byte, n)
-		if _, err = io.ReadFull(in, data); sqlite3.Datatype(kind) == sqlite3.TEXT {
+		_, err = io.ReadFull(in, data)
+		if sqlite3.Datatype(kind) == sqlite3.TEXT {
 			return string(data), len(data), err
 		}
 		return data, len(data), err

@@ -55,7 +55,8 @@ func (o *openLogs) open(path string, file vfs.File) *walFile {
 	return &walFile{File: file, sums: sums, release: sync.OnceFunc(func() {
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		if sums.users--; sums.users == 0 {
+		sums.users--
+		if sums.users == 0 {
 			delete(o.logs, path)
 		}
 	})}

@@ -86,7 +86,8 @@ func (c *http2Conn) Read(p []byte) (int, error) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	waiting := len(c.grants) > 0
-	if c.in.parse(p[:n], c.received); c.credit < 0 {
+	c.in.parse(p[:n], c.received)
+	if c.credit < 0 {
 		return 0, errWindowExceeded
 	}
 	if !waiting && len(c.grants) > 0 {
@@ -98,7 +99,8 @@ func (c *http2Conn) Read(p []byte) (int, error) {
 // received handles a frame from the client. The caller must hold mu.
 func (c *http2Conn) received(f http2.FrameHeader, _ uint32) {
 	if f.Type == http2.FrameData {
-		if c.credit -= int64(f.Length); c.credit < 0 {
+		c.credit -= int64(f.Length)
+		if c.credit < 0 {
 			return
 		}
 		if u := c.uploads[f.StreamID]; u != nil {
@@ -194,7 +196,8 @@ func (c *http2Conn) growIfLimiting(id uint32, u *upload) {
 	}
 	now := time.Now()
 	limiting := now.Sub(u.since) < growthPeriod && u.unread < u.window/2 && u.window < MaxStreamWindow
-	if u.since, u.readSince = now, 0; !limiting {
+	u.since, u.readSince = now, 0
+	if !limiting {
 		return
 	}
 	needed := u.window + spareConnWindow

@@ -100,7 +100,8 @@ func (s *shard) evict() {
 		if n == 0 || due < s.nextArrivalByKey[first] {
 			first = key
 		}
-		if n++; n == evictionSampleSize {
+		n++
+		if n == evictionSampleSize {
 			break
 		}
 	}

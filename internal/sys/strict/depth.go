@@ -19,7 +19,8 @@ func isJSONCTooDeep(b []byte) bool {
 		c := b[0]
 		switch b = b[1:]; {
 		case c == '[' || c == '{':
-			if depth++; depth > maxDepth {
+			depth++
+			if depth > maxDepth {
 				return true
 			}
 		case c == ']' || c == '}':

@@ -146,7 +146,8 @@ func (d *Disk) copySurvivingTree(to, from *inode, rng *rand.Rand) {
 	for _, name := range slices.Sorted(maps.Keys(from.syncedEntries)) {
 		old := from.syncedEntries[name]
 		n := d.newInode(old.entries != nil)
-		if to.entries[name], to.syncedEntries[name] = n, n; old.entries != nil {
+		to.entries[name], to.syncedEntries[name] = n, n
+		if old.entries != nil {
 			d.copySurvivingTree(n, old, rng)
 			continue
 		}
@@ -195,7 +196,8 @@ func (n *inode) truncate(size int) {
 }
 
 func (n *inode) markDirty(from, to int) {
-	if n.modTime = time.Now(); n.dirtyStart < n.dirtyEnd {
+	n.modTime = time.Now()
+	if n.dirtyStart < n.dirtyEnd {
 		from, to = min(from, n.dirtyStart), max(to, n.dirtyEnd)
 	}
 	n.dirtyStart, n.dirtyEnd = from, to

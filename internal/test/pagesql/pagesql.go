@@ -95,7 +95,8 @@ func (c *Conn) Run(sql string) (string, error) {
 			}
 			err = cmp.Or(s.Err(), s.Close())
 		}
-		if sql = tail; err != nil && c.cause != nil {
+		sql = tail
+		if err != nil && c.cause != nil {
 			return "", fmt.Errorf("%w (%v)", c.cause, err)
 		} else if err != nil {
 			return "", err

@@ -112,10 +112,12 @@ func (t *stateTest) killPrimary(ctx context.Context) error {
 	stop()
 	err = retry(ctx, func() error { return t.ledger.write(ctx, survivor, t.writes[0]) })
 	failover := time.Since(killed)
-	if <-done; err != nil {
+	<-done
+	if err != nil {
 		return fmt.Errorf("write after the kill: %w", err)
 	}
-	if t.result.Failovers = append(t.result.Failovers, failover); sleeping {
+	t.result.Failovers = append(t.result.Failovers, failover)
+	if sleeping {
 		t.result.SleepingFailovers = append(t.result.SleepingFailovers, failover)
 	}
 	if err := os.RemoveAll(primary.stateDir()); err != nil {

@@ -119,7 +119,8 @@ func (t *powerCutTrial) step() error {
 			if op == "open" || op == "read" || op == "readdir" { // read faults are covered by the corruption tests
 				return nil
 			}
-			if at--; at == 0 {
+			at--
+			if at == 0 {
 				return syscall.EIO
 			}
 			return nil

@@ -166,7 +166,8 @@ func retry(ctx context.Context, try func() error) error {
 		if err == nil {
 			return nil
 		}
-		if backoff.Sleep(ctx, min(20*time.Millisecond+time.Since(began)/5, time.Second/4)); ctx.Err() != nil {
+		backoff.Sleep(ctx, min(20*time.Millisecond+time.Since(began)/5, time.Second/4))
+		if ctx.Err() != nil {
 			return fmt.Errorf("%w: %w", ctx.Err(), err)
 		}
 	}

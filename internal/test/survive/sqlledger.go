@@ -59,7 +59,8 @@ func runSQL(ctx context.Context, m *nodeProcess, requests ...sqlapi.Request) ([]
 func (w stateWrite) commit(ctx context.Context, m *nodeProcess) error {
 	order, payment := fmt.Sprintf("INSERT INTO orders (id, body) VALUES (%d, '%s')", w.number, w.body()), "INSERT INTO payments VALUES ("+w.id()+")"
 	requests := []sqlapi.Request{sqlRequest(order, payment)}
-	if requests[0].Atomic = true; w.number%4 < 2 {
+	requests[0].Atomic = true
+	if w.number%4 < 2 {
 		requests = []sqlapi.Request{sqlRequest("BEGIN", order), sqlRequest(payment, "COMMIT")}
 		requests[1].Transaction = true
 	}

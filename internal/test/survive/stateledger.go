@@ -201,7 +201,8 @@ func (l *stateLedger) verify(ctx context.Context, m *nodeProcess) error {
 			}
 		})
 	}
-	if wg.Wait(); cmp.Or(errs...) != nil {
+	wg.Wait()
+	if cmp.Or(errs...) != nil {
 		return fmt.Errorf("verify the acknowledged writes: %w", cmp.Or(errs...))
 	}
 	kept := l.acked[:l.verified]

@@ -78,7 +78,8 @@ func (t *powerTest) cut(ctx context.Context) error {
 	t.cutFrom(0)
 	stop()
 	err := t.powerOff()
-	if <-done; err != nil {
+	<-done
+	if err != nil {
 		return err
 	}
 	for i, disk := range t.disks {

@@ -349,7 +349,8 @@ func (u *upgradeTest) readStoredSequences(ctx context.Context, operator *admin.P
 				there["placement"] = uint64(f.Placement.Max)
 			}
 		case failingFunction:
-			if there["trial"] = number; !canaryFailed(nodes, f.Live.ID) {
+			there["trial"] = number
+			if !canaryFailed(nodes, f.Live.ID) {
 				there["trial"]--
 			}
 		}

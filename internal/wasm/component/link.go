@@ -30,7 +30,8 @@ type linker struct {
 
 // countItemAgainstLimit counts one definition, import or export against maxComponentItems.
 func (l *linker) countItemAgainstLimit() {
-	if l.remainingItems--; l.remainingItems < 0 {
+	l.remainingItems--
+	if l.remainingItems < 0 {
 		panicInvalid(0, "items", "the component has more than %d definitions, imports and exports", maxComponentItems)
 	}
 }
@@ -99,7 +100,8 @@ func (l *linker) dropUnusedModules(handle, post *coreDefinition) {
 		kept = append(kept, m)
 		for _, list := range m.imports {
 			for _, d := range list {
-				if use(d); d.host != nil {
+				use(d)
+				if d.host != nil {
 					use(d.host.realloc)
 				}
 			}

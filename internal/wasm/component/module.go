@@ -50,7 +50,8 @@ type globalDef struct {
 
 // instantiate parses a core module, resolves its imports from args and returns its exports.
 func (l *linker) instantiate(r wasmbin.Reader, args map[string]coreExports) coreExports {
-	if l.remainingCodeBytes -= r.End - r.Pos; l.remainingCodeBytes < 0 || len(l.modules) == maxCoreInstances {
+	l.remainingCodeBytes -= r.End - r.Pos
+	if l.remainingCodeBytes < 0 || len(l.modules) == maxCoreInstances {
 		panicInvalid(r.Pos, "modules", "the component has more than %d core module instances, or they exceed %d MiB in total", maxCoreInstances, maxCodeBytes>>20)
 	}
 	if _, err := wasmbin.CheckForLinking(r.Data[r.Pos:r.End]); err != nil {
@@ -128,7 +129,8 @@ func (m *moduleInstance) resolveImports(args map[string]coreExports) {
 func readLimits(r *wasmbin.Reader) []byte {
 	from := r.Pos
 	bounded := r.Byte() == 1
-	if r.U32(); bounded {
+	r.U32()
+	if bounded {
 		r.U32()
 	}
 	return r.Data[from:r.Pos]

@@ -103,11 +103,13 @@ func (r *typeReader) readDefinition() typeShape {
 		t.innerType = r.readOptionalType()
 		r.readOptionalType()
 	case typeResource:
-		if r.Byte(); r.Byte() == 1 {
+		r.Byte()
+		if r.Byte() == 1 {
 			r.U32() // skip the index of the resource's destructor
 		}
 	case typeFunc:
-		if r.forEachItem(r.skipField); r.Byte() == 0 {
+		r.forEachItem(r.skipField)
+		if r.Byte() == 0 {
 			t.innerType = r.readValueType()
 		} else {
 			r.forEachItem(r.skipField)
@@ -134,7 +136,8 @@ func (r *typeReader) readDeclaration(funcs map[string]typeShape) {
 		r.types = append(r.types, r.readDefinition())
 	case 2: // an alias
 		sort, target := r.Byte(), r.Byte()
-		if r.U32(); target == 2 {
+		r.U32()
+		if target == 2 {
 			r.U32()
 		} else {
 			r.skipLabel()

@@ -127,7 +127,8 @@ func (m *boundsCheckMerger) compute(n int) {
 // endRun keeps the pointers whose checks are worth merging, and forgets the rest.
 func (m *boundsCheckMerger) endRun() {
 	for _, p := range m.pointers {
-		if m.current[p.local] = 0; p.boundsChecks > 1 && p.end <= math.MaxUint32 {
+		m.current[p.local] = 0
+		if p.boundsChecks > 1 && p.end <= math.MaxUint32 {
 			m.probes = append(m.probes, p)
 		}
 	}

@@ -152,12 +152,14 @@ func (f *funcRewriter) scanFCInstruction(p *rewritePoint) bool {
 	case opMemoryInit:
 		f.result.passiveSegments = true
 		segment := f.U32()
-		if f.Pos++; f.largeSegmentSizes[segment] > 0 {
+		f.Pos++
+		if f.largeSegmentSizes[segment] > 0 {
 			p.labelOrFuncIndex = f.chunkedHelperIndex(bulkMemoryOp{opMemoryInit, segment})
 		}
 		return true
 	case opMemoryCopy, opMemoryFill:
-		if f.Pos++; op == opMemoryCopy {
+		f.Pos++
+		if op == opMemoryCopy {
 			f.Pos++
 		}
 		p.labelOrFuncIndex = f.chunkedHelperIndex(bulkMemoryOp{op: byte(op)})

@@ -41,7 +41,8 @@ func (c *Call) readBody(mod api.Module, s []uint64) {
 		}
 		n := copy(buf, c.Answer.Body()[min(c.responseReadOffset, len(c.Answer.Body())):])
 		c.responseReadOffset += n
-		if s[0] = uint64(n); c.responseReadOffset >= len(c.Answer.Body()) {
+		s[0] = uint64(n)
+		if c.responseReadOffset >= len(c.Answer.Body()) {
 			s[0] |= eofFlag
 		}
 	default:

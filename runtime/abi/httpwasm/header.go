@@ -90,13 +90,15 @@ func (c *Call) headerNames(kind uint64) []string {
 	var h http.Header
 	switch uint32(kind) {
 	case kindRequestHeader:
-		if h = c.Request.Header; c.headerCopied {
+		h = c.Request.Header
+		if c.headerCopied {
 			h = c.requestHeader.Map()
 		}
 	case kindResponseHeader:
 		return c.Answer.Header().Names()
 	case kindRequestTrailer:
-		if h = c.Request.Trailer; c.trailerCopied {
+		h = c.Request.Trailer
+		if c.trailerCopied {
 			h = c.requestTrailer.Map()
 		}
 	case kindResponseTrailer:

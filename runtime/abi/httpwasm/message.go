@@ -52,7 +52,8 @@ func toSlogLevel(n uint64) (slog.Level, bool) {
 
 func (c *Call) logEnabled(_ api.Module, s []uint64) {
 	l, ok := toSlogLevel(s[0])
-	if s[0] = 0; ok && c.Log.Enabled(l) {
+	s[0] = 0
+	if ok && c.Log.Enabled(l) {
 		s[0] = 1
 	}
 }

@@ -116,7 +116,8 @@ func (c *Call) addExchange(ctx context.Context, cancel context.CancelFunc, r *ht
 	if c.exchanges == nil {
 		c.exchanges = map[uint32]*exchange{}
 	}
-	if c.requestCount++; r.URL != nil && strings.HasSuffix(r.URL.Host, ".sql.internal") {
+	c.requestCount++
+	if r.URL != nil && strings.HasSuffix(r.URL.Host, ".sql.internal") {
 		c.sqlCount++
 	}
 	isSession := rpcsession.Is(r.Header)
@@ -203,7 +204,8 @@ func Code(err error) int32 {
 
 // Count adds n to the body bytes transferred and fails if they exceed Limits.Bytes.
 func (c *Call) Count(n int) error {
-	if c.bodyBytes += int64(n); c.bodyBytes > c.Limits.Bytes {
+	c.bodyBytes += int64(n)
+	if c.bodyBytes > c.Limits.Bytes {
 		return limitError(fmt.Sprintf(`transferred more than %d body bytes in one invocation: raise max_response in node.toml above that, or set it to "0B" for no limit`, c.Limits.Bytes))
 	}
 	return nil
@@ -262,7 +264,8 @@ func (x *exchange) isDone() bool {
 // read waits for some of the response body, or for an error.
 func (x *exchange) read(buf []byte) (n int, err error) {
 	defer panics.Recover(&err)
-	if <-x.done; x.err != nil {
+	<-x.done
+	if x.err != nil {
 		return 0, x.err
 	}
 	for n == 0 && err == nil {

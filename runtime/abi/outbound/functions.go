@@ -69,7 +69,8 @@ func (c *Call) hostSend(ctx context.Context, mod api.Module, s []uint64) {
 	text := c.ReadString(mod, uint32(s[0]), uint32(s[1]))
 	flags, timeout := uint32(s[2]), int64(s[3])
 	handle, code := c.openRequest(ctx, text, flags, timeout)
-	if s[0] = uint64(handle); code != 0 {
+	s[0] = uint64(handle)
+	if code != 0 {
 		s[0] = api.EncodeI32(code)
 	}
 }
@@ -135,7 +136,8 @@ func (c *Call) hostWrite(ctx context.Context, mod api.Module, s []uint64) {
 		c.Await(func() { _, err = x.bodyWriter.Write(p) })
 		c.abortIfCanceled(ctx)
 	}
-	if s[0] = uint64(len(p)); err != nil {
+	s[0] = uint64(len(p))
+	if err != nil {
 		s[0] = api.EncodeI32(c.recordError(fmt.Errorf("send the request's body: %w", err)))
 	}
 }

@@ -79,7 +79,8 @@ func (s *streams) receive(wake func()) {
 		case <-s.stopped:
 			return
 		}
-		if wake(); err != nil {
+		wake()
+		if err != nil {
 			return
 		}
 	}

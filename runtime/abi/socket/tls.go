@@ -50,7 +50,8 @@ func (s *Socket) handshake(ctx context.Context) net.Conn {
 		s.mu.Lock()
 	}
 	s.news = true
-	if s.pendingTLSConfig, s.connectDone, s.err = nil, true, err; err != nil {
+	s.pendingTLSConfig, s.connectDone, s.err = nil, true, err
+	if err != nil {
 		return nil
 	}
 	return conn

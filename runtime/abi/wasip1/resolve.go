@@ -123,7 +123,8 @@ func (s *System) walkPath(t *resolvedPath, base, rest string, follow bool) errno
 			t.info = info
 			continue
 		}
-		if links++; links > maxSymlinks {
+		links++
+		if links > maxSymlinks {
 			return errnoLoop
 		}
 		to, e := s.readlink(t.path)

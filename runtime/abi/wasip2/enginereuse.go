@@ -44,7 +44,8 @@ func (c *Call) Suspend() (reusable bool) {
 	for i, r := range c.handles {
 		switch r.(type) {
 		case *incomingRequest, responseOutparam:
-			if c.handles[i] = (expiredResource{}); c.config.Primed { // The JavaScript engine never drops them.
+			c.handles[i] = (expiredResource{})
+			if c.config.Primed { // The JavaScript engine never drops them.
 				takeResource[any](c, uint64(i+1))
 			}
 		}

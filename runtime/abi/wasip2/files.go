@@ -37,7 +37,8 @@ func fileErrorOf(err error) (code byte, ok bool) {
 
 // putFileResult writes the result of a function that returns nothing but an error.
 func (c *Call) putFileResult(p uint64, err error) {
-	if c.putUint8(p, 0); err != nil {
+	c.putUint8(p, 0)
+	if err != nil {
 		c.putFileError(p, 1, err)
 	}
 }
@@ -77,7 +78,8 @@ var fileFunctions = []hostFunction{
 	}},
 	{"[method]descriptor.is-same-object", "ii:i", func(c *Call, p []uint64) {
 		same := getResource[*descriptor](c, p[0]).path == getResource[*descriptor](c, p[1]).path
-		if p[0] = 0; same {
+		p[0] = 0
+		if same {
 			p[0] = 1
 		}
 	}},
@@ -142,7 +144,8 @@ var fileFunctions = []hostFunction{
 		from, err := c.resolvePath(p[0], p[1], p[2])
 		to, err2 := c.resolvePath(p[3], p[4], p[5])
 		if err = errors.Join(err, err2); err == nil {
-			if err = syscall.EROFS; c.tempDir().Has(from) && c.tempDir().Has(to) && !c.databases().Has(to) {
+			err = syscall.EROFS
+			if c.tempDir().Has(from) && c.tempDir().Has(to) && !c.databases().Has(to) {
 				err = c.tempDir().Rename(from, to)
 			}
 		}
@@ -359,7 +362,8 @@ func (c *Call) putStat(p uint64, name string, err error) {
 		modified = c.config.Modified
 	}
 	for _, at := range []uint64{32, 56, 80} { // atime, mtime, ctime
-		if c.putUint8(p+at, 0); modified.After(time.Unix(0, 0)) {
+		c.putUint8(p+at, 0)
+		if modified.After(time.Unix(0, 0)) {
 			c.putUint8(p+at, 1)
 			c.putTime(p+at+8, modified)
 		}
@@ -523,7 +527,8 @@ func readDirectory(c *Call, p []uint64) {
 	case c.tempDir().Has(d.path):
 		list, err = c.tempDir().List(d.path)
 	default:
-		if list, err = fs.ReadDir(c.config.Files, d.path); d.path == "." && c.tempDir() != nil {
+		list, err = fs.ReadDir(c.config.Files, d.path)
+		if d.path == "." && c.tempDir() != nil {
 			list = append(list, c.tempDir().Entry())
 		} else if errors.Is(err, fs.ErrNotExist) && c.databases().IsParent(d.path) {
 			err = nil
@@ -539,7 +544,8 @@ func readDirectory(c *Call, p []uint64) {
 func readDirectoryEntry(c *Call, p []uint64) {
 	e := getResource[*dirEntryStream](c, p[0])
 	c.putUint8(p[1], 0)
-	if c.putUint8(p[1]+4, 0); len(e.list) == 0 {
+	c.putUint8(p[1]+4, 0)
+	if len(e.list) == 0 {
 		return
 	}
 	first := e.list[0]

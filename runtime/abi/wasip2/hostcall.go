@@ -209,7 +209,8 @@ func (h *hostCallState) executeRequest(last []byte) []byte {
 		return h.session.Call(last)
 	}
 	defer h.discardRequest()
-	if h.appendRequestPart(last); h.requestErr != nil {
+	h.appendRequestPart(last)
+	if h.requestErr != nil {
 		return hostcall.ErrorReply(h.requestErr)
 	}
 	return h.session.Call(*h.request)

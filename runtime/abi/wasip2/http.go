@@ -25,7 +25,8 @@ var incomingHTTPFunctions = []hostFunction{
 	{"[method]incoming-request.path-with-query", "ii:", func(c *Call, p []uint64) { c.putOptionalString(p[1], requestURI(c.Request)) }},
 	{"[method]incoming-request.scheme", "ii:", func(c *Call, p []uint64) {
 		c.putUint8(p[1], 1)
-		if c.putUint8(p[1]+4, 0); isSecure(c.Request) {
+		c.putUint8(p[1]+4, 0)
+		if isSecure(c.Request) {
 			c.putUint8(p[1]+4, 1)
 		}
 	}},
@@ -128,7 +129,8 @@ func (c *Call) putMethod(p uint64, method string) {
 
 // putOptionalString writes an option<string>, using none for the empty string.
 func (c *Call) putOptionalString(p uint64, s string) {
-	if c.putUint8(p, 0); s != "" {
+	c.putUint8(p, 0)
+	if s != "" {
 		c.putUint8(p, 1)
 		putList(c, p+4, s)
 	}
@@ -262,7 +264,8 @@ var headerFieldsFunctions = []hostFunction{
 	}},
 	{"[method]fields.has", "iii:i", func(c *Call, p []uint64) {
 		has := len(getResource[*headerFields](c, p[0]).Values(c.readString(p[1], p[2]))) > 0
-		if p[0] = 0; has {
+		p[0] = 0
+		if has {
 			p[0] = 1
 		}
 	}},

@@ -39,7 +39,8 @@ var keyValueStoreFunctions = []hostFunction{
 		if !c.putStoreResult(p[3], 4, err) {
 			return
 		}
-		if c.putUint8(p[3]+4, 0); v != nil {
+		c.putUint8(p[3]+4, 0)
+		if v != nil {
 			c.putUint8(p[3]+4, 1)
 		}
 	}},
@@ -104,7 +105,8 @@ func (c *Call) putStoredValue(p uint64, v *storedValue, err error) {
 	if !c.putStoreResult(p, 4, err) {
 		return
 	}
-	if c.putUint8(p+4, 0); v != nil {
+	c.putUint8(p+4, 0)
+	if v != nil {
 		c.putUint8(p+4, 1)
 		putList(c, p+8, v.data)
 	}
@@ -352,7 +354,8 @@ func getMany(put func(c *Call, to uint64, key string, v *storedValue)) func(*Cal
 
 // putOptionalPair writes option<tuple<string, list<u8>>>, as the upstream interface defines it.
 func putOptionalPair(c *Call, to uint64, key string, v *storedValue) {
-	if c.putUint8(to, 0); v != nil {
+	c.putUint8(to, 0)
+	if v != nil {
 		c.putUint8(to, 1)
 		putList(c, to+4, key)
 		putList(c, to+12, v.data)
@@ -362,7 +365,8 @@ func putOptionalPair(c *Call, to uint64, key string, v *storedValue) {
 // putPairWithOption writes tuple<string, option<list<u8>>>, as Spin defines it.
 func putPairWithOption(c *Call, to uint64, key string, v *storedValue) {
 	putList(c, to, key)
-	if c.putUint8(to+8, 0); v != nil {
+	c.putUint8(to+8, 0)
+	if v != nil {
 		c.putUint8(to+8, 1)
 		putList(c, to+12, v.data)
 	}

@@ -14,7 +14,8 @@ var pollFunctions = []hostFunction{
 	{"[method]pollable.block", "i:", func(c *Call, p []uint64) { c.waitUntilReady(getResource[pollable](c, p[0])) }},
 	{"[method]pollable.ready", "i:i", func(c *Call, p []uint64) {
 		e := getResource[pollable](c, p[0])()
-		if p[0] = 0; e.isReady() {
+		p[0] = 0
+		if e.isReady() {
 			c.noteExpiry(e)
 			p[0] = 1
 		}

@@ -134,14 +134,16 @@ func timeoutAccessors(name string, of func(o *requestOptions) *time.Duration) []
 	return []hostFunction{
 		{"[method]request-options." + name, "ii:", func(c *Call, p []uint64) {
 			d := *of(getResource[*requestOptions](c, p[0]))
-			if c.putUint8(p[1], 0); d > 0 {
+			c.putUint8(p[1], 0)
+			if d > 0 {
 				c.putUint8(p[1], 1)
 				c.putUint64(p[1]+8, uint64(d))
 			}
 		}},
 		{"[method]request-options.set-" + name, "iiI:i", func(c *Call, p []uint64) {
 			d := of(getResource[*requestOptions](c, p[0]))
-			if *d = 0; p[1] != 0 {
+			*d = 0
+			if p[1] != 0 {
 				*d = max(1, durationFromNanos(p[2]))
 			}
 			p[0] = 0

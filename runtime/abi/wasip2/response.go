@@ -15,7 +15,8 @@ var outgoingHTTPFunctions = slices.Concat(requestFunctions, []hostFunction{
 	{"[method]outgoing-response.status-code", "i:i", func(c *Call, p []uint64) { p[0] = getResource[*outgoingResponse](c, p[0]).status }},
 	{"[method]outgoing-response.set-status-code", "ii:i", func(c *Call, p []uint64) {
 		r := getResource[*outgoingResponse](c, p[0])
-		if p[0] = 1; p[1] >= 100 && p[1] <= 999 {
+		p[0] = 1
+		if p[1] >= 100 && p[1] <= 999 {
 			p[0], r.status = 0, p[1]
 		}
 	}},
@@ -47,7 +48,8 @@ var outgoingHTTPFunctions = slices.Concat(requestFunctions, []hostFunction{
 	}},
 	{"[static]outgoing-body.finish", "iiii:", func(c *Call, p []uint64) {
 		b := takeResource[*outgoingBody](c, p[0])
-		if b.finished = true; p[1] != 0 {
+		b.finished = true
+		if p[1] != 0 {
 			b.trailer = takeResource[*headerFields](c, p[2]).Map()
 		}
 		b.sink.finish(c)
@@ -142,7 +144,8 @@ func setResponse(c *Call, p []uint64) {
 	if c.jsClientExchange.responded {
 		return
 	}
-	if c.responseSet = true; p[1] != 0 {
+	c.responseSet = true
+	if p[1] != 0 {
 		c.handlerError = httpError(p[2])
 		return
 	}
@@ -151,7 +154,8 @@ func setResponse(c *Call, p []uint64) {
 	for name, values := range r.header.Map() {
 		c.Answer.Header().Map()[name] = values
 	}
-	if c.responseBody = r.body; r.body == nil {
+	c.responseBody = r.body
+	if r.body == nil {
 		return
 	}
 	s, ok := r.body.sink.(*responseBodySink)

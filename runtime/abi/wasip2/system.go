@@ -31,7 +31,8 @@ var configFunctions = []hostFunction{
 	{"get", "iii:", func(c *Call, p []uint64) {
 		v, ok := c.config.Env[c.readString(p[0], p[1])]
 		c.putUint8(p[2], 0)
-		if c.putUint8(p[2]+4, 0); ok {
+		c.putUint8(p[2]+4, 0)
+		if ok {
 			c.putUint8(p[2]+4, 1)
 			putList(c, p[2]+8, v)
 		}

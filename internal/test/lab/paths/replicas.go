@@ -77,7 +77,8 @@ func (p *Path) SampleReplicas(ctx context.Context, fault Fault, n int, interval 
 			status, region, err := p.askReplica(ctx, fault)
 			mu.Lock()
 			defer mu.Unlock()
-			if failed = errors.Join(failed, err); status != http.StatusOK {
+			failed = errors.Join(failed, err)
+			if status != http.StatusOK {
 				tally.Failed++
 			}
 			if region == p.Gateway.Region {

@@ -170,7 +170,8 @@ func (s *Shop) Visits(ctx context.Context, function string, d time.Duration, fro
 					v, err := s.visit(ctx, function, path, region)
 					mu.Lock()
 					defer mu.Unlock()
-					if failed = errors.Join(failed, err); err == nil {
+					failed = errors.Join(failed, err)
+					if err == nil {
 						visits = append(visits, v)
 					}
 				})

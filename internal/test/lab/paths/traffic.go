@@ -104,7 +104,8 @@ func (p *Path) SlowDownloads(ctx context.Context, function string, n int) (stop 
 	if err != nil {
 		return nil, err
 	}
-	if started.Wait(); len(failures) > 0 {
+	started.Wait()
+	if len(failures) > 0 {
 		stop()
 		return nil, <-failures
 	}

@@ -54,7 +54,8 @@ const vegasMinLatencyResetFactor = 30 // the minimum latency is reset after this
 func (v *vegas) Limit() int { return int(v.limit) }
 
 func (v *vegas) Observe(latency time.Duration, inFlight int) {
-	if v.samples++; v.minLatency == 0 || latency < v.minLatency || float64(v.samples) >= vegasMinLatencyResetFactor*v.limit {
+	v.samples++
+	if v.minLatency == 0 || latency < v.minLatency || float64(v.samples) >= vegasMinLatencyResetFactor*v.limit {
 		v.minLatency, v.samples = latency, 0
 		return
 	}
@@ -87,7 +88,8 @@ func (g *gradient2) Observe(latency time.Duration, inFlight int) {
 	if g.longTermLatency == 0 {
 		g.longTermLatency = short
 	}
-	if g.longTermLatency += weight * (short - g.longTermLatency); g.longTermLatency/short > 2 {
+	g.longTermLatency += weight * (short - g.longTermLatency)
+	if g.longTermLatency/short > 2 {
 		g.longTermLatency *= 0.95
 	}
 	if 2*inFlight < g.Limit() {

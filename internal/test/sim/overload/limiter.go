@@ -84,7 +84,8 @@ const maxWaitersPerSlot = 64 // as in runtime/overload
 // Enter admits, queues or rejects a request.
 func (c *inFlightLimiter) Enter(now time.Time) *overload.Waiter {
 	if len(c.queue) == 0 {
-		if c.queueLastEmpty = now; c.inFlight < c.Limit() {
+		c.queueLastEmpty = now
+		if c.inFlight < c.Limit() {
 			c.inFlight++
 			return nil
 		}

@@ -180,7 +180,8 @@ func (w *world) chooseProduction(g *gateway, r *request) int {
 	fact := func(id perigee.NodeID) placement.Fact { return w.workerStats(g, w.workerIndex(id)) }
 	entry := perigee.NodeID(g.region + "-gateway")
 	var out [2]placement.Candidate
-	if g.plan = (replicastats.Plan{}); r.triedWorkers == nil {
+	g.plan = (replicastats.Plan{})
+	if r.triedWorkers == nil {
 		g.plan = g.stats.Plan(replicastats.Request{Safe: true}, now, w.policyRand.Float64())
 		if g.routeCandidates == nil || w.now-g.candidatesUpdatedAt > time.Second {
 			g.routeCandidates, g.candidatesUpdatedAt = placement.NewChoices(simulatedFunction, entry, g.region, g.view, fact, now), w.now

@@ -28,7 +28,8 @@ func ULEB128(n uint64) []byte { return binary.AppendUvarint(nil, n) }
 func SLEB128(n int64) (out []byte) {
 	for {
 		c := byte(n & 0x7f)
-		if n >>= 7; (n == 0 && c&0x40 == 0) || (n == -1 && c&0x40 != 0) {
+		n >>= 7
+		if (n == 0 && c&0x40 == 0) || (n == -1 && c&0x40 != 0) {
 			return append(out, c)
 		}
 		out = append(out, c|0x80)
